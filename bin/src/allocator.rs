@@ -1,8 +1,5 @@
 //! The global allocator (mimalloc), its options and its statistics.
-#![expect(
-    unsafe_code,
-    reason = "mimalloc is written in C, and the calls of the system have no safe form in std"
-)]
+#![expect(unsafe_code, reason = "mimalloc and prctl are C APIs")]
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::{CStr, c_char, c_long, c_void};
@@ -57,12 +54,14 @@ unsafe impl GlobalAlloc for Mimalloc {
 /// Disables transparent huge pages for this process. The kernel zeroes an entire huge page on first touch. On a VM
 /// whose host must first back that memory, this stalls all clients for milliseconds when a table grows or a large
 /// argument arrives.
-fn use_small_pages() {
+fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
     // SAFETY: the call only affects future page faults and does not modify memory.
     if unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) } != 0 {
         let error = std::io::Error::last_os_error();
-        tracing::warn!("clients may wait while the system zeroes huge pages: {error}");
+        tracing::warn!(
+            "Failed to disable transparent huge pages, which may cause latency spikes: {error}"
+        );
     }
 }
 
@@ -72,16 +71,16 @@ const PURGE_DELAY: mimalloc::mi_option_t = 15;
 const PURGE_DELAY_MS: c_long = 10_000;
 
 /// Configures the allocator. Must be called before any thread is spawned.
-pub(crate) fn set_up(uses_small_pages: bool) {
-    keep_what_was_freed();
-    if uses_small_pages {
-        use_small_pages();
+pub(crate) fn configure(disable_thp: bool) {
+    set_purge_delay();
+    if disable_thp {
+        disable_huge_pages();
     }
 }
 
 /// Retains freed memory for ten seconds, like jemalloc, unless `MIMALLOC_PURGE_DELAY` is set. A busy node soon reuses
 /// it, and faulting in a fresh page costs more than filling it.
-fn keep_what_was_freed() {
+fn set_purge_delay() {
     // SAFETY: the call stores a number, and an option that mimalloc does not know is ignored.
     unsafe { mimalloc::mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS) }
 }
@@ -91,13 +90,13 @@ pub(crate) fn mimalloc() -> Allocator {
     // SAFETY: the call only returns a constant: 10000 major + 100 minor + patch, or 100 major + 10 minor + patch before 3.3.
     let version = unsafe { mimalloc::mi_version() };
     Allocator {
-        name: format!("mimalloc-{}", spell(version)),
+        name: format!("mimalloc-{}", format_version(version)),
         report: Some(report),
         purge,
     }
 }
 
-fn spell(version: i32) -> String {
+fn format_version(version: i32) -> String {
     let base = if version < 10_000 { 10 } else { 100 };
     let (major, minor) = (version / (base * base), version / base % base);
     format!("{major}.{minor}.{}", version % base)
@@ -116,13 +115,13 @@ fn report() -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-unsafe extern "C" fn collect(piece: *const c_char, text: *mut c_void) {
-    if piece.is_null() || text.is_null() {
+unsafe extern "C" fn collect(chunk: *const c_char, text: *mut c_void) {
+    if chunk.is_null() || text.is_null() {
         return;
     }
     // SAFETY: mimalloc passes a NUL-terminated string and the pointer supplied by `report`.
-    let (piece, text) = unsafe { (CStr::from_ptr(piece), &mut *text.cast::<Vec<u8>>()) };
-    text.extend_from_slice(piece.to_bytes());
+    let (chunk, text) = unsafe { (CStr::from_ptr(chunk), &mut *text.cast::<Vec<u8>>()) };
+    text.extend_from_slice(chunk.to_bytes());
 }
 
 #[cfg(test)]
@@ -137,25 +136,25 @@ mod tests {
     }
 
     #[test]
-    fn versions_are_spelled_with_points() {
-        assert_eq!(spell(227), "2.2.7");
-        assert_eq!(spell(30_204), "3.2.4");
+    fn formats_version() {
+        assert_eq!(format_version(227), "2.2.7");
+        assert_eq!(format_version(30_204), "3.2.4");
     }
 
     #[test]
-    fn what_was_freed_is_kept_for_ten_seconds() {
+    fn purge_delay_defaults_to_ten_seconds() {
         // SAFETY: the call reads a number.
         let delay = || unsafe { mimalloc::mi_option_get(PURGE_DELAY) };
         let (name, one_second) = ("MIMALLOC_PURGE_DELAY", 1000);
-        let asked = std::env::var(name).ok().and_then(|text| text.parse().ok());
+        let from_env = std::env::var(name).ok().and_then(|text| text.parse().ok());
         // The known default confirms that `PURGE_DELAY` is the right option number.
-        assert_eq!(delay(), asked.unwrap_or(one_second));
-        keep_what_was_freed();
-        assert_eq!(delay(), asked.unwrap_or(PURGE_DELAY_MS));
+        assert_eq!(delay(), from_env.unwrap_or(one_second));
+        set_purge_delay();
+        assert_eq!(delay(), from_env.unwrap_or(PURGE_DELAY_MS));
     }
 
     #[test]
-    fn the_allocator_tells_of_itself() {
+    fn reports_name_and_statistics() {
         let allocator = mimalloc();
         assert!(
             allocator.name.len() > "mimalloc-0.0".len(),
@@ -163,7 +162,7 @@ mod tests {
             allocator.name
         );
         (allocator.purge)();
-        let report = allocator.report.expect("mimalloc reports")();
+        let report = allocator.report.expect("mimalloc provides statistics")();
         assert!(report.contains("peak"), "{report}");
     }
 }

@@ -5,9 +5,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use almandine_catalog::Renames;
+use almandine_catalog::params::directives::{DIRECTIVES, DirectiveKind};
 use almandine_catalog::params::layers::{Account, Layers};
-use almandine_catalog::params::orders::{ORDERS, Order};
-use almandine_catalog::params::{Effect, Param, Params, TABLE};
+use almandine_catalog::params::{Param, Params, Support, TABLE};
 use almandine_engine::commands::table;
 use clap::builder::OsStringValueParser;
 use clap::error::ErrorKind;
@@ -17,7 +17,7 @@ use crate::garnet;
 
 /// The configuration that a node starts with.
 #[derive(Debug)]
-pub(crate) struct Start {
+pub(crate) struct StartupConfig {
     /// Parameters merged from defaults, config file, environment and flags.
     pub(crate) params: Params,
     /// The `rename-command` directives.
@@ -25,23 +25,23 @@ pub(crate) struct Start {
     /// ACL user and role declarations.
     pub(crate) accounts: Vec<Account>,
     /// Configuration warnings to log at startup.
-    pub(crate) notes: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// The file that CONFIG REWRITE updates.
     pub(crate) config_file: Option<PathBuf>,
 }
 
 /// A message to print instead of starting a node.
 #[derive(Debug)]
-pub(crate) enum InfoText {
+pub(crate) enum EarlyExit {
     /// Help, version or a usage error. clap chooses the output stream and the exit code (0 or 2).
     Usage(clap::Error),
     /// An invalid configuration (exit code 1).
     Configuration(String),
 }
 
-impl From<clap::Error> for InfoText {
+impl From<clap::Error> for EarlyExit {
     fn from(error: clap::Error) -> Self {
-        InfoText::Usage(error)
+        EarlyExit::Usage(error)
     }
 }
 
@@ -49,39 +49,40 @@ impl From<clap::Error> for InfoText {
 ///
 /// # Errors
 /// Returns the message to print if help or the version was requested, or the configuration is invalid.
-pub(crate) fn start(
+pub(crate) fn parse(
     args: impl Iterator<Item = OsString>,
     environment: impl Iterator<Item = (String, String)>,
-) -> Result<Start, InfoText> {
-    let matches = command().try_get_matches_from(gather(args))?;
+) -> Result<StartupConfig, EarlyExit> {
+    let matches = command().try_get_matches_from(join_flag_values(args))?;
     let config_file = config_file(&matches)?;
     let mut layers = Layers::new(table::named);
-    let configuration = |error: &dyn std::fmt::Display| InfoText::Configuration(error.to_string());
+    let config_error = |error: &dyn std::fmt::Display| EarlyExit::Configuration(error.to_string());
     if let Some(path) = &config_file {
-        layers.file(path).map_err(|error| configuration(&error))?;
+        layers.file(path).map_err(|error| config_error(&error))?;
     }
-    let included: Vec<&[u8]> = orders(&matches, |order| order == Order::Include)
-        .flat_map(|(_, words)| words.into_iter().map(OsStr::as_bytes))
-        .collect();
+    let included: Vec<&[u8]> =
+        directives(&matches, |directive| directive == DirectiveKind::Include)
+            .flat_map(|(_, words)| words.into_iter().map(OsStr::as_bytes))
+            .collect();
     if !included.is_empty() {
-        let outcome = layers.include(&included);
-        outcome.map_err(|error| configuration(&error))?;
+        let result = layers.include(&included);
+        result.map_err(|error| config_error(&error))?;
     }
     if matches.get_flag(STDIN) {
-        layers.stdin().map_err(|error| configuration(&error))?;
+        layers.stdin().map_err(|error| config_error(&error))?;
     }
     layers
         .environment(environment)
-        .map_err(|error| configuration(&error))?;
-    flags(&mut layers, &matches)?;
-    garnet::check(&matches).map_err(|(flag, reason)| usage(&format!("--{flag}"), &reason))?;
+        .map_err(|error| config_error(&error))?;
+    apply_flags(&mut layers, &matches)?;
+    garnet::check(&matches).map_err(|(flag, reason)| usage_error(&format!("--{flag}"), &reason))?;
     let (renames, accounts) = (layers.renames().clone(), layers.accounts().to_vec());
-    let (params, notes) = layers.finish().map_err(|error| configuration(&error))?;
-    Ok(Start {
+    let (params, warnings) = layers.finish().map_err(|error| config_error(&error))?;
+    Ok(StartupConfig {
         params,
         renames,
         accounts,
-        notes,
+        warnings,
         config_file: config_file.map(|path| path.canonicalize().unwrap_or(path)),
     })
 }
@@ -96,48 +97,48 @@ const SEPARATOR: char = '\0';
 
 /// Joins each flag's values: `--save 60 1 --port 7000` becomes `--save=60\01 --port=7000`. This lets a value start with
 /// a dash (`--bind 127.0.0.1 -::1`), and clap need not know each flag's arity.
-fn gather(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
-    let mut gathered = vec![OsString::from("almandine")];
-    let mut has_words = false;
+fn join_flag_values(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut joined = vec![OsString::from("almandine")];
+    let mut has_values = false;
     let mut in_flag = false;
     for arg in args {
         match arg.as_bytes() {
             b"-" => {
-                gathered.push("--stdin".into());
+                joined.push("--stdin".into());
                 in_flag = false;
             }
             [b'-', b'-', _, ..] => {
-                has_words = arg.as_bytes().contains(&b'=');
+                has_values = arg.as_bytes().contains(&b'=');
                 in_flag = true;
-                gathered.push(arg);
+                joined.push(arg);
             }
-            [b'-', short] if garnet::long(*short).is_some() || b"hvV".contains(short) => {
-                in_flag = garnet::long(*short).is_some();
-                has_words = false;
-                gathered.push(garnet::long(*short).map_or(arg, OsString::from));
+            [b'-', short] if garnet::long_flag(*short).is_some() || b"hvV".contains(short) => {
+                in_flag = garnet::long_flag(*short).is_some();
+                has_values = false;
+                joined.push(garnet::long_flag(*short).map_or(arg, OsString::from));
             }
             _ if in_flag => {
-                let flag = gathered.last_mut().expect("a flag was pushed");
-                flag.push(if has_words { "\0" } else { "=" });
+                let flag = joined.last_mut().expect("a flag was pushed");
+                flag.push(if has_values { "\0" } else { "=" });
                 flag.push(arg);
-                has_words = true;
+                has_values = true;
             }
-            _ => gathered.push(arg),
+            _ => joined.push(arg),
         }
     }
-    gathered
+    joined
 }
 
 /// Builds the clap definition of the command line.
 pub(crate) fn command() -> Command {
     let mut command = Command::new("almandine")
         .version(almandine_catalog::VERSION)
-        .about("A Redis-protocol server: one process is one node.")
+        .about("A Redis-protocol server with built-in automatic failover.")
         .override_usage("almandine [FILE] [--PARAMETER VALUE...]... [-]\n       almandine dev [--help]\n       almandine drill [--help]")
         .after_help(
-            "Values come from FILE, then the environment (ALMANDINE_MAXMEMORY=1gb), then flags; the last one wins.\n\
-             Sizes take k, kb, m, mb, g, gb. `-h` lists what most people need, `--help` everything.\n\
-             `almandine dev` starts a replication group on this machine, `almandine drill` shows how a cluster heals.",
+            "Flags override environment variables (ALMANDINE_MAXMEMORY=1gb), which override FILE.\nSizes accept k, kb, \
+             m, mb, g, gb. `-h` lists supported parameters; `--help` also lists those that have no effect.\n`almandine \
+             dev` starts a local replication group. `almandine drill` tests failover on a temporary cluster.",
         )
         .disable_version_flag(true)
         .arg(
@@ -151,12 +152,12 @@ pub(crate) fn command() -> Command {
         .arg(
             Arg::new(FILE)
                 .value_parser(OsStringValueParser::new())
-                .help("A configuration file in the syntax of redis.conf; `-` as the last argument = more of it on standard input"),
+                .help("Configuration file in redis.conf syntax. Pass `-` as the last argument to read more configuration from standard input"),
         )
         .arg(Arg::new(STDIN).long(STDIN).hide(true).action(ArgAction::SetTrue))
         .arg(Arg::new(QUIET).long(QUIET).hide(true).action(ArgAction::SetTrue))
         .args(garnet::args())
-        .args(ORDERS.iter().map(|(name, _)| words(name).hide(true)));
+        .args(DIRECTIVES.iter().map(|(name, _)| multi_value_flag(name).hide(true)));
     for param in TABLE {
         command = command.arg(flag(param));
     }
@@ -188,12 +189,12 @@ fn flag(param: &'static Param) -> Arg {
         help.push_str(&format!(" [default: {}]", param.default));
     }
     match param.effect {
-        Effect::Works => {}
-        Effect::Inert(why) => help.push_str(&format!(" [no effect: {why}]")),
-        Effect::Refused(why) => help.push_str(&format!(" [only the default is accepted: {why}]")),
+        Support::Works => {}
+        Support::Inert(why) => help.push_str(&format!(" [no effect: {why}]")),
+        Support::Refused(why) => help.push_str(&format!(" [only the default is accepted: {why}]")),
     }
     let synopsis = param.synopsis();
-    let flag = words(param.name);
+    let flag = multi_value_flag(param.name);
     let flag = match param.alone {
         Some(value) => flag.num_args(0..=1).default_missing_value(value),
         None => flag,
@@ -206,7 +207,7 @@ fn flag(param: &'static Param) -> Arg {
 }
 
 /// Defines a flag that takes any number of values, joined by [`join_flag_values`].
-pub(crate) fn words(name: &'static str) -> Arg {
+pub(crate) fn multi_value_flag(name: &'static str) -> Arg {
     Arg::new(name)
         .long(name)
         .num_args(1)
@@ -228,38 +229,46 @@ pub(crate) fn occurrences<'a>(
 }
 
 /// Returns the occurrences of directive flags (such as `--include`) that match `predicate`.
-fn orders(
+fn directives(
     matches: &ArgMatches,
-    is_wanted: impl Fn(Order) -> bool,
+    predicate: impl Fn(DirectiveKind) -> bool,
 ) -> impl Iterator<Item = (&'static str, Vec<&OsStr>)> {
-    let names = ORDERS.iter().filter(move |(_, order)| is_wanted(*order));
+    let names = DIRECTIVES
+        .iter()
+        .filter(move |(_, directive)| predicate(*directive));
     names.flat_map(|(name, _)| occurrences(matches, name).map(|words| (*name, words)))
 }
 
-fn flags(layers: &mut Layers, matches: &ArgMatches) -> Result<(), InfoText> {
+fn apply_flags(layers: &mut Layers, matches: &ArgMatches) -> Result<(), EarlyExit> {
     layers.begin_flags();
-    let of_param =
+    let param_occurrences =
         |param: &'static Param| occurrences(matches, param.name).map(|words| (param.name, words));
-    let given = TABLE.iter().flat_map(of_param);
-    for (name, words) in given.chain(orders(matches, |order| order != Order::Include)) {
+    let given = TABLE.iter().flat_map(param_occurrences);
+    for (name, words) in given.chain(directives(matches, |directive| {
+        directive != DirectiveKind::Include
+    })) {
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        let outcome = layers.flag(name, &words);
-        outcome.map_err(|reason| usage(&format!("--{name}"), &reason))?;
+        let result = layers.flag(name, &words);
+        result.map_err(|reason| usage_error(&format!("--{name}"), &reason))?;
     }
     Ok(())
 }
 
 /// Returns the config file given as FILE or with Garnet's `--config-import-path`.
-fn config_file(matches: &ArgMatches) -> Result<Option<PathBuf>, InfoText> {
+fn config_file(matches: &ArgMatches) -> Result<Option<PathBuf>, EarlyExit> {
     let file = matches.get_one::<OsString>(FILE).map(PathBuf::from);
     let imported =
-        garnet::import(matches).map_err(|reason| usage("--config-import-path", &reason))?;
+        garnet::import(matches).map_err(|reason| usage_error("--config-import-path", &reason))?;
     match (file, imported) {
-        (Some(_), Some(_)) => Err(usage("--config-import-path", "there is a FILE already").into()),
+        (Some(_), Some(_)) => Err(usage_error(
+            "--config-import-path",
+            "cannot be combined with a FILE argument",
+        )
+        .into()),
         (file, imported) => Ok(file.or(imported)),
     }
 }
 
-fn usage(flag: &str, reason: &str) -> clap::Error {
+fn usage_error(flag: &str, reason: &str) -> clap::Error {
     command().error(ErrorKind::ValueValidation, format!("{flag}: {reason}"))
 }

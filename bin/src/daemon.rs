@@ -5,10 +5,7 @@
 //!               │               └─ EOF: exit with the child's code
 //!   child       └── setsid ── bind, write PID file (before loading data) ── send one byte ── redirect stderr
 //! ```
-#![expect(
-    unsafe_code,
-    reason = "a process is divided by calls of the system that have no form in std"
-)]
+#![expect(unsafe_code, reason = "std has no API for fork, setsid or dup2")]
 
 use std::fs::File;
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
@@ -20,7 +17,7 @@ pub(crate) const PID_FILE: &str = "/var/run/redis.pid";
 
 /// Identifies the current process after a fork.
 #[derive(Debug)]
-pub(crate) enum Side {
+pub(crate) enum Fork {
     /// The original process, which must exit with this code.
     Parent(ExitCode),
     /// The background process, which runs the node.
@@ -35,7 +32,7 @@ pub(crate) struct Daemon(PipeWriter);
 ///
 /// # Errors
 /// Fails if creating the pipe, forking or redirecting the standard streams fails.
-pub(crate) fn detach() -> io::Result<Side> {
+pub(crate) fn detach() -> io::Result<Fork> {
     let (reader, writer) = io::pipe()?;
     // SAFETY: there is no other thread that could have held a lock.
     match unsafe { libc::fork() } {
@@ -44,12 +41,12 @@ pub(crate) fn detach() -> io::Result<Side> {
             drop(reader);
             // SAFETY: affects only this process. It cannot fail, because a new child is not a process group leader.
             unsafe { libc::setsid() };
-            silence(&[libc::STDIN_FILENO, libc::STDOUT_FILENO])?;
-            Ok(Side::Child(Daemon(writer)))
+            redirect_to_null(&[libc::STDIN_FILENO, libc::STDOUT_FILENO])?;
+            Ok(Fork::Child(Daemon(writer)))
         }
         child => {
             drop(writer);
-            Ok(Side::Parent(wait(reader, child)))
+            Ok(Fork::Parent(wait(reader, child)))
         }
     }
 }
@@ -59,18 +56,18 @@ impl Daemon {
     pub(crate) fn release_parent(mut self) {
         // The parent may have been killed.
         let _ = self.0.write_all(&[1]);
-        if let Err(error) = silence(&[libc::STDERR_FILENO]) {
-            tracing::warn!(%error, "the terminal is kept open");
+        if let Err(error) = redirect_to_null(&[libc::STDERR_FILENO]) {
+            tracing::warn!(%error, "Failed to redirect stderr to /dev/null");
         }
     }
 }
 
 /// Redirects the descriptors to `/dev/null`.
-fn silence(descriptors: &[RawFd]) -> io::Result<()> {
-    let nowhere = File::options().read(true).write(true).open("/dev/null")?;
+fn redirect_to_null(descriptors: &[RawFd]) -> io::Result<()> {
+    let dev_null = File::options().read(true).write(true).open("/dev/null")?;
     for descriptor in descriptors {
         // SAFETY: both descriptors are open, and no Rust value owns a standard stream's descriptor.
-        if unsafe { libc::dup2(nowhere.as_raw_fd(), *descriptor) } == -1 {
+        if unsafe { libc::dup2(dev_null.as_raw_fd(), *descriptor) } == -1 {
             return Err(io::Error::last_os_error());
         }
     }
@@ -84,9 +81,11 @@ fn wait(mut reader: PipeReader, child: libc::pid_t) -> ExitCode {
     }
     let mut status = 0;
     // SAFETY: `status` outlives the call.
-    let ended = unsafe { libc::waitpid(child, &raw mut status, 0) };
+    let exited_pid = unsafe { libc::waitpid(child, &raw mut status, 0) };
     match u8::try_from(libc::WEXITSTATUS(status)) {
-        Ok(code) if ended == child && libc::WIFEXITED(status) && code != 0 => ExitCode::from(code),
+        Ok(code) if exited_pid == child && libc::WIFEXITED(status) && code != 0 => {
+            ExitCode::from(code)
+        }
         _ => ExitCode::FAILURE,
     }
 }

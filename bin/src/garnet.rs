@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches};
 
-use crate::cli::{occurrences, words};
+use crate::cli::{multi_value_flag, occurrences};
 
 const AUTH: &str = "auth";
 const PASSWORD: &str = "requirepass";
@@ -14,7 +14,7 @@ const IMPORT_PATH: &str = "config-import-path";
 const IMPORT_FORMAT: &str = "config-import-format";
 
 /// Returns the long form of a Garnet short flag.
-pub(crate) fn long(short: u8) -> Option<&'static str> {
+pub(crate) fn long_flag(short: u8) -> Option<&'static str> {
     Some(match short {
         b'm' => "--memory",
         b'c' => "--checkpointdir",
@@ -34,7 +34,7 @@ pub(crate) fn args() -> impl Iterator<Item = Arg> {
     [AUTH, IMPORT_PATH, IMPORT_FORMAT]
         .into_iter()
         .chain(refused)
-        .map(|name| words(name).num_args(0..).hide(true))
+        .map(|name| multi_value_flag(name).num_args(0..).hide(true))
 }
 
 /// Rejects unsupported flags and authentication modes.
@@ -49,7 +49,7 @@ pub(crate) fn check(matches: &ArgMatches) -> Result<(), (&'static str, String)> 
             }
         }
     }
-    match single(matches, AUTH).map(OsStr::to_ascii_lowercase) {
+    match last_value(matches, AUTH).map(OsStr::to_ascii_lowercase) {
         None => Ok(()),
         Some(mode) if mode == "noauth" => Ok(()),
         Some(mode) if mode == "password" => match occurrences(matches, PASSWORD).next() {
@@ -71,10 +71,10 @@ pub(crate) fn check(matches: &ArgMatches) -> Result<(), (&'static str, String)> 
 /// # Errors
 /// Fails if it is given without `--config-import-format RedisConf`.
 pub(crate) fn import(matches: &ArgMatches) -> Result<Option<PathBuf>, String> {
-    let Some(path) = single(matches, IMPORT_PATH) else {
+    let Some(path) = last_value(matches, IMPORT_PATH) else {
         return Ok(None);
     };
-    let format = single(matches, IMPORT_FORMAT);
+    let format = last_value(matches, IMPORT_FORMAT);
     if format.is_some_and(|format| format.eq_ignore_ascii_case("RedisConf")) {
         return Ok(Some(PathBuf::from(path)));
     }
@@ -84,14 +84,14 @@ pub(crate) fn import(matches: &ArgMatches) -> Result<Option<PathBuf>, String> {
     )
 }
 
-fn single<'a>(matches: &'a ArgMatches, name: &str) -> Option<&'a OsStr> {
+fn last_value<'a>(matches: &'a ArgMatches, name: &str) -> Option<&'a OsStr> {
     occurrences(matches, name).last()?.first().copied()
 }
 
 /// Unsupported flags, grouped by reason.
 const REFUSED: &[(&str, &[&str])] = &[
     (
-        "all data is in memory, there is no log on a second tier; see --maxmemory",
+        "all data is in memory and there is no tiered storage; see --maxmemory",
         &[
             "page",
             "pagecount",
@@ -145,7 +145,7 @@ const REFUSED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "files are those of Redis: see appendonly and save",
+        "persistence uses Redis AOF and RDB files; see --appendonly and --save",
         &[
             "recover",
             "fail-on-recovery-error",
@@ -170,7 +170,7 @@ const REFUSED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "nodes do not gossip, an ordered log says what all agree on; see --cluster-node-timeout and --cluster-secret",
+        "the cluster uses Raft instead of gossip; see --cluster-node-timeout and --cluster-secret",
         &[
             "cluster-timeout",
             "gossip-delay",
@@ -184,7 +184,7 @@ const REFUSED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "replication needs no such limit",
+        "replication is configured as in Redis; see --repl-timeout and --repl-backlog-size",
         &[
             "on-demand-checkpoint",
             "repl-diskless-sync-full-sync-aof-threshold",
@@ -223,7 +223,7 @@ const REFUSED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "there are no scripts yet",
+        "Lua scripting is always enabled; see --busy-reply-threshold",
         &[
             "lua",
             "lua-transaction-mode",
@@ -235,7 +235,7 @@ const REFUSED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "there are no modules, and vector sets are no preview",
+        "extensions cannot be loaded, and vector sets are always enabled",
         &[
             "extension-bin-paths",
             "extension-allow-unsigned",
@@ -255,19 +255,19 @@ const REFUSED: &[(&str, &[&str])] = &[
         &["network-send-throttle"],
     ),
     (
-        "publish and subscribe are always there",
+        "pub/sub is always enabled",
         &["no-pubsub", "pubsub-pagesize"],
     ),
     (
-        "expired keys are always searched for; see --active-expire-effort",
+        "active expiration is always enabled and paces itself",
         &[
             "expired-key-deletion-scan-freq",
             "expired-object-collection-freq",
         ],
     ),
-    ("SCAN takes COUNT", &["object-scan-count-limit"]),
+    ("use the COUNT option of SCAN", &["object-scan-count-limit"]),
     (
-        "statistics are always kept; see --latency-tracking",
+        "statistics are always collected; see --latency-tracking",
         &[
             "latency-monitor",
             "commandstats-monitor",
@@ -279,7 +279,7 @@ const REFUSED: &[(&str, &[&str])] = &[
         &["logger-freq", "disable-console-logger"],
     ),
     (
-        "the configuration is exported by CONFIG REWRITE",
+        "use CONFIG REWRITE to save the configuration",
         &[
             "config-export-path",
             "config-export-format",

@@ -14,7 +14,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
-use crate::tell;
+use crate::print_error;
 
 /// Handle to the installed logger.
 #[derive(Clone)]
@@ -36,16 +36,16 @@ enum Sink {
 /// is being compressed and removed.
 struct LogFile {
     path: PathBuf,
-    open: Mutex<Open>,
+    open: Mutex<OpenFile>,
 }
 
 /// The currently open log file.
-struct Open {
+struct OpenFile {
     file: File,
     /// Device and inode number.
     id: (u64, u64),
     /// The file was rotated away and could not be recreated.
-    is_lost: bool,
+    reopen_failed: bool,
 }
 
 impl Log {
@@ -88,7 +88,7 @@ impl Log {
     /// Changes the log level.
     pub(crate) fn set_level(&self, level: LogLevel) {
         if let Err(error) = self.filter.reload(filter(level)) {
-            tracing::warn!(%error, "the log level cannot be changed");
+            tracing::warn!(%error, "Failed to change the log level");
         }
     }
 
@@ -96,9 +96,9 @@ impl Log {
     pub(crate) fn reopen(&self) {
         let Sink::File(file) = &self.sink else { return };
         match file.reopen() {
-            Ok(()) => tracing::info!("the log file is open again"),
+            Ok(()) => tracing::info!("Reopened the log file"),
             Err(error) => {
-                tracing::warn!(%error, "the log file cannot be opened again, the old one is kept")
+                tracing::warn!(%error, "Failed to reopen the log file; still writing to the old one")
             }
         }
     }
@@ -124,51 +124,53 @@ fn filter(level: LogLevel) -> Targets {
 impl LogFile {
     fn open(path: &Path) -> io::Result<Self> {
         let path = std::path::absolute(path)?;
-        let open = Mutex::new(Open::at(&path)?);
+        let open = Mutex::new(OpenFile::new(&path)?);
         Ok(LogFile { path, open })
     }
 
     fn reopen(&self) -> io::Result<()> {
-        let open = Open::at(&self.path)?;
+        let open = OpenFile::new(&self.path)?;
         *self.lock() = open;
         Ok(())
     }
 
     fn write(&self, line: &[u8]) -> io::Result<usize> {
         let mut open = self.lock();
-        if identity(fs::metadata(&self.path)).ok() != Some(open.id) {
-            match Open::at(&self.path) {
+        if file_id(fs::metadata(&self.path)).ok() != Some(open.id) {
+            match OpenFile::new(&self.path) {
                 Ok(new) => *open = new,
                 // Keep writing to the old file. Report on stderr, because the logger cannot be re-entered.
-                Err(error) if !std::mem::replace(&mut open.is_lost, true) => tell(&format!(
-                    "{} cannot be made anew ({error}): the log goes on in the file that had this name",
-                    self.path.display()
-                )),
+                Err(error) if !std::mem::replace(&mut open.reopen_failed, true) => {
+                    print_error(&format!(
+                        "Failed to recreate log file {} ({error}); still writing to the rotated file",
+                        self.path.display()
+                    ))
+                }
                 Err(_) => {}
             }
         }
         open.file.write(line)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Open> {
+    fn lock(&self) -> MutexGuard<'_, OpenFile> {
         // The file remains usable after a writer panics.
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Open {
-    fn at(path: &Path) -> io::Result<Self> {
+impl OpenFile {
+    fn new(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
-        Ok(Open {
-            id: identity(file.metadata())?,
+        Ok(OpenFile {
+            id: file_id(file.metadata())?,
             file,
-            is_lost: false,
+            reopen_failed: false,
         })
     }
 }
 
-fn identity(found: io::Result<fs::Metadata>) -> io::Result<(u64, u64)> {
-    found.map(|found| (found.dev(), found.ino()))
+fn file_id(metadata: io::Result<fs::Metadata>) -> io::Result<(u64, u64)> {
+    metadata.map(|metadata| (metadata.dev(), metadata.ino()))
 }
 
 impl<'a> MakeWriter<'a> for Sink {
@@ -184,24 +186,24 @@ impl<'a> MakeWriter<'a> for Sink {
 
 /// Escapes control characters so that untrusted input cannot forge log lines. Returns `None` if there are none.
 /// Terminal escape sequences have already been sanitized.
-fn unbroken(line: &[u8]) -> Option<Vec<u8>> {
-    let breaks = |byte: &u8| byte.is_ascii_control() && !b"\t\x1b".contains(byte);
+fn escaped(line: &[u8]) -> Option<Vec<u8>> {
+    let needs_escape = |byte: &u8| byte.is_ascii_control() && !b"\t\x1b".contains(byte);
     let text = line.strip_suffix(b"\n").unwrap_or(line);
-    text.iter().any(breaks).then(|| {
-        let mut unbroken = Vec::with_capacity(line.len() + 16);
+    text.iter().any(needs_escape).then(|| {
+        let mut escaped = Vec::with_capacity(line.len() + 16);
         for byte in text {
-            match breaks(byte) {
-                true => unbroken.extend(byte.escape_ascii()),
-                false => unbroken.push(*byte),
+            match needs_escape(byte) {
+                true => escaped.extend(byte.escape_ascii()),
+                false => escaped.push(*byte),
             }
         }
-        unbroken.extend_from_slice(&line[text.len()..]);
-        unbroken
+        escaped.extend_from_slice(&line[text.len()..]);
+        escaped
     })
 }
 
 impl Line<'_> {
-    fn pass_on(&mut self, line: &[u8]) -> io::Result<usize> {
+    fn write_raw(&mut self, line: &[u8]) -> io::Result<usize> {
         match self {
             Line::Stdout(stdout) => stdout.write(line),
             Line::File(file) => file.write(line),
@@ -217,15 +219,15 @@ enum Line<'a> {
 
 impl Write for Line<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if let Some(unbroken) = unbroken(line) {
+        if let Some(escaped) = escaped(line) {
             // Use a single write so that lines from other threads do not interleave.
-            let written = self.pass_on(&unbroken)?;
-            return match written == unbroken.len() {
+            let written = self.write_raw(&escaped)?;
+            return match written == escaped.len() {
                 true => Ok(line.len()),
                 false => Err(io::ErrorKind::WriteZero.into()),
             };
         }
-        self.pass_on(line)
+        self.write_raw(line)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -238,14 +240,14 @@ impl Write for Line<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::unbroken;
+    use super::escaped;
 
     #[test]
-    fn nothing_ends_a_line_early() {
-        assert_eq!(unbroken(b"INFO a \x1b[1mword\t\xc3\xa4\n"), None);
-        let made = unbroken(b"INFO a\r\nINFO b\0\x7f\n");
+    fn escapes_control_characters() {
+        assert_eq!(escaped(b"INFO a \x1b[1mword\t\xc3\xa4\n"), None);
+        let output = escaped(b"INFO a\r\nINFO b\0\x7f\n");
         assert_eq!(
-            made.as_deref(),
+            output.as_deref(),
             Some(&b"INFO a\\r\\nINFO b\\x00\\x7f\n"[..])
         );
     }

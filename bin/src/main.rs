@@ -30,14 +30,14 @@ use std::sync::Arc;
 use almandine_catalog::params::Params;
 use almandine_engine::acl;
 use almandine_engine::commands::table;
-use almandine_engine::node::{Node, Origin};
+use almandine_engine::node::{Node, ProcessContext};
 use almandine_engine::process::memory::Counting;
 use almandine_engine::process::open_files;
 use almandine_node::actors::config::membership::Membership;
 use tracing::{error, warn};
 
-use crate::cli::{InfoText, Start};
-use crate::daemon::{Daemon, Side};
+use crate::cli::{EarlyExit, StartupConfig};
+use crate::daemon::{Daemon, Fork};
 use crate::logging::Log;
 use crate::pid_file::PidFile;
 use crate::supervisor::Supervisor;
@@ -57,104 +57,99 @@ fn main() -> ExitCode {
         if args.next_if(|word| word == drill::NODE).is_none() {
             return drill::run(args);
         }
-        drill::end_with_drill();
+        drill::exit_with_parent();
     } else if args.next_if(|word| word == dev::NAME).is_some() {
         return dev::run(args);
     } else if let Some(name) = args.next_if(|word| manual::NAMES.iter().any(|name| word == name)) {
         return manual::print(&name, args);
     }
-    match cli::start(args, environment) {
+    match cli::parse(args, environment) {
         Ok(start) => run(start),
-        Err(InfoText::Usage(error)) => error.exit(),
-        Err(InfoText::Configuration(error)) => refuse(&error),
+        Err(EarlyExit::Usage(error)) => error.exit(),
+        Err(EarlyExit::Configuration(error)) => fail(&error),
     }
 }
 
-fn run(start: Start) -> ExitCode {
-    let Start {
+fn run(start: StartupConfig) -> ExitCode {
+    let StartupConfig {
         mut params,
         renames,
         accounts,
-        notes,
+        warnings,
         config_file,
     } = start;
-    let is_in_time = table::rename(&renames);
-    assert!(is_in_time, "no command is looked up before it has its name");
-    let (supervisor, unheard) = Supervisor::find(params.supervised);
-    let daemon = match go_to_background(&mut params, &supervisor) {
+    let renamed = table::rename(&renames);
+    assert!(renamed, "renames must precede the first lookup");
+    let (supervisor, supervisor_warning) = Supervisor::detect(params.supervised);
+    let daemon = match maybe_daemonize(&mut params, &supervisor) {
         Ok(daemon) => daemon,
         Err(code) => return code,
     };
     if let Err(error) = std::env::set_current_dir(&params.dir) {
-        return refuse(&format!("Can't chdir to '{}': {error}", params.dir));
+        return fail(&format!("Can't chdir to '{}': {error}", params.dir));
     }
-    let (users, note) = match acl::file::begin(&params, table::index(), &accounts) {
-        Ok(begun) => begun,
-        Err(reason) => return refuse(&reason),
+    let (users, warning) = match acl::file::load_at_startup(&params, table::index(), &accounts) {
+        Ok(loaded) => loaded,
+        Err(reason) => return fail(&reason),
     };
     let log = match Log::start(&params) {
         Ok(log) => log,
         Err(error) => {
-            return refuse(&format!(
+            return fail(&format!(
                 "Can't open the log file '{}': {error}",
                 params.logfile
             ));
         }
     };
     log_panics();
-    let is_seen = log.is_on_terminal();
-    for note in notes.into_iter().chain(unheard).chain(note) {
-        warn!("{note}");
+    let logs_to_terminal = log.is_on_terminal();
+    let warnings = warnings.into_iter().chain(supervisor_warning);
+    for warning in warnings.chain(warning) {
+        warn!("{warning}");
     }
-    let fitted = open_files::fit(&mut params);
-    fitted.iter().flatten().for_each(|note| warn!("{note}"));
-    if let Err(reason) = fitted {
+    let fatal = |reason: &str, code| {
         error!("{reason}");
-        return match is_seen {
-            true => ExitCode::FAILURE,
-            false => refuse(&reason),
-        };
+        if !logs_to_terminal {
+            print_error(reason);
+        }
+        code
+    };
+    match open_files::fit_maxclients(&mut params) {
+        Ok(None) => {}
+        Ok(Some(warning)) => warn!("{warning}"),
+        Err(reason) => return fatal(&reason, ExitCode::FAILURE),
     }
-    allocator::set_up(params.disable_thp);
+    allocator::configure(params.disable_thp);
     let pid_file = Rc::new(PidFile::new(&params.pidfile));
-    let (levels, signals) = (log.clone(), log);
-    let origin = Origin {
+    let (level_log, signal_log) = (log.clone(), log);
+    let origin = ProcessContext {
         config_file,
-        set_log_level: Box::new(move |level| levels.set_level(level)),
-        tell_stage: Box::new(move |stage| supervisor.tell(stage)),
+        set_log_level: Box::new(move |level| level_log.set_level(level)),
+        report_stage: Box::new(move |stage| supervisor.notify(stage)),
         allocator: allocator::mimalloc(),
     };
-    let seed = draw_seeds();
-    let ended = Membership::open(&params, seed).and_then(|membership| {
-        let node = node_of(params, seed, membership.as_ref());
-        let node = Arc::new(node.with_origin(origin).with_users(users));
-        serve(node, membership, signals, (&pid_file, daemon))
+    let seed = init_seeds();
+    let result = Membership::open(&params, seed).and_then(|membership| {
+        let node = build_node(params, seed, membership.as_ref());
+        let node = Arc::new(node.with_process(origin).with_users(users));
+        serve(node, membership, signal_log, (&pid_file, daemon))
     });
-    match ended {
-        Ok(code) => code,
-        Err(reason) => {
-            error!("{reason}");
-            if !is_seen {
-                tell(&reason);
-            }
-            ExitCode::from(CANNOT_SERVE)
-        }
-    }
+    result.unwrap_or_else(|reason| fatal(&reason, ExitCode::from(CANNOT_SERVE)))
 }
 
 /// Seeds table hashing, and returns the seed of everything else that is random.
-fn draw_seeds() -> u64 {
+fn init_seeds() -> u64 {
     // SipHash under a key from the operating system: no output reveals another.
     let random = RandomState::new();
     almandine_storage::table::seed_hashing([random.hash_one(1), random.hash_one(2)]);
     random.hash_one(0)
 }
 
-fn node_of(params: Params, seed: u64, membership: Option<&Membership>) -> Node {
-    let place = membership.map(|known| (known.cluster_view(&params), known.is_new()));
+fn build_node(params: Params, seed: u64, membership: Option<&Membership>) -> Node {
+    let cluster_state = membership.map(|member| (member.cluster_view(&params), member.is_new()));
     let is_in_group = params.is_in_group();
     let node = Node::new(params, table::index(), seed);
-    match place {
+    match cluster_state {
         Some((cluster_view, is_new)) if is_in_group => node.in_group(cluster_view, is_new),
         Some((cluster_view, is_new)) => node.in_cluster(cluster_view, is_new),
         None => node,
@@ -162,46 +157,44 @@ fn node_of(params: Params, seed: u64, membership: Option<&Membership>) -> Node {
 }
 
 /// Daemonizes if `daemonize` is set and there is no supervisor. `Err` holds the code that this process must exit with.
-fn go_to_background(
+fn maybe_daemonize(
     params: &mut Params,
     supervisor: &Supervisor,
 ) -> Result<Option<Daemon>, ExitCode> {
-    if !params.daemonize || supervisor.is_there() {
+    if !params.daemonize || supervisor.is_present() {
         return Ok(None);
     }
     if params.logfile.is_empty() {
-        tell("Nothing is logged: a node in the background needs a logfile");
+        print_error("Logs will be discarded: daemonize is enabled but logfile is not set");
     }
     match daemon::detach() {
-        Ok(Side::Parent(code)) => Err(code),
-        Ok(Side::Child(daemon)) => {
+        Ok(Fork::Parent(code)) => Err(code),
+        Ok(Fork::Child(daemon)) => {
             if params.pidfile.is_empty() {
                 daemon::PID_FILE.clone_into(&mut params.pidfile);
             }
             Ok(Some(daemon))
         }
-        Err(error) => Err(refuse(&format!(
-            "The node cannot go to the background: {error}"
-        ))),
+        Err(error) => Err(fail(&format!("Failed to daemonize: {error}"))),
     }
 }
 
 fn serve(
     node: Arc<Node>,
     membership: Option<Membership>,
-    signals: Log,
+    log: Log,
     (pid_file, daemon): (&Rc<PidFile>, Option<Daemon>),
 ) -> Result<ExitCode, String> {
-    let (written, known) = (pid_file.clone(), node.clone());
+    let (pid_writer, signal_node) = (pid_file.clone(), node.clone());
     almandine_node::run(node, membership, move || {
-        written.write();
+        pid_writer.write();
         daemon.into_iter().for_each(Daemon::release_parent);
-        let caught = signals::caught(signals, known);
+        let handler = signals::incoming(log, signal_node);
         async move {
-            match caught {
-                Ok(caught) => caught.await,
+            match handler {
+                Ok(handler) => handler.await,
                 Err(error) => {
-                    error!(%error, "signals cannot be caught: the system's defaults end the node");
+                    error!(%error, "Failed to install signal handlers; SIGTERM and SIGINT will kill the node without a clean shutdown");
                     std::future::pending().await
                 }
             }
@@ -211,9 +204,9 @@ fn serve(
 
 /// Installs a hook that logs panics in addition to printing them to stderr.
 fn log_panics() {
-    let tell = panic::take_hook();
+    let default_hook = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
-        let place = panic.location().map(ToString::to_string);
+        let location = panic.location().map(ToString::to_string);
         let payload = panic.payload();
         let reason = match (
             payload.downcast_ref::<&str>(),
@@ -223,21 +216,18 @@ fn log_panics() {
             (_, Some(reason)) => reason.as_str(),
             _ => "no reason given",
         };
-        error!("panicked at {}: {reason}", place.unwrap_or_default());
-        tell(panic);
+        error!("panicked at {}: {reason}", location.unwrap_or_default());
+        default_hook(panic);
     }));
 }
 
 /// Prints `reason` to stderr and returns exit code 1.
-fn refuse(reason: &str) -> ExitCode {
-    tell(reason);
+fn fail(reason: &str) -> ExitCode {
+    print_error(reason);
     ExitCode::FAILURE
 }
 
-#[expect(
-    clippy::print_stderr,
-    reason = "a person reads this who may not see the log"
-)]
-fn tell(reason: &str) {
+#[expect(clippy::print_stderr, reason = "the operator may not see the log")]
+fn print_error(reason: &str) {
     eprintln!("{reason}");
 }

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{Arg, Command, value_parser};
 use clap_complete::Shell;
 
-use crate::{cli, tell};
+use crate::{cli, print_error};
 
 /// The subcommand names.
 pub(crate) const NAMES: [&str; 2] = ["man", "completions"];
@@ -17,18 +17,18 @@ pub(crate) fn print(name: &OsString, args: impl Iterator<Item = OsString>) -> Ex
     let mut text = Vec::new();
     let written = if name == NAMES[0] {
         Command::new("almandine man")
-            .about("Prints the manual page in roff.")
+            .about("Print the manual page in roff format.")
             .get_matches_from(std::iter::once(name.clone()).chain(args));
         clap_mangen::Man::new(cli::command()).render(&mut text)
     } else {
         let shell = Arg::new("SHELL")
             .required(true)
             .value_parser(value_parser!(Shell));
-        let asked = Command::new("almandine completions")
-            .about("Prints what a shell needs to complete the flags of `almandine`.")
+        let matches = Command::new("almandine completions")
+            .about("Print a shell completion script.")
             .arg(shell)
             .get_matches_from(std::iter::once(name.clone()).chain(args));
-        if let Some(shell) = asked.get_one::<Shell>("SHELL") {
+        if let Some(shell) = matches.get_one::<Shell>("SHELL") {
             clap_complete::generate(*shell, &mut cli::command(), "almandine", &mut text);
         }
         Ok(())
@@ -36,7 +36,7 @@ pub(crate) fn print(name: &OsString, args: impl Iterator<Item = OsString>) -> Ex
     match written.and_then(|()| io::stdout().write_all(&text)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tell(&format!("The text cannot be written: {error}"));
+            print_error(&format!("Failed to write to standard output: {error}"));
             ExitCode::FAILURE
         }
     }

@@ -6,7 +6,7 @@ use std::{io, process, thread};
 
 use almandine_catalog::params::{Params, ShutdownOptions};
 use almandine_engine::node::Node;
-use almandine_engine::node::orders::{Ending, Order, Shutdown};
+use almandine_engine::node::effects::{Effect, Shutdown, ShutdownParams};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info};
@@ -14,41 +14,46 @@ use tracing::{error, info};
 use crate::logging::Log;
 
 /// Exit code after a SIGINT during shutdown.
-const IMPATIENT: i32 = 130;
+const INTERRUPTED: i32 = 130;
 
 /// Registers the signals and returns the future that handles them. Must be called on the control thread.
 ///
 /// # Errors
 /// Fails if a handler cannot be registered.
-pub(crate) fn caught(log: Log, node: Arc<Node>) -> io::Result<impl Future<Output = ()>> {
+pub(crate) fn incoming(log: Log, node: Arc<Node>) -> io::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hang_up = signal(SignalKind::hangup())?;
-    let keeper = node.clone();
+    let sighup_node = node.clone();
     actix_rt::spawn(async move {
         while hang_up.recv().await.is_some() {
             log.reopen();
-            keeper.orders.give(Order::ReloadCertificates);
+            sighup_node.effects.emit(Effect::ReloadCertificates);
         }
     });
     Ok(async move {
         loop {
-            let caught = either(&mut terminate, &mut interrupt).await;
-            match caught {
-                ExitSignal::Interrupt if node.is_ending() => {
-                    error!("Received SIGINT while ending: exiting now, what is not saved is lost");
-                    process::exit(IMPATIENT);
+            let incoming = next_exit_signal(&mut terminate, &mut interrupt).await;
+            match incoming {
+                ExitSignal::Interrupt if node.is_shutting_down() => {
+                    error!(
+                        "Received SIGINT during shutdown; exiting immediately and discarding unsaved data"
+                    );
+                    process::exit(INTERRUPTED);
                 }
                 // Supervisors may repeat SIGTERM, which must not cause data loss.
-                ExitSignal::Terminate if node.is_ending() => {
-                    info!("Received SIGTERM: the node is ending already; SIGINT ends it at once");
+                ExitSignal::Terminate if node.is_shutting_down() => {
+                    info!("Received SIGTERM during shutdown; send SIGINT to exit immediately");
                     continue;
                 }
                 _ => {}
             }
-            info!("Received {} scheduling shutdown...", caught.name());
-            let how = caught.options(&node.params());
-            if !node.end(Shutdown::Begin(Ending { how, client: None })) {
+            info!("Received {} scheduling shutdown...", incoming.name());
+            let options = incoming.options(&node.params());
+            if !node.request_shutdown(Shutdown::Start(ShutdownParams {
+                options,
+                client: None,
+            })) {
                 process::exit(0);
             }
         }
@@ -59,15 +64,15 @@ pub(crate) fn caught(log: Log, node: Arc<Node>) -> io::Result<impl Future<Output
 ///
 /// # Errors
 /// Fails if a handler cannot be registered.
-pub(crate) fn on_end(then: impl FnOnce() + Send + 'static) -> io::Result<()> {
+pub(crate) fn on_exit_signal(callback: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_io().build()?;
     let entered = runtime.enter();
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     drop(entered);
     thread::spawn(move || {
-        runtime.block_on(either(&mut terminate, &mut interrupt));
-        then();
+        runtime.block_on(next_exit_signal(&mut terminate, &mut interrupt));
+        callback();
     });
     Ok(())
 }
@@ -95,7 +100,7 @@ impl ExitSignal {
     }
 }
 
-async fn either(terminate: &mut Signal, interrupt: &mut Signal) -> ExitSignal {
+async fn next_exit_signal(terminate: &mut Signal, interrupt: &mut Signal) -> ExitSignal {
     tokio::select! {
         _ = terminate.recv() => ExitSignal::Terminate,
         _ = interrupt.recv() => ExitSignal::Interrupt,

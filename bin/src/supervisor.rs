@@ -1,8 +1,5 @@
 //! Status notifications for the service manager: datagrams for systemd, SIGSTOP for Upstart.
-#![expect(
-    unsafe_code,
-    reason = "a process stops itself by a call of the system that has no form in std"
-)]
+#![expect(unsafe_code, reason = "std has no API for raising SIGSTOP")]
 
 use std::env;
 use std::io;
@@ -19,15 +16,15 @@ use tracing::warn;
 const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 /// Environment variable set by Upstart.
 const UPSTART_JOB: &str = "UPSTART_JOB";
-/// Timeout extension requested from systemd. It is renewed well before it expires; see [`Stage::REPEAT`].
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Timeout extension requested from systemd. It is renewed well before it expires; see [`Stage::REPORT_INTERVAL`].
+const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 
-const _: () = assert!(PATIENCE.as_secs() > 2 * Stage::REPEAT.as_secs());
+const _: () = assert!(TIMEOUT_EXTENSION.as_secs() > 2 * Stage::REPORT_INTERVAL.as_secs());
 
 /// The service manager that started this process.
 #[derive(Debug)]
 pub(crate) enum Supervisor {
-    Nobody,
+    Unsupervised,
     /// systemd, notified at this address.
     Systemd(UnixDatagram, SocketAddr),
     /// Upstart, which treats SIGSTOP as the readiness signal.
@@ -36,7 +33,7 @@ pub(crate) enum Supervisor {
 
 impl Supervisor {
     /// Detects the supervisor from `setting` and the environment. Also returns a warning if it is unreachable.
-    pub(crate) fn find(setting: Supervised) -> (Self, Option<String>) {
+    pub(crate) fn detect(setting: Supervised) -> (Self, Option<String>) {
         let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
         match setting {
             Supervised::Auto | Supervised::Upstart if is_set(UPSTART_JOB) => {
@@ -45,29 +42,34 @@ impl Supervisor {
             Supervised::Auto | Supervised::Systemd if is_set(NOTIFY_SOCKET) => match socket() {
                 Ok((socket, address)) => (Supervisor::Systemd(socket, address), None),
                 Err(error) => {
-                    let note =
-                        format!("systemd cannot be told of the node by {NOTIFY_SOCKET}: {error}");
-                    (Supervisor::Nobody, Some(note))
+                    let warning = format!("Cannot notify systemd through {NOTIFY_SOCKET}: {error}");
+                    (Supervisor::Unsupervised, Some(warning))
                 }
             },
-            Supervised::No | Supervised::Auto => (Supervisor::Nobody, None),
-            Supervised::Upstart => (Supervisor::Nobody, Some(unnamed("upstart", UPSTART_JOB))),
-            Supervised::Systemd => (Supervisor::Nobody, Some(unnamed("systemd", NOTIFY_SOCKET))),
+            Supervised::No | Supervised::Auto => (Supervisor::Unsupervised, None),
+            Supervised::Upstart => (
+                Supervisor::Unsupervised,
+                Some(missing_variable_warning("upstart", UPSTART_JOB)),
+            ),
+            Supervised::Systemd => (
+                Supervisor::Unsupervised,
+                Some(missing_variable_warning("systemd", NOTIFY_SOCKET)),
+            ),
         }
     }
 
     /// Returns whether the process is supervised, in which case it stays in the foreground.
-    pub(crate) fn is_there(&self) -> bool {
-        !matches!(self, Supervisor::Nobody)
+    pub(crate) fn is_present(&self) -> bool {
+        !matches!(self, Supervisor::Unsupervised)
     }
 
     /// Reports the current lifecycle stage. A stage may be reported repeatedly.
-    pub(crate) fn tell(&self, stage: Stage) {
+    pub(crate) fn notify(&self, stage: Stage) {
         match self {
-            Supervisor::Nobody => {}
+            Supervisor::Unsupervised => {}
             Supervisor::Systemd(socket, address) => {
                 if let Err(error) = socket.send_to_addr(message(stage).as_bytes(), address) {
-                    warn!(%error, "systemd cannot be told of the node: it may end it after a timeout");
+                    warn!(%error, "Failed to notify systemd, which may kill the node after its timeout");
                 }
             }
             Supervisor::Upstart if stage == Stage::Ready => {
@@ -79,7 +81,7 @@ impl Supervisor {
     }
 }
 
-fn unnamed(supervisor: &str, variable: &str) -> String {
+fn missing_variable_warning(supervisor: &str, variable: &str) -> String {
     format!("'supervised' has no effect: {supervisor} has not set {variable}")
 }
 
@@ -97,11 +99,11 @@ fn socket() -> io::Result<(UnixDatagram, SocketAddr)> {
 
 /// Formats an `sd_notify` message.
 fn message(stage: Stage) -> String {
-    let longer = format!("EXTEND_TIMEOUT_USEC={}", PATIENCE.as_micros());
+    let extend_timeout = format!("EXTEND_TIMEOUT_USEC={}", TIMEOUT_EXTENSION.as_micros());
     match stage {
-        Stage::Loading => format!("STATUS=Loading the data from disk\n{longer}"),
+        Stage::Loading => format!("STATUS=Loading the data from disk\n{extend_timeout}"),
         Stage::Ready => "READY=1\nSTATUS=Ready to accept connections".to_owned(),
-        Stage::Ending => format!("STOPPING=1\nSTATUS=Saving and ending\n{longer}"),
+        Stage::ShuttingDown => format!("STOPPING=1\nSTATUS=Shutting down\n{extend_timeout}"),
     }
 }
 
@@ -110,9 +112,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn systemd_reads_one_assignment_a_line() {
+    fn messages_have_one_assignment_per_line() {
         assert!(message(Stage::Ready).starts_with("READY=1\n"));
-        for stage in [Stage::Loading, Stage::Ready, Stage::Ending] {
+        for stage in [Stage::Loading, Stage::Ready, Stage::ShuttingDown] {
             let text = message(stage);
             assert!(text.lines().all(|line| line.contains('=')), "{text}");
             assert_eq!(

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::failover::{Own, Position};
+use crate::failover::{DataState, Position};
 use crate::history::{History, Id};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::switches::{Rule, is_off};
@@ -34,7 +34,7 @@ pub struct Lineage {
     /// [`Shard::revision`], which every promotion raises. Slot migrations raise only the epoch.
     pub revision: u64,
     /// A replication ID in the history of the data files.
-    pub stream: Id,
+    pub replid: Id,
 }
 
 /// How much of its data a node has in memory.
@@ -86,11 +86,12 @@ impl Dataset {
         &mut self,
         myself: NodeId,
         topology: &Topology,
-        seen: Observation<'_>,
-    ) -> (Own, Option<Lineage>) {
+        observed: Observation<'_>,
+    ) -> (DataState, Option<Lineage>) {
         let id = topology.member(myself).map(|member| member.shard);
         let shard = id.and_then(|id| Some((id, topology.shards().get(&id)?)));
-        let is_active = seen.activity != Activity::Idle && seen.contents == Contents::Complete;
+        let is_active =
+            observed.activity != Activity::Idle && observed.contents == Contents::Complete;
         let lineage = shard.filter(|_| is_active).map(|(id, shard)| Lineage {
             cluster: topology.cluster,
             shard: id,
@@ -98,49 +99,51 @@ impl Dataset {
             epoch: shard.epoch,
             revision: shard.revision,
             // The current ID may not have reached the AOF manifest yet.
-            stream: (seen.history.previous()).map_or(seen.history.id(), |(id, _)| id),
+            replid: (observed.history.previous()).map_or(observed.history.id(), |(id, _)| id),
         });
         let changed = lineage.filter(|&lineage| self.provenance != Provenance::Synced(lineage));
         if let Some(lineage) = changed {
             self.provenance = Provenance::Synced(lineage);
         }
         let (position, is_valid) = match shard {
-            Some((id, shard)) => self.judge(myself, (topology.cluster, id), shard, seen),
+            Some((id, shard)) => {
+                self.position_in_shard(myself, (topology.cluster, id), shard, observed)
+            }
             None => (Position::default(), true),
         };
         // A node that has just joined a shard still sees its previous one, while the Raft leader already sees it as a replica.
-        let is_placed =
+        let is_assigned =
             topology.members().len() > 1 && shard.is_some_and(|(_, shard)| !shard.slots.is_empty());
-        let own = Own {
+        let state = DataState {
             position,
-            is_linked: seen.activity == Activity::Replicating,
-            is_whole: seen.contents == Contents::Complete
+            is_linked: observed.activity == Activity::Replicating,
+            is_complete: observed.contents == Contents::Complete
                 && (is_valid || is_off(Rule::ReplicasSyncFirst)),
-            priority: if is_placed { seen.priority } else { 0 },
+            priority: if is_assigned { observed.priority } else { 0 },
         };
-        (own, changed)
+        (state, changed)
     }
 
     /// Returns the node's position in this shard, and whether its data is known to belong there.
-    fn judge(
+    fn position_in_shard(
         &self,
         myself: NodeId,
-        place: (ClusterId, ShardId),
+        shard_key: (ClusterId, ShardId),
         shard: &Shard,
-        seen: Observation<'_>,
+        observed: Observation<'_>,
     ) -> (Position, bool) {
         let at = |term| Position {
             term,
-            offset: seen.offset,
+            offset: observed.offset,
         };
         let is_primary = shard.primary == myself;
         match self.provenance {
-            _ if seen.contents == Contents::Flushed => (Position::default(), false),
+            _ if observed.contents == Contents::Flushed => (Position::default(), false),
             Provenance::Unrecorded => (at(0), true),
-            Provenance::Synced(lineage) if (lineage.cluster, lineage.shard) == place => {
+            Provenance::Synced(lineage) if (lineage.cluster, lineage.shard) == shard_key => {
                 let is_same_primary =
                     (lineage.primary, lineage.revision) == (shard.primary, shard.revision);
-                match (seen.history.has(lineage.stream), is_same_primary) {
+                match (observed.history.has(lineage.replid), is_same_primary) {
                     (false, _) => (at(0), false),
                     (true, true) => (at(shard.epoch), true),
                     (true, false) => (at(lineage.epoch), true),
@@ -180,7 +183,7 @@ impl Divergence {
 mod tests {
     use super::*;
     use crate::failover::TwoNodePolicy;
-    use crate::failover::tests::plan::{Plan, found, node, shard};
+    use crate::failover::tests::plan::{Plan, build_topology, node, shard};
     use crate::topology::Change;
 
     /// Node 0 is the primary of nodes 1 and 2; node 3 is the primary of another shard.
@@ -190,25 +193,30 @@ mod tests {
             witnesses: 0,
             policy: TwoNodePolicy::Consistent,
         };
-        found(&plan).0
+        build_topology(&plan).0
     }
 
     /// Returns the state that node 1 reports.
-    fn report(dataset: &mut Dataset, topology: &Topology, activity: Activity, id: u64) -> Own {
-        let seen = Observation {
+    fn report(
+        dataset: &mut Dataset,
+        topology: &Topology,
+        activity: Activity,
+        id: u64,
+    ) -> DataState {
+        let observed = Observation {
             contents: Contents::Complete,
             activity,
             history: &History::new(Id::new(id)),
             offset: 500,
             priority: 100,
         };
-        dataset.observe(node(1), topology, seen).0
+        dataset.observe(node(1), topology, observed).0
     }
 
     fn synced(topology: &Topology) -> Dataset {
         let mut dataset = Dataset::new(Provenance::Unsynced);
-        assert!(!report(&mut dataset, topology, Activity::Idle, 1).is_whole);
-        assert!(report(&mut dataset, topology, Activity::Replicating, 1).is_whole);
+        assert!(!report(&mut dataset, topology, Activity::Idle, 1).is_complete);
+        assert!(report(&mut dataset, topology, Activity::Replicating, 1).is_complete);
         dataset
     }
 
@@ -219,14 +227,14 @@ mod tests {
         let bump = Change::BumpEpoch { node: node(0) };
         topology.apply(&bump).expect("a new epoch");
         let epoch = topology.shards()[&shard(0)].epoch;
-        let own = report(&mut dataset, &topology, Activity::Idle, 1);
-        assert_eq!(own.position.term, epoch);
+        let state = report(&mut dataset, &topology, Activity::Idle, 1);
+        assert_eq!(state.position.term, epoch);
         for candidate in [node(2), node(0)] {
             let epoch = topology.shards()[&shard(0)].epoch;
             let promotion = Change::forced(shard(0), epoch, candidate, false);
             topology.apply(&promotion).expect("a promotion");
-            let own = report(&mut dataset, &topology, Activity::Idle, 1);
-            assert!(own.position.term < topology.shards()[&shard(0)].epoch);
+            let state = report(&mut dataset, &topology, Activity::Idle, 1);
+            assert!(state.position.term < topology.shards()[&shard(0)].epoch);
         }
     }
 
@@ -234,11 +242,14 @@ mod tests {
     fn a_sync_does_not_count_for_other_files_or_another_shard() {
         let mut topology = topology();
         let mut dataset = synced(&topology);
-        assert!(!report(&mut dataset, &topology, Activity::Idle, 2).is_whole);
+        assert!(!report(&mut dataset, &topology, Activity::Idle, 2).is_complete);
         let (node, primary) = (node(1), node(3));
         let moved = topology.apply(&Change::Replicate { node, primary });
         moved.expect("another shard");
-        let own = report(&mut dataset, &topology, Activity::Idle, 1);
-        assert_eq!((own.is_whole, own.position), (false, Position::default()));
+        let state = report(&mut dataset, &topology, Activity::Idle, 1);
+        assert_eq!(
+            (state.is_complete, state.position),
+            (false, Position::default())
+        );
     }
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::adoption::AdoptedConfig;
 use crate::failover;
 use crate::id::{ClusterId, NodeId};
-use crate::raft::state::{JoinRequest, Request, Unreadable, decode, encode};
+use crate::raft::state::{DecodeError, JoinRequest, Request, decode, encode};
 use crate::record::{Generation, Joining};
 use crate::topology::{Address, RaftId, Topology};
 
@@ -36,7 +36,7 @@ pub enum Body {
     /// that newer generation of its cluster.
     Join {
         applicant: JoinRequest,
-        line: Option<Generation>,
+        target_generation: Option<Generation>,
     },
     /// The receiver was admitted with this Raft ID. `join` identifies its request.
     Accepted {
@@ -45,11 +45,13 @@ pub enum Body {
     },
     /// The sender has left or joined another cluster. A cluster that admitted it by request `join` or an earlier one
     /// must remove it.
-    Elsewhere {
+    #[serde(rename = "Elsewhere")]
+    JoinWithdrawn {
         join: u64,
     },
     /// The sender has had no Raft leader for a while and checks whether it is still a member.
-    Lost {
+    #[serde(rename = "Lost")]
+    MembershipQuery {
         raft_id: RaftId,
     },
     /// The receiver is no longer a member.
@@ -57,13 +59,16 @@ pub enum Body {
         raft_id: RaftId,
     },
     /// The sender's generation is newer than the receiver's, or the receiver has not joined it yet.
-    Call,
+    #[serde(rename = "Call")]
+    Rejoin,
     /// The receiver is not a member of the newer generation that it tried to join. `join` identifies its request.
-    Dismissed {
+    #[serde(rename = "Dismissed")]
+    RejoinRejected {
         join: u64,
     },
     /// A proposal forwarded to the Raft leader.
-    Ask(Request),
+    #[serde(rename = "Ask")]
+    Propose(Request),
     /// A protobuf-encoded Raft message.
     Raft(#[serde(with = "bytes")] Vec<u8>),
     /// Handled by [`crate::failover`].
@@ -73,15 +78,18 @@ pub enum Body {
     /// Bus addresses of connected peers that differ from those in the topology. Earlier releases cannot read this.
     Moved(Vec<(NodeId, SocketAddr)>),
     /// The sender's `nodes.conf` from the Redis cluster that is being adopted.
-    Legacy(Box<AdoptedConfig>),
+    #[serde(rename = "Legacy")]
+    Adoption(Box<AdoptedConfig>),
     /// The sender's Sentinel port, sent only if it has one. Earlier releases cannot read this.
     SentinelPort(u16),
     /// SENTINEL FAILOVER, forwarded to the group's primary.
-    Switch,
+    #[serde(rename = "Switch")]
+    SentinelFailover,
     /// A step of the FAILOVER handshake in a replication group.
-    Succeed {
+    #[serde(rename = "Succeed")]
+    Switchover {
         round: u64,
-        said: HandOverTerms,
+        step: SwitchoverStep,
     },
     /// Sent between nodes of a replication group that both have keys: the receiver may join if this history contains its own.
     Dataset {
@@ -114,7 +122,7 @@ pub enum Merge {
 
 /// The three-way handshake before a switchover, which keeps a stalled replica from acting on a withdrawn offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HandOverTerms {
+pub enum SwitchoverStep {
     /// The primary offers its role.
     Offered,
     /// The replica accepts.
@@ -126,12 +134,12 @@ pub enum HandOverTerms {
 /// A node's introduction to a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    pub standing: Standing,
+    pub summary: ClusterSummary,
     pub address: Address,
     /// The receiver's IP address as the sender sees it. This is how a node learns its own address.
-    pub you: Option<IpAddr>,
+    pub receiver_ip: Option<IpAddr>,
     /// Whether this is the reply to a `Hello`.
-    pub is_answer: bool,
+    pub is_reply: bool,
     /// The sender's replication group. `None` in cluster mode, and then omitted for compatibility with earlier
     /// releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -140,7 +148,7 @@ pub struct Hello {
 
 /// The properties of a cluster that determine which side of a MEET joins the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct ClusterSummary {
     pub members: u32,
     /// Whether it has slots or keys.
     pub holds_data: bool,
@@ -183,20 +191,20 @@ impl Body {
             | Body::Merge(_) => "meet",
             Body::Join { .. } => "join",
             Body::Accepted { .. } => "accepted",
-            Body::Elsewhere { .. } => "elsewhere",
-            Body::Lost { .. } => "lost",
+            Body::JoinWithdrawn { .. } => "elsewhere",
+            Body::MembershipQuery { .. } => "lost",
             Body::Removed { .. } => "removed",
-            Body::Ask(_) => "ask",
+            Body::Propose(_) => "ask",
             Body::Raft(_) => "raft",
-            Body::Dismissed { .. } => "dismissed",
-            Body::Call => "call",
+            Body::RejoinRejected { .. } => "dismissed",
+            Body::Rejoin => "call",
             Body::Failover(_) => "ping",
             Body::Publish(_) => "publish",
             Body::Moved(_) => "moved",
-            Body::Legacy(_) => "legacy",
+            Body::Adoption(_) => "legacy",
             Body::SentinelPort(_) => "sentinel",
-            Body::Switch => "switch",
-            Body::Succeed { .. } => "succeed",
+            Body::SentinelFailover => "switch",
+            Body::Switchover { .. } => "succeed",
         }
     }
 }
@@ -211,10 +219,10 @@ impl Frame {
     pub fn from_bytes(bytes: &[u8]) -> Result<Frame, String> {
         // serde reserves up to 1 MiB per list based on its declared length, so first check that the elements exist.
         let checked = decode::<IgnoredAny>(bytes).and_then(|_| decode(bytes));
-        let frame: Frame = checked.map_err(|Unreadable(reason)| reason)?;
+        let frame: Frame = checked.map_err(|DecodeError(reason)| reason)?;
         match frame.version {
             VERSION => Ok(frame),
-            other => Err(format!("a frame of version {other}")),
+            other => Err(format!("unsupported frame version {other}")),
         }
     }
 }

@@ -94,7 +94,7 @@ impl History {
     }
 
     /// Switches to a new ID at `offset`.
-    pub fn begin(&mut self, id: Id, offset: u64) {
+    pub fn start_term(&mut self, id: Id, offset: u64) {
         if id == self.id {
             return;
         }
@@ -110,7 +110,7 @@ impl History {
     }
 
     /// Formats all IDs with their end offsets for [`History::parse`]. The current term ends at `end`.
-    pub fn print(&self, end: u64) -> String {
+    pub fn encode(&self, end: u64) -> String {
         let words = self.terms(end).map(|(id, end)| format!("{id}:{end}"));
         words.collect::<Vec<_>>().join(",")
     }
@@ -119,12 +119,12 @@ impl History {
     ///
     /// # Errors
     /// The text is malformed, or lists more terms than a node keeps.
-    pub fn parse(printed: &str) -> Result<(History, u64), BadId> {
+    pub fn parse(text: &str) -> Result<(History, u64), BadId> {
         let term = |word: &str| {
             let (id, end) = word.split_once(':').ok_or(BadId)?;
             Ok((id.parse::<Id>()?, end.parse::<u64>().map_err(|_| BadId)?))
         };
-        let mut words = printed.split(',');
+        let mut words = text.split(',');
         let terms = words.by_ref().take(EARLIER_MAX + 1).map(term);
         let mut earlier = terms.collect::<Result<Vec<_>, BadId>>()?;
         let (id, end) = earlier
@@ -136,7 +136,7 @@ impl History {
 
     /// The last offset that this stream, which ends at `end`, shares with `other`, which ends at `other_end`. Returns `None` if
     /// they have no ID in common.
-    pub fn common(&self, end: u64, other: &History, other_end: u64) -> Option<u64> {
+    pub fn common_offset(&self, end: u64, other: &History, other_end: u64) -> Option<u64> {
         let shared = other.terms(other_end).filter_map(|(id, theirs)| {
             let (_, ours) = self.terms(end).rfind(|(own, _)| *own == id)?;
             Some(ours.min(theirs))
@@ -147,7 +147,7 @@ impl History {
     /// The newest ID of this stream, which ends at `end`, under which a primary with `other` continues it.
     pub fn resumable_id(&self, end: u64, other: &History) -> Option<Id> {
         let mut terms = self.terms(end).rev();
-        let found = terms.find(|&(id, ours)| ours >= end && other.allows(id, end));
+        let found = terms.find(|&(id, ours)| ours >= end && other.has_prefix(id, end));
         found.map(|(id, _)| id)
     }
 
@@ -170,7 +170,7 @@ impl History {
 
     /// Returns whether the stream of `id` up to `offset` is a prefix of this one. The caller must check `offset`
     /// against the current end.
-    pub fn allows(&self, id: Id, offset: u64) -> bool {
+    pub fn has_prefix(&self, id: Id, offset: u64) -> bool {
         let mut earlier = self.earlier.iter().rev();
         id == self.id || earlier.any(|(old, end)| *old == id && offset <= *end)
     }
@@ -194,37 +194,37 @@ mod tests {
     #[test]
     fn every_earlier_term_counts_up_to_its_end() {
         let mut history = History::new(Id::new(1));
-        history.begin(Id::new(2), 100);
-        history.begin(Id::new(3), 250);
+        history.start_term(Id::new(2), 100);
+        history.start_term(Id::new(3), 250);
         assert_eq!(history.previous(), Some((Id::new(2), 250)));
-        assert!(history.allows(Id::new(1), 100));
-        assert!(!history.allows(Id::new(1), 101));
-        assert!(history.allows(Id::new(2), 250));
-        assert!(!history.allows(Id::new(2), 251));
-        assert!(history.allows(Id::new(3), 9999));
-        assert!(!history.allows(Id::new(4), 0));
+        assert!(history.has_prefix(Id::new(1), 100));
+        assert!(!history.has_prefix(Id::new(1), 101));
+        assert!(history.has_prefix(Id::new(2), 250));
+        assert!(!history.has_prefix(Id::new(2), 251));
+        assert!(history.has_prefix(Id::new(3), 9999));
+        assert!(!history.has_prefix(Id::new(4), 0));
     }
 
     #[test]
-    fn two_streams_find_where_they_parted() {
-        let mut stays = History::new(Id::new(1));
-        let mut deposed = stays.clone();
+    fn finds_divergence_point() {
+        let mut promoted = History::new(Id::new(1));
+        let mut demoted = promoted.clone();
         // The old primary continued alone up to 900, then restarted with a new ID.
-        stays.begin(Id::new(2), 800);
-        deposed.begin(Id::new(3), 900);
-        assert_eq!(stays.common(1500, &deposed, 950), Some(800));
-        assert_eq!(deposed.common(950, &stays, 1500), Some(800));
-        assert_eq!(stays.common(1500, &stays, 1000), Some(1000));
-        let stranger = History::new(Id::new(7));
-        assert_eq!(stays.common(1500, &stranger, 10), None);
-        assert_eq!(History::parse(&stays.print(1500)), Ok((stays, 1500)));
+        promoted.start_term(Id::new(2), 800);
+        demoted.start_term(Id::new(3), 900);
+        assert_eq!(promoted.common_offset(1500, &demoted, 950), Some(800));
+        assert_eq!(demoted.common_offset(950, &promoted, 1500), Some(800));
+        assert_eq!(promoted.common_offset(1500, &promoted, 1000), Some(1000));
+        let unrelated = History::new(Id::new(7));
+        assert_eq!(promoted.common_offset(1500, &unrelated, 10), None);
+        assert_eq!(History::parse(&promoted.encode(1500)), Ok((promoted, 1500)));
         for bad in [
             "",
             "x:1",
             ":",
             &format!("{}:", Id::new(1)),
             &format!("{}:1,", Id::new(1)),
-            &vec![stranger.print(1); EARLIER_MAX + 2].join(","),
+            &vec![unrelated.encode(1); EARLIER_MAX + 2].join(","),
         ] {
             assert_eq!(History::parse(bad), Err(BadId), "{bad}");
         }
@@ -234,19 +234,19 @@ mod tests {
     fn the_number_of_terms_is_bounded() {
         let mut history = History::new(Id::new(0));
         for n in 1..100 {
-            history.begin(Id::new(n), n);
+            history.start_term(Id::new(n), n);
         }
         assert_eq!(history.earlier().len(), EARLIER_MAX);
-        assert!(!history.allows(Id::new(1), 1));
-        assert!(history.allows(Id::new(98), 99));
+        assert!(!history.has_prefix(Id::new(1), 1));
+        assert!(history.has_prefix(Id::new(98), 99));
     }
 
     #[test]
     fn a_restarted_node_resumes_under_an_id_that_the_primary_knows() {
         let [first, second, restarted] = [1, 2, 3].map(Id::new);
         let (mut primary, mut own) = (History::new(first), History::new(first));
-        primary.begin(second, 100);
-        own.begin(restarted, 100);
+        primary.start_term(second, 100);
+        own.start_term(restarted, 100);
         assert_eq!(own.resumable_id(100, &primary), Some(first));
         assert_eq!(own.last_writer(100), first);
         // It has written in its own term.

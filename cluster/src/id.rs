@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_read_as_it_is_written() {
+    fn id_round_trips_through_hex() {
         let id = NodeId::new(std::array::from_fn(|at| at as u8 * 13));
         assert_eq!(id.to_hex().len(), 40);
         assert_eq!(id.to_hex().parse(), Ok(id));

@@ -27,11 +27,11 @@ const FIELDS: usize = 8;
 
 /// The kind and contents of a parsed file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum ParsedFile {
     /// An empty file; servers create it before they write to it.
-    Nothing,
+    Empty,
     /// A file exported by Almandine.
-    Copy,
+    Exported,
     /// A file written by Redis or Valkey.
     Foreign(NodesConf),
 }
@@ -41,13 +41,13 @@ pub enum Found {
 pub struct NodesConf {
     /// The node that wrote the file; always a key of `nodes`.
     pub myself: NodeId,
-    pub nodes: BTreeMap<NodeId, Known>,
+    pub nodes: BTreeMap<NodeId, NodeEntry>,
     pub current_epoch: u64,
 }
 
 /// One node's line in the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Known {
+pub struct NodeEntry {
     pub address: Address,
     /// Absent in Redis 7.0.
     pub shard: Option<ShardId>,
@@ -68,14 +68,14 @@ pub struct Known {
 pub struct ParseError {
     /// The 1-based line number, or 0 for the file as a whole.
     pub line: usize,
-    pub what: &'static str,
+    pub message: &'static str,
 }
 
 impl fmt::Display for ParseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
-            0 => f.write_str(self.what),
-            line => write!(f, "line {line}: {}", self.what),
+            0 => f.write_str(self.message),
+            line => write!(f, "line {line}: {}", self.message),
         }
     }
 }
@@ -92,34 +92,37 @@ pub fn write(view: &View<'_>) -> String {
 ///
 /// # Errors
 /// Redis or Valkey would reject the file, or a number is out of range.
-pub fn read(text: &str) -> Result<Found, ParseError> {
-    let mut reading = Reading::default();
+pub fn read(text: &str) -> Result<ParsedFile, ParseError> {
+    let mut parser = Parser::default();
     for (number, line) in (1..).zip(text.lines()) {
         let words: Vec<&str> = line.split_ascii_whitespace().collect();
         let read = match words[..] {
             [] => Ok(()),
-            ["vars", ref pairs @ ..] => reading.variables(pairs),
-            ref words => reading.node(words),
+            ["vars", ref pairs @ ..] => parser.variables(pairs),
+            ref words => parser.node(words),
         };
-        read.map_err(|what| ParseError { line: number, what })?;
+        read.map_err(|message| ParseError {
+            line: number,
+            message,
+        })?;
     }
-    reading.end()
+    parser.finish()
 }
 
 #[derive(Default)]
-struct Reading {
+struct Parser {
     myself: Option<NodeId>,
-    nodes: BTreeMap<NodeId, Known>,
+    nodes: BTreeMap<NodeId, NodeEntry>,
     current_epoch: u64,
-    is_copy: bool,
+    is_export: bool,
 }
 
-impl Reading {
+impl Parser {
     fn variables(&mut self, pairs: &[&str]) -> Result<(), &'static str> {
         for pair in pairs.chunks(2) {
             match pair {
                 ["currentEpoch", epoch] => self.current_epoch = read_epoch(epoch)?,
-                [MARK, _] => self.is_copy = true,
+                [MARK, _] => self.is_export = true,
                 [_, _] => {}
                 _ => return Err("a variable has no value"),
             }
@@ -131,9 +134,9 @@ impl Reading {
         let Some((&[id, address, flags, primary, _, _, epoch, _], slots)) =
             words.split_first_chunk::<FIELDS>()
         else {
-            return Err("a node has eight fields and its slots");
+            return Err("expected at least eight fields");
         };
-        let id: NodeId = id.parse().map_err(|_| "this is no node's id")?;
+        let id: NodeId = id.parse().map_err(|_| "invalid node ID")?;
         let flags: Vec<&str> = flags.split(',').collect();
         // Nodes in handshake state have only temporary IDs.
         if flags.contains(&"handshake") {
@@ -141,10 +144,10 @@ impl Reading {
         }
         let primary = match primary {
             "-" => None,
-            primary => Some(primary.parse().map_err(|_| "this is no primary's id")?),
+            primary => Some(primary.parse().map_err(|_| "the primary's id is invalid")?),
         };
         let (address, shard) = read_address(address)?;
-        let mut known = Known {
+        let mut entry = NodeEntry {
             address,
             shard,
             primary: primary.filter(|_| !flags.contains(&"master")),
@@ -155,30 +158,30 @@ impl Reading {
             importing: BTreeMap::new(),
         };
         for slot in slots {
-            read_slots(slot, &mut known).ok_or("this is no slot")?;
+            read_slots(slot, &mut entry).ok_or("invalid slot")?;
         }
         if flags.contains(&"myself") && self.myself.replace(id).is_some() {
-            return Err("a second node is said to be this one");
+            return Err("more than one node has the myself flag");
         }
-        match self.nodes.insert(id, known) {
+        match self.nodes.insert(id, entry) {
             None => Ok(()),
-            Some(_) => Err("the node has a line already"),
+            Some(_) => Err("duplicate node ID"),
         }
     }
 
-    fn end(self) -> Result<Found, ParseError> {
-        if self.is_copy {
-            return Ok(Found::Copy);
+    fn finish(self) -> Result<ParsedFile, ParseError> {
+        if self.is_export {
+            return Ok(ParsedFile::Exported);
         }
         if self.nodes.is_empty() {
-            return Ok(Found::Nothing);
+            return Ok(ParsedFile::Empty);
         }
         let myself = self.myself.ok_or(ParseError {
             line: 0,
-            what: "no line is marked as that of this node",
+            message: "no node has the myself flag",
         })?;
-        let epochs = self.nodes.values().map(|known| known.epoch);
-        Ok(Found::Foreign(NodesConf {
+        let epochs = self.nodes.values().map(|entry| entry.epoch);
+        Ok(ParsedFile::Foreign(NodesConf {
             myself,
             current_epoch: epochs.fold(self.current_epoch, u64::max),
             nodes: self.nodes,
@@ -189,19 +192,19 @@ impl Reading {
 fn read_epoch(text: &str) -> Result<u64, &'static str> {
     let epoch = text.parse().ok();
     let epoch = epoch.filter(|&epoch| epoch <= EPOCH_MAX);
-    epoch.ok_or("this is no epoch")
+    epoch.ok_or("invalid epoch")
 }
 
 /// Parses `ip:port@bus-port` and the comma-separated fields after it.
 fn read_address(text: &str) -> Result<(Address, Option<ShardId>), &'static str> {
     let mut parts = text.split(',');
-    let place = parts.next().unwrap_or_default();
-    let (ip, ports) = place.rsplit_once(':').ok_or("the address has no port")?;
+    let endpoint = parts.next().unwrap_or_default();
+    let (ip, ports) = endpoint.rsplit_once(':').ok_or("the address has no port")?;
     let (port, bus_port) = match ports.split_once('@') {
         Some((port, bus_port)) => (port, Some(bus_port)),
         None => (ports, None),
     };
-    let number = |text: &str| text.parse::<u16>().map_err(|_| "this is no port");
+    let number = |text: &str| text.parse::<u16>().map_err(|_| "invalid port");
     let mut address = Address {
         ip: ip.parse().ok(),
         port: number(port)?,
@@ -217,10 +220,8 @@ fn read_address(text: &str) -> Result<(Address, Option<ShardId>), &'static str> 
     for part in parts {
         match part.split_once('=') {
             None if Address::is_hostname(part) => address.hostname = part.to_owned(),
-            None => return Err("this is no host's name"),
-            Some(("shard-id", id)) => {
-                shard = Some(id.parse().map_err(|_| "this is no shard's id")?)
-            }
+            None => return Err("invalid hostname"),
+            Some(("shard-id", id)) => shard = Some(id.parse().map_err(|_| "invalid shard ID")?),
             // With `tls-cluster` Redis writes the port for TLS first.
             Some(("tcp-port", port)) => {
                 address.tls_port = address.port;
@@ -234,13 +235,13 @@ fn read_address(text: &str) -> Result<(Address, Option<ShardId>), &'static str> 
 }
 
 /// Parses `5`, `5-9`, `[5->-id]` or `[5-<-id]`.
-fn read_slots(text: &str, known: &mut Known) -> Option<()> {
+fn read_slots(text: &str, entry: &mut NodeEntry) -> Option<()> {
     let slot = |text: &str| Slot::try_from(text.parse::<u16>().ok()?).ok();
     if let Some(open) = text.strip_prefix('[') {
         let open = open.strip_suffix(']')?;
         let (marks, (number, other)) = match open.split_once("->-") {
-            Some(parts) => (&mut known.migrating, parts),
-            None => (&mut known.importing, open.split_once("-<-")?),
+            Some(parts) => (&mut entry.migrating, parts),
+            None => (&mut entry.importing, open.split_once("-<-")?),
         };
         marks.insert(slot(number)?, other.parse().ok()?);
         return Some(());
@@ -251,7 +252,7 @@ fn read_slots(text: &str, known: &mut Known) -> Option<()> {
     if range.is_empty() {
         return None;
     }
-    known
+    entry
         .slots
         .extend(range.filter_map(|number| Slot::try_from(number).ok()));
     Some(())

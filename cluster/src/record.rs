@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::dataset::Provenance;
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::raft::state::{State, decode, encode};
-use crate::raft::{Log, Stored};
+use crate::raft::{Log, LogChanges};
 use crate::switches::{Rule, is_off};
 use crate::topology::{Address, Kind, RaftId};
 
@@ -27,7 +27,7 @@ pub type Write = (Vec<u8>, Option<Vec<u8>>);
 /// All keys with their values.
 pub type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
-const NOTES: &[u8] = b"d";
+const LOCAL_STATE: &[u8] = b"d";
 const IDENTITY: &[u8] = b"i";
 const HARD: &[u8] = b"h";
 const STATE: &[u8] = b"s";
@@ -38,14 +38,14 @@ const ENTRY: u8 = b'e';
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Generation {
     pub counter: u64,
-    pub maker: NodeId,
+    pub creator: NodeId,
 }
 
 /// A pending join. It is retried until it succeeds, because the other cluster may already have admitted the node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joining {
     /// The node that the request is sent to.
-    pub by: NodeId,
+    pub via: NodeId,
     pub address: Address,
 }
 
@@ -66,9 +66,9 @@ pub struct Identity {
     pub sponsor: Option<Joining>,
     /// The highest known generation of the cluster, if newer than `generation`. The node then abandons its own and
     /// tries to join that one.
-    pub superior: Option<Generation>,
+    pub newer_generation: Option<Generation>,
     /// How many times the node has been started.
-    pub start: u64,
+    pub incarnation: u64,
     /// The replication group's name. `None` in cluster mode, and then omitted for compatibility with earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
@@ -76,7 +76,7 @@ pub struct Identity {
 
 /// Facts about this node that are not in the Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Notes {
+pub(crate) struct LocalState {
     pub(crate) provenance: Provenance,
     pub(crate) takeover: Option<Takeover>,
 }
@@ -86,12 +86,12 @@ pub(crate) struct Notes {
 pub(crate) struct Takeover {
     pub(crate) cluster: ClusterId,
     pub(crate) shard: ShardId,
-    pub(crate) deposed: NodeId,
+    pub(crate) demoted: NodeId,
     pub(crate) epoch: u64,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Image {
+struct StoredSnapshot {
     applied: u64,
     floor: (u64, u64),
     voters: Vec<RaftId>,
@@ -120,74 +120,83 @@ fn key(index: u64) -> Vec<u8> {
 fn protobuf(message: &impl protobuf::Message) -> Vec<u8> {
     message
         .write_to_bytes()
-        .expect("memory does not refuse bytes")
+        .expect("encoding to memory cannot fail")
 }
 
-pub(crate) fn of_identity(identity: &Identity) -> Write {
+pub(crate) fn identity_write(identity: &Identity) -> Write {
     (IDENTITY.to_vec(), Some(encode(identity)))
 }
 
-pub(crate) fn of_notes(notes: &Notes) -> Write {
-    (NOTES.to_vec(), Some(encode(notes)))
+pub(crate) fn local_state_write(local_state: &LocalState) -> Write {
+    (LOCAL_STATE.to_vec(), Some(encode(local_state)))
 }
 
-pub(crate) fn read_notes(records: &Records) -> Result<Notes, Damaged> {
-    let notes = records.get(NOTES).map(|bytes| decode(bytes)).transpose();
-    Ok(notes.map_err(|error| Damaged(error.0))?.unwrap_or_default())
+pub(crate) fn read_local_state(records: &Records) -> Result<LocalState, Damaged> {
+    let local_state = records
+        .get(LOCAL_STATE)
+        .map(|bytes| decode(bytes))
+        .transpose();
+    Ok(local_state
+        .map_err(|error| Damaged(error.0))?
+        .unwrap_or_default())
 }
 
 /// Encodes a snapshot of the applied state.
-pub(crate) fn of_state(log: &Log) -> Write {
-    let image = Image {
+pub(crate) fn snapshot_write(log: &Log) -> Write {
+    let snapshot = StoredSnapshot {
         applied: log.applied(),
         floor: log.floor(),
         voters: log.conf().voters.clone(),
         learners: log.conf().learners.clone(),
         state: log.state().clone(),
     };
-    (STATE.to_vec(), Some(encode(&image)))
+    (STATE.to_vec(), Some(encode(&snapshot)))
 }
 
-pub(crate) fn of_hard(hard: &HardState) -> Write {
+pub(crate) fn hard_state_write(hard: &HardState) -> Write {
     let mut hard = hard.clone();
-    if is_off(Rule::VotesAreKept) {
+    if is_off(Rule::VotesArePersisted) {
         hard.vote = 0;
     }
     (HARD.to_vec(), Some(protobuf(&hard)))
 }
 
 /// Returns the writes that persist `changes`, and updates `persisted`, the index range of the stored entries.
-pub(crate) fn of_turn(stored: &Stored, log: &Log, held: &mut std::ops::Range<u64>) -> Vec<Write> {
+pub(crate) fn log_writes(
+    changes: &LogChanges,
+    log: &Log,
+    persisted: &mut std::ops::Range<u64>,
+) -> Vec<Write> {
     let mut writes = Vec::new();
-    if stored.is_restored {
-        writes.extend(without_entries(held.clone()));
-        *held = log.floor().0 + 1..log.floor().0 + 1;
-        writes.push(of_state(log));
+    if changes.is_restored {
+        writes.extend(delete_entries(persisted.clone()));
+        *persisted = log.floor().0 + 1..log.floor().0 + 1;
+        writes.push(snapshot_write(log));
     }
-    if let Some(first) = stored.entries.first() {
-        let end = first.index + stored.entries.len() as u64;
+    if let Some(first) = changes.entries.first() {
+        let end = first.index + changes.entries.len() as u64;
         writes.extend(
-            stored
+            changes
                 .entries
                 .iter()
                 .map(|entry| (key(entry.index), Some(protobuf(entry)))),
         );
-        writes.extend(without_entries(end..held.end));
-        *held = held.start.min(first.index)..end;
+        writes.extend(delete_entries(end..persisted.end));
+        *persisted = persisted.start.min(first.index)..end;
     }
-    writes.extend(stored.hard.as_ref().map(of_hard));
+    writes.extend(changes.hard.as_ref().map(hard_state_write));
     writes
 }
 
 /// Returns whether each write of [`log_writes`] is valid by itself: one entry appended after `persisted`, and a commit
 /// index that does not cover it.
-pub(crate) fn is_independent(stored: &Stored, held: &std::ops::Range<u64>) -> bool {
-    let is_appended = matches!(stored.entries.as_slice(), [entry] if entry.index == held.end);
-    let commit = stored.hard.as_ref().map_or(0, |hard| hard.commit);
-    is_appended && commit < held.end && !stored.is_new_term && !stored.is_restored
+pub(crate) fn is_independent(changes: &LogChanges, persisted: &std::ops::Range<u64>) -> bool {
+    let is_appended = matches!(changes.entries.as_slice(), [entry] if entry.index == persisted.end);
+    let commit = changes.hard.as_ref().map_or(0, |hard| hard.commit);
+    is_appended && commit < persisted.end && !changes.is_new_term && !changes.is_restored
 }
 
-pub(crate) fn without_entries(indexes: std::ops::Range<u64>) -> impl Iterator<Item = Write> {
+pub(crate) fn delete_entries(indexes: std::ops::Range<u64>) -> impl Iterator<Item = Write> {
     indexes.map(|index| (key(index), None))
 }
 
@@ -198,10 +207,10 @@ pub(crate) fn read(records: &Records) -> Result<(Identity, Log, std::ops::Range<
         records.get(name).ok_or_else(missing)
     };
     let identity: Identity = decode(find(IDENTITY)?).map_err(|error| Damaged(error.0))?;
-    let image: Image = decode(find(STATE)?).map_err(|error| Damaged(error.0))?;
+    let snapshot: StoredSnapshot = decode(find(STATE)?).map_err(|error| Damaged(error.0))?;
     let hard = HardState::parse_from_bytes(find(HARD)?);
     let mut hard = hard.map_err(|error| Damaged(error.to_string()))?;
-    let first = image.floor.0 + 1;
+    let first = snapshot.floor.0 + 1;
     let mut entries = Vec::new();
     for value in records
         .range(key(first)..=key(u64::MAX))
@@ -210,7 +219,7 @@ pub(crate) fn read(records: &Records) -> Result<(Identity, Log, std::ops::Range<
         let entry = Entry::parse_from_bytes(value).map_err(|error| Damaged(error.to_string()))?;
         if entry.index != first + entries.len() as u64 {
             return Err(Damaged(format!(
-                "entry {} is out of its place",
+                "log entry {} is out of sequence",
                 entry.index
             )));
         }
@@ -218,19 +227,26 @@ pub(crate) fn read(records: &Records) -> Result<(Identity, Log, std::ops::Range<
     }
     let end = first + entries.len() as u64;
     // The stored commit index may lag, but every applied entry was committed.
-    hard.commit = hard.commit.max(image.applied);
-    if image.applied < image.floor.0 || hard.commit >= end {
+    hard.commit = hard.commit.max(snapshot.applied);
+    if snapshot.applied < snapshot.floor.0 || hard.commit >= end {
         return Err(Damaged(format!(
-            "entries up to {} are known as committed, and the last one is {}",
+            "the commit index is {}, but the log ends at {}",
             hard.commit,
             end - 1
         )));
     }
     let conf = ConfState {
-        voters: image.voters,
-        learners: image.learners,
+        voters: snapshot.voters,
+        learners: snapshot.learners,
         ..ConfState::default()
     };
-    let log = Log::new(hard, image.floor, entries, image.applied, conf, image.state);
+    let log = Log::new(
+        hard,
+        snapshot.floor,
+        entries,
+        snapshot.applied,
+        conf,
+        snapshot.state,
+    );
     Ok((identity, log, first..end))
 }

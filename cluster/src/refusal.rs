@@ -60,7 +60,7 @@ pub enum Refusal {
     /// The epoch exceeds the maximum.
     InvalidEpoch(u64),
     /// The epoch can only be set on a node that has no peers.
-    EpochOfMember,
+    EpochWithPeers,
     /// The node's epoch is already non-zero.
     EpochIsSet,
     /// The highest epoch is in use.
@@ -183,7 +183,7 @@ pub enum Refusal {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Obstacle {
     /// The peer belongs to a different replication group; `None` means that it is in cluster mode.
-    Stranger { theirs: Option<String> },
+    GroupMismatch { theirs: Option<String> },
     /// Both have keys, and those of one would be lost.
     Keys,
 }
@@ -191,10 +191,10 @@ pub enum Obstacle {
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Obstacle::Stranger { theirs: None } => f.write_str("it is a node of a cluster"),
-            Obstacle::Stranger {
+            Obstacle::GroupMismatch { theirs: None } => f.write_str("it runs in cluster mode"),
+            Obstacle::GroupMismatch {
                 theirs: Some(group),
-            } => write!(f, "it is of the replication group '{group}'"),
+            } => write!(f, "it belongs to the replication group '{group}'"),
             Obstacle::Keys => f.write_str(
                 "both have keys, and only those of one can stay: restart the node whose keys are not wanted without its data files, or run FLUSHALL on it if it accepts writes",
             ),

@@ -61,12 +61,12 @@ impl fmt::Display for Slot {
 impl Slot {
     /// Returns the slot of a key.
     pub fn of(key: &[u8]) -> Slot {
-        Slot(CRC.checksum(hashed(key)) % SLOTS as u16)
+        Slot(CRC.checksum(hashed_part(key)) % SLOTS as u16)
     }
 
     /// Returns the slot of all keys that start with `prefix`, if it contains a complete hash tag.
     pub fn of_prefix(prefix: &[u8]) -> Option<Slot> {
-        (hashed(prefix).len() < prefix.len()).then(|| Slot::of(prefix))
+        (hashed_part(prefix).len() < prefix.len()).then(|| Slot::of(prefix))
     }
 
     /// Returns all slots in ascending order.
@@ -82,7 +82,7 @@ impl Slot {
 }
 
 /// The part of a key that its slot depends on.
-fn hashed(key: &[u8]) -> &[u8] {
+fn hashed_part(key: &[u8]) -> &[u8] {
     let tag = || {
         let open = memchr(b'{', key)?;
         let rest = &key[open + 1..];
@@ -161,7 +161,7 @@ impl SlotSet {
     }
 
     /// Adds all slots in `other`.
-    pub fn unite(&mut self, other: &SlotSet) {
+    pub fn union_with(&mut self, other: &SlotSet) {
         for (mine, theirs) in self.0.iter_mut().zip(other.0.iter()) {
             *mine |= theirs;
         }
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_of_keys_are_those_of_redis() {
+    fn key_slots_match_redis() {
         let known: &[(&[u8], u16)] = &[
             (b"", 0),
             (b"123456789", 12739),
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_is_its_ranges() {
+    fn set_operations_and_ranges() {
         let slots = [0, 1, 2, 63, 64, 65, 100, 16383].map(slot);
         let mut set: SlotSet = slots.into_iter().collect();
         assert_eq!(set.ranges(), [0..=2, 63..=65, 100..=100, 16383..=16383]);
@@ -318,21 +318,21 @@ mod tests {
         rest.subtract(&set);
         assert_eq!(rest.ranges(), [3..=62, 66..=99, 101..=16382]);
         assert!(rest.is_disjoint(&set) && !rest.is_disjoint(&SlotSet::full()));
-        rest.unite(&set);
+        rest.union_with(&set);
         assert_eq!(rest, SlotSet::full());
         assert_eq!(SlotSet::full().ranges(), [0..=16383]);
         assert!(SlotSet::default().is_empty() && SlotSet::default().ranges().is_empty());
     }
 
     #[test]
-    fn hostile_numbers_are_no_slots() {
+    fn rejects_out_of_range_slots() {
         let bytes = rmp_serde::to_vec(&[(0u16, 16384u16)]).expect("bytes");
         assert!(rmp_serde::from_slice::<SlotSet>(&bytes).is_err());
         assert_eq!(Slot::try_from(16384), Err(NotASlot));
     }
 
     #[test]
-    fn a_set_is_read_only_as_it_is_written() {
+    fn rejects_non_canonical_ranges() {
         let wrong: [&[(u16, u16)]; 4] = [
             &[(5, 4)],
             &[(0, 3), (3, 5)],

@@ -8,59 +8,59 @@ pub enum Rule {
     /// No message is sent before the state that it depends on is durable.
     PersistThenSend,
     /// Raft votes are persisted.
-    VotesAreKept,
+    VotesArePersisted,
     /// A new generation keeps the entire log, including entries not known to be committed.
     TailsAreKept,
     /// FORCE starts a generation only if no committed entry can be missing.
     ForceLosesNothing,
     /// A node that has lost its log gets a new Raft ID.
-    NamesAreNew,
+    RaftIdsAreFresh,
     /// A request is applied at most once.
-    RequestsCountOnce,
+    RequestsApplyOnce,
     /// Frames from another generation do not affect the log.
-    LinesAreApart,
+    GenerationsAreIsolated,
     /// A new log is announced only once it is durable.
     LogsAreDurable,
     /// A failover raises the epoch of its shard.
     PromotionsRaiseEpochs,
     /// A promotion proposed for an older epoch is refused.
-    PromotionsNameEpochs,
+    PromotionsCheckEpochs,
     /// In durable mode only in-sync replicas are promoted.
     SuccessorsAreInSync,
     /// Compaction keeps unapplied entries.
-    CompactionKeepsTheRest,
+    CompactionKeepsUnapplied,
     /// A node considers itself up to date only after a ReadIndex.
-    CurrencyIsAsked,
+    FreshnessNeedsReadIndex,
     /// A change that appears to be applied already is confirmed with a quorum, since it may have been reverted.
-    MadeIsConfirmed,
+    NoOpsAreConfirmed,
     /// A primary stops serving when its lease expires.
-    LeasesEnd,
+    LeasesExpire,
     /// A lease is granted by a majority.
     LeasesNeedMajorities,
     /// A voter extends one node's lease of a shard at a time.
     LeasesAreExclusive,
     /// A restarted voter waits one grant period before it grants a lease.
-    StartersGrantNothing,
+    RestartsDelayGrants,
     /// A voter acknowledges a fence only after its grant has expired.
     FencesOutlastLeases,
     /// A primary is replaced when a majority no longer extends its lease.
     FencesNeedMajorities,
     /// With two voters, a primary stops serving as soon as its log contains its demotion, committed or not.
-    TailsDepose,
+    PendingDemotionStopsPrimary,
     /// A restarted primary waits for every replica that a forgotten proposal may add to the in-sync set.
-    ForgottenAreAwaited,
+    RestartsAwaitAllReplicas,
     /// A demoted primary never acknowledges its pending writes.
-    DeposedGiveUp,
+    DemotionAbandonsWrites,
     /// A node that has lost data is not primary while another member has that data.
-    LeadersAreWhole,
+    PrimariesHaveCompleteData,
     /// A handover waits until the replica has caught up.
-    HandOversCatchUp,
+    HandoversCatchUp,
     /// A lost link is not taken as proof that the peer has exited.
     LostLinksProveNothing,
     /// A replica is not promoted before its first sync has completed.
     ReplicasSyncFirst,
     /// A sync with an earlier primary does not make a replica eligible.
-    SyncsNameThePrimary,
+    SyncsMatchPrimary,
     /// A restarted primary compares its offset with those of its replicas.
     RestartsCompareOffsets,
     /// A node whose keys exist nowhere else does not join a group as a replica.
@@ -87,33 +87,33 @@ pub enum Rule {
 #[cfg(feature = "switches")]
 pub const RULES: [Rule; 38] = [
     Rule::PersistThenSend,
-    Rule::VotesAreKept,
+    Rule::VotesArePersisted,
     Rule::TailsAreKept,
     Rule::ForceLosesNothing,
-    Rule::NamesAreNew,
-    Rule::RequestsCountOnce,
-    Rule::LinesAreApart,
+    Rule::RaftIdsAreFresh,
+    Rule::RequestsApplyOnce,
+    Rule::GenerationsAreIsolated,
     Rule::LogsAreDurable,
     Rule::PromotionsRaiseEpochs,
-    Rule::PromotionsNameEpochs,
+    Rule::PromotionsCheckEpochs,
     Rule::SuccessorsAreInSync,
-    Rule::CompactionKeepsTheRest,
-    Rule::CurrencyIsAsked,
-    Rule::MadeIsConfirmed,
-    Rule::LeasesEnd,
+    Rule::CompactionKeepsUnapplied,
+    Rule::FreshnessNeedsReadIndex,
+    Rule::NoOpsAreConfirmed,
+    Rule::LeasesExpire,
     Rule::LeasesNeedMajorities,
     Rule::LeasesAreExclusive,
-    Rule::StartersGrantNothing,
+    Rule::RestartsDelayGrants,
     Rule::FencesOutlastLeases,
     Rule::FencesNeedMajorities,
-    Rule::TailsDepose,
-    Rule::ForgottenAreAwaited,
-    Rule::DeposedGiveUp,
-    Rule::LeadersAreWhole,
-    Rule::HandOversCatchUp,
+    Rule::PendingDemotionStopsPrimary,
+    Rule::RestartsAwaitAllReplicas,
+    Rule::DemotionAbandonsWrites,
+    Rule::PrimariesHaveCompleteData,
+    Rule::HandoversCatchUp,
     Rule::LostLinksProveNothing,
     Rule::ReplicasSyncFirst,
-    Rule::SyncsNameThePrimary,
+    Rule::SyncsMatchPrimary,
     Rule::RestartsCompareOffsets,
     Rule::JoinersHaveNoKeys,
     Rule::NewGroupsAwaitSeeds,
@@ -166,8 +166,8 @@ mod state {
         SWITCHES.get().off == Some(rule)
     }
 
-    pub(crate) fn log_max(usual: usize) -> usize {
-        SWITCHES.get().log_max.unwrap_or(usual)
+    pub(crate) fn log_max(default: usize) -> usize {
+        SWITCHES.get().log_max.unwrap_or(default)
     }
 }
 

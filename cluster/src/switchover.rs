@@ -8,23 +8,23 @@
 //!
 //! The extra round trip keeps a replica that was paused from acting on an offer that has since been withdrawn.
 
-use crate::failover::{HAND_OVER_MS, Now};
-use crate::frame::{Body, HandOverTerms};
+use crate::failover::{HANDOVER_TIMEOUT_MS, Now};
+use crate::frame::{Body, SwitchoverStep};
 use crate::id::{NodeId, ShardId};
 use crate::topology::{Change, Shard, Topology};
 
 /// Interval between offers.
 const OFFER_MS: u64 = 200;
 /// After this long another replica is tried, unless the client named one.
-const PATIENCE_MS: u64 = 2000;
+const CANDIDATE_TIMEOUT_MS: u64 = 2000;
 /// How long a replica waits for the confirmation.
 const CONFIRMATION_MS: u64 = 500;
 
 /// A client's switchover request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Switch {
+pub enum SwitchoverRequest {
     /// Promote a replica. No write is lost unless the promotion is forced.
-    Begin {
+    Start {
         /// `None` picks the replica with the highest offset.
         to: Option<NodeId>,
         /// Unix time in milliseconds; `None` waits for ever.
@@ -36,12 +36,12 @@ pub enum Switch {
     Abort,
 }
 
-impl Switch {
+impl SwitchoverRequest {
     /// SENTINEL FAILOVER, received at this Unix time.
-    pub fn without_loss(now_ms: i64) -> Switch {
-        Switch::Begin {
+    pub fn without_loss(now_ms: i64) -> SwitchoverRequest {
+        SwitchoverRequest::Start {
             to: None,
-            deadline_ms: Some(now_ms.saturating_add_unsigned(2 * HAND_OVER_MS)),
+            deadline_ms: Some(now_ms.saturating_add_unsigned(2 * HANDOVER_TIMEOUT_MS)),
             is_forced: false,
         }
     }
@@ -53,14 +53,14 @@ pub enum Event {
     /// Time has passed. Lists the reachable, online replicas with their acknowledged offsets.
     Tick(Vec<(NodeId, u64)>),
     /// From a client of this node.
-    Request(Switch),
+    Request(SwitchoverRequest),
     /// A replica has forwarded SENTINEL FAILOVER.
     Forwarded,
     /// A `Switchover` frame has arrived.
     Received {
         from: NodeId,
         round: u64,
-        said: HandOverTerms,
+        step: SwitchoverStep,
     },
 }
 
@@ -72,7 +72,7 @@ pub enum Effect {
         body: Body,
     },
     /// Start a planned failover to this node.
-    HandOver,
+    StartHandover,
     /// Abort the planned failover, if there is one, for this reason.
     Abort(&'static str),
     /// Propose this forced promotion.
@@ -124,12 +124,12 @@ impl Switchover {
         self.attempt.take_if(|_| !is_primary);
         match event {
             Event::Tick(replicas) => self.tick((id, shard), &replicas, now),
-            Event::Request(Switch::Abort) => {
+            Event::Request(SwitchoverRequest::Abort) => {
                 self.attempt = None;
                 vec![Effect::Abort("Failover manually aborted")]
             }
-            Event::Request(_) if !is_primary => vec![send(shard.primary, Body::Switch)],
-            Event::Request(Switch::Begin {
+            Event::Request(_) if !is_primary => vec![send(shard.primary, Body::SentinelFailover)],
+            Event::Request(SwitchoverRequest::Start {
                 to,
                 deadline_ms,
                 is_forced,
@@ -147,13 +147,13 @@ impl Switchover {
                 Vec::new()
             }
             Event::Forwarded if is_primary && self.attempt.is_none() => {
-                let switch = Switch::without_loss(unix_ms(now));
-                self.handle(myself, topology, now, Event::Request(switch))
+                let request = SwitchoverRequest::without_loss(unix_ms(now));
+                self.handle(myself, topology, now, Event::Request(request))
             }
             Event::Forwarded => Vec::new(),
-            Event::Received { from, round, said } => {
+            Event::Received { from, round, step } => {
                 let is_from_primary = from == shard.primary && !is_primary;
-                let effect = self.receive(from, is_from_primary, (round, said), now.ms);
+                let effect = self.receive(from, is_from_primary, (round, step), now.ms);
                 effect.into_iter().collect()
             }
         }
@@ -178,7 +178,7 @@ impl Switchover {
         let Some(attempt) = &mut self.attempt else {
             return Vec::new();
         };
-        if !attempt.is_named && now.ms >= attempt.chosen_at + PATIENCE_MS {
+        if !attempt.is_named && now.ms >= attempt.chosen_at + CANDIDATE_TIMEOUT_MS {
             attempt.tried.extend(attempt.to.take());
         }
         if attempt.to.is_none() {
@@ -197,31 +197,31 @@ impl Switchover {
             return Vec::new();
         }
         attempt.offered_at = Some(now.ms);
-        vec![reply(to, attempt.round, HandOverTerms::Offered)]
+        vec![reply(to, attempt.round, SwitchoverStep::Offered)]
     }
 
     fn receive(
         &mut self,
         from: NodeId,
         is_from_primary: bool,
-        (round, said): (u64, HandOverTerms),
+        (round, step): (u64, SwitchoverStep),
         now: u64,
     ) -> Option<Effect> {
-        match said {
-            HandOverTerms::Offered if is_from_primary => {
+        match step {
+            SwitchoverStep::Offered if is_from_primary => {
                 self.accepted = Some((round, now));
-                Some(reply(from, round, HandOverTerms::Accepted))
+                Some(reply(from, round, SwitchoverStep::Accepted))
             }
-            HandOverTerms::Accepted => {
+            SwitchoverStep::Accepted => {
                 let attempt = self.attempt.as_ref()?;
                 let is_current = (attempt.round, attempt.to) == (round, Some(from));
-                is_current.then(|| reply(from, round, HandOverTerms::Confirmed))
+                is_current.then(|| reply(from, round, SwitchoverStep::Confirmed))
             }
-            HandOverTerms::Confirmed if is_from_primary => {
+            SwitchoverStep::Confirmed if is_from_primary => {
                 let (accepted, at) = self.accepted.take()?;
-                (accepted == round && now < at + CONFIRMATION_MS).then_some(Effect::HandOver)
+                (accepted == round && now < at + CONFIRMATION_MS).then_some(Effect::StartHandover)
             }
-            HandOverTerms::Offered | HandOverTerms::Confirmed => None,
+            SwitchoverStep::Offered | SwitchoverStep::Confirmed => None,
         }
     }
 }
@@ -234,6 +234,6 @@ fn send(to: NodeId, body: Body) -> Effect {
     Effect::Send { to, body }
 }
 
-fn reply(to: NodeId, round: u64, said: HandOverTerms) -> Effect {
-    send(to, Body::Succeed { round, said })
+fn reply(to: NodeId, round: u64, step: SwitchoverStep) -> Effect {
+    send(to, Body::Switchover { round, step })
 }

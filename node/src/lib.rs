@@ -33,7 +33,7 @@ use crate::actors::{http, sentinel};
 /// Runs a node until it shuts down.
 ///
 /// `signals` is called on the control thread after the sockets are bound and before any client is served. The future it
-/// returns runs concurrently with the node and may shut it down with [`Node::end`].
+/// returns runs concurrently with the node and may shut it down with [`Node::request_shutdown`].
 ///
 /// # Errors
 /// Fails if a certificate is invalid, a socket cannot be bound, another node has locked the data files, or the kernel
@@ -54,7 +54,7 @@ pub fn run<S: Future<Output = ()> + 'static>(
     node.tls.replace(credentials);
     let transport = Transport::choose(&node.params())?;
     node.uses_io_uring
-        .store(transport.is_ring(), Ordering::Relaxed);
+        .store(transport.is_io_uring(), Ordering::Relaxed);
     let sockets = Sockets::bind(&node.params())?;
     sentinel::check(&node.params())?;
     let http = http::Sockets::bind(&node.params())?;
@@ -69,7 +69,7 @@ pub fn run<S: Future<Output = ()> + 'static>(
     Ok(match runner.run_with_code() {
         Ok(code) => ExitCode::from(u8::try_from(code).unwrap_or(1)),
         Err(error) => {
-            error!(%error, "the control thread has failed");
+            error!(%error, "The control thread failed");
             ExitCode::FAILURE
         }
     })

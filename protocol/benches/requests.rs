@@ -11,11 +11,11 @@ const PIPELINE: usize = 64;
 /// Pipelines per measurement.
 const ROUNDS: usize = 200_000;
 
-fn request(words: &[&[u8]]) -> Vec<u8> {
-    let mut wire = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
-        wire.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        wire.extend_from_slice(word);
+fn request(args: &[&[u8]]) -> Vec<u8> {
+    let mut wire = format!("*{}\r\n", args.len()).into_bytes();
+    for arg in args {
+        wire.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+        wire.extend_from_slice(arg);
         wire.extend_from_slice(b"\r\n");
     }
     wire
@@ -29,8 +29,8 @@ fn measure(pipeline: &[u8]) -> f64 {
     for _ in 0..5 {
         let start = Instant::now();
         for _ in 0..ROUNDS / 5 {
-            let taken = parser.parse(black_box(pipeline), &limits, &mut batch);
-            assert_eq!(taken, Ok(pipeline.len()));
+            let consumed = parser.parse(black_box(pipeline), &limits, &mut batch);
+            assert_eq!(consumed, Ok(pipeline.len()));
             black_box(&batch);
         }
         let ns = start.elapsed().as_nanos() as f64;
@@ -41,7 +41,7 @@ fn measure(pipeline: &[u8]) -> f64 {
 
 fn main() -> io::Result<()> {
     let mut out = io::stdout().lock();
-    for (name, words) in [
+    for (name, args) in [
         ("PING", &[&b"PING"[..]][..]),
         ("GET, key of 16 bytes", &[b"GET", b"key:000000000012"]),
         (
@@ -54,7 +54,7 @@ fn main() -> io::Result<()> {
         ),
         ("MGET, 10 keys", &[&b"key:000000000012"[..]; 11]),
     ] {
-        let pipeline = request(words).repeat(PIPELINE);
+        let pipeline = request(args).repeat(PIPELINE);
         writeln!(out, "{name:24} {:6.1} ns", measure(&pipeline))?;
     }
     Ok(())

@@ -51,7 +51,7 @@ impl<'a> Reader<'a> {
         }
         let line = some_or_wait!(self.line());
         let Some((kind, rest)) = line.split_first() else {
-            return Err(malformed("an empty line"));
+            return Err(malformed("empty line"));
         };
         match kind {
             b'+' => Ok(Some(Value::Simple(rest.to_vec()))),
@@ -78,7 +78,7 @@ impl<'a> Reader<'a> {
                 let value = some_or_wait!(self.value(depth + 1));
                 Ok(Some(Value::Attribute(pairs, Box::new(value))))
             }
-            _ => Err(malformed(&format!("a line {:?}", Lossy(line)))),
+            _ => Err(malformed(&format!("unexpected line {:?}", Lossy(line)))),
         }
     }
 
@@ -90,7 +90,7 @@ impl<'a> Reader<'a> {
         };
         if end == 0 || rest[end - 1] != b'\r' {
             return Err(malformed(&format!(
-                "a line without CR: {:?}",
+                "missing CR after {:?}",
                 Lossy(&rest[..end])
             )));
         }
@@ -104,7 +104,7 @@ impl<'a> Reader<'a> {
             return Ok(None);
         };
         if !body.ends_with(b"\r\n") {
-            return Err(malformed("a bulk string without CRLF after it"));
+            return Err(malformed("missing CRLF after bulk string"));
         }
         self.at += body.len();
         Ok(Some(make(body[..length].to_vec())))
@@ -141,26 +141,26 @@ fn number(text: &[u8]) -> Result<i64, Malformed> {
     // Accept only the canonical form.
     match parsed {
         Some(number) if i64::to_string(&number).as_bytes() == text => Ok(number),
-        _ => Err(malformed(&format!("a number {:?}", Lossy(text)))),
+        _ => Err(malformed(&format!("invalid integer {:?}", Lossy(text)))),
     }
 }
 
 fn count(text: &[u8]) -> Result<usize, Malformed> {
-    usize::try_from(number(text)?).map_err(|_| malformed("a negative length"))
+    usize::try_from(number(text)?).map_err(|_| malformed("negative length"))
 }
 
 fn boolean(text: &[u8]) -> Read<Value> {
     match text {
         b"t" => Ok(Some(Value::Boolean(true))),
         b"f" => Ok(Some(Value::Boolean(false))),
-        _ => Err(malformed(&format!("a boolean {:?}", Lossy(text)))),
+        _ => Err(malformed(&format!("invalid boolean {:?}", Lossy(text)))),
     }
 }
 
 fn verbatim(body: &[u8]) -> Result<Value, Malformed> {
     match body {
         [a, b, c, b':', text @ ..] => Ok(Value::Verbatim([*a, *b, *c], text.to_vec())),
-        _ => Err(malformed("a verbatim string without its format")),
+        _ => Err(malformed("missing format in verbatim string")),
     }
 }
 
@@ -185,17 +185,19 @@ mod tests {
     const EVERY_KIND: &[u8] = b"%2\r\n+ok\r\n*9\r\n$3\r\na\r\n\r\n$-1\r\n*-1\r\n_\r\n,1.5\r\n#t\r\n(12\r\n!3\r\nERR\r\n=5\r\ntxt:a\r\n:-7\r\n|1\r\n+a\r\n:1\r\n~2\r\n>0\r\n-ERR x\r\n";
 
     #[test]
-    fn every_kind_is_read_and_no_beginning_of_it_is_an_answer() {
+    fn decodes_every_type_and_waits_on_prefixes() {
         let (value, length) = decode(EVERY_KIND).expect("well formed").expect("complete");
         assert_eq!(length, EVERY_KIND.len());
-        assert!(value.fits(crate::Version::Resp2) == value.fits(crate::Version::Resp3));
+        assert!(
+            value.is_valid_in(crate::Version::Resp2) == value.is_valid_in(crate::Version::Resp3)
+        );
         for end in 0..EVERY_KIND.len() {
-            assert_eq!(decode(&EVERY_KIND[..end]), Ok(None), "cut at {end}");
+            assert_eq!(decode(&EVERY_KIND[..end]), Ok(None), "truncated at {end}");
         }
     }
 
     #[test]
-    fn what_no_server_may_say_is_an_error() {
+    fn rejects_invalid_replies() {
         for bad in [
             "\r\n",
             "+a\n",

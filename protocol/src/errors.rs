@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_words_are_those_of_redis() {
+    fn messages_match_redis() {
         let table: &[(ProtocolError, &[u8])] = &[
             (
                 ProtocolError::InvalidMultibulkLength,
@@ -106,10 +106,10 @@ mod tests {
             ),
             (ProtocolError::InvalidCrlf, b"invalid CRLF in request"),
         ];
-        for (error, words) in table {
+        for (error, message) in table {
             assert_eq!(
                 error.text(),
-                [b"ERR Protocol error: ", *words].concat(),
+                [b"ERR Protocol error: ", *message].concat(),
                 "{error}"
             );
         }

@@ -37,7 +37,9 @@ fn word<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Result<&'a [u8], Protocol
         match first {
             b' ' | b'\n' | b'\r' | b'\t' => break,
             b'"' | b'\'' => {
-                return ended(unquote(rest, text).ok_or(ProtocolError::UnbalancedQuotes)?);
+                return check_after_quote(
+                    unquote(rest, text).ok_or(ProtocolError::UnbalancedQuotes)?,
+                );
             }
             byte => text.push(byte),
         }
@@ -47,7 +49,7 @@ fn word<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Result<&'a [u8], Protocol
 }
 
 /// Checks that a closing quote is followed by whitespace or the end of the line.
-fn ended(rest: &[u8]) -> Result<&[u8], ProtocolError> {
+fn check_after_quote(rest: &[u8]) -> Result<&[u8], ProtocolError> {
     match rest.first() {
         Some(byte) if !is_space(*byte) => Err(ProtocolError::UnbalancedQuotes),
         _ => Ok(rest),
@@ -71,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_cut_at_blanks_and_quotes_are_undone() {
+    fn splits_on_whitespace_and_unquotes() {
         let table: &[(&str, &[&str])] = &[
             ("", &[]),
             (" \t\x0b\x0c\r\n", &[]),

@@ -32,6 +32,6 @@ pub use decode::{Malformed, decode};
 pub use errors::ProtocolError;
 pub use limits::Limits;
 pub use reply::{Reply, Reserved, Version, write_request};
-pub use request::{Batch, HalfRead, Parser, RequestSpan, Span};
+pub use request::{Batch, Parser, PartialArgument, RequestSpan, Span};
 pub use small::peek_argument;
 pub use value::Value;

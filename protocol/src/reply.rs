@@ -41,10 +41,10 @@ pub struct Reply<'a> {
 pub struct Reserved(usize);
 
 /// Appends a request to another server: an array of bulk strings.
-pub fn write_request<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut Vec<u8>) {
+pub fn write_request<'a>(args: impl ExactSizeIterator<Item = &'a [u8]>, out: &mut Vec<u8>) {
     let mut request = Reply::new(out, Version::Resp2);
-    request.array(words.len());
-    words.for_each(|word| request.bulk(word));
+    request.array(args.len());
+    args.for_each(|arg| request.bulk(arg));
 }
 
 impl<'a> Reply<'a> {
@@ -123,7 +123,7 @@ impl<'a> Reply<'a> {
 
     /// Writes the header and trailing CRLF of a bulk string whose payload is sent separately. Returns the payload's
     /// position.
-    pub fn bulk_around(&mut self, length: usize) -> usize {
+    pub fn bulk_framing(&mut self, length: usize) -> usize {
         self.count(b'$', length);
         let position = self.out.len();
         self.out.extend_from_slice(b"\r\n");
@@ -144,9 +144,9 @@ impl<'a> Reply<'a> {
     }
 
     /// Writes a double in `%.17g` format as a bulk string in both versions.
-    pub fn bulk_double_in_full(&mut self, x: f64) {
+    pub fn bulk_double_g17(&mut self, x: f64) {
         let mut text = Vec::with_capacity(24);
-        number::write_double_in_full(&mut text, x);
+        number::write_double_g17(&mut text, x);
         self.bulk(&text);
     }
 
@@ -221,7 +221,7 @@ impl<'a> Reply<'a> {
     }
 
     /// Writes a preformatted double, as a bulk string in RESP2.
-    pub fn double_as(&mut self, text: &[u8]) {
+    pub fn double_text(&mut self, text: &[u8]) {
         match self.version {
             Version::Resp2 => self.bulk(text),
             Version::Resp3 => {
@@ -233,12 +233,12 @@ impl<'a> Reply<'a> {
     }
 
     /// Writes a boolean, as an integer in RESP2.
-    pub fn boolean(&mut self, yes: bool) {
+    pub fn boolean(&mut self, value: bool) {
         match self.version {
-            Version::Resp2 => self.integer(i64::from(yes)),
+            Version::Resp2 => self.integer(i64::from(value)),
             Version::Resp3 => self
                 .out
-                .extend_from_slice(if yes { b"#t\r\n" } else { b"#f\r\n" }),
+                .extend_from_slice(if value { b"#t\r\n" } else { b"#f\r\n" }),
         }
     }
 
@@ -270,34 +270,34 @@ impl<'a> Reply<'a> {
     }
 
     /// Inserts an array header at the reserved position.
-    pub fn fill_array(&mut self, place: Reserved, length: usize) {
-        self.fill(place, |reply| reply.array(length));
+    pub fn fill_array(&mut self, reserved: Reserved, length: usize) {
+        self.fill(reserved, |reply| reply.array(length));
     }
 
     /// Inserts a map header at the reserved position.
-    pub fn fill_map(&mut self, place: Reserved, pairs: usize) {
-        self.fill(place, |reply| reply.map(pairs));
+    pub fn fill_map(&mut self, reserved: Reserved, pairs: usize) {
+        self.fill(reserved, |reply| reply.map(pairs));
     }
 
     /// Inserts a set header at the reserved position.
-    pub fn fill_set(&mut self, place: Reserved, length: usize) {
-        self.fill(place, |reply| reply.set(length));
+    pub fn fill_set(&mut self, reserved: Reserved, length: usize) {
+        self.fill(reserved, |reply| reply.set(length));
     }
 
     /// Inserts the start of a SCAN reply, `[cursor, [length elements]]`, at the reserved position.
-    pub fn fill_page(&mut self, place: Reserved, cursor: &str, length: usize) {
-        self.fill(place, |reply| {
+    pub fn fill_page(&mut self, reserved: Reserved, cursor: &str, length: usize) {
+        self.fill(reserved, |reply| {
             reply.array(2);
             reply.bulk(cursor.as_bytes());
             reply.array(length);
         });
     }
 
-    fn fill(&mut self, place: Reserved, header: impl FnOnce(&mut Self)) {
+    fn fill(&mut self, reserved: Reserved, header: impl FnOnce(&mut Self)) {
         let end = self.out.len();
         header(self);
         let written = self.out.len() - end;
-        self.out[place.0..].rotate_right(written);
+        self.out[reserved.0..].rotate_right(written);
     }
 
     fn line(&mut self, kind: u8, text: &[u8]) {

@@ -21,7 +21,7 @@ use crate::{inline, number, small};
 const READ_AHEAD_MIN: usize = 32 * 1024;
 
 /// Capacity kept between batches, in spans and in bytes of inline requests.
-const KEPT: usize = 64 * 1024;
+const RETAINED_CAPACITY: usize = 64 * 1024;
 
 /// Length of a header with three digits, which is also the minimum length of a complete bulk string.
 pub(crate) const SHORT_HEADER: usize = 6;
@@ -59,7 +59,7 @@ pub struct RequestSpan {
     /// Buffer offset of the next request, after any empty requests that follow this one.
     pub end: u32,
     /// Whether its arguments lie in the side buffer of the batch.
-    pub is_unquoted: bool,
+    pub is_inline: bool,
 }
 
 /// The complete requests in a buffer. Reuse it to keep its allocations.
@@ -77,10 +77,10 @@ impl Batch {
     /// Removes all requests and releases excess capacity.
     pub fn clear(&mut self) {
         self.spans.clear();
-        self.spans.shrink_to(KEPT);
+        self.spans.shrink_to(RETAINED_CAPACITY);
         self.requests.clear();
         self.unquoted.clear();
-        self.unquoted.shrink_to(KEPT);
+        self.unquoted.shrink_to(RETAINED_CAPACITY);
     }
 
     /// Returns the backing bytes and argument spans of request `i`. `buffer` must be the one that was parsed.
@@ -89,7 +89,7 @@ impl Batch {
         let request = self.requests[i];
         let first = request.first as usize;
         let spans = &self.spans[first..first + request.count as usize];
-        match request.is_unquoted {
+        match request.is_inline {
             true => (&self.unquoted, spans),
             false => (buffer, spans),
         }
@@ -97,14 +97,14 @@ impl Batch {
 
     /// Records a request that consists of the spans from `first` on and ends at `end`. Empty requests are skipped.
     #[inline]
-    fn finish(&mut self, first: usize, end: usize, is_unquoted: bool) {
+    fn finish(&mut self, first: usize, end: usize, is_inline: bool) {
         let count = self.spans.len() - first;
         if count > 0 {
             self.requests.push(RequestSpan {
                 first: first as u32,
                 count: count as u32,
                 end: end as u32,
-                is_unquoted,
+                is_inline,
             });
         } else if let Some(last) = self.requests.last_mut() {
             last.end = end as u32;
@@ -115,14 +115,14 @@ impl Batch {
 /// An incremental request parser. It resumes a partial request without rescanning it.
 #[derive(Debug, Default)]
 pub struct Parser {
-    half: Half,
+    partial: PartialRequest,
     /// The complete arguments of the partial request, relative to its start.
     spans: Vec<Span>,
 }
 
 /// The location of a partially received argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct HalfRead {
+pub struct PartialArgument {
     /// Offset from the start of the request.
     pub at: usize,
     /// Declared length, excluding the CRLF.
@@ -131,32 +131,32 @@ pub struct HalfRead {
 
 /// Parser state within a partial request. Offsets are relative to its start, because the buffer shifts between calls.
 #[derive(Debug, Clone, Copy, Default)]
-struct Half {
+struct PartialRequest {
     /// Number of arguments left; 0 until the first line is complete.
-    owed: usize,
+    remaining_args: usize,
     /// Start of the incomplete argument or line.
     at: usize,
     /// The length of that argument if its header is complete.
     bulk: Option<usize>,
     /// How far the line has been scanned for its terminator.
-    sought: usize,
+    scanned: usize,
     /// Bytes that `bulk` still needs.
     missing: usize,
     /// Bytes of this request that have arrived.
-    arrived: usize,
-    order: Order,
+    received: usize,
+    layout: BufferLayout,
 }
 
 /// The arrangement of a partial request in the buffer; see [`Parser::put_first`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Order {
+enum BufferLayout {
     /// Wire order.
     #[default]
-    Plain,
+    Wire,
     /// The current argument will be at the front of the next buffer.
-    ToTurn,
+    ReorderPending,
     /// One argument is at the front, and the spans have been adjusted.
-    Turned,
+    Reordered,
 }
 
 impl Parser {
@@ -177,7 +177,7 @@ impl Parser {
         let buffer = &buffer[..buffer.len().min(u32::MAX as usize)];
         batch.clear();
         let mut start = 0;
-        if self.half.arrived > 0 {
+        if self.partial.received > 0 {
             match self.resume(buffer, limits, batch)? {
                 Some(end) => start = end,
                 None => return Ok(0),
@@ -186,12 +186,12 @@ impl Parser {
         let are_small_allowed = small::are_allowed(limits);
         while start < buffer.len() && batch.requests.len() < limits.batch {
             let first = batch.spans.len();
-            if are_small_allowed && let Some(end) = small::take(buffer, start, &mut batch.spans) {
+            if are_small_allowed && let Some(end) = small::parse(buffer, start, &mut batch.spans) {
                 batch.finish(first, end, false);
                 start = end;
                 continue;
             }
-            match self.begin(buffer, start, limits, batch)? {
+            match self.parse_request(buffer, start, limits, batch)? {
                 Some(end) => start = end,
                 None => break,
             }
@@ -201,52 +201,52 @@ impl Parser {
 
     /// Returns how many bytes to preallocate for a partial argument: the missing bytes, capped at the bytes received so
     /// far (or 32 KiB), because a declared length cannot be trusted.
-    pub fn wants(&self) -> Option<usize> {
-        let bound = self.half.arrived.max(READ_AHEAD_MIN);
-        (self.half.missing > 0).then(|| self.half.missing.min(bound))
+    pub fn read_size_hint(&self) -> Option<usize> {
+        let bound = self.partial.received.max(READ_AHEAD_MIN);
+        (self.partial.missing > 0).then(|| self.partial.missing.min(bound))
     }
 
     /// Returns the partially received argument, if its length is known.
-    pub fn half_read(&self) -> Option<HalfRead> {
-        let length = self.half.bulk?;
-        let at = self.half.at;
-        Some(HalfRead { at, length })
+    pub fn partial_argument(&self) -> Option<PartialArgument> {
+        let length = self.partial.bulk?;
+        let at = self.partial.at;
+        Some(PartialArgument { at, length })
     }
 
     /// Declares that the partial argument is complete and will be at the front of the next buffer, so that it can be
     /// stored without a copy: `argument \r\n | earlier part of the request | later part`.
     pub fn put_first(&mut self) {
-        debug_assert!(self.half.bulk.is_some() && self.half.order == Order::Plain);
-        self.half.order = Order::ToTurn;
+        debug_assert!(self.partial.bulk.is_some() && self.partial.layout == BufferLayout::Wire);
+        self.partial.layout = BufferLayout::ReorderPending;
     }
 
     /// Discards the partial request state; its bytes must be passed again from the start.
     pub fn reset(&mut self) {
-        self.half = Half::default();
+        self.partial = PartialRequest::default();
         self.spans.clear();
     }
 
     /// Reads the request at `start`; returns its end.
     #[inline]
-    fn begin(
+    fn parse_request(
         &mut self,
         buffer: &[u8],
         start: usize,
         limits: &Limits,
         batch: &mut Batch,
     ) -> Result<Option<usize>, ProtocolError> {
-        let mut half = Half::default();
+        let mut partial = PartialRequest::default();
         if buffer[start] != b'*' {
-            return self.inline(buffer, start, half, limits, batch);
+            return self.inline(buffer, start, partial, limits, batch);
         }
         let first = batch.spans.len();
-        match half.advance(buffer, start, limits, &mut batch.spans) {
+        match partial.advance(buffer, start, limits, &mut batch.spans) {
             Ok(Some(end)) => {
                 batch.finish(first, end, false);
                 Ok(Some(end))
             }
             Ok(None) => {
-                self.suspend(buffer, start, half);
+                self.suspend(buffer, start, partial);
                 let relative = |span: Span| Span {
                     start: span.start - start as u32,
                     end: span.end - start as u32,
@@ -269,34 +269,36 @@ impl Parser {
         limits: &Limits,
         batch: &mut Batch,
     ) -> Result<Option<usize>, ProtocolError> {
-        let mut half = self.half;
+        let mut partial = self.partial;
         debug_assert!(
-            half.arrived <= buffer.len(),
-            "the rest must be presented again"
+            partial.received <= buffer.len(),
+            "unconsumed bytes must be passed again"
         );
-        let end = match half.order {
-            Order::Plain if buffer.first() != Some(&b'*') => {
-                return self.inline(buffer, 0, half, limits, batch);
+        let end = match partial.layout {
+            BufferLayout::Wire if buffer.first() != Some(&b'*') => {
+                return self.inline(buffer, 0, partial, limits, batch);
             }
-            Order::ToTurn => half.turn(buffer, limits, &mut self.spans)?,
-            Order::Plain | Order::Turned => half.advance(buffer, 0, limits, &mut self.spans)?,
+            BufferLayout::ReorderPending => partial.reorder(buffer, limits, &mut self.spans)?,
+            BufferLayout::Wire | BufferLayout::Reordered => {
+                partial.advance(buffer, 0, limits, &mut self.spans)?
+            }
         };
         match end {
             Some(end) => {
-                self.half = Half::default();
+                self.partial = PartialRequest::default();
                 batch.spans.append(&mut self.spans);
-                self.spans.shrink_to(KEPT);
+                self.spans.shrink_to(RETAINED_CAPACITY);
                 batch.finish(0, end, false);
             }
-            None => self.suspend(buffer, 0, half),
+            None => self.suspend(buffer, 0, partial),
         }
         Ok(end)
     }
 
-    fn suspend(&mut self, buffer: &[u8], start: usize, half: Half) {
-        self.half = Half {
-            arrived: buffer.len() - start,
-            ..half
+    fn suspend(&mut self, buffer: &[u8], start: usize, partial: PartialRequest) {
+        self.partial = PartialRequest {
+            received: buffer.len() - start,
+            ..partial
         };
     }
 
@@ -306,24 +308,24 @@ impl Parser {
         &mut self,
         buffer: &[u8],
         start: usize,
-        mut half: Half,
+        mut partial: PartialRequest,
         limits: &Limits,
         batch: &mut Batch,
     ) -> Result<Option<usize>, ProtocolError> {
-        let from = start + half.sought;
+        let from = start + partial.scanned;
         let stop = memchr2(b'\n', 0, &buffer[from..]).map_or(buffer.len(), |found| from + found);
         if buffer.get(stop) != Some(&b'\n') {
             if buffer.len() - start > limits.line {
                 return Err(ProtocolError::TooBigInline);
             }
-            half.sought = stop - start;
-            self.suspend(buffer, start, half);
+            partial.scanned = stop - start;
+            self.suspend(buffer, start, partial);
             return Ok(None);
         }
         if stop - start > limits.line {
             return Err(ProtocolError::TooBigInline);
         }
-        self.half = Half::default();
+        self.partial = PartialRequest::default();
         let first = batch.spans.len();
         let split = inline::split(&buffer[start..stop], &mut batch.unquoted, &mut batch.spans);
         split.inspect_err(|_| batch.spans.truncate(first))?;
@@ -332,7 +334,7 @@ impl Parser {
     }
 }
 
-impl Half {
+impl PartialRequest {
     /// Continues parsing the request at `start`, appending its arguments to `spans`. Returns its end once it is
     /// complete.
     #[inline(always)]
@@ -345,15 +347,15 @@ impl Half {
     ) -> Result<Option<usize>, ProtocolError> {
         let mut at = start + self.at;
         self.missing = 0;
-        if self.owed == 0 {
+        if self.remaining_args == 0 {
             let header = self.header(buffer, at, start, Kind::Multibulk, limits)?;
             let Some((count, next)) = header else {
                 return Ok(None);
             };
-            self.owed = argument_count(count, limits)?;
+            self.remaining_args = argument_count(count, limits)?;
             at = next;
         }
-        while self.owed > 0 {
+        while self.remaining_args > 0 {
             let length = match self.bulk.take() {
                 Some(length) => length,
                 None => {
@@ -370,23 +372,23 @@ impl Half {
             match buffer.get(end..end.saturating_add(2)) {
                 Some(b"\r\n") => {}
                 Some(_) => return Err(ProtocolError::InvalidCrlf),
-                None => return self.lack(buffer, at, start, length),
+                None => return self.await_bulk(buffer, at, start, length),
             }
             spans.push(Span::new(at, end));
             at = end + 2;
-            self.owed -= 1;
+            self.remaining_args -= 1;
         }
         Ok(Some(at))
     }
 
     /// Adjusts the spans after the partial argument has moved to the front of the buffer, then continues parsing.
-    fn turn(
+    fn reorder(
         &mut self,
         buffer: &[u8],
         limits: &Limits,
         spans: &mut Vec<Span>,
     ) -> Result<Option<usize>, ProtocolError> {
-        self.order = Order::Turned;
+        self.layout = BufferLayout::Reordered;
         let length = self.bulk.take().unwrap_or(0);
         let end = length + 2;
         if buffer.get(length..end) != Some(b"\r\n") {
@@ -397,8 +399,8 @@ impl Half {
         }
         spans.push(Span::new(0, length));
         self.at += end;
-        self.owed -= 1;
-        match self.owed {
+        self.remaining_args -= 1;
+        match self.remaining_args {
             0 => Ok(Some(self.at)),
             _ => self.advance(buffer, 0, limits, spans),
         }
@@ -433,13 +435,13 @@ impl Half {
         kind: Kind,
         limits: &Limits,
     ) -> Result<Option<(i64, usize)>, ProtocolError> {
-        let from = at.max(start + self.sought);
+        let from = at.max(start + self.scanned);
         let stop = memchr(b'\r', &buffer[from..]).map_or(buffer.len(), |found| from + found);
         if stop - at > limits.line {
-            return Err(kind.endless());
+            return Err(kind.too_long());
         }
         let Some(&line_feed) = buffer.get(stop + 1) else {
-            self.sought = stop - start;
+            self.scanned = stop - start;
             return Ok(None);
         };
         if buffer[at] != kind.byte() {
@@ -454,7 +456,7 @@ impl Half {
 
     /// Records that the argument of `length` bytes at `at` is incomplete.
     #[cold]
-    fn lack(
+    fn await_bulk(
         &mut self,
         buffer: &[u8],
         at: usize,
@@ -496,7 +498,7 @@ impl Kind {
         }
     }
 
-    fn endless(self) -> ProtocolError {
+    fn too_long(self) -> ProtocolError {
         match self {
             Kind::Multibulk => ProtocolError::TooBigMultibulkCount,
             Kind::Bulk => ProtocolError::TooBigBulkCount,

@@ -18,7 +18,7 @@ pub(crate) fn are_allowed(limits: &Limits) -> bool {
 
 /// Appends the arguments of the request at `start` to `spans` and returns its end, if it is a small one.
 #[inline]
-pub(crate) fn take(buffer: &[u8], start: usize, spans: &mut Vec<Span>) -> Option<usize> {
+pub(crate) fn parse(buffer: &[u8], start: usize, spans: &mut Vec<Span>) -> Option<usize> {
     let [b'*', count @ b'1'..=b'9', b'\r', b'\n'] = *buffer.get(start..)?.first_chunk()? else {
         return None;
     };
@@ -70,32 +70,35 @@ fn argument(buffer: &[u8], at: usize) -> Option<Span> {
 mod tests {
     use super::*;
 
-    fn taken(bytes: &[u8]) -> Option<(usize, Vec<Vec<u8>>)> {
+    fn parsed(bytes: &[u8]) -> Option<(usize, Vec<Vec<u8>>)> {
         let mut spans = Vec::new();
-        let end = take(bytes, 0, &mut spans);
+        let end = parse(bytes, 0, &mut spans);
         let words = spans.iter().map(|span| bytes[span.range()].to_vec());
         let words: Vec<_> = words.collect();
-        assert!(end.is_some() || words.is_empty(), "a trace is left");
+        assert!(
+            end.is_some() || words.is_empty(),
+            "a failed parse must leave no spans"
+        );
         end.map(|end| (end, words))
     }
 
     #[test]
-    fn a_small_request_is_taken_whole() {
+    fn parses_small_requests() {
         let words = |words: &[&str]| words.iter().map(|word| word.as_bytes().to_vec()).collect();
         let get = b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n*1\r\n";
-        assert_eq!(taken(get), Some((20, words(&["GET", "k"]))));
+        assert_eq!(parsed(get), Some((20, words(&["GET", "k"]))));
         let long = "x".repeat(99);
         let set = format!("*3\r\n$3\r\nSET\r\n$0\r\n\r\n$99\r\n{long}\r\n");
         let expected = Some((set.len(), words(&["SET", "", &long])));
-        assert_eq!(taken(set.as_bytes()), expected);
+        assert_eq!(parsed(set.as_bytes()), expected);
     }
 
     #[test]
-    fn every_other_request_is_left_alone() {
-        let whole = b"*2\r\n$3\r\nGET\r\n$12\r\nkeykeykeykey\r\n";
-        assert!(taken(whole).is_some());
-        for end in 0..whole.len() {
-            assert_eq!(taken(&whole[..end]), None, "cut at {end}");
+    fn skips_large_partial_and_invalid_requests() {
+        let complete = b"*2\r\n$3\r\nGET\r\n$12\r\nkeykeykeykey\r\n";
+        assert!(parsed(complete).is_some());
+        for end in 0..complete.len() {
+            assert_eq!(parsed(&complete[..end]), None, "truncated at {end}");
         }
         let long = format!("*1\r\n$100\r\n{}\r\n", "x".repeat(100));
         for other in [
@@ -111,20 +114,24 @@ mod tests {
             "*1\n\n$1\r\na\r\n",
             "*1\r\n$1\n\na\r\n",
         ] {
-            assert_eq!(taken(other.as_bytes()), None, "{other}");
+            assert_eq!(parsed(other.as_bytes()), None, "{other}");
         }
     }
 
     #[test]
-    fn the_key_is_seen_behind_the_name() {
+    fn peeks_at_key() {
         assert_eq!(
             peek_argument(b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", 1),
             Some(&b"k"[..])
         );
-        let half = b"*3\r\n$3\r\nSET\r\n$2\r\nkk\r\n$1000\r\nx";
-        assert_eq!(peek_argument(half, 1), Some(&b"kk"[..]));
-        for end in 0..half.len() - 8 {
-            assert_eq!(peek_argument(&half[..end], 1), None, "cut at {end}");
+        let partial = b"*3\r\n$3\r\nSET\r\n$2\r\nkk\r\n$1000\r\nx";
+        assert_eq!(peek_argument(partial, 1), Some(&b"kk"[..]));
+        for end in 0..partial.len() - 8 {
+            assert_eq!(
+                peek_argument(&partial[..end], 1),
+                None,
+                "truncated at {end}"
+            );
         }
         for other in [&b"*1\r\n$4\r\nPING\r\n"[..], b"GET k\r\n", b"*2\r\n$-1\r\n"] {
             assert_eq!(peek_argument(other, 1), None);
@@ -132,13 +139,16 @@ mod tests {
     }
 
     #[test]
-    fn bounds_that_a_small_request_could_reach_forbid_it() {
-        let fine = Limits::default();
-        assert!(are_allowed(&fine) && are_allowed(&fine.unauthenticated()));
-        assert!(!are_allowed(&Limits { bulk: 98, ..fine }));
+    fn low_limits_disable_fast_path() {
+        let defaults = Limits::default();
+        assert!(are_allowed(&defaults) && are_allowed(&defaults.unauthenticated()));
+        assert!(!are_allowed(&Limits {
+            bulk: 98,
+            ..defaults
+        }));
         assert!(!are_allowed(&Limits {
             arguments: 8,
-            ..fine
+            ..defaults
         }));
     }
 }

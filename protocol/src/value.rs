@@ -100,12 +100,12 @@ impl Value {
     }
 
     /// Returns whether the reply is valid in `version`: RESP2 lacks the RESP3 types, and RESP3 has only one null.
-    pub fn fits(&self, version: Version) -> bool {
+    pub fn is_valid_in(&self, version: Version) -> bool {
         let resp3 = version == Version::Resp3;
         match self {
             Value::Simple(_) | Value::Error(_) | Value::Integer(_) | Value::Bulk(_) => true,
             Value::NilBulk | Value::NilArray => !resp3,
-            Value::Array(elements) => elements.iter().all(|element| element.fits(version)),
+            Value::Array(elements) => elements.iter().all(|element| element.is_valid_in(version)),
             Value::Null
             | Value::Double(_)
             | Value::Boolean(_)
@@ -113,18 +113,18 @@ impl Value {
             | Value::BulkError(_)
             | Value::Verbatim(..) => resp3,
             Value::Set(elements) | Value::Push(elements) => {
-                resp3 && elements.iter().all(|element| element.fits(version))
+                resp3 && elements.iter().all(|element| element.is_valid_in(version))
             }
-            Value::Map(pairs) => resp3 && pairs_fit(pairs, version),
+            Value::Map(pairs) => resp3 && pairs_are_valid(pairs, version),
             Value::Attribute(pairs, value) => {
-                resp3 && pairs_fit(pairs, version) && value.fits(version)
+                resp3 && pairs_are_valid(pairs, version) && value.is_valid_in(version)
             }
         }
     }
 }
 
-fn pairs_fit(pairs: &[(Value, Value)], version: Version) -> bool {
+fn pairs_are_valid(pairs: &[(Value, Value)], version: Version) -> bool {
     pairs
         .iter()
-        .all(|(key, value)| key.fits(version) && value.fits(version))
+        .all(|(key, value)| key.is_valid_in(version) && value.is_valid_in(version))
 }

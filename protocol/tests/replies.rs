@@ -3,16 +3,16 @@
 use almandine_protocol::{Reply, Version};
 
 /// Returns the escaped output of `write`.
-fn sent(version: Version, write: impl FnOnce(&mut Reply<'_>)) -> String {
+fn encoded(version: Version, write: impl FnOnce(&mut Reply<'_>)) -> String {
     let mut out = Vec::new();
     write(&mut Reply::new(&mut out, version));
     out.escape_ascii().to_string()
 }
 
-type Shape = (fn(&mut Reply<'_>), &'static str, &'static str);
+type Case = (fn(&mut Reply<'_>), &'static str, &'static str);
 
 /// Each writer with its expected RESP2 and RESP3 output.
-const SHAPES: &[Shape] = &[
+const CASES: &[Case] = &[
     (|r| r.ok(), r"+OK\r\n", r"+OK\r\n"),
     (|r| r.simple("QUEUED"), r"+QUEUED\r\n", r"+QUEUED\r\n"),
     (|r| r.error(b"ERR no"), r"-ERR no\r\n", r"-ERR no\r\n"),
@@ -66,16 +66,16 @@ const SHAPES: &[Shape] = &[
 ];
 
 #[test]
-fn every_shape_in_both_versions() {
-    for (write, resp2, resp3) in SHAPES {
-        assert_eq!(sent(Version::Resp2, write), *resp2);
-        assert_eq!(sent(Version::Resp3, write), *resp3);
+fn encodes_every_type_in_both_versions() {
+    for (write, resp2, resp3) in CASES {
+        assert_eq!(encoded(Version::Resp2, write), *resp2);
+        assert_eq!(encoded(Version::Resp3, write), *resp3);
     }
-    assert_eq!(sent(Version::Resp3, |r| r.attribute(1)), r"|1\r\n");
+    assert_eq!(encoded(Version::Resp3, |r| r.attribute(1)), r"|1\r\n");
 }
 
 #[test]
-fn a_header_that_was_reserved_comes_before_what_was_written_since() {
+fn inserts_deferred_headers() {
     let elements = |r: &mut Reply<'_>| (0..12).for_each(|n| r.integer(n));
     let tail = (0..12).map(|n| format!(r":{n}\r\n")).collect::<String>();
     for (version, array, map, set) in [
@@ -83,11 +83,11 @@ fn a_header_that_was_reserved_comes_before_what_was_written_since() {
         (Version::Resp3, r"*12\r\n", r"%6\r\n", r"~12\r\n"),
     ] {
         let filled = |fill: fn(&mut Reply<'_>, almandine_protocol::Reserved)| {
-            sent(version, |r| {
+            encoded(version, |r| {
                 r.ok();
-                let place = r.reserve();
+                let reserved = r.reserve();
                 elements(r);
-                fill(r, place);
+                fill(r, reserved);
                 r.null_array();
             })
         };
@@ -97,17 +97,23 @@ fn a_header_that_was_reserved_comes_before_what_was_written_since() {
             r"_\r\n"
         };
         let expected = |header: &str| format!(r"+OK\r\n{header}{tail}{end}");
-        assert_eq!(filled(|r, place| r.fill_array(place, 12)), expected(array));
-        assert_eq!(filled(|r, place| r.fill_map(place, 6)), expected(map));
-        assert_eq!(filled(|r, place| r.fill_set(place, 12)), expected(set));
+        assert_eq!(
+            filled(|r, reserved| r.fill_array(reserved, 12)),
+            expected(array)
+        );
+        assert_eq!(filled(|r, reserved| r.fill_map(reserved, 6)), expected(map));
+        assert_eq!(
+            filled(|r, reserved| r.fill_set(reserved, 12)),
+            expected(set)
+        );
         let page = expected(r"*2\r\n$2\r\n42\r\n*12\r\n");
-        assert_eq!(filled(|r, place| r.fill_page(place, "42", 12)), page);
+        assert_eq!(filled(|r, reserved| r.fill_page(reserved, "42", 12)), page);
     }
 }
 
 #[test]
-fn what_was_written_can_be_taken_back() {
-    let text = sent(Version::Resp2, |r| {
+fn rewind_discards_output() {
+    let text = encoded(Version::Resp2, |r| {
         r.ok();
         let position = r.position();
         r.array(2);
@@ -120,7 +126,7 @@ fn what_was_written_can_be_taken_back() {
 
 #[test]
 fn hello_changes_the_version_in_the_middle_of_a_reply() {
-    let text = sent(Version::Resp2, |r| {
+    let text = encoded(Version::Resp2, |r| {
         r.null();
         r.set_version(Version::Resp3);
         assert_eq!(r.version(), Version::Resp3);

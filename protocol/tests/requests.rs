@@ -1,64 +1,64 @@
 //! Tests the request parser with valid, invalid and corrupt input, split at every position.
 
-use almandine_protocol::{Batch, HalfRead, Limits, Parser, ProtocolError};
+use almandine_protocol::{Batch, Limits, Parser, PartialArgument, ProtocolError};
 
 /// The requests parsed on a connection, and the error that closed it.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Heard {
+struct ParseOutput {
     requests: Vec<Vec<Vec<u8>>>,
     error: Option<ProtocolError>,
 }
 
 /// Simulates a connection: feeds chunks to the parser and keeps the unconsumed bytes.
-struct Wire {
+struct Connection {
     parser: Parser,
     batch: Batch,
     limits: Limits,
     buffer: Vec<u8>,
-    heard: Heard,
+    output: ParseOutput,
 }
 
-impl Wire {
+impl Connection {
     fn new(limits: Limits) -> Self {
-        Wire {
+        Connection {
             parser: Parser::default(),
             batch: Batch::default(),
             limits,
             buffer: Vec::new(),
-            heard: Heard::default(),
+            output: ParseOutput::default(),
         }
     }
 
-    fn feed(&mut self, piece: &[u8]) {
-        self.buffer.extend_from_slice(piece);
-        while self.heard.error.is_none() && !self.buffer.is_empty() {
+    fn feed(&mut self, chunk: &[u8]) {
+        self.buffer.extend_from_slice(chunk);
+        while self.output.error.is_none() && !self.buffer.is_empty() {
             let parsed = self
                 .parser
                 .parse(&self.buffer, &self.limits, &mut self.batch);
             for i in 0..self.batch.requests.len() {
                 let (bytes, spans) = self.batch.slices(&self.buffer, i);
                 let args = spans.iter().map(|span| bytes[span.range()].to_vec());
-                self.heard.requests.push(args.collect());
+                self.output.requests.push(args.collect());
             }
             match parsed {
                 Ok(0) => break,
-                Ok(taken) => drop(self.buffer.drain(..taken)),
-                Err(error) => self.heard.error = Some(error),
+                Ok(consumed) => drop(self.buffer.drain(..consumed)),
+                Err(error) => self.output.error = Some(error),
             }
         }
     }
 }
 
-fn hear(pieces: &[&[u8]]) -> Heard {
-    hear_within(Limits::default(), pieces)
+fn parse_chunks(chunks: &[&[u8]]) -> ParseOutput {
+    parse_with_limits(Limits::default(), chunks)
 }
 
-fn hear_within(limits: Limits, pieces: &[&[u8]]) -> Heard {
-    let mut wire = Wire::new(limits);
-    for piece in pieces {
-        wire.feed(piece);
+fn parse_with_limits(limits: Limits, chunks: &[&[u8]]) -> ParseOutput {
+    let mut wire = Connection::new(limits);
+    for chunk in chunks {
+        wire.feed(chunk);
     }
-    wire.heard
+    wire.output
 }
 
 fn bytewise(input: &[u8]) -> Vec<&[u8]> {
@@ -77,9 +77,9 @@ fn request(words: &[&[u8]]) -> Vec<u8> {
 }
 
 /// A seeded xorshift RNG.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -93,24 +93,24 @@ impl Dice {
 }
 
 /// Returns a random pipeline of multibulk and inline requests, and the expected parse.
-fn pipeline(dice: &mut Dice) -> (Vec<u8>, Vec<Vec<Vec<u8>>>) {
+fn pipeline(rng: &mut Rng) -> (Vec<u8>, Vec<Vec<Vec<u8>>>) {
     let (mut wire, mut requests) = (Vec::new(), Vec::new());
-    for _ in 0..=dice.below(8) {
-        match dice.below(8) {
+    for _ in 0..=rng.below(8) {
+        match rng.below(8) {
             0 => wire.extend_from_slice(
-                [&b"*0\r\n"[..], b"*-1\r\n", b"\r\n", b" \n"][dice.below(4) as usize],
+                [&b"*0\r\n"[..], b"*-1\r\n", b"\r\n", b" \n"][rng.below(4) as usize],
             ),
             1 => {
                 wire.extend_from_slice(b"SET \"k\\x00\" 'v w'\r\n");
                 requests.push(vec![b"SET".to_vec(), b"k\0".to_vec(), b"v w".to_vec()]);
             }
             _ => {
-                let length = |dice: &mut Dice| [3, 12, 130][dice.below(3) as usize];
-                let words: Vec<Vec<u8>> = (0..=dice.below(12))
+                let length = |rng: &mut Rng| [3, 12, 130][rng.below(3) as usize];
+                let words: Vec<Vec<u8>> = (0..=rng.below(12))
                     .map(|_| {
-                        let most = length(dice);
-                        let length = dice.below(most);
-                        dice.bytes(length)
+                        let max_length = length(rng);
+                        let length = rng.below(max_length);
+                        rng.bytes(length)
                     })
                     .collect();
                 let slices: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
@@ -123,62 +123,66 @@ fn pipeline(dice: &mut Dice) -> (Vec<u8>, Vec<Vec<Vec<u8>>>) {
 }
 
 #[test]
-fn a_pipeline_means_the_same_however_it_is_cut() {
+fn parsing_is_independent_of_chunking() {
     let seed = 0x5eed_0001;
-    let mut dice = Dice(seed);
+    let mut rng = Rng(seed);
     for round in 0..300 {
-        let (wire, requests) = pipeline(&mut dice);
-        let expected = Heard {
+        let (wire, requests) = pipeline(&mut rng);
+        let expected = ParseOutput {
             requests,
             error: None,
         };
-        assert_eq!(hear(&[&wire]), expected, "seed {seed} round {round}, whole");
         assert_eq!(
-            hear(&bytewise(&wire)),
+            parse_chunks(&[&wire]),
+            expected,
+            "seed {seed} round {round}, unsplit"
+        );
+        assert_eq!(
+            parse_chunks(&bytewise(&wire)),
             expected,
             "seed {seed} round {round}, bytewise"
         );
-        for cut in 0..wire.len() {
-            let (head, tail) = wire.split_at(cut);
+        for split in 0..wire.len() {
+            let (head, tail) = wire.split_at(split);
             assert_eq!(
-                hear(&[head, tail]),
+                parse_chunks(&[head, tail]),
                 expected,
-                "seed {seed} round {round}, cut at {cut}"
+                "seed {seed} round {round}, split at {split}"
             );
         }
     }
 }
 
 #[test]
-fn broken_input_never_panics_and_is_understood_the_same_however_it_is_cut() {
+fn corrupt_input_parses_consistently_without_panic() {
     let seed = 0x5eed_0002;
-    let mut dice = Dice(seed);
+    let mut rng = Rng(seed);
     for round in 0..3000 {
-        let (mut wire, _) = pipeline(&mut dice);
-        for _ in 0..=dice.below(4) {
-            let at = dice.below(wire.len() as u64) as usize;
-            match dice.below(4) {
-                0 => wire[at] = dice.below(256) as u8,
-                1 => wire[at] = b"*$-+0123456789\r\n\"' "[dice.below(19) as usize],
+        let (mut wire, _) = pipeline(&mut rng);
+        for _ in 0..=rng.below(4) {
+            let at = rng.below(wire.len() as u64) as usize;
+            match rng.below(4) {
+                0 => wire[at] = rng.below(256) as u8,
+                1 => wire[at] = b"*$-+0123456789\r\n\"' "[rng.below(19) as usize],
                 2 => drop(wire.remove(at)),
-                _ => wire.insert(at, b"*$\r\n"[dice.below(4) as usize]),
+                _ => wire.insert(at, b"*$\r\n"[rng.below(4) as usize]),
             }
             if wire.is_empty() {
                 break;
             }
         }
-        let whole = hear(&[&wire]);
+        let unsplit = parse_chunks(&[&wire]);
         assert_eq!(
-            hear(&bytewise(&wire)),
-            whole,
+            parse_chunks(&bytewise(&wire)),
+            unsplit,
             "seed {seed} round {round}, bytewise"
         );
-        let cut = dice.below(wire.len() as u64 + 1) as usize;
-        let (head, tail) = wire.split_at(cut);
+        let split = rng.below(wire.len() as u64 + 1) as usize;
+        let (head, tail) = wire.split_at(split);
         assert_eq!(
-            hear(&[head, tail]),
-            whole,
-            "seed {seed} round {round}, cut at {cut}"
+            parse_chunks(&[head, tail]),
+            unsplit,
+            "seed {seed} round {round}, split at {split}"
         );
     }
 }
@@ -223,7 +227,7 @@ const BAD: &[(&[u8], ProtocolError)] = {
 };
 
 /// Overlong lines: prefix, filler, repeat count and error.
-const ENDLESS: &[(&str, &str, usize, ProtocolError)] = &[
+const OVERLONG: &[(&str, &str, usize, ProtocolError)] = &[
     ("*", "1", 65536, ProtocolError::TooBigMultibulkCount),
     ("*1\r\n$", "1", 65536, ProtocolError::TooBigBulkCount),
     ("*1\r\n", "x", 65537, ProtocolError::TooBigBulkCount),
@@ -231,25 +235,29 @@ const ENDLESS: &[(&str, &str, usize, ProtocolError)] = &[
     ("\0\n", "a\n", 32768, ProtocolError::TooBigInline),
 ];
 
-fn refuses(input: &[u8], error: ProtocolError) {
+fn assert_rejected(input: &[u8], error: ProtocolError) {
     let name = input[..input.len().min(40)].escape_ascii();
     let piped = [b"PING\r\n*1\r\n$4\r\nPING\r\n", input].concat();
-    let expected = Heard {
+    let expected = ParseOutput {
         requests: vec![vec![b"PING".to_vec()]; 2],
         error: Some(error),
     };
-    assert_eq!(hear(&[&piped]), expected, "{name}");
-    assert_eq!(hear(&bytewise(&piped)), expected, "{name}, bytewise");
+    assert_eq!(parse_chunks(&[&piped]), expected, "{name}");
+    assert_eq!(
+        parse_chunks(&bytewise(&piped)),
+        expected,
+        "{name}, bytewise"
+    );
 }
 
 #[test]
-fn bad_input_is_refused_after_the_good_input_before_it() {
+fn returns_valid_requests_before_error() {
     for (input, error) in BAD {
-        refuses(input, *error);
+        assert_rejected(input, *error);
     }
-    for (beginning, filler, times, error) in ENDLESS {
-        let input = [beginning, &*filler.repeat(*times)].concat();
-        refuses(input.as_bytes(), *error);
+    for (prefix, filler, times, error) in OVERLONG {
+        let input = [prefix, &*filler.repeat(*times)].concat();
+        assert_rejected(input.as_bytes(), *error);
     }
 }
 
@@ -272,9 +280,9 @@ const LEGAL: &[(&[u8], &str)] = &[
 ];
 
 #[test]
-fn odd_input_that_is_legal() {
-    let show = |heard: Heard| -> String {
-        assert_eq!(heard.error, None);
+fn accepts_unusual_valid_input() {
+    let show = |output: ParseOutput| -> String {
+        assert_eq!(output.error, None);
         let words = |request: &Vec<Vec<u8>>| {
             let words: Vec<_> = request
                 .iter()
@@ -282,7 +290,7 @@ fn odd_input_that_is_legal() {
                 .collect();
             format!("{words:?}")
         };
-        heard
+        output
             .requests
             .iter()
             .map(words)
@@ -291,25 +299,29 @@ fn odd_input_that_is_legal() {
     };
     for (input, requests) in LEGAL {
         let name = input.escape_ascii();
-        assert_eq!(show(hear(&[input])), *requests, "{name}");
-        assert_eq!(show(hear(&bytewise(input))), *requests, "{name}, bytewise");
+        assert_eq!(show(parse_chunks(&[input])), *requests, "{name}");
+        assert_eq!(
+            show(parse_chunks(&bytewise(input))),
+            *requests,
+            "{name}, bytewise"
+        );
     }
 }
 
 #[test]
 fn the_longest_line_is_legal_and_one_byte_more_is_not() {
     let line = "a".repeat(65536);
-    assert_eq!(hear(&[line.as_bytes(), b"\n"]).requests.len(), 1);
+    assert_eq!(parse_chunks(&[line.as_bytes(), b"\n"]).requests.len(), 1);
     assert_eq!(
-        hear(&[line.as_bytes(), b"\r\n"]).error,
+        parse_chunks(&[line.as_bytes(), b"\r\n"]).error,
         Some(ProtocolError::TooBigInline)
     );
 }
 
 #[test]
-fn a_stranger_may_say_little_and_one_thing_at_a_time() {
+fn enforces_unauthenticated_limits() {
     let strict = Limits::default().unauthenticated();
-    let refused = |input: &[u8]| hear_within(strict, &[input]).error;
+    let refused = |input: &[u8]| parse_with_limits(strict, &[input]).error;
     assert_eq!(refused(b"*10\r\n"), None);
     assert_eq!(
         refused(b"*11\r\n"),
@@ -340,38 +352,38 @@ fn a_stranger_may_say_little_and_one_thing_at_a_time() {
 }
 
 #[test]
-fn a_call_hands_out_no_more_than_a_batch() {
+fn respects_batch_limit() {
     let wire = b"PING\r\n".repeat(2500);
     let (mut parser, mut batch) = (Parser::default(), Batch::default());
     let limits = Limits::default();
     assert_eq!(parser.parse(&wire, &limits, &mut batch), Ok(1024 * 6));
     assert_eq!(batch.requests.len(), 1024);
-    assert_eq!(hear(&[&wire]).requests.len(), 2500);
+    assert_eq!(parse_chunks(&[&wire]).requests.len(), 2500);
 }
 
 #[test]
-fn a_reader_is_told_what_is_missing_but_never_much_more_than_has_come() {
+fn read_size_hint_is_bounded_by_received_bytes() {
     let mut parser = Parser::default();
     let mut batch = Batch::default();
     let limits = Limits::default();
     let mut buffer = b"*2\r\n$3\r\nSET\r\n$100000000\r\n".to_vec();
-    assert_eq!(parser.wants(), None);
+    assert_eq!(parser.read_size_hint(), None);
     assert_eq!(parser.parse(&buffer, &limits, &mut batch), Ok(0));
-    assert_eq!(parser.wants(), Some(32 * 1024));
+    assert_eq!(parser.read_size_hint(), Some(32 * 1024));
     buffer.resize(1_000_000, b'x');
     assert_eq!(parser.parse(&buffer, &limits, &mut batch), Ok(0));
-    assert_eq!(parser.wants(), Some(1_000_000));
+    assert_eq!(parser.read_size_hint(), Some(1_000_000));
     buffer.resize(99_999_000, b'x');
     assert_eq!(parser.parse(&buffer, &limits, &mut batch), Ok(0));
-    assert_eq!(parser.wants(), Some(1000 + 25 + 2));
+    assert_eq!(parser.read_size_hint(), Some(1000 + 25 + 2));
     buffer.resize(100_000_025, b'x');
     buffer.extend_from_slice(b"\r\nPI");
     assert_eq!(parser.parse(&buffer, &limits, &mut batch), Ok(100_000_027));
-    assert_eq!(parser.wants(), None);
+    assert_eq!(parser.read_size_hint(), None);
 }
 
 #[test]
-fn a_long_request_in_small_pieces_takes_time_in_proportion_to_its_length() {
+fn parses_chunked_request_in_linear_time() {
     let words = vec![&b"member"[..]; 200_000];
     let wire = request(&words);
     let mut parser = Parser::default();
@@ -392,8 +404,8 @@ fn a_long_request_in_small_pieces_takes_time_in_proportion_to_its_length() {
 fn empty_requests_belong_to_the_request_before_them() {
     let wire = b"PING\r\n*0\r\n\r\n*2\r\n$3\r\nGE";
     let (mut parser, mut batch) = (Parser::default(), Batch::default());
-    let taken = parser.parse(wire, &Limits::default(), &mut batch);
-    assert_eq!(taken, Ok(12));
+    let consumed = parser.parse(wire, &Limits::default(), &mut batch);
+    assert_eq!(consumed, Ok(12));
     assert_eq!(batch.requests[0].end, 12);
 }
 
@@ -402,10 +414,10 @@ fn a_parser_that_was_reset_reads_the_same_bytes_again() {
     let wire = request(&[b"SET", b"key", b"value"]);
     let (mut parser, mut batch) = (Parser::default(), Batch::default());
     let limits = Limits::default();
-    for cut in 1..wire.len() {
-        assert_eq!(parser.parse(&wire[..cut], &limits, &mut batch), Ok(0));
+    for split in 1..wire.len() {
+        assert_eq!(parser.parse(&wire[..split], &limits, &mut batch), Ok(0));
         parser.reset();
-        assert_eq!(parser.wants(), None);
+        assert_eq!(parser.read_size_hint(), None);
     }
     assert_eq!(parser.parse(&wire, &limits, &mut batch), Ok(wire.len()));
     assert_eq!(batch.requests[0].count, 3);
@@ -413,36 +425,39 @@ fn a_parser_that_was_reset_reads_the_same_bytes_again() {
 
 /// A long argument may be moved to the front of the buffer.
 #[test]
-fn an_argument_that_is_put_first_stands_where_it_belongs() {
+fn put_first_preserves_argument_order() {
     let input = b"*1\r\n$4\r\nPING\r\n*5\r\n$4\r\nMSET\r\n$1\r\na\r\n$12\r\n0123456789ab\r\n$1\r\nb\r\n$3\r\nxyz\r\nPING\r\n";
-    let expected = hear(&[input]);
+    let expected = parse_chunks(&[input]);
     assert_eq!(expected.requests.len(), 3);
-    let mut turned = 0;
-    for cut in 1..input.len() {
-        let mut wire = Wire::new(Limits::default());
-        wire.feed(&input[..cut]);
-        let Some(HalfRead { at, length }) = wire.parser.half_read() else {
+    let mut reordered = 0;
+    for split in 1..input.len() {
+        let mut wire = Connection::new(Limits::default());
+        wire.feed(&input[..split]);
+        let Some(PartialArgument { at, length }) = wire.parser.partial_argument() else {
             continue;
         };
-        let rest = [&wire.buffer, &input[cut..]].concat();
+        let rest = [&wire.buffer, &input[split..]].concat();
         let end = at + length + 2;
-        for seen in end..=rest.len() {
-            let mut wire = Wire::new(Limits::default());
-            wire.feed(&input[..cut]);
+        for second_split in end..=rest.len() {
+            let mut wire = Connection::new(Limits::default());
+            wire.feed(&input[..split]);
             wire.parser.put_first();
             wire.buffer = [&rest[at..end], &rest[..at]].concat();
-            wire.feed(&rest[end..seen]);
-            wire.feed(&rest[seen..]);
+            wire.feed(&rest[end..second_split]);
+            wire.feed(&rest[second_split..]);
             wire.feed(b"");
-            assert_eq!(wire.heard, expected, "cut at {cut}, then at {seen}");
-            turned += 1;
+            assert_eq!(
+                wire.output, expected,
+                "split at {split}, then at {second_split}"
+            );
+            reordered += 1;
         }
     }
-    assert!(turned > 100);
-    let mut wire = Wire::new(Limits::default());
+    assert!(reordered > 100);
+    let mut wire = Connection::new(Limits::default());
     wire.feed(b"*2\r\n$4\r\nECHO\r\n$3\r\nab");
     wire.parser.put_first();
     wire.buffer = b"abcd\n*2\r\n$4\r\nECHO\r\n$3\r\n".to_vec();
     wire.feed(b"");
-    assert_eq!(wire.heard.error, Some(ProtocolError::InvalidCrlf));
+    assert_eq!(wire.output.error, Some(ProtocolError::InvalidCrlf));
 }

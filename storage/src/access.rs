@@ -6,7 +6,7 @@
 
 /// The LFU counter of a new key.
 const LFU_INITIAL: u32 = 5;
-const CLOCK: u32 = (1 << 24) - 1;
+const CLOCK_MASK: u32 = (1 << 24) - 1;
 
 /// The access tracking policy, with the current time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum Access {
         /// `lfu-decay-time` in minutes; 0 disables decay.
         decay_minutes: u32,
         /// A random number; one per batch is enough.
-        dice: u32,
+        random: u32,
     },
 }
 
@@ -63,7 +63,7 @@ impl Access {
 
     /// Returns the access bits after a read.
     #[inline]
-    pub fn look(self, bits: u32) -> u32 {
+    pub fn on_read(self, bits: u32) -> u32 {
         match self {
             Access::Lrm { .. } => bits,
             _ => self.touch(bits),
@@ -78,7 +78,7 @@ impl Access {
             Access::Lfu {
                 now_s,
                 log_factor,
-                dice,
+                random,
                 ..
             } => {
                 let counter = u32::from(self.frequency(bits));
@@ -86,8 +86,8 @@ impl Access {
                     .saturating_sub(LFU_INITIAL)
                     .saturating_mul(log_factor)
                     .saturating_add(1);
-                let throw = mix(dice.wrapping_add(mix(bits))) >> 8;
-                let grows = counter < 255 && u64::from(throw) * u64::from(steps) < 1 << 24;
+                let sample = mix(random.wrapping_add(mix(bits))) >> 8;
+                let grows = counter < 255 && u64::from(sample) * u64::from(steps) < 1 << 24;
                 minutes(now_s) << 8 | (counter + u32::from(grows))
             }
         }
@@ -97,7 +97,7 @@ impl Access {
     pub fn idle_seconds(self, bits: u32) -> u64 {
         match self {
             Access::Lru { now_s } | Access::Lrm { now_s } => {
-                u64::from(clock(now_s).wrapping_sub(bits) & CLOCK)
+                u64::from(clock(now_s).wrapping_sub(bits) & CLOCK_MASK)
             }
             Access::Lfu { .. } => 0,
         }
@@ -128,11 +128,13 @@ impl Access {
     }
 
     /// Encodes `usage` as access bits. Returns `None` if this policy does not track that kind of usage.
-    pub fn recall(self, usage: Usage) -> Option<u32> {
+    pub fn encode_usage(self, usage: Usage) -> Option<u32> {
         match (self, usage) {
             (Access::Lru { now_s } | Access::Lrm { now_s }, Usage::Idle(seconds)) => {
                 // The clock wraps after about half a year, so clamp longer idle times.
-                Some(clock(now_s.wrapping_sub(seconds.min(u64::from(CLOCK)))))
+                Some(clock(
+                    now_s.wrapping_sub(seconds.min(u64::from(CLOCK_MASK))),
+                ))
             }
             (Access::Lfu { now_s, .. }, Usage::Frequency(counter)) => {
                 Some(minutes(now_s) << 8 | u32::from(counter))
@@ -158,7 +160,7 @@ fn mix(mut x: u32) -> u32 {
 }
 
 fn clock(now_s: u64) -> u32 {
-    now_s as u32 & CLOCK
+    now_s as u32 & CLOCK_MASK
 }
 
 fn minutes(now_s: u64) -> u32 {
@@ -169,17 +171,17 @@ fn minutes(now_s: u64) -> u32 {
 mod tests {
     use super::*;
 
-    fn lfu(now_s: u64, dice: u32) -> Access {
+    fn lfu(now_s: u64, random: u32) -> Access {
         Access::Lfu {
             now_s,
             log_factor: 10,
             decay_minutes: 1,
-            dice,
+            random,
         }
     }
 
     #[test]
-    fn idle_time_counts_from_the_last_access_across_the_end_of_the_clock() {
+    fn idle_time_handles_clock_wraparound() {
         let bits = Access::Lru {
             now_s: (1 << 24) - 5,
         }
@@ -194,46 +196,46 @@ mod tests {
     }
 
     #[test]
-    fn looking_is_no_change() {
+    fn lrm_ignores_reads() {
         let (before, now) = (Access::Lrm { now_s: 10 }, Access::Lrm { now_s: 15 });
         let bits = before.initial();
-        assert_eq!(now.idle_seconds(now.look(bits)), 5);
+        assert_eq!(now.idle_seconds(now.on_read(bits)), 5);
         assert_eq!(now.idle_seconds(now.touch(bits)), 0);
         let lru = Access::Lru { now_s: 15 };
-        assert_eq!(lru.idle_seconds(lru.look(bits)), 0);
+        assert_eq!(lru.idle_seconds(lru.on_read(bits)), 0);
     }
 
     #[test]
-    fn what_a_snapshot_keeps_of_the_usage_comes_back_under_the_same_policy() {
+    fn usage_round_trips_under_same_policy() {
         let (lru, lfu) = (Access::Lru { now_s: 1_000 }, lfu(6_000, 0));
-        for seconds in [0, 1, 5_000, u64::from(CLOCK)] {
-            let bits = lru.recall(Usage::Idle(seconds)).expect("a time");
+        for seconds in [0, 1, 5_000, u64::from(CLOCK_MASK)] {
+            let bits = lru.encode_usage(Usage::Idle(seconds)).expect("a time");
             assert_eq!(lru.usage(bits), Usage::Idle(seconds));
         }
-        let oldest = lru.recall(Usage::Idle(u64::MAX)).expect("a time");
-        assert_eq!(lru.idle_seconds(oldest), u64::from(CLOCK));
-        let bits = lfu.recall(Usage::Frequency(77)).expect("a counter");
+        let oldest = lru.encode_usage(Usage::Idle(u64::MAX)).expect("a time");
+        assert_eq!(lru.idle_seconds(oldest), u64::from(CLOCK_MASK));
+        let bits = lfu.encode_usage(Usage::Frequency(77)).expect("a counter");
         assert_eq!(lfu.usage(bits), Usage::Frequency(77));
-        assert_eq!(lru.recall(Usage::Frequency(1)), None);
-        assert_eq!(lfu.recall(Usage::Idle(1)), None);
-        assert_eq!(lru.recall(Usage::Unknown), None);
+        assert_eq!(lru.encode_usage(Usage::Frequency(1)), None);
+        assert_eq!(lfu.encode_usage(Usage::Idle(1)), None);
+        assert_eq!(lru.encode_usage(Usage::Unknown), None);
     }
 
     #[test]
-    fn the_counter_grows_ever_more_slowly_and_decays_by_the_minute() {
+    fn lfu_counter_grows_logarithmically_and_decays() {
         let mut bits = lfu(0, 0).initial();
-        let mut hundred = 0;
+        let mut after_100 = 0;
         for n in 0..100_000_u32 {
             bits = lfu(0, n.wrapping_mul(2_654_435_761)).touch(bits);
             if n == 100 {
-                hundred = lfu(0, 0).frequency(bits);
+                after_100 = lfu(0, 0).frequency(bits);
             }
         }
-        let million = lfu(0, 0).frequency(bits);
+        let after_100k = lfu(0, 0).frequency(bits);
         assert!(
-            (6..30).contains(&hundred) && (100..=200).contains(&million),
-            "{hundred} {million}"
+            (6..30).contains(&after_100) && (100..=200).contains(&after_100k),
+            "{after_100} {after_100k}"
         );
-        assert_eq!(lfu(180, 0).frequency(bits), million - 3);
+        assert_eq!(lfu(180, 0).frequency(bits), after_100k - 3);
     }
 }

@@ -15,9 +15,9 @@ use std::ops::RangeInclusive;
 
 use self::slices::{Slice, Slices};
 
-pub const LAST: u64 = u64::MAX - 1;
+pub const MAX_INDEX: u64 = u64::MAX - 1;
 /// Indexes per slice.
-pub const SLICE: u64 = 4096;
+pub const SLICE_LEN: u64 = 4096;
 
 #[derive(Debug, Default, Clone)]
 pub struct Array {
@@ -28,8 +28,8 @@ pub struct Array {
 }
 
 /// Splits an index into a slice number and an offset within the slice.
-fn split(place: u64) -> (u64, u16) {
-    (place / SLICE, (place % SLICE) as u16)
+fn split(index: u64) -> (u64, u16) {
+    (index / SLICE_LEN, (index % SLICE_LEN) as u16)
 }
 
 impl Array {
@@ -44,7 +44,7 @@ impl Array {
     /// Returns one past the highest index in use.
     pub fn end(&self) -> u64 {
         let last = self.slices.last();
-        last.map_or(0, |(number, slice)| number * SLICE + slice.end())
+        last.map_or(0, |(number, slice)| number * SLICE_LEN + slice.end())
     }
 
     /// Returns the number of slices.
@@ -52,23 +52,23 @@ impl Array {
         self.slices.len()
     }
 
-    pub fn get(&self, place: u64) -> Option<&[u8]> {
-        let (number, offset) = split(place);
+    pub fn get(&self, index: u64) -> Option<&[u8]> {
+        let (number, offset) = split(index);
         self.slices.get(number)?.get(offset)
     }
 
     /// Sets the element at `index`, at most [`MAX_INDEX`]. Returns whether it is new.
-    pub fn set(&mut self, place: u64, text: &[u8]) -> bool {
-        debug_assert!(place <= LAST);
-        let (number, offset) = split(place);
+    pub fn set(&mut self, index: u64, text: &[u8]) -> bool {
+        debug_assert!(index <= MAX_INDEX);
+        let (number, offset) = split(index);
         let is_new = self.slices.get_or_create(number).set(offset, text);
         self.len += usize::from(is_new);
         is_new
     }
 
     /// Removes an element. Returns whether it existed.
-    pub fn remove(&mut self, place: u64) -> bool {
-        self.remove_range(place..=place) > 0
+    pub fn remove(&mut self, index: u64) -> bool {
+        self.remove_range(index..=index) > 0
     }
 
     /// Removes all elements in `range` and returns their count.
@@ -96,67 +96,67 @@ impl Array {
             let start = if number == first { from } else { 0 };
             let end = if number == last { to } else { u16::MAX };
             let elements = slice.range(start..=end).iter();
-            elements.map(move |element| (number * SLICE + element.offset(), element.text()))
+            elements.map(move |element| (number * SLICE_LEN + element.offset(), element.text()))
         })
     }
 
     /// Returns the insert cursor, or `None` if the indexes are exhausted.
     pub fn next(&self) -> Option<u64> {
-        (self.next <= LAST).then_some(self.next)
+        (self.next <= MAX_INDEX).then_some(self.next)
     }
 
     /// Sets the insert cursor. A value above [`MAX_INDEX`] makes pushes fail.
-    pub fn seek(&mut self, place: u64) {
-        self.next = place;
+    pub fn seek(&mut self, index: u64) {
+        self.next = index;
     }
 
     /// Inserts at the cursor and returns the index, or `None` if the indexes are exhausted.
     pub fn push(&mut self, text: &[u8]) -> Option<u64> {
-        let place = self.next()?;
-        self.set(place, text);
-        self.next = place + 1;
-        Some(place)
+        let index = self.next()?;
+        self.set(index, text);
+        self.next = index + 1;
+        Some(index)
     }
 
     /// Iterates backwards from the insert cursor, wrapping from index 0 to the last element. Yields at most `limit`
     /// items, and never more than `len()`.
-    pub fn newest(&self, most: usize) -> impl Iterator<Item = Option<&[u8]>> {
-        self.back_from(self.next, most)
+    pub fn newest(&self, limit: usize) -> impl Iterator<Item = Option<&[u8]>> {
+        self.back_from(self.next, limit)
     }
 
-    fn back_from(&self, mut behind: u64, most: usize) -> impl Iterator<Item = Option<&[u8]>> {
+    fn back_from(&self, mut cursor: u64, limit: usize) -> impl Iterator<Item = Option<&[u8]>> {
         let end = self.end();
-        (0..most.min(self.len)).map(move |_| {
-            let place = if behind == 0 { end } else { behind } - 1;
-            behind = place;
-            self.get(place)
+        (0..limit.min(self.len)).map(move |_| {
+            let index = if cursor == 0 { end } else { cursor } - 1;
+            cursor = index;
+            self.get(index)
         })
     }
 
     /// Prepares the array for [`Array::push_in_ring`]. If it is larger than `size`, or has wrapped around in a smaller
     /// ring, moves the newest contiguous run of elements to the front and drops the rest.
-    pub fn become_ring(&mut self, size: u64) {
+    pub fn resize_ring(&mut self, size: u64) {
         let end = self.end();
-        let goes_round = 0 < self.next && self.next < end;
-        if end > size || (end < size && goes_round) {
-            self.straighten(size);
+        let has_wrapped = 0 < self.next && self.next < end;
+        if end > size || (end < size && has_wrapped) {
+            self.linearize(size);
         }
     }
 
     /// Inserts at the cursor of a ring buffer with `size` (nonzero) entries and returns the index.
     pub fn push_in_ring(&mut self, size: u64, text: &[u8]) -> u64 {
-        let place = self.next % size;
-        self.set(place, text);
-        self.next = place + 1;
-        place
+        let index = self.next % size;
+        self.set(index, text);
+        self.next = index + 1;
+        index
     }
 
-    fn straighten(&mut self, size: u64) {
-        let most = usize::try_from(size).unwrap_or(usize::MAX);
+    fn linearize(&mut self, size: u64) {
+        let limit = usize::try_from(size).unwrap_or(usize::MAX);
         // The cursor may be far past the last element, so wrap it. Stop at the first gap: elements beyond it were not
         // pushed in sequence.
         let next = self.next % self.end().max(1);
-        let newest = self.back_from(next, most).map_while(|text| text);
+        let newest = self.back_from(next, limit).map_while(|text| text);
         let kept: Vec<Vec<u8>> = newest.map(<[u8]>::to_vec).collect();
         *self = Array::default();
         for text in kept.iter().rev() {
@@ -166,17 +166,17 @@ impl Array {
 
     /// Returns heap usage in bytes, extrapolated from the first `samples` elements (0 means all).
     pub fn memory(&self, samples: usize) -> usize {
-        let most = if samples == 0 { usize::MAX } else { samples };
+        let limit = if samples == 0 { usize::MAX } else { samples };
         let (mut bytes, mut seen) = (0, 0);
-        let beside = match self.slices.len() {
+        let overhead = match self.slices.len() {
             0 | 1 => 0,
             _ => size_of::<(u64, Slice)>(),
         };
         for (_, slice) in self.slices.range(0..=u64::MAX) {
-            if seen >= most {
+            if seen >= limit {
                 break;
             }
-            bytes += beside + slice.memory();
+            bytes += overhead + slice.memory();
             seen += slice.len();
         }
         let all = bytes as u128 * self.len as u128 / seen.max(1) as u128;

@@ -1,7 +1,7 @@
 //! AVX2 versions of loops that the compiler does not vectorise well. Tests compare each with its portable counterpart.
 #![expect(
     unsafe_code,
-    reason = "instructions that not every processor has, and casts between vectors and arrays"
+    reason = "CPU-specific intrinsics and casts between vectors and arrays"
 )]
 
 use std::arch::x86_64::*;
@@ -10,7 +10,7 @@ use std::mem::transmute;
 use crate::table::prefetch;
 
 /// Prefetch distance for bit counting, in bytes.
-const PREFETCHED: usize = 1024;
+const PREFETCH_DISTANCE: usize = 1024;
 /// Vector width in bytes.
 const WIDTH: usize = 32;
 
@@ -30,9 +30,9 @@ impl Avx2 {
     }
 
     /// Sets each byte of `to` to the maximum of itself and the corresponding 6-bit value in `packed`, 32 at a time.
-    pub(crate) fn max_of_sixes(self, packed: &[u8], to: &mut [u8]) {
+    pub(crate) fn max_6bit(self, packed: &[u8], to: &mut [u8]) {
         // SAFETY: `self` proves that the CPU supports AVX2.
-        unsafe { max_of_sixes(packed, to) }
+        unsafe { max_6bit(packed, to) }
     }
 
     /// Counts the occurrences of each value below 64.
@@ -53,7 +53,7 @@ fn count_ones(blocks: &[[u8; 16 * WIDTH]]) -> usize {
     let mut sixteens = 0;
     for block in blocks {
         for line in (0..block.len()).step_by(64) {
-            prefetch(block.as_ptr().wrapping_add(PREFETCHED + line));
+            prefetch(block.as_ptr().wrapping_add(PREFETCH_DISTANCE + line));
         }
         let (rows, _) = block.as_chunks::<WIDTH>();
         let mut two = |at: usize| add(&mut ones, load(rows[at]), load(rows[at + 1]));
@@ -76,9 +76,9 @@ fn add(sum: &mut __m256i, a: __m256i, b: __m256i) -> __m256i {
 }
 
 #[target_feature(enable = "avx2")]
-fn max_of_sixes(packed: &[u8], to: &mut [u8]) {
+fn max_6bit(packed: &[u8], to: &mut [u8]) {
     // Each 16-bit lane gets the two bytes that hold its two values. The upper half is loaded from byte 8.
-    let order = load([
+    let shuffle = load([
         0, 1, 1, 2, 3, 4, 4, 5, 6, 7, 7, 8, 9, 10, 10, 11, 4, 5, 5, 6, 7, 8, 8, 9, 10, 11, 11, 12,
         13, 14, 14, 15,
     ]);
@@ -88,7 +88,7 @@ fn max_of_sixes(packed: &[u8], to: &mut [u8]) {
         let halves =
             unsafe { _mm256_loadu2_m128i(group[8..].as_ptr().cast(), group.as_ptr().cast()) };
         // Shift the values in even lanes to bits 4 to 15, to match the odd lanes.
-        let pairs = _mm256_shuffle_epi8(halves, order);
+        let pairs = _mm256_shuffle_epi8(halves, shuffle);
         let pairs = _mm256_mullo_epi16(pairs, _mm256_set1_epi32(0x0001_0010));
         let low = _mm256_and_si256(_mm256_srli_epi16::<4>(pairs), _mm256_set1_epi16(0x003f));
         let high = _mm256_and_si256(_mm256_srli_epi16::<2>(pairs), _mm256_set1_epi16(0x3f00));

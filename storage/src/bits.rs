@@ -8,11 +8,11 @@ use multiversion::target::match_target;
 pub use self::combine::{Operation, combine};
 
 /// Cache line size in bytes. Loads that span two lines cost a third more.
-const LINE: usize = 64;
+const CACHE_LINE: usize = 64;
 
 /// Returns the number of set bits.
 pub fn count_ones(bytes: &[u8]) -> usize {
-    let (head, aligned) = bytes.split_at(bytes.as_ptr().align_offset(LINE).min(bytes.len()));
+    let (head, aligned) = bytes.split_at(bytes.as_ptr().align_offset(CACHE_LINE).min(bytes.len()));
     count_by_words(head) + count_aligned(aligned)
 }
 
@@ -52,7 +52,7 @@ mod tests {
     use crate::Rng;
 
     #[test]
-    fn bits_are_counted_at_every_length() {
+    fn counts_bits_at_any_length() {
         for seed in 0..300 {
             let mut rng = Rng::new(seed);
             let forced = [0, 0xff][rng.below(2)];

@@ -84,7 +84,7 @@ impl Blob {
     #[inline]
     pub(crate) fn count(&self, at: usize) -> usize {
         let bytes = self.as_slice()[at..].first_chunk();
-        u32::from_le_bytes(*bytes.expect("a block begins with its header")) as usize
+        u32::from_le_bytes(*bytes.expect("count is within the blob")) as usize
     }
 
     /// Stores `count` as a `u32` at offset `at`. Element counts fit because a blob is smaller than 4 GiB.
@@ -101,7 +101,7 @@ impl Blob {
         let old = self.total();
         assert!(
             range.start <= range.end && range.end <= old - HEADER,
-            "a range within the blob"
+            "splice range out of bounds"
         );
         let tail = HEADER + range.end..old;
         let new = old - range.len() + bytes.len();
@@ -124,7 +124,7 @@ impl Blob {
 
     /// Returns the allocation size in bytes.
     pub fn memory(&self) -> usize {
-        rounded(self.total())
+        size_class(self.total())
     }
 
     /// Changes the length. New bytes are uninitialized; the only caller fills them immediately.
@@ -148,7 +148,7 @@ impl Blob {
     }
 
     fn set_total(&mut self, total: usize) {
-        let total = u32::try_from(total).expect("a blob below 4 GiB");
+        let total = u32::try_from(total).expect("blob must be smaller than 4 GiB");
         // SAFETY: the block starts with an aligned `u32` length.
         unsafe { self.0.cast::<u32>().write(total.to_le()) };
     }
@@ -175,7 +175,7 @@ impl fmt::Debug for Blob {
 
 /// Rounds up to a size class: multiples of 8 up to 64, of 16 up to 128, then four classes per doubling.
 #[inline]
-fn rounded(total: usize) -> usize {
+fn size_class(total: usize) -> usize {
     if total <= 64 {
         return total.next_multiple_of(8);
     }
@@ -184,8 +184,11 @@ fn rounded(total: usize) -> usize {
 
 #[inline]
 fn layout(total: usize) -> Layout {
-    assert!(u32::try_from(total).is_ok(), "a blob below 4 GiB");
-    Layout::from_size_align(rounded(total), ALIGN).expect("below 8 GiB")
+    assert!(
+        u32::try_from(total).is_ok(),
+        "blob must be smaller than 4 GiB"
+    );
+    Layout::from_size_align(size_class(total), ALIGN).expect("below 8 GiB")
 }
 
 #[cfg(test)]
@@ -194,15 +197,15 @@ mod tests {
     use crate::Rng;
 
     #[test]
-    fn splicing_does_what_it_does_to_a_vector() {
+    fn splice_matches_vec() {
         for seed in 0..40 {
             let mut rng = Rng::new(seed);
             let (mut blob, mut model) = (Blob::from_slice(b""), Vec::new());
             for step in 0..400 {
                 let start = rng.below(model.len() + 1);
-                let most = if rng.below(8) == 0 { 300 } else { 12 };
-                let end = (start + rng.below(most)).min(model.len());
-                let bytes = vec![step as u8; rng.below(most)];
+                let max_len = if rng.below(8) == 0 { 300 } else { 12 };
+                let end = (start + rng.below(max_len)).min(model.len());
+                let bytes = vec![step as u8; rng.below(max_len)];
                 blob.splice(start..end, &bytes);
                 model.splice(start..end, bytes);
                 assert_eq!(blob.as_slice(), model, "seed {seed} step {step}");
@@ -219,8 +222,8 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "a range within the blob")]
-    fn a_range_beyond_the_end_is_refused() {
+    #[should_panic(expected = "splice range out of bounds")]
+    fn splice_panics_out_of_bounds() {
         Blob::from_slice(b"abc").splice(2..4, b"");
     }
 }

@@ -13,14 +13,14 @@ mod zset;
 
 use std::borrow::Cow;
 
-pub(crate) use hash::Pairs;
+pub(crate) use hash::HashBuilder;
 
-use crate::Spread;
-use crate::aof::Words;
-use crate::db::Position;
-use crate::rdb::decoder::Read;
+use crate::TableStats;
+use crate::aof::RequestBuilder;
+use crate::db::EncodeCursor;
+use crate::rdb::decoder::ReadFn;
+use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
-use crate::rdb::parts::PartWriter;
 use crate::rdb::version::Version;
 use crate::rdb::{self};
 
@@ -47,7 +47,7 @@ pub(crate) trait Collection {
     fn size(&self) -> usize;
 
     /// Returns whether the key should be deleted because the collection is empty.
-    fn is_spent(&self) -> bool {
+    fn should_delete(&self) -> bool {
         self.size() == 0
     }
 
@@ -58,7 +58,7 @@ pub(crate) trait Collection {
     fn memory(&self, samples: usize) -> usize;
 
     /// Returns hash table statistics, or `None` if the encoding has no table.
-    fn spread(&self, _counted: bool) -> Option<Spread> {
+    fn table_stats(&self, _full: bool) -> Option<TableStats> {
         None
     }
 
@@ -68,30 +68,30 @@ pub(crate) trait Collection {
     }
 
     /// Returns the decoder for an RDB type byte, or `None` if it is not an encoding of this collection.
-    fn reader<I: Input>(number: u8, version: Version) -> Option<Read<I>>
+    fn rdb_reader<I: Input>(rdb_type: u8, version: Version) -> Option<ReadFn<I>>
     where
         Self: Sized;
 
     /// Returns the RDB type byte.
-    fn number(&self) -> u8;
+    fn rdb_type(&self) -> u8;
 
     /// Returns the RDB version for DUMP payloads, so that older servers reject what they cannot load.
-    fn version(&self) -> u32 {
+    fn rdb_version(&self) -> u32 {
         rdb::VERSION
     }
 
     /// Returns the earliest member expiry, if the RDB encoding starts with it.
-    fn least_time(&self) -> Option<i64> {
+    fn rdb_min_expiry(&self) -> Option<i64> {
         None
     }
 
     /// Returns the RDB encoding if it is a single string. Otherwise returns the leading number (an element count or
     /// module ID) as `Err`.
-    fn whole(&self) -> Result<Cow<'_, [u8]>, usize>;
+    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize>;
 
     /// Continues writing the RDB encoding. Returns `true` when done. Not called for single-string encodings.
-    fn write(&self, part_writer: &mut PartWriter<'_>) -> bool;
+    fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool;
 
     /// Builds the next AOF request that recreates the value. Returns `true` for the last one.
-    fn request(&self, words: &mut Words<'_>, at: &mut Position) -> bool;
+    fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool;
 }

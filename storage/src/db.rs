@@ -4,23 +4,23 @@
 //! those keys for the journal and keyspace notifications. Read lookups (`get`, `string`, `list`, ...) count hits and
 //! misses and update the access clock; `peek`, `kind` and `expire_at` do neither.
 
-mod copied;
 mod databases;
+mod field_expiry;
 mod iteration;
-mod kept;
-mod portion;
+mod no_evict;
 mod prefetch;
+mod replacement;
 mod stored;
 mod strings;
-mod timed;
-mod waiting;
+mod transfer;
+mod waiters;
 mod walk;
 
 use std::collections::HashMap;
 use std::mem;
 
-use self::timed::TimedHashes;
-use self::waiting::Waiting;
+use self::field_expiry::FieldExpiryIndex;
+use self::waiters::Waiters;
 use self::walk::Walk;
 use crate::access::Access;
 use crate::collection::with_collections;
@@ -29,11 +29,11 @@ use crate::tables::{Layout, Tables};
 use crate::{Kind, Table, Value, ValueRef, WrongType, rdb};
 
 pub use databases::Databases;
+pub use field_expiry::ExpiredFields;
 pub use iteration::Candidate;
-pub use portion::KeyTransfer;
-pub use stored::Stored;
-pub use timed::ExpiredFields;
-pub use walk::{Form, Position};
+pub use stored::StoredKey;
+pub use transfer::KeyTransfer;
+pub use walk::{EncodeCursor, KeyEncoder};
 
 /// How a write affects the key's TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,18 +63,18 @@ pub struct Db {
     generation: u32,
     walk: Option<Box<Walk>>,
     /// Bucket at which active expiry resumes.
-    cycle_at: usize,
+    expire_cursor: usize,
     expired: Vec<Vec<u8>>,
     /// Newly created keys, collected if `tracks_created` is set.
-    made: Vec<Vec<u8>>,
-    tells_made: bool,
-    timed: TimedHashes,
+    created: Vec<Vec<u8>>,
+    tracks_created: bool,
+    field_expiry: FieldExpiryIndex,
     /// Number of keys exempt from eviction; see the `no_evict` module.
-    kept: isize,
+    no_evict_count: isize,
     /// Highest RDB version that any value has required since the database was last flushed, ignoring hash field TTLs.
     rdb_version: u32,
     expired_fields: Vec<ExpiredFields>,
-    waiting: HashMap<Vec<u8>, Waiting>,
+    waiting: HashMap<Vec<u8>, Waiters>,
     ready: Vec<Vec<u8>>,
 }
 
@@ -89,22 +89,22 @@ pub struct Removed {
 
 /// A key's in-memory representation, for introspection commands.
 #[derive(Debug)]
-pub struct Details<'a> {
+pub struct KeyDetails<'a> {
     pub value: ValueRef<'a>,
     /// Memory address of the entry, for debugging output.
     pub address: usize,
     /// The access clock, 24 bits.
     pub access: u32,
     /// Size in bytes of the entry, which holds the key and any inline value.
-    pub block: usize,
+    pub entry_size: usize,
     /// Bytes that the value owns outside the entry.
-    pub heap: usize,
+    pub heap_size: usize,
 }
 
-impl Details<'_> {
+impl KeyDetails<'_> {
     /// Returns the key's total memory usage: entry, value and table pointer.
     pub fn memory(&self) -> usize {
-        self.block + self.heap + size_of::<usize>()
+        self.entry_size + self.heap_size + size_of::<usize>()
     }
 }
 
@@ -124,8 +124,8 @@ macro_rules! look_ups {
 
                 /// Looks up the collection for writing. Call [`Db::remove_if_empty`] afterwards.
                 pub fn $write(&mut self, key: &[u8]) -> Result<Option<&mut crate::$name>, WrongType> {
-                    self.preserve(key);
-                    match self.touched(key) {
+                    self.save_before_write(key);
+                    match self.entry_for_write(key) {
                         None => Ok(None),
                         Some(entry) => entry.$write().map(Some).ok_or(WrongType),
                     }
@@ -133,16 +133,16 @@ macro_rules! look_ups {
 
                 /// Looks up the collection for writing, creating it if needed. The caller must not leave it empty.
                 pub fn $create(&mut self, key: &[u8]) -> Result<&mut crate::$name, WrongType> {
-                    let hash = self.settle_for_write(key);
+                    let hash = self.prepare_write(key);
                     if self.tables.get_hashed(hash, key).is_none() {
                         let value = Value::$name(<crate::$name>::default());
-                        self.note_version(value.lend());
-                        let entry = Entry::new(key, value, None, self.stamp());
-                        self.announce_new(key);
+                        self.raise_rdb_version(value.as_value_ref());
+                        let entry = Entry::new(key, value, None, self.initial_meta());
+                        self.signal_created(key);
                         return self.tables.insert_new(hash, entry).$write().ok_or(WrongType);
                     }
                     self.$write(key)
-                        .map(|value| value.expect("it was there a line above"))
+                        .map(|value| value.expect("key was just found"))
                 }
             )*
         }
@@ -163,12 +163,12 @@ impl Db {
             misses: 0,
             generation: 0,
             walk: None,
-            cycle_at: 0,
+            expire_cursor: 0,
             expired: Vec::new(),
-            made: Vec::new(),
-            tells_made: false,
-            timed: TimedHashes::default(),
-            kept: 0,
+            created: Vec::new(),
+            tracks_created: false,
+            field_expiry: FieldExpiryIndex::default(),
+            no_evict_count: 0,
             rdb_version: rdb::VERSION,
             expired_fields: Vec::new(),
             waiting: HashMap::new(),
@@ -207,23 +207,23 @@ impl Db {
 
     /// Extracts the cluster slot from a key's hash. Returns `None` without per-slot tables.
     #[inline]
-    pub fn slot_in(&self, hash: u64) -> Option<u16> {
-        self.tables.slot_in(hash)
+    pub fn slot_of_hash(&self, hash: u64) -> Option<u16> {
+        self.tables.slot_of_hash(hash)
     }
 
     /// Looks up a value of any type for reading.
     #[inline]
     pub fn get(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
-        let hash = self.settle(key);
+        let hash = self.prepare_lookup(key);
         let (access, touches) = (self.access, self.touches);
         match self.tables.get_mut_hashed(hash, key) {
-            Some(entry) if !(self.keeps_expired && entry.is_over(self.now_ms)) => {
+            Some(entry) if !(self.keeps_expired && entry.is_expired(self.now_ms)) => {
                 self.hits += 1;
                 if touches {
-                    entry.set_access(access.look(entry.access()));
+                    entry.set_access(access.on_read(entry.access()));
                 }
-                self.timed.set_clock(entry, self.now_ms);
-                Some(entry.lend())
+                self.field_expiry.set_clock(entry, self.now_ms);
+                Some(entry.value())
             }
             _ => {
                 self.misses += 1;
@@ -234,159 +234,160 @@ impl Db {
 
     /// Counts a hit or miss without updating the access clock, for EXISTS.
     pub fn exists(&mut self, key: &[u8]) -> bool {
-        let is_there = self.contains(key);
-        self.hits += u64::from(is_there);
-        self.misses += u64::from(!is_there);
-        is_there
+        let exists = self.contains(key);
+        self.hits += u64::from(exists);
+        self.misses += u64::from(!exists);
+        exists
     }
 
     /// Returns a value without side effects, for commands that borrow several keys they have already looked up. Expired
     /// keys are treated as missing.
     pub fn view(&self, key: &[u8]) -> Option<ValueRef<'_>> {
         let entry = self.tables.get(key)?;
-        (!entry.is_over(self.now_ms)).then(|| entry.lend())
+        (!entry.is_expired(self.now_ms)).then(|| entry.value())
     }
 
     /// Like [`Db::get`], but updates neither statistics nor the access clock.
     pub fn peek(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
-        self.live(key).map(|entry| entry.lend())
+        self.live_entry(key).map(|entry| entry.value())
     }
 
     /// Returns a key's type without recording an access.
     pub fn kind(&mut self, key: &[u8]) -> Option<Kind> {
-        self.live(key).map(|entry| entry.kind())
+        self.live_entry(key).map(|entry| entry.kind())
     }
 
     /// Returns whether the key exists, without recording an access.
     pub fn contains(&mut self, key: &[u8]) -> bool {
-        self.live(key).is_some()
+        self.live_entry(key).is_some()
     }
 
     /// Updates a key's access clock, for TOUCH and commands that change only metadata. Returns whether the key exists.
     pub fn touch(&mut self, key: &[u8]) -> bool {
-        self.looked_at(key).is_some()
+        self.entry_for_read(key).is_some()
     }
 
     /// Returns the seconds since the last access. Not meaningful under LFU.
     pub fn idle_seconds(&mut self, key: &[u8]) -> Option<u64> {
         let access = self.access;
-        self.live(key)
+        self.live_entry(key)
             .map(|entry| access.idle_seconds(entry.access()))
     }
 
     /// Returns the logarithmic access counter. Only meaningful under LFU.
     pub fn frequency(&mut self, key: &[u8]) -> Option<u8> {
         let access = self.access;
-        self.live(key).map(|entry| access.frequency(entry.access()))
+        self.live_entry(key)
+            .map(|entry| access.frequency(entry.access()))
     }
 
     /// Stores `value`, replacing any existing one. `expire_at` is Unix time in milliseconds.
     pub fn insert(&mut self, key: &[u8], mut value: Value, expire_at: Option<i64>) {
-        let has_times = timed::arrives(&mut value);
+        let has_field_ttls = field_expiry::reset_index_state(&mut value);
         self.replace(key, value, expire_at);
-        if has_times {
-            self.note_times(key);
+        if has_field_ttls {
+            self.update_field_expiry(key);
         }
     }
 
     fn replace(&mut self, key: &[u8], value: Value, expire_at: Option<i64>) {
-        self.note_version(value.lend());
-        let hash = self.settle_for_write(key);
-        self.forget_times(hash, key);
+        self.raise_rdb_version(value.as_value_ref());
+        let hash = self.prepare_write(key);
+        self.unindex_key(hash, key);
         let (access, touches, generation) = (self.access, self.touches, self.generation);
         let Some(entry) = self.tables.get_mut_hashed(hash, key) else {
-            let fresh = Entry::new(key, value, expire_at, self.stamp());
+            let fresh = Entry::new(key, value, expire_at, self.initial_meta());
             return self.add(hash, key, fresh);
         };
-        let was_timed = entry.expire_at().is_some();
-        let used = touch(access, touches, entry.access()) | entry.kept();
-        *entry = Entry::new(key, value, expire_at, used | generation);
-        self.mark(hash, key, was_timed, expire_at.is_some());
-        self.announce(key);
+        let had_ttl = entry.expire_at().is_some();
+        let meta = touch(access, touches, entry.access()) | entry.no_evict_bit();
+        *entry = Entry::new(key, value, expire_at, meta | generation);
+        self.update_ttl_mark(hash, key, had_ttl, expire_at.is_some());
+        self.signal_ready(key);
     }
 
     /// Removes a key and returns its value.
     pub fn remove(&mut self, key: &[u8]) -> Option<Value> {
-        let hash = self.settle_for_write(key);
+        let hash = self.prepare_write(key);
         let entry = self.tables.remove_hashed(hash, key)?;
-        self.forget_entry(&entry);
-        self.announce_loss(key);
+        self.untrack_entry(&entry);
+        self.signal_deleted(key);
         Some(entry.into_value())
     }
 
     /// Removes a key and returns its value and expiry.
     pub fn take(&mut self, key: &[u8]) -> Option<(Value, Option<i64>)> {
-        let hash = self.settle_for_write(key);
+        let hash = self.prepare_write(key);
         let entry = self.tables.remove_hashed(hash, key)?;
-        self.forget_entry(&entry);
-        self.announce_loss(key);
+        self.untrack_entry(&entry);
+        self.signal_deleted(key);
         let expire_at = entry.expire_at();
         Some((entry.into_value(), expire_at))
     }
 
     /// Clones a key's value and expiry without recording an access.
     pub fn duplicate(&mut self, key: &[u8]) -> Option<(Value, Option<i64>)> {
-        self.live(key)
+        self.live_entry(key)
             .map(|entry| (entry.duplicate(), entry.expire_at()))
     }
 
     /// Deletes a key. Returns whether it existed.
     pub fn delete(&mut self, key: &[u8]) -> bool {
-        let hash = self.settle(key);
+        let hash = self.prepare_lookup(key);
         let removed = self.tables.remove_hashed(hash, key);
-        let was_there = removed.is_some();
-        removed.iter().for_each(|entry| self.forget_entry(entry));
-        self.let_go(removed);
-        self.announce_loss(key);
-        was_there
+        let existed = removed.is_some();
+        removed.iter().for_each(|entry| self.untrack_entry(entry));
+        self.release_entry(removed);
+        self.signal_deleted(key);
+        existed
     }
 
     /// Deletes a key if its collection is empty. Returns whether it was deleted.
     pub fn remove_if_empty(&mut self, key: &[u8]) -> bool {
-        let empty = self.peek(key).is_some_and(ValueRef::is_spent);
+        let empty = self.peek(key).is_some_and(ValueRef::should_delete);
         empty && self.delete(key)
     }
 
     /// Returns the expiry as Unix time in milliseconds, `Some(None)` without a TTL, or `None` for a missing key. Does
     /// not record an access.
     pub fn expire_at(&mut self, key: &[u8]) -> Option<Option<i64>> {
-        self.live(key).map(|entry| entry.expire_at())
+        self.live_entry(key).map(|entry| entry.expire_at())
     }
 
     /// Like [`Db::expire_at`], but updates the access clock. For commands that may change the TTL.
-    pub fn expire_at_to_change(&mut self, key: &[u8]) -> Option<Option<i64>> {
-        self.looked_at(key).map(|entry| entry.expire_at())
+    pub fn expire_at_for_write(&mut self, key: &[u8]) -> Option<Option<i64>> {
+        self.entry_for_read(key).map(|entry| entry.expire_at())
     }
 
     /// Sets or clears the expiry. Returns whether the key exists.
     pub fn set_expire_at(&mut self, key: &[u8], expire_at: Option<i64>) -> bool {
-        let hash = self.settle_for_write(key);
+        let hash = self.prepare_write(key);
         let Some(entry) = self.tables.get_mut_hashed(hash, key) else {
             return false;
         };
-        let was_timed = entry.expire_at().is_some();
+        let had_ttl = entry.expire_at().is_some();
         entry.set_expire_at(expire_at);
-        self.mark(hash, key, was_timed, expire_at.is_some());
+        self.update_ttl_mark(hash, key, had_ttl, expire_at.is_some());
         true
     }
 
     /// Describes a key without recording an access. `samples` limits how many members of a large collection are
     /// measured (0 means all).
-    pub fn details(&mut self, key: &[u8], samples: usize) -> Option<Details<'_>> {
-        self.live(key).map(|entry| Details {
+    pub fn details(&mut self, key: &[u8], samples: usize) -> Option<KeyDetails<'_>> {
+        self.live_entry(key).map(|entry| KeyDetails {
             address: entry.address(),
             access: entry.access(),
-            block: entry.block_memory(),
-            heap: entry.heap_memory(samples),
-            value: entry.lend(),
+            entry_size: entry.block_memory(),
+            heap_size: entry.heap_memory(samples),
+            value: entry.value(),
         })
     }
 
     /// Returns whether [`Db::drain_expired`], [`Db::drain_expired_fields`] or [`Db::drain_created`] would return
     /// anything.
     #[inline]
-    pub fn has_expired(&self) -> bool {
-        !self.expired.is_empty() || !self.expired_fields.is_empty() || !self.made.is_empty()
+    pub fn has_events(&self) -> bool {
+        !self.expired.is_empty() || !self.expired_fields.is_empty() || !self.created.is_empty()
     }
 
     /// Returns the keys that have expired since the last call, in removal order.
@@ -396,97 +397,97 @@ impl Db {
 
     /// Removes `key` if it has expired, and returns its hash.
     #[inline]
-    fn settle(&mut self, key: &[u8]) -> u64 {
+    fn prepare_lookup(&mut self, key: &[u8]) -> u64 {
         let hash = self.tables.hash(key);
         if self.tables.marked() > 0 && !self.keeps_expired {
-            self.remove_if_over(hash, key);
+            self.remove_if_expired(hash, key);
         }
         hash
     }
 
     /// Like [`Db::prepare_lookup`], but also saves the key to a running snapshot before it changes.
     #[inline]
-    fn settle_for_write(&mut self, key: &[u8]) -> u64 {
-        let hash = self.settle(key);
+    fn prepare_write(&mut self, key: &[u8]) -> u64 {
+        let hash = self.prepare_lookup(key);
         if self.walk.is_some() {
-            self.preserve_hashed(hash, key);
+            self.save_before_write_hashed(hash, key);
         }
         hash
     }
 
     #[inline]
-    fn preserve(&mut self, key: &[u8]) {
+    fn save_before_write(&mut self, key: &[u8]) {
         if self.walk.is_some() {
-            self.preserve_hashed(self.tables.hash(key), key);
+            self.save_before_write_hashed(self.tables.hash(key), key);
         }
     }
 
     /// Raises the required RDB version for a value that is about to be stored.
     #[inline]
-    fn note_version(&mut self, value: ValueRef<'_>) {
+    fn raise_rdb_version(&mut self, value: ValueRef<'_>) {
         // Field TTLs are accounted for in the `field_expiry` module.
         if let ValueRef::Array(_) | ValueRef::PathHash(_) = value {
-            self.rdb_version = self.rdb_version.max(value.version());
+            self.rdb_version = self.rdb_version.max(value.rdb_version());
         }
     }
 
     /// Returns the access clock and generation bits for a new entry.
     #[inline]
-    fn stamp(&self) -> u32 {
+    fn initial_meta(&self) -> u32 {
         self.access.initial() | self.generation
     }
 
-    fn remove_if_over(&mut self, hash: u64, key: &[u8]) {
+    fn remove_if_expired(&mut self, hash: u64, key: &[u8]) {
         if self
             .tables
             .get_hashed(hash, key)
-            .is_some_and(|entry| entry.is_over(self.now_ms))
+            .is_some_and(|entry| entry.is_expired(self.now_ms))
         {
             let removed = self.tables.remove_hashed(hash, key);
-            removed.iter().for_each(|entry| self.forget_entry(entry));
-            self.let_go(removed);
-            self.announce_loss(key);
+            removed.iter().for_each(|entry| self.untrack_entry(entry));
+            self.release_entry(removed);
+            self.signal_deleted(key);
             self.expired.push(key.to_vec());
         }
     }
 
-    fn live(&mut self, key: &[u8]) -> Option<&mut Entry> {
-        let hash = self.settle(key);
+    fn live_entry(&mut self, key: &[u8]) -> Option<&mut Entry> {
+        let hash = self.prepare_lookup(key);
         let (keeps_expired, now_ms) = (self.keeps_expired, self.now_ms);
         let entry = self.tables.get_mut_hashed(hash, key)?;
-        self.timed.set_clock(entry, now_ms);
-        (!(keeps_expired && entry.is_over(now_ms))).then_some(entry)
+        self.field_expiry.set_clock(entry, now_ms);
+        (!(keeps_expired && entry.is_expired(now_ms))).then_some(entry)
     }
 
     #[inline]
-    fn touched(&mut self, key: &[u8]) -> Option<&mut Entry> {
+    fn entry_for_write(&mut self, key: &[u8]) -> Option<&mut Entry> {
         let (access, touches) = (self.access, self.touches);
-        let entry = self.live(key)?;
+        let entry = self.live_entry(key)?;
         entry.set_access(touch(access, touches, entry.access()));
         Some(entry)
     }
 
-    fn looked_at(&mut self, key: &[u8]) -> Option<&mut Entry> {
+    fn entry_for_read(&mut self, key: &[u8]) -> Option<&mut Entry> {
         let (access, touches) = (self.access, self.touches);
-        let entry = self.live(key)?;
+        let entry = self.live_entry(key)?;
         if touches {
-            entry.set_access(access.look(entry.access()));
+            entry.set_access(access.on_read(entry.access()));
         }
         Some(entry)
     }
 
     #[inline]
     fn add(&mut self, hash: u64, key: &[u8], entry: Entry) {
-        let is_timed = entry.expire_at().is_some();
+        let has_ttl = entry.expire_at().is_some();
         self.tables.insert_new(hash, entry);
-        self.mark(hash, key, false, is_timed);
-        self.announce_new(key);
+        self.update_ttl_mark(hash, key, false, has_ttl);
+        self.signal_created(key);
     }
 
     #[inline]
-    fn mark(&mut self, hash: u64, key: &[u8], was_timed: bool, is_timed: bool) {
-        if was_timed != is_timed {
-            self.tables.mark(hash, key, is_timed);
+    fn update_ttl_mark(&mut self, hash: u64, key: &[u8], had_ttl: bool, has_ttl: bool) {
+        if had_ttl != has_ttl {
+            self.tables.mark(hash, key, has_ttl);
         }
     }
 }

@@ -18,7 +18,7 @@ use std::ptr::{self, NonNull};
 use std::{fmt, slice};
 
 use crate::collection::with_collections;
-use crate::long::Long;
+use crate::long_string::LongString;
 use crate::table::Record;
 use crate::value::{Kind, Value, ValueRef};
 use crate::{StrRef, StringEncoding};
@@ -31,16 +31,16 @@ const EMBSTR_MAX: usize = 44;
 const INT_DIGITS: usize = 20;
 
 const HEADER: usize = 8;
-const TIMED: u32 = 1 << 31;
-const KIND_SHIFT: u32 = 24;
-const KINDS: u8 = 0x1f;
+const HAS_TTL: u32 = 1 << 31;
+const REPR_SHIFT: u32 = 24;
+const REPR_MASK: u8 = 0x1f;
 /// Set if the key is exempt from eviction.
-const KEPT: u32 = 1 << 29;
+const NO_EVICT: u32 = 1 << 29;
 /// The snapshot generation bit; see `db/walk.rs`.
-pub(crate) const SAVED: u32 = 1 << 30;
-const ACCESS: u32 = (1 << KIND_SHIFT) - 1;
+pub(crate) const GENERATION: u32 = 1 << 30;
+const ACCESS: u32 = (1 << REPR_SHIFT) - 1;
 /// Header bits that carry over when an entry is replaced.
-const INHERITED: u32 = ACCESS | SAVED | KEPT;
+const INHERITED: u32 = ACCESS | GENERATION | NO_EVICT;
 
 /// An owning thin pointer to a key, its metadata and its value.
 #[repr(transparent)]
@@ -52,7 +52,7 @@ macro_rules! forms {
         /// The type of an entry's payload.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[repr(u8)]
-        enum Form {
+        enum Repr {
             Int,
             Embstr,
             Raw,
@@ -60,13 +60,13 @@ macro_rules! forms {
             $($name,)*
         }
 
-        impl Form {
+        impl Repr {
             const fn payload_size(self) -> usize {
                 match self {
-                    Form::Int => 8,
-                    Form::Embstr | Form::Raw => 4,
-                    Form::Big => size_of::<Long>(),
-                    $(Form::$name => size_of::<crate::$name>(),)*
+                    Repr::Int => 8,
+                    Repr::Embstr | Repr::Raw => 4,
+                    Repr::Big => size_of::<LongString>(),
+                    $(Repr::$name => size_of::<crate::$name>(),)*
                 }
             }
         }
@@ -77,7 +77,7 @@ macro_rules! forms {
                 unsafe {
                     match value {
                         Value::String(bytes) if bytes.len() > INLINE_MAX => {
-                            Entry::holding(key, Form::Big, Long::Own(bytes), expire_at, access)
+                            Entry::with_payload(key, Repr::Big, LongString::Owned(bytes), expire_at, access)
                         }
                         Value::String(bytes) => Entry::string(key, &bytes, expire_at, access),
                         Value::Text(bytes) => Entry::text(key, &bytes, expire_at, access),
@@ -86,29 +86,29 @@ macro_rules! forms {
                             Entry::string(key, &bytes, expire_at, access)
                         }
                         Value::Shared(bytes) => {
-                            Entry::holding(key, Form::Big, Long::Shared(bytes), expire_at, access)
+                            Entry::with_payload(key, Repr::Big, LongString::Shared(bytes), expire_at, access)
                         }
                         $(Value::$name(value) => {
-                            Entry::holding(key, Form::$name, value, expire_at, access)
+                            Entry::with_payload(key, Repr::$name, value, expire_at, access)
                         })*
                     }
                 }
             }
 
             #[inline]
-            pub(crate) fn lend(&self) -> ValueRef<'_> {
+            pub(crate) fn value(&self) -> ValueRef<'_> {
                 let payload = self.payload();
                 // SAFETY: `repr` identifies the payload type.
                 unsafe {
-                    match self.form() {
-                        Form::Int => ValueRef::String(StrRef::Int(payload.cast::<i64>().read())),
-                        Form::Embstr | Form::Raw => {
+                    match self.repr() {
+                        Repr::Int => ValueRef::String(StrRef::Int(payload.cast::<i64>().read())),
+                        Repr::Embstr | Repr::Raw => {
                             ValueRef::String(StrRef::Bytes(self.inline_bytes()))
                         }
-                        Form::Big => {
-                            ValueRef::String(StrRef::Bytes((*payload.cast::<Long>()).as_slice()))
+                        Repr::Big => {
+                            ValueRef::String(StrRef::Bytes((*payload.cast::<LongString>()).as_slice()))
                         }
-                        $(Form::$name => ValueRef::$name(&*payload.cast()),)*
+                        $(Repr::$name => ValueRef::$name(&*payload.cast()),)*
                     }
                 }
             }
@@ -118,7 +118,7 @@ macro_rules! forms {
                 #[inline]
                 pub(crate) fn $write(&mut self) -> Option<&mut crate::$name> {
                     // SAFETY: `repr` identifies the payload type, and the borrow is exclusive.
-                    (self.form() == Form::$name).then(|| unsafe { &mut *self.payload().cast() })
+                    (self.repr() == Repr::$name).then(|| unsafe { &mut *self.payload().cast() })
                 }
             )*
 
@@ -127,13 +127,13 @@ macro_rules! forms {
                 let payload = entry.payload();
                 // SAFETY: the payload is moved out once, then the block is freed without dropping it.
                 unsafe {
-                    let value = match entry.form() {
-                        Form::Int | Form::Embstr | Form::Raw => entry.duplicate(),
-                        Form::Big => match payload.cast::<Long>().read() {
-                            Long::Own(bytes) => Value::String(bytes),
-                            Long::Shared(bytes) => Value::Shared(bytes),
+                    let value = match entry.repr() {
+                        Repr::Int | Repr::Embstr | Repr::Raw => entry.duplicate(),
+                        Repr::Big => match payload.cast::<LongString>().read() {
+                            LongString::Owned(bytes) => Value::String(bytes),
+                            LongString::Shared(bytes) => Value::Shared(bytes),
                         },
-                        $(Form::$name => Value::$name(payload.cast::<crate::$name>().read()),)*
+                        $(Repr::$name => Value::$name(payload.cast::<crate::$name>().read()),)*
                     };
                     entry.free();
                     value
@@ -141,10 +141,10 @@ macro_rules! forms {
             }
 
             pub(crate) fn duplicate(&self) -> Value {
-                match self.lend() {
-                    ValueRef::String(value) => match self.form() {
-                        Form::Raw => Value::Edited(value.to_vec()),
-                        Form::Embstr => Value::Text(value.to_vec()),
+                match self.value() {
+                    ValueRef::String(value) => match self.repr() {
+                        Repr::Raw => Value::Edited(value.to_vec()),
+                        Repr::Embstr => Value::Text(value.to_vec()),
                         _ => Value::String(value.to_vec()),
                     },
                     $(ValueRef::$name(value) => Value::$name(value.clone()),)*
@@ -157,10 +157,10 @@ macro_rules! forms {
                 let payload = self.payload();
                 // SAFETY: the payload is dropped once, as the type that `repr` identifies, before the block is freed.
                 unsafe {
-                    match self.form() {
-                        Form::Int | Form::Embstr | Form::Raw => {}
-                        Form::Big => ptr::drop_in_place(payload.cast::<Long>()),
-                        $(Form::$name => ptr::drop_in_place(payload.cast::<crate::$name>()),)*
+                    match self.repr() {
+                        Repr::Int | Repr::Embstr | Repr::Raw => {}
+                        Repr::Big => ptr::drop_in_place(payload.cast::<LongString>()),
+                        $(Repr::$name => ptr::drop_in_place(payload.cast::<crate::$name>()),)*
                     }
                     self.free();
                 }
@@ -200,7 +200,7 @@ impl Entry {
     }
 
     pub(crate) fn int(key: &[u8], n: i64, expire_at: Option<i64>, access: u32) -> Self {
-        let entry = Entry::allocate(key, Form::Int, 0, expire_at, access);
+        let entry = Entry::allocate(key, Repr::Int, 0, expire_at, access);
         // SAFETY: the payload of `Repr::Int` is an i64.
         unsafe { entry.payload().cast::<i64>().write(n) };
         entry
@@ -216,8 +216,8 @@ impl Entry {
     }
 
     fn inline(key: &[u8], bytes: &[u8], raw: bool, expire_at: Option<i64>, access: u32) -> Self {
-        let form = if raw { Form::Raw } else { Form::Embstr };
-        let entry = Entry::allocate(key, form, bytes.len(), expire_at, access);
+        let repr = if raw { Repr::Raw } else { Repr::Embstr };
+        let entry = Entry::allocate(key, repr, bytes.len(), expire_at, access);
         // SAFETY: the block has space for the value after the key.
         unsafe {
             entry
@@ -229,15 +229,15 @@ impl Entry {
 
     /// # Safety
     /// `T` must be the payload type of `repr`.
-    unsafe fn holding<T>(
+    unsafe fn with_payload<T>(
         key: &[u8],
-        form: Form,
+        repr: Repr,
         value: T,
         expire_at: Option<i64>,
         access: u32,
     ) -> Self {
-        debug_assert_eq!(form.payload_size(), size_of::<T>());
-        let entry = Entry::allocate(key, form, 0, expire_at, access);
+        debug_assert_eq!(repr.payload_size(), size_of::<T>());
+        let entry = Entry::allocate(key, repr, 0, expire_at, access);
         // SAFETY: the caller guarantees the payload type.
         unsafe { entry.payload().cast::<T>().write(value) };
         entry
@@ -246,14 +246,14 @@ impl Entry {
     /// Allocates an entry. The caller must initialize the payload.
     fn allocate(
         key: &[u8],
-        form: Form,
+        repr: Repr,
         inline: usize,
         expire_at: Option<i64>,
         access: u32,
     ) -> Self {
-        let key_len = u32::try_from(key.len()).expect("the protocol lets no key above 512 MiB in");
-        let layout = layout(form, key.len(), inline, expire_at.is_some());
-        let timed = if expire_at.is_some() { TIMED } else { 0 };
+        let key_len = u32::try_from(key.len()).expect("the protocol limits keys to 512 MiB");
+        let layout = layout(repr, key.len(), inline, expire_at.is_some());
+        let has_ttl = if expire_at.is_some() { HAS_TTL } else { 0 };
         // SAFETY: the layout covers the header, the expiry, the payload, the key and the inline value, in this order.
         unsafe {
             let Some(block) = NonNull::new(alloc::alloc(layout)) else {
@@ -261,13 +261,13 @@ impl Entry {
             };
             block
                 .cast::<u32>()
-                .write((access & INHERITED) | u32::from(form as u8) << KIND_SHIFT | timed);
+                .write((access & INHERITED) | u32::from(repr as u8) << REPR_SHIFT | has_ttl);
             block.cast::<u32>().add(1).write(key_len);
             if let Some(at) = expire_at {
                 block.cast::<i64>().add(1).write(at);
             }
             let entry = Entry(block);
-            if matches!(form, Form::Embstr | Form::Raw) {
+            if matches!(repr, Repr::Embstr | Repr::Raw) {
                 entry.payload().cast::<u32>().write(inline as u32);
             }
             entry
@@ -287,21 +287,21 @@ impl Entry {
     #[inline]
     pub(crate) fn expire_at(&self) -> Option<i64> {
         // SAFETY: with `HAS_TTL` set, the expiry follows the header.
-        self.is_timed()
+        self.has_ttl()
             .then(|| unsafe { self.0.cast::<i64>().add(1).read() })
     }
 
     #[inline]
-    pub(crate) fn is_over(&self, now_ms: i64) -> bool {
+    pub(crate) fn is_expired(&self, now_ms: i64) -> bool {
         self.expire_at().is_some_and(|at| at <= now_ms)
     }
 
     /// Sets the expiry. Adding or removing a TTL reallocates the entry.
     pub(crate) fn set_expire_at(&mut self, expire_at: Option<i64>) {
-        if let (true, Some(at)) = (self.is_timed(), expire_at) {
+        if let (true, Some(at)) = (self.has_ttl(), expire_at) {
             // SAFETY: as in `expire_at`.
             unsafe { self.0.cast::<i64>().add(1).write(at) };
-        } else if self.is_timed() != expire_at.is_some() {
+        } else if self.has_ttl() != expire_at.is_some() {
             self.rebuild(expire_at);
         }
     }
@@ -325,83 +325,83 @@ impl Entry {
     /// Returns the unshifted generation bit: [`GENERATION`] or 0.
     #[inline]
     pub(crate) fn generation(&self) -> u32 {
-        self.word() & SAVED
+        self.word() & GENERATION
     }
 
     /// Returns the header bits that a replacement entry inherits.
     #[inline]
-    pub(crate) fn stamp(&self) -> u32 {
+    pub(crate) fn inherited_bits(&self) -> u32 {
         self.word() & INHERITED
     }
 
     #[inline]
-    pub(crate) fn is_kept(&self) -> bool {
-        self.word() & KEPT != 0
+    pub(crate) fn is_no_evict(&self) -> bool {
+        self.word() & NO_EVICT != 0
     }
 
     /// Returns the unshifted no-evict bit.
     #[inline]
-    pub(crate) fn kept(&self) -> u32 {
-        self.word() & KEPT
+    pub(crate) fn no_evict_bit(&self) -> u32 {
+        self.word() & NO_EVICT
     }
 
-    pub(crate) fn set_kept(&mut self, is_kept: bool) {
-        let word = (self.word() & !KEPT) | if is_kept { KEPT } else { 0 };
+    pub(crate) fn set_no_evict(&mut self, is_no_evict: bool) {
+        let word = (self.word() & !NO_EVICT) | if is_no_evict { NO_EVICT } else { 0 };
         // SAFETY: the block starts with this word.
         unsafe { self.0.cast::<u32>().write(word) };
     }
 
     pub(crate) fn set_generation(&mut self, generation: u32) {
-        let word = (self.word() & !SAVED) | (generation & SAVED);
+        let word = (self.word() & !GENERATION) | (generation & GENERATION);
         // SAFETY: the block starts with this word.
         unsafe { self.0.cast::<u32>().write(word) };
     }
 
     /// Returns a string's encoding, for OBJECT ENCODING.
     pub(crate) fn string_encoding(&self) -> Option<StringEncoding> {
-        match self.form() {
-            Form::Int => Some(StringEncoding::Int),
-            Form::Embstr => Some(StringEncoding::Embstr),
-            Form::Raw | Form::Big => Some(StringEncoding::Raw),
+        match self.repr() {
+            Repr::Int => Some(StringEncoding::Int),
+            Repr::Embstr => Some(StringEncoding::Embstr),
+            Repr::Raw | Repr::Big => Some(StringEncoding::Raw),
             _ => None,
         }
     }
 
     pub(crate) fn kind(&self) -> Kind {
-        self.lend().kind()
+        self.value().kind()
     }
 
     /// Borrows the string mutably if it is allocated separately.
     #[inline]
-    pub(crate) fn long_mut(&mut self) -> Option<&mut Long> {
+    pub(crate) fn long_mut(&mut self) -> Option<&mut LongString> {
         // SAFETY: `repr` identifies the payload type, and the borrow is exclusive.
-        (self.form() == Form::Big).then(|| unsafe { &mut *self.payload().cast() })
+        (self.repr() == Repr::Big).then(|| unsafe { &mut *self.payload().cast() })
     }
 
     /// Overwrites an inline string in place. Returns `false` if the new value needs a different size class or
     /// representation.
     #[inline]
     pub(crate) fn overwrite(&mut self, bytes: &[u8]) -> bool {
-        let form = self.form();
-        if !matches!(form, Form::Embstr | Form::Raw) || bytes.len() > INLINE_MAX {
+        let repr = self.repr();
+        if !matches!(repr, Repr::Embstr | Repr::Raw) || bytes.len() > INLINE_MAX {
             return false;
         }
-        let timed = self.is_timed();
+        let has_ttl = self.has_ttl();
         let (old, new) = (self.inline_len(), bytes.len());
-        if block_size(form, self.key_len(), old, timed)
-            != block_size(form, self.key_len(), new, timed)
+        if block_size(repr, self.key_len(), old, has_ttl)
+            != block_size(repr, self.key_len(), new, has_ttl)
             || (new <= INT_DIGITS && canonical_int(bytes).is_some())
         {
             return false;
         }
-        let form = if new > EMBSTR_MAX {
-            Form::Raw
+        let repr = if new > EMBSTR_MAX {
+            Repr::Raw
         } else {
-            Form::Embstr
+            Repr::Embstr
         };
         // SAFETY: the new length yields the same block size, and the borrow is exclusive.
         unsafe {
-            let word = (self.word() & (INHERITED | TIMED)) | u32::from(form as u8) << KIND_SHIFT;
+            let word = (self.word() & (INHERITED | HAS_TTL)) | u32::from(repr as u8) << REPR_SHIFT;
             self.0.cast::<u32>().write(word);
             self.payload().cast::<u32>().write(new as u32);
             self.inline_start()
@@ -413,7 +413,7 @@ impl Entry {
     /// Overwrites an integer in place. Returns `false` if the value is not integer-encoded.
     #[inline]
     pub(crate) fn overwrite_int(&mut self, n: i64) -> bool {
-        let is_int = self.form() == Form::Int;
+        let is_int = self.repr() == Repr::Int;
         if is_int {
             // SAFETY: the payload of `Repr::Int` is an i64.
             unsafe { self.payload().cast::<i64>().write(n) };
@@ -428,10 +428,10 @@ impl Entry {
 
     /// Returns the bytes that the value owns outside the block, estimated from `samples` members (0 means all).
     pub(crate) fn heap_memory(&self, samples: usize) -> usize {
-        match self.lend() {
+        match self.value() {
             // SAFETY: `repr` identifies the payload type.
-            ValueRef::String(_) if self.form() == Form::Big => unsafe {
-                (*self.payload().cast::<Long>()).memory()
+            ValueRef::String(_) if self.repr() == Repr::Big => unsafe {
+                (*self.payload().cast::<LongString>()).memory()
             },
             value => value.memory(samples),
         }
@@ -444,11 +444,11 @@ impl Entry {
 
     /// Reallocates the block to add or remove the expiry field.
     fn rebuild(&mut self, expire_at: Option<i64>) {
-        let (form, inline) = (self.form(), self.inline_len());
-        let new = Entry::allocate(self.key(), form, inline, expire_at, self.stamp());
+        let (repr, inline) = (self.repr(), self.inline_len());
+        let new = Entry::allocate(self.key(), repr, inline, expire_at, self.inherited_bits());
         // SAFETY: the payload and inline bytes are moved bitwise; the old block is freed without dropping them.
         unsafe {
-            ptr::copy_nonoverlapping(self.payload(), new.payload(), form.payload_size());
+            ptr::copy_nonoverlapping(self.payload(), new.payload(), repr.payload_size());
             ptr::copy_nonoverlapping(self.inline_start(), new.inline_start(), inline);
             let old = ManuallyDrop::new(std::mem::replace(self, new));
             old.free();
@@ -462,14 +462,14 @@ impl Entry {
     }
 
     #[inline]
-    fn form(&self) -> Form {
+    fn repr(&self) -> Repr {
         // SAFETY: `allocate` and `overwrite` store only valid `Repr` values in these bits.
-        unsafe { std::mem::transmute::<u8, Form>((self.word() >> KIND_SHIFT) as u8 & KINDS) }
+        unsafe { std::mem::transmute::<u8, Repr>((self.word() >> REPR_SHIFT) as u8 & REPR_MASK) }
     }
 
     #[inline]
-    fn is_timed(&self) -> bool {
-        self.word() & TIMED != 0
+    fn has_ttl(&self) -> bool {
+        self.word() & HAS_TTL != 0
     }
 
     #[inline]
@@ -480,16 +480,16 @@ impl Entry {
 
     #[inline]
     fn inline_len(&self) -> usize {
-        match self.form() {
+        match self.repr() {
             // SAFETY: the payload of an inline string is its length.
-            Form::Embstr | Form::Raw => unsafe { self.payload().cast::<u32>().read() as usize },
+            Repr::Embstr | Repr::Raw => unsafe { self.payload().cast::<u32>().read() as usize },
             _ => 0,
         }
     }
 
     #[inline]
     fn payload(&self) -> *mut u8 {
-        let offset = if self.is_timed() { HEADER + 8 } else { HEADER };
+        let offset = if self.has_ttl() { HEADER + 8 } else { HEADER };
         // SAFETY: within the block.
         unsafe { self.0.as_ptr().add(offset) }
     }
@@ -497,7 +497,7 @@ impl Entry {
     #[inline]
     fn key_start(&self) -> *mut u8 {
         // SAFETY: within the block.
-        unsafe { self.payload().add(self.form().payload_size()) }
+        unsafe { self.payload().add(self.repr().payload_size()) }
     }
 
     #[inline]
@@ -520,10 +520,10 @@ impl Entry {
 
     fn layout(&self) -> Layout {
         layout(
-            self.form(),
+            self.repr(),
             self.key_len(),
             self.inline_len(),
-            self.is_timed(),
+            self.has_ttl(),
         )
     }
 
@@ -537,7 +537,7 @@ impl Entry {
 
 impl fmt::Debug for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({:?})", self.key().escape_ascii(), self.form())
+        write!(f, "{} ({:?})", self.key().escape_ascii(), self.repr())
     }
 }
 
@@ -566,8 +566,8 @@ pub(crate) fn canonical_int(bytes: &[u8]) -> Option<i64> {
 
 /// Returns the block's size class: multiples of 8 up to 64, of 16 up to 128, then four classes per doubling.
 #[inline]
-fn block_size(form: Form, key: usize, inline: usize, timed: bool) -> usize {
-    let used = HEADER + if timed { 8 } else { 0 } + form.payload_size() + key + inline;
+fn block_size(repr: Repr, key: usize, inline: usize, has_ttl: bool) -> usize {
+    let used = HEADER + if has_ttl { 8 } else { 0 } + repr.payload_size() + key + inline;
     if used <= 64 {
         return used.next_multiple_of(8);
     }
@@ -575,8 +575,8 @@ fn block_size(form: Form, key: usize, inline: usize, timed: bool) -> usize {
     used.next_multiple_of(step.max(16))
 }
 
-fn layout(form: Form, key: usize, inline: usize, timed: bool) -> Layout {
-    Layout::from_size_align(block_size(form, key, inline, timed), 8)
+fn layout(repr: Repr, key: usize, inline: usize, has_ttl: bool) -> Layout {
+    Layout::from_size_align(block_size(repr, key, inline, has_ttl), 8)
         .expect("lengths of 32 bits fit the address space")
 }
 
@@ -585,7 +585,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strings_come_back_as_they_went_in_whatever_their_form() {
+    fn strings_round_trip_in_every_encoding() {
         let samples = [
             "",
             "0",
@@ -613,7 +613,7 @@ mod tests {
                 );
                 entry.set_expire_at(None);
                 assert_eq!(entry.expire_at(), None);
-                let ValueRef::String(value) = entry.lend() else {
+                let ValueRef::String(value) = entry.value() else {
                     panic!("a string")
                 };
                 assert_eq!(value.to_vec(), sample.as_bytes());
@@ -640,12 +640,12 @@ mod tests {
             (b"some key".as_slice(), Some(9))
         );
         assert!(matches!(
-            entry.lend(),
+            entry.value(),
             ValueRef::String(StrRef::Bytes(b"ABCDEFGHI"))
         ));
         let mut int = Entry::string(b"k", b"12", None, 0);
         assert!(int.overwrite_int(-5) && !int.overwrite(b"abc"));
-        assert!(matches!(int.lend(), ValueRef::String(StrRef::Int(-5))));
+        assert!(matches!(int.value(), ValueRef::String(StrRef::Int(-5))));
     }
 
     #[test]

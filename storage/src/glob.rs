@@ -23,13 +23,13 @@ impl<'a> Glob<'a> {
                 b'*' => rest.iter().take_while(|byte| **byte == b'*').count(),
                 _ => element(rest, 0).0,
             };
-            let (written, behind) = rest.split_at(length);
+            let (token, after) = rest.split_at(length);
             match first {
                 b'*' => short.push(b'*'),
-                b'[' if length > CLASS_MAX => write_class(written, &mut short),
-                _ => short.extend_from_slice(written),
+                b'[' if length > CLASS_MAX => write_class(token, &mut short),
+                _ => short.extend_from_slice(token),
             }
-            rest = behind;
+            rest = after;
         }
         Glob(Cow::Owned(short))
     }
@@ -74,9 +74,9 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
         }
         // Backtracking to the last star is enough: if a match exists, one exists with the earlier stars unchanged.
         match star {
-            Some((behind, taken)) if taken < text.len() => {
-                star = Some((behind, taken + 1));
-                (p, t) = (behind, taken + 1);
+            Some((after, taken)) if taken < text.len() => {
+                star = Some((after, taken + 1));
+                (p, t) = (after, taken + 1);
             }
             _ => return false,
         }
@@ -178,43 +178,45 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_of_many_stars_ends_soon() {
+    fn many_stars_are_not_exponential() {
         let (pattern, text) = (b"a*".repeat(200), vec![b'a'; 20_000]);
         assert!(matches(&pattern, &text));
         assert!(!matches(&[pattern, b"b".to_vec()].concat(), &text));
     }
 
     /// A naive recursive reference implementation.
-    fn slowly(pattern: &[u8], text: &[u8]) -> bool {
+    fn naive_match(pattern: &[u8], text: &[u8]) -> bool {
         match (pattern, text) {
             ([], text) => text.is_empty(),
-            ([b'*', rest @ ..], text) => (0..=text.len()).any(|taken| slowly(rest, &text[taken..])),
+            ([b'*', rest @ ..], text) => {
+                (0..=text.len()).any(|taken| naive_match(rest, &text[taken..]))
+            }
             (_, []) => false,
             (pattern, [byte, rest @ ..]) => {
                 let (length, is_match) = super::element(pattern, *byte);
-                is_match && slowly(&pattern[length..], rest)
+                is_match && naive_match(&pattern[length..], rest)
             }
         }
     }
 
     #[test]
-    fn taking_only_the_last_star_back_misses_nothing() {
+    fn agrees_with_naive_matcher() {
         let mut seed = 7_u64;
         let mut word = |alphabet: &[u8], longest: u64| {
-            let mut die = || {
+            let mut random = || {
                 seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 seed >> 33
             };
-            let length = die() % longest;
+            let length = random() % longest;
             (0..length)
-                .map(|_| alphabet[(die() % alphabet.len() as u64) as usize])
+                .map(|_| alphabet[(random() % alphabet.len() as u64) as usize])
                 .collect::<Vec<u8>>()
         };
         for _ in 0..50_000 {
             let (pattern, text) = (word(b"ab*?[]^-\\", 8), word(b"ab]\\", 8));
             let expected = match text.is_empty() {
                 true => pattern.is_empty(),
-                false => slowly(&pattern, &text),
+                false => naive_match(&pattern, &text),
             };
             let found = matches(&pattern, &text);
             assert_eq!(found, expected, "{pattern:?} {text:?}");

@@ -5,41 +5,41 @@
 //!     └───────────(a field gets a TTL)───────────────────────────────┴─────▶ TtlHash (see ttl.rs)
 //! ```
 
-mod fields;
 mod min_tree;
-mod timed;
-mod times;
 mod triples;
+mod ttl;
+mod ttl_hash;
+mod ttl_table;
 
 use std::collections::HashSet;
 
-pub use timed::Entry as TimedEntry;
-use timed::Timed;
 pub(crate) use triples::Triples;
+pub use ttl_hash::Entry as TimedEntry;
+use ttl_hash::TtlHash;
 
-use crate::packed::{Form, FormMut, Packed};
+use crate::packed::{Packed, PackedMut, PackedRef};
 use crate::set::choose;
-use crate::{Listpack, Pair, Rng, Spread, StrRef, Table, Thresholds, listpack, table};
+use crate::{Listpack, Pair, Rng, StrRef, Table, TableStats, Thresholds, listpack, table};
 
 /// Random draws beat a full scan when fewer than one in this many fields is requested.
-const SPARSE: usize = 3;
+const SAMPLE_RATIO: usize = 3;
 
 /// A map from byte strings to byte strings.
 #[derive(Debug, Clone)]
-pub struct Hash(Packed<Timed, Packed<Table<Pair>>>);
+pub struct Hash(Packed<TtlHash, Packed<Table<Pair>>>);
 
 /// A borrowed view of a hash's encoding.
-enum Shape<'a> {
+enum Repr<'a> {
     Pack(&'a Listpack),
     Table(&'a Table<Pair>),
-    Timed(&'a Timed),
+    WithTtl(&'a TtlHash),
 }
 
 /// A mutable view of a hash's encoding.
-enum ShapeMut<'a> {
+enum ReprMut<'a> {
     Pack(&'a mut Listpack),
     Table(&'a mut Table<Pair>),
-    Timed(&'a mut Timed),
+    WithTtl(&'a mut TtlHash),
 }
 
 /// A field and its value.
@@ -55,70 +55,70 @@ impl Hash {
     /// Builds a hash from an RDB listpack. Returns `None` if it is empty, or a field is duplicated or lacks a value.
     pub fn from_listpack(pack: Listpack, limits: &Thresholds, rng: &mut Rng) -> Option<Self> {
         let len = pack.len();
-        if len == 0 || len % 2 == 1 || !pack.all_differ(2) {
+        if len == 0 || len % 2 == 1 || !pack.all_distinct(2) {
             return None;
         }
         let longest = pack.iter().map(StrRef::len).max().unwrap_or(0);
         let mut hash = Hash(Packed::pack(Packed::pack(pack)));
-        hash.expect(len / 2, longest, limits, rng);
+        hash.prepare_insert(len / 2, longest, limits, rng);
         Some(hash)
     }
 
     /// Returns the number of fields, including expired ones not yet removed.
     #[inline]
     pub fn len(&self) -> usize {
-        match self.shape() {
-            Shape::Pack(pack) => pack.len() / 2,
-            Shape::Table(table) => table.len(),
-            Shape::Timed(timed) => timed.len(),
+        match self.repr() {
+            Repr::Pack(pack) => pack.len() / 2,
+            Repr::Table(table) => table.len(),
+            Repr::WithTtl(ttl_hash) => ttl_hash.len(),
         }
     }
 
     #[inline]
     pub fn is_empty(&self) -> bool {
-        match self.shape() {
-            Shape::Pack(pack) => pack.is_empty(),
-            Shape::Table(table) => table.is_empty(),
-            Shape::Timed(timed) => timed.len() == 0,
+        match self.repr() {
+            Repr::Pack(pack) => pack.is_empty(),
+            Repr::Table(table) => table.is_empty(),
+            Repr::WithTtl(ttl_hash) => ttl_hash.len() == 0,
         }
     }
 
     /// Returns the name reported by OBJECT ENCODING.
     pub fn encoding(&self) -> &'static str {
-        match self.shape() {
-            Shape::Pack(_) => "listpack",
-            Shape::Table(_) => "hashtable",
-            Shape::Timed(timed) => timed.encoding(),
+        match self.repr() {
+            Repr::Pack(_) => "listpack",
+            Repr::Table(_) => "hashtable",
+            Repr::WithTtl(ttl_hash) => ttl_hash.encoding(),
         }
     }
 
     /// Returns the listpack bytes, if the hash has that encoding.
     pub fn packed(&self) -> Option<&[u8]> {
-        match self.shape() {
-            Shape::Pack(pack) => Some(pack.as_bytes()),
-            Shape::Table(_) | Shape::Timed(_) => None,
+        match self.repr() {
+            Repr::Pack(pack) => Some(pack.as_bytes()),
+            Repr::Table(_) | Repr::WithTtl(_) => None,
         }
     }
 
     /// Returns hash table statistics, or `None` for packed encodings.
-    pub fn spread(&self, counted: bool) -> Option<Spread> {
-        match self.shape() {
-            Shape::Table(table) => Some(table.spread(counted)),
-            Shape::Timed(timed) => timed.spread(counted),
-            Shape::Pack(_) => None,
+    pub fn table_stats(&self, full: bool) -> Option<TableStats> {
+        match self.repr() {
+            Repr::Table(table) => Some(table.stats(full)),
+            Repr::WithTtl(ttl_hash) => ttl_hash.table_stats(full),
+            Repr::Pack(_) => None,
         }
     }
 
     /// Returns heap usage in bytes, estimated from at most `samples` fields (0 means all).
     pub fn memory(&self, samples: usize) -> usize {
-        match self.shape() {
-            Shape::Pack(pack) => pack.memory(),
-            Shape::Table(table) => {
+        match self.repr() {
+            Repr::Pack(pack) => pack.memory(),
+            Repr::Table(table) => {
                 size_of_val(table) + table.memory() + pairs_memory(table, samples)
             }
-            Shape::Timed(timed) => {
-                let pairs = timed.table().map(|table| pairs_memory(table, samples));
-                size_of_val(timed) + timed.memory() + pairs.unwrap_or(0)
+            Repr::WithTtl(ttl_hash) => {
+                let pairs = ttl_hash.table().map(|table| pairs_memory(table, samples));
+                size_of_val(ttl_hash) + ttl_hash.memory() + pairs.unwrap_or(0)
             }
         }
     }
@@ -126,54 +126,60 @@ impl Hash {
     /// Converts to a table up front if `count` fields with strings of up to `longest` bytes cannot fit the packed
     /// encoding, as Redis does for HSET.
     #[inline]
-    pub fn expect(&mut self, count: usize, longest: usize, limits: &Thresholds, rng: &mut Rng) {
+    pub fn prepare_insert(
+        &mut self,
+        count: usize,
+        longest: usize,
+        limits: &Thresholds,
+        rng: &mut Rng,
+    ) {
         let fits =
             count <= limits.hash_max_listpack_entries && longest <= limits.hash_max_listpack_value;
-        match self.shape_mut() {
-            ShapeMut::Pack(_) if !fits => self.become_table(rng),
-            ShapeMut::Timed(timed) => timed.expect(fits, rng),
+        match self.repr_mut() {
+            ReprMut::Pack(_) if !fits => self.convert_to_table(rng),
+            ReprMut::WithTtl(ttl_hash) => ttl_hash.prepare_insert(fits, rng),
             _ => {}
         }
     }
 
     #[inline]
     pub fn get(&self, field: &[u8]) -> Option<StrRef<'_>> {
-        match self.shape() {
-            Shape::Pack(pack) => {
+        match self.repr() {
+            Repr::Pack(pack) => {
                 let value = pack.next(pack.find(field, 2)?)?;
                 Some(pack.get(value))
             }
-            Shape::Table(table) => table.get(field).map(|pair| StrRef::Bytes(pair.value())),
-            Shape::Timed(timed) => timed.get(field).map(|(_, value, _)| value),
+            Repr::Table(table) => table.get(field).map(|pair| StrRef::Bytes(pair.value())),
+            Repr::WithTtl(ttl_hash) => ttl_hash.get(field).map(|(_, value, _)| value),
         }
     }
 
     #[inline]
     pub fn contains(&self, field: &[u8]) -> bool {
-        match self.shape() {
-            Shape::Pack(pack) => pack.find(field, 2).is_some(),
-            Shape::Table(table) => table.get(field).is_some(),
-            Shape::Timed(timed) => timed.get(field).is_some(),
+        match self.repr() {
+            Repr::Pack(pack) => pack.find(field, 2).is_some(),
+            Repr::Table(table) => table.get(field).is_some(),
+            Repr::WithTtl(ttl_hash) => ttl_hash.get(field).is_some(),
         }
     }
 
     /// Sets a field and clears its TTL. Returns whether it is new.
     pub fn set(&mut self, field: &[u8], value: &[u8], limits: &Thresholds, rng: &mut Rng) -> bool {
-        self.expect(0, field.len().max(value.len()), limits, rng);
-        match self.shape_mut() {
-            ShapeMut::Pack(pack) => {
+        self.prepare_insert(0, field.len().max(value.len()), limits, rng);
+        match self.repr_mut() {
+            ReprMut::Pack(pack) => {
                 if let Some(at) = pack.find(field, 2).and_then(|at| pack.next(at)) {
                     pack.replace(at, value);
                     return false;
                 }
                 pack.push_pair(field, value);
                 if pack.len() / 2 > limits.hash_max_listpack_entries {
-                    self.become_table(rng);
+                    self.convert_to_table(rng);
                 }
                 true
             }
-            ShapeMut::Timed(timed) => timed.set(field, value, limits, rng),
-            ShapeMut::Table(table) => {
+            ReprMut::WithTtl(ttl_hash) => ttl_hash.set(field, value, limits, rng),
+            ReprMut::Table(table) => {
                 let hash = table.hash(field);
                 if let Some(pair) = table.get_mut_hashed(hash, field) {
                     pair.set_value(value);
@@ -187,40 +193,40 @@ impl Hash {
 
     /// Removes a field. Returns whether it existed.
     pub fn remove(&mut self, field: &[u8]) -> bool {
-        match self.shape_mut() {
-            ShapeMut::Pack(pack) => pack
+        match self.repr_mut() {
+            ReprMut::Pack(pack) => pack
                 .find(field, 2)
                 .is_some_and(|at| pack.remove(at, 2) == 2),
-            ShapeMut::Table(table) => table.remove(field).is_some(),
-            ShapeMut::Timed(timed) => timed.remove(field),
+            ReprMut::Table(table) => table.remove(field).is_some(),
+            ReprMut::WithTtl(ttl_hash) => ttl_hash.remove(field),
         }
     }
 
     /// Iterates over the unexpired fields and their values.
     pub fn iter(&self) -> Iter<'_> {
-        match self.shape() {
-            Shape::Pack(pack) => Iter::Pack(pack.iter()),
-            Shape::Table(table) => Iter::Table(table.iter()),
-            Shape::Timed(timed) => Iter::Timed(timed.clock(), timed.iter()),
+        match self.repr() {
+            Repr::Pack(pack) => Iter::Pack(pack.iter()),
+            Repr::Table(table) => Iter::Table(table.iter()),
+            Repr::WithTtl(ttl_hash) => Iter::WithTtl(ttl_hash.clock(), ttl_hash.iter()),
         }
     }
 
     /// Visits some fields and returns the next cursor, or 0 at the end. A packed hash is visited in one call. A field
     /// that exists throughout the scan is visited, unless the encoding changes first.
     pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(StrRef<'_>, StrRef<'_>)) -> u64 {
-        match self.shape() {
-            Shape::Table(table) => table.scan(cursor, &mut |pair| {
+        match self.repr() {
+            Repr::Table(table) => table.scan(cursor, &mut |pair| {
                 visit(StrRef::Bytes(pair.key()), StrRef::Bytes(pair.value()));
             }),
-            Shape::Timed(timed) => {
-                let clock = timed.clock();
-                timed.scan(cursor, &mut |(field, value, time)| {
-                    if time.is_none_or(|at| at > clock) {
+            Repr::WithTtl(ttl_hash) => {
+                let clock = ttl_hash.clock();
+                ttl_hash.scan(cursor, &mut |(field, value, expiry)| {
+                    if expiry.is_none_or(|at| at > clock) {
                         visit(field, value);
                     }
                 })
             }
-            Shape::Pack(_) => {
+            Repr::Pack(_) => {
                 self.iter().for_each(|(field, value)| visit(field, value));
                 0
             }
@@ -229,34 +235,34 @@ impl Hash {
 
     /// Returns a uniformly random field.
     pub fn random(&self, rng: &mut Rng) -> Option<Entry<'_>> {
-        match self.shape() {
-            Shape::Pack(pack) if pack.is_empty() => None,
-            Shape::Pack(pack) => {
+        match self.repr() {
+            Repr::Pack(pack) if pack.is_empty() => None,
+            Repr::Pack(pack) => {
                 let field = pack.seek(rng.below(pack.len() / 2) * 2)?;
                 Some((pack.get(field), pack.get(pack.next(field)?)))
             }
-            Shape::Table(table) => table.random(rng).map(entry),
-            Shape::Timed(timed) => match (timed.table(), timed.due()) {
-                (_, due) if due == timed.len() => None,
+            Repr::Table(table) => table.random(rng).map(entry),
+            Repr::WithTtl(ttl_hash) => match (ttl_hash.table(), ttl_hash.count_expired()) {
+                (_, expired) if expired == ttl_hash.len() => None,
                 (Some(table), 0) => {
                     let field = table.random(rng)?.key();
-                    timed.get(field).map(|(field, value, _)| (field, value))
+                    ttl_hash.get(field).map(|(field, value, _)| (field, value))
                 }
-                (_, due) => self.iter().nth(rng.below(timed.len() - due)),
+                (_, expired) => self.iter().nth(rng.below(ttl_hash.len() - expired)),
             },
         }
     }
 
     /// Visits a uniform sample of `count` distinct fields, or all if there are fewer.
     pub fn sample<'a>(&'a self, count: usize, rng: &mut Rng, visit: &mut dyn FnMut(Entry<'a>)) {
-        let (table, due) = match self.shape() {
-            Shape::Pack(_) => (None, 0),
-            Shape::Table(table) => (Some(table), 0),
-            Shape::Timed(timed) => (timed.table(), timed.due()),
+        let (table, expired) = match self.repr() {
+            Repr::Pack(_) => (None, 0),
+            Repr::Table(table) => (Some(table), 0),
+            Repr::WithTtl(ttl_hash) => (ttl_hash.table(), ttl_hash.count_expired()),
         };
-        if table.is_none() || due > 0 || count > self.len() / SPARSE {
-            let living = self.len() - due;
-            return choose(living, count, rng, self.iter(), &mut |entry, chosen| {
+        if table.is_none() || expired > 0 || count > self.len() / SAMPLE_RATIO {
+            let live = self.len() - expired;
+            return choose(live, count, rng, self.iter(), &mut |entry, chosen| {
                 if chosen {
                     visit(entry);
                 }
@@ -274,32 +280,32 @@ impl Hash {
     }
 
     #[inline]
-    fn shape(&self) -> Shape<'_> {
+    fn repr(&self) -> Repr<'_> {
         match self.0.get() {
-            Form::Large(timed) => Shape::Timed(timed),
-            Form::Pack(plain) => match plain.get() {
-                Form::Pack(pack) => Shape::Pack(pack),
-                Form::Large(table) => Shape::Table(table),
+            PackedRef::Large(ttl_hash) => Repr::WithTtl(ttl_hash),
+            PackedRef::Pack(plain) => match plain.get() {
+                PackedRef::Pack(pack) => Repr::Pack(pack),
+                PackedRef::Large(table) => Repr::Table(table),
             },
         }
     }
 
     #[inline]
-    fn shape_mut(&mut self) -> ShapeMut<'_> {
+    fn repr_mut(&mut self) -> ReprMut<'_> {
         match self.0.get_mut() {
-            FormMut::Large(timed) => ShapeMut::Timed(timed),
-            FormMut::Pack(plain) => match plain.get_mut() {
-                FormMut::Pack(pack) => ShapeMut::Pack(pack),
-                FormMut::Large(table) => ShapeMut::Table(table),
+            PackedMut::Large(ttl_hash) => ReprMut::WithTtl(ttl_hash),
+            PackedMut::Pack(plain) => match plain.get_mut() {
+                PackedMut::Pack(pack) => ReprMut::Pack(pack),
+                PackedMut::Large(table) => ReprMut::Table(table),
             },
         }
     }
 
-    fn become_table(&mut self, rng: &mut Rng) {
+    fn convert_to_table(&mut self, rng: &mut Rng) {
         let mut table = Table::new(rng.bits());
-        let (mut digits, mut more_digits) = (itoa::Buffer::new(), itoa::Buffer::new());
+        let (mut digits, mut value_digits) = (itoa::Buffer::new(), itoa::Buffer::new());
         for (field, value) in self.iter() {
-            let pair = Pair::new(field.bytes(&mut digits), value.bytes(&mut more_digits));
+            let pair = Pair::new(field.bytes(&mut digits), value.bytes(&mut value_digits));
             table.insert_new(table.hash(pair.key()), pair);
         }
         self.0 = Packed::pack(Packed::large(table));
@@ -312,7 +318,7 @@ pub enum Iter<'a> {
     Pack(listpack::Iter<'a>),
     Table(table::Iter<'a, Pair>),
     /// Skips fields that have expired at the given time.
-    Timed(i64, timed::Iter<'a>),
+    WithTtl(i64, ttl_hash::Iter<'a>),
 }
 
 impl<'a> Iterator for Iter<'a> {
@@ -323,9 +329,9 @@ impl<'a> Iterator for Iter<'a> {
         match self {
             Iter::Pack(pack) => Some((pack.next()?, pack.next()?)),
             Iter::Table(table) => table.next().map(entry),
-            Iter::Timed(now_ms, fields) => {
-                let living = fields.find(|(_, _, time)| time.is_none_or(|at| at > *now_ms));
-                living.map(|(field, value, _)| (field, value))
+            Iter::WithTtl(now_ms, fields) => {
+                let live = fields.find(|(_, _, expiry)| expiry.is_none_or(|at| at > *now_ms));
+                live.map(|(field, value, _)| (field, value))
             }
         }
     }
@@ -346,13 +352,13 @@ fn entry(pair: &Pair) -> Entry<'_> {
 
 /// Estimates the memory of all pairs from the first `samples` (0 means all).
 fn pairs_memory(table: &Table<Pair>, samples: usize) -> usize {
-    let looked_at = if samples == 0 {
+    let sampled = if samples == 0 {
         table.len()
     } else {
         samples.min(table.len())
     };
-    let sum: usize = table.iter().take(looked_at).map(Pair::memory).sum();
-    sum * table.len() / looked_at.max(1)
+    let sum: usize = table.iter().take(sampled).map(Pair::memory).sum();
+    sum * table.len() / sampled.max(1)
 }
 
 #[cfg(test)]

@@ -29,9 +29,9 @@ impl Intset {
     /// Parses an intset from an RDB file or DUMP payload. Returns `None` if it is malformed.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (head, body) = bytes.split_at_checked(HEADER)?;
-        let width = word(head, 0) as usize;
+        let width = read_u32(head, 0) as usize;
         if !matches!(width, 2 | 4 | 8)
-            || body.len() as u64 != u64::from(word(head, 4)) * width as u64
+            || body.len() as u64 != u64::from(read_u32(head, 4)) * width as u64
         {
             return None;
         }
@@ -47,7 +47,7 @@ impl Intset {
 
     #[inline]
     pub fn len(&self) -> usize {
-        word(self.as_bytes(), 4) as usize
+        read_u32(self.as_bytes(), 4) as usize
     }
 
     pub fn is_empty(&self) -> bool {
@@ -111,7 +111,7 @@ impl Intset {
 
     #[inline]
     fn width(&self) -> usize {
-        word(self.as_bytes(), 0) as usize
+        read_u32(self.as_bytes(), 0) as usize
     }
 
     #[inline]
@@ -147,13 +147,13 @@ impl Intset {
     }
 
     fn set_len(&mut self, len: usize) {
-        let len = u32::try_from(len).expect("a set of integers leaves this form long before 2^32");
+        let len = u32::try_from(len).expect("intsets are converted long before 2^32 members");
         self.0.as_mut_slice()[4..HEADER].copy_from_slice(&len.to_le_bytes());
     }
 }
 
 #[inline]
-fn word(bytes: &[u8], at: usize) -> u32 {
+fn read_u32(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
 }
 
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_intset_behaves_like_an_ordered_set_at_every_width() {
+    fn matches_btree_set_at_every_width() {
         for seed in 0..30 {
             let (mut rng, mut set, mut model) = (Rng::new(seed), Intset::new(), BTreeSet::new());
             for step in 0..2_000 {
@@ -208,13 +208,13 @@ mod tests {
                 assert_eq!(set.len(), model.len());
             }
             assert!(set.iter().eq(model.iter().copied()), "seed {seed}");
-            let copy = Intset::from_bytes(set.as_bytes()).expect("its own bytes");
+            let copy = Intset::from_bytes(set.as_bytes()).expect("round trip");
             assert!(copy.iter().eq(set.iter()));
         }
     }
 
     #[test]
-    fn the_bytes_are_those_of_redis() {
+    fn bytes_match_redis() {
         let mut set = Intset::new();
         for n in [3, 1, 2] {
             set.add(n);
@@ -229,11 +229,14 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_intset_are_refused() {
+    fn rejects_malformed_bytes() {
         let good: [u8; 12] = [2, 0, 0, 0, 2, 0, 0, 0, 1, 0, 2, 0];
         assert!(Intset::from_bytes(&good).is_some());
         for end in 0..good.len() {
-            assert!(Intset::from_bytes(&good[..end]).is_none(), "cut at {end}");
+            assert!(
+                Intset::from_bytes(&good[..end]).is_none(),
+                "truncated at {end}"
+            );
         }
         for (at, byte) in [
             (0, 3),
@@ -252,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn all_have_the_same_chance() {
+    fn random_is_uniform() {
         let mut set = Intset::new();
         (0..10).for_each(|n| assert!(set.add(n)));
         let (mut rng, mut counts) = (Rng::new(5), [0; 10]);

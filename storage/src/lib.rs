@@ -33,8 +33,9 @@ pub mod hyperloglog;
 pub mod intset;
 pub mod list;
 pub mod listpack;
-pub mod long;
+pub mod long_string;
 pub mod member;
+pub mod meta_store;
 mod packed;
 pub mod pair;
 pub mod path_hash;
@@ -42,16 +43,15 @@ pub mod rdb;
 pub mod rng;
 pub mod serialized;
 pub mod set;
-pub mod spread;
 pub mod stream;
 pub mod string;
 pub mod table;
+pub mod table_stats;
 mod tables;
 pub mod thresholds;
 pub mod tree;
 pub mod value;
 mod varint;
-pub mod vault;
 pub mod vector;
 pub mod zset;
 
@@ -59,24 +59,24 @@ pub use access::{Access, Usage};
 pub use array::Array;
 pub use blob::Blob;
 pub use db::{
-    Candidate, Databases, Db, Details, ExpiredFields, Form, KeyTransfer, Position, Removed, Stored,
-    Ttl,
+    Candidate, Databases, Db, EncodeCursor, ExpiredFields, KeyDetails, KeyEncoder, KeyTransfer,
+    Removed, StoredKey, Ttl,
 };
 pub use hash::Hash;
 pub use intset::Intset;
 pub use list::List;
 pub use listpack::Listpack;
-pub use long::Shared;
+pub use long_string::SharedBytes;
 pub use member::Member;
 pub use pair::{Pair, PairRef};
 pub use path_hash::PathHash;
 pub use rng::Rng;
 pub use serialized::serialized_len;
 pub use set::Set;
-pub use spread::Spread;
 pub use stream::Stream;
 pub use string::{StrRef, StringEncoding};
 pub use table::{Record, Table};
+pub use table_stats::TableStats;
 pub use tables::{Layout, SLOTS, SlotOf};
 pub use thresholds::Thresholds;
 pub use value::{Kind, Value, ValueRef, WrongType};

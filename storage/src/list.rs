@@ -7,7 +7,7 @@ mod nodes;
 
 use std::collections::VecDeque;
 
-use crate::listpack::{At, Listpack};
+use crate::listpack::{Listpack, Offset};
 use crate::{StrRef, Thresholds};
 
 /// Target size of a quicklist node in bytes.
@@ -21,12 +21,12 @@ pub enum List {
     /// `listpack`
     Packed(Listpack),
     /// `quicklist`
-    Chain(Box<Chain>),
+    Quicklist(Box<Quicklist>),
 }
 
 /// The nodes of a long list; none of them is empty.
 #[derive(Debug, Clone, Default)]
-pub struct Chain {
+pub struct Quicklist {
     nodes: VecDeque<Listpack>,
     len: usize,
 }
@@ -42,16 +42,16 @@ pub enum End {
 
 /// The limits derived from `list-max-listpack-size`.
 #[derive(Debug, Clone, Copy)]
-struct Bound {
+struct SizeLimit {
     bytes: usize,
     elements: usize,
 }
 
 /// An element's node and its offset within the node.
 #[derive(Debug, Clone, Copy)]
-struct Spot {
+struct Position {
     node: usize,
-    at: At,
+    at: Offset,
 }
 
 impl Default for List {
@@ -64,14 +64,14 @@ impl List {
     pub fn len(&self) -> usize {
         match self {
             List::Packed(pack) => pack.len(),
-            List::Chain(chain) => chain.len,
+            List::Quicklist(quicklist) => quicklist.len,
         }
     }
 
     pub fn is_empty(&self) -> bool {
         match self {
             List::Packed(pack) => pack.is_empty(),
-            List::Chain(chain) => chain.len == 0,
+            List::Quicklist(quicklist) => quicklist.len == 0,
         }
     }
 
@@ -79,7 +79,7 @@ impl List {
     pub fn encoding(&self) -> &'static str {
         match self {
             List::Packed(_) => "listpack",
-            List::Chain(_) => "quicklist",
+            List::Quicklist(_) => "quicklist",
         }
     }
 
@@ -87,19 +87,19 @@ impl List {
     pub fn memory(&self) -> usize {
         match self {
             List::Packed(pack) => pack.memory(),
-            List::Chain(chain) => {
-                let nodes: usize = chain.nodes.iter().map(Listpack::memory).sum();
-                size_of::<Chain>() + chain.nodes.capacity() * size_of::<Listpack>() + nodes
+            List::Quicklist(quicklist) => {
+                let nodes: usize = quicklist.nodes.iter().map(Listpack::memory).sum();
+                size_of::<Quicklist>() + quicklist.nodes.capacity() * size_of::<Listpack>() + nodes
             }
         }
     }
 
     /// Converts to a quicklist up front if pushing `elements` elements of `bytes` total bytes would exceed the limits.
-    pub fn expect(&mut self, elements: usize, bytes: usize, limits: &Thresholds) {
+    pub fn prepare_insert(&mut self, elements: usize, bytes: usize, limits: &Thresholds) {
         if let List::Packed(pack) = self {
-            let bound = Bound::of(limits);
+            let bound = SizeLimit::from_config(limits);
             if pack.size() + bytes > bound.bytes || pack.len() + elements > bound.elements {
-                self.unpack();
+                self.convert_to_quicklist();
             }
         }
     }
@@ -107,12 +107,14 @@ impl List {
     /// Pushes an element accounted for by [`List::prepare_insert`]. As in Redis, listpack overhead does not count
     /// towards the limit, but the size is capped at twice the limit because a front push moves all of it.
     #[inline]
-    pub fn push_expected(&mut self, end: End, element: &[u8], limits: &Thresholds) {
+    pub fn push_prepared(&mut self, end: End, element: &[u8], limits: &Thresholds) {
         match self {
-            List::Packed(pack) if pack.size() <= Bound::of(limits).bytes * 2 => match end {
-                End::Left => pack.push_front(element),
-                End::Right => pack.push_back(element),
-            },
+            List::Packed(pack) if pack.size() <= SizeLimit::from_config(limits).bytes * 2 => {
+                match end {
+                    End::Left => pack.push_front(element),
+                    End::Right => pack.push_back(element),
+                }
+            }
             _ => self.push(end, element, limits),
         }
     }
@@ -120,18 +122,18 @@ impl List {
     /// Adds an element at one end.
     #[inline]
     pub fn push(&mut self, end: End, element: &[u8], limits: &Thresholds) {
-        let bound = Bound::of(limits);
+        let bound = SizeLimit::from_config(limits);
         if let List::Packed(pack) = self {
-            if bound.admits(pack, element.len()) {
+            if bound.fits(pack, element.len()) {
                 return match end {
                     End::Left => pack.push_front(element),
                     End::Right => pack.push_back(element),
                 };
             }
-            self.unpack();
+            self.convert_to_quicklist();
         }
-        if let List::Chain(chain) = self {
-            chain.push(end, element, bound);
+        if let List::Quicklist(quicklist) = self {
+            quicklist.push(end, element, bound);
         }
     }
 
@@ -145,7 +147,7 @@ impl List {
     ) -> Option<T> {
         let taken = match self {
             List::Packed(pack) => pop_from(pack, end, take),
-            List::Chain(chain) => chain.pop(end, take),
+            List::Quicklist(quicklist) => quicklist.pop(end, take),
         };
         self.pack_if_small(limits);
         taken
@@ -153,8 +155,8 @@ impl List {
 
     /// Returns the element at `index`, counted from the head.
     pub fn get(&self, index: usize) -> Option<StrRef<'_>> {
-        let spot = self.seek(index)?;
-        Some(self.nodes_get(spot.node)?.get(spot.at))
+        let position = self.seek(index)?;
+        Some(self.node(position.node)?.get(position.at))
     }
 
     /// Iterates from `index` towards the tail.
@@ -182,20 +184,20 @@ impl List {
 
     /// Replaces the element at `index`. Returns `false` if it is out of range.
     pub fn set(&mut self, index: usize, element: &[u8], limits: &Thresholds) -> bool {
-        let Some(spot) = self.seek(index) else {
+        let Some(position) = self.seek(index) else {
             return false;
         };
-        let bound = Bound::of(limits);
+        let bound = SizeLimit::from_config(limits);
         match self {
             List::Packed(pack) => {
-                pack.replace(spot.at, element);
+                pack.replace(position.at, element);
                 if pack.size() > bound.bytes {
-                    self.unpack();
+                    self.convert_to_quicklist();
                 }
             }
-            List::Chain(chain) => {
-                chain.nodes[spot.node].replace(spot.at, element);
-                chain.divide(spot.node, bound);
+            List::Quicklist(quicklist) => {
+                quicklist.nodes[position.node].replace(position.at, element);
+                quicklist.split_node(position.node, bound);
             }
         }
         self.pack_if_small(limits);
@@ -210,36 +212,42 @@ impl List {
         element: &[u8],
         limits: &Thresholds,
     ) -> bool {
-        let Some(spot) = self.find(pivot) else {
+        let Some(position) = self.find(pivot) else {
             return false;
         };
-        let bound = Bound::of(limits);
+        let bound = SizeLimit::from_config(limits);
         let mut is_full = false;
         let pack = match self {
             List::Packed(pack) => {
-                is_full = !bound.admits(pack, element.len());
+                is_full = !bound.fits(pack, element.len());
                 pack
             }
-            List::Chain(chain) => {
-                chain.len += 1;
-                &mut chain.nodes[spot.node]
+            List::Quicklist(quicklist) => {
+                quicklist.len += 1;
+                &mut quicklist.nodes[position.node]
             }
         };
         match before {
-            true => pack.insert_before(spot.at, element),
-            false => pack.insert_after(spot.at, element),
+            true => pack.insert_before(position.at, element),
+            false => pack.insert_after(position.at, element),
         }
         if is_full {
-            self.unpack();
+            self.convert_to_quicklist();
         }
-        if let List::Chain(chain) = self {
-            chain.divide(spot.node, bound);
+        if let List::Quicklist(quicklist) = self {
+            quicklist.split_node(position.node, bound);
         }
         true
     }
 
     /// Removes up to `limit` occurrences of `element`, starting at end `from`. Returns their count.
-    pub fn remove(&mut self, from: End, most: usize, element: &[u8], limits: &Thresholds) -> usize {
+    pub fn remove(
+        &mut self,
+        from: End,
+        limit: usize,
+        element: &[u8],
+        limits: &Thresholds,
+    ) -> usize {
         let mut removed = 0;
         let count = self.node_count();
         for step in 0..count {
@@ -250,13 +258,13 @@ impl List {
             };
             let pack = match self {
                 List::Packed(pack) => pack,
-                List::Chain(chain) => &mut chain.nodes[node],
+                List::Quicklist(quicklist) => &mut quicklist.nodes[node],
             };
-            removed += remove_from(pack, from, most - removed, element);
+            removed += remove_from(pack, from, limit - removed, element);
         }
-        if let List::Chain(chain) = self {
-            chain.len -= removed;
-            chain.nodes.retain(|pack| !pack.is_empty());
+        if let List::Quicklist(quicklist) = self {
+            quicklist.len -= removed;
+            quicklist.nodes.retain(|pack| !pack.is_empty());
         }
         self.pack_if_small(limits);
         removed
@@ -267,12 +275,12 @@ impl List {
         let tail = self.len() - range.end;
         match self {
             List::Packed(pack) => {
-                cut(pack, End::Left, range.start);
-                cut(pack, End::Right, tail);
+                remove_end(pack, End::Left, range.start);
+                remove_end(pack, End::Right, tail);
             }
-            List::Chain(chain) => {
-                chain.cut(End::Left, range.start);
-                chain.cut(End::Right, tail);
+            List::Quicklist(quicklist) => {
+                quicklist.remove_end(End::Left, range.start);
+                quicklist.remove_end(End::Right, tail);
             }
         }
         self.pack_if_small(limits);
@@ -281,37 +289,37 @@ impl List {
     fn node_count(&self) -> usize {
         match self {
             List::Packed(_) => 1,
-            List::Chain(chain) => chain.nodes.len(),
+            List::Quicklist(quicklist) => quicklist.nodes.len(),
         }
     }
 
-    fn nodes_get(&self, node: usize) -> Option<&Listpack> {
+    fn node(&self, node: usize) -> Option<&Listpack> {
         match self {
             List::Packed(pack) => (node == 0).then_some(pack),
-            List::Chain(chain) => chain.nodes.get(node),
+            List::Quicklist(quicklist) => quicklist.nodes.get(node),
         }
     }
 
-    fn seek(&self, index: usize) -> Option<Spot> {
+    fn seek(&self, index: usize) -> Option<Position> {
         match self {
-            List::Packed(pack) => pack.seek(index).map(|at| Spot { node: 0, at }),
-            List::Chain(chain) => chain.seek(index),
+            List::Packed(pack) => pack.seek(index).map(|at| Position { node: 0, at }),
+            List::Quicklist(quicklist) => quicklist.seek(index),
         }
     }
 
-    fn find(&self, wanted: &[u8]) -> Option<Spot> {
+    fn find(&self, wanted: &[u8]) -> Option<Position> {
         (0..self.node_count()).find_map(|node| {
-            let at = self.nodes_get(node)?.find(wanted, 1)?;
-            Some(Spot { node, at })
+            let at = self.node(node)?.find(wanted, 1)?;
+            Some(Position { node, at })
         })
     }
 
-    fn unpack(&mut self) {
+    fn convert_to_quicklist(&mut self) {
         if let List::Packed(pack) = self {
             let pack = std::mem::take(pack);
             let len = pack.len();
             let nodes = Some(pack).filter(|pack| !pack.is_empty());
-            *self = List::Chain(Box::new(Chain {
+            *self = List::Quicklist(Box::new(Quicklist {
                 nodes: nodes.into_iter().collect(),
                 len,
             }));
@@ -320,15 +328,17 @@ impl List {
 
     /// Converts back to a listpack at half the limit. The hysteresis prevents repeated conversions.
     fn pack_if_small(&mut self, limits: &Thresholds) {
-        let List::Chain(chain) = self else { return };
-        let bound = Bound::of(limits);
-        let most_nodes = bound.bytes / NODE_BYTES + 2;
-        if chain.nodes.len() > most_nodes || chain.len > bound.elements / 2 {
+        let List::Quicklist(quicklist) = self else {
+            return;
+        };
+        let bound = SizeLimit::from_config(limits);
+        let max_nodes = bound.bytes / NODE_BYTES + 2;
+        if quicklist.nodes.len() > max_nodes || quicklist.len > bound.elements / 2 {
             return;
         }
-        let bytes: usize = chain.nodes.iter().map(Listpack::size).sum();
+        let bytes: usize = quicklist.nodes.iter().map(Listpack::size).sum();
         if bytes <= bound.bytes / 2 {
-            let mut nodes = std::mem::take(&mut chain.nodes).into_iter();
+            let mut nodes = std::mem::take(&mut quicklist.nodes).into_iter();
             let mut pack = nodes.next().unwrap_or_default();
             for element in
                 nodes.flat_map(|node| node.iter().map(StrRef::to_vec).collect::<Vec<_>>())
@@ -340,15 +350,15 @@ impl List {
     }
 }
 
-impl Chain {
-    fn push(&mut self, end: End, element: &[u8], bound: Bound) {
+impl Quicklist {
+    fn push(&mut self, end: End, element: &[u8], bound: SizeLimit) {
         let node = match end {
             End::Left => self.nodes.front_mut(),
             End::Right => self.nodes.back_mut(),
         };
         self.len += 1;
         match node {
-            Some(node) if bound.of_node().admits(node, element.len()) => match end {
+            Some(node) if bound.for_node().fits(node, element.len()) => match end {
                 End::Left => node.push_front(element),
                 End::Right => node.push_back(element),
             },
@@ -379,7 +389,7 @@ impl Chain {
         Some(taken)
     }
 
-    fn cut(&mut self, end: End, mut count: usize) {
+    fn remove_end(&mut self, end: End, mut count: usize) {
         self.len -= count;
         while count > 0 {
             let node = match end {
@@ -387,11 +397,11 @@ impl Chain {
                 End::Right => self.nodes.back_mut(),
             };
             let Some(node) = node else { return };
-            let whole = node.len();
-            if whole > count {
-                return cut(node, end, count);
+            let node_len = node.len();
+            if node_len > count {
+                return remove_end(node, end, count);
             }
-            count -= whole;
+            count -= node_len;
             match end {
                 End::Left => self.nodes.pop_front(),
                 End::Right => self.nodes.pop_back(),
@@ -400,7 +410,7 @@ impl Chain {
     }
 
     /// Walks the nodes from the nearer end.
-    fn seek(&self, index: usize) -> Option<Spot> {
+    fn seek(&self, index: usize) -> Option<Position> {
         if index >= self.len {
             return None;
         }
@@ -409,7 +419,7 @@ impl Chain {
             for (node, pack) in self.nodes.iter().enumerate() {
                 let count = pack.len();
                 if index < before + count {
-                    return pack.seek(index - before).map(|at| Spot { node, at });
+                    return pack.seek(index - before).map(|at| Position { node, at });
                 }
                 before += count;
             }
@@ -418,7 +428,7 @@ impl Chain {
             for (node, pack) in self.nodes.iter().enumerate().rev() {
                 after -= pack.len();
                 if index >= after {
-                    return pack.seek(index - after).map(|at| Spot { node, at });
+                    return pack.seek(index - after).map(|at| Position { node, at });
                 }
             }
         }
@@ -426,8 +436,8 @@ impl Chain {
     }
 
     /// Splits a node that an insertion has made too large.
-    fn divide(&mut self, node: usize, bound: Bound) {
-        let bound = bound.of_node();
+    fn split_node(&mut self, node: usize, bound: SizeLimit) {
+        let bound = bound.for_node();
         let pack = &mut self.nodes[node];
         let count = pack.len();
         if count < 2 || (pack.size() <= bound.bytes * 2 && count <= bound.elements) {
@@ -446,29 +456,29 @@ impl Chain {
     }
 }
 
-impl Bound {
-    fn of(limits: &Thresholds) -> Self {
+impl SizeLimit {
+    fn from_config(limits: &Thresholds) -> Self {
         match limits.list_max_listpack_size {
-            size if size < 0 => Bound {
+            size if size < 0 => SizeLimit {
                 bytes: 4096 << (-(size.max(-5)) - 1),
                 elements: usize::MAX,
             },
-            size => Bound {
+            size => SizeLimit {
                 bytes: SAFETY_BYTES,
                 elements: (size as usize).max(1),
             },
         }
     }
 
-    fn of_node(self) -> Self {
-        Bound {
+    fn for_node(self) -> Self {
+        SizeLimit {
             bytes: self.bytes.min(NODE_BYTES),
             ..self
         }
     }
 
     /// Returns whether one more element of `length` bytes fits, by Redis's accounting.
-    fn admits(self, pack: &Listpack, length: usize) -> bool {
+    fn fits(self, pack: &Listpack, length: usize) -> bool {
         pack.size() + length <= self.bytes
             && (self.elements == usize::MAX || pack.len() < self.elements)
     }
@@ -484,7 +494,7 @@ fn pop_from<T>(pack: &mut Listpack, end: End, take: impl FnOnce(StrRef<'_>) -> T
     Some(taken)
 }
 
-fn cut(pack: &mut Listpack, end: End, count: usize) {
+fn remove_end(pack: &mut Listpack, end: End, count: usize) {
     let at = match end {
         End::Left => pack.first(),
         End::Right => pack.seek(pack.len() - count),
@@ -494,14 +504,14 @@ fn cut(pack: &mut Listpack, end: End, count: usize) {
     }
 }
 
-fn remove_from(pack: &mut Listpack, from: End, most: usize, element: &[u8]) -> usize {
+fn remove_from(pack: &mut Listpack, from: End, limit: usize, element: &[u8]) -> usize {
     let (mut removed, mut digits) = (0, itoa::Buffer::new());
     let mut next = if from == End::Left {
         pack.first()
     } else {
         pack.last()
     };
-    while let Some(at) = next.filter(|_| removed < most) {
+    while let Some(at) = next.filter(|_| removed < limit) {
         if pack.get(at).bytes(&mut digits) != element {
             next = if from == End::Left {
                 pack.next(at)
@@ -519,7 +529,7 @@ fn remove_from(pack: &mut Listpack, from: End, most: usize, element: &[u8]) -> u
         pack.remove(at, 1);
         removed += 1;
         if from == End::Left {
-            next = pack.is_at(at).then_some(at);
+            next = pack.has_element_at(at).then_some(at);
         }
     }
     removed
@@ -529,7 +539,7 @@ fn remove_from(pack: &mut Listpack, from: End, most: usize, element: &[u8]) -> u
 #[derive(Debug)]
 pub struct Iter<'a> {
     list: &'a List,
-    next: Option<Spot>,
+    next: Option<Position>,
     backward: bool,
 }
 
@@ -537,19 +547,21 @@ impl<'a> Iterator for Iter<'a> {
     type Item = StrRef<'a>;
 
     fn next(&mut self) -> Option<StrRef<'a>> {
-        let Spot { node, at } = self.next?;
-        let pack = self.list.nodes_get(node)?;
+        let Position { node, at } = self.next?;
+        let pack = self.list.node(node)?;
         self.next = if self.backward {
-            pack.previous(at).map(|at| Spot { node, at }).or_else(|| {
-                let node = node.checked_sub(1)?;
-                let at = self.list.nodes_get(node)?.last()?;
-                Some(Spot { node, at })
-            })
+            pack.previous(at)
+                .map(|at| Position { node, at })
+                .or_else(|| {
+                    let node = node.checked_sub(1)?;
+                    let at = self.list.node(node)?.last()?;
+                    Some(Position { node, at })
+                })
         } else {
-            pack.next(at).map(|at| Spot { node, at }).or_else(|| {
+            pack.next(at).map(|at| Position { node, at }).or_else(|| {
                 let node = node + 1;
-                let at = self.list.nodes_get(node)?.first()?;
-                Some(Spot { node, at })
+                let at = self.list.node(node)?.first()?;
+                Some(Position { node, at })
             })
         };
         Some(pack.get(at))
@@ -566,7 +578,7 @@ mod tests {
     }
 
     /// Runs random operations against a `VecDeque`.
-    #[expect(clippy::too_many_lines, reason = "one arm an operation")]
+    #[expect(clippy::too_many_lines, reason = "one match arm per operation")]
     fn compare(seed: u64, limits: &Thresholds, growth: usize) {
         let (mut rng, mut list, mut model) =
             (Rng::new(seed), List::default(), VecDeque::<Vec<u8>>::new());
@@ -614,14 +626,14 @@ mod tests {
                     });
                 }
                 6 => {
-                    let most = rng.below(3) + 1;
-                    let removed = list.remove(end, most, &element, limits);
+                    let limit = rng.below(3) + 1;
+                    let removed = list.remove(end, limit, &element, limits);
                     let mut at: Vec<usize> =
                         (0..model.len()).filter(|i| model[*i] == element).collect();
                     if end == End::Right {
                         at.reverse();
                     }
-                    at.truncate(most);
+                    at.truncate(limit);
                     assert_eq!(removed, at.len());
                     at.sort_unstable_by(|a, b| b.cmp(a));
                     at.into_iter().for_each(|i| drop(model.remove(i)));
@@ -665,7 +677,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_behaves_like_a_deque_in_every_encoding() {
+    fn matches_deque_in_every_encoding() {
         for seed in 0..6 {
             compare(seed, &Thresholds::default(), seed as usize);
             compare(
@@ -688,10 +700,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_expected_of_an_empty_list_leaves_no_empty_node() {
+    fn converting_empty_list_leaves_no_empty_node() {
         for end in [End::Left, End::Right] {
             let (mut list, limits) = (List::default(), Thresholds::default());
-            list.expect(2, 12_000, &limits);
+            list.prepare_insert(2, 12_000, &limits);
             list.push(End::Right, &[b'x'; 6_000], &limits);
             list.push(End::Right, &[b'y'; 6_000], &limits);
             let length = list.pop(end, &limits, |element| element.to_vec().len());
@@ -700,7 +712,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_bytes_of_expected_elements_count_unless_there_are_hardly_any() {
+    fn prepared_push_ignores_overhead_up_to_a_cap() {
         let limits = Thresholds::default();
         for (element, count, encoding) in [
             ([b'x'; 100].as_slice(), 81, "listpack"),
@@ -708,14 +720,14 @@ mod tests {
             (b"", 9_000, "quicklist"),
         ] {
             let mut list = List::default();
-            list.expect(count, count * element.len(), &limits);
-            (0..count).for_each(|_| list.push_expected(End::Left, element, &limits));
+            list.prepare_insert(count, count * element.len(), &limits);
+            (0..count).for_each(|_| list.push_prepared(End::Left, element, &limits));
             assert_eq!((list.len(), list.encoding()), (count, encoding));
         }
     }
 
     #[test]
-    fn the_encoding_changes_at_the_limit_and_back_at_half_of_it() {
+    fn converts_at_limit_and_back_at_half() {
         let limits = Thresholds {
             list_max_listpack_size: 4,
             ..Thresholds::default()

@@ -13,12 +13,12 @@
 //! The canonical decimal form of an `i64` is always stored as an integer, so each value has one encoding. Source: the
 //! specification by Salvatore Sanfilippo (github.com/antirez/listpack).
 
-mod foreign;
-mod made;
+mod export;
+mod import;
 
 use std::ops::Range;
 
-pub(crate) use self::made::{EMPTY_SIZE, element_size};
+pub(crate) use self::export::{EMPTY_SIZE, element_size};
 use crate::entry::canonical_int;
 use crate::{Blob, StrRef};
 
@@ -27,7 +27,7 @@ const COUNT: Range<usize> = 0..2;
 const FIRST: usize = 2;
 const END: u8 = 0xff;
 /// Header count meaning that the elements must be counted by a scan.
-const MANY: u16 = u16::MAX;
+const COUNT_UNKNOWN: u16 = u16::MAX;
 /// Maximum element header size: the encoding byte and 64 bits.
 const HEAD_MAX: usize = 9;
 
@@ -38,7 +38,7 @@ pub struct Listpack(Blob);
 
 /// The byte offset of an element. Invalidated by changes before that element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct At(usize);
+pub struct Offset(usize);
 
 impl Default for Listpack {
     fn default() -> Self {
@@ -58,8 +58,8 @@ impl Listpack {
 
     /// Returns the number of elements. O(n) above 65534.
     pub fn len(&self) -> usize {
-        match self.stated() {
-            MANY => self.iter().count(),
+        match self.header_count() {
+            COUNT_UNKNOWN => self.iter().count(),
             count => usize::from(count),
         }
     }
@@ -81,42 +81,42 @@ impl Listpack {
     }
 
     #[inline]
-    pub fn first(&self) -> Option<At> {
-        self.here(FIRST)
+    pub fn first(&self) -> Option<Offset> {
+        self.element_at(FIRST)
     }
 
-    pub fn last(&self) -> Option<At> {
+    pub fn last(&self) -> Option<Offset> {
         self.before(self.bytes().len() - 1)
     }
 
     #[inline]
-    pub fn next(&self, at: At) -> Option<At> {
-        self.here(after(self.bytes(), at.0))
+    pub fn next(&self, at: Offset) -> Option<Offset> {
+        self.element_at(after(self.bytes(), at.0))
     }
 
-    pub fn previous(&self, at: At) -> Option<At> {
+    pub fn previous(&self, at: Offset) -> Option<Offset> {
         self.before(at.0)
     }
 
     /// Finds the element at `index`, scanning from the nearer end.
-    pub fn seek(&self, index: usize) -> Option<At> {
-        let len = usize::from(self.stated());
-        if len < usize::from(MANY) && index >= len {
+    pub fn seek(&self, index: usize) -> Option<Offset> {
+        let len = usize::from(self.header_count());
+        if len < usize::from(COUNT_UNKNOWN) && index >= len {
             return None;
         }
-        if len < usize::from(MANY) && index > len / 2 {
+        if len < usize::from(COUNT_UNKNOWN) && index > len / 2 {
             return (index + 1..len).try_fold(self.last()?, |at, _| self.previous(at));
         }
         (0..index).try_fold(self.first()?, |at, _| self.next(at))
     }
 
     #[inline]
-    pub fn get(&self, at: At) -> StrRef<'_> {
+    pub fn get(&self, at: Offset) -> StrRef<'_> {
         read(self.bytes(), at.0).0
     }
 
     /// Returns whether an element starts at `at`. After a removal, the next element does, if there is one.
-    pub fn is_at(&self, at: At) -> bool {
+    pub fn has_element_at(&self, at: Offset) -> bool {
         self.bytes()[at.0] != END
     }
 
@@ -130,13 +130,13 @@ impl Listpack {
 
     /// Finds `wanted` among every `stride`-th element. A stride of 2 searches fields and skips values.
     #[inline]
-    pub fn find(&self, wanted: &[u8], stride: usize) -> Option<At> {
+    pub fn find(&self, wanted: &[u8], stride: usize) -> Option<Offset> {
         let bytes = self.bytes();
         match canonical_int(wanted) {
             Some(n) => find(bytes, stride, |at| is_int(bytes, at, n)),
             None => find(bytes, stride, |at| string(bytes, at) == Some(wanted)),
         }
-        .map(At)
+        .map(Offset)
     }
 
     /// Adds an element at the end.
@@ -152,44 +152,44 @@ impl Listpack {
     /// Adds two elements at the end, as one edit.
     pub fn push_pair(&mut self, first: &[u8], second: &[u8]) {
         let end = self.bytes().len() - 1;
-        let mut bytes = Encoded::default();
+        let mut bytes = EncodeBuffer::default();
         bytes.add(first);
         bytes.add(second);
         self.0.splice(end..end, bytes.as_slice());
-        self.count(2);
+        self.add_to_count(2);
     }
 
     /// Inserts an element before `at`, which then refers to the new element.
-    pub fn insert_before(&mut self, at: At, element: &[u8]) {
+    pub fn insert_before(&mut self, at: Offset, element: &[u8]) {
         self.insert_at(at.0, element);
     }
 
     /// Adds an element after `at`.
-    pub fn insert_after(&mut self, at: At, element: &[u8]) {
+    pub fn insert_after(&mut self, at: Offset, element: &[u8]) {
         self.insert_at(after(self.bytes(), at.0), element);
     }
 
     /// Replaces the element at `at`.
-    pub fn replace(&mut self, at: At, element: &[u8]) {
+    pub fn replace(&mut self, at: Offset, element: &[u8]) {
         let end = after(self.bytes(), at.0);
-        let mut bytes = Encoded::default();
+        let mut bytes = EncodeBuffer::default();
         bytes.add(element);
         self.0.splice(at.0..end, bytes.as_slice());
     }
 
     /// Removes up to `count` elements starting at `at`. Returns the number removed.
-    pub fn remove(&mut self, at: At, count: usize) -> usize {
+    pub fn remove(&mut self, at: Offset, count: usize) -> usize {
         let (mut end, mut removed) = (at.0, 0);
         while removed < count && self.bytes()[end] != END {
             end = after(self.bytes(), end);
             removed += 1;
         }
-        let stated = self.stated();
+        let header_count = self.header_count();
         self.0.splice(at.0..end, &[]);
-        if stated == MANY {
-            self.restate();
+        if header_count == COUNT_UNKNOWN {
+            self.recount();
         } else {
-            self.state(stated - removed as u16);
+            self.set_header_count(header_count - removed as u16);
         }
         removed
     }
@@ -200,42 +200,42 @@ impl Listpack {
     }
 
     #[inline]
-    fn stated(&self) -> u16 {
+    fn header_count(&self) -> u16 {
         let bytes = self.bytes();
         u16::from_le_bytes([bytes[0], bytes[1]])
     }
 
-    fn state(&mut self, count: u16) {
+    fn set_header_count(&mut self, count: u16) {
         self.0.as_mut_slice()[COUNT].copy_from_slice(&count.to_le_bytes());
     }
 
     /// Recounts the elements after a removal, in case the count fits in the header again.
-    fn restate(&mut self) {
-        let count = u16::try_from(self.iter().count()).unwrap_or(MANY);
-        self.state(count);
+    fn recount(&mut self) {
+        let count = u16::try_from(self.iter().count()).unwrap_or(COUNT_UNKNOWN);
+        self.set_header_count(count);
     }
 
-    fn count(&mut self, added: u16) {
-        let stated = self.stated();
-        if stated != MANY {
-            self.state(stated.saturating_add(added));
+    fn add_to_count(&mut self, added: u16) {
+        let header_count = self.header_count();
+        if header_count != COUNT_UNKNOWN {
+            self.set_header_count(header_count.saturating_add(added));
         }
     }
 
     #[inline]
-    fn here(&self, offset: usize) -> Option<At> {
-        (self.bytes()[offset] != END).then_some(At(offset))
+    fn element_at(&self, offset: usize) -> Option<Offset> {
+        (self.bytes()[offset] != END).then_some(Offset(offset))
     }
 
-    fn before(&self, offset: usize) -> Option<At> {
-        (offset > FIRST).then(|| At(start_before(self.bytes(), offset)))
+    fn before(&self, offset: usize) -> Option<Offset> {
+        (offset > FIRST).then(|| Offset(start_before(self.bytes(), offset)))
     }
 
     fn insert_at(&mut self, offset: usize, element: &[u8]) {
-        let mut bytes = Encoded::default();
+        let mut bytes = EncodeBuffer::default();
         bytes.add(element);
         self.0.splice(offset..offset, bytes.as_slice());
-        self.count(1);
+        self.add_to_count(1);
     }
 }
 
@@ -293,33 +293,33 @@ impl DoubleEndedIterator for Iter<'_> {
 }
 
 /// A buffer for encoded elements, on the stack while small.
-struct Encoded {
-    short: [u8; SHORT],
+struct EncodeBuffer {
+    inline: [u8; INLINE_CAPACITY],
     len: usize,
-    long: Vec<u8>,
+    heap: Vec<u8>,
 }
 
 /// Enough for a field and a value of 64 bytes each.
-const SHORT: usize = 160;
+const INLINE_CAPACITY: usize = 160;
 
-impl Default for Encoded {
+impl Default for EncodeBuffer {
     fn default() -> Self {
-        Encoded {
-            short: [0; SHORT],
+        EncodeBuffer {
+            inline: [0; INLINE_CAPACITY],
             len: 0,
-            long: Vec::new(),
+            heap: Vec::new(),
         }
     }
 }
 
-impl Encoded {
+impl EncodeBuffer {
     fn add(&mut self, element: &[u8]) {
         if let Some(n) = canonical_int(element) {
             return self.add_int(n);
         }
         let mut head = [0; HEAD_MAX];
-        let head_len = head_of_string(element.len(), &mut head);
-        let (back, back_len) = back_of(head_len + element.len());
+        let head_len = encode_string_header(element.len(), &mut head);
+        let (back, back_len) = encode_backlen(head_len + element.len());
         self.write(&head[..head_len]);
         self.write(element);
         self.write(&back[..back_len]);
@@ -330,37 +330,37 @@ impl Encoded {
             return self.write(&[n as u8, 1]);
         }
         let mut head = [0; HEAD_MAX];
-        let head_len = head_of_int(n, &mut head);
-        let (back, back_len) = back_of(head_len);
+        let head_len = encode_int(n, &mut head);
+        let (back, back_len) = encode_backlen(head_len);
         self.write(&head[..head_len]);
         self.write(&back[..back_len]);
     }
 
     #[inline]
     fn write(&mut self, bytes: &[u8]) {
-        if self.long.is_empty() && self.len + bytes.len() <= SHORT {
-            self.short[self.len..self.len + bytes.len()].copy_from_slice(bytes);
+        if self.heap.is_empty() && self.len + bytes.len() <= INLINE_CAPACITY {
+            self.inline[self.len..self.len + bytes.len()].copy_from_slice(bytes);
             self.len += bytes.len();
             return;
         }
-        if self.long.is_empty() {
-            self.long.reserve(self.len + bytes.len() + HEAD_MAX);
-            self.long.extend_from_slice(&self.short[..self.len]);
+        if self.heap.is_empty() {
+            self.heap.reserve(self.len + bytes.len() + HEAD_MAX);
+            self.heap.extend_from_slice(&self.inline[..self.len]);
         }
-        self.long.extend_from_slice(bytes);
+        self.heap.extend_from_slice(bytes);
     }
 
     fn as_slice(&self) -> &[u8] {
-        if self.long.is_empty() {
-            &self.short[..self.len]
+        if self.heap.is_empty() {
+            &self.inline[..self.len]
         } else {
-            &self.long
+            &self.heap
         }
     }
 }
 
 #[inline]
-fn head_of_int(n: i64, head: &mut [u8; HEAD_MAX]) -> usize {
+fn encode_int(n: i64, head: &mut [u8; HEAD_MAX]) -> usize {
     let (kind, width) = match n {
         0..=127 => {
             head[0] = n as u8;
@@ -382,7 +382,7 @@ fn head_of_int(n: i64, head: &mut [u8; HEAD_MAX]) -> usize {
 }
 
 #[inline]
-fn head_of_string(len: usize, head: &mut [u8; HEAD_MAX]) -> usize {
+fn encode_string_header(len: usize, head: &mut [u8; HEAD_MAX]) -> usize {
     match len {
         0..=63 => {
             head[0] = 0x80 | len as u8;
@@ -393,7 +393,7 @@ fn head_of_string(len: usize, head: &mut [u8; HEAD_MAX]) -> usize {
             2
         }
         _ => {
-            let len = u32::try_from(len).expect("the protocol lets no string above 512 MiB in");
+            let len = u32::try_from(len).expect("the protocol limits strings to 512 MiB");
             head[0] = 0xf0;
             head[1..5].copy_from_slice(&len.to_le_bytes());
             5
@@ -402,19 +402,19 @@ fn head_of_string(len: usize, head: &mut [u8; HEAD_MAX]) -> usize {
 }
 
 /// Encodes a backlen in 7-bit groups, most significant first. All bytes but the first have the continuation bit set.
-fn back_of(len: usize) -> ([u8; 5], usize) {
-    let width = back_width(len);
+fn encode_backlen(len: usize) -> ([u8; 5], usize) {
+    let width = backlen_size(len);
     let mut back = [0; 5];
-    for (place, byte) in back[..width].iter_mut().enumerate() {
-        let more = if place == 0 { 0 } else { 0x80 };
-        *byte = (len >> (7 * (width - 1 - place))) as u8 & 0x7f | more;
+    for (index, byte) in back[..width].iter_mut().enumerate() {
+        let more = if index == 0 { 0 } else { 0x80 };
+        *byte = (len >> (7 * (width - 1 - index))) as u8 & 0x7f | more;
     }
     (back, width)
 }
 
 /// Returns the size of a backlen. The format leaves the largest two-, three- and four-byte values unused.
 #[inline]
-fn back_width(len: usize) -> usize {
+fn backlen_size(len: usize) -> usize {
     match len {
         0..=127 => 1,
         128..=16_382 => 2,
@@ -426,10 +426,10 @@ fn back_width(len: usize) -> usize {
 
 /// Returns the offset of the first element that satisfies `is_match`.
 #[inline]
-fn find(bytes: &[u8], stride: usize, is_it: impl Fn(usize) -> bool) -> Option<usize> {
+fn find(bytes: &[u8], stride: usize, is_match: impl Fn(usize) -> bool) -> Option<usize> {
     let mut at = FIRST;
     while bytes[at] != END {
-        if is_it(at) {
+        if is_match(at) {
             return Some(at);
         }
         for _ in 0..stride {
@@ -520,7 +520,7 @@ fn read_wide(bytes: &[u8], at: usize) -> (StrRef<'_>, usize) {
 
 /// Returns the size of the element at `at`, excluding its backlen.
 #[inline]
-fn front_len(bytes: &[u8], at: usize) -> usize {
+fn encoded_len(bytes: &[u8], at: usize) -> usize {
     match bytes[at] {
         0..=0x7f => 1,
         kind @ 0x80..=0xbf => 1 + usize::from(kind & 0x3f),
@@ -534,8 +534,8 @@ fn front_len(bytes: &[u8], at: usize) -> usize {
 /// Returns the offset of the element after the one at `at`.
 #[inline]
 fn after(bytes: &[u8], at: usize) -> usize {
-    let len = front_len(bytes, at);
-    at + len + back_width(len)
+    let len = encoded_len(bytes, at);
+    at + len + backlen_size(len)
 }
 
 /// Returns the offset of the element that ends at `end`.
@@ -595,7 +595,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listpack_behaves_like_a_vector() {
+    fn matches_vec() {
         let samples = samples();
         for seed in 0..12 {
             let (mut rng, mut pack) = (Rng::new(seed), Listpack::new());
@@ -654,13 +654,13 @@ mod tests {
             }
             let backwards: Vec<_> = pack.iter().rev().map(StrRef::to_vec).collect();
             assert!(backwards.iter().eq(model.iter().rev()), "seed {seed}");
-            let copy = Listpack::from_bytes(pack.as_bytes()).expect("its own bytes");
+            let copy = Listpack::from_bytes(pack.as_bytes()).expect("round trip");
             assert_eq!(all(&copy), model);
         }
     }
 
     #[test]
-    fn the_bytes_are_those_of_redis() {
+    fn bytes_match_redis() {
         let mut pack = Listpack::new();
         assert_eq!(pack.as_bytes(), [7, 0, 0, 0, 0, 0, 0xff]);
         for element in ["a", "5", "-1", "1000", "70000"] {
@@ -682,13 +682,13 @@ mod tests {
     }
 
     #[test]
-    fn beyond_65534_elements_are_counted_by_a_walk() {
+    fn counts_by_scan_above_65534_elements() {
         let mut pack = Listpack::new();
         (0..65_534).for_each(|_| pack.push_back(b"1"));
-        assert_eq!((pack.len(), pack.stated()), (65_534, 65_534));
+        assert_eq!((pack.len(), pack.header_count()), (65_534, 65_534));
         pack.push_pair(b"1", b"2");
         pack.push_front(b"0");
-        assert_eq!((pack.len(), pack.stated()), (65_537, MANY));
+        assert_eq!((pack.len(), pack.header_count()), (65_537, COUNT_UNKNOWN));
         assert_eq!(
             pack.seek(65_536).map(|at| pack.get(at)),
             Some(StrRef::Int(2))
@@ -696,11 +696,11 @@ mod tests {
         assert_eq!(pack.seek(65_537), None);
         let first = pack.first().unwrap();
         assert_eq!(pack.remove(first, 10), 10);
-        assert_eq!((pack.len(), pack.stated()), (65_527, 65_527));
+        assert_eq!((pack.len(), pack.header_count()), (65_527, 65_527));
     }
 
     #[test]
-    fn damaged_bytes_are_refused_or_still_safe_to_read() {
+    fn corrupt_bytes_are_rejected_or_safe_to_read() {
         let mut pack = Listpack::new();
         samples()
             .iter()
@@ -709,7 +709,10 @@ mod tests {
         pack.push_back(&[b'y'; 5_000]);
         let good = pack.as_bytes().to_vec();
         for end in 0..good.len() {
-            assert!(Listpack::from_bytes(&good[..end]).is_none(), "cut at {end}");
+            assert!(
+                Listpack::from_bytes(&good[..end]).is_none(),
+                "truncated at {end}"
+            );
         }
         let mut rng = Rng::new(1);
         for round in 0..20_000 {

@@ -5,7 +5,7 @@
 //! ```
 #![expect(
     unsafe_code,
-    reason = "one pointer and one byte beside the member itself"
+    reason = "one pointer and one byte of overhead per member"
 )]
 
 use std::alloc::{self, Layout};
@@ -41,7 +41,7 @@ impl Member {
             if bytes.len() < usize::from(LONG) {
                 start.write(bytes.len() as u8);
             } else {
-                let length = u32::try_from(bytes.len()).expect("a member within 4 GiB");
+                let length = u32::try_from(bytes.len()).expect("member must be smaller than 4 GiB");
                 start.write(LONG);
                 start.add(1).cast::<u32>().write_unaligned(length);
             }
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_of_every_length_come_back() {
+    fn round_trips_at_any_length() {
         for length in [0, 1, 7, 8, 253, 254, 255, 256, 65_536, 1 << 20] {
             let bytes: Vec<u8> = (0..length).map(|n| n as u8).collect();
             let member = Member::new(&bytes);

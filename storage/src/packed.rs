@@ -17,29 +17,29 @@ use crate::hash::Triples;
 ///
 /// # Safety
 /// The type must be a single non-null pointer that never has `TAG_BIT` set and can be moved bitwise.
-pub(crate) unsafe trait Word {
+pub(crate) unsafe trait ThinPointer {
     /// The lowest unused pointer bit. Higher bits are unused up to the block alignment.
-    const FREE: usize;
+    const TAG_BIT: usize;
 }
 
 // SAFETY: a transparent wrapper of `Blob`, whose block is 4-byte aligned.
-unsafe impl Word for Listpack {
-    const FREE: usize = 1;
+unsafe impl ThinPointer for Listpack {
+    const TAG_BIT: usize = 1;
 }
 
 // SAFETY: a transparent wrapper of `Blob`, whose block is 4-byte aligned.
-unsafe impl Word for Triples {
-    const FREE: usize = 1;
+unsafe impl ThinPointer for Triples {
+    const TAG_BIT: usize = 1;
 }
 
 // SAFETY: only the lowest bit is used. Listpacks are 4-byte aligned, and `Packed::large` asserts that `T` is too.
-unsafe impl<T> Word for Packed<T> {
-    const FREE: usize = 2;
+unsafe impl<T> ThinPointer for Packed<T> {
+    const TAG_BIT: usize = 2;
 }
 
 /// Either an `S` or a `Box<T>`, one pointer wide.
 #[repr(transparent)]
-pub(crate) struct Packed<T, S: Word = Listpack> {
+pub(crate) struct Packed<T, S: ThinPointer = Listpack> {
     /// An `S`, or a `Box<T>` with `S::TAG_BIT` set.
     word: NonNull<u8>,
     owns: PhantomData<(S, T)>,
@@ -47,30 +47,30 @@ pub(crate) struct Packed<T, S: Word = Listpack> {
 
 /// A borrowed view of a [`Packed`].
 #[derive(Debug)]
-pub(crate) enum Form<'a, T, S> {
+pub(crate) enum PackedRef<'a, T, S> {
     Pack(&'a S),
     Large(&'a T),
 }
 
 /// A mutable view of a [`Packed`].
 #[derive(Debug)]
-pub(crate) enum FormMut<'a, T, S> {
+pub(crate) enum PackedMut<'a, T, S> {
     Pack(&'a mut S),
     Large(&'a mut T),
 }
 
 // SAFETY: it owns an S or a T.
-unsafe impl<T: Send, S: Word + Send> Send for Packed<T, S> {}
+unsafe impl<T: Send, S: ThinPointer + Send> Send for Packed<T, S> {}
 // SAFETY: as above.
-unsafe impl<T: Sync, S: Word + Sync> Sync for Packed<T, S> {}
+unsafe impl<T: Sync, S: ThinPointer + Sync> Sync for Packed<T, S> {}
 
-impl<T, S: Word> Packed<T, S> {
+impl<T, S: ThinPointer> Packed<T, S> {
     /// Wraps the compact encoding.
     pub(crate) fn pack(pack: S) -> Self {
         const { assert!(size_of::<S>() == size_of::<usize>()) };
         // SAFETY: an `S` is one pointer, which is owned here from now on.
         let word = unsafe { transmute_copy::<S, NonNull<u8>>(&ManuallyDrop::new(pack)) };
-        debug_assert!(word.addr().get() & S::FREE == 0, "blocks are aligned");
+        debug_assert!(word.addr().get() & S::TAG_BIT == 0, "blocks are aligned");
         Packed {
             word,
             owns: PhantomData,
@@ -82,40 +82,40 @@ impl<T, S: Word> Packed<T, S> {
         const { assert!(align_of::<T>() >= 4) };
         let large = NonNull::from(Box::leak(Box::new(large)));
         Packed {
-            word: large.cast::<u8>().map_addr(|address| address | S::FREE),
+            word: large.cast::<u8>().map_addr(|address| address | S::TAG_BIT),
             owns: PhantomData,
         }
     }
 
     #[inline]
-    pub(crate) fn get(&self) -> Form<'_, T, S> {
+    pub(crate) fn get(&self) -> PackedRef<'_, T, S> {
         match self.as_large() {
             // SAFETY: the untagged word is an `S`, borrowed for the lifetime of `self`.
-            None => Form::Pack(unsafe { &*(&raw const self.word).cast::<S>() }),
+            None => PackedRef::Pack(unsafe { &*(&raw const self.word).cast::<S>() }),
             // SAFETY: the tagged word is a box, borrowed for the lifetime of `self`.
-            Some(large) => Form::Large(unsafe { large.as_ref() }),
+            Some(large) => PackedRef::Large(unsafe { large.as_ref() }),
         }
     }
 
     #[inline]
-    pub(crate) fn get_mut(&mut self) -> FormMut<'_, T, S> {
+    pub(crate) fn get_mut(&mut self) -> PackedMut<'_, T, S> {
         match self.as_large() {
             // SAFETY: as in `get`, and the borrow is exclusive. An `S` never sets the tag bit.
-            None => FormMut::Pack(unsafe { &mut *(&raw mut self.word).cast::<S>() }),
+            None => PackedMut::Pack(unsafe { &mut *(&raw mut self.word).cast::<S>() }),
             // SAFETY: as above.
-            Some(mut large) => FormMut::Large(unsafe { large.as_mut() }),
+            Some(mut large) => PackedMut::Large(unsafe { large.as_mut() }),
         }
     }
 
     #[inline]
     fn as_large(&self) -> Option<NonNull<T>> {
         let address = self.word.addr().get();
-        let large = NonZero::new(address & !S::FREE).filter(|_| address & S::FREE != 0)?;
+        let large = NonZero::new(address & !S::TAG_BIT).filter(|_| address & S::TAG_BIT != 0)?;
         Some(self.word.map_addr(|_| large).cast())
     }
 }
 
-impl<T, S: Word> Drop for Packed<T, S> {
+impl<T, S: ThinPointer> Drop for Packed<T, S> {
     fn drop(&mut self) {
         // SAFETY: the owned value is dropped exactly once.
         unsafe {
@@ -127,16 +127,16 @@ impl<T, S: Word> Drop for Packed<T, S> {
     }
 }
 
-impl<T: Clone, S: Word + Clone> Clone for Packed<T, S> {
+impl<T: Clone, S: ThinPointer + Clone> Clone for Packed<T, S> {
     fn clone(&self) -> Self {
         match self.get() {
-            Form::Pack(pack) => Packed::pack(pack.clone()),
-            Form::Large(large) => Packed::large(large.clone()),
+            PackedRef::Pack(pack) => Packed::pack(pack.clone()),
+            PackedRef::Large(large) => Packed::large(large.clone()),
         }
     }
 }
 
-impl<T: fmt::Debug, S: Word + fmt::Debug> fmt::Debug for Packed<T, S> {
+impl<T: fmt::Debug, S: ThinPointer + fmt::Debug> fmt::Debug for Packed<T, S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.get().fmt(f)
     }
@@ -149,26 +149,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_what_was_put_in() {
+    fn holds_either_variant() {
         let mut packed = Packed::<Vec<u32>>::pack(Listpack::new());
         for n in 0..500 {
-            let FormMut::Pack(pack) = packed.get_mut() else {
+            let PackedMut::Pack(pack) = packed.get_mut() else {
                 panic!("a listpack")
             };
             pack.push_back(format!("element {n}").as_bytes());
         }
         let copy = packed.clone();
         packed = Packed::large(vec![1, 2, 3]);
-        let FormMut::Large(large) = packed.get_mut() else {
+        let PackedMut::Large(large) = packed.get_mut() else {
             panic!("large")
         };
         large.push(4);
-        assert!(matches!(packed.clone().get(), Form::Large(large) if *large == [1, 2, 3, 4]));
-        assert!(matches!(copy.get(), Form::Pack(pack) if pack.len() == 500));
+        assert!(matches!(packed.clone().get(), PackedRef::Large(large) if *large == [1, 2, 3, 4]));
+        assert!(matches!(copy.get(), PackedRef::Pack(pack) if pack.len() == 500));
     }
 
     #[test]
-    fn what_it_owns_is_dropped_once() {
+    fn drops_contents_once() {
         let counted = Rc::new(());
         let packed: Packed<_> = Packed::large(counted.clone());
         let copy = packed.clone();

@@ -51,7 +51,7 @@ impl Pair {
     pub fn new(key: &[u8], value: &[u8]) -> Self {
         let lengths = (u32::try_from(key.len()), u32::try_from(value.len()));
         let (Ok(key_len), Ok(value_len)) = lengths else {
-            panic!("a member beyond 4 GiB")
+            panic!("key or value exceeds 4 GiB")
         };
         let is_long = key_len.max(value_len) >= u32::from(LONG);
         let header = if is_long { LONG_HEADER } else { SHORT_HEADER };
@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_and_values_come_back_on_both_sides_of_the_long_header() {
+    fn round_trips_with_short_and_long_headers() {
         let lengths = [0, 1, 254, 255, 256, 70_000];
         for key in lengths.map(|length| vec![0xff; length]) {
             let mut pair = Pair::new(&key, b"");

@@ -18,7 +18,7 @@ use std::ops::Bound::{self, Included, Unbounded};
 use crate::{Hash, Member, Rng, Thresholds};
 
 /// Estimated B-tree overhead per path in bytes, excluding its name and fields.
-const PER_PATH: usize = 24;
+const PATH_OVERHEAD: usize = 24;
 
 #[derive(Debug, Default, Clone)]
 pub struct PathHash {
@@ -132,23 +132,23 @@ impl PathHash {
     }
 
     /// Removes all paths that start with `prefix` and returns their count.
-    pub fn remove_below(&mut self, prefix: &[u8]) -> usize {
+    pub fn remove_prefix(&mut self, prefix: &[u8]) -> usize {
         if prefix.is_empty() {
             let all = std::mem::take(self);
             return all.len();
         }
         let mut removed = 0;
-        while let Some(path) = self.first_below(prefix) {
+        while let Some(path) = self.first_with_prefix(prefix) {
             self.remove_path(path.0.bytes());
             removed += 1;
         }
         removed
     }
 
-    fn first_below(&self, prefix: &[u8]) -> Option<Path> {
+    fn first_with_prefix(&self, prefix: &[u8]) -> Option<Path> {
         let (first, _) = self.tree_from(Included(prefix)).next()?;
-        let begins = first.0.bytes().starts_with(prefix);
-        begins.then(|| first.clone())
+        let has_prefix = first.0.bytes().starts_with(prefix);
+        has_prefix.then(|| first.clone())
     }
 
     /// Iterates over the paths from `from` in lexicographic order.
@@ -162,13 +162,13 @@ impl PathHash {
     }
 
     /// Counts the paths that start with `prefix`.
-    pub fn count_below(&self, prefix: &[u8]) -> usize {
+    pub fn count_prefix(&self, prefix: &[u8]) -> usize {
         if prefix.is_empty() {
             return self.len();
         }
         let paths = self.iter_from(Included(prefix));
-        let below = paths.take_while(|(path, _)| path.starts_with(prefix));
-        below.count()
+        let matching = paths.take_while(|(path, _)| path.starts_with(prefix));
+        matching.count()
     }
 
     /// Iterates over the paths that are prefixes of `text`, longest first.
@@ -182,7 +182,7 @@ impl PathHash {
                 let before = (Unbounded, Included(rest));
                 let (path, fields) = self.paths.range::<[u8], _>(before).next_back()?;
                 let path = path.0.bytes();
-                let common = common(path, rest);
+                let common = common_prefix_len(path, rest);
                 if common == path.len() {
                     end = common.checked_sub(1);
                     return Some((path, fields));
@@ -194,10 +194,10 @@ impl PathHash {
 
     /// Returns heap usage in bytes, extrapolated from the first `samples` paths (0 means all).
     pub fn memory(&self, samples: usize) -> usize {
-        let most = if samples == 0 { usize::MAX } else { samples };
+        let limit = if samples == 0 { usize::MAX } else { samples };
         let (mut bytes, mut seen) = (0, 0);
-        for (path, fields) in self.paths.iter().take(most) {
-            bytes += PER_PATH + path.0.memory() + fields.memory(samples);
+        for (path, fields) in self.paths.iter().take(limit) {
+            bytes += PATH_OVERHEAD + path.0.memory() + fields.memory(samples);
             seen += 1;
         }
         let all = bytes as u128 * self.len() as u128 / seen.max(1) as u128;
@@ -205,7 +205,7 @@ impl PathHash {
     }
 }
 
-fn common(a: &[u8], b: &[u8]) -> usize {
+fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
     let pairs = a.iter().zip(b);
     pairs.take_while(|(a, b)| a == b).count()
 }

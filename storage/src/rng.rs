@@ -21,7 +21,7 @@ impl Rng {
 
     /// Returns a number in `0..bound`; `bound` must not be 0.
     pub fn below(&mut self, bound: usize) -> usize {
-        assert!(bound > 0, "a range to choose from");
+        assert!(bound > 0, "bound must be positive");
         ((u128::from(self.bits()) * bound as u128) >> 64) as usize
     }
 }

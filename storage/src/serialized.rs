@@ -10,9 +10,9 @@ pub fn serialized_len(value: ValueRef<'_>) -> usize {
         // RDB 10 has no listpack sets, but report the length that newer Redis versions do.
         ValueRef::Set(_) if value.listpack().is_some() => {
             let bytes = value.listpack().unwrap_or_default();
-            encoder.len_of(ValueRef::String(StrRef::Bytes(&bytes)))
+            encoder.encoded_len(ValueRef::String(StrRef::Bytes(&bytes)))
         }
-        value => encoder.len_of(value),
+        value => encoder.encoded_len(value),
     }
 }
 
@@ -24,7 +24,7 @@ mod tests {
 
     /// The expected lengths come from Redis 8.2.
     #[test]
-    fn lengths_are_those_of_redis() {
+    fn lengths_match_redis() {
         let (limits, mut rng) = (Thresholds::default(), Rng::new(1));
         for (text, expected) in [
             ("1", 2),

@@ -19,14 +19,14 @@
 //! rather than the buckets, so splits and merges during a scan lose nothing.
 #![expect(
     unsafe_code,
-    reason = "records are one pointer wide and share their place with the child pointer"
+    reason = "records are thin pointers in a union with the child pointer"
 )]
 
-mod ahead;
 mod bucket;
 mod growth;
 mod hashing;
 mod iter;
+mod lookahead;
 mod marks;
 mod random;
 mod scan;
@@ -36,10 +36,10 @@ use std::marker::PhantomData;
 use std::mem::size_of;
 use std::ptr::NonNull;
 
-use self::bucket::{Bucket, CHAINED, PLACES, Spot, TAGS, matches, tag};
+use self::bucket::{Bucket, CELLS, CHAINED, Location, TAGS, matches, tag};
 pub use self::hashing::seed_hashing;
 pub use self::iter::Iter;
-use self::segments::{BLOCK_MAX, allocate, block_of, place_of, release, size_of_segment};
+use self::segments::{BLOCK_MAX, allocate, block_capacity, locate, release, size_of_segment};
 
 /// An element of a [`Table`]: a pointer to a heap block that starts with the data needed to compare keys.
 ///
@@ -138,7 +138,7 @@ impl<R: Record> Table<R> {
     }
 
     /// Creates an empty table with the same hash seed.
-    pub fn fresh(&self) -> Self {
+    pub fn empty_like(&self) -> Self {
         Table::new(self.seed)
     }
 
@@ -167,7 +167,7 @@ impl<R: Record> Table<R> {
         let segments = self.segments.iter().enumerate();
         let used = segments.filter(|(_, buckets)| !buckets.is_null());
         let segments: usize = used.map(|(segment, _)| size_of_segment(segment)).sum();
-        let allocated = block_of(self.buckets()) + segments;
+        let allocated = block_capacity(self.buckets()) + segments;
         (allocated + self.chained as usize) * size_of::<Bucket<R>>() + size_of_val(&*self.segments)
     }
 
@@ -186,14 +186,14 @@ impl<R: Record> Table<R> {
     #[inline]
     pub fn get_hashed(&self, hash: u64, key: &[u8]) -> Option<&R> {
         // SAFETY: `find` returns occupied cells, and the borrow of `self` keeps the record alive.
-        self.find(hash, key).map(|spot| unsafe { spot.record() })
+        self.find(hash, key).map(|found| unsafe { found.record() })
     }
 
     /// Returns a record that satisfies `is_match`. Candidates include all records with this hash, and possibly more.
-    pub(crate) fn get_where(&self, hash: u64, is_it: impl Fn(&R) -> bool) -> Option<&R> {
+    pub(crate) fn get_where(&self, hash: u64, is_match: impl Fn(&R) -> bool) -> Option<&R> {
         // SAFETY: as above.
-        self.find_where(hash, is_it)
-            .map(|spot| unsafe { spot.record() })
+        self.find_where(hash, is_match)
+            .map(|found| unsafe { found.record() })
     }
 
     /// Borrows a record mutably. It may be modified or replaced, but its key must not change.
@@ -207,7 +207,7 @@ impl<R: Record> Table<R> {
     pub fn get_mut_hashed(&mut self, hash: u64, key: &[u8]) -> Option<&mut R> {
         // SAFETY: as in `get_hashed`, and `self` is borrowed exclusively.
         self.find(hash, key)
-            .map(|mut spot| unsafe { spot.record_mut() })
+            .map(|mut found| unsafe { found.record_mut() })
     }
 
     /// Inserts `record` and returns the one it replaces, if any. The mark is preserved.
@@ -229,9 +229,9 @@ impl<R: Record> Table<R> {
             self.split();
         }
         self.len += 1;
-        let mut spot = self.add(self.bucket(self.index(hash)), tag(hash), false, record);
+        let mut found = self.add(self.bucket(self.index(hash)), tag(hash), false, record);
         // SAFETY: the cell was just filled, and `self` is borrowed exclusively.
-        unsafe { spot.record_mut() }
+        unsafe { found.record_mut() }
     }
 
     pub fn remove(&mut self, key: &[u8]) -> Option<R> {
@@ -240,9 +240,9 @@ impl<R: Record> Table<R> {
 
     /// Like [`Table::remove`], with a precomputed hash.
     pub fn remove_hashed(&mut self, hash: u64, key: &[u8]) -> Option<R> {
-        let spot = self.find(hash, key)?;
+        let found = self.find(hash, key)?;
         let head = self.bucket(self.index(hash));
-        let record = self.take(head, spot);
+        let record = self.take(head, found);
         self.merge_if_sparse();
         Some(record)
     }
@@ -253,7 +253,7 @@ impl<R: Record> Table<R> {
             table: self,
             index: 0,
             bucket: Some(self.bucket(0)),
-            place: 0,
+            cell: 0,
         }
     }
 
@@ -289,18 +289,18 @@ impl<R: Record> Table<R> {
             // SAFETY: the block holds all buckets below `buckets` and this limit.
             return unsafe { self.block.add(index) };
         }
-        let (segment, offset) = place_of(index);
+        let (segment, offset) = locate(index);
         // SAFETY: the segment was allocated with its first bucket, and `index` is below `buckets`.
         unsafe { NonNull::new_unchecked(self.segments[segment].add(offset)) }
     }
 
     #[inline]
-    fn find(&self, hash: u64, key: &[u8]) -> Option<Spot<R>> {
+    fn find(&self, hash: u64, key: &[u8]) -> Option<Location<R>> {
         self.find_where(hash, |record| record.has_key(key))
     }
 
     #[inline(always)]
-    fn find_where(&self, hash: u64, is_it: impl Fn(&R) -> bool) -> Option<Spot<R>> {
+    fn find_where(&self, hash: u64, is_match: impl Fn(&R) -> bool) -> Option<Location<R>> {
         let tag = tag(hash);
         let mut bucket = self.bucket(self.index(hash));
         loop {
@@ -308,9 +308,9 @@ impl<R: Record> Table<R> {
             let this = unsafe { bucket.as_ref() };
             let mut hits = matches(this.meta, tag);
             while hits != 0 {
-                let place = (hits.trailing_zeros() / 8) as usize;
-                if is_it(unsafe { &this.places[place].record }) {
-                    return Some(Spot { bucket, place });
+                let cell = (hits.trailing_zeros() / 8) as usize;
+                if is_match(unsafe { &this.cells[cell].record }) {
+                    return Some(Location { bucket, cell });
                 }
                 hits &= hits - 1;
             }
@@ -319,15 +319,21 @@ impl<R: Record> Table<R> {
     }
 
     /// Stores a record in a free cell of the chain at `head`.
-    fn add(&mut self, head: NonNull<Bucket<R>>, tag: u8, is_marked: bool, record: R) -> Spot<R> {
+    fn add(
+        &mut self,
+        head: NonNull<Bucket<R>>,
+        tag: u8,
+        is_marked: bool,
+        record: R,
+    ) -> Location<R> {
         self.marked += usize::from(is_marked);
         let (mut bucket, mut depth) = (head, 1);
         loop {
             // SAFETY: the bucket belongs to the table, which is borrowed exclusively.
             let this = unsafe { bucket.as_mut() };
-            if let Some(place) = this.free_place() {
-                this.fill(place, tag, is_marked, record);
-                return Spot { bucket, place };
+            if let Some(cell) = this.free_cell() {
+                this.fill(cell, tag, is_marked, record);
+                return Location { bucket, cell };
             }
             bucket = match this.child() {
                 Some(child) => child,
@@ -342,10 +348,10 @@ impl<R: Record> Table<R> {
     }
 
     /// Removes the record from a cell and frees the chain's last bucket if it is now empty.
-    fn take(&mut self, head: NonNull<Bucket<R>>, mut spot: Spot<R>) -> R {
+    fn take(&mut self, head: NonNull<Bucket<R>>, mut found: Location<R>) -> R {
         self.len -= 1;
         // SAFETY: the cell is occupied and belongs to the chain at `head`, which is borrowed exclusively.
-        let (record, was_marked) = unsafe { spot.bucket.as_mut().clear(spot.place) };
+        let (record, was_marked) = unsafe { found.bucket.as_mut().clear(found.cell) };
         self.marked -= usize::from(was_marked);
         self.trim(head);
         record
@@ -374,7 +380,7 @@ impl<R: Record> Table<R> {
 impl<R: Record + Clone> Clone for Table<R> {
     /// Clones the records and the hash seed, but not the marks.
     fn clone(&self) -> Self {
-        let mut table = self.fresh();
+        let mut table = self.empty_like();
         for record in self {
             table.insert_new(table.hash(record.key()), record.clone());
         }
@@ -385,10 +391,10 @@ impl<R: Record + Clone> Clone for Table<R> {
 impl<R: Record> Drop for Table<R> {
     fn drop(&mut self) {
         for index in 0..self.buckets() {
-            drop(self.unload(index));
+            drop(self.drain_bucket(index));
         }
         // SAFETY: the block was allocated with this size and its buckets are empty now.
-        unsafe { release(self.block, block_of(self.buckets())) };
+        unsafe { release(self.block, block_capacity(self.buckets())) };
         for (segment, buckets) in self
             .segments
             .iter()

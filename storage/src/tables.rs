@@ -17,7 +17,7 @@ use std::ops::Range;
 
 use self::slots::Slots;
 use crate::table::{Iter, Record};
-use crate::{Rng, Spread, Table};
+use crate::{Rng, Table, TableStats};
 
 /// Number of cluster slots, a power of two.
 pub const SLOTS: usize = 1 << SLOT_BITS;
@@ -30,7 +30,7 @@ pub type SlotOf = fn(&[u8]) -> u16;
 #[derive(Debug, Clone, Copy)]
 pub enum Layout {
     /// A single table.
-    Whole,
+    Single,
     /// One table per slot.
     BySlot(SlotOf),
 }
@@ -38,13 +38,13 @@ pub enum Layout {
 /// The hash tables of one database, in either [`Layout`].
 #[derive(Debug)]
 pub(crate) enum Tables<R: Record> {
-    Whole(Table<R>),
+    Single(Table<R>),
     BySlot(Box<Slots<R>>),
 }
 
 /// The tables of a slot range in transit between shards.
 #[derive(Debug)]
-pub(crate) struct Stretch<R: Record> {
+pub(crate) struct SlotRangeTables<R: Record> {
     tables: Vec<(usize, Table<R>)>,
     /// An empty table with the same hash seed.
     blank: Table<R>,
@@ -55,30 +55,30 @@ impl<R: Record> Tables<R> {
     pub(crate) fn new(layout: Layout, seed: u64) -> Self {
         let table = Table::new(seed);
         match layout {
-            Layout::Whole => Tables::Whole(table),
+            Layout::Single => Tables::Single(table),
             Layout::BySlot(slot_of) => Tables::BySlot(Box::new(Slots::new(table, slot_of))),
         }
     }
 
     /// Creates empty tables with the same layout and seed.
-    pub(crate) fn fresh(&self) -> Self {
+    pub(crate) fn empty_like(&self) -> Self {
         match self {
-            Tables::Whole(table) => Tables::Whole(table.fresh()),
-            Tables::BySlot(slots) => Tables::BySlot(Box::new(slots.fresh())),
+            Tables::Single(table) => Tables::Single(table.empty_like()),
+            Tables::BySlot(slots) => Tables::BySlot(Box::new(slots.empty_like())),
         }
     }
 
     #[inline]
     pub(crate) fn len(&self) -> usize {
         match self {
-            Tables::Whole(table) => table.len(),
+            Tables::Single(table) => table.len(),
             Tables::BySlot(slots) => slots.len(),
         }
     }
 
     /// Reserves capacity for `count` records. Does nothing for per-slot tables, whose sizes are unknown.
     pub(crate) fn reserve(&mut self, count: usize) {
-        if let Tables::Whole(table) = self {
+        if let Tables::Single(table) = self {
             table.reserve(count);
         }
     }
@@ -87,7 +87,7 @@ impl<R: Record> Tables<R> {
     #[inline]
     pub(crate) fn marked(&self) -> usize {
         match self {
-            Tables::Whole(table) => table.marked(),
+            Tables::Single(table) => table.marked(),
             Tables::BySlot(slots) => slots.marked(),
         }
     }
@@ -96,7 +96,7 @@ impl<R: Record> Tables<R> {
     pub(crate) fn memory(&self) -> usize {
         let tables: usize = self.iter().map(Table::memory).sum();
         match self {
-            Tables::Whole(_) => tables,
+            Tables::Single(_) => tables,
             Tables::BySlot(slots) => tables + slots.memory(),
         }
     }
@@ -108,11 +108,11 @@ impl<R: Record> Tables<R> {
 
     /// Iterates over the existing tables in slot order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Table<R>> {
-        let (whole, slots) = match self {
-            Tables::Whole(table) => (Some(table), None),
+        let (single, slots) = match self {
+            Tables::Single(table) => (Some(table), None),
             Tables::BySlot(slots) => (None, Some(slots.iter())),
         };
-        whole.into_iter().chain(slots.into_iter().flatten())
+        single.into_iter().chain(slots.into_iter().flatten())
     }
 
     /// Iterates over all records, table by table.
@@ -121,42 +121,42 @@ impl<R: Record> Tables<R> {
     }
 
     /// Returns the combined statistics of all tables; see [`Table::stats`].
-    pub(crate) fn spread(&self, counted: bool) -> Spread {
-        let spreads = self.iter().map(|table| table.spread(counted));
-        spreads.reduce(Spread::plus).unwrap_or_default()
+    pub(crate) fn stats(&self, full: bool) -> TableStats {
+        let per_table = self.iter().map(|table| table.stats(full));
+        per_table.reduce(TableStats::merge).unwrap_or_default()
     }
 
     /// Hashes `key`. The result is valid only for these tables.
     #[inline]
     pub(crate) fn hash(&self, key: &[u8]) -> u64 {
         match self {
-            Tables::Whole(table) => table.hash(key),
+            Tables::Single(table) => table.hash(key),
             Tables::BySlot(slots) => slots.hash(key),
         }
     }
 
     /// Caches `key`'s hash by address. That memory must not change until [`Tables::clear_cached_hash`].
     #[inline]
-    pub(crate) fn remember_hash(&mut self, key: &[u8], hash: u64) {
+    pub(crate) fn cache_hash(&mut self, key: &[u8], hash: u64) {
         if let Tables::BySlot(slots) = self {
-            slots.remember_hash(key, hash);
+            slots.cache_hash(key, hash);
         }
     }
 
     /// Undoes [`Tables::cache_hash`].
     #[inline]
-    pub(crate) fn forget_hash(&mut self) {
+    pub(crate) fn clear_cached_hash(&mut self) {
         if let Tables::BySlot(slots) = self {
-            slots.forget_hash();
+            slots.clear_cached_hash();
         }
     }
 
     /// Extracts the slot from a hash. Returns `None` without per-slot tables.
     #[inline]
-    pub(crate) fn slot_in(&self, hash: u64) -> Option<u16> {
+    pub(crate) fn slot_of_hash(&self, hash: u64) -> Option<u16> {
         match self {
-            Tables::Whole(_) => None,
-            Tables::BySlot(_) => Some(slots::slot_in(hash) as u16),
+            Tables::Single(_) => None,
+            Tables::BySlot(_) => Some(slots::slot_of_hash(hash) as u16),
         }
     }
 
@@ -164,7 +164,7 @@ impl<R: Record> Tables<R> {
     #[inline]
     fn table(&self, hash: u64) -> &Table<R> {
         match self {
-            Tables::Whole(table) => table,
+            Tables::Single(table) => table,
             Tables::BySlot(slots) => slots.table(hash),
         }
     }
@@ -180,8 +180,8 @@ impl<R: Record> Tables<R> {
     }
 
     /// See [`Table::get_where`].
-    pub(crate) fn get_where(&self, hash: u64, is_it: impl Fn(&R) -> bool) -> Option<&R> {
-        self.table(hash).get_where(hash, is_it)
+    pub(crate) fn get_where(&self, hash: u64, is_match: impl Fn(&R) -> bool) -> Option<&R> {
+        self.table(hash).get_where(hash, is_match)
     }
 
     /// Borrows a record mutably. It may be modified or replaced, but its key must not change.
@@ -193,7 +193,7 @@ impl<R: Record> Tables<R> {
     #[inline]
     pub(crate) fn get_mut_hashed(&mut self, hash: u64, key: &[u8]) -> Option<&mut R> {
         let table = match self {
-            Tables::Whole(table) => table,
+            Tables::Single(table) => table,
             Tables::BySlot(slots) => slots.table_mut(hash)?,
         };
         table.get_mut_hashed(hash, key)
@@ -203,7 +203,7 @@ impl<R: Record> Tables<R> {
     #[inline]
     pub(crate) fn insert_new(&mut self, hash: u64, record: R) -> &mut R {
         match self {
-            Tables::Whole(table) => table.insert_new(hash, record),
+            Tables::Single(table) => table.insert_new(hash, record),
             Tables::BySlot(slots) => slots.insert_new(hash, record),
         }
     }
@@ -211,7 +211,7 @@ impl<R: Record> Tables<R> {
     #[inline]
     pub(crate) fn remove_hashed(&mut self, hash: u64, key: &[u8]) -> Option<R> {
         match self {
-            Tables::Whole(table) => table.remove_hashed(hash, key),
+            Tables::Single(table) => table.remove_hashed(hash, key),
             Tables::BySlot(slots) => slots.change(hash, |table| table.remove_hashed(hash, key))?,
         }
     }
@@ -219,7 +219,7 @@ impl<R: Record> Tables<R> {
     /// Sets or clears the mark of `key`.
     pub(crate) fn mark(&mut self, hash: u64, key: &[u8], on: bool) {
         match self {
-            Tables::Whole(table) => table.mark(hash, key, on),
+            Tables::Single(table) => table.mark(hash, key, on),
             Tables::BySlot(slots) => {
                 slots.change(hash, |table| table.mark(hash, key, on));
             }
@@ -231,19 +231,19 @@ impl<R: Record> Tables<R> {
         &mut self,
         start: usize,
         count: usize,
-        is_over: &mut dyn FnMut(&R) -> bool,
+        should_remove: &mut dyn FnMut(&R) -> bool,
         out: &mut Vec<R>,
     ) -> usize {
         match self {
-            Tables::Whole(table) => table.drain_marked(start, count, is_over, out),
-            Tables::BySlot(slots) => slots.drain_marked(start, count, is_over, out),
+            Tables::Single(table) => table.drain_marked(start, count, should_remove, out),
+            Tables::BySlot(slots) => slots.drain_marked(start, count, should_remove, out),
         }
     }
 
     /// Like [`Table::scan`]: a record that exists throughout the scan is visited at least once.
     pub(crate) fn scan(&self, cursor: u64, visit: &mut dyn FnMut(&R)) -> u64 {
         match self {
-            Tables::Whole(table) => table.scan(cursor, visit),
+            Tables::Single(table) => table.scan(cursor, visit),
             Tables::BySlot(slots) => slots.scan(cursor, visit),
         }
     }
@@ -251,7 +251,7 @@ impl<R: Record> Tables<R> {
     /// Like [`Tables::scan`], with mutable access. Keys must not change.
     pub(crate) fn scan_mut(&mut self, cursor: u64, visit: &mut dyn FnMut(&mut R)) -> u64 {
         match self {
-            Tables::Whole(table) => table.scan_mut(cursor, visit),
+            Tables::Single(table) => table.scan_mut(cursor, visit),
             Tables::BySlot(slots) => slots.scan_mut(cursor, visit),
         }
     }
@@ -259,7 +259,7 @@ impl<R: Record> Tables<R> {
     /// Returns a uniformly random record.
     pub(crate) fn random(&self, rng: &mut Rng) -> Option<&R> {
         match self {
-            Tables::Whole(table) => table.random(rng),
+            Tables::Single(table) => table.random(rng),
             Tables::BySlot(slots) => slots.random(rng),
         }
     }
@@ -267,7 +267,7 @@ impl<R: Record> Tables<R> {
     /// Returns a uniformly random marked record.
     pub(crate) fn random_marked(&self, rng: &mut Rng) -> Option<&R> {
         match self {
-            Tables::Whole(table) => table.random_marked(rng),
+            Tables::Single(table) => table.random_marked(rng),
             Tables::BySlot(slots) => slots.random_marked(rng),
         }
     }
@@ -275,7 +275,7 @@ impl<R: Record> Tables<R> {
     /// Like [`Table::iter_from_random`], but stays within one slot.
     pub(crate) fn iter_from_random(&self, rng: &mut Rng, marked: bool) -> Option<Iter<'_, R>> {
         match self {
-            Tables::Whole(table) => table.iter_from_random(rng, marked),
+            Tables::Single(table) => table.iter_from_random(rng, marked),
             Tables::BySlot(slots) => slots.iter_from_random(rng, marked),
         }
     }
@@ -315,7 +315,7 @@ impl<R: Record> Tables<R> {
     /// Returns a slot's table, or `None` if it is empty or there are no per-slot tables.
     pub(crate) fn slot(&self, slot: u16) -> Option<&Table<R>> {
         match self {
-            Tables::Whole(_) => None,
+            Tables::Single(_) => None,
             Tables::BySlot(slots) => slots.slot(slot),
         }
     }
@@ -323,7 +323,7 @@ impl<R: Record> Tables<R> {
     /// Removes and returns a slot's table.
     pub(crate) fn take_slot(&mut self, slot: u16) -> Option<Table<R>> {
         match self {
-            Tables::Whole(_) => None,
+            Tables::Single(_) => None,
             Tables::BySlot(slots) => slots.take_slot(slot.into()),
         }
     }
@@ -331,7 +331,7 @@ impl<R: Record> Tables<R> {
     /// Returns whether a table exists for `hash`.
     pub(crate) fn covers(&self, hash: u64) -> bool {
         match self {
-            Tables::Whole(_) => true,
+            Tables::Single(_) => true,
             Tables::BySlot(slots) => slots.has_table(hash),
         }
     }
@@ -340,29 +340,31 @@ impl<R: Record> Tables<R> {
     ///
     /// # Panics
     /// If the layouts differ.
-    pub(crate) fn absorb(&mut self, mut other: Tables<R>) -> Tables<R> {
+    pub(crate) fn merge_missing(&mut self, mut other: Tables<R>) -> Tables<R> {
         match (&mut *self, &mut other) {
-            (Tables::Whole(_), Tables::Whole(_)) => {}
-            (Tables::BySlot(slots), Tables::BySlot(others)) => slots.absorb(others),
-            _ => unreachable!("tables of one database are of one layout"),
+            (Tables::Single(_), Tables::Single(_)) => {}
+            (Tables::BySlot(slots), Tables::BySlot(other_slots)) => {
+                slots.merge_missing(other_slots)
+            }
+            _ => unreachable!("table layouts must match"),
         }
         other
     }
 
     /// Splits the slots into `count` ranges with similar record counts and returns the first slot of every range but
     /// the first. Returns `None` if a range would be empty or there are no per-slot tables.
-    pub(crate) fn divide(&self, count: usize) -> Option<Vec<usize>> {
+    pub(crate) fn split_points(&self, count: usize) -> Option<Vec<usize>> {
         match self {
-            Tables::Whole(_) => None,
-            Tables::BySlot(slots) => slots.divide(count),
+            Tables::Single(_) => None,
+            Tables::BySlot(slots) => slots.split_points(count),
         }
     }
 
     /// Removes and returns the tables of `slots`, or `None` without per-slot tables.
-    pub(crate) fn take_stretch(&mut self, slots: Range<usize>) -> Option<Stretch<R>> {
+    pub(crate) fn take_range(&mut self, slots: Range<usize>) -> Option<SlotRangeTables<R>> {
         match self {
-            Tables::Whole(_) => None,
-            Tables::BySlot(by_slot) => Some(by_slot.take_stretch(slots)),
+            Tables::Single(_) => None,
+            Tables::BySlot(by_slot) => Some(by_slot.take_range(slots)),
         }
     }
 
@@ -370,18 +372,18 @@ impl<R: Record> Tables<R> {
     ///
     /// # Panics
     /// If a slot already has a table, or there are no per-slot tables.
-    pub(crate) fn put_stretch(&mut self, stretch: Stretch<R>) {
+    pub(crate) fn put_range(&mut self, range: SlotRangeTables<R>) {
         match self {
-            Tables::Whole(_) => unreachable!("stretches are of tables by slot"),
-            Tables::BySlot(slots) => slots.put_stretch(stretch),
+            Tables::Single(_) => unreachable!("slot ranges require the per-slot layout"),
+            Tables::BySlot(slots) => slots.put_range(range),
         }
     }
 
     /// Like [`Tables::merge_missing`], for a single slot.
-    pub(crate) fn absorb_slot(&mut self, slot: u16, table: Table<R>) -> Option<Table<R>> {
+    pub(crate) fn try_insert_slot(&mut self, slot: u16, table: Table<R>) -> Option<Table<R>> {
         match self {
-            Tables::Whole(_) => Some(table),
-            Tables::BySlot(slots) => slots.absorb_slot(slot.into(), table),
+            Tables::Single(_) => Some(table),
+            Tables::BySlot(slots) => slots.try_insert_slot(slot.into(), table),
         }
     }
 }

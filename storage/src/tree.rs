@@ -9,11 +9,11 @@ use std::ops::Range;
 const LEAF_MAX: usize = 64;
 const INNER_MAX: usize = 64;
 /// Siblings are merged if together they hold at most this many entries.
-const JOIN_MAX: usize = 48;
+const MERGE_MAX: usize = 48;
 /// Leaves grow by this many items at a time.
 const LEAF_STEP: usize = 8;
 /// Entries kept in the left node when an append causes a split, so that sorted input packs densely.
-const LEFT_BEHIND: usize = 60;
+const APPEND_SPLIT: usize = 60;
 
 /// An ordered sequence with logarithmic insertion, removal and rank queries.
 #[derive(Debug, Clone)]
@@ -58,7 +58,7 @@ impl<T: Copy> Tree<T> {
         if let Some(right) = self.root.insert(item, &before) {
             let left = std::mem::replace(&mut self.root, Node::Inner(Vec::with_capacity(4)));
             if let Node::Inner(children) = &mut self.root {
-                children.extend([left, right].into_iter().filter_map(Child::of));
+                children.extend([left, right].into_iter().filter_map(Child::from_node));
             }
         }
     }
@@ -130,8 +130,8 @@ impl<T: Copy> Tree<T> {
     }
 
     /// Iterates backwards from `rank`.
-    pub fn iter_back_from(&self, rank: usize) -> Back<'_, T> {
-        Back {
+    pub fn iter_back_from(&self, rank: usize) -> RevIter<'_, T> {
+        RevIter {
             tree: self,
             left: if self.is_empty() {
                 0
@@ -196,7 +196,7 @@ impl<T: Copy> Node<T> {
                 let mut right = None;
                 if items.len() == LEAF_MAX {
                     let half = if at == LEAF_MAX {
-                        LEFT_BEHIND
+                        APPEND_SPLIT
                     } else {
                         LEAF_MAX / 2
                     };
@@ -223,12 +223,12 @@ impl<T: Copy> Node<T> {
                     .saturating_sub(1);
                 let right = children[at].node.insert(item, before);
                 children[at].refresh();
-                if let Some(right) = right.and_then(Child::of) {
+                if let Some(right) = right.and_then(Child::from_node) {
                     children.insert(at + 1, right);
                 }
                 (children.len() > INNER_MAX).then(|| {
                     let half = if at + 2 >= INNER_MAX {
-                        LEFT_BEHIND
+                        APPEND_SPLIT
                     } else {
                         INNER_MAX / 2
                     };
@@ -250,7 +250,7 @@ impl<T: Copy> Node<T> {
                 }
                 let item = children[at].node.remove(rank);
                 children[at].refresh();
-                join(children, at);
+                merge_underfull(children, at);
                 item
             }
         }
@@ -276,13 +276,13 @@ impl<T: Copy> Node<T> {
                 items.extend(more);
             }
             (Node::Inner(children), Node::Inner(more)) => children.extend(more),
-            _ => unreachable!("all leaves are equally deep"),
+            _ => unreachable!("all leaves have the same depth"),
         }
     }
 }
 
 /// Removes an empty child, or merges an underfull one with a sibling.
-fn join<T: Copy>(children: &mut Vec<Child<T>>, at: usize) {
+fn merge_underfull<T: Copy>(children: &mut Vec<Child<T>>, at: usize) {
     if children[at].count == 0 {
         children.remove(at);
         return;
@@ -291,7 +291,7 @@ fn join<T: Copy>(children: &mut Vec<Child<T>>, at: usize) {
         let Some([a, b]) = left.checked_add(2).and_then(|end| children.get(left..end)) else {
             continue;
         };
-        if a.node.width() + b.node.width() <= JOIN_MAX {
+        if a.node.width() + b.node.width() <= MERGE_MAX {
             let right = children.remove(left + 1);
             children[left].node.append(*right.node);
             children[left].refresh();
@@ -301,7 +301,7 @@ fn join<T: Copy>(children: &mut Vec<Child<T>>, at: usize) {
 }
 
 impl<T: Copy> Child<T> {
-    fn of(node: Node<T>) -> Option<Self> {
+    fn from_node(node: Node<T>) -> Option<Self> {
         Some(Child {
             count: node.count(),
             first: node.first()?,
@@ -343,7 +343,7 @@ impl<T: Copy> Iterator for Iter<'_, T> {
 
 /// See [`Tree::iter_back_from`].
 #[derive(Debug)]
-pub struct Back<'a, T> {
+pub struct RevIter<'a, T> {
     tree: &'a Tree<T>,
     /// Number of items remaining.
     left: usize,
@@ -351,7 +351,7 @@ pub struct Back<'a, T> {
     leaf: &'a [T],
 }
 
-impl<T: Copy> Iterator for Back<'_, T> {
+impl<T: Copy> Iterator for RevIter<'_, T> {
     type Item = T;
 
     fn next(&mut self) -> Option<T> {
@@ -371,7 +371,7 @@ mod tests {
     use crate::Rng;
 
     #[test]
-    fn a_tree_behaves_like_a_sorted_vector() {
+    fn matches_sorted_vec() {
         for seed in 0..8 {
             let (mut rng, mut tree, mut model) =
                 (Rng::new(seed), Tree::default(), Vec::<u64>::new());

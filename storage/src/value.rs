@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use crate::aof::Words;
+use crate::aof::RequestBuilder;
 use crate::collection::{Collection, with_collections};
-use crate::db::Position;
-use crate::rdb::parts::PartWriter;
+use crate::db::EncodeCursor;
+use crate::rdb::incremental::PartWriter;
 use crate::rdb::{self};
-use crate::{Shared, Spread, StrRef};
+use crate::{SharedBytes, StrRef, TableStats};
 
 macro_rules! values {
     ($($name:ident $word:literal $read:ident $write:ident $create:ident;)*) => {
@@ -21,7 +21,7 @@ macro_rules! values {
             /// A string that was edited in place and is `raw` at any length.
             Edited(Vec<u8>),
             /// A long string whose buffer may be shared.
-            Shared(Shared),
+            Shared(SharedBytes),
             $(
                 #[doc = concat!("A `", $word, "`.")]
                 $name(crate::$name),
@@ -68,7 +68,7 @@ macro_rules! values {
             }
 
             /// Borrows the value.
-            pub fn lend(&self) -> ValueRef<'_> {
+            pub fn as_value_ref(&self) -> ValueRef<'_> {
                 match self {
                     Value::String(bytes) | Value::Text(bytes) | Value::Edited(bytes) => {
                         ValueRef::String(StrRef::Bytes(bytes))
@@ -96,10 +96,10 @@ macro_rules! values {
             }
 
             /// Returns whether the key should be deleted because its collection is empty.
-            pub(crate) fn is_spent(self) -> bool {
+            pub(crate) fn should_delete(self) -> bool {
                 match self {
                     ValueRef::String(_) => false,
-                    $(ValueRef::$name(value) => value.is_spent(),)*
+                    $(ValueRef::$name(value) => value.should_delete(),)*
                 }
             }
 
@@ -131,8 +131,8 @@ impl<'a> ValueRef<'a> {
     }
 
     /// Returns hash table statistics, or `None` if the encoding has no table.
-    pub fn spread(self, counted: bool) -> Option<Spread> {
-        self.collection().ok()?.spread(counted)
+    pub fn table_stats(self, full: bool) -> Option<TableStats> {
+        self.collection().ok()?.table_stats(full)
     }
 
     /// Returns the listpack, if the value is encoded as a single one.
@@ -146,31 +146,35 @@ impl<'a> ValueRef<'a> {
     }
 
     /// Returns the RDB type byte.
-    pub(crate) fn number(self) -> u8 {
+    pub(crate) fn rdb_type(self) -> u8 {
         self.collection()
-            .map_or(rdb::STRING, |value| value.number())
+            .map_or(rdb::STRING, |value| value.rdb_type())
     }
 
     /// Returns the minimum RDB version that can hold the value.
-    pub(crate) fn version(self) -> u32 {
+    pub(crate) fn rdb_version(self) -> u32 {
         self.collection()
-            .map_or(rdb::VERSION, |value| value.version())
+            .map_or(rdb::VERSION, |value| value.rdb_version())
     }
 
     /// Returns the earliest member expiry, if the RDB encoding starts with it.
-    pub(crate) fn least_time(self) -> Option<i64> {
-        self.collection().ok()?.least_time()
+    pub(crate) fn rdb_min_expiry(self) -> Option<i64> {
+        self.collection().ok()?.rdb_min_expiry()
     }
 
     /// Continues writing a collection's RDB encoding. Returns `true` when done.
-    pub(crate) fn write(self, part_writer: &mut PartWriter<'_>) -> bool {
+    pub(crate) fn write_rdb(self, part_writer: &mut PartWriter<'_>) -> bool {
         self.collection()
-            .map_or(true, |value| value.write(part_writer))
+            .map_or(true, |value| value.write_rdb(part_writer))
     }
 
     /// Builds the next AOF request that recreates a collection. Returns `true` for the last one.
-    pub(crate) fn request(self, words: &mut Words<'_>, at: &mut Position) -> bool {
+    pub(crate) fn aof_request(
+        self,
+        builder: &mut RequestBuilder<'_>,
+        at: &mut EncodeCursor,
+    ) -> bool {
         self.collection()
-            .map_or(true, |value| value.request(words, at))
+            .map_or(true, |value| value.aof_request(builder, at))
     }
 }

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_of_every_length_are_read_from_both_ends() {
+    fn round_trips_in_both_directions() {
         for number in (0..64).flat_map(|shift| [1 << shift, (1 << shift) - 1, u64::MAX >> shift]) {
             let mut bytes = Vec::new();
             write(&mut bytes, number);

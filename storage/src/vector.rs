@@ -9,24 +9,24 @@
 
 mod graph;
 mod kernels;
-mod loading;
+mod loader;
 mod projection;
 mod rows;
+mod search;
 #[cfg(test)]
 mod tests;
 mod vectors;
-mod walk;
 
 use std::ops::RangeInclusive;
 
 use self::graph::Graph;
 use self::rows::Rows;
+use self::search::{GraphSearch, LinearScan, Neighbour};
 use self::vectors::Vectors;
-use self::walk::{LinearScan, Neighbour, Walk};
 use crate::tree::Tree;
 use crate::{Member, Rng};
 
-pub(crate) use self::loading::{LoadedElement, Loading};
+pub(crate) use self::loader::{LoadedElement, Loader};
 pub use self::projection::MATRIX_MAX;
 pub(crate) use self::projection::Projection;
 
@@ -58,10 +58,10 @@ pub struct Shape {
 
 /// A vector set value, one pointer wide.
 #[derive(Debug, Clone)]
-pub struct VectorSet(Box<Parts>);
+pub struct VectorSet(Box<Inner>);
 
 #[derive(Debug, Clone)]
-struct Parts {
+struct Inner {
     shape: Shape,
     projection: Option<Projection>,
     elements: Rows<Element>,
@@ -82,12 +82,12 @@ struct Element {
     name: Member,
     attributes: Option<Member>,
     /// The L2 norm of the original vector.
-    length: f32,
+    norm: f32,
 }
 
 /// A search result.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Found<'a> {
+pub struct Hit<'a> {
     pub name: &'a [u8],
     pub attributes: Option<&'a [u8]>,
     /// Cosine distance, from 0 (same direction) to 2 (opposite).
@@ -98,16 +98,16 @@ pub struct Found<'a> {
 #[derive(Debug)]
 pub struct Search {
     /// Holds only the query vector.
-    wanted: Vectors,
-    way: Way,
+    query: Vectors,
+    strategy: Strategy,
     /// The set's change count when the search started.
     changes: u64,
 }
 
 #[derive(Debug)]
-enum Way {
-    Graph(Option<Walk>),
-    All(LinearScan),
+enum Strategy {
+    Graph(Option<GraphSearch>),
+    Linear(LinearScan),
 }
 
 impl Default for VectorSet {
@@ -134,7 +134,7 @@ impl VectorSet {
     }
 
     pub(crate) fn with_projection(shape: Shape, projection: Option<Projection>, id: u64) -> Self {
-        VectorSet(Box::new(Parts {
+        VectorSet(Box::new(Inner {
             shape,
             projection,
             elements: Rows::new(1),
@@ -196,23 +196,23 @@ impl VectorSet {
     /// Inserts an element or replaces its vector, and returns whether it is new. `vector` must have the set's
     /// dimension; `effort` is the number of neighbour candidates (EF).
     pub fn add(&mut self, name: &[u8], vector: &[f32], effort: usize, rng: &mut Rng) -> bool {
-        let known = self.take(name);
-        let is_new = known.is_none();
-        let parts = &mut *self.0;
-        let number = parts.elements.len();
-        let length = parts.vectors.push(vector);
+        let previous = self.take(name);
+        let is_new = previous.is_none();
+        let inner = &mut *self.0;
+        let index = inner.elements.len();
+        let norm = inner.vectors.push(vector);
         let element = Element {
             name: Member::new(name),
-            attributes: known.and_then(|element| element.attributes),
-            length,
+            attributes: previous.and_then(|element| element.attributes),
+            norm,
         };
-        parts.with_attributes += usize::from(element.attributes.is_some());
-        parts.graph.insert(&parts.vectors, effort, rng);
-        parts.elements.push([element]);
-        (parts.added, parts.changes) = (parts.added + 1, parts.changes + 1);
-        let elements = &parts.elements;
+        inner.with_attributes += usize::from(element.attributes.is_some());
+        inner.graph.insert(&inner.vectors, effort, rng);
+        inner.elements.push([element]);
+        (inner.added, inner.changes) = (inner.added + 1, inner.changes + 1);
+        let elements = &inner.elements;
         let before = |other: &u32| elements.get(*other)[0].name.bytes() < name;
-        parts.sorted.insert(number, before);
+        inner.sorted.insert(index, before);
         is_new
     }
 
@@ -223,44 +223,44 @@ impl VectorSet {
 
     fn take(&mut self, name: &[u8]) -> Option<Element> {
         let rank = self.rank(name, false);
-        let number = self.0.sorted.get(rank)?;
-        if self.element(number).name.bytes() != name {
+        let index = self.0.sorted.get(rank)?;
+        if self.element(index).name.bytes() != name {
             return None;
         }
-        let parts = &mut *self.0;
-        parts.sorted.remove_at(rank);
-        parts.changes += 1;
-        let last = parts.elements.len() - 1;
-        if number != last {
+        let inner = &mut *self.0;
+        inner.sorted.remove_at(rank);
+        inner.changes += 1;
+        let last = inner.elements.len() - 1;
+        if index != last {
             // The last element moves to this index, so update its entry in the name order.
-            let elements = &parts.elements;
+            let elements = &inner.elements;
             let moved = elements.get(last)[0].name.bytes();
             let before = |other: &u32| elements.get(*other)[0].name.bytes() < moved;
-            parts.sorted.remove(before);
-            parts.sorted.insert(number, before);
+            inner.sorted.remove(before);
+            inner.sorted.insert(index, before);
         }
-        parts.graph.swap_remove(&parts.vectors, number);
-        parts.vectors.swap_remove(number);
-        let element = parts.elements.swap_remove(number).pop()?;
-        parts.with_attributes -= usize::from(element.attributes.is_some());
+        inner.graph.swap_remove(&inner.vectors, index);
+        inner.vectors.swap_remove(index);
+        let element = inner.elements.swap_remove(index).pop()?;
+        inner.with_attributes -= usize::from(element.attributes.is_some());
         Some(element)
     }
 
     /// Counts the names before `name`, and `name` itself if `inclusive`.
-    fn rank(&self, name: &[u8], with_it: bool) -> usize {
+    fn rank(&self, name: &[u8], inclusive: bool) -> usize {
         self.0.sorted.rank(|other| {
             let other = self.element(*other).name.bytes();
-            other < name || (with_it && other == name)
+            other < name || (inclusive && other == name)
         })
     }
 
     fn find(&self, name: &[u8]) -> Option<u32> {
-        let number = self.0.sorted.get(self.rank(name, false))?;
-        (self.element(number).name.bytes() == name).then_some(number)
+        let index = self.0.sorted.get(self.rank(name, false))?;
+        (self.element(index).name.bytes() == name).then_some(index)
     }
 
-    fn element(&self, number: u32) -> &Element {
-        &self.0.elements.get(number)[0]
+    fn element(&self, index: u32) -> &Element {
+        &self.0.elements.get(index)[0]
     }
 
     pub fn contains(&self, name: &[u8]) -> bool {
@@ -275,141 +275,134 @@ impl VectorSet {
 
     /// Sets or clears an element's attributes. Returns whether the element exists.
     pub fn set_attributes(&mut self, name: &[u8], attributes: Option<&[u8]>) -> bool {
-        let Some(number) = self.find(name) else {
+        let Some(index) = self.find(name) else {
             return false;
         };
-        let element = &mut self.0.elements.get_mut(number)[0];
-        let had_some = element.attributes.is_some();
+        let element = &mut self.0.elements.get_mut(index)[0];
+        let had_attributes = element.attributes.is_some();
         element.attributes = attributes.map(Member::new);
-        self.0.with_attributes -= usize::from(had_some);
+        self.0.with_attributes -= usize::from(had_attributes);
         self.0.with_attributes += usize::from(attributes.is_some());
         true
     }
 
     /// Reconstructs an element's approximate vector, after any projection.
     pub fn vector(&self, name: &[u8]) -> Option<Vec<f32>> {
-        let number = self.find(name)?;
-        Some(
-            self.0
-                .vectors
-                .components(number, self.element(number).length),
-        )
+        let index = self.find(name)?;
+        Some(self.0.vectors.components(index, self.element(index).norm))
     }
 
     /// Returns an element's stored bytes, its original norm and, for int8, its quantization range.
     pub fn raw(&self, name: &[u8]) -> Option<(Vec<u8>, f32, Option<f32>)> {
-        self.find(name).map(|number| self.raw_of(number))
+        self.find(name).map(|index| self.raw_of(index))
     }
 
     /// Starts a search for the `limit` nearest elements; run it with [`VectorSet::resume_search`]. `vector` must have
     /// the set's dimension. `effort` limits the nodes expanded; `None` selects an exact linear scan.
-    pub fn search(&self, vector: &[f32], most: usize, effort: Option<usize>) -> Search {
-        let parts = &*self.0;
-        let (most, mut wanted) = (most.min(self.len()), Vectors::new(parts.shape));
-        wanted.push(vector);
-        let (vectors, from) = (&parts.vectors, wanted.get(0));
-        let way = match effort {
-            Some(effort) => Way::Graph(parts.graph.walk(vectors, from, most, effort)),
-            None => Way::All(LinearScan::new(vectors, most)),
+    pub fn search(&self, vector: &[f32], limit: usize, effort: Option<usize>) -> Search {
+        let inner = &*self.0;
+        let (limit, mut query) = (limit.min(self.len()), Vectors::new(inner.shape));
+        query.push(vector);
+        let (vectors, from) = (&inner.vectors, query.get(0));
+        let strategy = match effort {
+            Some(effort) => Strategy::Graph(inner.graph.start_search(vectors, from, limit, effort)),
+            None => Strategy::Linear(LinearScan::new(vectors, limit)),
         };
         Search {
-            wanted,
-            way,
-            changes: parts.changes,
+            query,
+            strategy,
+            changes: inner.changes,
         }
     }
 
     /// Advances a search by up to `budget` bytes and returns `true` when it is done. The set may change between calls.
     /// `accepts` filters on attributes and also returns the bytes it examined.
-    pub fn go_on(
+    pub fn resume_search(
         &self,
         search: &mut Search,
-        work: &mut usize,
+        budget: &mut usize,
         mut accepts: impl FnMut(Option<&[u8]>) -> (bool, usize),
     ) -> bool {
-        let parts = &*self.0;
-        let (vectors, from) = (&parts.vectors, search.wanted.get(0));
+        let inner = &*self.0;
+        let (vectors, from) = (&inner.vectors, search.query.get(0));
         // Elements may have been removed while the search was paused.
-        let mut accepts = |number| match number < parts.elements.len() {
-            true => accepts(self.attributes_of(number)),
+        let mut accepts = |index| match index < inner.elements.len() {
+            true => accepts(self.attributes_of(index)),
             false => (false, 0),
         };
-        match &mut search.way {
-            Way::Graph(None) => true,
-            Way::Graph(Some(walk)) => {
-                walk.go_on(&parts.graph, vectors, from, 0, work, &mut accepts)
+        match &mut search.strategy {
+            Strategy::Graph(None) => true,
+            Strategy::Graph(Some(walk)) => {
+                walk.resume(&inner.graph, vectors, from, 0, budget, &mut accepts)
             }
-            Way::All(tour) => tour.go_on(vectors, from, work, &mut accepts),
+            Strategy::Linear(scan) => scan.resume(vectors, from, budget, &mut accepts),
         }
     }
 
     /// Returns a search's results, nearest first.
-    pub fn found(&self, search: Search) -> impl Iterator<Item = Found<'_>> {
-        let (parts, from) = (&*self.0, search.wanted.get(0));
-        let mut found = match search.way {
-            Way::Graph(walk) => walk.map_or(Vec::new(), Walk::end),
-            Way::All(tour) => tour.end(),
+    pub fn results(&self, search: Search) -> impl Iterator<Item = Hit<'_>> {
+        let (inner, from) = (&*self.0, search.query.get(0));
+        let mut results = match search.strategy {
+            Strategy::Graph(walk) => walk.map_or(Vec::new(), GraphSearch::finish),
+            Strategy::Linear(scan) => scan.finish(),
         };
-        if search.changes != parts.changes {
+        if search.changes != inner.changes {
             // Indexes may now refer to other elements, so recompute the distances.
-            let numbers = found.iter().map(|near| near.number());
-            let mut numbers: Vec<u32> = numbers.filter(|at| *at < parts.elements.len()).collect();
-            numbers.sort_unstable();
-            numbers.dedup();
-            found.clear();
-            parts.vectors.distances(from, &numbers, &mut found);
-            found.sort_unstable();
+            let indexes = results.iter().map(|neighbour| neighbour.index());
+            let mut indexes: Vec<u32> = indexes.filter(|at| *at < inner.elements.len()).collect();
+            indexes.sort_unstable();
+            indexes.dedup();
+            results.clear();
+            inner.vectors.distances(from, &indexes, &mut results);
+            results.sort_unstable();
         }
-        self.shown(found)
+        self.to_hits(results)
     }
 
-    fn attributes_of(&self, number: u32) -> Option<&[u8]> {
-        self.element(number).attributes.as_ref().map(Member::bytes)
+    fn attributes_of(&self, index: u32) -> Option<&[u8]> {
+        self.element(index).attributes.as_ref().map(Member::bytes)
     }
 
-    fn shown(&self, found: Vec<Neighbour>) -> impl Iterator<Item = Found<'_>> {
-        found.into_iter().map(|near| Found {
-            name: self.element(near.number()).name.bytes(),
-            attributes: self.attributes_of(near.number()),
-            distance: near.distance(),
+    fn to_hits(&self, found: Vec<Neighbour>) -> impl Iterator<Item = Hit<'_>> {
+        found.into_iter().map(|neighbour| Hit {
+            name: self.element(neighbour.index()).name.bytes(),
+            attributes: self.attributes_of(neighbour.index()),
+            distance: neighbour.distance(),
         })
     }
 
     /// Returns an element's neighbours with their distances, from its highest level down to level 0.
-    pub fn links(&self, name: &[u8]) -> Option<impl Iterator<Item = Vec<Found<'_>>>> {
-        let number = self.find(name)?;
-        let node = self.0.graph.node(number);
+    pub fn links(&self, name: &[u8]) -> Option<impl Iterator<Item = Vec<Hit<'_>>>> {
+        let index = self.find(name)?;
+        let node = self.0.graph.node(index);
         let levels = (0..=node.level()).rev();
         Some(levels.map(move |level| {
             let (vectors, mut found) = (&self.0.vectors, Vec::new());
-            vectors.distances(vectors.get(number), node.links(level), &mut found);
-            self.shown(found).collect()
+            vectors.distances(vectors.get(index), node.links(level), &mut found);
+            self.to_hits(found).collect()
         }))
     }
 
     /// Returns the name and attributes of the element at `index`.
-    pub(crate) fn texts(&self, number: u32) -> (&[u8], Option<&[u8]>) {
-        (
-            self.element(number).name.bytes(),
-            self.attributes_of(number),
-        )
+    pub(crate) fn name_and_attributes(&self, index: u32) -> (&[u8], Option<&[u8]>) {
+        (self.element(index).name.bytes(), self.attributes_of(index))
     }
 
     /// Like [`VectorSet::raw`], by element index.
-    pub(crate) fn raw_of(&self, number: u32) -> (Vec<u8>, f32, Option<f32>) {
-        let (bytes, range) = self.0.vectors.raw(number);
-        (bytes, self.element(number).length, range)
+    pub(crate) fn raw_of(&self, index: u32) -> (Vec<u8>, f32, Option<f32>) {
+        let (bytes, range) = self.0.vectors.raw(index);
+        (bytes, self.element(index).norm, range)
     }
 
     /// Iterates over an element's neighbour indexes per level, from level 0 up.
-    pub(crate) fn neighbours(&self, number: u32) -> impl Iterator<Item = &[u32]> {
-        let node = self.0.graph.node(number);
+    pub(crate) fn neighbours(&self, index: u32) -> impl Iterator<Item = &[u32]> {
+        let node = self.0.graph.node(index);
         (0..=node.level()).map(|level| node.links(level))
     }
 
     /// Returns the link limit for a level. It may be exceeded to keep a node reachable.
-    pub(crate) fn room(&self, level: usize) -> usize {
-        self.0.graph.room(level)
+    pub(crate) fn max_links(&self, level: usize) -> usize {
+        self.0.graph.max_links(level)
     }
 
     pub(crate) fn projection(&self) -> Option<&Projection> {
@@ -418,35 +411,35 @@ impl VectorSet {
 
     /// Returns the name at `rank` in lexicographic order.
     pub fn name(&self, rank: usize) -> Option<&[u8]> {
-        let number = self.0.sorted.get(rank)?;
-        Some(self.element(number).name.bytes())
+        let index = self.0.sorted.get(rank)?;
+        Some(self.element(index).name.bytes())
     }
 
     /// Iterates over the names from `start` in order.
-    pub fn names_from(&self, start: &[u8], with_it: bool) -> impl Iterator<Item = &[u8]> {
-        let rank = self.rank(start, !with_it);
-        let numbers = self.0.sorted.iter_from(rank);
-        numbers.map(|number| self.element(number).name.bytes())
+    pub fn names_from(&self, start: &[u8], inclusive: bool) -> impl Iterator<Item = &[u8]> {
+        let rank = self.rank(start, !inclusive);
+        let indexes = self.0.sorted.iter_from(rank);
+        indexes.map(|index| self.element(index).name.bytes())
     }
 
     /// Returns heap usage in bytes. Names and attributes are estimated from at most `samples` elements (0 means all).
     pub fn memory(&self, samples: usize) -> usize {
-        let parts = &*self.0;
-        let projection = parts.projection.as_ref().map_or(0, Projection::memory);
-        let fixed = size_of::<Parts>() + projection + parts.elements.memory();
-        let fixed = fixed + parts.vectors.memory() + parts.sorted.memory();
-        let (len, most) = (
-            parts.elements.len(),
+        let inner = &*self.0;
+        let projection = inner.projection.as_ref().map_or(0, Projection::memory);
+        let fixed = size_of::<Inner>() + projection + inner.elements.memory();
+        let fixed = fixed + inner.vectors.memory() + inner.sorted.memory();
+        let (len, limit) = (
+            inner.elements.len(),
             u32::try_from(samples).unwrap_or(u32::MAX),
         );
-        let looked_at = if most == 0 { len } else { len.min(most) };
-        let sampled = (0..looked_at).map(|number| {
-            let element = self.element(number);
+        let sample_count = if limit == 0 { len } else { len.min(limit) };
+        let sampled = (0..sample_count).map(|index| {
+            let element = self.element(index);
             let attributes = element.attributes.as_ref().map_or(0, Member::memory);
-            element.name.memory() + attributes + parts.graph.node(number).memory()
+            element.name.memory() + attributes + inner.graph.node(index).memory()
         });
         let sampled = sampled.sum::<usize>() as u128;
-        let all = sampled * u128::from(len) / u128::from(looked_at.max(1));
-        fixed + parts.graph.memory() + usize::try_from(all).unwrap_or(usize::MAX)
+        let all = sampled * u128::from(len) / u128::from(sample_count.max(1));
+        fixed + inner.graph.memory() + usize::try_from(all).unwrap_or(usize::MAX)
     }
 }

@@ -5,16 +5,16 @@
 //! because scores are updated in place.
 
 mod bulk;
-mod choose;
+mod score_filter;
 
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use crate::listpack::{At, Listpack};
+use crate::listpack::{Listpack, Offset};
 use crate::pair::{Pair, PairRef};
 use crate::table::Table;
 use crate::tree::{self, Tree};
-use crate::{Rng, Spread, StrRef, Thresholds};
+use crate::{Rng, StrRef, TableStats, Thresholds};
 
 /// A sorted set value, two words wide.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub enum Zset {
     Indexed(Box<Indexed>),
 }
 
-pub use bulk::Gathered;
+pub use bulk::ZsetBuilder;
 
 /// A sorted set that outgrew the listpack.
 #[derive(Debug)]
@@ -79,10 +79,10 @@ impl Zset {
     }
 
     /// Returns hash table statistics, or `None` for a listpack.
-    pub fn spread(&self, counted: bool) -> Option<Spread> {
+    pub fn table_stats(&self, full: bool) -> Option<TableStats> {
         match self {
             Zset::Packed(_) => None,
-            Zset::Indexed(index) => Some(index.scores.spread(counted)),
+            Zset::Indexed(index) => Some(index.scores.stats(full)),
         }
     }
 
@@ -91,14 +91,19 @@ impl Zset {
         match self {
             Zset::Packed(pack) => pack.memory(),
             Zset::Indexed(index) => {
-                let looked_at = if samples == 0 {
+                let sample_count = if samples == 0 {
                     index.scores.len()
                 } else {
                     samples.min(index.scores.len())
                 };
-                let sampled: usize = index.scores.iter().take(looked_at).map(Pair::memory).sum();
+                let sampled: usize = index
+                    .scores
+                    .iter()
+                    .take(sample_count)
+                    .map(Pair::memory)
+                    .sum();
                 let members = (sampled * index.scores.len())
-                    .checked_div(looked_at)
+                    .checked_div(sample_count)
                     .unwrap_or(0);
                 size_of::<Indexed>() + index.scores.memory() + index.order.memory() + members
             }
@@ -203,24 +208,24 @@ impl Zset {
     /// Iterates forwards from `rank`.
     pub fn iter_from(&self, rank: usize) -> Iter<'_> {
         match self {
-            Zset::Packed(pack) => Iter(Walk::Packed {
+            Zset::Packed(pack) => Iter(IterState::Packed {
                 pack,
                 next: pack.seek(rank * 2),
                 backward: false,
             }),
-            Zset::Indexed(index) => Iter(Walk::Forward(index.order.iter_from(rank))),
+            Zset::Indexed(index) => Iter(IterState::Forward(index.order.iter_from(rank))),
         }
     }
 
     /// Iterates backwards from `rank`.
     pub fn iter_back_from(&self, rank: usize) -> Iter<'_> {
         match self {
-            Zset::Packed(pack) => Iter(Walk::Packed {
+            Zset::Packed(pack) => Iter(IterState::Packed {
                 pack,
                 next: pack.seek(rank * 2),
                 backward: true,
             }),
-            Zset::Indexed(index) => Iter(Walk::Backward(index.order.iter_back_from(rank))),
+            Zset::Indexed(index) => Iter(IterState::Backward(index.order.iter_back_from(rank))),
         }
     }
 
@@ -242,7 +247,13 @@ impl Zset {
     }
 
     /// Converts up front if `members` members of up to `longest` bytes would exceed the listpack limits.
-    pub fn expect(&mut self, members: usize, longest: usize, limits: &Thresholds, rng: &mut Rng) {
+    pub fn prepare_insert(
+        &mut self,
+        members: usize,
+        longest: usize,
+        limits: &Thresholds,
+        rng: &mut Rng,
+    ) {
         if members > limits.zset_max_listpack_entries || longest > limits.zset_max_listpack_value {
             self.index(rng);
         }
@@ -265,7 +276,7 @@ impl Zset {
         }
         match self {
             Zset::Indexed(index) => index,
-            Zset::Packed(_) => unreachable!("converted a line above"),
+            Zset::Packed(_) => unreachable!("just converted"),
         }
     }
 
@@ -375,17 +386,17 @@ impl Item {
 
 /// See [`Zset::iter_from`].
 #[derive(Debug)]
-pub struct Iter<'a>(Walk<'a>);
+pub struct Iter<'a>(IterState<'a>);
 
 #[derive(Debug)]
-enum Walk<'a> {
+enum IterState<'a> {
     Packed {
         pack: &'a Listpack,
-        next: Option<At>,
+        next: Option<Offset>,
         backward: bool,
     },
     Forward(tree::Iter<'a, Item>),
-    Backward(tree::Back<'a, Item>),
+    Backward(tree::RevIter<'a, Item>),
 }
 
 impl<'a> Iterator for Iter<'a> {
@@ -393,7 +404,7 @@ impl<'a> Iterator for Iter<'a> {
 
     fn next(&mut self) -> Option<(StrRef<'a>, f64)> {
         match &mut self.0 {
-            Walk::Packed {
+            IterState::Packed {
                 pack,
                 next,
                 backward,
@@ -407,10 +418,10 @@ impl<'a> Iterator for Iter<'a> {
                 };
                 Some((pack.get(at), score_at(pack, value)))
             }
-            Walk::Forward(items) => items
+            IterState::Forward(items) => items
                 .next()
                 .map(|item| (StrRef::Bytes(item.name()), item.score)),
-            Walk::Backward(items) => items
+            IterState::Backward(items) => items
                 .next()
                 .map(|item| (StrRef::Bytes(item.name()), item.score)),
         }
@@ -422,7 +433,7 @@ fn score_of(pair: &Pair) -> f64 {
 }
 
 /// Reads a listpack score, stored as an integer or as the shortest decimal that round-trips.
-fn score_at(pack: &Listpack, at: At) -> f64 {
+fn score_at(pack: &Listpack, at: Offset) -> f64 {
     match pack.get(at) {
         StrRef::Int(n) => n as f64,
         StrRef::Bytes(text) => parse(text).unwrap_or(0.0),
@@ -447,7 +458,7 @@ fn insert_into(pack: &mut Listpack, member: &[u8], score: f64) {
         let Some(value) = pack.next(at) else { break };
         let other = score_at(pack, value);
         if other > score || (other == score && pack.get(at).bytes(&mut digits) > member) {
-            pack.insert_before(at, &print(score));
+            pack.insert_before(at, &format_score(score));
             pack.insert_before(at, member);
             return;
         }
@@ -457,10 +468,10 @@ fn insert_into(pack: &mut Listpack, member: &[u8], score: f64) {
 }
 
 fn push_pair(pack: &mut Listpack, member: &[u8], score: f64) {
-    pack.push_pair(member, &print(score));
+    pack.push_pair(member, &format_score(score));
 }
 
-fn print(score: f64) -> Vec<u8> {
+fn format_score(score: f64) -> Vec<u8> {
     if score.fract() == 0.0 && score.abs() < 1e17 {
         return itoa::Buffer::new().format(score as i64).as_bytes().to_vec();
     }
@@ -501,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sorted_set_behaves_like_a_sorted_map_in_both_encodings() {
+    fn matches_sorted_map_in_both_encodings() {
         for seed in 0..8_u64 {
             let limits = Thresholds {
                 zset_max_listpack_entries: if seed % 2 == 0 { 4000 } else { 20 },

@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use almandine_tests::bench::{
-    Case, Contender, Field, Pinning, Way, files, latency, memory, replicated, slow, throughput,
-    vectors, wall,
+    Case, Pinning, ServerSet, ServerSpec, Transport, files, latency, memory, replicated, slow,
+    throughput, vectors, wall,
 };
 use almandine_tests::flags::Flags;
 
@@ -57,10 +57,10 @@ fn main() -> ExitCode {
 
 fn run(args: &[String]) -> Result<(), Failure> {
     let mut flags = Flags::parse(args, &[])?;
-    let mode = flags.rest_word("throughput");
+    let mode = flags.positional("throughput");
     let named = flags.all("server");
     let contenders = match named.is_empty() {
-        true => Contender::known(),
+        true => ServerSpec::known(),
         false => named
             .iter()
             .map(|text| text.parse())
@@ -71,66 +71,66 @@ fn run(args: &[String]) -> Result<(), Failure> {
         client: cpu(flags.value("client-cpu", "0".to_owned())?)?,
     };
     if cfg!(debug_assertions) {
-        eprintln!("this is a debug build: use cargo bench for figures that mean something");
+        eprintln!("this is a debug build: use cargo bench for meaningful results");
     }
-    let text = play(&mode, flags, contenders, pinning)?;
+    let text = run_benchmark(&mode, flags, contenders, pinning)?;
     std::io::stdout()
         .write_all(text.as_bytes())
         .map_err(|error| error.to_string())
 }
 
 /// Runs the benchmark named `mode` and returns its report.
-fn play(
+fn run_benchmark(
     mode: &str,
     mut flags: Flags,
-    contenders: Vec<Contender>,
+    contenders: Vec<ServerSpec>,
     pinning: Pinning,
 ) -> Result<String, Failure> {
-    let tell = |what: &str| eprintln!("{what}");
-    let start = || Field::start(&contenders, pinning);
+    let progress = |message: &str| eprintln!("{message}");
+    let start = || ServerSet::start(&contenders, pinning);
     let text = match mode {
         "throughput" => {
             let plan = throughput_plan(&mut flags)?;
             flags.finish()?;
-            start().and_then(|field| throughput::run(&field, &plan, tell))
+            start().and_then(|servers| throughput::run(&servers, &plan, progress))
         }
         "wall" => {
             let plan = wall_plan(&mut flags)?;
             flags.finish()?;
-            let reached = contenders
+            let configured = contenders
                 .into_iter()
-                .map(|contender| contender.reached_by(plan.way));
-            Field::start(&reached.collect::<Vec<_>>(), pinning)
-                .and_then(|field| wall::run(&field, &plan, tell))
+                .map(|contender| contender.with_transport(plan.transport));
+            ServerSet::start(&configured.collect::<Vec<_>>(), pinning)
+                .and_then(|servers| wall::run(&servers, &plan, progress))
         }
         "memory" => {
             let keys = flags.value("keys", 1_000_000)?;
             flags.finish()?;
-            memory::run(&contenders, pinning, keys, tell)
+            memory::run(&contenders, pinning, keys, progress)
         }
         "latency" => {
             let plan = latency_plan(&mut flags)?;
-            let situations: Vec<latency::Situation> =
+            let situations: Vec<latency::Scenario> =
                 flags.list("situations", "rest,expiry,growth")?;
             flags.finish()?;
-            start().and_then(|field| latency::run(&field, &plan, &situations, tell))
+            start().and_then(|servers| latency::run(&servers, &plan, &situations, progress))
         }
         "slow" => {
             let keys = flags.value("keys", 5_000_000)?;
             let value_bytes = flags.value("value-bytes", 100_000_000)?;
             flags.finish()?;
-            start().and_then(|field| slow::run(&field, keys, value_bytes, tell))
+            start().and_then(|servers| slow::run(&servers, keys, value_bytes, progress))
         }
         "files" => {
             let plan = latency_plan(&mut flags)?;
             flags.finish()?;
-            files::run(&contenders, pinning, &plan, tell)
+            files::run(&contenders, pinning, &plan, progress)
         }
         "copy" => {
             let keys = flags.value("keys", 1_000_000)?;
             let value_bytes = flags.value("value-bytes", 1_000)?;
             flags.finish()?;
-            files::copy(&contenders, pinning, keys, value_bytes, tell)
+            files::full_resync(&contenders, pinning, keys, value_bytes, progress)
         }
         "replicated" => {
             let (rounds, seconds) = (flags.value("rounds", 3)?, flags.value("seconds", 1.0)?);
@@ -140,7 +140,7 @@ fn play(
         "vectors" => {
             let plan = vectors_plan(&mut flags)?;
             flags.finish()?;
-            start().and_then(|field| vectors::run(&field, &plan, tell))
+            start().and_then(|servers| vectors::run(&servers, &plan, progress))
         }
         "tls" => {
             flags.finish()?;
@@ -182,10 +182,10 @@ fn wall_plan(flags: &mut Flags) -> Result<wall::Plan, Failure> {
     Ok(wall::Plan {
         cases: flags.list("commands", "ping,set,get")?,
         clients: flags.list("clients", "1,50,500")?,
-        way: match flags.value("by", "tcp".to_owned())?.as_str() {
-            "tcp" => Way::Tcp,
-            "unix" => Way::Unix,
-            other => return Err(format!("{other}: tcp or unix")),
+        transport: match flags.value("by", "tcp".to_owned())?.as_str() {
+            "tcp" => Transport::Tcp,
+            "unix" => Transport::Unix,
+            other => return Err(format!("{other}: expected tcp or unix")),
         },
         keys: flags.value("keys", 100_000)?,
         value: flags.value("bytes", 3)?,
@@ -202,7 +202,7 @@ fn latency_plan(flags: &mut Flags) -> Result<latency::Plan, Failure> {
         rate: flags.value("rate", 20_000)?,
         time: Duration::from_secs_f64(flags.value("seconds", 10.0)?),
         keys: flags.value("keys", 1_000_000)?,
-        others: flags.value("others", 5_000_000)?,
+        extra_keys: flags.value("others", 5_000_000)?,
         rounds: flags.value("rounds", 1)?,
         seed: flags.value("seed", 1)?,
     })
@@ -213,7 +213,7 @@ fn cpu(text: String) -> Result<Option<usize>, Failure> {
         "none" => Ok(None),
         number => match number.parse() {
             Ok(number) => Ok(Some(number)),
-            Err(_) => Err(format!("{text}: a CPU's number or none")),
+            Err(_) => Err(format!("{text}: expected a CPU number or none")),
         },
     }
 }

@@ -56,8 +56,8 @@ fn connect(sentinels: Vec<String>) -> RedisResult<Connection> {
         // The caller may have timed out.
         let _ = done.send(client.and_then(|mut client| client.get_connection()));
     });
-    let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-    let connection = outcome.recv_timeout(TIMEOUT).map_err(late)??;
+    let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
+    let connection = outcome.recv_timeout(TIMEOUT).map_err(timed_out)??;
     connection.set_read_timeout(Some(TIMEOUT))?;
     Ok(connection)
 }

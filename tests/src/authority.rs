@@ -20,7 +20,7 @@ use rustls::{ClientConfig, ClientConnection, NamedGroup, RootCertStore, StreamOw
 use crate::process::{Directory, TestNode};
 
 /// Socket read and write timeout.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Key exchange groups, in the order in which a client offers them.
 pub type Groups = &'static [&'static dyn SupportedKxGroup];
@@ -35,12 +35,12 @@ pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
 }
 
-fn named(name: &str) -> CertificateParams {
-    let mut params = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
+fn certificate_params(name: &str) -> CertificateParams {
+    let mut params = CertificateParams::new(vec!["localhost".to_owned()]).expect("valid host name");
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    let here = SanType::IpAddress(Ipv4Addr::LOCALHOST.into());
-    params.subject_alt_names.push(here);
+    let loopback = SanType::IpAddress(Ipv4Addr::LOCALHOST.into());
+    params.subject_alt_names.push(loopback);
     params
 }
 
@@ -54,30 +54,34 @@ impl Authority {
     /// Creates a CA (`ca.crt`) and issues the `server` and `client` certificates.
     pub fn new() -> Authority {
         let (dir, key) = (Directory::new(), new_key());
-        let mut params = named("the authority of a test");
+        let mut params = certificate_params("the authority of a test");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let certificate = params.self_signed(&key).expect("a certificate");
-        fs::write(dir.path("ca.crt"), certificate.pem()).expect("a file");
+        let certificate = params.self_signed(&key).expect("sign the CA certificate");
+        fs::write(dir.path("ca.crt"), certificate.pem()).expect("write the CA certificate");
         let issuer = Issuer::new(params, key);
         let authority = Authority { dir, issuer };
-        authority.give("server");
-        authority.give("client");
+        authority.issue("server");
+        authority.issue("client");
         authority
     }
 
     /// Writes `name.crt` and `name.key`.
-    pub fn give(&self, name: &str) {
-        self.give_with(name, |_| {});
+    pub fn issue(&self, name: &str) {
+        self.issue_with(name, |_| {});
     }
 
     /// Like `issue`, but lets `change` modify the certificate before it is signed.
-    pub fn give_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) {
-        let mut params = named(name);
+    pub fn issue_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) {
+        let mut params = certificate_params(name);
         change(&mut params);
         let key = new_key();
-        let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
-        fs::write(self.dir.path(&format!("{name}.crt")), certificate.pem()).expect("a file");
-        fs::write(self.dir.path(&format!("{name}.key")), key.serialize_pem()).expect("a file");
+        let certificate = params
+            .signed_by(&key, &self.issuer)
+            .expect("sign the certificate");
+        fs::write(self.dir.path(&format!("{name}.crt")), certificate.pem())
+            .expect("write the certificate");
+        fs::write(self.dir.path(&format!("{name}.key")), key.serialize_pem())
+            .expect("write the key");
     }
 
     /// Returns the path of `file` in the CA's directory.
@@ -99,14 +103,14 @@ impl Authority {
     }
 
     /// Starts a node with a TLS port and returns it with that port's address.
-    pub fn node(&self, more: &[&str]) -> (TestNode, SocketAddr) {
-        let port = free_port().expect("a port");
+    pub fn node(&self, extra_args: &[&str]) -> (TestNode, SocketAddr) {
+        let port = free_port().expect("find a free port");
         let (mut args, port_text) = (self.args("server"), port.to_string());
         args.extend(["--tls-port".to_owned(), port_text]);
         let args: Vec<&str> = args
             .iter()
             .map(String::as_str)
-            .chain(more.iter().copied())
+            .chain(extra_args.iter().copied())
             .collect();
         let node = TestNode::start_with(&args);
         (node, SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
@@ -120,8 +124,9 @@ impl Authority {
     /// Like `client`, but offers the given key exchange groups.
     pub fn client_with(&self, groups: Groups, address: SocketAddr, name: Option<&str>) -> Client {
         let mut roots = RootCertStore::empty();
-        let own = CertificateDer::from_pem_file(self.path("ca.crt")).expect("a certificate");
-        roots.add(own).expect("a good one");
+        let ca_cert =
+            CertificateDer::from_pem_file(self.path("ca.crt")).expect("read the CA certificate");
+        roots.add(ca_cert).expect("valid CA certificate");
         let mut provider = default_provider();
         provider.kx_groups = groups.to_vec();
         let config = ClientConfig::builder_with_provider(Arc::new(provider));
@@ -134,24 +139,29 @@ impl Authority {
             Some(name) => {
                 let certificate = CertificateDer::from_pem_file(self.path(&format!("{name}.crt")));
                 let key = PrivateKeyDer::from_pem_file(self.path(&format!("{name}.key")));
-                let certificate = vec![certificate.expect("a certificate")];
-                let config = config.with_client_auth_cert(certificate, key.expect("a key"));
-                config.expect("they belong together")
+                let certificate = vec![certificate.expect("read the client certificate")];
+                let config =
+                    config.with_client_auth_cert(certificate, key.expect("read the client key"));
+                config.expect("key matches the certificate")
             }
         };
-        let host = ServerName::try_from("localhost").expect("a name");
-        let session = ClientConnection::new(Arc::new(config), host).expect("a session");
-        let stream = TcpStream::connect(address).expect("the node accepts");
-        stream.set_nodelay(true).expect("a socket");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
-        stream.set_write_timeout(Some(PATIENCE)).expect("a socket");
+        let host = ServerName::try_from("localhost").expect("valid server name");
+        let session = ClientConnection::new(Arc::new(config), host).expect("create a TLS session");
+        let stream = TcpStream::connect(address).expect("connect to the node");
+        stream.set_nodelay(true).expect("set TCP_NODELAY");
+        stream
+            .set_read_timeout(Some(TIMEOUT))
+            .expect("set the read timeout");
+        stream
+            .set_write_timeout(Some(TIMEOUT))
+            .expect("set the write timeout");
         Client(StreamOwned::new(session, stream))
     }
 }
 
 /// Generates a P-256 key, as the setup in the manual does.
 fn new_key() -> KeyPair {
-    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key")
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("generate a key")
 }
 
 /// A connection over TLS.
@@ -170,27 +180,27 @@ impl Client {
 
     /// Sends `request` and asserts that the reply is `expected`.
     #[track_caller]
-    pub fn asks(&mut self, request: &[u8], answer: &[u8]) {
-        self.0.write_all(request).expect("it is sent");
-        let mut heard = vec![0; answer.len()];
-        self.0.read_exact(&mut heard).expect("an answer");
+    pub fn assert_reply(&mut self, request: &[u8], expected: &[u8]) {
+        self.0.write_all(request).expect("send the request");
+        let mut received = vec![0; expected.len()];
+        self.0.read_exact(&mut received).expect("read the reply");
         assert!(
-            heard == answer,
+            received == expected,
             "{}",
-            String::from_utf8_lossy(&heard[..heard.len().min(200)])
+            String::from_utf8_lossy(&received[..received.len().min(200)])
         );
     }
 
     /// Sends bytes and reads a line.
     #[track_caller]
     pub fn line(&mut self, request: &[u8]) -> String {
-        self.0.write_all(request).expect("it is sent");
-        let (mut heard, mut byte) = (Vec::new(), [0]);
+        self.0.write_all(request).expect("send the request");
+        let (mut received, mut byte) = (Vec::new(), [0]);
         while byte != *b"\n" {
-            self.0.read_exact(&mut byte).expect("a line");
-            heard.extend(byte);
+            self.0.read_exact(&mut byte).expect("read a line");
+            received.extend(byte);
         }
-        String::from_utf8(heard).expect("a text")
+        String::from_utf8(received).expect("reply is UTF-8")
     }
 
     /// Returns the underlying TCP socket.
@@ -201,21 +211,27 @@ impl Client {
     /// Sends PING and expects PONG.
     #[track_caller]
     pub fn ping(&mut self) {
-        self.asks(b"PING\r\n", b"+PONG\r\n");
+        self.assert_reply(b"PING\r\n", b"+PONG\r\n");
     }
 
     /// Asserts that a PING fails and returns the error message.
     #[track_caller]
-    pub fn refusal(mut self) -> String {
+    pub fn expect_rejection(mut self) -> String {
         let sent = self.0.write_all(b"PING\r\n");
-        let heard = sent.and_then(|()| self.0.read_exact(&mut [0; 7]));
-        heard.expect_err("no answer").to_string()
+        let received = sent.and_then(|()| self.0.read_exact(&mut [0; 7]));
+        received
+            .expect_err("connection should be rejected")
+            .to_string()
     }
 
     /// Returns the certificate that the node presents.
-    pub fn shown(&mut self) -> Vec<u8> {
+    pub fn peer_certificate(&mut self) -> Vec<u8> {
         self.ping();
-        let shown = self.0.conn.peer_certificates().expect("a certificate");
-        shown[0].to_vec()
+        let peer_certificate = self
+            .0
+            .conn
+            .peer_certificates()
+            .expect("server presents a certificate");
+        peer_certificate[0].to_vec()
     }
 }

@@ -25,7 +25,7 @@ pub const TARGETS: [(&str, Inputs); 5] = [
 ];
 
 /// In bytes. Longer inputs slow a fuzzer down for little extra coverage.
-const LONGEST: usize = 16 * 1024;
+const MAX_INPUT_LEN: usize = 16 * 1024;
 
 fn newest_redis() -> Identity {
     Identity {
@@ -57,14 +57,14 @@ fn streams() -> impl Iterator<Item = Vec<u8>> {
         }
         stream
     });
-    streams.filter(|stream| stream.len() <= LONGEST)
+    streams.filter(|stream| stream.len() <= MAX_INPUT_LEN)
 }
 
 /// Returns one RDB file per sample.
 fn snapshots() -> Vec<Vec<u8>> {
     let keys = samples().into_iter().chain(newer_samples(&newest_redis()));
     let files = keys.map(|key| write_file(&[key].into(), &[LIBRARY]));
-    files.filter(|file| file.len() <= LONGEST).collect()
+    files.filter(|file| file.len() <= MAX_INPUT_LEN).collect()
 }
 
 /// Returns the DUMP payload of each sample.
@@ -72,25 +72,25 @@ fn payloads() -> Vec<Vec<u8>> {
     let (limits, mut rng, mut payloads) = (Thresholds::default(), Rng::new(1), Vec::new());
     for file in snapshots() {
         let reader = Reader::new(file.as_slice(), &limits, &mut rng, Verify::Yes);
-        let mut reader = reader.expect("we have written it");
-        while let Some(item) = reader.next_item().expect("we have written it") {
+        let mut reader = reader.expect("generated RDB is valid");
+        while let Some(item) = reader.next_item().expect("generated RDB is valid") {
             let Item::Entry(entry) = item else { continue };
             for compression in [Compression::None, Compression::Lzf] {
                 let mut payload = Vec::new();
-                dump(entry.value.lend(), compression, &mut payload);
+                dump(entry.value.as_value_ref(), compression, &mut payload);
                 payloads.push(payload);
             }
         }
     }
-    payloads.retain(|payload| payload.len() <= LONGEST);
+    payloads.retain(|payload| payload.len() <= MAX_INPUT_LEN);
     payloads
 }
 
 /// Frames of simulated clusters, one of each kind and length.
 pub fn bus_frames() -> Vec<Vec<u8>> {
-    let frames = (0..8).flat_map(|seed| simulation::frames(seed).expect("no rule is broken"));
+    let frames = (0..8).flat_map(|seed| simulation::frames(seed).expect("simulation passes"));
     let by_shape = frames.map(|bytes| {
-        let frame = Frame::from_bytes(&bytes).expect("we have written it");
+        let frame = Frame::from_bytes(&bytes).expect("generated frame is valid");
         ((frame.body.name(), bytes.len()), bytes)
     });
     by_shape.collect::<BTreeMap<_, _>>().into_values().collect()

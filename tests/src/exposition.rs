@@ -24,7 +24,7 @@ impl Exposition {
     ///
     /// # Errors
     /// The first line that breaks a rule.
-    pub fn read_open(text: &str) -> Result<Exposition, String> {
+    pub fn read_openmetrics(text: &str) -> Result<Exposition, String> {
         let text = text.strip_suffix("# EOF\n").ok_or("no # EOF at the end")?;
         read(text, true)
     }
@@ -37,64 +37,66 @@ impl Exposition {
     }
 }
 
-fn read(text: &str, is_open: bool) -> Result<Exposition, String> {
+fn read(text: &str, is_openmetrics: bool) -> Result<Exposition, String> {
     if !text.ends_with('\n') || text.contains('\r') {
-        return Err("lines end with a line feed, all of them".into());
+        return Err("every line must end with a line feed".into());
     }
     let mut all = Exposition::default();
-    let (mut helped, mut family) = (None, None);
+    let (mut pending_help, mut family) = (None, None);
     for line in text.lines() {
-        let wrong = |why: &str| Err(format!("{why}: {line}"));
+        let invalid = |reason: &str| Err(format!("{reason}: {line}"));
         if let Some(help) = line.strip_prefix("# HELP ") {
             let (name, words) = help.split_once(' ').unwrap_or((help, ""));
-            if words.is_empty() || helped.is_some() {
-                return wrong("a help without words, or a second one");
+            if words.is_empty() || pending_help.is_some() {
+                return invalid("empty or repeated HELP");
             }
-            helped = Some(name.to_owned());
+            pending_help = Some(name.to_owned());
         } else if let Some(kind) = line.strip_prefix("# TYPE ") {
             let (name, kind) = kind.split_once(' ').unwrap_or((kind, ""));
-            if helped.take().as_deref() != Some(name) || !is_name(name) {
-                return wrong("a type that does not follow its help");
+            if pending_help.take().as_deref() != Some(name) || !is_name(name) {
+                return invalid("TYPE does not follow its HELP");
             }
             let kinds = ["counter", "gauge", "histogram", "summary", "unknown"];
-            if !kinds.contains(&kind) || (kind == "unknown" && !is_open) {
-                return wrong("no type");
+            if !kinds.contains(&kind) || (kind == "unknown" && !is_openmetrics) {
+                return invalid("invalid type");
             }
             if all.types.insert(name.into(), kind.into()).is_some() {
-                return wrong("a family for the second time");
+                return invalid("duplicate family");
             }
             family = Some((name.to_owned(), kind.to_owned()));
         } else {
             let Some((name, kind)) = &family else {
-                return wrong("a series without a family");
+                return invalid("a series without a family");
             };
             let (series, value) = line.rsplit_once(' ').unwrap_or((line, ""));
-            let own = series.split('{').next().unwrap_or_default();
-            if !belongs(own, name, kind, is_open) {
-                return wrong("a series of another family");
+            let metric = series.split('{').next().unwrap_or_default();
+            if !belongs(metric, name, kind, is_openmetrics) {
+                return invalid("a series of another family");
             }
-            check_labels(&series[own.len()..]).map_err(|why| format!("{why}: {line}"))?;
-            let value: f64 = value.parse().map_err(|_| format!("no number: {line}"))?;
+            check_labels(&series[metric.len()..]).map_err(|reason| format!("{reason}: {line}"))?;
+            let value: f64 = value
+                .parse()
+                .map_err(|_| format!("invalid number: {line}"))?;
             if kind == "counter" && !(value >= 0.0 && value.is_finite()) {
-                return wrong("a counter below nothing");
+                return invalid("negative or non-finite counter");
             }
             if all.series.insert(series.into(), value).is_some() {
-                return wrong("a series for the second time");
+                return invalid("duplicate series");
             }
         }
     }
-    match helped {
-        Some(name) => Err(format!("a help without a type: {name}")),
+    match pending_help {
+        Some(name) => Err(format!("HELP without TYPE: {name}")),
         None => Ok(all),
     }
 }
 
-fn belongs(series: &str, family: &str, kind: &str, is_open: bool) -> bool {
+fn belongs(series: &str, family: &str, kind: &str, is_openmetrics: bool) -> bool {
     let Some(end) = series.strip_prefix(family) else {
         return false;
     };
     match kind {
-        "counter" if is_open => end == "_total",
+        "counter" if is_openmetrics => end == "_total",
         "histogram" => ["_bucket", "_sum", "_count"].contains(&end),
         "summary" => ["", "_sum", "_count"].contains(&end),
         _ => end.is_empty(),
@@ -111,12 +113,12 @@ fn check_labels(labels: &str) -> Result<(), &'static str> {
     if labels.is_empty() {
         return Ok(());
     }
-    let mut rest = labels.strip_prefix('{').ok_or("no labels")?;
+    let mut rest = labels.strip_prefix('{').ok_or("malformed labels")?;
     let mut seen = Vec::new();
     loop {
         let (name, after) = rest.split_once("=\"").ok_or("a label without a value")?;
         if !is_name(name) || seen.contains(&name) {
-            return Err("no name of a label, or a second one");
+            return Err("invalid or duplicate label name");
         }
         seen.push(name);
         let mut chars = after.char_indices();
@@ -124,7 +126,7 @@ fn check_labels(labels: &str) -> Result<(), &'static str> {
             match chars.next() {
                 Some((end, '"')) => break end,
                 Some((_, '\\')) if matches!(chars.next(), Some((_, '\\' | '"' | 'n'))) => {}
-                Some((_, '\\')) | None => return Err("a value that does not end well"),
+                Some((_, '\\')) | None => return Err("unterminated label value or invalid escape"),
                 Some(_) => {}
             }
         };
@@ -140,9 +142,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_breaks_a_rule_is_found() {
+    fn rejects_malformed_input() {
         let good = "# HELP a A.\n# TYPE a counter\na{b=\"\\\"\\\\\\n\",c=\"}\"} 1\na 2\n";
-        let read = Exposition::read(good).expect("a good text");
+        let read = Exposition::read(good).expect("valid exposition");
         assert!(read.has("a") && !read.has("b"));
         assert_eq!(read.series.len(), 2);
         for (old, new) in [
@@ -164,8 +166,8 @@ mod tests {
             assert!(Exposition::read(&bad).is_err(), "{bad}");
         }
         assert!(Exposition::read(&format!("{good}{good}")).is_err());
-        assert!(Exposition::read_open(good).is_err());
+        assert!(Exposition::read_openmetrics(good).is_err());
         let open = good.replace("a{", "a_total{").replace("a 2", "a_total 2") + "# EOF\n";
-        assert!(Exposition::read_open(&open).is_ok());
+        assert!(Exposition::read_openmetrics(&open).is_ok());
     }
 }

@@ -13,11 +13,11 @@ use crate::resp::{Client, Value};
 
 /// A command's or subcommand's metadata, as reported by one or more servers.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Fact {
+pub struct CommandInfo {
     /// As COMMAND writes it, in lower case: `config|get`.
     pub name: String,
     /// The servers that report this metadata.
-    pub of: Vec<String>,
+    pub servers: Vec<String>,
     /// The heading under which the documentation lists it.
     pub group: String,
     /// The version that introduced the command.
@@ -34,19 +34,19 @@ pub struct Fact {
     pub key_specs: Json,
 }
 
-impl Fact {
+impl CommandInfo {
     /// Returns the top-level command name.
     pub fn command(&self) -> &str {
         self.name.split('|').next().unwrap_or_default()
     }
 
     /// Returns whether the metadata is identical.
-    pub fn agrees(&self, other: &Fact) -> bool {
+    pub fn agrees(&self, other: &CommandInfo) -> bool {
         self.differences(other).is_empty()
     }
 
     /// Describes each field that differs.
-    pub fn differences(&self, other: &Fact) -> Vec<String> {
+    pub fn differences(&self, other: &CommandInfo) -> Vec<String> {
         let pairs = [
             ("group", json!(self.group), json!(other.group)),
             ("since", json!(self.since), json!(other.since)),
@@ -58,18 +58,18 @@ impl Fact {
         ];
         let differ = pairs.into_iter().filter(|(_, ours, theirs)| ours != theirs);
         differ
-            .map(|(what, ours, theirs)| format!("{what}: {ours} instead of {theirs}"))
+            .map(|(field, ours, theirs)| format!("{field}: {ours} instead of {theirs}"))
             .collect()
     }
 
     fn to_json(&self) -> Json {
         json!({
-            "name": self.name, "in": self.of, "group": self.group, "since": self.since, "arity": self.arity,
+            "name": self.name, "in": self.servers, "group": self.group, "since": self.since, "arity": self.arity,
             "flags": self.flags, "keys": self.keys, "acl": self.acl, "key_specs": self.key_specs,
         })
     }
 
-    fn from_json(json: &Json) -> Option<Fact> {
+    fn from_json(json: &Json) -> Option<CommandInfo> {
         let text = |name: &str| Some(json.get(name)?.as_str()?.to_owned());
         let list = |name: &str| -> Option<Vec<String>> {
             let elements = json.get(name)?.as_array()?.iter();
@@ -78,9 +78,9 @@ impl Fact {
                 .collect()
         };
         let keys = json.get("keys")?.as_array()?.iter();
-        Some(Fact {
+        Some(CommandInfo {
             name: text("name")?,
-            of: list("in")?,
+            servers: list("in")?,
             group: text("group")?,
             since: text("since")?,
             arity: json.get("arity")?.as_i64()?,
@@ -101,7 +101,7 @@ pub fn path() -> PathBuf {
 ///
 /// # Panics
 /// If the file is not in the format of [`to_jsonl`].
-pub fn read() -> Vec<Fact> {
+pub fn read() -> Vec<CommandInfo> {
     read_from(&path())
 }
 
@@ -109,22 +109,22 @@ pub fn read() -> Vec<Fact> {
 ///
 /// # Panics
 /// If the file is not in the format of [`to_jsonl`].
-pub fn announced() -> Vec<Fact> {
+pub fn announced() -> Vec<CommandInfo> {
     read_from(&path().with_file_name("announced.jsonl"))
 }
 
-fn read_from(path: &Path) -> Vec<Fact> {
-    let text = fs::read_to_string(path).expect("a file of facts is readable");
+fn read_from(path: &Path) -> Vec<CommandInfo> {
+    let text = fs::read_to_string(path).expect("read the command metadata file");
     let fact = |line: &str| {
         let json = serde_json::from_str(line).ok();
-        json.and_then(|json: Json| Fact::from_json(&json))
-            .unwrap_or_else(|| panic!("{} has a line that is no fact: {line}", path.display()))
+        json.and_then(|json: Json| CommandInfo::from_json(&json))
+            .unwrap_or_else(|| panic!("{} has a malformed line: {line}", path.display()))
     };
     text.lines().map(fact).collect()
 }
 
 /// Serializes the metadata, one JSON object per line.
-pub fn lines_of(facts: &[Fact]) -> String {
+pub fn to_jsonl(facts: &[CommandInfo]) -> String {
     facts
         .iter()
         .map(|fact| format!("{}\n", fact.to_json()))
@@ -132,23 +132,23 @@ pub fn lines_of(facts: &[Fact]) -> String {
 }
 
 /// Merges the metadata of several servers, sorted by command name.
-pub fn unite(servers: impl IntoIterator<Item = Vec<Fact>>) -> Vec<Fact> {
-    let mut united: BTreeMap<String, Vec<Fact>> = BTreeMap::new();
+pub fn merge(servers: impl IntoIterator<Item = Vec<CommandInfo>>) -> Vec<CommandInfo> {
+    let mut merged: BTreeMap<String, Vec<CommandInfo>> = BTreeMap::new();
     for mut fact in servers.into_iter().flatten() {
-        let known = united.entry(fact.name.clone()).or_default();
+        let known = merged.entry(fact.name.clone()).or_default();
         match known.iter_mut().find(|known| known.agrees(&fact)) {
-            Some(known) => known.of.append(&mut fact.of),
+            Some(known) => known.servers.append(&mut fact.servers),
             None => known.push(fact),
         }
     }
-    united.into_values().flatten().collect()
+    merged.into_values().flatten().collect()
 }
 
 /// Queries a server's command metadata and labels it with `name`.
 ///
 /// # Panics
 /// If the replies are not in Redis's RESP3 format.
-pub fn ask(client: &mut Client, name: &str) -> Vec<Fact> {
+pub fn query(client: &mut Client, name: &str) -> Vec<CommandInfo> {
     let docs = documents(call(client, &["COMMAND", "DOCS"]));
     let mut facts = Vec::new();
     for entry in array(call(client, &["COMMAND"])) {
@@ -173,11 +173,11 @@ fn documents(reply: Value) -> Documents {
 
 fn collect_documents(reply: Value, documents: &mut Documents) {
     let Value::Map(commands) = reply else {
-        panic!("COMMAND DOCS is no map: {reply:?}");
+        panic!("COMMAND DOCS reply is not a map: {reply:?}");
     };
     for (name, document) in commands {
         let Value::Map(fields) = document else {
-            panic!("a document is no map: {document:?}");
+            panic!("command docs are not a map: {document:?}");
         };
         let (mut group, mut since) = (String::new(), String::new());
         for (field, value) in fields {
@@ -192,7 +192,7 @@ fn collect_documents(reply: Value, documents: &mut Documents) {
     }
 }
 
-fn describe(entry: Value, server: &str, docs: &Documents, facts: &mut Vec<Fact>) {
+fn describe(entry: Value, server: &str, docs: &Documents, facts: &mut Vec<CommandInfo>) {
     let fields = array(entry);
     let [
         name,
@@ -212,9 +212,9 @@ fn describe(entry: Value, server: &str, docs: &Documents, facts: &mut Vec<Fact>)
         .or(docs.get(&name))
         .cloned()
         .unwrap_or_default();
-    facts.push(Fact {
+    facts.push(CommandInfo {
         name: name.to_lowercase(),
-        of: vec![server.to_owned()],
+        servers: vec![server.to_owned()],
         group,
         since,
         arity: integer(&arity),
@@ -231,7 +231,7 @@ fn describe(entry: Value, server: &str, docs: &Documents, facts: &mut Vec<Fact>)
 /// Converts a key spec to JSON, dropping its notes.
 fn key_spec(spec: Value) -> Json {
     let Value::Map(fields) = spec else {
-        panic!("a key spec is no map: {spec:?}");
+        panic!("key spec is not a map: {spec:?}");
     };
     let fields = fields.into_iter().filter(|(name, _)| text(name) != "notes");
     fields

@@ -51,7 +51,7 @@ impl Flags {
         let text = texts.last().ok_or(format!("--{name} needs a value"))?;
         match text.parse() {
             Ok(value) => Ok(Some(value)),
-            Err(_) => Err(format!("--{name} {text}: not a value of this flag")),
+            Err(_) => Err(format!("invalid value for --{name}: {text}")),
         }
     }
 
@@ -70,7 +70,7 @@ impl Flags {
     }
 
     /// Takes the first positional argument, or `default` if there is none.
-    pub fn rest_word(&mut self, default: &str) -> String {
+    pub fn positional(&mut self, default: &str) -> String {
         match self.rest.is_empty() {
             true => default.to_owned(),
             false => self.rest.remove(0),
@@ -80,7 +80,7 @@ impl Flags {
     /// Returns the positional arguments. Fails if any flag was not consumed.
     pub fn finish(self) -> Result<Vec<String>, String> {
         match self.values.keys().next() {
-            Some(name) => Err(format!("--{name} is no flag of this tool")),
+            Some(name) => Err(format!("unknown flag --{name}")),
             None => Ok(self.rest),
         }
     }

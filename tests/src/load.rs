@@ -10,7 +10,7 @@ use crate::process::Identity;
 use crate::resp::Client;
 
 /// Random requests per batch.
-const TOGETHER: usize = 50;
+const PIPELINE: usize = 50;
 
 /// Sends random requests on all data types and several databases, including short TTLs. Stops on drop.
 pub struct Load {
@@ -20,10 +20,10 @@ pub struct Load {
 
 impl Load {
     /// Starts the load, using only commands that `oldest` supports.
-    pub fn begin(address: SocketAddr, seed: u64, weakest: &Identity) -> Load {
+    pub fn start(address: SocketAddr, seed: u64, oldest: &Identity) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
-        let (requests, told) = (Requests::new(seed, weakest), stop.clone());
-        let thread = thread::spawn(move || work(address, requests, &told));
+        let (requests, stop_flag) = (Requests::new(seed, oldest), stop.clone());
+        let thread = thread::spawn(move || work(address, requests, &stop_flag));
         Load {
             stop,
             thread: Some(thread),
@@ -34,10 +34,10 @@ impl Load {
     ///
     /// # Panics
     /// If a request got no reply.
-    pub fn end(mut self) -> usize {
+    pub fn stop(mut self) -> usize {
         self.stop.store(true, Ordering::Release);
-        let thread = self.thread.take().expect("it ends once");
-        thread.join().expect("the server answers")
+        let thread = self.thread.take().expect("load is stopped only once");
+        thread.join().expect("server replies to every request")
     }
 }
 
@@ -48,14 +48,14 @@ impl Drop for Load {
 }
 
 fn work(address: SocketAddr, mut requests: Requests, stop: &AtomicBool) -> usize {
-    let mut client = Client::connect(address).expect("a connection");
+    let mut client = Client::connect(address).expect("connect to the server");
     let mut count = 0;
     for round in 0_usize.. {
-        let plain = requests
-            .by_ref()
-            .filter(|request| !reads_odd_numbers(request) && !differs_in_groups(request));
-        let mut batch: Vec<Vec<Vec<u8>>> = plain.take(TOGETHER).collect();
-        batch.extend(passing(round));
+        let plain = requests.by_ref().filter(|request| {
+            !has_unportable_number(request) && !diverges_consumer_groups(request)
+        });
+        let mut batch: Vec<Vec<Vec<u8>>> = plain.take(PIPELINE).collect();
+        batch.extend(expiring_requests(round));
         count += client.pipeline(&batch).expect("answers").len();
         if stop.load(Ordering::Acquire) {
             break;
@@ -66,7 +66,7 @@ fn work(address: SocketAddr, mut requests: Requests, stop: &AtomicBool) -> usize
 
 /// Returns whether the request can make consumer groups differ between a reference server and its replicas. Only
 /// Almandine replicates re-reads of pending entries, and Redis 8 corrects impossible counters.
-fn differs_in_groups(request: &[Vec<u8>]) -> bool {
+fn diverges_consumer_groups(request: &[Vec<u8>]) -> bool {
     let is = |word: &Vec<u8>, name: &[u8]| word.eq_ignore_ascii_case(name);
     let reads_again = is(&request[0], b"xreadgroup") && request.last().is_some_and(|id| id != b">");
     let counts = |word| is(word, b"entriesread") || is(word, b"entriesadded");
@@ -75,7 +75,7 @@ fn differs_in_groups(request: &[Vec<u8>]) -> bool {
 
 /// Returns whether the request may contain a number that only old servers accept: a hexadecimal score, a leading space,
 /// or LREM's minimum count. A newer replica would reject it and diverge.
-fn reads_odd_numbers(request: &[Vec<u8>]) -> bool {
+fn has_unportable_number(request: &[Vec<u8>]) -> bool {
     let is = |name: &[u8]| request[0].eq_ignore_ascii_case(name);
     let is_odd = |word: &Vec<u8>| {
         let number = word.strip_prefix(b"(").unwrap_or(word);
@@ -89,7 +89,7 @@ fn reads_odd_numbers(request: &[Vec<u8>]) -> bool {
 }
 
 /// Returns requests that create short-lived keys and occasionally switch databases.
-fn passing(round: usize) -> Vec<Vec<Vec<u8>>> {
+fn expiring_requests(round: usize) -> Vec<Vec<Vec<u8>>> {
     let number = round % 100;
     let lines = [
         format!("SET passing:{number} v PX {}", 1 + round % 70),

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use almandine_probe::free_port;
 use hdrhistogram::Histogram;
 
-use crate::process::{Running, Server, Start};
+use crate::process::{Server, ServerBuilder, ServerProcess};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -19,7 +19,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 const ROUNDS: usize = 20;
 /// The phase in which a write starts. `IDLE` is not measured.
 const IDLE: usize = 0;
-const ALONE: usize = 1;
+const BASELINE: usize = 1;
 const SCRAPED: usize = 2;
 
 /// Benchmark settings.
@@ -39,7 +39,7 @@ pub struct Report {
     /// Time with scrapes, and without.
     time: [Duration; 2],
     /// Write latencies in nanoseconds.
-    alone: Histogram<u64>,
+    baseline: Histogram<u64>,
     scraped: Histogram<u64>,
 }
 
@@ -49,25 +49,25 @@ pub struct Report {
 /// Fails if the node does not start or reply.
 pub fn measure(plan: &Plan) -> Result<Report, Failure> {
     let port = free_port()?;
-    let start = Start::new(Server::Almandine).keeps_together();
+    let start = ServerBuilder::new(Server::Almandine).default_placement();
     let node = start.args(["--http-port", &port.to_string()]).run()?;
     let mut http = Http::connect(port)?;
-    let (part, is_over) = (AtomicUsize::new(IDLE), AtomicBool::new(false));
+    let (phase, stop) = (AtomicUsize::new(IDLE), AtomicBool::new(false));
     thread::scope(|scope| {
-        let write = || write(&node, &part, &is_over);
+        let write = || write(&node, &phase, &stop);
         let writers: Vec<_> = (0..plan.writers).map(|_| scope.spawn(write)).collect();
-        let scraped = scrape(plan, &mut http, &part);
-        is_over.store(true, Ordering::Relaxed);
+        let scraped = scrape(plan, &mut http, &phase);
+        stop.store(true, Ordering::Relaxed);
         let (scrapes, time) = scraped?;
         let mut report = Report {
             scrapes,
             time,
-            alone: Histogram::new(3)?,
+            baseline: Histogram::new(3)?,
             scraped: Histogram::new(3)?,
         };
         for writer in writers {
-            let [_, alone, scraped] = writer.join().map_err(|_| "a writer has panicked")??;
-            report.alone.add(alone)?;
+            let [_, baseline, scraped] = writer.join().map_err(|_| "a writer has panicked")??;
+            report.baseline.add(baseline)?;
             report.scraped.add(scraped)?;
         }
         Ok(report)
@@ -78,47 +78,47 @@ pub fn measure(plan: &Plan) -> Result<Report, Failure> {
 fn scrape(
     plan: &Plan,
     http: &mut Http,
-    part: &AtomicUsize,
+    phase: &AtomicUsize,
 ) -> Result<(Histogram<u64>, [Duration; 2]), Failure> {
     let mut times = Histogram::new(3)?;
     let (mut with, mut without) = (Duration::ZERO, Duration::ZERO);
     let pause = Duration::from_secs(1) / u32::try_from(plan.rate.max(1))?;
     for round in 0..ROUNDS {
         let count = plan.scrapes * (round + 1) / ROUNDS - plan.scrapes * round / ROUNDS;
-        part.store(SCRAPED, Ordering::Relaxed);
-        let begun = Instant::now();
+        phase.store(SCRAPED, Ordering::Relaxed);
+        let started = Instant::now();
         for number in 1..=count {
-            let asked = Instant::now();
+            let requested = Instant::now();
             http.metrics()?;
-            times.record(asked.elapsed().as_nanos() as u64)?;
+            times.record(requested.elapsed().as_nanos() as u64)?;
             let due = pause * u32::try_from(number)?;
-            thread::sleep(due.saturating_sub(begun.elapsed()));
+            thread::sleep(due.saturating_sub(started.elapsed()));
         }
-        let lasted = begun.elapsed();
-        part.store(ALONE, Ordering::Relaxed);
-        thread::sleep(lasted);
-        part.store(IDLE, Ordering::Relaxed);
-        with += lasted;
-        without += lasted;
+        let elapsed = started.elapsed();
+        phase.store(BASELINE, Ordering::Relaxed);
+        thread::sleep(elapsed);
+        phase.store(IDLE, Ordering::Relaxed);
+        with += elapsed;
+        without += elapsed;
     }
     Ok((times, [with, without]))
 }
 
 /// Writes until `stop` is set. Returns the latencies by phase.
 fn write(
-    node: &Running,
-    part: &AtomicUsize,
-    is_over: &AtomicBool,
+    node: &ServerProcess,
+    phase: &AtomicUsize,
+    stop: &AtomicBool,
 ) -> Result<[Histogram<u64>; 3], Failure> {
     let mut times = [Histogram::new(3)?, Histogram::new(3)?, Histogram::new(3)?];
     let mut client = node.client();
     for number in 0_u64.. {
-        if is_over.load(Ordering::Relaxed) {
+        if stop.load(Ordering::Relaxed) {
             break;
         }
-        let (part, begun) = (part.load(Ordering::Relaxed), Instant::now());
+        let (phase, started) = (phase.load(Ordering::Relaxed), Instant::now());
         client.call(&["SET", &format!("key:{}", number % 10_000), "value"])?;
-        times[part].record(begun.elapsed().as_nanos() as u64)?;
+        times[phase].record(started.elapsed().as_nanos() as u64)?;
     }
     Ok(times)
 }
@@ -146,18 +146,18 @@ impl Http {
         let (mut line, mut length) = (String::new(), None);
         self.stream.read_line(&mut line)?;
         if !line.starts_with("HTTP/1.1 200 ") {
-            return Err(format!("/metrics is answered {line:?}").into());
+            return Err(format!("unexpected /metrics status: {line:?}").into());
         }
         while line != "\r\n" {
             line.clear();
             if self.stream.read_line(&mut line)? == 0 {
-                return Err("the answer ends in its head".into());
+                return Err("truncated response headers".into());
             }
-            if let Some(said) = line.strip_prefix("Content-Length: ") {
-                length = Some(said.trim_end().parse()?);
+            if let Some(value) = line.strip_prefix("Content-Length: ") {
+                length = Some(value.trim_end().parse()?);
             }
         }
-        let mut text = vec![0; length.ok_or("the answer has no length")?];
+        let mut text = vec![0; length.ok_or("response has no Content-Length")?];
         self.stream.read_exact(&mut text)?;
         Ok(text)
     }
@@ -165,16 +165,17 @@ impl Http {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let micros = |times: &Histogram<u64>, part| times.value_at_quantile(part) as f64 / 1e3;
+        let micros =
+            |times: &Histogram<u64>, quantile| times.value_at_quantile(quantile) as f64 / 1e3;
         writeln!(f, "| | writes/s | p50 us | p99 us |\n|---|---|---|---|")?;
         let [with, without] = self.time;
         for (name, times, time) in [
-            ("without scrapes", &self.alone, without),
+            ("without scrapes", &self.baseline, without),
             ("with scrapes", &self.scraped, with),
         ] {
             let rate = times.len() as f64 / time.as_secs_f64();
-            let (middle, worst) = (micros(times, 0.5), micros(times, 0.99));
-            writeln!(f, "| {name} | {rate:.0} | {middle:.1} | {worst:.1} |")?;
+            let (p50, p99) = (micros(times, 0.5), micros(times, 0.99));
+            writeln!(f, "| {name} | {rate:.0} | {p50:.1} | {p99:.1} |")?;
         }
         write!(
             f,

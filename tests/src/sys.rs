@@ -4,7 +4,7 @@
 
 #![expect(
     unsafe_code,
-    reason = "system calls through libc; each block says why its arguments are right"
+    reason = "system calls through libc; each block has a SAFETY comment"
 )]
 
 use std::io;
@@ -48,21 +48,25 @@ const FORBIDDEN: &[libc::c_long] = &[
 
 /// Installs a seccomp filter that kills `command` on a forbidden call, as systemd does.
 pub fn confine_as_service(command: &mut Command) {
-    let line = |code: u32, jump_if_equal, value| libc::sock_filter {
+    let instruction = |code: u32, jump_if_equal, value| libc::sock_filter {
         code: code as u16,
         jt: jump_if_equal,
         jf: 0,
         k: value,
     };
-    let ends = libc::BPF_RET | libc::BPF_K;
+    let ret = libc::BPF_RET | libc::BPF_K;
     // The system call number is the first field of `seccomp_data`.
-    let mut program = vec![line(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
+    let mut program = vec![instruction(
+        libc::BPF_LD | libc::BPF_W | libc::BPF_ABS,
+        0,
+        0,
+    )];
     for (number, after) in FORBIDDEN.iter().zip((1..=FORBIDDEN.len()).rev()) {
         let compare = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
-        program.push(line(compare, after as u8, *number as u32));
+        program.push(instruction(compare, after as u8, *number as u32));
     }
-    program.push(line(ends, 0, libc::SECCOMP_RET_ALLOW));
-    program.push(line(ends, 0, libc::SECCOMP_RET_KILL_PROCESS));
+    program.push(instruction(ret, 0, libc::SECCOMP_RET_ALLOW));
+    program.push(instruction(ret, 0, libc::SECCOMP_RET_KILL_PROCESS));
     // SAFETY: the closure runs between fork and exec, makes only async-signal-safe calls and owns the BPF program.
     unsafe {
         command.pre_exec(move || {
@@ -98,9 +102,9 @@ pub fn change_file_limit(pid: u32, bytes: u64) -> io::Result<()> {
         rlim_cur: bytes,
         rlim_max: libc::RLIM_INFINITY,
     };
-    let nowhere = std::ptr::null_mut();
+    let old_limit = std::ptr::null_mut();
     // SAFETY: `limit` is readable for the call, and the old limit is not asked for.
-    check(unsafe { libc::prlimit(pid, libc::RLIMIT_FSIZE, &raw const limit, nowhere) }).map(drop)
+    check(unsafe { libc::prlimit(pid, libc::RLIMIT_FSIZE, &raw const limit, old_limit) }).map(drop)
 }
 
 /// Sets the soft open-file limit of process `pid`. Open descriptors are unaffected.
@@ -110,13 +114,13 @@ pub fn change_open_files(pid: u32, files: u64) -> io::Result<()> {
         rlim_cur: 0,
         rlim_max: 0,
     };
-    let nothing = std::ptr::null();
+    let new_limit = std::ptr::null();
     // SAFETY: `limit` is writable for the call, and no new limit is given.
-    check(unsafe { libc::prlimit(pid, libc::RLIMIT_NOFILE, nothing, &raw mut limit) })?;
+    check(unsafe { libc::prlimit(pid, libc::RLIMIT_NOFILE, new_limit, &raw mut limit) })?;
     limit.rlim_cur = files.min(limit.rlim_max);
-    let nowhere = std::ptr::null_mut();
+    let old_limit = std::ptr::null_mut();
     // SAFETY: `limit` is readable for the call, and the old limit is not asked for.
-    check(unsafe { libc::prlimit(pid, libc::RLIMIT_NOFILE, &raw const limit, nowhere) }).map(drop)
+    check(unsafe { libc::prlimit(pid, libc::RLIMIT_NOFILE, &raw const limit, old_limit) }).map(drop)
 }
 
 /// Mounts a tmpfs of `bytes` on `dir`. Requires root.
@@ -131,7 +135,7 @@ pub fn mount_memory(dir: &std::path::Path, bytes: u64) -> io::Result<()> {
 pub fn mount_memory_if_permitted(dir: &std::path::Path, bytes: u64) -> bool {
     let mounted =
         mount_memory(dir, bytes).inspect_err(|error| eprintln!("cannot mount a tmpfs: {error}"));
-    crate::process::said_if_missing(mounted.ok(), "the right to mount a tmpfs (root)").is_some()
+    crate::process::report_if_missing(mounted.ok(), "permission to mount a tmpfs (root)").is_some()
 }
 
 /// Resizes a tmpfs from [`mount_memory`]. Fails if `bytes` is less than the space in use.

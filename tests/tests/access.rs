@@ -9,17 +9,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use almandine_tests::process::{Directory, Running, Server, Start, TestNode, wait_until};
+use almandine_tests::process::{
+    Directory, Server, ServerBuilder, ServerProcess, TestNode, wait_until,
+};
 use almandine_tests::resp::{Client, Value, info_field};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const RULES: &[&str] = &[
     "user app on >secret ~app:* %R~conf:* &app:* +@all -@dangerous +info",
     "user odd'name on nopass ~a\"b (~c +get) (%W~* +set)",
     "user zoe off resetchannels +select|0 +config|get",
 ];
 
-fn say(client: &mut Client, line: &str) -> Value {
+fn call(client: &mut Client, line: &str) -> Value {
     client
         .line(line)
         .unwrap_or_else(|error| panic!("{line}: {error}"))
@@ -27,17 +29,17 @@ fn say(client: &mut Client, line: &str) -> Value {
 
 #[track_caller]
 fn ok(client: &mut Client, line: &str) {
-    assert_eq!(say(client, line), Value::Simple(b"OK".to_vec()), "{line}");
+    assert_eq!(call(client, line), Value::Simple(b"OK".to_vec()), "{line}");
 }
 
 #[track_caller]
-fn refused(client: &mut Client, line: &str, reason: &str) {
-    let reply = say(client, line);
+fn assert_error(client: &mut Client, line: &str, reason: &str) {
+    let reply = call(client, line);
     let is_refused = matches!(&reply, Value::Error(text) if text.starts_with(reason.as_bytes()));
     assert!(is_refused, "{line}: {reply:?}");
 }
 
-fn make_users(client: &mut Client) {
+fn create_users(client: &mut Client) {
     for rules in RULES {
         let words: Vec<&str> = rules.split(' ').skip(1).collect();
         let request: Vec<&str> = ["ACL", "SETUSER"].into_iter().chain(words).collect();
@@ -47,8 +49,8 @@ fn make_users(client: &mut Client) {
 }
 
 /// Returns ACL LIST in Redis's format, without Valkey's `alldbs` flag.
-fn users(server: &Running) -> Vec<String> {
-    let lines = say(&mut server.client(), "ACL LIST").elements();
+fn users(server: &ServerProcess) -> Vec<String> {
+    let lines = call(&mut server.client(), "ACL LIST").elements();
     let lines = lines.expect("a list").into_iter();
     lines
         .map(|line| line.text().expect("a line").replace(" alldbs", ""))
@@ -57,20 +59,20 @@ fn users(server: &Running) -> Vec<String> {
         .collect()
 }
 
-fn start(server: Server, dir: &Directory, args: &[&str]) -> Running {
-    let start = Start::new(server).dir(dir).args(args);
+fn start(server: Server, dir: &Directory, args: &[&str]) -> ServerProcess {
+    let start = ServerBuilder::new(server).dir(dir).args(args);
     start.run().unwrap_or_else(|error| panic!("{error}"))
 }
 
 #[test]
-fn acl_files_are_read_by_redis_and_back() {
+fn acl_file_round_trips_through_redis() {
     for peer in Server::newer_peers() {
         let dir = Directory::new();
         fs::write(dir.path("users.acl"), "").expect("a file");
         let args = ["--aclfile", "users.acl"];
         let saved = {
             let ours = start(Server::Almandine, &dir, &args);
-            make_users(&mut ours.client());
+            create_users(&mut ours.client());
             ok(&mut ours.client(), "ACL SAVE");
             users(&ours)
         };
@@ -92,32 +94,32 @@ fn acl_files_are_read_by_redis_and_back() {
 }
 
 #[test]
-fn a_wrong_file_changes_nobody() {
+fn invalid_acl_file_changes_no_user() {
     let dir = Directory::new();
     let file = dir.path("users.acl");
     fs::write(&file, "\u{feff}user bob on nopass\t~* +get\r\n").expect("a file");
     let node = TestNode::start_in(&dir, &["--aclfile", "users.acl"]);
     let (mut client, mut bob) = (node.client(), node.client());
     ok(&mut bob, "AUTH bob x");
-    assert_eq!(say(&mut bob, "GET a"), Value::NilBulk);
+    assert_eq!(call(&mut bob, "GET a"), Value::NilBulk);
     fs::write(&file, "user eve on\nuser bob on +nothing\n").expect("a file");
-    refused(
+    assert_error(
         &mut client,
         "ACL LOAD",
         "ERR users.acl:2: Error in applying operation '+nothing'",
     );
     assert_eq!(users(&node).len(), 2);
-    assert_eq!(say(&mut bob, "GET a"), Value::NilBulk);
+    assert_eq!(call(&mut bob, "GET a"), Value::NilBulk);
     // Clients of remaining users stay connected under the new rules; clients of removed users are disconnected.
     fs::write(&file, "user bob on nopass ~* +set").expect("a file");
     ok(&mut client, "ACL LOAD");
-    refused(&mut bob, "GET a", "NOPERM ");
+    assert_error(&mut bob, "GET a", "NOPERM ");
     ok(&mut bob, "SET a x");
     fs::write(&file, "").expect("a file");
     ok(&mut client, "ACL LOAD");
     assert!(bob.line("SET a y").is_err());
     fs::remove_file(&file).expect("the file");
-    refused(
+    assert_error(
         &mut client,
         "ACL LOAD",
         "ERR Error loading ACLs, opening file 'users.acl': No such file or directory",
@@ -129,19 +131,24 @@ fn config_rewrite_keeps_users_over_a_restart_and_redis_reads_them() {
     let dir = Directory::new();
     let file = dir.path("node.conf");
     fs::write(&file, "# mine\nuser bob on >x ~* +get # not a comment\n").expect("a file");
-    let begin = |server| {
-        let start = Start::new(server).dir(&dir).config_file(file.clone());
+    let start_server = |server| {
+        let start = ServerBuilder::new(server)
+            .dir(&dir)
+            .config_file(file.clone());
         start.run()
     };
-    assert!(begin(Server::Almandine).is_err(), "'#' is no rule");
+    assert!(
+        start_server(Server::Almandine).is_err(),
+        "'#' is not a valid rule"
+    );
     fs::write(&file, "# mine\nuser bob on >x ~* +get\nuser gone on\n").expect("a file");
     let before = {
-        let node = begin(Server::Almandine).unwrap_or_else(|error| panic!("{error}"));
+        let node = start_server(Server::Almandine).unwrap_or_else(|error| panic!("{error}"));
         let mut client = node.client();
-        make_users(&mut client);
+        create_users(&mut client);
         ok(&mut client, "ACL SETROLE reader ~r* +get");
         ok(&mut client, "ACL SETUSER zoe role=reader");
-        assert_eq!(say(&mut client, "ACL DELUSER gone"), Value::Integer(1));
+        assert_eq!(call(&mut client, "ACL DELUSER gone"), Value::Integer(1));
         ok(&mut client, "CONFIG REWRITE");
         users(&node)
     };
@@ -155,18 +162,18 @@ fn config_rewrite_keeps_users_over_a_restart_and_redis_reads_them() {
         !text.contains("gone") && !text.contains("user default"),
         "{text}"
     );
-    let mut node = begin(Server::Almandine).unwrap_or_else(|error| panic!("{error}"));
+    let mut node = start_server(Server::Almandine).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(users(&node), before);
     // A password that differs from `requirepass` is stored in the `user` directive.
     let mut client = node.client();
     ok(&mut client, "CONFIG SET requirepass one");
     ok(&mut client, "ACL SETUSER default resetpass >two");
     ok(&mut client, "ACL SETUSER zoe resetroles");
-    assert_eq!(say(&mut client, "ACL DELROLE reader"), Value::Integer(1));
+    assert_eq!(call(&mut client, "ACL DELROLE reader"), Value::Integer(1));
     ok(&mut client, "CONFIG REWRITE");
     node.kill();
-    let node = begin(Server::Almandine).unwrap_or_else(|error| panic!("{error}"));
-    refused(&mut node.client(), "AUTH one", "WRONGPASS ");
+    let node = start_server(Server::Almandine).unwrap_or_else(|error| panic!("{error}"));
+    assert_error(&mut node.client(), "AUTH one", "WRONGPASS ");
     ok(&mut node.client(), "AUTH two");
     drop(node);
     if let Some(redis) = Server::newest_redis_if_installed() {
@@ -176,15 +183,15 @@ fn config_rewrite_keeps_users_over_a_restart_and_redis_reads_them() {
         let known =
             lines.filter(|line| line.starts_with("user ") || line.starts_with("requirepass "));
         fs::write(&file, known.collect::<Vec<_>>().join("\n")).expect("a file");
-        let theirs = begin(redis).unwrap_or_else(|error| panic!("{error}"));
-        refused(&mut theirs.client(), "AUTH one", "WRONGPASS ");
+        let theirs = start_server(redis).unwrap_or_else(|error| panic!("{error}"));
+        assert_error(&mut theirs.client(), "AUTH one", "WRONGPASS ");
         ok(&mut theirs.client(), "AUTH two");
     }
 }
 
 /// Uses several shards, so that both connections and keys are distributed across threads.
 #[test]
-fn a_change_holds_on_all_threads_when_it_is_answered() {
+fn acl_change_applies_on_all_threads_before_reply() {
     let node = TestNode::start_with(&[
         "--cluster-enabled",
         "yes",
@@ -195,8 +202,8 @@ fn a_change_holds_on_all_threads_when_it_is_answered() {
     ]);
     let mut admin = node.client();
     ok(&mut admin, "CLUSTER ADDSLOTSRANGE 0 16383");
-    assert!(wait_until(PATIENCE, || {
-        matches!(say(&mut node.client(), "SET a x"), Value::Simple(_))
+    assert!(wait_until(TIMEOUT, || {
+        matches!(call(&mut node.client(), "SET a x"), Value::Simple(_))
     }));
     ok(&mut admin, "ACL SETUSER bob on nopass ~* +@all -cluster");
     let mut clients: Vec<Client> = (0..12).map(|_| node.client()).collect();
@@ -211,23 +218,25 @@ fn a_change_holds_on_all_threads_when_it_is_answered() {
         }
         ok(&mut admin, "ACL SETUSER bob -set");
         for (client, key) in clients.iter_mut().zip(&keys) {
-            refused(client, &format!("SET {key} {round}"), "NOPERM ");
+            assert_error(client, &format!("SET {key} {round}"), "NOPERM ");
         }
     }
-    let stats = say(&mut admin, "INFO stats").text().expect("a text");
+    let stats = call(&mut admin, "INFO stats")
+        .text()
+        .expect("a string reply");
     let denied = info_field(&stats, "acl_access_denied_cmd");
     assert_eq!(denied, Some("360"));
-    assert_eq!(say(&mut admin, "ACL DELUSER bob"), Value::Integer(1));
+    assert_eq!(call(&mut admin, "ACL DELUSER bob"), Value::Integer(1));
     for client in &mut clients {
         assert!(client.line("GET a").is_err());
     }
 }
 
 #[test]
-fn replicas_log_in_with_a_user_of_their_own() {
+fn replicas_authenticate_with_masteruser() {
     let user = "ACL SETUSER replica on >secret +psync +replconf +ping";
     let mut primary = TestNode::start();
-    primary.announce_lost_links();
+    primary.allow_lost_links();
     ok(&mut primary.client(), user);
     ok(&mut primary.client(), "SET a x");
     ok(&mut primary.client(), "ACL SETUSER default >other");
@@ -242,54 +251,54 @@ fn replicas_log_in_with_a_user_of_their_own() {
     ];
     let ours = [Server::Almandine].into_iter();
     for server in ours.chain(Server::newer_peers()) {
-        let start = Start::new(server).args(match args {
+        let start = ServerBuilder::new(server).args(match args {
             // Redis and Valkey need the port as a separate argument.
-            [of, _, rest @ ..] => {
-                let place = [address.ip().to_string(), address.port().to_string()];
-                let mut words = vec![of.to_owned(), place[0].clone(), place[1].clone()];
+            [flag, _, rest @ ..] => {
+                let host_port = [address.ip().to_string(), address.port().to_string()];
+                let mut words = vec![flag.to_owned(), host_port[0].clone(), host_port[1].clone()];
                 words.extend(rest.map(str::to_owned));
                 words
             }
         });
         let replica = start.run().unwrap_or_else(|error| panic!("{error}"));
-        let has_it = || say(&mut replica.client(), "GET a") == Value::bulk("x");
-        assert!(wait_until(PATIENCE, has_it), "{}", replica.log());
+        let is_replicated = || call(&mut replica.client(), "GET a") == Value::bulk("x");
+        assert!(wait_until(TIMEOUT, is_replicated), "{}", replica.log());
     }
 }
 
 #[test]
-fn a_new_acl_file_cuts_off_who_has_asked_for_it_but_no_primary() {
+fn acl_load_disconnects_removed_caller_but_not_primary() {
     let (mut primary, dir) = (TestNode::start(), Directory::new());
-    primary.announce_lost_links();
+    primary.allow_lost_links();
     let file = dir.path("users.acl");
     fs::write(&file, "user bob on nopass ~* +@all").expect("a file");
     let address = primary.address();
     let upstream = format!("{} {}", address.ip(), address.port());
     let args = ["--aclfile", "users.acl", "--replicaof", &upstream];
     let mut replica = TestNode::start_in(&dir, &args);
-    replica.announce_lost_links();
-    let has = |value: &str| {
+    replica.allow_lost_links();
+    let assert_replicates = |value: &str| {
         ok(&mut primary.client(), &format!("SET a {value}"));
-        let has_it = || say(&mut replica.client(), "GET a") == Value::bulk(value);
-        assert!(wait_until(PATIENCE, has_it), "{}", replica.log());
+        let is_replicated = || call(&mut replica.client(), "GET a") == Value::bulk(value);
+        assert!(wait_until(TIMEOUT, is_replicated), "{}", replica.log());
     };
-    has("1");
+    assert_replicates("1");
     let mut bob = replica.client();
     ok(&mut bob, "AUTH bob x");
     fs::write(&file, "user eve on nopass ~* +get").expect("a file");
     ok(&mut bob, "ACL LOAD");
     assert!(bob.line("PING").is_err(), "there is no such user");
-    has("2");
-    let stats = say(&mut primary.client(), "INFO stats").text();
-    let stats = stats.expect("a text");
-    let asked = ["sync_full", "sync_partial_ok"].map(|field| info_field(&stats, field));
-    assert_eq!(asked, [Some("1"), Some("0")], "the link has not broken");
+    assert_replicates("2");
+    let stats = call(&mut primary.client(), "INFO stats").text();
+    let stats = stats.expect("a string reply");
+    let syncs = ["sync_full", "sync_partial_ok"].map(|field| info_field(&stats, field));
+    assert_eq!(syncs, [Some("1"), Some("0")], "the link has not broken");
 }
 
 #[test]
-fn a_replica_whose_user_is_removed_hears_no_more() {
+fn deleting_replica_user_stops_replication() {
     let mut primary = TestNode::start();
-    primary.announce_lost_links();
+    primary.allow_lost_links();
     let user = "ACL SETUSER replica on >secret +psync +replconf +ping";
     ok(&mut primary.client(), user);
     let address = primary.address();
@@ -297,36 +306,36 @@ fn a_replica_whose_user_is_removed_hears_no_more() {
     let login = ["--masteruser", "replica", "--masterauth", "secret"];
     let args = [&["--replicaof", &upstream][..], &login].concat();
     let mut replica = TestNode::start_with(&args);
-    replica.announce_lost_links();
-    replica.announce("check masterauth");
+    replica.allow_lost_links();
+    replica.allow_warning("check masterauth");
     let count = |expected: &str| {
-        wait_until(PATIENCE, || {
-            let info = say(&mut primary.client(), "INFO replication").text();
+        wait_until(TIMEOUT, || {
+            let info = call(&mut primary.client(), "INFO replication").text();
             info.is_some_and(|info| info_field(&info, "connected_slaves") == Some(expected))
         })
     };
     assert!(count("1"), "{}", replica.log());
     assert_eq!(
-        say(&mut primary.client(), "ACL DELUSER replica"),
+        call(&mut primary.client(), "ACL DELUSER replica"),
         Value::Integer(1)
     );
     assert!(count("0"), "{}", primary.log());
     ok(&mut primary.client(), "SET a x");
     let is_refused = || replica.log().contains("WRONGPASS");
-    assert!(wait_until(PATIENCE, is_refused), "{}", replica.log());
-    assert_eq!(say(&mut replica.client(), "GET a"), Value::NilBulk);
+    assert!(wait_until(TIMEOUT, is_refused), "{}", replica.log());
+    assert_eq!(call(&mut replica.client(), "GET a"), Value::NilBulk);
 }
 
 #[test]
-fn an_acl_file_keeps_its_rights_and_one_that_is_read_only_its_text() {
+fn acl_save_respects_file_permissions() {
     let dir = Directory::new();
     let file = dir.path("users.acl");
     fs::write(&file, "user bob on\n").expect("a file");
     let mut node = TestNode::start_in(&dir, &["--aclfile", "users.acl"]);
-    node.announce("ACL SAVE failed");
-    let rights = |bits| fs::set_permissions(&file, Permissions::from_mode(bits)).expect("rights");
-    rights(0o440);
-    refused(
+    node.allow_warning("ACL SAVE failed");
+    let chmod = |bits| fs::set_permissions(&file, Permissions::from_mode(bits)).expect("rights");
+    chmod(0o440);
+    assert_error(
         &mut node.client(),
         "ACL SAVE",
         "ERR There was an error trying to save the ACLs",
@@ -335,45 +344,45 @@ fn an_acl_file_keeps_its_rights_and_one_that_is_read_only_its_text() {
         fs::read_to_string(&file).expect("the file"),
         "user bob on\n"
     );
-    rights(0o640);
+    chmod(0o640);
     ok(&mut node.client(), "ACL SAVE");
     let saved = fs::metadata(&file).expect("the file").permissions().mode();
     assert_eq!(saved & 0o777, 0o640);
 }
 
 #[test]
-fn nobody_reaches_a_unix_socket_before_it_has_its_rights() {
-    let (dir, is_over) = (Directory::new(), AtomicBool::new(false));
-    let rights_when_reached = || {
+fn unix_socket_has_permissions_before_it_accepts() {
+    let (dir, stop) = (Directory::new(), AtomicBool::new(false));
+    let observe_modes = || {
         let mut seen = BTreeSet::new();
-        while !is_over.load(Ordering::Relaxed) {
+        while !stop.load(Ordering::Relaxed) {
             for file in fs::read_dir(dir.path("")).expect("a directory").flatten() {
                 if UnixStream::connect(file.path()).is_ok() {
-                    let rights = file
+                    let mode = file
                         .metadata()
                         .map(|file| file.permissions().mode() & 0o777);
-                    seen.extend(rights);
+                    seen.extend(mode);
                 }
             }
         }
         seen
     };
     let seen = thread::scope(|scope| {
-        let watch = scope.spawn(rights_when_reached);
+        let watch = scope.spawn(observe_modes);
         let node = TestNode::start_in(&dir, &["--unixsocket", "node.sock"]);
-        let is_there = || UnixStream::connect(dir.path("node.sock")).is_ok();
-        assert!(wait_until(PATIENCE, is_there), "{}", node.log());
-        is_over.store(true, Ordering::Relaxed);
-        watch.join().expect("it watches")
+        let is_listening = || UnixStream::connect(dir.path("node.sock")).is_ok();
+        assert!(wait_until(TIMEOUT, is_listening), "{}", node.log());
+        stop.store(true, Ordering::Relaxed);
+        watch.join().expect("the watcher does not panic")
     });
-    assert!(seen.iter().all(|rights| *rights == 0o700), "{seen:?}");
+    assert!(seen.iter().all(|mode| *mode == 0o700), "{seen:?}");
 }
 
 #[test]
-fn passwords_and_broken_lines_stand_nowhere() {
+fn passwords_are_redacted_and_log_lines_escaped() {
     const SECRET: &str = "hunter2hunter2";
     let mut node = TestNode::start_with(&["--enable-debug-command", "yes", "--loglevel", "debug"]);
-    node.announce("DEBUG LOG");
+    node.allow_warning("DEBUG LOG");
     let (mut client, mut monitor) = (node.client(), node.client());
     ok(&mut monitor, "MONITOR");
     ok(
@@ -397,7 +406,7 @@ fn passwords_and_broken_lines_stand_nowhere() {
         "AUTH bob SECRET",
         "EXEC",
     ] {
-        let reply = say(&mut client, &line.replace("SECRET", SECRET));
+        let reply = call(&mut client, &line.replace("SECRET", SECRET));
         assert!(!format!("{reply:?}").contains(SECRET), "{line}: {reply:?}");
     }
     for line in [
@@ -407,12 +416,12 @@ fn passwords_and_broken_lines_stand_nowhere() {
         "ACL LIST",
         "INFO all",
     ] {
-        let reply = say(&mut client, line);
-        let told = format!("{reply:?}");
-        assert!(!matches!(reply, Value::Error(_)), "{line}: {told}");
-        assert!(!told.contains(SECRET), "{line}: {told}");
+        let reply = call(&mut client, line);
+        let output = format!("{reply:?}");
+        assert!(!matches!(reply, Value::Error(_)), "{line}: {output}");
+        assert!(!output.contains(SECRET), "{line}: {output}");
         let bytes = format!("{:?}", SECRET.as_bytes());
-        assert!(!told.contains(bytes.trim_matches(['[', ']'])), "{line}");
+        assert!(!output.contains(bytes.trim_matches(['[', ']'])), "{line}");
     }
     let open = client.call(&["CONFIG", "SET", "requirepass", ""]);
     assert_eq!(open.expect("a reply"), Value::Simple(b"OK".to_vec()));
@@ -420,38 +429,38 @@ fn passwords_and_broken_lines_stand_nowhere() {
     ok(&mut client, "SET last one");
     let mut seen = String::new();
     while !seen.contains("\"last\"") {
-        let line = monitor.receive().expect("what the client does");
+        let line = monitor.receive().expect("a MONITOR line");
         seen.push_str(&String::from_utf8_lossy(match &line {
             Value::Simple(line) => line,
             other => panic!("{other:?}"),
         }));
     }
     assert!(!seen.contains(SECRET), "{seen}");
-    let broken = "one\r\n2026-12-24 FALSE line\0\x1b[2J";
-    let told = client.call(&["DEBUG", "LOG", broken]);
-    assert_eq!(told.expect("a reply"), Value::Simple(b"OK".to_vec()));
+    let injected = "one\r\n2026-12-24 FALSE line\0\x1b[2J";
+    let output = client.call(&["DEBUG", "LOG", injected]);
+    assert_eq!(output.expect("a reply"), Value::Simple(b"OK".to_vec()));
     let log = node.log();
     assert!(!log.contains(SECRET), "{log}");
-    let told = log
+    let output = log
         .lines()
         .find(|line| line.contains("FALSE"))
         .expect("the line");
-    assert!(told.contains("DEBUG LOG: one\\r\\n"), "{told}");
+    assert!(output.contains("DEBUG LOG: one\\r\\n"), "{output}");
     assert!(
-        !told.bytes().any(|byte| byte.is_ascii_control()),
-        "{told:?}"
+        !output.bytes().any(|byte| byte.is_ascii_control()),
+        "{output:?}"
     );
 }
 
 #[test]
-fn the_log_groups_refusals_of_a_database_by_the_name_of_the_command() {
+fn acl_log_groups_database_denials_by_command() {
     let node = TestNode::start();
     let mut client = node.client();
     ok(&mut client, "ACL SETUSER app on nopass +@all ~* db=1");
     ok(&mut client, "AUTH app any");
-    refused(&mut client, "GET k", "NOPERM");
-    refused(&mut client, "gEt k", "NOPERM");
-    let mut entries = say(&mut node.client(), "ACL LOG")
+    assert_error(&mut client, "GET k", "NOPERM");
+    assert_error(&mut client, "gEt k", "NOPERM");
+    let mut entries = call(&mut node.client(), "ACL LOG")
         .elements()
         .expect("a list");
     assert_eq!(entries.len(), 1, "{entries:?}");

@@ -3,14 +3,14 @@
 use std::fs;
 use std::time::Duration;
 
-use almandine_tests::process::{Directory, Server, Start, TestNode, wait_until};
+use almandine_tests::process::{Directory, Server, ServerBuilder, TestNode, wait_until};
 use almandine_tests::resp::{Client, Value, info_field};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[track_caller]
 fn ok(client: &mut Client, line: &str) -> Value {
-    let reply = client.line(line).expect("a server that answers");
+    let reply = client.line(line).expect("a reply");
     assert!(!matches!(reply, Value::Error(_)), "{line}: {reply:?}");
     reply
 }
@@ -23,13 +23,13 @@ fn state(client: &mut Client) -> Option<String> {
 }
 
 #[track_caller]
-fn until(client: &mut Client, expected: &str) {
-    let is_so = wait_until(PATIENCE, || state(client).as_deref() == Some(expected));
-    assert!(is_so, "{:?} and not {expected}", state(client));
+fn wait_for_state(client: &mut Client, expected: &str) {
+    let reached = wait_until(TIMEOUT, || state(client).as_deref() == Some(expected));
+    assert!(reached, "state is {:?}, expected {expected}", state(client));
 }
 
 /// Copies the backup into the `appendonlydir` of a new data directory.
-fn restored(node: &TestNode) -> Directory {
+fn restore_backup(node: &TestNode) -> Directory {
     let (from, copy) = (node.dir().join("backupdir"), Directory::new());
     let into = copy.path("appendonlydir");
     fs::create_dir(&into).expect("a directory");
@@ -41,13 +41,13 @@ fn restored(node: &TestNode) -> Directory {
 }
 
 #[test]
-fn a_backup_holds_the_data_of_the_moment_when_it_was_sealed() {
+fn backup_contains_data_as_of_seal() {
     for appendonly in ["no", "yes"] {
         let node = TestNode::start_with(&["--appendonly", appendonly]);
         let mut client = node.client();
         ok(&mut client, "SET before 1");
         ok(&mut client, "BACKUP START");
-        until(&mut client, "incrementing");
+        wait_for_state(&mut client, "incrementing");
         ok(&mut client, "SELECT 3");
         ok(&mut client, "SET meanwhile 2");
         assert_eq!(
@@ -64,12 +64,12 @@ fn a_backup_holds_the_data_of_the_moment_when_it_was_sealed() {
         assert!(files.len() >= 3, "{files:?}");
         let args = ["--appendonly", "yes"];
         for peer in Server::peers() {
-            let copy = restored(&node);
-            let other = Start::new(peer).dir(&copy).args(args).run();
-            holds_both(&mut other.expect("it starts from the backup").client());
+            let copy = restore_backup(&node);
+            let other = ServerBuilder::new(peer).dir(&copy).args(args).run();
+            assert_has_sealed_data(&mut other.expect("it starts from the backup").client());
         }
-        let copy = restored(&node);
-        holds_both(&mut TestNode::start_in(&copy, &args).client());
+        let copy = restore_backup(&node);
+        assert_has_sealed_data(&mut TestNode::start_in(&copy, &args).client());
         ok(&mut client, "BACKUP CLEANUP");
         assert_eq!(state(&mut client).as_deref(), Some("idle"));
         let left = fs::read_dir(node.dir().join("backupdir")).expect("a directory");
@@ -79,8 +79,8 @@ fn a_backup_holds_the_data_of_the_moment_when_it_was_sealed() {
 }
 
 #[track_caller]
-fn holds_both(client: &mut Client) {
-    let is_loaded = wait_until(PATIENCE, || {
+fn assert_has_sealed_data(client: &mut Client) {
+    let is_loaded = wait_until(TIMEOUT, || {
         let info = ok(client, "INFO persistence").text().unwrap_or_default();
         info_field(&info, "loading") == Some("0")
     });
@@ -93,7 +93,7 @@ fn holds_both(client: &mut Client) {
 }
 
 #[test]
-fn nobody_starts_from_the_log_of_a_backup() {
+fn backup_aof_is_not_loaded_at_startup() {
     let dir = Directory::new();
     let mut node = TestNode::start_in(&dir, &["--appendonly", "no", "--save", ""]);
     let mut client = node.client();
@@ -101,11 +101,11 @@ fn nobody_starts_from_the_log_of_a_backup() {
     ok(&mut client, "SAVE");
     ok(&mut client, "SET later 2");
     ok(&mut client, "BACKUP START");
-    until(&mut client, "incrementing");
+    wait_for_state(&mut client, "incrementing");
     node.kill();
     drop(node);
     let mut node = TestNode::start_in(&dir, &["--appendonly", "yes"]);
-    node.announce("appendonly was switched on meanwhile");
+    node.allow_warning("appendonly was enabled during the backup");
     let mut client = node.client();
     assert_eq!(
         ok(&mut client, "DBSIZE"),
@@ -116,10 +116,10 @@ fn nobody_starts_from_the_log_of_a_backup() {
     ok(&mut client, "BACKUP CLEANUP");
     ok(&mut client, "CONFIG SET appendonly no");
     ok(&mut client, "BACKUP START");
-    until(&mut client, "incrementing");
+    wait_for_state(&mut client, "incrementing");
     ok(&mut client, "CONFIG SET appendonly yes");
-    until(&mut client, "failed");
-    let is_written = wait_until(PATIENCE, || {
+    wait_for_state(&mut client, "failed");
+    let is_written = wait_until(TIMEOUT, || {
         let info = ok(&mut client, "INFO persistence")
             .text()
             .unwrap_or_default();
@@ -129,54 +129,57 @@ fn nobody_starts_from_the_log_of_a_backup() {
     let files = fs::read_dir(node.dir().join("appendonlydir")).expect("a directory");
     let names = files.map(|file| file.expect("a file").file_name());
     let names: Vec<_> = names.collect();
-    let is_of_backup = |name: &std::ffi::OsString| name.to_string_lossy().starts_with("backup");
-    assert!(!names.iter().any(is_of_backup), "{names:?}");
+    let is_backup_file = |name: &std::ffi::OsString| name.to_string_lossy().starts_with("backup");
+    assert!(!names.iter().any(is_backup_file), "{names:?}");
 }
 
 #[test]
-fn a_backup_that_was_aborted_leaves_nothing_behind() {
+fn aborted_backup_leaves_no_files() {
     let node = TestNode::start_with(&["--appendonly", "no"]);
     let mut client = node.client();
     ok(&mut client, "DEBUG POPULATE 50000");
     for stage in ["snapshotting", "incrementing"] {
         ok(&mut client, "BACKUP START");
         if stage == "incrementing" {
-            until(&mut client, stage);
+            wait_for_state(&mut client, stage);
         }
         ok(&mut client, "BACKUP ABORT");
         assert_eq!(state(&mut client).as_deref(), Some("failed"));
     }
     ok(&mut client, "BACKUP START");
-    until(&mut client, "incrementing");
+    wait_for_state(&mut client, "incrementing");
     ok(&mut client, "CONFIG SET backup-sealed-ttl 1");
     ok(&mut client, "BACKUP SEAL");
-    until(&mut client, "idle");
+    wait_for_state(&mut client, "idle");
     let manifest = node.dir().join("appendonlydir/appendonly.aof.manifest");
-    assert!(!manifest.exists(), "nobody shall start from it");
+    assert!(
+        !manifest.exists(),
+        "a leftover manifest would be loaded at startup"
+    );
 }
 
 /// Sends all commands in one write, so that later ones execute while the actors are still processing earlier ones.
 #[track_caller]
 fn pipeline(client: &mut Client, lines: &[&str]) {
     let requests: Vec<Vec<_>> = lines.iter().map(|line| line.split(' ').collect()).collect();
-    let replies = client.pipeline(&requests).expect("a server that answers");
+    let replies = client.pipeline(&requests).expect("a reply");
     for (line, reply) in lines.iter().zip(replies) {
         assert!(!matches!(reply, Value::Error(_)), "{line}: {reply:?}");
     }
 }
 
 #[test]
-fn a_backup_goes_on_when_appendonly_is_switched_off_beside_it() {
+fn backup_survives_disabling_appendonly() {
     let (off, start) = ("CONFIG SET appendonly no", "BACKUP START");
     for lines in [[off, start], [start, off]].repeat(3) {
         let node = TestNode::start_with(&["--appendonly", "yes"]);
         let mut client = node.client();
         ok(&mut client, "SET before 1");
         pipeline(&mut client, &lines);
-        until(&mut client, "incrementing");
+        wait_for_state(&mut client, "incrementing");
         pipeline(&mut client, &["SELECT 3", "SET meanwhile 2", "BACKUP SEAL"]);
-        let copy = restored(&node);
-        holds_both(&mut TestNode::start_in(&copy, &["--appendonly", "yes"]).client());
+        let copy = restore_backup(&node);
+        assert_has_sealed_data(&mut TestNode::start_in(&copy, &["--appendonly", "yes"]).client());
     }
 }
 
@@ -192,16 +195,16 @@ fn a_backup_can_be_aborted_at_any_moment() {
         ok(&mut client, "BACKUP ABORT");
     }
     let files = || fs::read_dir(node.dir().join("appendonlydir")).map_or(0, Iterator::count);
-    assert!(wait_until(PATIENCE, || files() == 0), "{} remain", files());
+    assert!(wait_until(TIMEOUT, || files() == 0), "{} remain", files());
 }
 
 #[test]
-fn a_rewrite_that_waits_for_a_backup_is_made_when_that_is_aborted() {
+fn scheduled_rewrite_runs_after_backup_abort() {
     let node = TestNode::start_with(&["--appendonly", "no"]);
     let mut client = node.client();
     ok(&mut client, "BACKUP START");
-    until(&mut client, "incrementing");
+    wait_for_state(&mut client, "incrementing");
     pipeline(&mut client, &["BGREWRITEAOF", "BACKUP ABORT"]);
     let base = node.dir().join("appendonlydir/appendonly.aof.1.base.rdb");
-    assert!(wait_until(PATIENCE, || base.exists()));
+    assert!(wait_until(TIMEOUT, || base.exists()));
 }

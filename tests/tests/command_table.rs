@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use almandine_engine::commands::table;
-use almandine_tests::facts::{self, Fact};
-use almandine_tests::process::{Server, Start, TestNode};
+use almandine_tests::facts::{self, CommandInfo};
+use almandine_tests::process::{Server, ServerBuilder, TestNode};
 use almandine_tests::resp::Protocol;
 
 /// Intentional differences, with their reasons.
@@ -17,10 +17,10 @@ const DEVIATIONS: &[(&str, &str)] = &[
     ("sismember", "takes XX, as Valkey 9.2"),
 ];
 
-const VALKEY_92: &str = "Valkey has it from 9.2 on, and the facts are those of 9.1";
+const VALKEY_92: &str = "added in Valkey 9.2, and the recording is from 9.1";
 
 /// Commands that are not in the recording, with their reasons.
-const OUR_OWN: &[(&str, &str)] = &[
+const EXTENSIONS: &[(&str, &str)] = &[
     ("acl|delrole", VALKEY_92),
     ("acl|digest", VALKEY_92),
     ("acl|getrole", VALKEY_92),
@@ -28,16 +28,13 @@ const OUR_OWN: &[(&str, &str)] = &[
     ("acl|setrole", VALKEY_92),
     (
         "cluster|quarantine",
-        "elsewhere what only a deposed primary has is gone",
+        "other servers discard the unreplicated writes of a demoted primary",
     ),
-    (
-        "cluster|voters",
-        "elsewhere nobody votes on the changes of a cluster",
-    ),
+    ("cluster|voters", "other servers have no Raft voters"),
 ];
 
 /// Subcommands that we do not have, and why.
-const LACKING: &[(&str, &str)] = &[
+const UNSUPPORTED: &[(&str, &str)] = &[
     ("cluster|flushslot", "slots move key by key"),
     ("cluster|migrateslots", "slots move key by key"),
     ("cluster|migration", "slots move key by key"),
@@ -46,37 +43,45 @@ const LACKING: &[(&str, &str)] = &[
     ("cluster|syncslots", "slots move key by key"),
 ];
 
-fn ours() -> Vec<Fact> {
+fn ours() -> Vec<CommandInfo> {
     let node = TestNode::start();
-    let mut facts = facts::ask(&mut node.client_with(Protocol::Resp3), "almandine");
+    let mut facts = facts::query(&mut node.client_with(Protocol::Resp3), "almandine");
     // Redis gives module commands no ACL category, so a user without @write can write with them. Almandine derives
     // their categories from their flags, as for any other command.
-    let of_modules = facts.iter_mut().filter(|fact| fact.group == "module");
-    of_modules.for_each(|fact| fact.acl.clear());
+    let module_commands = facts.iter_mut().filter(|entry| entry.group == "module");
+    module_commands.for_each(|entry| entry.acl.clear());
     facts
 }
 
 #[test]
 fn commands_are_described_as_by_redis_or_valkey() {
     let theirs = [facts::read(), facts::announced()].concat();
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     let mut deviating = BTreeSet::new();
     for ours in ours() {
-        let said: Vec<&Fact> = theirs
+        let reported: Vec<&CommandInfo> = theirs
             .iter()
-            .filter(|fact| fact.name == ours.name)
+            .filter(|entry| entry.name == ours.name)
             .collect();
-        if OUR_OWN.iter().any(|(name, _)| *name == ours.name) {
-            assert!(said.is_empty(), "{} is not ours alone", ours.name);
-        } else if said.is_empty() {
-            wrong.push(format!("{}: neither Redis nor Valkey has it", ours.name));
-        } else if !said.iter().any(|fact| ours.agrees(fact)) {
+        if EXTENSIONS.iter().any(|(name, _)| *name == ours.name) {
+            assert!(
+                reported.is_empty(),
+                "{} is listed as an extension, but Redis or Valkey has it",
+                ours.name
+            );
+        } else if reported.is_empty() {
+            failures.push(format!("{}: neither Redis nor Valkey has it", ours.name));
+        } else if !reported.iter().any(|entry| ours.agrees(entry)) {
             deviating.insert(ours.name.clone());
             if !DEVIATIONS.iter().any(|(name, _)| *name == ours.name) {
-                let differences = said
-                    .iter()
-                    .map(|fact| format!("{:?}: {}", fact.of, ours.differences(fact).join(", ")));
-                wrong.push(format!(
+                let differences = reported.iter().map(|entry| {
+                    format!(
+                        "{:?}: {}",
+                        entry.servers,
+                        ours.differences(entry).join(", ")
+                    )
+                });
+                failures.push(format!(
                     "{}: {}",
                     ours.name,
                     differences.collect::<Vec<_>>().join("; ")
@@ -86,28 +91,28 @@ fn commands_are_described_as_by_redis_or_valkey() {
     }
     for (name, reason) in DEVIATIONS {
         if !deviating.contains(*name) {
-            wrong.push(format!("{name} does not deviate any more ({reason})"));
+            failures.push(format!("{name} does not deviate any more ({reason})"));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[test]
 fn commands_have_the_subcommands_of_redis_or_valkey() {
-    let ours: BTreeSet<String> = ours().into_iter().map(|fact| fact.name).collect();
+    let ours: BTreeSet<String> = ours().into_iter().map(|entry| entry.name).collect();
     let theirs = facts::read();
     let missing: BTreeSet<&str> = theirs
         .iter()
-        .filter(|fact| ours.contains(fact.command()) && !ours.contains(&fact.name))
-        .map(|fact| fact.name.as_str())
+        .filter(|entry| ours.contains(entry.command()) && !ours.contains(&entry.name))
+        .map(|entry| entry.name.as_str())
         .collect();
-    let lacking: BTreeSet<&str> = LACKING.iter().map(|(name, _)| *name).collect();
-    assert_eq!(missing, lacking);
+    let unsupported: BTreeSet<&str> = UNSUPPORTED.iter().map(|(name, _)| *name).collect();
+    assert_eq!(missing, unsupported);
 }
 
 /// COMMAND INFO for a single command or subcommand matches its entry in COMMAND.
 #[test]
-fn info_tells_the_same_of_each_command_alone() {
+fn command_info_matches_command() {
     let node = TestNode::start();
     let mut client = node.client_with(Protocol::Resp3);
     let all = client
@@ -139,18 +144,18 @@ fn info_tells_the_same_of_each_command_alone() {
 /// Commands whose entries in Valkey 9.1.0 differ from the recorded ones.
 const DIFFERENT_IN_VALKEY_9_1_0: [&str; 3] = ["georadius", "georadiusbymember", "hgetex"];
 
-fn facts_of(server: Server) -> (String, Vec<Fact>) {
-    let server = Start::new(server)
+fn query_commands(server: Server) -> (String, Vec<CommandInfo>) {
+    let server = ServerBuilder::new(server)
         .run()
         .unwrap_or_else(|error| panic!("{error}"));
     let name = server.identity().to_string();
-    let facts = facts::ask(&mut server.client_with(Protocol::Resp3), &name);
+    let facts = facts::query(&mut server.client_with(Protocol::Resp3), &name);
     (name, facts)
 }
 
 /// A server that the file was recorded from agrees with its lines. Any other version has no command that the file lacks.
 #[test]
-fn the_facts_are_those_of_the_peers() {
+fn recording_matches_peers() {
     if let (Some(redis), Some(valkey)) = (Server::redis810(), Server::valkey()) {
         return compare_with_recording([redis, valkey]);
     }
@@ -159,40 +164,44 @@ fn the_facts_are_those_of_the_peers() {
         Server::newest_redis_if_installed(),
         Server::valkey_if_installed(),
     ];
-    for (server, said) in servers.into_iter().flatten().map(facts_of) {
-        let recorded = known.iter().filter(|fact| fact.of.contains(&server));
-        let recorded: Vec<&Fact> = recorded.collect();
-        let is_exempt = |fact: &Fact| {
-            server == "valkey-9.1" && DIFFERENT_IN_VALKEY_9_1_0.contains(&fact.name.as_str())
+    for (server, reported) in servers.into_iter().flatten().map(query_commands) {
+        let recorded = known.iter().filter(|entry| entry.servers.contains(&server));
+        let recorded: Vec<&CommandInfo> = recorded.collect();
+        let is_exempt = |entry: &CommandInfo| {
+            server == "valkey-9.1" && DIFFERENT_IN_VALKEY_9_1_0.contains(&entry.name.as_str())
         };
-        let is_known = |fact: &Fact| match recorded.is_empty() || is_exempt(fact) {
-            true => known.iter().any(|line| line.name == fact.name),
+        let is_known = |entry: &CommandInfo| match recorded.is_empty() || is_exempt(entry) {
+            true => known.iter().any(|line| line.name == entry.name),
             false => recorded
                 .iter()
-                .any(|line| line.name == fact.name && line.agrees(fact)),
+                .any(|line| line.name == entry.name && line.agrees(entry)),
         };
-        let stale = said.iter().filter(|fact| !is_known(fact));
-        let stale: Vec<&String> = stale.map(|fact| &fact.name).collect();
+        let stale = reported.iter().filter(|entry| !is_known(entry));
+        let stale: Vec<&String> = stale.map(|entry| &entry.name).collect();
         assert!(
             stale.is_empty(),
             "data/commands.jsonl is stale for {server}: {stale:?}"
         );
-        assert!(recorded.len() <= said.len(), "{server} has lost commands");
+        assert!(
+            recorded.len() <= reported.len(),
+            "{server} has lost commands"
+        );
     }
 }
 
 /// Records the file again from the servers that it comes from, and compares it or, with `UPDATE_EXPECT`, replaces it.
 fn compare_with_recording(servers: [Server; 2]) {
-    let said = facts::unite(servers.map(|server| facts_of(server).1));
+    let reported = facts::merge(servers.map(|server| query_commands(server).1));
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        fs::write(facts::path(), facts::lines_of(&said)).expect("data/commands.jsonl is writable");
+        fs::write(facts::path(), facts::to_jsonl(&reported))
+            .expect("data/commands.jsonl is writable");
         return;
     }
-    let (known, said) = (by_name(&facts::read()), by_name(&said));
+    let (known, reported) = (by_name(&facts::read()), by_name(&reported));
     let stale: Vec<&String> = known
         .keys()
-        .chain(said.keys())
-        .filter(|name| known.get(*name) != said.get(*name))
+        .chain(reported.keys())
+        .filter(|name| known.get(*name) != reported.get(*name))
         .collect();
     assert!(
         stale.is_empty(),
@@ -200,13 +209,13 @@ fn compare_with_recording(servers: [Server; 2]) {
     );
 }
 
-fn by_name(facts: &[Fact]) -> BTreeMap<String, Vec<Fact>> {
-    let mut by_name: BTreeMap<String, Vec<Fact>> = BTreeMap::new();
-    for fact in facts {
+fn by_name(facts: &[CommandInfo]) -> BTreeMap<String, Vec<CommandInfo>> {
+    let mut by_name: BTreeMap<String, Vec<CommandInfo>> = BTreeMap::new();
+    for entry in facts {
         by_name
-            .entry(fact.name.clone())
+            .entry(entry.name.clone())
             .or_default()
-            .push(fact.clone());
+            .push(entry.clone());
     }
     by_name
 }

@@ -2,17 +2,20 @@
 
 use std::time::{Duration, Instant};
 
-use almandine_tests::process::{self, Running, TestNode};
+use almandine_tests::process::{self, ServerProcess, TestNode};
 use almandine_tests::resp::{Client, ClientError, Value};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const MEGABYTE: usize = 1 << 20;
 /// The unit of times in /proc.
 const TICKS_PER_SECOND: u64 = 100;
 
 #[track_caller]
 fn wait_until(what: &str, is_true: impl FnMut() -> bool) {
-    assert!(process::wait_until(PATIENCE, is_true), "never: {what}");
+    assert!(
+        process::wait_until(TIMEOUT, is_true),
+        "timed out waiting until {what}"
+    );
 }
 
 #[track_caller]
@@ -23,7 +26,7 @@ fn call(client: &mut Client, line: &str) -> Value {
 }
 
 #[track_caller]
-fn must(client: &mut Client, line: &str) {
+fn call_ok(client: &mut Client, line: &str) {
     assert_eq!(call(client, line), Value::ok(), "{line}");
 }
 
@@ -35,7 +38,7 @@ fn id_of(client: &mut Client) -> i64 {
 }
 
 /// Returns a client's CLIENT LIST line, or an empty string if it has disconnected.
-fn line_of(control: &mut Client, id: i64) -> String {
+fn client_list_line(control: &mut Client, id: i64) -> String {
     call(control, &format!("CLIENT LIST ID {id}"))
         .text()
         .expect("CLIENT LIST is text")
@@ -58,7 +61,7 @@ fn leave_unread(client: &mut Client, megabytes: usize) {
 fn store_megabyte(control: &mut Client) {
     let value = vec![b'x'; MEGABYTE];
     let stored = control.call(&[b"SET".as_slice(), b"megabyte", &value]);
-    assert_eq!(stored.expect("SET is answered"), Value::ok());
+    assert_eq!(stored.expect("a reply to SET"), Value::ok());
 }
 
 #[track_caller]
@@ -76,7 +79,7 @@ fn assert_closed(client: &mut Client) {
 }
 
 #[test]
-fn idle_clients_are_closed_but_not_those_who_wait_for_us() {
+fn idle_timeout_spares_blocked_and_subscribed_clients() {
     let node = TestNode::start();
     let mut control = node.client();
     let (mut idle, mut subscriber, mut blocked) = (node.client(), node.client(), node.client());
@@ -85,14 +88,14 @@ fn idle_clients_are_closed_but_not_those_who_wait_for_us() {
     blocked
         .send(&["BLPOP", "list", "0"])
         .expect("BLPOP is sent");
-    must(&mut control, "CONFIG SET timeout 1");
-    let began = Instant::now();
+    call_ok(&mut control, "CONFIG SET timeout 1");
+    let started = Instant::now();
     let id = id_of(&mut control);
     wait_until("the idle client is closed", || {
-        assert_ne!(line_of(&mut control, id), "");
-        idle.has_news()
+        assert_ne!(client_list_line(&mut control, id), "");
+        idle.is_readable()
     });
-    assert!(began.elapsed() > Duration::from_millis(500));
+    assert!(started.elapsed() > Duration::from_millis(500));
     assert_closed(&mut idle);
     assert_eq!(call(&mut control, "PUBLISH news hello"), Value::Integer(1));
     let message = ["message", "news", "hello"].map(Value::bulk).to_vec();
@@ -102,21 +105,21 @@ fn idle_clients_are_closed_but_not_those_who_wait_for_us() {
     let popped = ["list", "v"].map(Value::bulk).to_vec();
     let received = blocked.receive().expect("the blocked client is connected");
     assert_eq!(received, Value::Array(popped));
-    wait_until("what waited before is idle now", || blocked.has_news());
+    wait_until("the unblocked client times out", || blocked.is_readable());
     assert_closed(&mut blocked);
 }
 
 #[test]
-fn connections_beyond_maxclients_are_refused_until_another_ends() {
+fn enforces_maxclients() {
     let node = TestNode::start_with(&["--maxclients", "3"]);
     let mut control = node.client();
     assert_alive(&mut control);
-    wait_until("who saw the node start has left", || {
+    wait_until("the startup probe has disconnected", || {
         let info = call(&mut control, "INFO clients").text();
         info.is_some_and(|info| info.contains("\r\nconnected_clients:1\r\n"))
     });
     // Connect all at once: connections not yet handed to a worker count too.
-    let mut others: Vec<Client> = (0..20).map(|_| node.client()).collect();
+    let mut clients: Vec<Client> = (0..20).map(|_| node.client()).collect();
     let is_admitted = |client: &mut Client| match client.line("PING") {
         Ok(Value::Simple(_)) => true,
         Ok(Value::Error(text)) => {
@@ -128,15 +131,15 @@ fn connections_beyond_maxclients_are_refused_until_another_ends() {
         Err(ClientError::Closed) => false,
         other => panic!("{other:?}"),
     };
-    others.retain_mut(is_admitted);
-    assert_eq!(others.len(), 2);
+    clients.retain_mut(is_admitted);
+    assert_eq!(clients.len(), 2);
     let info = call(&mut control, "INFO stats")
         .text()
         .expect("INFO is text");
     assert!(info.contains("\r\nrejected_connections:18\r\n"), "{info}");
-    drop(others.pop());
+    drop(clients.pop());
     let mut latecomer = None;
-    wait_until("the place is free", || {
+    wait_until("a client slot is free", || {
         let mut client = node.client();
         if is_admitted(&mut client) {
             latecomer = Some(client);
@@ -144,32 +147,32 @@ fn connections_beyond_maxclients_are_refused_until_another_ends() {
         latecomer.is_some()
     });
     let mut refused = node.client();
-    let reason = refused.receive().expect("the reason comes unasked");
+    let reason = refused.receive().expect("an unsolicited error");
     let text = b"ERR max number of clients reached".to_vec();
     assert_eq!(reason, Value::Error(text));
     assert_closed(&mut refused);
-    must(&mut control, "CONFIG SET maxclients 4");
+    call_ok(&mut control, "CONFIG SET maxclients 4");
     assert_alive(&mut node.client());
 }
 
 #[test]
-fn more_unread_replies_than_the_hard_limit_end_a_connection() {
+fn hard_output_limit_closes_connection() {
     let node = TestNode::start();
     let mut control = node.client();
     store_megabyte(&mut control);
     let mut earlier = node.client();
     let earlier_id = id_of(&mut earlier);
     leave_unread(&mut earlier, 64);
-    wait_until("replies wait", || {
-        field(&line_of(&mut control, earlier_id), "omem") > 32 * MEGABYTE as u64
+    wait_until("replies are buffered", || {
+        field(&client_list_line(&mut control, earlier_id), "omem") > 32 * MEGABYTE as u64
     });
-    limit(&mut control, "normal 16mb 0 0");
+    set_output_limit(&mut control, "normal 16mb 0 0");
     let mut later = node.client();
     let later_id = id_of(&mut later);
     leave_unread(&mut later, 64);
     for id in [earlier_id, later_id] {
         wait_until("the connection is closed", || {
-            line_of(&mut control, id).is_empty()
+            client_list_line(&mut control, id).is_empty()
         });
     }
     assert_closed(&mut later);
@@ -182,44 +185,44 @@ fn more_unread_replies_than_the_hard_limit_end_a_connection() {
 }
 
 #[test]
-fn the_soft_limit_counts_the_time_without_a_break() {
+fn soft_output_limit_must_be_exceeded_continuously() {
     let node = TestNode::start();
     let mut control = node.client();
     store_megabyte(&mut control);
-    limit(&mut control, "normal 0 1mb 2");
+    set_output_limit(&mut control, "normal 0 1mb 2");
     let mut slow = node.client();
     let slow_id = id_of(&mut slow);
     leave_unread(&mut slow, 32);
-    let mut lazy = node.client();
-    let lazy_id = id_of(&mut lazy);
-    let began = Instant::now();
-    leave_unread(&mut lazy, 32);
-    wait_until("the lazy client is closed", || {
+    let mut stalled = node.client();
+    let stalled_id = id_of(&mut stalled);
+    let started = Instant::now();
+    leave_unread(&mut stalled, 32);
+    wait_until("the stalled client is closed", || {
         // The slow client reads in time, but not at once.
-        if began.elapsed() > Duration::from_secs(1) {
+        if started.elapsed() > Duration::from_secs(1) {
             while slow
                 .receive_now()
                 .expect("the slow client is connected")
                 .is_some()
             {}
         }
-        line_of(&mut control, lazy_id).is_empty()
+        client_list_line(&mut control, stalled_id).is_empty()
     });
-    assert!(began.elapsed() > Duration::from_secs(2));
-    assert_ne!(line_of(&mut control, slow_id), "");
+    assert!(started.elapsed() > Duration::from_secs(2));
+    assert_ne!(client_list_line(&mut control, slow_id), "");
 }
 
 #[test]
-fn limits_of_subscribers_are_their_own() {
+fn subscribers_have_separate_output_limits() {
     let node = TestNode::start();
     let mut control = node.client();
-    limit(&mut control, "normal 1mb 0 0 pubsub 0 1mb 1");
+    set_output_limit(&mut control, "normal 1mb 0 0 pubsub 0 1mb 1");
     let mut subscriber = node.client();
     call(&mut subscriber, "SUBSCRIBE news");
     let message = vec![b'x'; MEGABYTE];
     let publish = |control: &mut Client| {
         let receivers = control.call(&[b"PUBLISH".as_slice(), b"news", &message]);
-        receivers.expect("PUBLISH is answered")
+        receivers.expect("a reply to PUBLISH")
     };
     for _ in 0..32 {
         assert_eq!(publish(&mut control), Value::Integer(1));
@@ -229,7 +232,7 @@ fn limits_of_subscribers_are_their_own() {
             == Value::Array(vec![Value::bulk("news"), Value::Integer(0)])
     });
     assert_closed(&mut subscriber);
-    limit(&mut control, "pubsub 16mb 0 0");
+    set_output_limit(&mut control, "pubsub 16mb 0 0");
     let mut subscriber = node.client();
     call(&mut subscriber, "SUBSCRIBE news");
     wait_until("the hard limit ends the subscription", || {
@@ -244,7 +247,7 @@ fn an_unfinished_request_may_not_grow_beyond_the_query_buffer_limit() {
     let value = vec![b'x'; 2 * MEGABYTE - 1000];
     let mut client = node.client();
     let stored = client.call(&[b"SET".as_slice(), b"k", &value]);
-    assert_eq!(stored.expect("SET is answered"), Value::ok());
+    assert_eq!(stored.expect("a reply to SET"), Value::ok());
     let mut request = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$8000000\r\n".to_vec();
     request.resize(4 * MEGABYTE, b'x');
     match client.send_raw(&request) {
@@ -257,25 +260,27 @@ fn an_unfinished_request_may_not_grow_beyond_the_query_buffer_limit() {
 }
 
 #[test]
-fn the_system_asks_silent_peers_whether_they_live() {
+fn tcp_keepalive_applies_to_new_connections() {
     let node = TestNode::start_with(&["--tcp-keepalive", "100"]);
     let mut client = node.client();
     assert_alive(&mut client);
-    wait_until("the first probe has its time", || {
+    wait_until("the keepalive timer is set", || {
         matches!(timer(&node, &client), Timer::Keepalive(90..=100))
     });
-    must(&mut client, "CONFIG SET tcp-keepalive 0");
+    call_ok(&mut client, "CONFIG SET tcp-keepalive 0");
     let mut later = node.client();
     assert_alive(&mut later);
-    wait_until("there is no probe", || timer(&node, &later) == Timer::None);
-    wait_until("who was there before is probed", || {
+    wait_until("no keepalive timer is set", || {
+        timer(&node, &later) == Timer::None
+    });
+    wait_until("the existing connection keeps its timer", || {
         matches!(timer(&node, &client), Timer::Keepalive(_))
     });
 }
 
 /// A client pipelines its entire handshake and gets the replies in order, including errors.
 #[test]
-fn a_handshake_in_one_write_is_answered_in_order() {
+fn pipelined_handshake_gets_ordered_replies() {
     let node = TestNode::start();
     let handshakes: [(&[&str], &str); 3] = [
         (
@@ -321,25 +326,27 @@ fn a_handshake_in_one_write_is_answered_in_order() {
             client
                 .send_raw((requests.join("\r\n") + "\r\n").as_bytes())
                 .expect("the handshake is sent");
-            let answers: Vec<&str> = requests
+            let replies: Vec<&str> = requests
                 .iter()
-                .map(|_| kind(&client.receive().expect("an answer")))
+                .map(|_| kind(&client.receive().expect("a reply")))
                 .collect();
-            assert_eq!(answers.join(" "), expected, "{requests:?}");
-            assert!(!client.has_news());
+            assert_eq!(replies.join(" "), expected, "{requests:?}");
+            assert!(!client.is_readable());
         }
     }
 }
 
 /// Replies that wait for the AOF are still delivered when the same pipeline closes the connection.
 #[test]
-fn who_leaves_after_a_write_hears_of_it_first() {
+fn write_replies_are_sent_before_close() {
     let node = TestNode::start_with(&["--appendonly", "yes", "--appendfsync", "always"]);
     for last in ["QUIT", "CLIENT KILL TYPE normal SKIPME no", "*1\r\n+PING"] {
         for _ in 0..2 {
             let mut client = node.client();
             let requests = format!("SET k v\r\nAPPEND k w\r\n{last}\r\n");
-            client.send_raw(requests.as_bytes()).expect("it is sent");
+            client
+                .send_raw(requests.as_bytes())
+                .expect("the request is sent");
             let replies = client.until_closed().expect("the node closes");
             assert_eq!(replies.len(), 3, "{last}: {replies:?}");
             assert_eq!(replies[..2], [Value::ok(), Value::Integer(2)], "{last}");
@@ -355,13 +362,13 @@ fn kind(value: &Value) -> &'static str {
         Value::Map(_) => "map",
         Value::Array(_) => "array",
         Value::NilBulk | Value::NilArray | Value::Null => "null",
-        other => panic!("no handshake is answered by {other:?}"),
+        other => panic!("unexpected handshake reply {other:?}"),
     }
 }
 
-fn limit(control: &mut Client, classes: &str) {
+fn set_output_limit(control: &mut Client, classes: &str) {
     let set = control.call(&["CONFIG", "SET", "client-output-buffer-limit", classes]);
-    assert_eq!(set.expect("CONFIG SET is answered"), Value::ok());
+    assert_eq!(set.expect("a reply to CONFIG SET"), Value::ok());
 }
 
 /// The pending kernel timer of a TCP socket.
@@ -375,11 +382,11 @@ enum Timer {
 }
 
 /// Returns the timer of the server side of a connection.
-fn timer(node: &Running, client: &Client) -> Timer {
+fn timer(node: &ServerProcess, client: &Client) -> Timer {
     let hex = |port: u16| format!("0100007F:{port:04X}");
     let local = hex(node.address().port());
     let remote = hex(client.local_address().expect("an address").port());
-    let table = std::fs::read_to_string("/proc/net/tcp").expect("the kernel tells its sockets");
+    let table = std::fs::read_to_string("/proc/net/tcp").expect("/proc/net/tcp is readable");
     let line = table.lines().find(|line| {
         let mut fields = line.split_whitespace().skip(1);
         fields.next() == Some(&local) && fields.next() == Some(&remote)
@@ -398,7 +405,7 @@ fn timer(node: &Running, client: &Client) -> Timer {
 
 /// WATCH applies to later requests of the same batch.
 #[test]
-fn a_watch_sees_what_the_rest_of_its_pipeline_changes() {
+fn watch_sees_writes_in_same_pipeline() {
     let node = TestNode::start();
     let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
     let pipeline = ["WATCH k", "SET k v", "MULTI", "GET k", "EXEC"].map(words);

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use almandine_tests::cluster::{Cluster, Formation, Plan};
-use almandine_tests::process::{Break, wait_for, wait_until};
+use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
+use almandine_tests::process::{LinkFault, wait_for, wait_until};
 use almandine_tests::resp::{Client, Protocol, Value};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,23 +24,23 @@ struct Shard {
 }
 
 impl Shard {
-    fn start(formation: Formation, args: &[&str]) -> Shard {
+    fn start(formation: ClusterMode, args: &[&str]) -> Shard {
         let durable = ["--appendonly", "yes", "--ack-mode", "durable"];
-        let plan = Plan::new().formation(formation).links();
+        let plan = Plan::new().mode(formation).links();
         let nodes = plan.args(&durable).args(args).start(3);
         for number in [1, 2] {
             nodes.meet(number, 0);
         }
-        if formation == Formation::Cluster {
-            nodes.agreed_on("three nodes", |topology| topology.nodes.len() == 3);
-            nodes.order(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+        if formation == ClusterMode::Cluster {
+            nodes.wait_for_topology("three nodes", |topology| topology.nodes.len() == 3);
+            nodes.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
             for number in [1, 2] {
-                nodes.order(number, &format!("CLUSTER REPLICATE {}", nodes.id(0)));
+                nodes.call_ok(number, &format!("CLUSTER REPLICATE {}", nodes.id(0)));
             }
         }
         let has_three_voters = |number: usize| match formation {
-            Formation::Group => nodes.group_field(number, "group_voters") == "3",
-            Formation::Cluster => {
+            ClusterMode::Group => nodes.group_field(number, "group_voters") == "3",
+            ClusterMode::Cluster => {
                 let fields = nodes.call(number, "CLUSTER VOTERS").elements();
                 let mut fields = fields.unwrap_or_default().into_iter();
                 fields.find(|field| *field == Value::bulk("voters"));
@@ -84,14 +84,14 @@ impl Shard {
     #[track_caller]
     fn wait_until_executed(&self, command: &str) {
         self.wait(command, || {
-            let stats = self.nodes.order(self.primary, "INFO commandstats").text();
+            let stats = self.nodes.call_ok(self.primary, "INFO commandstats").text();
             stats.is_some_and(|stats| stats.contains(&format!("cmdstat_{command}:calls=1,")))
         });
     }
 
     /// Partitions the primary from the other nodes and sets `k` on its successor.
     fn replace_primary(&self) {
-        self.nodes.isolate(self.primary, Break::Closed);
+        self.nodes.isolate(self.primary, LinkFault::Closed);
         let accepts = |number: &usize| self.nodes.try_call(*number, "SET k new") == Ok(Value::ok());
         self.wait("a failover", || self.replicas.iter().any(accepts));
     }
@@ -116,7 +116,7 @@ fn error_code(reply: &Value) -> Option<String> {
 }
 
 /// Requests whose last reply depends on the dataset.
-fn reads(formation: Formation) -> Vec<String> {
+fn reads(formation: ClusterMode) -> Vec<String> {
     let mut reads = [
         "GET k",
         "KEYS *",
@@ -136,7 +136,7 @@ fn reads(formation: Formation) -> Vec<String> {
     .map(str::to_owned)
     .to_vec();
     reads.extend(["EVAL", "EVAL_RO"].map(|name| format!("{name} {GET_SCRIPT} 1 k")));
-    if formation == Formation::Cluster {
+    if formation == ClusterMode::Cluster {
         reads.push("CLUSTER COUNTKEYSINSLOT 7629".to_owned());
         reads.push("CLUSTER GETKEYSINSLOT 7629 1".to_owned());
     }
@@ -151,7 +151,7 @@ fn load_library(shard: &Shard) {
 
 #[test]
 fn every_kind_of_read_waits_for_an_unconfirmed_write() {
-    for formation in [Formation::Cluster, Formation::Group] {
+    for formation in [ClusterMode::Cluster, ClusterMode::Group] {
         let mut shard = Shard::start(formation, &NO_TIMEOUTS);
         load_library(&shard);
         shard.nodes.freeze(shard.replicas[0]);
@@ -161,10 +161,10 @@ fn every_kind_of_read_waits_for_an_unconfirmed_write() {
         // An administrative command refreshes the state of the batch.
         requests.push("GET k; CONFIG GET port".to_owned());
         let mut clients: Vec<Client> = requests.iter().map(|lines| shard.send(lines)).collect();
-        wait_until(QUIET, || clients.iter_mut().all(Client::has_news));
+        wait_until(QUIET, || clients.iter_mut().all(Client::is_readable));
         let early = requests.iter().zip(&mut clients);
         let early: Vec<&String> = early
-            .filter_map(|(lines, client)| client.has_news().then_some(lines))
+            .filter_map(|(lines, client)| client.is_readable().then_some(lines))
             .collect();
         assert!(early.is_empty(), "{formation:?} replied to {early:?}");
         shard.nodes.thaw(shard.replicas[0]);
@@ -179,10 +179,10 @@ fn every_kind_of_read_waits_for_an_unconfirmed_write() {
 fn a_replaced_primary_refuses_every_kind_of_read() {
     for (formation, codes) in [
         (
-            Formation::Group,
+            ClusterMode::Group,
             &["MASTERDOWN", "READONLY", "EXECABORT"][..],
         ),
-        (Formation::Cluster, &["CLUSTERDOWN", "EXECABORT"]),
+        (ClusterMode::Cluster, &["CLUSTERDOWN", "EXECABORT"]),
     ] {
         let shard = Shard::start(formation, &[]);
         load_library(&shard);
@@ -195,7 +195,7 @@ fn a_replaced_primary_refuses_every_kind_of_read() {
             assert!(is_refused, "{formation:?}: {lines}: {reply:?}");
         }
         let opt_out = "CONFIG SET cluster-allow-reads-when-down yes";
-        shard.nodes.order(shard.primary, opt_out);
+        shard.nodes.call_ok(shard.primary, opt_out);
         shard.wait("stale reads are allowed", || {
             shard.nodes.call(shard.primary, "GET k") == Value::bulk("old")
         });
@@ -204,7 +204,7 @@ fn a_replaced_primary_refuses_every_kind_of_read() {
 
 #[test]
 fn a_primary_that_loses_its_lease_invalidates_client_caches() {
-    let shard = Shard::start(Formation::Group, &[]);
+    let shard = Shard::start(ClusterMode::Group, &[]);
     let mut client = shard.nodes.node(shard.primary).client_with(Protocol::Resp3);
     client.line("CLIENT TRACKING ON").expect("a reply");
     client.line("GET k").expect("a reply");
@@ -215,7 +215,7 @@ fn a_primary_that_loses_its_lease_invalidates_client_caches() {
 
 #[test]
 fn clients_of_a_demoted_group_primary_get_no_replica_reads() {
-    let shard = Shard::start(Formation::Group, &[]);
+    let shard = Shard::start(ClusterMode::Group, &[]);
     let mut client = shard.nodes.client(shard.primary);
     assert_eq!(client.line("FAILOVER").expect("a reply"), Value::ok());
     shard.wait("the connection is closed", || {
@@ -234,11 +234,11 @@ fn clients_of_a_demoted_group_primary_get_no_replica_reads() {
 
 #[test]
 fn an_uncertain_write_stays_hidden_while_too_few_replicas_are_in_sync() {
-    hide_uncertain_write(Formation::Cluster);
-    hide_uncertain_write(Formation::Group);
+    hide_uncertain_write(ClusterMode::Cluster);
+    hide_uncertain_write(ClusterMode::Group);
 }
 
-fn hide_uncertain_write(formation: Formation) {
+fn hide_uncertain_write(formation: ClusterMode) {
     let args = [&NO_TIMEOUTS[..], &["--min-insync", "3"]].concat();
     let mut shard = Shard::start(formation, &args);
     shard.nodes.freeze(shard.replicas[0]);
@@ -246,7 +246,7 @@ fn hide_uncertain_write(formation: Formation) {
     shard.wait_until_executed("append");
     shard
         .nodes
-        .order(shard.primary, "CONFIG SET isr-timeout 1000");
+        .call_ok(shard.primary, "CONFIG SET isr-timeout 1000");
     let reply = writer.receive().expect("a reply");
     assert_eq!(error_code(&reply).as_deref(), Some("UNCERTAIN"));
     let reply = shard.nodes.call(shard.primary, "GET k");
@@ -266,24 +266,24 @@ fn remote_subscriber(shard: &mut Shard) -> (usize, Client) {
     let remote = shard.nodes.add(&[]);
     let nodes = &shard.nodes;
     nodes.meet(remote, shard.primary);
-    nodes.agreed_on("four nodes", |topology| topology.nodes.len() == 4);
+    nodes.wait_for_topology("four nodes", |topology| topology.nodes.len() == 4);
     let mut probe = subscriber(nodes, remote, "probe");
     shard.wait("a message crosses the bus", || {
-        nodes.order(shard.primary, "PUBLISH probe hello");
-        probe.has_news()
+        nodes.call_ok(shard.primary, "PUBLISH probe hello");
+        probe.is_readable()
     });
     (remote, subscriber(nodes, remote, "news"))
 }
 
 #[test]
 fn messages_are_delivered_when_their_transaction_is_confirmed() {
-    let mut shard = Shard::start(Formation::Cluster, &NO_TIMEOUTS);
+    let mut shard = Shard::start(ClusterMode::Cluster, &NO_TIMEOUTS);
     let (_, remote) = remote_subscriber(&mut shard);
     let mut subscribers = [remote, subscriber(&shard.nodes, shard.primary, "news")];
     shard.nodes.freeze(shard.replicas[0]);
     let _writer = shard.send("MULTI; SET k new; PUBLISH news 1; EXEC; PUBLISH news 2");
     shard.wait_until_executed("exec");
-    let is_early = wait_until(QUIET, || subscribers.iter_mut().any(Client::has_news));
+    let is_early = wait_until(QUIET, || subscribers.iter_mut().any(Client::is_readable));
     assert!(!is_early, "a message was delivered before the confirmation");
     shard.nodes.thaw(shard.replicas[0]);
     for client in &mut subscribers {
@@ -296,37 +296,37 @@ fn messages_are_delivered_when_their_transaction_is_confirmed() {
 #[test]
 fn messages_of_an_uncertain_transaction_are_never_delivered() {
     let args = [&NO_TIMEOUTS[..], &["--notify-keyspace-events", "KA"]].concat();
-    let mut shard = Shard::start(Formation::Cluster, &args);
+    let mut shard = Shard::start(ClusterMode::Cluster, &args);
     let (other, mut remote) = remote_subscriber(&mut shard);
     let locals = ["news", "__keyspace@0__:k"];
     let locals = locals.map(|channel| subscriber(&shard.nodes, shard.primary, channel));
     shard.nodes.freeze(shard.replicas[0]);
     let _writer = shard.send("MULTI; SET k lost; PUBLISH news lost; EXEC");
     shard.wait_until_executed("exec");
-    shard.nodes.isolate(shard.primary, Break::Closed);
+    shard.nodes.isolate(shard.primary, LinkFault::Closed);
     shard.nodes.thaw(shard.replicas[0]);
     shard.wait("a failover", || {
         let is_primary = |number: &usize| shard.nodes.group_field(*number, "role") == "master";
         shard.replicas.iter().any(is_primary)
     });
-    shard.nodes.mend();
+    shard.nodes.heal();
     for mut local in locals {
         let received = local.receive();
         assert!(received.is_err(), "{received:?}");
-        assert!(local.has_news(), "the connection is still open");
+        assert!(local.is_readable(), "the connection is still open");
     }
-    shard.wait("the old primary follows", || {
+    shard.wait("the old primary rejoins as a replica", || {
         shard.nodes.group_field(shard.primary, "master_link_status") == "up"
     });
-    shard.nodes.order(other, "PUBLISH news end");
+    shard.nodes.call_ok(other, "PUBLISH news end");
     assert_eq!(remote.receive().expect("a message"), message("news", "end"));
 }
 
 #[test]
 fn a_slow_script_releases_neither_its_messages_nor_earlier_replies_unconfirmed() {
     let args = [&NO_TIMEOUTS[..], &["--busy-reply-threshold", "10"]].concat();
-    let mut shard = Shard::start(Formation::Group, &args);
-    shard.nodes.announce("a script runs for long");
+    let mut shard = Shard::start(ClusterMode::Group, &args);
+    shard.nodes.allow_warning("Slow script detected");
     let mut listener = subscriber(&shard.nodes, shard.primary, "news");
     shard.nodes.freeze(shard.replicas[0]);
     let script = "redis.call('PUBLISH','news','1')while(true)do--[[]]end";
@@ -334,17 +334,20 @@ fn a_slow_script_releases_neither_its_messages_nor_earlier_replies_unconfirmed()
     shard.wait("the script is suspended", || {
         error_code(&shard.nodes.call(shard.primary, "ECHO x")).as_deref() == Some("BUSY")
     });
-    wait_until(QUIET, || writer.has_news() && listener.has_news());
-    assert_eq!((writer.has_news(), listener.has_news()), (false, false));
+    wait_until(QUIET, || writer.is_readable() && listener.is_readable());
+    assert_eq!(
+        (writer.is_readable(), listener.is_readable()),
+        (false, false)
+    );
     shard.nodes.thaw(shard.replicas[0]);
     assert_eq!(writer.receive().expect("a reply"), Value::ok());
-    shard.nodes.order(shard.primary, "SCRIPT KILL");
+    shard.nodes.call_ok(shard.primary, "SCRIPT KILL");
     assert_eq!(listener.receive().expect("a message"), message("news", "1"));
 }
 
 #[test]
 fn a_client_that_took_a_loading_replica_for_the_primary_gets_no_replica_reads() {
-    let mut shard = Shard::start(Formation::Group, &NO_TIMEOUTS);
+    let mut shard = Shard::start(ClusterMode::Group, &NO_TIMEOUTS);
     let replica = shard.replicas[0];
     let address = SocketAddr::from(([127, 0, 0, 1], shard.nodes.port(replica)));
     let fill = vec![vec!["INCR", "n"]; 10_000];
@@ -354,7 +357,7 @@ fn a_client_that_took_a_loading_replica_for_the_primary_gets_no_replica_reads() 
         writer.pipeline(&fill).expect("replies");
         shard.nodes.kill(replica);
         std::thread::scope(|scope| {
-            scope.spawn(|| shard.nodes.restart(replica).expect("it starts"));
+            scope.spawn(|| shard.nodes.restart(replica).expect("the server starts"));
             let mut client = wait_for(TIMEOUT, || Client::connect(address).ok())?;
             client.line("ROLE").ok()?;
             let reply = client.line("GET k").ok()?;
@@ -362,7 +365,7 @@ fn a_client_that_took_a_loading_replica_for_the_primary_gets_no_replica_reads() 
         })
     };
     let mut client = wait_for(TIMEOUT, connect_while_loading).expect("the node is seen loading");
-    shard.wait("the replica follows", || {
+    shard.wait("the replication link is up", || {
         shard.nodes.group_field(replica, "master_link_status") == "up"
     });
     let reply = client.line("GET k").expect("a reply");

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use almandine_tests::process::{Directory, Server, Start, StartError};
+use almandine_tests::process::{Directory, Server, ServerBuilder, StartError};
 use almandine_tests::resp::{Value, encode_request};
 
 const LAST: &str = "appendonly.aof.2.incr.aof";
@@ -40,9 +40,9 @@ fn file(dir: &Directory, name: &str) -> PathBuf {
 }
 
 fn start(dir: &Directory) -> Result<(i64, String), StartError> {
-    let node = Start::new(Server::Almandine).args(["--appendonly", "yes"]);
+    let node = ServerBuilder::new(Server::Almandine).args(["--appendonly", "yes"]);
     let node = node.dir(dir).run()?;
-    let keys = node.client().call(&["DBSIZE"]).expect("it answers");
+    let keys = node.client().call(&["DBSIZE"]).expect("a reply");
     let Value::Integer(keys) = keys else {
         panic!("{keys:?}")
     };
@@ -61,11 +61,15 @@ fn all_files(dir: &Directory) -> Vec<(PathBuf, Vec<u8>)> {
 
 /// Asserts that the node refuses to start, logs the offset and the remedy, and changes no file.
 #[track_caller]
-fn is_refused(name: &str, offset: usize, change: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>)) {
+fn assert_start_refused(
+    name: &str,
+    offset: usize,
+    change: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>),
+) {
     let dir = directory(change);
     let before = all_files(&dir);
     match start(&dir) {
-        Err(StartError::Ended { log, .. }) => {
+        Err(StartError::Exited { log, .. }) => {
             for text in [
                 format!("{name}: "),
                 format!("at offset {offset}: "),
@@ -75,47 +79,50 @@ fn is_refused(name: &str, offset: usize, change: impl FnOnce(&mut Vec<u8>, &mut 
             }
         }
         Err(error) => panic!("{error}"),
-        Ok((keys, log)) => panic!("it starts with {keys} keys\n{log}"),
+        Ok((keys, log)) => panic!("the node started with {keys} keys\n{log}"),
     }
     assert!(before == all_files(&dir), "a file was changed");
 }
 
 /// Asserts that the node starts with `keys` keys after truncating `bytes` bytes.
 #[track_caller]
-fn is_cut(keys: i64, bytes: usize, change: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>)) {
+fn assert_truncated(keys: i64, bytes: usize, change: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>)) {
     let dir = directory(change);
-    let whole = fs::read(file(&dir, LAST)).expect("read");
+    let original = fs::read(file(&dir, LAST)).expect("read");
     let (found, log) = start(&dir).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(found, keys, "{log}");
-    let told = log.contains(&format!("bytes={bytes}"));
-    assert!(told && log.contains("was not written whole"), "{log}");
+    let is_logged = log.contains(&format!("bytes={bytes}"));
+    assert!(
+        is_logged && log.contains("The AOF ends with an incomplete command"),
+        "{log}"
+    );
     let left = fs::read(file(&dir, LAST)).expect("read");
-    assert_eq!(left, whole[..whole.len() - bytes]);
+    assert_eq!(left, original[..original.len() - bytes]);
 }
 
 #[test]
 fn a_hole_before_good_commands_stops_the_start() {
     let hole = sets(100..110).len();
-    is_refused(LAST, hole, |_, last| {
+    assert_start_refused(LAST, hole, |_, last| {
         last.splice(hole..hole, vec![0; 4096]);
     });
     // This hole starts and ends in the middle of commands.
-    is_refused(LAST, hole, |_, last| last[hole + 9..hole + 100].fill(0));
+    assert_start_refused(LAST, hole, |_, last| last[hole + 9..hole + 100].fill(0));
 }
 
 #[test]
 fn garbage_before_good_commands_stops_the_start() {
     let hole = sets(100..110).len();
-    is_refused(LAST, hole, |_, last| {
+    assert_start_refused(LAST, hole, |_, last| {
         last.splice(hole..hole, b"*garbage".repeat(50));
     });
-    is_refused(LAST, hole, |_, last| last[hole + 9..hole + 100].fill(b'*'));
+    assert_start_refused(LAST, hole, |_, last| last[hole + 9..hole + 100].fill(b'*'));
 }
 
 #[test]
 fn a_length_beyond_the_end_does_not_swallow_good_commands() {
     let start = sets(100..110).len();
-    is_refused(LAST, start, |_, last| {
+    assert_start_refused(LAST, start, |_, last| {
         // Changes the first bulk length from 3 to 900,003.
         last.splice(start + 5..start + 6, *b"900003");
     });
@@ -124,36 +131,38 @@ fn a_length_beyond_the_end_does_not_swallow_good_commands() {
 #[test]
 fn only_the_last_file_may_have_a_torn_end() {
     let first = "appendonly.aof.1.incr.aof";
-    let whole = sets(0..99).len();
-    is_refused(first, whole, |first, _| first.truncate(whole + 12));
-    is_refused(first, sets(0..100).len(), |first, _| first.extend([0; 512]));
+    let intact_len = sets(0..99).len();
+    assert_start_refused(first, intact_len, |first, _| {
+        first.truncate(intact_len + 12)
+    });
+    assert_start_refused(first, sets(0..100).len(), |first, _| first.extend([0; 512]));
 }
 
 #[test]
-fn a_command_that_was_not_written_to_its_end_is_cut() {
-    let whole = sets(100..199).len();
-    is_cut(199, 12, |_, last| last.truncate(whole + 12));
-    is_cut(200, 14, |_, last| {
+fn torn_command_is_truncated() {
+    let intact_len = sets(100..199).len();
+    assert_truncated(199, 12, |_, last| last.truncate(intact_len + 12));
+    assert_truncated(200, 14, |_, last| {
         last.extend_from_slice(b"*1\r\n$5\r\nMULTI\r\n");
         last.truncate(sets(100..200).len() + 14);
     });
 }
 
 #[test]
-fn a_transaction_that_was_not_written_to_its_end_is_cut() {
+fn torn_transaction_is_truncated() {
     let mut bytes = Vec::new();
     encode_request(&["MULTI"], &mut bytes);
     bytes.extend(sets(300..305));
-    is_cut(200, bytes.len(), |_, last| last.extend_from_slice(&bytes));
+    assert_truncated(200, bytes.len(), |_, last| last.extend_from_slice(&bytes));
 }
 
 #[test]
-fn zeros_up_to_the_end_are_cut() {
-    is_cut(200, 5000, |_, last| last.extend([0; 5000]));
+fn trailing_zeros_are_truncated() {
+    assert_truncated(200, 5000, |_, last| last.extend([0; 5000]));
     // Half of the last command has reached the disk.
-    let (whole, length) = (sets(100..199).len(), sets(199..200).len());
-    is_cut(199, length + 5000, |_, last| {
-        last[whole + 9..].fill(0);
+    let (intact_len, length) = (sets(100..199).len(), sets(199..200).len());
+    assert_truncated(199, length + 5000, |_, last| {
+        last[intact_len + 9..].fill(0);
         last.extend([0; 5000]);
     });
 }

@@ -6,15 +6,15 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use almandine_tests::process::{Directory, Running, Server, Start, wait_until};
+use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_until};
 use almandine_tests::resp::{Client, Value};
 use almandine_tests::sys;
 
-const PATIENCE: Duration = Duration::from_secs(30);
-const ROOM: u64 = 2 << 20;
+const TIMEOUT: Duration = Duration::from_secs(30);
+const DISK_SIZE: u64 = 2 << 20;
 
-fn start(dir: &Directory, policy: &str, limit: Option<u64>) -> Running {
-    let start = Start::new(Server::Almandine)
+fn start(dir: &Directory, policy: &str, limit: Option<u64>) -> ServerProcess {
+    let start = ServerBuilder::new(Server::Almandine)
         .args(["--appendonly", "yes", "--appendfsync", policy])
         .dir(dir);
     let start = match limit {
@@ -35,10 +35,10 @@ fn push(client: &mut Client, number: u64) -> Result<Value, String> {
 
 /// The reply to a write that was executed but could not be appended to the AOF.
 const UNCERTAIN: &[u8] =
-    b"UNCERTAIN The disk has no room for this: what was written is in memory, and may be kept or lost.";
+    b"UNCERTAIN The disk is full: writes were applied in memory and may be kept or lost.";
 
 /// Pushes 0, 1, 2, ... until the disk is full. Returns the number of acknowledged writes.
-fn fill(node: &Running) -> u64 {
+fn fill(node: &ServerProcess) -> u64 {
     let mut client = node.client();
     for number in 0.. {
         match push(&mut client, number) {
@@ -54,17 +54,17 @@ fn fill(node: &Running) -> u64 {
             other => panic!("{other:?}: {}", node.log()),
         }
     }
-    unreachable!("the disk is not endless")
+    unreachable!("the disk must fill up")
 }
 
 #[track_caller]
-fn is_refused(client: &mut Client, reason: &str) {
+fn assert_writes_refused(client: &mut Client, reason: &str) {
     for request in [
         &["SET", "k", "v"][..],
         &["RPUSH", "list", "x"],
         &["DEL", "list"],
     ] {
-        let reply = client.call(request).expect("the node answers");
+        let reply = client.call(request).expect("a reply");
         let text = format!("MISCONF Errors writing to the AOF file: {reason}");
         assert_eq!(reply, Value::Error(text.into_bytes()), "{request:?}");
     }
@@ -72,10 +72,10 @@ fn is_refused(client: &mut Client, reason: &str) {
 
 /// Asserts that the list has every acknowledged element and at most one more. Returns its length.
 #[track_caller]
-fn holds(client: &mut Client, acknowledged: u64) -> u64 {
+fn check_list(client: &mut Client, acknowledged: u64) -> u64 {
     let reply = client
         .call(&["LRANGE", "list", "0", "-1"])
-        .expect("reads go on");
+        .expect("reads still work");
     let Value::Array(elements) = reply else {
         panic!("{reply:?}")
     };
@@ -91,54 +91,51 @@ fn holds(client: &mut Client, acknowledged: u64) -> u64 {
 }
 
 /// Fills the disk, checks the refusals, then calls `free_space` and checks the recovery.
-fn plays(
+fn fill_and_recover(
     dir: &Directory,
     policy: &str,
     limit: Option<u64>,
     reason: &str,
-    make_room: impl Fn(&Running),
+    free_space: impl Fn(&ServerProcess),
 ) {
     let mut node = start(dir, policy, limit);
     let acknowledged = fill(&node);
     assert!(acknowledged > 1000, "{acknowledged}: {}", node.log());
     let mut client = node.client();
-    is_refused(&mut client, reason);
-    let count = holds(&mut client, acknowledged);
+    assert_writes_refused(&mut client, reason);
+    let count = check_list(&mut client, acknowledged);
     assert_eq!(
-        client.call(&["GET", "k"]).expect("reads go on"),
+        client.call(&["GET", "k"]).expect("reads still work"),
         Value::NilBulk
     );
 
-    make_room(&node);
-    let is_well = wait_until(PATIENCE, || {
-        client.call(&["SET", "k", "v"]).expect("the node answers") == Value::ok()
+    free_space(&node);
+    let recovered = wait_until(TIMEOUT, || {
+        client.call(&["SET", "k", "v"]).expect("a reply") == Value::ok()
     });
-    assert!(is_well, "writes are still refused");
+    assert!(recovered, "writes are still refused");
     assert_eq!(
         push(&mut client, count),
         Ok(Value::Integer(count as i64 + 1))
     );
-    assert!(
-        node.log()
-            .contains("the append-only file can be written again")
-    );
+    assert!(node.log().contains("AOF writes have recovered"));
 
     node.kill();
     let node = start(dir, policy, None);
     let mut client = node.client();
-    assert_eq!(holds(&mut client, count + 1), count + 1);
+    assert_eq!(check_list(&mut client, count + 1), count + 1);
     assert_eq!(
-        client.call(&["GET", "k"]).expect("the node answers"),
+        client.call(&["GET", "k"]).expect("a reply"),
         Value::bulk("v")
     );
 }
 
 #[test]
-fn a_limit_of_size_is_lived_through() {
+fn recovers_from_file_size_limit() {
     for policy in ["always", "everysec"] {
         let dir = Directory::new();
         let reason = "File too large";
-        plays(&dir, policy, Some(ROOM), reason, |node| {
+        fill_and_recover(&dir, policy, Some(DISK_SIZE), reason, |node| {
             sys::change_file_limit(node.pid(), u64::MAX).expect("the limit can be raised");
         });
     }
@@ -146,25 +143,25 @@ fn a_limit_of_size_is_lived_through() {
 
 /// Waits until INFO persistence contains all of `texts`.
 #[track_caller]
-fn becomes(client: &mut Client, texts: &[&str]) {
-    let is_so = wait_until(PATIENCE, || {
+fn wait_for_info(client: &mut Client, texts: &[&str]) {
+    let reached = wait_until(TIMEOUT, || {
         let info = client.call(&["INFO", "persistence"]).ok();
         let info = info.and_then(|info| info.text()).unwrap_or_default();
         texts.iter().all(|text| info.contains(text))
     });
-    assert!(is_so, "INFO does not say {texts:?}");
+    assert!(reached, "INFO does not contain {texts:?}");
 }
 
 /// Writes twice as much data as fits on the disk. Returns the number of elements.
 fn fill_memory(client: &mut Client) -> u64 {
-    let count = 2 * ROOM / 1000;
+    let count = 2 * DISK_SIZE / 1000;
     for number in 0..count {
         assert_eq!(push(client, number), Ok(Value::Integer(number as i64 + 1)));
     }
     count
 }
 
-fn files_of(dir: &Directory) -> Vec<String> {
+fn temp_files(dir: &Directory) -> Vec<String> {
     let files = fs::read_dir(dir.path("")).expect("the directory is there");
     let names = files
         .flatten()
@@ -173,64 +170,66 @@ fn files_of(dir: &Directory) -> Vec<String> {
 }
 
 #[test]
-fn a_snapshot_for_which_there_is_no_room_is_announced_and_lived_through() {
+fn failed_snapshot_is_reported_and_recoverable() {
     let dir = Directory::new();
-    let start = Start::new(Server::Almandine).dir(&dir).file_limit(ROOM);
+    let start = ServerBuilder::new(Server::Almandine)
+        .dir(&dir)
+        .file_limit(DISK_SIZE);
     let start = start.args(["--save", "3600 100000000", "--rdbcompression", "no"]);
     let node = start.run().unwrap_or_else(|error| panic!("{error}"));
     let mut client = node.client();
     let count = fill_memory(&mut client);
     let save = ["BGSAVE"];
-    client.call(&save).expect("the node answers");
-    becomes(
+    client.call(&save).expect("a reply");
+    wait_for_info(
         &mut client,
         &["rdb_last_bgsave_status:err", "rdb_bgsave_in_progress:0"],
     );
-    let reply = client.call(&["SET", "k", "v"]).expect("the node answers");
+    let reply = client.call(&["SET", "k", "v"]).expect("a reply");
     let text = "MISCONF Redis is configured to save RDB snapshots";
     assert!(
         matches!(&reply, Value::Error(error) if error.starts_with(text.as_bytes())),
         "{reply:?}"
     );
-    assert_eq!(holds(&mut client, count), count);
+    assert_eq!(check_list(&mut client, count), count);
     assert!(node.log().contains("Background saving error"));
-    assert!(files_of(&dir).is_empty(), "{:?}", files_of(&dir));
+    assert!(temp_files(&dir).is_empty(), "{:?}", temp_files(&dir));
 
     sys::change_file_limit(node.pid(), u64::MAX).expect("the limit can be raised");
-    client.call(&save).expect("the node answers");
-    becomes(
+    client.call(&save).expect("a reply");
+    wait_for_info(
         &mut client,
         &["rdb_last_bgsave_status:ok", "rdb_bgsave_in_progress:0"],
     );
     let reply = client.call(&["SET", "k", "v"]);
-    assert_eq!(reply.expect("the node answers"), Value::ok());
+    assert_eq!(reply.expect("a reply"), Value::ok());
 }
 
 #[test]
-fn a_base_for_which_there_is_no_room_costs_nothing_but_the_rewrite() {
+fn failed_rewrite_loses_no_data() {
     let dir = Directory::new();
     // Without a limit at the start, reaching one later would be a signal instead of an error.
     let mut node = start(&dir, "everysec", Some(u64::MAX));
     let mut client = node.client();
     client
         .call(&["CONFIG", "SET", "rdbcompression", "no"])
-        .expect("the node answers");
+        .expect("a reply");
     let count = fill_memory(&mut client);
-    sys::change_file_limit(node.pid(), ROOM).expect("there can be a limit");
+    sys::change_file_limit(node.pid(), DISK_SIZE).expect("the limit can be lowered");
     let rewrite = ["BGREWRITEAOF"];
-    client.call(&rewrite).expect("the node answers");
-    becomes(
+    client.call(&rewrite).expect("a reply");
+    wait_for_info(
         &mut client,
         &["aof_last_bgrewrite_status:err", "aof_rewrite_in_progress:0"],
     );
-    assert_eq!(holds(&mut client, count), count);
+    assert_eq!(check_list(&mut client, count), count);
     sys::change_file_limit(node.pid(), u64::MAX).expect("the limit can be raised");
     assert_eq!(
         push(&mut client, count),
         Ok(Value::Integer(count as i64 + 1))
     );
-    client.call(&rewrite).expect("the node answers");
-    becomes(
+    client.call(&rewrite).expect("a reply");
+    wait_for_info(
         &mut client,
         &["aof_last_bgrewrite_status:ok", "aof_rewrite_in_progress:0"],
     );
@@ -240,38 +239,38 @@ fn a_base_for_which_there_is_no_room_costs_nothing_but_the_rewrite() {
     );
     node.kill();
     let node = start(&dir, "everysec", None);
-    assert_eq!(holds(&mut node.client(), count + 2), count + 2);
+    assert_eq!(check_list(&mut node.client(), count + 2), count + 2);
 }
 
 /// Writes until refused. Returns the number of acknowledged writes, the maximum latency, and whether the last write is
 /// uncertain.
-fn write_until_refused(node: &Running, name: usize) -> (u64, Duration, bool) {
+fn write_until_refused(node: &ServerProcess, name: usize) -> (u64, Duration, bool) {
     let (mut client, mut longest) = (node.client(), Duration::ZERO);
     let (key, element) = (format!("list{name}"), "x".repeat(500));
     for count in 0.. {
-        let began = Instant::now();
+        let started = Instant::now();
         let reply = client.call(&["RPUSH", &key, &element]);
-        longest = longest.max(began.elapsed());
-        match reply.expect("an answer") {
+        longest = longest.max(started.elapsed());
+        match reply.expect("a reply") {
             Value::Integer(_) => {}
             Value::Error(text) if text == UNCERTAIN => return (count, longest, true),
             Value::Error(text) if text.starts_with(b"MISCONF") => return (count, longest, false),
             other => panic!("{other:?}"),
         }
     }
-    unreachable!("the disk is not endless")
+    unreachable!("the disk must fill up")
 }
 
 #[test]
-fn everybody_hears_an_answer_within_a_second_however_many_write() {
+fn all_writers_get_a_reply_within_a_second() {
     const WRITERS: usize = 100;
     for policy in ["always", "everysec"] {
         let dir = Directory::new();
-        let mut node = start(&dir, policy, Some(ROOM));
+        let mut node = start(&dir, policy, Some(DISK_SIZE));
         let mut reader = node.client();
         for number in 0..100 {
             let set = ["SET", &format!("short{number}"), "v", "PX", "500"];
-            assert_eq!(reader.call(&set).expect("it answers"), Value::ok());
+            assert_eq!(reader.call(&set).expect("a reply"), Value::ok());
         }
         let written: Vec<_> = thread::scope(|scope| {
             let writers = (0..WRITERS).map(|name| {
@@ -280,7 +279,9 @@ fn everybody_hears_an_answer_within_a_second_however_many_write() {
             });
             let writers: Vec<_> = writers.collect();
             let ended = writers.into_iter().map(|writer| writer.join());
-            ended.map(|end| end.expect("it was answered")).collect()
+            ended
+                .map(|end| end.expect("the writer does not panic"))
+                .collect()
         });
         let longest = written.iter().map(|(_, longest, _)| *longest).max();
         assert!(longest < Some(Duration::from_secs(1)), "{longest:?}");
@@ -288,8 +289,8 @@ fn everybody_hears_an_answer_within_a_second_however_many_write() {
         reader.timeout(Duration::from_secs(1));
         for number in 0..100 {
             let get = ["GET", &format!("short{number}")];
-            let is_gone = wait_until(PATIENCE, || {
-                let reply = reader.call(&get).expect("reads go on");
+            let is_gone = wait_until(TIMEOUT, || {
+                let reply = reader.call(&get).expect("reads still work");
                 assert!(!matches!(reply, Value::Error(_)), "{reply:?}");
                 reply == Value::NilBulk
             });
@@ -298,38 +299,40 @@ fn everybody_hears_an_answer_within_a_second_however_many_write() {
 
         sys::change_file_limit(node.pid(), u64::MAX).expect("the limit can be raised");
         let freed = Instant::now();
-        let is_well = wait_until(PATIENCE, || {
-            reader.call(&["SET", "k", "v"]).expect("it answers") == Value::ok()
+        let recovered = wait_until(TIMEOUT, || {
+            reader.call(&["SET", "k", "v"]).expect("a reply") == Value::ok()
         });
-        assert!(is_well && freed.elapsed() < Duration::from_secs(1));
+        assert!(recovered && freed.elapsed() < Duration::from_secs(1));
         node.kill();
         let node = start(&dir, policy, None);
         let mut client = node.client();
         for (name, (acknowledged, _, is_uncertain)) in written.into_iter().enumerate() {
             let length = client.call(&["LLEN", &format!("list{name}")]);
-            let length = length.expect("it answers");
-            let most = acknowledged + u64::from(is_uncertain);
-            let possible = [acknowledged, most].map(|count| Value::Integer(count as i64));
+            let length = length.expect("a reply");
+            let max = acknowledged + u64::from(is_uncertain);
+            let possible = [acknowledged, max].map(|count| Value::Integer(count as i64));
             assert!(possible.contains(&length), "{length:?} of {possible:?}");
         }
     }
 }
 
 #[test]
-fn a_snapshot_is_tried_again_when_there_is_room() {
+fn snapshot_is_retried_when_space_is_freed() {
     let dir = Directory::new();
-    let start = Start::new(Server::Almandine).dir(&dir).file_limit(ROOM);
+    let start = ServerBuilder::new(Server::Almandine)
+        .dir(&dir)
+        .file_limit(DISK_SIZE);
     let start = start.args(["--save", "3600 100000000", "--rdbcompression", "no"]);
     let node = start.run().unwrap_or_else(|error| panic!("{error}"));
     let mut client = node.client();
     fill_memory(&mut client);
-    client.call(&["BGSAVE"]).expect("the node answers");
-    becomes(&mut client, &["rdb_last_bgsave_status:err"]);
-    let write = |client: &mut Client| client.call(&["SET", "k", "v"]).expect("the node answers");
+    client.call(&["BGSAVE"]).expect("a reply");
+    wait_for_info(&mut client, &["rdb_last_bgsave_status:err"]);
+    let write = |client: &mut Client| client.call(&["SET", "k", "v"]).expect("a reply");
     assert!(matches!(write(&mut client), Value::Error(_)));
     sys::change_file_limit(node.pid(), u64::MAX).expect("the limit can be raised");
-    let is_well = wait_until(PATIENCE, || write(&mut client) == Value::ok());
-    assert!(is_well, "nobody has asked for a snapshot: {}", node.log());
+    let recovered = wait_until(TIMEOUT, || write(&mut client) == Value::ok());
+    assert!(recovered, "the snapshot was not retried: {}", node.log());
 }
 
 struct Mounted(PathBuf);
@@ -342,17 +345,17 @@ impl Drop for Mounted {
 }
 
 #[test]
-fn a_full_disk_is_lived_through() {
+fn recovers_from_full_disk() {
     for policy in ["always", "everysec"] {
         let dir = Directory::new();
-        if !sys::mount_memory_if_permitted(&dir.path(""), 2 * ROOM) {
+        if !sys::mount_memory_if_permitted(&dir.path(""), 2 * DISK_SIZE) {
             return;
         }
         let _mounted = Mounted(dir.path(""));
         let ballast = dir.path("ballast");
-        fs::write(&ballast, vec![0; ROOM as usize]).expect("there is room");
+        fs::write(&ballast, vec![0; DISK_SIZE as usize]).expect("enough free space");
         let reason = "No space left on device";
-        plays(&dir, policy, None, reason, |_| {
+        fill_and_recover(&dir, policy, None, reason, |_| {
             fs::remove_file(&ballast).expect("the ballast is there");
         });
     }

@@ -5,25 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use almandine_catalog::params::{Change, Effect, Param, TABLE};
+use almandine_catalog::params::{Change, Param, Support, TABLE};
 use almandine_engine::commands::table;
 use almandine_tests::facts;
 
 #[test]
-fn the_parameters_are_those_of_the_table() {
-    section_is("docs/configuration.md", "parameters", &parameters());
+fn parameter_reference_is_current() {
+    check_section("docs/configuration.md", "parameters", &parameters());
 }
 
 #[test]
-fn the_commands_are_those_of_the_table() {
-    section_is("docs/commands.md", "commands", &commands());
+fn command_reference_is_current() {
+    check_section("docs/commands.md", "commands", &commands());
 }
 
 #[test]
-fn links_lead_to_pages_and_their_headings() {
+fn links_resolve() {
     let mut broken = Vec::new();
     for page in pages() {
-        let folder = page.parent().expect("a page lies in a folder");
+        let folder = page.parent().expect("a page has a parent directory");
         for link in links(&read(&page)) {
             let (file, heading) = link.split_once('#').unwrap_or((&link, ""));
             let target = match file {
@@ -41,19 +41,22 @@ fn links_lead_to_pages_and_their_headings() {
 }
 
 #[test]
-fn the_readme_leads_to_every_page() {
+fn readme_links_to_every_page() {
     let linked: BTreeSet<String> = links(&read(&root().join("README.md"))).collect();
     let all = pages().into_iter().filter_map(|page| {
         let page = page.strip_prefix(root()).ok()?.to_str()?.to_owned();
         page.starts_with("docs/").then_some(page)
     });
     let missing: Vec<String> = all.filter(|page| !linked.contains(page)).collect();
-    assert!(missing.is_empty(), "the README does not name {missing:?}");
+    assert!(
+        missing.is_empty(),
+        "the README does not link to {missing:?}"
+    );
 }
 
 fn root() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent();
-    root.expect("this crate lies in the workspace").to_owned()
+    root.expect("the workspace root").to_owned()
 }
 
 fn read(page: &Path) -> String {
@@ -62,10 +65,17 @@ fn read(page: &Path) -> String {
 
 /// Returns the paths of all documentation pages.
 fn pages() -> Vec<PathBuf> {
-    let docs = fs::read_dir(root().join("docs")).expect("the folder of the manual");
+    let docs = fs::read_dir(root().join("docs")).expect("the docs directory");
     let docs = docs.map(|entry| entry.expect("an entry").path());
-    let others = ["README.md", "CONTRIBUTING.md", "tests/README.md"];
-    docs.chain(others.map(|page| root().join(page))).collect()
+    let docs = docs.filter(|path| path.extension().is_some_and(|it| it == "md"));
+    let top_level = [
+        "README.md",
+        "CONTRIBUTING.md",
+        "SECURITY.md",
+        "tests/README.md",
+    ];
+    docs.chain(top_level.map(|page| root().join(page)))
+        .collect()
 }
 
 /// Returns the lines outside code blocks.
@@ -99,11 +109,11 @@ fn anchors(text: &str) -> Vec<String> {
 }
 
 /// Compares the section of `page` between the `name` markers with `text`, or rewrites it if `UPDATE_EXPECT` is set.
-fn section_is(page: &str, name: &str, text: &str) {
+fn check_section(page: &str, name: &str, text: &str) {
     let path = root().join(page);
-    let whole = read(&path);
+    let content = read(&path);
     let (begin, end) = (format!("<!-- {name}:"), format!("<!-- /{name} -->"));
-    let (before, rest) = whole.split_once(&begin).expect("the page has the marker");
+    let (before, rest) = content.split_once(&begin).expect("the page has the marker");
     let (marker, rest) = rest.split_once('\n').expect("a marker ends its line");
     let (old, after) = rest.split_once(&end).expect("the page has the end marker");
     if old == text {
@@ -131,27 +141,27 @@ fn commands() -> String {
         .collect();
     let mut groups: BTreeMap<String, [BTreeSet<String>; 2]> = BTreeMap::new();
     for command in table::all() {
-        let [have, _] = groups.entry(command.group.name().to_owned()).or_default();
-        have.insert(command.name.to_owned());
+        let [supported, _] = groups.entry(command.group.name().to_owned()).or_default();
+        supported.insert(command.name.to_owned());
     }
-    for fact in facts::read() {
+    for entry in facts::read() {
         // List a missing container command once, not once per subcommand.
-        let is_told =
-            fact.name != fact.command() && !ours.iter().any(|name| name == fact.command());
-        if !is_told && !ours.contains(&fact.name) {
-            let [_, miss] = groups.entry(fact.group).or_default();
-            miss.insert(fact.name.replace('|', " "));
+        let is_parent_missing =
+            entry.name != entry.command() && !ours.iter().any(|name| name == entry.command());
+        if !is_parent_missing && !ours.contains(&entry.name) {
+            let [_, missing] = groups.entry(entry.group).or_default();
+            missing.insert(entry.name.replace('|', " "));
         }
     }
     let mut text = String::from(
-        "\n| group | commands | of Redis 8.10 or Valkey 9.1, not here |\n|---|---|---|\n",
+        "\n| group | commands | in Redis 8.10 or Valkey 9.1, but not supported |\n|---|---|---|\n",
     );
     for (group, sets) in groups {
-        let [have, miss] = sets.map(|names| {
+        let [supported, missing] = sets.map(|names| {
             let names: Vec<String> = names.iter().map(|name| name.to_uppercase()).collect();
             names.join(", ")
         });
-        text.push_str(&format!("| {group} | {have} | {miss} |\n"));
+        text.push_str(&format!("| {group} | {supported} | {missing} |\n"));
     }
     text.push('\n');
     text
@@ -160,21 +170,21 @@ fn commands() -> String {
 fn parameters() -> String {
     let mut text = String::new();
     for section in sections() {
-        let mut works = of(section, |effect| effect == Effect::Works).peekable();
-        if works.peek().is_none() {
+        let mut supported = params_in(section, |effect| effect == Support::Works).peekable();
+        if supported.peek().is_none() {
             continue;
         }
         text.push_str(&format!("\n### {section}\n\n| parameter | default | values | live | meaning |\n|---|---|---|---|---|\n"));
-        works.for_each(|param| text.push_str(&row(param)));
+        supported.for_each(|param| text.push_str(&row(param)));
     }
-    text.push_str("\n### Accepted without effect\n\nTools and old files set them; they are kept and printed, and the log says that nothing follows.\n\n");
+    text.push_str("\n### Accepted without effect\n\nTools and existing configuration files set these. They are stored and reported, and the log notes that they have no effect.\n\n");
     by_reason(&mut text, |effect| match effect {
-        Effect::Inert(why) => Some(why),
+        Support::Inert(why) => Some(why),
         _ => None,
     });
-    text.push_str("\n### Refused\n\nA value other than the default is an error: to accept it would mislead.\n\n");
+    text.push_str("\n### Refused\n\nAny value other than the default is an error, because accepting it would be misleading.\n\n");
     by_reason(&mut text, |effect| match effect {
-        Effect::Refused(why) => Some(why),
+        Support::Refused(why) => Some(why),
         _ => None,
     });
     text.push('\n');
@@ -187,7 +197,10 @@ fn sections() -> Vec<&'static str> {
     sections
 }
 
-fn of(section: &str, is_wanted: impl Fn(Effect) -> bool) -> impl Iterator<Item = &'static Param> {
+fn params_in(
+    section: &str,
+    is_wanted: impl Fn(Support) -> bool,
+) -> impl Iterator<Item = &'static Param> {
     TABLE
         .iter()
         .filter(move |param| param.section == section && is_wanted(param.effect))
@@ -222,7 +235,7 @@ fn names(param: &Param) -> String {
 }
 
 /// Appends one line of parameters per reason, in table order.
-fn by_reason(text: &mut String, reason: impl Fn(Effect) -> Option<&'static str>) {
+fn by_reason(text: &mut String, reason: impl Fn(Support) -> Option<&'static str>) {
     let mut reasons: Vec<(&str, Vec<String>)> = Vec::new();
     for param in TABLE {
         let Some(why) = reason(param.effect) else {

@@ -6,18 +6,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use almandine_tests::contents::{
-    differences, fill, fill_newer, foreign_vector_set, held_by, samples, vector_sets,
+    differences, fill, fill_newer, read_contents, samples, unsupported_vector_set, vector_sets,
 };
 use almandine_tests::process::{
-    Directory, Identity, Running, Server, Start, StartError, TestNode, wait_until,
+    Directory, Identity, Server, ServerBuilder, ServerProcess, StartError, TestNode, wait_until,
 };
 use almandine_tests::resp::{Client, info_field};
 
-const PATIENCE: std::time::Duration = std::time::Duration::from_secs(30);
+const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// How the dataset is persisted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum Format {
     /// `dump.rdb`
     Snapshot,
     /// An AOF that has not been rewritten.
@@ -28,35 +28,44 @@ enum Form {
     BaseOfCommands,
 }
 
-const FORMS: [Form; 4] = [
-    Form::Snapshot,
-    Form::Commands,
-    Form::Base,
-    Form::BaseOfCommands,
+const FORMATS: [Format; 4] = [
+    Format::Snapshot,
+    Format::Commands,
+    Format::Base,
+    Format::BaseOfCommands,
 ];
 
-impl Form {
+impl Format {
     fn args(self) -> [&'static str; 4] {
-        let has_log = if self == Form::Snapshot { "no" } else { "yes" };
-        let preamble = if self == Form::Base { "yes" } else { "no" };
-        ["--appendonly", has_log, "--aof-use-rdb-preamble", preamble]
+        let appendonly = if self == Format::Snapshot {
+            "no"
+        } else {
+            "yes"
+        };
+        let preamble = if self == Format::Base { "yes" } else { "no" };
+        [
+            "--appendonly",
+            appendonly,
+            "--aof-use-rdb-preamble",
+            preamble,
+        ]
     }
 
     /// Makes the server persist its dataset in this format.
     #[track_caller]
     fn write(self, client: &mut Client) {
         match self {
-            Form::Snapshot => call(client, "SAVE"),
-            Form::Commands => {}
-            Form::Base | Form::BaseOfCommands => {
+            Format::Snapshot => call(client, "SAVE"),
+            Format::Commands => {}
+            Format::Base | Format::BaseOfCommands => {
                 call(client, "BGREWRITEAOF");
                 let is_done = || {
-                    let info = client.line("INFO persistence").expect("an answer").text();
-                    let info = info.expect("a text");
+                    let info = client.line("INFO persistence").expect("a reply").text();
+                    let info = info.expect("a string reply");
                     let is = |name, value| info_field(&info, name) == Some(value);
                     is("aof_rewrite_in_progress", "0") && is("aof_rewrite_scheduled", "0")
                 };
-                assert!(wait_until(PATIENCE, is_done), "{self:?}");
+                assert!(wait_until(TIMEOUT, is_done), "{self:?}");
             }
         }
     }
@@ -64,46 +73,48 @@ impl Form {
 
 #[track_caller]
 fn call(client: &mut Client, line: &str) {
-    let reply = client.line(line).expect("an answer");
+    let reply = client.line(line).expect("a reply");
     assert!(!reply.is_error(), "{line}: {reply:?}");
 }
 
-fn start(peer: &Server, dir: &Directory, form: Form) -> Running {
-    let start = Start::new(peer.clone()).dir(dir).args(form.args());
+fn start(peer: &Server, dir: &Directory, format: Format) -> ServerProcess {
+    let start = ServerBuilder::new(peer.clone())
+        .dir(dir)
+        .args(format.args());
     start.run().unwrap_or_else(|error| panic!("{error}"))
 }
 
 /// Shuts down cleanly, flushing the AOF but saving no snapshot.
-fn end(mut running: Running) {
+fn shut_down(mut running: ServerProcess) {
     let sent = running.client().send(&["SHUTDOWN", "NOSAVE"]);
     sent.expect("a connection");
-    assert!(running.wait_for_end().is_some());
+    assert!(running.wait_for_exit().is_some());
 }
 
 #[test]
-fn what_we_have_a_place_for_is_loaded_value_by_value() {
+fn supported_values_load_unchanged() {
     for peer in Server::peers() {
-        for form in FORMS {
+        for format in FORMATS {
             let dir = Directory::new();
-            let server = start(&peer, &dir, form);
+            let server = start(&peer, &dir, format);
             let (identity, mut client) = (server.identity(), server.client());
             fill(&mut client, &samples());
             fill_newer(&mut client, &identity);
-            if form == Form::BaseOfCommands {
+            if format == Format::BaseOfCommands {
                 // Redis cannot rewrite vector sets as commands.
                 let names = vector_sets(&identity).into_keys();
                 names.for_each(|(_, name)| {
                     call(&mut client, &format!("DEL {}", name.escape_ascii()))
                 });
             }
-            form.write(&mut client);
-            let expected = held_by(&mut client);
-            end(server);
-            let node = TestNode::start_in(&dir, &form.args());
-            let differences = differences(&expected, &held_by(&mut node.client()));
+            format.write(&mut client);
+            let expected = read_contents(&mut client);
+            shut_down(server);
+            let node = TestNode::start_in(&dir, &format.args());
+            let differences = differences(&expected, &read_contents(&mut node.client()));
             assert!(
                 differences.is_empty(),
-                "{identity}, {form:?}\n{}",
+                "{identity}, {format:?}\n{}",
                 differences.join("\n")
             );
         }
@@ -111,10 +122,10 @@ fn what_we_have_a_place_for_is_loaded_value_by_value() {
 }
 
 /// Names and sizes of two hashes with field TTLs: one packed, one large.
-const TIMED: [(&str, usize); 2] = [("small", 5), ("large", 600)];
+const TTL_HASHES: [(&str, usize); 2] = [("small", 5), ("large", 600)];
 
-fn fill_timed(client: &mut Client) {
-    for (key, count) in TIMED {
+fn fill_ttl_hashes(client: &mut Client) {
+    for (key, count) in TTL_HASHES {
         for n in 0..count {
             call(client, &format!("HSET {key} field{n} {n}"));
         }
@@ -127,14 +138,14 @@ fn fill_timed(client: &mut Client) {
 }
 
 /// Returns each field of those hashes with its value and expiry time.
-fn held_timed(client: &mut Client) -> Vec<(String, String, i64)> {
+fn read_ttl_hashes(client: &mut Client) -> Vec<(String, String, i64)> {
     let mut all = Vec::new();
-    for (key, count) in TIMED {
+    for (key, count) in TTL_HASHES {
         for n in 0..count {
             let value = client.line(&format!("HGET {key} field{n}"));
-            let value = value.expect("an answer").text().unwrap_or_default();
+            let value = value.expect("a reply").text().unwrap_or_default();
             let line = format!("HPEXPIRETIME {key} FIELDS 1 field{n}");
-            let time = client.line(&line).expect("an answer").elements();
+            let time = client.line(&line).expect("a reply").elements();
             let time = time.and_then(|times| times.first()?.integer());
             all.push((format!("{key} {n}"), value, time.unwrap_or_default()));
         }
@@ -143,76 +154,80 @@ fn held_timed(client: &mut Client) -> Vec<(String, String, i64)> {
 }
 
 #[test]
-fn times_of_fields_come_from_others_and_go_back() {
-    for (peer, form) in Server::newer_peers()
+fn field_ttls_round_trip_through_peers() {
+    for (peer, format) in Server::newer_peers()
         .into_iter()
-        .flat_map(|peer| FORMS.map(|form| (peer.clone(), form)))
+        .flat_map(|peer| FORMATS.map(|format| (peer.clone(), format)))
     {
         let dir = Directory::new();
-        let server = start(&peer, &dir, form);
-        let case = format!("{}, {form:?}", server.identity());
+        let server = start(&peer, &dir, format);
+        let case = format!("{}, {format:?}", server.identity());
         let family = server.identity().family;
         let mut client = server.client();
-        fill_timed(&mut client);
-        let expected = held_timed(&mut client);
-        form.write(&mut client);
-        end(server);
-        let node = TestNode::start_in(&dir, &form.args());
+        fill_ttl_hashes(&mut client);
+        let expected = read_ttl_hashes(&mut client);
+        format.write(&mut client);
+        shut_down(server);
+        let node = TestNode::start_in(&dir, &format.args());
         let mut client = node.client();
-        assert_eq!(held_timed(&mut client), expected, "{case}");
-        let info = client.line("INFO keyspace").expect("an answer").text();
+        assert_eq!(read_ttl_hashes(&mut client), expected, "{case}");
+        let info = client.line("INFO keyspace").expect("a reply").text();
         assert!(
             info.is_some_and(|info| info.contains("subexpiry=2")),
             "{case}"
         );
         call(&mut client, "DEBUG RELOAD");
-        assert_eq!(held_timed(&mut client), expected, "{case}, reloaded");
+        assert_eq!(read_ttl_hashes(&mut client), expected, "{case}, reloaded");
         call(&mut client, &format!("CONFIG SET rdb-family {family}"));
-        form.write(&mut client);
+        format.write(&mut client);
         let sent = client.send(&["SHUTDOWN", "NOSAVE"]);
         sent.expect("a connection");
         drop(node);
-        let server = start(&peer, &dir, form);
-        assert_eq!(held_timed(&mut server.client()), expected, "{case}, back");
+        let server = start(&peer, &dir, format);
+        assert_eq!(
+            read_ttl_hashes(&mut server.client()),
+            expected,
+            "{case}, back"
+        );
     }
 }
 
 /// Returns a command that stores a value Almandine does not support under the key `foreign`, if the server has one.
-fn foreign(identity: &Identity) -> Option<String> {
+fn unsupported_command(identity: &Identity) -> Option<String> {
     let has_vector_sets = identity.family == "redis" && identity.version >= (8, 0);
-    has_vector_sets.then(|| foreign_vector_set("foreign"))
+    has_vector_sets.then(|| unsupported_vector_set("foreign"))
 }
 
 #[test]
-fn what_we_have_no_place_for_is_named_and_every_file_stays_as_it_was() {
+fn unsupported_value_stops_start_and_preserves_files() {
     for peer in Server::peers() {
-        let identity = Start::new(peer.clone())
+        let identity = ServerBuilder::new(peer.clone())
             .run()
-            .expect("it starts")
+            .expect("the server starts")
             .identity();
-        let Some(command) = foreign(&identity) else {
+        let Some(command) = unsupported_command(&identity) else {
             continue;
         };
-        for form in FORMS {
-            if form == Form::BaseOfCommands {
+        for format in FORMATS {
+            if format == Format::BaseOfCommands {
                 // Redis cannot rewrite vector sets as commands.
                 continue;
             }
-            let (dir, case) = (Directory::new(), format!("{identity}, {form:?}"));
-            let server = start(&peer, &dir, form);
+            let (dir, case) = (Directory::new(), format!("{identity}, {format:?}"));
+            let server = start(&peer, &dir, format);
             let mut client = server.client();
             call(&mut client, "SET before v");
             call(&mut client, &command);
             call(&mut client, "SET after v");
-            form.write(&mut client);
-            end(server);
+            format.write(&mut client);
+            shut_down(server);
             let before = files(&dir.path(""));
-            let started = Start::new(Server::Almandine)
+            let started = ServerBuilder::new(Server::Almandine)
                 .dir(&dir)
-                .args(form.args())
+                .args(format.args())
                 .run();
-            let Err(StartError::Ended { log, .. }) = started else {
-                panic!("{case}: it starts");
+            let Err(StartError::Exited { log, .. }) = started else {
+                panic!("{case}: the node must not start");
             };
             let refusal = log.lines().find(|line| line.contains("cannot be loaded"));
             let refusal = refusal.unwrap_or_else(|| panic!("{case}: {log}"));
@@ -237,13 +252,13 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn files_that_cannot_be_read_again_cost_nothing() {
-    let mut node = TestNode::start_with(&Form::Base.args());
-    node.announce("DEBUG RELOAD cannot load");
-    node.announce("DEBUG LOADAOF cannot load");
+fn failed_reload_keeps_dataset() {
+    let mut node = TestNode::start_with(&Format::Base.args());
+    node.allow_warning("DEBUG RELOAD failed to load");
+    node.allow_warning("DEBUG LOADAOF cannot load");
     let mut client = node.client();
     fill(&mut client, &samples());
-    Form::Base.write(&mut client);
+    Format::Base.write(&mut client);
     call(&mut client, "SAVE");
     let written = files(node.dir()).into_keys();
     let bases = written.filter(|path| path.to_string_lossy().ends_with(".base.rdb"));
@@ -256,9 +271,9 @@ fn files_that_cannot_be_read_again_cost_nothing() {
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
         fs::write(&path, bytes).expect("a file");
-        let reply = client.line(line).expect("an answer");
+        let reply = client.line(line).expect("a reply");
         assert!(reply.is_error(), "{line}: {reply:?}");
-        let differences = differences(&samples(), &held_by(&mut client));
+        let differences = differences(&samples(), &read_contents(&mut client));
         assert!(differences.is_empty(), "{line}\n{}", differences.join("\n"));
     }
 }

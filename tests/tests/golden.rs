@@ -14,7 +14,9 @@ use std::{fs, thread};
 
 use almandine_cluster::frame::Frame;
 use almandine_probe::free_port;
-use almandine_tests::process::{Directory, Running, Server, Start, StartError, wait_until};
+use almandine_tests::process::{
+    Directory, Server, ServerBuilder, ServerProcess, StartError, wait_until,
+};
 use almandine_tests::resp::{Value, info_field};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,7 +35,7 @@ struct ExpectedNode {
 }
 
 struct Node {
-    running: Running,
+    running: ServerProcess,
     _dir: Directory,
 }
 
@@ -116,7 +118,7 @@ fn start(capture: &Path, expected: &Expected) -> Result<Vec<Node>, StartError> {
     let start_one = |number: usize| {
         let (dir, (port, bus_port)) = (Directory::new(), ports[number]);
         copy_tree(&capture.join(number.to_string()), &dir.path(""));
-        let mut start = Start::new(Server::Almandine).dir(&dir).port(port);
+        let mut start = ServerBuilder::new(Server::Almandine).dir(&dir).port(port);
         if expected.nodes[number].id.is_some() {
             start = start.args(["--cluster-port", &bus_port.to_string()]);
             start = start.args(["--cluster-seeds"]).args(&seeds);
@@ -147,7 +149,7 @@ fn flatten(value: Value) -> String {
 }
 
 /// Returns the reply to a command. Replicas of a cluster serve reads too.
-fn ask(node: &Running, command: &str) -> String {
+fn call(node: &ServerProcess, command: &str) -> String {
     let mut client = node.client();
     // Only a cluster accepts this.
     let _ = client.line("READONLY");
@@ -163,7 +165,7 @@ fn compare(nodes: &[Node], number: usize, expected: &ExpectedNode) -> Result<(),
         true => Ok(()),
         false => Err(format!("node {number}: {what} is {found:?}, not {wanted}")),
     };
-    let info = ask(node, "INFO replication");
+    let info = call(node, "INFO replication");
     let field = |name: &str, wanted: &str| same(name, info_field(&info, name), wanted);
     match expected.primary {
         None => field("role", "master")?,
@@ -175,11 +177,11 @@ fn compare(nodes: &[Node], number: usize, expected: &ExpectedNode) -> Result<(),
     }
     match (&expected.id, info_field(&info, "group_node_id")) {
         (Some(id), Some(_)) => field("group_node_id", id)?,
-        (Some(id), None) => same("the ID", Some(&ask(node, "CLUSTER MYID")), id)?,
+        (Some(id), None) => same("the ID", Some(&call(node, "CLUSTER MYID")), id)?,
         (None, _) => {}
     }
     for (command, reply) in &expected.reads {
-        same(command, Some(&ask(node, command)), reply)?;
+        same(command, Some(&call(node, command)), reply)?;
     }
     Ok(())
 }
@@ -190,10 +192,10 @@ fn write_through(nodes: &[Node], number: usize, expected: &ExpectedNode) -> Resu
     let key = reads.find_map(|(command, _)| command.strip_prefix("GET "));
     let key = key.expect("a string key");
     let primary = &nodes[expected.primary.unwrap_or(number)].running;
-    let written = ask(primary, &format!("SET {key} upgraded"));
+    let written = call(primary, &format!("SET {key} upgraded"));
     match (
         written.as_str(),
-        ask(&nodes[number].running, &format!("GET {key}")),
+        call(&nodes[number].running, &format!("GET {key}")),
     ) {
         ("OK", read) if read == "upgraded" => Ok(()),
         (_, read) => Err(format!("node {number}: SET: {written}, GET: {read}")),
@@ -202,7 +204,7 @@ fn write_through(nodes: &[Node], number: usize, expected: &ExpectedNode) -> Resu
 
 fn open(capture: &Path) {
     let (name, expected) = (capture.display(), read_expected(capture));
-    let is_port_taken = |started: &Result<_, StartError>| matches!(started, Err(StartError::Ended { log, .. }) if log.contains("in use"));
+    let is_port_taken = |started: &Result<_, StartError>| matches!(started, Err(StartError::Exited { log, .. }) if log.contains("in use"));
     let mut attempts = (0..START_ATTEMPTS).map(|_| start(capture, &expected));
     let started = attempts.find(|started| !is_port_taken(started));
     let nodes = started

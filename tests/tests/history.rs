@@ -3,18 +3,18 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use almandine_cluster::topology::AckMode;
-use almandine_tests::failovers::Formation;
+use almandine_tests::failovers::ClusterMode;
 use almandine_tests::failovers::history::{self, Action, Checker, Plan, Report};
 
 /// Records and checks a history. Returns `None` if the checker is not installed.
-fn run(formation: Formation, ack_mode: AckMode, actions: Vec<Action>) -> Option<Report> {
+fn run(formation: ClusterMode, ack_mode: AckMode, actions: Vec<Action>) -> Option<Report> {
     let checker = Checker::if_installed()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let plan = Plan {
-        formation,
+        mode: formation,
         shards: match formation {
-            Formation::Group => 1,
-            Formation::Cluster => 3,
+            ClusterMode::Group => 1,
+            ClusterMode::Cluster => 3,
         },
         ack_mode,
         time: Duration::from_secs(20),
@@ -27,7 +27,7 @@ fn run(formation: Formation, ack_mode: AckMode, actions: Vec<Action>) -> Option<
     Some(report)
 }
 
-fn assert_linearizable(formation: Formation) {
+fn assert_linearizable(formation: ClusterMode) {
     if let Some(report) = run(formation, AckMode::Durable, Action::all()) {
         assert!(report.is_linearizable(), "{report}");
         assert!(report.acknowledged_writes > 0, "{report}");
@@ -36,18 +36,18 @@ fn assert_linearizable(formation: Formation) {
 
 #[test]
 fn a_durable_group_is_linearizable() {
-    assert_linearizable(Formation::Group);
+    assert_linearizable(ClusterMode::Group);
 }
 
 #[test]
 fn a_durable_cluster_is_linearizable() {
-    assert_linearizable(Formation::Cluster);
+    assert_linearizable(ClusterMode::Cluster);
 }
 
 /// A partitioned async primary acknowledges writes until its lease expires, about twenty in every round.
 #[test]
 fn the_checker_finds_the_writes_that_async_mode_loses() {
-    let Some(report) = run(Formation::Group, AckMode::Async, vec![Action::Partition]) else {
+    let Some(report) = run(ClusterMode::Group, AckMode::Async, vec![Action::Partition]) else {
         return;
     };
     assert_eq!(report.failure, None, "{report}");

@@ -12,7 +12,7 @@ use almandine_tests::process::{Browser, TestNode, wait_until};
 use almandine_tests::resp::Value;
 
 /// Generous enough for a busy host.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Metrics used by the redis_exporter dashboards 763, 11835 and 14091.
 const DASHBOARDS: &[&str] = &[
@@ -37,66 +37,66 @@ const DASHBOARDS: &[&str] = &[
 ];
 
 #[derive(Debug)]
-struct Reply {
+struct Response {
     status: u16,
     head: String,
     body: String,
 }
 
 /// A node and its HTTP address.
-struct Asked {
+struct HttpNode {
     node: TestNode,
     http: SocketAddr,
 }
 
-impl Asked {
-    fn start(args: &[&str]) -> Asked {
+impl HttpNode {
+    fn start(args: &[&str]) -> HttpNode {
         let port = free_port().expect("a free port");
         let mut all = vec!["--http-port".to_owned(), port.to_string()];
         all.extend(args.iter().map(|arg| (*arg).to_owned()));
         let all: Vec<&str> = all.iter().map(String::as_str).collect();
         let mut node = TestNode::start_with(&all);
-        node.announce_lost_links();
-        let http = at(port);
-        Asked { node, http }
+        node.allow_lost_links();
+        let http = localhost(port);
+        HttpNode { node, http }
     }
 
     #[track_caller]
-    fn get(&self, path: &str) -> Reply {
+    fn get(&self, path: &str) -> Response {
         get(self.http, path, "")
     }
 
     #[track_caller]
     fn call(&self, line: &str) -> Value {
-        self.node.client().line(line).expect("an answer")
+        self.node.client().line(line).expect("a reply")
     }
 }
 
-fn at(port: u16) -> SocketAddr {
+fn localhost(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
 /// Sends a GET request with additional header lines.
 #[track_caller]
-fn get(http: SocketAddr, path: &str, more: &str) -> Reply {
-    let head = format!("GET {path} HTTP/1.1\r\nHost: {http}\r\nConnection: close\r\n{more}\r\n");
+fn get(http: SocketAddr, path: &str, headers: &str) -> Response {
+    let head = format!("GET {path} HTTP/1.1\r\nHost: {http}\r\nConnection: close\r\n{headers}\r\n");
     send(http, head.as_bytes())
 }
 
 #[track_caller]
-fn send(http: SocketAddr, request: &[u8]) -> Reply {
-    try_send(http, request).unwrap_or_else(|| panic!("no answer"))
+fn send(http: SocketAddr, request: &[u8]) -> Response {
+    try_send(http, request).unwrap_or_else(|| panic!("no response"))
 }
 
 /// Returns `None` if the connection closes without a response.
-fn try_send(http: SocketAddr, request: &[u8]) -> Option<Reply> {
+fn try_send(http: SocketAddr, request: &[u8]) -> Option<Response> {
     let text = exchange(http, request, |text| {
         let (head, body) = text.split_once("\r\n\r\n")?;
         let length = head.split("Content-Length: ").nth(1)?.lines().next()?;
         Some(body.len() >= length.parse().ok()?)
     });
     let (head, body) = text.split_once("\r\n\r\n")?;
-    Some(Reply {
+    Some(Response {
         status: head.split(' ').nth(1)?.parse().ok()?,
         head: head.to_owned(),
         body: body.to_owned(),
@@ -104,10 +104,14 @@ fn try_send(http: SocketAddr, request: &[u8]) -> Option<Reply> {
 }
 
 /// Sends `request` and reads until `is_complete` or EOF.
-fn exchange(http: SocketAddr, request: &[u8], is_whole: impl Fn(&str) -> Option<bool>) -> String {
+fn exchange(
+    http: SocketAddr,
+    request: &[u8],
+    is_complete: impl Fn(&str) -> Option<bool>,
+) -> String {
     let mut stream = TcpStream::connect(http).expect("a connection");
-    let patience = stream.set_read_timeout(Some(PATIENCE));
-    patience.expect("a time limit");
+    let result = stream.set_read_timeout(Some(TIMEOUT));
+    result.expect("a time limit");
     // The server may reject an oversized request before all of it is sent.
     let _ = stream.write_all(request);
     let (mut text, mut piece) = (Vec::new(), [0; 4096]);
@@ -115,16 +119,16 @@ fn exchange(http: SocketAddr, request: &[u8], is_whole: impl Fn(&str) -> Option<
         && count > 0
     {
         text.extend_from_slice(&piece[..count]);
-        if std::str::from_utf8(&text).is_ok_and(|text| is_whole(text) == Some(true)) {
+        if std::str::from_utf8(&text).is_ok_and(|text| is_complete(text) == Some(true)) {
             break;
         }
     }
-    String::from_utf8(text).expect("all that is told is UTF-8")
+    String::from_utf8(text).expect("the response is UTF-8")
 }
 
 #[test]
-fn load_balancers_hear_who_leads_and_who_follows() {
-    let (one, other) = (Asked::start(&[]), Asked::start(&[]));
+fn probes_report_role() {
+    let (one, other) = (HttpNode::start(&[]), HttpNode::start(&[]));
     for path in ["/primary", "/readyz", "/healthz"] {
         assert_eq!(one.get(path).status, 200, "{path}");
     }
@@ -132,13 +136,16 @@ fn load_balancers_hear_who_leads_and_who_follows() {
     assert_eq!(one.get("/replica").status, 503);
     let port = one.node.address().port();
     other.call(&format!("REPLICAOF 127.0.0.1 {port}"));
-    assert!(wait_until(PATIENCE, || other.get("/replica").status == 200));
+    assert!(wait_until(TIMEOUT, || other.get("/replica").status == 200));
     assert_eq!(other.get("/replica?lag=10MB").status, 200);
     assert_eq!(other.get("/replica?lag=much").status, 400);
     assert_eq!(other.get("/readyz").status, 200);
-    let no = other.get("/primary");
-    assert_eq!(no.status, 503);
-    assert_eq!(no.body, format!("this is a replica of 127.0.0.1:{port}\n"));
+    let refused = other.get("/primary");
+    assert_eq!(refused.status, 503);
+    assert_eq!(
+        refused.body,
+        format!("this is a replica of 127.0.0.1:{port}\n")
+    );
     for method in ["HEAD", "OPTIONS"] {
         // The form of HAProxy's default health check.
         let reply = send(
@@ -149,21 +156,21 @@ fn load_balancers_hear_who_leads_and_who_follows() {
         assert_eq!(reply.body.is_empty(), method == "HEAD");
     }
     let json = get(other.http, "/primary", "Accept: application/json\r\n");
-    let reason = no.body.trim();
+    let reason = refused.body.trim();
     assert_eq!(json.body, format!(r#"{{"ok":false,"reason":"{reason}"}}"#));
 }
 
 #[test]
-fn prometheus_finds_every_name_of_the_dashboards_in_a_text_without_a_flaw() {
-    let asked = Asked::start(&["--slowlog-log-slower-than", "0"]);
-    let one = Asked::start(&[]);
+fn metrics_are_valid_and_cover_dashboards() {
+    let server = HttpNode::start(&["--slowlog-log-slower-than", "0"]);
+    let one = HttpNode::start(&[]);
     one.call(&format!(
         "REPLICAOF 127.0.0.1 {}",
-        asked.node.address().port()
+        server.node.address().port()
     ));
-    assert!(wait_until(PATIENCE, || one.get("/replica").status == 200));
-    asked.call("SET k v EX 100");
-    let reply = asked.get("/metrics");
+    assert!(wait_until(TIMEOUT, || one.get("/replica").status == 200));
+    server.call("SET k v EX 100");
+    let reply = server.get("/metrics");
     assert!(
         reply
             .head
@@ -179,9 +186,9 @@ fn prometheus_finds_every_name_of_the_dashboards_in_a_text_without_a_flaw() {
     assert_eq!(plain.types["redis_commands_latencies_usec"], "histogram");
     assert!(plain.has("redis_connected_slave_lag_seconds"));
     let accept = "Accept: application/openmetrics-text;version=1.0.0;q=0.6,text/plain;q=0.3\r\n";
-    let reply = get(asked.http, "/metrics", accept);
+    let reply = get(server.http, "/metrics", accept);
     assert!(reply.head.contains("application/openmetrics-text"));
-    let open = Exposition::read_open(&reply.body).unwrap_or_else(|error| panic!("{error}"));
+    let open = Exposition::read_openmetrics(&reply.body).unwrap_or_else(|error| panic!("{error}"));
     let missing = DASHBOARDS.iter().filter(|name| !open.has(name));
     assert_eq!(missing.collect::<Vec<_>>(), [&""; 0]);
     // User input ends up in a label and must be escaped.
@@ -194,42 +201,42 @@ fn prometheus_finds_every_name_of_the_dashboards_in_a_text_without_a_flaw() {
 }
 
 #[test]
-fn whoever_asks_is_answered_while_a_command_takes_long() {
-    let asked = Asked::start(&[]);
-    asked.get("/metrics");
-    let mut client = asked.node.client();
+fn responds_during_slow_command() {
+    let server = HttpNode::start(&[]);
+    server.get("/metrics");
+    let mut client = server.node.client();
     let sleeper = thread::spawn(move || client.line("DEBUG SLEEP 3"));
     let age = || {
-        let metrics = Exposition::read(&asked.get("/metrics").body).expect("a good text");
+        let metrics = Exposition::read(&server.get("/metrics").body).expect("valid metrics");
         metrics.series["almandine_report_age_seconds"]
     };
     // Metrics from the busy thread go stale but are still served.
-    assert!(wait_until(PATIENCE, || age() > 1.5));
+    assert!(wait_until(TIMEOUT, || age() > 1.5));
     for path in ["/healthz", "/readyz", "/primary", "/status.json", "/"] {
-        assert_eq!(asked.get(path).status, 200, "{path}");
+        assert_eq!(server.get(path).status, 200, "{path}");
     }
-    assert!(!sleeper.is_finished(), "the command took long enough");
-    sleeper.join().expect("no panic").expect("an answer");
-    assert!(wait_until(PATIENCE, || age() < 1.0));
+    assert!(!sleeper.is_finished(), "the command finished too early");
+    sleeper.join().expect("no panic").expect("a reply");
+    assert!(wait_until(TIMEOUT, || age() < 1.0));
 }
 
 #[test]
-fn the_password_guards_figures_and_no_probe() {
-    let asked = Asked::start(&["--requirepass", "secret"]);
-    assert_eq!(asked.get("/readyz").status, 200);
+fn password_protects_metrics_but_not_probes() {
+    let server = HttpNode::start(&["--requirepass", "secret"]);
+    assert_eq!(server.get("/readyz").status, 200);
     for path in ["/", "/metrics", "/status.json"] {
-        let refused = asked.get(path);
+        let refused = server.get(path);
         assert_eq!(refused.status, 401, "{path}");
         assert!(refused.head.contains("WWW-Authenticate: Basic"));
         // default:secret, and default:wrong
         let right = get(
-            asked.http,
+            server.http,
             path,
             "Authorization: Basic ZGVmYXVsdDpzZWNyZXQ=\r\n",
         );
         assert_eq!(right.status, 200, "{path}");
         let wrong = get(
-            asked.http,
+            server.http,
             path,
             "Authorization: Basic ZGVmYXVsdDp3cm9uZw==\r\n",
         );
@@ -238,14 +245,14 @@ fn the_password_guards_figures_and_no_probe() {
 }
 
 #[test]
-fn bad_requests_are_refused_and_nobody_else_notices() {
-    let asked = Asked::start(&["--http-hosts", "db.example,*.svc"]);
-    let http = asked.http;
+fn bad_requests_do_not_affect_other_clients() {
+    let server = HttpNode::start(&["--http-hosts", "db.example,*.svc"]);
+    let http = server.http;
     let slow = thread::spawn(move || {
-        let began = Instant::now();
+        let started = Instant::now();
         (
             send(http, b"GET / HTTP/1.1\r\nHost: loc").status,
-            began.elapsed(),
+            started.elapsed(),
         )
     });
     let long = format!(
@@ -279,11 +286,11 @@ fn bad_requests_are_refused_and_nobody_else_notices() {
         let request = format!("GET / HTTP/1.1\r\nHost: {name}\r\nConnection: close\r\n\r\n");
         assert_eq!(send(http, request.as_bytes()).status, 200, "{name}");
     }
-    let (status, took) = slow.join().expect("an answer");
+    let (status, took) = slow.join().expect("the slow client does not panic");
     assert_eq!(status, 408);
-    assert!(took < PATIENCE, "{took:?}");
+    assert!(took < TIMEOUT, "{took:?}");
     // Exceed the connection limit with incomplete requests. Complete requests must still be served promptly.
-    let crowd: Vec<TcpStream> = (0..300)
+    let stalled: Vec<TcpStream> = (0..300)
         .map(|_| {
             let mut stream = TcpStream::connect(http).expect("a connection");
             stream.write_all(b"GET / HT").expect("a few bytes");
@@ -291,19 +298,22 @@ fn bad_requests_are_refused_and_nobody_else_notices() {
         })
         .collect();
     for _ in 0..20 {
-        assert_eq!(asked.get("/healthz").status, 200);
+        assert_eq!(server.get("/healthz").status, 200);
     }
-    assert!(asked.node.open_files() < 200, "most of them are closed");
-    drop(crowd);
-    assert_eq!(asked.call("PING"), Value::Simple(b"PONG".to_vec()));
+    assert!(
+        server.node.open_files() < 200,
+        "most connections must be closed"
+    );
+    drop(stalled);
+    assert_eq!(server.call("PING"), Value::Simple(b"PONG".to_vec()));
 }
 
 #[test]
-fn a_connection_carries_one_request_after_the_other() {
-    let asked = Asked::start(&[]);
+fn supports_pipelined_requests() {
+    let server = HttpNode::start(&[]);
     let one = "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let last = "GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    let replies = exchange(asked.http, [one, one, last].concat().as_bytes(), |_| None);
+    let replies = exchange(server.http, [one, one, last].concat().as_bytes(), |_| None);
     assert_eq!(replies.matches("HTTP/1.1 200 OK").count(), 3);
     assert_eq!(replies.matches("the process serves\n").count(), 3);
 }
@@ -314,20 +324,21 @@ fn the_keys_of_all_shards_are_counted() {
     let mut cluster = Plan::new().start(0);
     let args = ["--shards", "2", "--threads", "2", "--http-port"];
     cluster.add(&[&args[..], &[&port.to_string()]].concat());
-    cluster.order(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+    cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     cluster.wait_until_ok();
     let mut client = cluster.client(0);
     let keys = || {
-        let metrics = Exposition::read(&get(at(port), "/metrics", "").body).expect("a good text");
+        let metrics =
+            Exposition::read(&get(localhost(port), "/metrics", "").body).expect("valid metrics");
         metrics.series[r#"redis_db_keys{db="db0"}"#]
     };
     // Slots are distributed across both shards soon after the first writes, and scraping does not reclaim them.
     for (from, to) in [(0, 100), (100, 300)] {
         for n in from..to {
-            let answer = client.line(&format!("SET k{n} v"));
-            assert_eq!(answer.expect("an answer"), Value::ok());
+            let reply = client.line(&format!("SET k{n} v"));
+            assert_eq!(reply.expect("a reply"), Value::ok());
         }
-        assert!(wait_until(PATIENCE, || keys() == f64::from(to)), "{to}");
+        assert!(wait_until(TIMEOUT, || keys() == f64::from(to)), "{to}");
     }
 }
 
@@ -341,52 +352,54 @@ fn cluster() -> (Cluster, Vec<u16>) {
         ports.push(port);
     }
     // A node that has not joined a cluster is not ready.
-    assert_eq!(get(at(ports[0]), "/readyz", "").status, 503);
-    cluster.order(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+    assert_eq!(get(localhost(ports[0]), "/readyz", "").status, 503);
+    cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     cluster.meet(1, 0);
     cluster.meet(2, 0);
-    cluster.agreed_on("all know each other", |topology| topology.nodes.len() == 3);
+    cluster.wait_for_topology("all nodes have joined", |topology| {
+        topology.nodes.len() == 3
+    });
     for replica in [1, 2] {
-        cluster.order(replica, &format!("CLUSTER REPLICATE {}", cluster.id(0)));
+        cluster.call_ok(replica, &format!("CLUSTER REPLICATE {}", cluster.id(0)));
     }
     for (path, port) in ["/primary", "/replica", "/replica"].iter().zip(&ports) {
-        let is_so = || get(at(*port), path, "").status == 200;
-        assert!(wait_until(PATIENCE, is_so), "{path}\n{}", cluster.logs());
+        let passes = || get(localhost(*port), path, "").status == 200;
+        assert!(wait_until(TIMEOUT, passes), "{path}\n{}", cluster.logs());
     }
     (cluster, ports)
 }
 
 #[test]
-fn the_page_follows_a_cluster_through_a_failover() {
+fn status_page_tracks_failover() {
     let Some(mut browser) = Browser::if_installed() else {
         return;
     };
     let (mut cluster, ports) = cluster();
     browser.resize(1400);
     browser.visit(&format!("http://127.0.0.1:{}/", ports[1]));
-    browser.wait_until("document.querySelector('#summary').innerText.startsWith('Follows')");
-    let figure = "[...document.querySelectorAll('#figures div')].find((it) => it.innerText.startsWith('Keys'))?.innerText";
-    browser.wait_until(&format!("{figure} === 'Keys\\n0'"));
+    browser.wait_until("document.querySelector('#summary').innerText.startsWith('Replica of')");
+    let key_count = "[...document.querySelectorAll('#figures div')].find((it) => it.innerText.startsWith('Keys'))?.innerText";
+    browser.wait_until(&format!("{key_count} === 'Keys\\n0'"));
     let mut client = cluster.client(0);
     for n in 0..7 {
-        client.line(&format!("SET k{n} v")).expect("an answer");
+        client.line(&format!("SET k{n} v")).expect("a reply");
     }
-    browser.wait_until(&format!("{figure} === 'Keys\\n7'"));
+    browser.wait_until(&format!("{key_count} === 'Keys\\n7'"));
 
     // User input is rendered as text, never as HTML.
     let mut client = cluster.client(1);
     client
         .line("CONFIG SET slowlog-log-slower-than 0")
-        .expect("an answer");
+        .expect("a reply");
     client
         .call(&["CLIENT", "SETNAME", "<b>x</b>"])
-        .expect("an answer");
+        .expect("a reply");
     client
         .call(&[
             "ECHO",
             "<img src=x onerror=alert(1)><script>alert(2)</script>",
         ])
-        .expect("an answer");
+        .expect("a reply");
     browser.wait_until("document.querySelector('#slow').innerText.includes('<img src=x onerror=alert(1)><script>')");
     browser.wait_until("document.querySelector('#slow').innerText.includes('<b>x</b>')");
     assert_eq!(
@@ -402,17 +415,17 @@ fn the_page_follows_a_cluster_through_a_failover() {
 
     cluster.kill(0);
     browser.wait_until(
-        "document.querySelector('#failovers').innerText.includes('the primary did not answer')",
+        "document.querySelector('#failovers').innerText.includes('primary unreachable')",
     );
     browser.wait_until("document.querySelector('#topology').innerText.includes('down')");
-    assert_eq!(browser.complaints(), [""; 0]);
+    assert_eq!(browser.console_errors(), [""; 0]);
 
     // Restart the node that serves the page.
     cluster.kill(1);
     browser.wait_until("document.body.dataset.link === 'lost'");
     cluster.restart(1).expect("the node starts again");
     browser.wait_until("document.body.dataset.link === 'live'");
-    let metrics = get(at(ports[2]), "/metrics", "").body;
+    let metrics = get(localhost(ports[2]), "/metrics", "").body;
     let metrics = Exposition::read(&metrics).unwrap_or_else(|error| panic!("{error}"));
     let failovers = metrics.series[r#"almandine_failovers_total{cause="automatic"}"#];
     assert!(failovers >= 1.0, "{failovers}");

@@ -8,7 +8,7 @@ use almandine_tests::kills::{Plan, run};
 const TIMES: usize = 12;
 
 #[test]
-fn what_is_acknowledged_outlives_the_process() {
+fn acknowledged_writes_survive_kills() {
     let time = SystemTime::now().duration_since(UNIX_EPOCH);
     let plan = Plan {
         times: TIMES,

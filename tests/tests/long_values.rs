@@ -5,7 +5,7 @@ use std::time::Duration;
 use almandine_tests::process::{TestNode, wait_until};
 use almandine_tests::resp::{Client, Value, encode_request};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const MEGABYTE: usize = 1 << 20;
 /// Sizes around the zero-copy threshold, and well above it.
 const SIZES: [usize; 6] = [65_534, 65_536, 65_537, 100_000, MEGABYTE, 2 * MEGABYTE + 3];
@@ -17,7 +17,7 @@ fn text(size: usize, salt: usize) -> Vec<u8> {
 
 #[track_caller]
 fn call(client: &mut Client, args: &[&[u8]]) -> Value {
-    client.call(args).expect("the node answers")
+    client.call(args).expect("a reply")
 }
 
 #[track_caller]
@@ -41,7 +41,7 @@ fn nodes() -> [TestNode; 3] {
 }
 
 #[test]
-fn they_come_back_as_they_were_sent() {
+fn long_values_round_trip() {
     for node in nodes() {
         // Use several clients, so that some run on a different thread than the shard.
         let mut clients: Vec<Client> = (0..4).map(|_| node.client()).collect();
@@ -85,7 +85,7 @@ fn they_come_back_as_they_were_sent() {
 
 /// After a long argument the connection expects another one and changes how it reads.
 #[test]
-fn one_is_followed_at_once_by_a_shorter_or_longer_one_under_a_key_of_any_length() {
+fn consecutive_long_values_of_different_sizes() {
     let node = TestNode::start_with(&[]);
     // The first two connections are served by epoll.
     let mut clients: Vec<Client> = (0..3).map(|_| node.client()).collect();
@@ -110,7 +110,7 @@ fn one_is_followed_at_once_by_a_shorter_or_longer_one_under_a_key_of_any_length(
 
 /// The bytes after a long argument may arrive in the same read.
 #[test]
-fn they_come_in_pipelines() {
+fn long_values_in_pipelines() {
     for node in nodes() {
         let mut client = node.client();
         let (mut bytes, mut expected) = (Vec::new(), Vec::new());
@@ -134,14 +134,14 @@ fn they_come_in_pipelines() {
         }
         client.send_raw(&bytes).expect("the requests are sent");
         for expected in expected {
-            let reply = client.receive().expect("the node answers");
+            let reply = client.receive().expect("a reply");
             assert!(reply == expected, "a reply differs");
         }
     }
 }
 
 #[test]
-fn they_come_in_pieces() {
+fn long_values_split_across_reads() {
     for node in nodes() {
         let (mut client, mut other) = (node.client(), node.client());
         let (first, second) = (text(200_000, 1), text(70_000, 2));
@@ -151,7 +151,7 @@ fn they_come_in_pieces() {
         encode_request(&[b"SET".as_slice(), b"c", &second], &mut bytes);
         let header = b"*5\r\n$4\r\nMSET\r\n$1\r\na\r\n$200000\r\n".len();
         let end = header + first.len();
-        for cut in [
+        for split in [
             header - 1,
             header,
             header + 1,
@@ -165,14 +165,16 @@ fn they_come_in_pieces() {
             bytes.len() - 1,
         ] {
             call(&mut client, &[b"FLUSHALL"]);
-            client.send_raw(&bytes[..cut]).expect("a beginning");
+            client
+                .send_raw(&bytes[..split])
+                .expect("the first part is sent");
             for _ in 0..3 {
                 call(&mut other, &[b"PING"]);
             }
-            client.send_raw(&bytes[cut..]).expect("the rest");
+            client.send_raw(&bytes[split..]).expect("the rest");
             for _ in 0..2 {
-                let reply = client.receive().expect("the node answers");
-                assert_eq!(reply, Value::ok(), "cut at {cut}");
+                let reply = client.receive().expect("a reply");
+                assert_eq!(reply, Value::ok(), "split at {split}");
             }
             for (key, value) in [(b"a", &first), (b"b", &second), (b"c", &second)] {
                 assert_holds(&mut client, key, value);
@@ -182,7 +184,7 @@ fn they_come_in_pieces() {
 }
 
 #[test]
-fn transactions_and_silent_clients_get_what_they_are_due() {
+fn long_replies_respect_multi_and_client_reply() {
     for node in nodes() {
         let mut client = node.client();
         let value = text(300_000, 1);
@@ -202,14 +204,14 @@ fn transactions_and_silent_clients_get_what_they_are_due() {
             Value::ok(),
             Value::bulk(&value),
         ] {
-            let reply = client.receive().expect("the node answers");
+            let reply = client.receive().expect("a reply");
             assert!(reply == expected, "a reply differs");
         }
     }
 }
 
 #[test]
-fn a_paused_node_takes_them_afterwards() {
+fn long_writes_resume_after_client_pause() {
     for node in nodes() {
         let (mut control, mut first, mut second) = (node.client(), node.client(), node.client());
         call(&mut control, &[b"CLIENT", b"PAUSE", b"100000", b"WRITE"]);
@@ -220,7 +222,7 @@ fn a_paused_node_takes_them_afterwards() {
                 .expect("SET is sent");
             client.send(&[b"PING"]).expect("PING is sent");
         }
-        assert!(wait_until(PATIENCE, || {
+        assert!(wait_until(TIMEOUT, || {
             let clients = call(&mut control, &[b"INFO", b"clients"])
                 .text()
                 .unwrap_or_default();
@@ -232,9 +234,9 @@ fn a_paused_node_takes_them_afterwards() {
         );
         call(&mut control, &[b"CLIENT", b"UNPAUSE"]);
         for (client, key) in [(&mut first, b"a"), (&mut second, b"b")] {
-            assert_eq!(client.receive().expect("the node answers"), Value::ok());
+            assert_eq!(client.receive().expect("a reply"), Value::ok());
             let pong = Value::Simple(b"PONG".to_vec());
-            assert_eq!(client.receive().expect("the node answers"), pong);
+            assert_eq!(client.receive().expect("a reply"), pong);
             assert_holds(client, key, &value);
         }
     }
@@ -242,7 +244,7 @@ fn a_paused_node_takes_them_afterwards() {
 
 /// A reply holds the value as of the command's execution, however late it is read.
 #[test]
-fn who_reads_slowly_reads_the_old_value() {
+fn slow_reader_gets_original_value() {
     for node in nodes() {
         let (mut control, mut slow) = (node.client(), node.client());
         let value = text(8 * MEGABYTE, 5);
@@ -255,12 +257,12 @@ fn who_reads_slowly_reads_the_old_value() {
         ] {
             call(&mut control, &[b"SET", b"k", &value]);
             slow.send(&[b"GET".as_slice(), b"k"]).expect("GET is sent");
-            assert!(slow.has_news() || wait_until(PATIENCE, || slow.has_news()));
+            assert!(slow.is_readable() || wait_until(TIMEOUT, || slow.is_readable()));
             call(&mut control, change);
-            let reply = slow.receive().expect("the node answers");
+            let reply = slow.receive().expect("a reply");
             assert!(
                 reply == Value::bulk(&value),
-                "the value has changed on its way"
+                "the value changed while it was being sent"
             );
         }
     }
@@ -268,7 +270,7 @@ fn who_reads_slowly_reads_the_old_value() {
 
 /// Memory depends on the bytes received (plus one reallocation), not on the declared length.
 #[test]
-fn announced_lengths_cost_nothing() {
+fn declared_length_does_not_preallocate() {
     const CLIENTS: usize = 40;
     let node = TestNode::start();
     let mut control = node.client();
@@ -279,7 +281,7 @@ fn announced_lengths_cost_nothing() {
             let mut client = node.client();
             client
                 .send_raw(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$500000000\r\n")
-                .expect("a beginning");
+                .expect("the header is sent");
             client.send_raw(&part).expect("a part is sent");
             client
         })
@@ -292,11 +294,11 @@ fn announced_lengths_cost_nothing() {
             .filter(|line| line.contains(&format!(" qbuf={} ", part.len())))
             .count()
     };
-    assert!(wait_until(PATIENCE, || arrived(&mut control) == CLIENTS));
+    assert!(wait_until(TIMEOUT, || arrived(&mut control) == CLIENTS));
     let grown = (node.resident_bytes() - before) as usize;
     assert!(grown < CLIENTS * part.len() * 4, "{} MB", grown / MEGABYTE);
     drop(clients);
-    assert!(wait_until(PATIENCE, || {
+    assert!(wait_until(TIMEOUT, || {
         call(&mut control, &[b"PING"]);
         node.resident_bytes() < before + 32 * MEGABYTE as u64
     }));

@@ -5,56 +5,56 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use almandine_tests::process::{Running, Server, Start, wait_until};
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, wait_until};
 use almandine_tests::resp::{Client, Value, info_field};
 
 /// Large enough that the tolerance covers the 3 MiB which 1 MiB values in flight can take during an AOF rewrite.
 const LIMIT: u64 = 80 << 20;
 /// Allowed overshoot in bytes.
-const TOLERATED: u64 = LIMIT / 20;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TOLERANCE: u64 = LIMIT / 20;
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn start(args: &[&str]) -> Running {
+fn start(args: &[&str]) -> ServerProcess {
     let limit = LIMIT.to_string();
-    let node = Start::new(Server::Almandine).args(["--maxmemory", &limit]);
+    let node = ServerBuilder::new(Server::Almandine).args(["--maxmemory", &limit]);
     let node = node.args(["--maxmemory-policy", "allkeys-lru"]).args(args);
     node.run().unwrap_or_else(|error| panic!("{error}"))
 }
 
 fn ok(client: &mut Client, request: &[&str]) {
-    let reply = client.call(request).expect("the node answers");
+    let reply = client.call(request).expect("a reply");
     assert!(!matches!(reply, Value::Error(_)), "{reply:?}");
 }
 
 /// Returns the bytes in use that count towards `maxmemory`.
 fn used(client: &mut Client) -> u64 {
-    let info = client.call(&["INFO", "memory"]).expect("the node answers");
-    let info = info.text().expect("a text");
+    let info = client.call(&["INFO", "memory"]).expect("a reply");
+    let info = info.text().expect("a string reply");
     let field = |name| info_field(&info, name).and_then(|text| text.parse::<u64>().ok());
     let uncounted = field("mem_not_counted_for_evict").expect("a number");
     field("used_memory").expect("a number") - uncounted
 }
 
 /// Returns the peak memory use while `work` runs.
-fn most_during(node: &Running, work: impl FnOnce() + Send) -> u64 {
-    let is_over = AtomicBool::new(false);
+fn peak_during(node: &ServerProcess, work: impl FnOnce() + Send) -> u64 {
+    let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         let watcher = scope.spawn(|| {
-            let (mut client, mut most) = (node.client(), 0);
-            while !is_over.load(Ordering::Acquire) {
-                most = most.max(used(&mut client));
+            let (mut client, mut peak) = (node.client(), 0);
+            while !stop.load(Ordering::Acquire) {
+                peak = peak.max(used(&mut client));
             }
-            most
+            peak
         });
         let outcome = scope.spawn(work).join();
-        is_over.store(true, Ordering::Release);
-        let most = watcher.join().expect("it watches");
-        outcome.map_or_else(|panic| resume_unwind(panic), |()| most)
+        stop.store(true, Ordering::Release);
+        let peak = watcher.join().expect("the watcher does not panic");
+        outcome.map_or_else(|panic| resume_unwind(panic), |()| peak)
     })
 }
 
 /// Fills the memory with values of this length.
-fn fill(node: &Running, length: usize) {
+fn fill(node: &ServerProcess, length: usize) {
     let (mut client, value) = (node.client(), "x".repeat(length));
     let mut number = 0;
     while used(&mut client) < LIMIT - LIMIT / 50 {
@@ -66,7 +66,7 @@ fn fill(node: &Running, length: usize) {
 }
 
 /// Several clients write `count` values of `length` bytes each.
-fn write(node: &Running, writers: usize, count: usize, length: usize) {
+fn write(node: &ServerProcess, writers: usize, count: usize, length: usize) {
     thread::scope(|scope| {
         for writer in 0..writers {
             scope.spawn(move || {
@@ -81,41 +81,41 @@ fn write(node: &Running, writers: usize, count: usize, length: usize) {
 }
 
 #[test]
-fn a_cache_of_small_values_stays_at_its_limit_when_large_ones_come() {
+fn limit_holds_when_large_values_evict_small_ones() {
     for length in [3_000, 60_000, 1 << 20, 5 << 20] {
         let node = start(&[]);
         fill(&node, 100);
         let count = (LIMIT as usize / length).min(2000) / 4;
-        let most = most_during(&node, || write(&node, 4, count.max(5), length));
-        assert!(most <= LIMIT + TOLERATED, "{most} with {length}");
+        let peak = peak_during(&node, || write(&node, 4, count.max(5), length));
+        assert!(peak <= LIMIT + TOLERANCE, "{peak} with {length}");
         assert!(
-            most > LIMIT / 2,
-            "{most} with {length}: too much was evicted"
+            peak > LIMIT / 2,
+            "{peak} with {length}: too much was evicted"
         );
     }
 }
 
 #[test]
-fn the_limit_holds_while_files_are_written_anew() {
+fn limit_holds_during_aof_rewrite() {
     let node = start(&["--appendonly", "yes"]);
     fill(&node, 100);
-    let most = most_during(&node, || {
+    let peak = peak_during(&node, || {
         for length in [1000, 100_000, 1 << 20] {
             let mut client = node.client();
             // The previous rewrite may still be running.
-            let begins = wait_until(PATIENCE, || {
-                let reply = client.call(&["BGREWRITEAOF"]).expect("the node answers");
+            let has_started = wait_until(TIMEOUT, || {
+                let reply = client.call(&["BGREWRITEAOF"]).expect("a reply");
                 !matches!(reply, Value::Error(_))
             });
-            assert!(begins, "the file is not written anew");
+            assert!(has_started, "the AOF rewrite did not start");
             write(&node, 4, (LIMIT as usize / length).min(2000) / 4, length);
         }
     });
-    assert!(most <= LIMIT + TOLERATED, "{most}");
+    assert!(peak <= LIMIT + TOLERANCE, "{peak}");
 }
 
 #[test]
-fn a_freed_buffer_of_the_append_only_file_is_no_room_for_keys() {
+fn freed_aof_buffer_does_not_lower_counted_memory() {
     const LENGTH: usize = 16 << 20;
     let node = start(&["--appendonly", "yes", "--appendfsync", "always"]);
     write(&node, 1, 1, LENGTH);
@@ -130,23 +130,26 @@ fn a_freed_buffer_of_the_append_only_file_is_no_room_for_keys() {
 }
 
 #[test]
-fn a_snapshot_ends_though_a_small_limit_lets_little_of_it_be_under_way() {
+fn snapshot_completes_under_small_limit() {
     for length in [30_000, 200_000, 1 << 20] {
         let node = start(&["--rdbcompression", "no"]);
         let mut client = node.client();
         ok(&mut client, &["CONFIG", "SET", "maxmemory", "16mb"]);
         write(&node, 1, (8 << 20) / length, length);
         ok(&mut client, &["BGSAVE"]);
-        let has_ended = wait_until(PATIENCE, || {
-            let info = client.call(&["INFO"]).expect("the node answers").text();
-            info_field(&info.expect("a text"), "rdb_changes_since_last_save") == Some("0")
+        let has_ended = wait_until(TIMEOUT, || {
+            let info = client.call(&["INFO"]).expect("a reply").text();
+            info_field(
+                &info.expect("a string reply"),
+                "rdb_changes_since_last_save",
+            ) == Some("0")
         });
         assert!(has_ended, "values of {length} bytes");
     }
 }
 
 #[test]
-fn a_lowered_limit_holds_at_once_though_nobody_writes() {
+fn lowering_limit_evicts_without_writes() {
     let node = start(&[]);
     fill(&node, 1000);
     let (mut client, mut other) = (node.client(), node.client());
@@ -155,26 +158,26 @@ fn a_lowered_limit_holds_at_once_though_nobody_writes() {
         &mut client,
         &["CONFIG", "SET", "maxmemory", &limit.to_string()],
     );
-    let (began, mut longest) = (Instant::now(), Duration::ZERO);
-    let is_down = wait_until(PATIENCE, || {
-        let asked = Instant::now();
+    let (started, mut longest) = (Instant::now(), Duration::ZERO);
+    let is_down = wait_until(TIMEOUT, || {
+        let sent_at = Instant::now();
         ok(&mut other, &["GET", "small1"]);
-        longest = longest.max(asked.elapsed());
+        longest = longest.max(sent_at.elapsed());
         used(&mut client) <= limit + limit / 20
     });
     assert!(
-        is_down && began.elapsed() < Duration::from_secs(5),
+        is_down && started.elapsed() < Duration::from_secs(5),
         "{:?}",
-        began.elapsed()
+        started.elapsed()
     );
     assert!(
         longest < Duration::from_millis(100),
-        "somebody waited for {longest:?}"
+        "a request took {longest:?}"
     );
 }
 
 #[test]
-fn what_nobody_may_evict_is_refused_and_nothing_else() {
+fn oom_rejects_writes_but_allows_reads_and_deletes() {
     let node = start(&["--maxmemory-policy", "volatile-lru"]);
     let mut client = node.client();
     let value = "x".repeat(1 << 20);
@@ -185,13 +188,13 @@ fn what_nobody_may_evict_is_refused_and_nothing_else() {
                 refused = Some(text);
                 break;
             }
-            reply => assert_eq!(reply.expect("an answer"), Value::ok()),
+            reply => assert_eq!(reply.expect("a reply"), Value::ok()),
         }
     }
     let text = b"OOM command not allowed when used memory > 'maxmemory'.";
     assert_eq!(refused.as_deref(), Some(&text[..]));
     assert_eq!(
-        client.call(&["STRLEN", "k1"]).expect("reads go on"),
+        client.call(&["STRLEN", "k1"]).expect("reads still work"),
         Value::Integer(1 << 20)
     );
     ok(&mut client, &["DEL", "k1", "k2", "k3"]);
@@ -199,8 +202,9 @@ fn what_nobody_may_evict_is_refused_and_nothing_else() {
 }
 
 fn number(client: &mut Client, name: &str) -> u64 {
-    let info = client.call(&["INFO"]).expect("the node answers").text();
-    let number = info_field(&info.expect("a text"), name).and_then(|text| text.parse().ok());
+    let info = client.call(&["INFO"]).expect("a reply").text();
+    let number =
+        info_field(&info.expect("a string reply"), name).and_then(|text| text.parse().ok());
     number.unwrap_or_else(|| panic!("INFO has no {name}"))
 }
 
@@ -214,7 +218,7 @@ fn fill_leaving(client: &mut Client, headroom: u64) {
 }
 
 /// Opens 20 connections that subscribe to `channel` and never read.
-fn slow_subscribers(node: &Running) -> Vec<Client> {
+fn slow_subscribers(node: &ServerProcess) -> Vec<Client> {
     let connect = |_| {
         let mut client = node.client();
         ok(&mut client, &["SUBSCRIBE", "channel"]);
@@ -235,9 +239,12 @@ fn slow_subscribers_are_closed_before_any_key_is_evicted() {
         let message = "x".repeat(length);
         let mut requests = vec![vec!["PUBLISH", "channel", &message]; pipeline];
         requests.push(vec!["SETRANGE", "key0", "0", "y"]);
-        let began = Instant::now();
+        let started = Instant::now();
         while number(&mut client, "evicted_clients") < 15 {
-            assert!(began.elapsed() < PATIENCE, "the subscribers stay");
+            assert!(
+                started.elapsed() < TIMEOUT,
+                "the subscribers were not evicted"
+            );
             for _ in 0..5 {
                 client.pipeline(&requests).expect("replies");
             }
@@ -259,7 +266,7 @@ fn buffers_of_clients_that_cannot_be_closed_count_toward_the_limit() {
         ok(&mut client, &["PUBLISH", "channel", &message]);
     }
     let evicts = || number(&mut client, "evicted_keys") > 0;
-    assert!(wait_until(PATIENCE, evicts));
+    assert!(wait_until(TIMEOUT, evicts));
 }
 
 #[test]

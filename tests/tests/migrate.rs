@@ -3,28 +3,28 @@
 use std::thread;
 use std::time::Duration;
 
-use almandine_tests::contents::{Contents, differences, fill, held_by, samples};
-use almandine_tests::process::{Running, Server, Start, TestNode, wait_until};
+use almandine_tests::contents::{Contents, differences, fill, read_contents, samples};
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, TestNode, wait_until};
 use almandine_tests::resp::{Client, Value};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Allowed drift of an expiry time, because MIGRATE sends a relative TTL.
-const DELAY_MS: i64 = 10_000;
+const TTL_DRIFT_MS: i64 = 10_000;
 
 fn call<A: AsRef<[u8]>>(client: &mut Client, args: &[A]) -> Value {
-    client.call(args).expect("a server that answers")
+    client.call(args).expect("a reply")
 }
 
 fn error(text: &str) -> Value {
     Value::Error(text.as_bytes().to_vec())
 }
 
-fn start(server: Server) -> Running {
-    Start::new(server).run().expect("a server that starts")
+fn start(server: Server) -> ServerProcess {
+    ServerBuilder::new(server).run().expect("the server starts")
 }
 
 /// Sends MIGRATE for `target`. `rest` holds the arguments after the port.
-fn migrate(client: &mut Client, target: &Running, rest: &[&str]) -> Value {
+fn migrate(client: &mut Client, target: &ServerProcess, rest: &[&str]) -> Value {
     let port = target.address().port().to_string();
     let args = [&["MIGRATE", "127.0.0.1", &port], rest].concat();
     call(client, &args)
@@ -33,27 +33,27 @@ fn migrate(client: &mut Client, target: &Running, rest: &[&str]) -> Value {
 /// Asserts that the contents are equal, with expiry times within `TTL_DRIFT_MS`.
 fn assert_moved(sent: &Contents, arrived: &Contents) {
     let mut arrived = arrived.clone();
-    for (name, held) in &mut arrived {
-        let expected = sent.get(name).and_then(|held| held.expire_at);
-        if let (Some(at), Some(expected)) = (held.expire_at, expected) {
+    for (name, entry) in &mut arrived {
+        let expected = sent.get(name).and_then(|entry| entry.expire_at);
+        if let (Some(at), Some(expected)) = (entry.expire_at, expected) {
             assert!(
-                (at - expected).abs() < DELAY_MS,
+                (at - expected).abs() < TTL_DRIFT_MS,
                 "{name:?}: {at}, {expected}"
             );
-            held.expire_at = Some(expected);
+            entry.expire_at = Some(expected);
         }
     }
     assert_eq!(differences(sent, &arrived), Vec::<String>::new());
 }
 
-fn all_types_move(from: &Running, to: &Running) {
+fn all_types_move(from: &ServerProcess, to: &ServerProcess) {
     let contents = samples();
     let mut source = from.client();
-    source.timeout(PATIENCE);
+    source.timeout(TIMEOUT);
     fill(&mut source, &contents);
-    let sent = held_by(&mut source);
+    let sent = read_contents(&mut source);
     for db in 0..16 {
-        let keys = sent.keys().filter(|(of, _)| *of == db);
+        let keys = sent.keys().filter(|(key_db, _)| *key_db == db);
         let keys: Vec<&[u8]> = keys.map(|(_, key)| key.as_slice()).collect();
         if keys.is_empty() {
             continue;
@@ -74,8 +74,8 @@ fn all_types_move(from: &Running, to: &Running) {
             Value::ok()
         );
     }
-    assert_eq!(held_by(&mut source), Contents::new());
-    assert_moved(&sent, &held_by(&mut to.client()));
+    assert_eq!(read_contents(&mut source), Contents::new());
+    assert_moved(&sent, &read_contents(&mut to.client()));
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn all_types_move_to_redis_server_and_back() {
 }
 
 #[test]
-fn keys_stay_where_the_other_server_does_not_take_them() {
+fn rejected_keys_stay_on_source() {
     let (node, other) = (
         TestNode::start(),
         TestNode::start_with(&["--requirepass", "secret"]),
@@ -114,9 +114,9 @@ fn keys_stay_where_the_other_server_does_not_take_them() {
         migrate(&mut client, &other, &["nosuch", "0", "1000"]),
         Value::Simple(b"NOKEY".to_vec())
     );
-    let mut there = other.client();
-    call(&mut there, &["AUTH", "secret"]);
-    call(&mut there, &["SET", "b", "theirs"]);
+    let mut target = other.client();
+    call(&mut target, &["AUTH", "secret"]);
+    call(&mut target, &["SET", "b", "theirs"]);
     // Accepted keys are deleted from the source; the rejected key stays.
     let busy =
         error("ERR Target instance replied with error: BUSYKEY Target key name already exists.");
@@ -132,7 +132,7 @@ fn keys_stay_where_the_other_server_does_not_take_them() {
     assert_eq!(migrate(&mut client, &other, &rest), Value::ok());
     assert_eq!(call(&mut client, &["GET", "b"]), Value::bulk("ours"));
     for key in ["a", "b", "c"] {
-        assert_eq!(call(&mut there, &["GET", key]), Value::bulk("ours"));
+        assert_eq!(call(&mut target, &["GET", key]), Value::bulk("ours"));
     }
     let rest = ["b", "16", "1000", "REPLACE", "AUTH", "secret"];
     let refused = error("ERR Target instance replied with error: ERR DB index is out of range");
@@ -156,7 +156,7 @@ fn keys_stay_where_the_other_server_does_not_take_them() {
 }
 
 #[test]
-fn keys_on_their_way_are_read_but_not_changed() {
+fn keys_in_transit_are_read_only() {
     let (node, other) = (TestNode::start(), TestNode::start());
     let mut client = node.client();
     call(&mut client, &["RPUSH", "list", "a"]);
@@ -164,7 +164,7 @@ fn keys_on_their_way_are_read_but_not_changed() {
     let port = other.address().port().to_string();
     thread::scope(|scope| {
         let mut mover = node.client();
-        mover.timeout(PATIENCE);
+        mover.timeout(TIMEOUT);
         let moves = scope.spawn(move || {
             call(
                 &mut mover,
@@ -177,23 +177,29 @@ fn keys_on_their_way_are_read_but_not_changed() {
                 .expect("INFO is text");
             info.contains(field)
         };
-        assert!(wait_until(PATIENCE, || info(
+        assert!(wait_until(TIMEOUT, || info(
             &mut client,
             "\r\nblocked_clients:1\r\n"
         )));
         assert_eq!(call(&mut client, &["LLEN", "list"]), Value::Integer(1));
         assert_eq!(call(&mut client, &["SET", "other", "1"]), Value::ok());
         let mut writer = node.client();
-        writer.timeout(PATIENCE);
+        writer.timeout(TIMEOUT);
         let writes = scope.spawn(move || call(&mut writer, &["RPUSH", "list", "b"]));
-        assert!(wait_until(PATIENCE, || info(
+        assert!(wait_until(TIMEOUT, || info(
             &mut client,
             "\r\nblocked_clients:2\r\n"
         )));
         other.thaw();
-        assert_eq!(moves.join().expect("the mover lives"), Value::ok());
+        assert_eq!(
+            moves.join().expect("the thread does not panic"),
+            Value::ok()
+        );
         // The list is gone by the time the writer has its turn.
-        assert_eq!(writes.join().expect("the writer lives"), Value::Integer(1));
+        assert_eq!(
+            writes.join().expect("the thread does not panic"),
+            Value::Integer(1)
+        );
     });
     assert_eq!(
         call(&mut client, &["LRANGE", "list", "0", "-1"]),
@@ -215,7 +221,7 @@ fn keys_on_their_way_are_read_but_not_changed() {
 
 /// Redis blocks inside EXEC until the target replies. Almandine returns an error and moves nothing.
 #[test]
-fn inside_a_transaction_it_is_refused_and_the_keys_stay() {
+fn migrate_is_refused_in_transaction() {
     let (from, to) = (TestNode::start(), TestNode::start());
     let mut client = from.client();
     assert_eq!(call(&mut client, &["MULTI"]), Value::ok());

@@ -5,14 +5,16 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use almandine_tests::process::{Running, Server, Start, StartError, build, wait_until};
+use almandine_tests::process::{
+    Server, ServerBuilder, ServerProcess, StartError, build, wait_until,
+};
 use almandine_tests::resp::{Client, Value};
 use almandine_tests::sys;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a node through a shell script that first runs the `ulimit` commands in `limits`.
-fn start(name: &str, limits: &str, args: &[&str]) -> Result<Running, StartError> {
+fn start(name: &str, limits: &str, args: &[&str]) -> Result<ServerProcess, StartError> {
     // The harness recognizes Almandine by the name of the executable.
     let dir = build::scratch_dir().join(format!("{name}-{}", std::process::id()));
     fs::create_dir_all(&dir).expect("a directory for the script");
@@ -23,7 +25,7 @@ fn start(name: &str, limits: &str, args: &[&str]) -> Result<Running, StartError>
     );
     fs::write(&script, text).expect("the script is written");
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("the script may be run");
-    let started = Start::new(Server::at(&script)).args(args).run();
+    let started = ServerBuilder::new(Server::at(&script)).args(args).run();
     fs::remove_dir_all(&dir).expect("the script is removed");
     started
 }
@@ -35,22 +37,22 @@ fn maxclients(client: &mut Client) -> String {
 }
 
 #[test]
-fn a_limit_that_may_be_raised_is_raised() {
+fn raises_soft_limit() {
     let node =
         start("raised", "ulimit -Sn 150", &["--maxclients", "300"]).expect("the node starts");
-    let mut crowd: Vec<Client> = (0..300).map(|_| node.client()).collect();
-    for client in &mut crowd {
+    let mut clients: Vec<Client> = (0..300).map(|_| node.client()).collect();
+    for client in &mut clients {
         assert_eq!(
             client.line("PING").expect("PING").text().as_deref(),
             Some("PONG")
         );
     }
-    assert_eq!(maxclients(&mut crowd[0]), "300");
+    assert_eq!(maxclients(&mut clients[0]), "300");
     assert!(!node.log().contains("maxclients"), "{}", node.log());
 }
 
 #[test]
-fn maxclients_is_lowered_where_the_limit_is_firm() {
+fn hard_limit_lowers_maxclients() {
     let node = start("firm", "ulimit -n 150", &["--threads", "2"]).expect("the node starts");
     let mut first = node.client();
     assert_eq!(maxclients(&mut first), "22");
@@ -60,9 +62,9 @@ fn maxclients_is_lowered_where_the_limit_is_firm() {
         "{}",
         node.log()
     );
-    let _crowd: Vec<Client> = (1..22).map(|_| node.client()).collect();
-    let mut beyond = node.client();
-    let refusal = beyond.until_closed().expect("the node closes");
+    let _clients: Vec<Client> = (1..22).map(|_| node.client()).collect();
+    let mut extra = node.client();
+    let refusal = extra.until_closed().expect("the node closes");
     assert_eq!(
         refusal,
         [Value::Error(b"ERR max number of clients reached".to_vec())]
@@ -82,9 +84,9 @@ fn maxclients_is_lowered_where_the_limit_is_firm() {
 }
 
 #[test]
-fn without_room_for_anybody_the_node_does_not_start() {
+fn refuses_to_start_with_too_few_descriptors() {
     match start("none", "ulimit -n 100", &["--threads", "2"]) {
-        Err(StartError::Ended { status, log }) => {
+        Err(StartError::Exited { status, log }) => {
             assert_eq!(status.code(), Some(1));
             assert!(
                 log.contains("Your current 'ulimit -n' of 100 is not enough"),
@@ -92,48 +94,50 @@ fn without_room_for_anybody_the_node_does_not_start() {
             );
         }
         Err(other) => panic!("{other}"),
-        Ok(_) => panic!("it has started"),
+        Ok(_) => panic!("the node must not start"),
     }
 }
 
 /// Asserts that a new client gets the maxclients error.
 #[track_caller]
-fn is_refused(node: &Running) {
+fn assert_client_refused(node: &ServerProcess) {
     let refusal = node.client().until_closed().expect("the node closes");
     let text = b"ERR max number of clients reached";
     assert_eq!(refusal, [Value::Error(text.to_vec())], "{}", node.log());
 }
 
 fn ok(client: &mut Client, line: &str) -> Value {
-    let reply = client.line(line).expect("a node that answers");
+    let reply = client.line(line).expect("a reply");
     assert!(!matches!(reply, Value::Error(_)), "{line}: {reply:?}");
     reply
 }
 
 /// Waits until INFO persistence contains all of `fields`.
 #[track_caller]
-fn becomes(client: &mut Client, fields: &[&str]) {
-    let is_so = wait_until(PATIENCE, || {
-        let info = ok(client, "INFO persistence").text().expect("a text");
+fn wait_for_info(client: &mut Client, fields: &[&str]) {
+    let reached = wait_until(TIMEOUT, || {
+        let info = ok(client, "INFO persistence")
+            .text()
+            .expect("a string reply");
         fields.iter().all(|field| info.contains(field))
     });
-    assert!(is_so, "INFO does not say {fields:?}");
+    assert!(reached, "INFO does not contain {fields:?}");
 }
 
 /// Asserts that writes, BGSAVE and BGREWRITEAOF all succeed.
-fn goes_on(node: &Running, client: &mut Client) {
+fn assert_persistence_works(node: &ServerProcess, client: &mut Client) {
     ok(client, "SET k v");
-    becomes(
+    wait_for_info(
         client,
         &["aof_rewrite_in_progress:0", "rdb_bgsave_in_progress:0"],
     );
     ok(client, "BGSAVE");
-    becomes(
+    wait_for_info(
         client,
         &["rdb_bgsave_in_progress:0", "rdb_last_bgsave_status:ok"],
     );
     ok(client, "BGREWRITEAOF");
-    becomes(
+    wait_for_info(
         client,
         &["aof_rewrite_in_progress:0", "aof_last_bgrewrite_status:ok"],
     );
@@ -152,46 +156,46 @@ fn goes_on(node: &Running, client: &mut Client) {
 const PERSISTENT: [&str; 4] = ["--appendonly", "yes", "--save", "3600 1000000"];
 
 #[test]
-fn as_many_clients_as_are_permitted_leave_room_for_files_whatever_threads_there_are() {
+fn maxclients_reserves_descriptors_for_files() {
     for threads in ["1", "32"] {
         let mut args = PERSISTENT.to_vec();
         args.extend(["--threads", threads]);
         let node = start("crowd", "ulimit -n 600", &args).expect("the node starts");
         let mut first = node.client();
-        let most: usize = maxclients(&mut first).parse().expect("a number");
-        let mut crowd: Vec<Client> = (1..most).map(|_| node.client()).collect();
-        for client in &mut crowd {
+        let max: usize = maxclients(&mut first).parse().expect("a number");
+        let mut clients: Vec<Client> = (1..max).map(|_| node.client()).collect();
+        for client in &mut clients {
             ok(client, "PING");
         }
-        is_refused(&node);
-        goes_on(&node, &mut first);
+        assert_client_refused(&node);
+        assert_persistence_works(&node, &mut first);
     }
 }
 
 #[test]
-fn a_node_without_descriptors_refuses_clients_and_goes_on_writing() {
+fn persistence_survives_descriptor_exhaustion() {
     let node = start("empty", "", &PERSISTENT).expect("the node starts");
     let mut client = node.client();
     ok(&mut client, "SET k v");
-    let files = fs::read_dir(format!("/proc/{}/fd", node.pid())).expect("it runs");
+    let files = fs::read_dir(format!("/proc/{}/fd", node.pid())).expect("the node is running");
     let numbers = files.map(|file| file.expect("a file").file_name());
     let numbers = numbers.filter_map(|name| name.to_str()?.parse::<u64>().ok());
     let highest = numbers.max().expect("it has files");
     sys::change_open_files(node.pid(), highest + 1).expect("the limit can be lowered");
     // Use up the remaining descriptors with clients.
-    let mut crowd = Vec::new();
+    let mut clients = Vec::new();
     let mut is_served = || {
         let mut client = node.client();
         let reply = client.line("PING");
-        crowd.push(client);
+        clients.push(client);
         matches!(reply, Ok(Value::Simple(_)))
     };
     while is_served() {}
     for _ in 0..40 {
-        is_refused(&node);
+        assert_client_refused(&node);
     }
-    goes_on(&node, &mut client);
-    is_refused(&node);
+    assert_persistence_works(&node, &mut client);
+    assert_client_refused(&node);
     sys::change_open_files(node.pid(), 1024).expect("the limit can be raised");
     ok(&mut node.client(), "PING");
 }

@@ -1,19 +1,19 @@
 //! The manifests in `deploy/kubernetes`: schema validation, internal consistency, and runs with local processes as
 //! pods.
 
-use almandine_tests::pods::{Manifest, Plan, folder, play};
+use almandine_tests::pods::{Manifest, Plan, deploy_dir, run_plan};
 use almandine_tests::process::Tool;
 use serde_json::Value;
 
-const SETS: [&str; 2] = ["group", "cluster"];
+const STATEFUL_SETS: [&str; 2] = ["group", "cluster"];
 
 #[test]
 fn manifests_are_valid_by_the_schemas_of_kubernetes() {
     let Some(python) = Tool::python_with("kubernetes_validate") else {
         return;
     };
-    for name in SETS.into_iter().chain(["primary"]) {
-        let path = folder()
+    for name in STATEFUL_SETS.into_iter().chain(["primary"]) {
+        let path = deploy_dir()
             .join("kubernetes")
             .join(name)
             .with_extension("yaml");
@@ -26,8 +26,8 @@ fn manifests_are_valid_by_the_schemas_of_kubernetes() {
 
 /// The services, disruption budget and StatefulSet must agree on labels and ports, which no schema checks.
 #[test]
-fn what_manifests_name_is_there() {
-    for name in SETS {
+fn selectors_and_ports_are_consistent() {
+    for name in STATEFUL_SETS {
         let Some(manifest) = Manifest::read(name) else {
             return;
         };
@@ -41,24 +41,27 @@ fn what_manifests_name_is_there() {
         for service in manifest.all("Service") {
             assert_eq!(&service["spec"]["selector"], labels);
             for port in service["spec"]["ports"].as_array().expect("ports") {
-                let is_it = |known: &&Value| known["containerPort"] == port["port"];
-                assert!(ports.iter().any(|known| is_it(&known)), "{name}: {port}");
+                let is_same_port = |known: &&Value| known["containerPort"] == port["port"];
+                assert!(
+                    ports.iter().any(|known| is_same_port(&known)),
+                    "{name}: {port}"
+                );
             }
         }
         let governs = |service: &&Value| service["metadata"]["name"] == set["spec"]["serviceName"];
         let service = manifest.all("Service").find(governs);
-        let service = service.expect("the service that gives pods their names");
+        let service = service.expect("the headless service");
         assert_eq!(service["spec"]["clusterIP"], "None");
         assert_eq!(service["spec"]["publishNotReadyAddresses"], true);
     }
 }
 
-fn plays(manifest: &str) {
+fn run_manifest(manifest: &str) {
     let plan = Plan {
         manifest: manifest.to_owned(),
         rounds: 1,
     };
-    match play(&plan, &|line| eprintln!("{manifest}: {line}")) {
+    match run_plan(&plan, &|line| eprintln!("{manifest}: {line}")) {
         Ok(Some(report)) => eprintln!("{manifest}: {report}"),
         Ok(None) => {}
         Err(reason) => panic!("{reason}"),
@@ -66,11 +69,11 @@ fn plays(manifest: &str) {
 }
 
 #[test]
-fn a_group_outlives_new_addresses_of_each_pod_and_of_all() {
-    plays("group");
+fn group_survives_pod_address_changes() {
+    run_manifest("group");
 }
 
 #[test]
-fn a_cluster_assembles_itself_and_outlives_new_addresses() {
-    plays("cluster");
+fn cluster_forms_and_survives_pod_address_changes() {
+    run_manifest("cluster");
 }

@@ -7,7 +7,7 @@ use almandine_tests::process::{TestNode, Tool};
 
 /// Runs a file of `data/programs` against a node.
 #[track_caller]
-fn play(tool: Option<Tool>, file: &str) {
+fn run_program(tool: Option<Tool>, file: &str) {
     let Some(tool) = tool else { return };
     let node = TestNode::start();
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/programs");
@@ -15,39 +15,36 @@ fn play(tool: Option<Tool>, file: &str) {
     let run = tool
         .args([program.join(file).into_os_string(), OsString::from(port)])
         .run(b"");
-    let ended_well = run.status.is_some_and(|status| status.success());
-    assert!(
-        ended_well && run.out.ends_with("all went well\n"),
-        "{run:?}"
-    );
+    let succeeded = run.status.is_some_and(|status| status.success());
+    assert!(succeeded && run.out.ends_with("all went well\n"), "{run:?}");
 }
 
 #[test]
-fn bullmq_works_off_its_jobs() {
-    play(Tool::node_with("bullmq"), "bullmq.js");
+fn bullmq_processes_jobs() {
+    run_program(Tool::node_with("bullmq"), "bullmq.js");
 }
 
 #[test]
 fn limiters_locks_and_socket_io_work() {
-    play(Tool::node_with("redlock"), "limits_and_locks.js");
+    run_program(Tool::node_with("redlock"), "limits_and_locks.js");
 }
 
 #[test]
 fn celery_joins_a_chord() {
-    play(Tool::python_with("celery, redis"), "celery_chord.py");
+    run_program(Tool::python_with("celery, redis"), "celery_chord.py");
 }
 
 #[test]
 fn rq_and_django_work() {
-    play(Tool::python_with("rq, django"), "rq_jobs.py");
+    run_program(Tool::python_with("rq, django"), "rq_jobs.py");
 }
 
 #[test]
 fn locks_of_laravel_have_one_owner() {
-    play(Tool::node_with("ioredis"), "laravel_locks.js");
+    run_program(Tool::node_with("ioredis"), "laravel_locks.js");
 }
 
 #[test]
-fn what_a_killed_consumer_had_begun_is_done_once_by_others() {
-    play(Tool::node_with("ioredis"), "consumer_group.js");
+fn pending_entries_of_killed_consumer_are_processed_once() {
+    run_program(Tool::node_with("ioredis"), "consumer_group.js");
 }

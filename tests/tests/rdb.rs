@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use almandine_storage::Usage;
 use almandine_storage::rdb::Verify;
 use almandine_tests::contents::{
-    Contents, LIBRARY, arrays, differences, encodings, fill, fill_newer, held_by, newer_samples,
-    path_hashes, read_file, samples, vector_sets, write_file,
+    Contents, LIBRARY, arrays, differences, encodings, fill, fill_newer, newer_samples,
+    path_hashes, read_contents, read_file, samples, vector_sets, write_file,
 };
-use almandine_tests::process::{Identity, Running, Server, Start, TestNode};
+use almandine_tests::process::{Identity, Server, ServerBuilder, ServerProcess, TestNode};
 use almandine_tests::resp::{Client, Value};
 
 fn golden_dir() -> PathBuf {
@@ -19,11 +19,11 @@ fn golden_dir() -> PathBuf {
 }
 
 #[track_caller]
-fn assert_same(expected: &Contents, found: &Contents, whose: &str) {
+fn assert_same(expected: &Contents, found: &Contents, label: &str) {
     let differences = differences(expected, found);
     assert!(
         differences.is_empty(),
-        "{whose}\n{}",
+        "{label}\n{}",
         differences.join("\n")
     );
 }
@@ -86,12 +86,12 @@ const AT_MS: i64 = 4_000_000_000_000;
 
 /// Covers hashes with field TTLs, both packed and as hash tables.
 #[test]
-fn times_of_fields_are_read_from_the_file_of_the_first_release_that_wrote_them() {
-    reads_times_of_fields("almandine-12.rdb", "redis");
-    reads_times_of_fields("almandine-80.rdb", "valkey");
+fn loads_golden_field_ttls() {
+    check_field_ttls("almandine-12.rdb", "redis");
+    check_field_ttls("almandine-80.rdb", "valkey");
 }
 
-fn reads_times_of_fields(file: &str, family: &str) {
+fn check_field_ttls(file: &str, family: &str) {
     let golden = golden_dir().join(file);
     let node = TestNode::start_with(&["--rdb-family", family]);
     let mut client = node.client();
@@ -133,7 +133,7 @@ fn reads_times_of_fields(file: &str, family: &str) {
 
 /// An array, sets whose members expire in the year 2096, and a key that is never evicted.
 #[test]
-fn what_redis_8_has_added_is_read_from_the_file_of_the_first_release_that_wrote_it() {
+fn loads_golden_redis_8_types() {
     let golden = golden_dir().join("almandine-17.rdb");
     let node = TestNode::start();
     let mut client = node.client();
@@ -156,8 +156,8 @@ fn what_redis_8_has_added_is_read_from_the_file_of_the_first_release_that_wrote_
         let numbers = numbers.iter().map(|n| Value::Integer(*n));
         Value::Array(numbers.collect())
     };
-    for (place, value) in [("3", "x"), ("100000", "7"), ("18446744073709551614", "0.5")] {
-        assert_eq!(run(&format!("ARGET array {place}")), Value::bulk(value));
+    for (index, value) in [("3", "x"), ("100000", "7"), ("18446744073709551614", "0.5")] {
+        assert_eq!(run(&format!("ARGET array {index}")), Value::bulk(value));
     }
     assert_eq!(run("ARCOUNT array"), Value::Integer(3));
     assert_eq!(run("ARNEXT array"), Value::Integer(9));
@@ -174,7 +174,7 @@ fn what_redis_8_has_added_is_read_from_the_file_of_the_first_release_that_wrote_
 }
 
 #[test]
-fn path_hashes_are_read_from_the_file_of_the_first_release_that_wrote_them() {
+fn loads_golden_path_hashes() {
     let golden = golden_dir().join("almandine-81.rdb");
     let node = TestNode::start();
     let mut client = node.client();
@@ -189,11 +189,11 @@ fn path_hashes_are_read_from_the_file_of_the_first_release_that_wrote_them() {
     assert_same(&path_hashes(), &file.contents, "the golden file");
     fs::write(node.dir().join("dump.rdb"), bytes).expect("a file in the node's directory");
     ok(&mut client, &["DEBUG", "RELOAD", "NOSAVE"]);
-    assert_same(&path_hashes(), &held_by(&mut client), "our node");
+    assert_same(&path_hashes(), &read_contents(&mut client), "our node");
 }
 
 #[test]
-fn vector_sets_are_read_from_the_file_of_the_first_release_that_wrote_them() {
+fn loads_golden_vector_sets() {
     let golden = golden_dir().join("almandine-10-vectors.rdb");
     let node = TestNode::start();
     let mut client = node.client();
@@ -205,7 +205,7 @@ fn vector_sets_are_read_from_the_file_of_the_first_release_that_wrote_them() {
     }
     fs::copy(&golden, node.dir().join("dump.rdb")).expect("a file in the node's directory");
     ok(&mut client, &["DEBUG", "RELOAD", "NOSAVE"]);
-    assert_same(&expected, &held_by(&mut client), "the golden file");
+    assert_same(&expected, &read_contents(&mut client), "the golden file");
     // The search graph is loaded too.
     ok(&mut client, &["SELECT", "0"]);
     let wanted = ["VSIM", "vectors:Q8", "ELE", "element 7", "COUNT", "1"];
@@ -216,7 +216,7 @@ fn vector_sets_are_read_from_the_file_of_the_first_release_that_wrote_them() {
 #[test]
 fn files_of_other_servers_are_read() {
     for peer in Server::peers() {
-        let server = Start::new(peer).run().expect("the server starts");
+        let server = ServerBuilder::new(peer).run().expect("the server starts");
         let identity = server.identity();
         let name = format!("{identity}.rdb");
         let mut client = server.client();
@@ -238,7 +238,7 @@ fn files_of_other_servers_are_read() {
 
 #[track_caller]
 fn ok<A: AsRef<[u8]>>(client: &mut Client, command: &[A]) -> Value {
-    let reply = client.call(command).expect("an answer");
+    let reply = client.call(command).expect("a reply");
     assert!(!matches!(reply, Value::Error(_)), "{reply:?}");
     reply
 }
@@ -255,71 +255,79 @@ fn other_servers_load_our_file() {
     fs::write(&path, &bytes).expect("a file in the node's directory");
     for peer in Server::peers() {
         let dir = node.dir().to_owned().into_os_string();
-        let start = Start::new(peer).args(["--dbfilename", "ours.rdb"]);
+        let start = ServerBuilder::new(peer).args(["--dbfilename", "ours.rdb"]);
         let server = start
             .args(["--dir".into(), dir])
             .run()
             .expect("it loads our file");
         let mut client = server.client();
-        let whose = server.identity().to_string();
-        assert_same(&samples(), &held_by(&mut client), &whose);
+        let label = server.identity().to_string();
+        assert_same(&samples(), &read_contents(&mut client), &label);
         let Value::Array(libraries) = ok(&mut client, &["FUNCTION", "LIST"]) else {
             panic!("libraries")
         };
-        assert_eq!(libraries.len(), 1, "{whose}");
-        if whose != "redis-7.0" {
-            check_encodings(&mut client, &whose);
+        assert_eq!(libraries.len(), 1, "{label}");
+        if label != "redis-7.0" {
+            check_encodings(&mut client, &label);
         }
     }
 }
 
 /// Asserts that the server chose the same encoding as Almandine for each collection. Requires version 7.2 or later.
 #[track_caller]
-fn check_encodings(client: &mut Client, whose: &str) {
+fn check_encodings(client: &mut Client, label: &str) {
     for ((db, name), expected) in encodings(&samples()) {
         ok(client, &["SELECT", &db.to_string()]);
         let encoding = ok(client, &[&b"OBJECT"[..], b"ENCODING", &name]).text();
         let name = name.escape_ascii();
-        assert_eq!(encoding.as_deref(), Some(expected), "{whose}: {name}");
+        assert_eq!(encoding.as_deref(), Some(expected), "{label}: {name}");
     }
 }
 
 #[test]
-fn payloads_travel_in_both_directions() {
+fn dump_payloads_round_trip_through_peers() {
     let node = TestNode::start();
     let mut ours = node.client();
     for peer in Server::peers() {
-        let server = Start::new(peer).run().expect("the server starts");
-        let mut held = samples();
-        held.extend(arrays(&server.identity()));
-        held.extend(vector_sets(&server.identity()));
+        let server = ServerBuilder::new(peer).run().expect("the server starts");
+        let mut expected = samples();
+        expected.extend(arrays(&server.identity()));
+        expected.extend(vector_sets(&server.identity()));
         ok(&mut ours, &["FLUSHALL"]);
-        fill(&mut ours, &held);
-        assert_same(&held, &held_by(&mut ours), "our node");
-        let theirs = move_all(&held, &mut ours, &server);
-        assert_same(&held, &theirs, &format!("ours by {}", server.identity()));
+        fill(&mut ours, &expected);
+        assert_same(&expected, &read_contents(&mut ours), "our node");
+        let theirs = dump_and_restore(&expected, &mut ours, &server);
+        assert_same(
+            &expected,
+            &theirs,
+            &format!("restored by {}", server.identity()),
+        );
         ok(&mut ours, &["FLUSHALL"]);
-        let back = move_all(&held, &mut server.client(), &node);
-        assert_same(&held, &back, &format!("of {} by us", server.identity()));
+        let back = dump_and_restore(&expected, &mut server.client(), &node);
+        assert_same(
+            &expected,
+            &back,
+            &format!("dumped by {}", server.identity()),
+        );
     }
 }
 
 /// Copies all keys with DUMP and RESTORE, and returns the contents of the target.
-fn move_all(all: &Contents, from: &mut Client, to: &Running) -> Contents {
+fn dump_and_restore(all: &Contents, from: &mut Client, to: &ServerProcess) -> Contents {
     let mut target = to.client();
-    for ((db, name), held) in all {
+    for ((db, name), entry) in all {
         let db = db.to_string();
         ok(from, &["SELECT", &db]);
         ok(&mut target, &["SELECT", &db]);
         let Value::Bulk(payload) = ok(from, &[b"DUMP", name.as_slice()]) else {
             panic!("no payload of {}", name.escape_ascii())
         };
-        let ttl = held.expire_at.unwrap_or(0).to_string();
+        let ttl = entry.expire_at.unwrap_or(0).to_string();
         let key = name.as_slice();
         ok(
             &mut target,
             &[b"RESTORE", key, ttl.as_bytes(), &payload, b"ABSTTL"],
         );
     }
-    held_by(&mut target)
+    read_contents(&mut target)
 }

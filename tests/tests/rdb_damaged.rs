@@ -11,40 +11,40 @@ use almandine_storage::Rng;
 use almandine_storage::rdb::Verify;
 use almandine_tests::contents::read_file;
 
-struct Counting;
+struct CountingAllocator;
 
-static HELD: AtomicUsize = AtomicUsize::new(0);
+static ALLOCATED: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
 
 // SAFETY: every call is forwarded unchanged to the system allocator.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        let held = HELD.fetch_add(layout.size(), Ordering::Relaxed) + layout.size();
-        PEAK.fetch_max(held, Ordering::Relaxed);
+        let allocated = ALLOCATED.fetch_add(layout.size(), Ordering::Relaxed) + layout.size();
+        PEAK.fetch_max(allocated, Ordering::Relaxed);
         // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        HELD.fetch_sub(layout.size(), Ordering::Relaxed);
+        ALLOCATED.fetch_sub(layout.size(), Ordering::Relaxed);
         // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.dealloc(block, layout) }
     }
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// Compressed strings become at most 88 times as long, everything else a few times.
 const EXPANSION_MAX: usize = 100;
 /// Bytes that the reader may preallocate for a string.
-const AHEAD: usize = 1 << 20;
+const PREALLOCATION_MAX: usize = 1 << 20;
 /// Damaged copies of each file; the fuzz target `snapshots` tries millions.
 const ROUNDS: usize = 1_000;
 
 /// Returns whether the file loads, and the peak memory used.
 fn read(bytes: &[u8]) -> (bool, usize) {
-    let before = HELD.load(Ordering::Relaxed);
+    let before = ALLOCATED.load(Ordering::Relaxed);
     PEAK.store(before, Ordering::Relaxed);
     let is_read = read_file(bytes, Verify::No).is_ok();
     (is_read, PEAK.load(Ordering::Relaxed).saturating_sub(before))
@@ -52,13 +52,13 @@ fn read(bytes: &[u8]) -> (bool, usize) {
 
 /// Must be the only test in this binary, because the allocation counters are global.
 #[test]
-fn damaged_golden_files_are_errors_or_values_and_cost_no_memory() {
+fn damaged_files_are_handled_in_bounded_memory() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/golden/rdb");
     for entry in fs::read_dir(dir).expect("the golden files") {
         let path = entry.expect("a golden file").path();
         let good = fs::read(&path).expect("a golden file");
         let seed = 1 + good.len() as u64;
-        let (mut rng, mut values) = (Rng::new(seed), 0);
+        let (mut rng, mut loaded) = (Rng::new(seed), 0);
         assert!(read(&good).0, "{}", path.display());
         for round in 0..ROUNDS {
             let mut bad = good.clone();
@@ -79,17 +79,20 @@ fn damaged_golden_files_are_errors_or_values_and_cost_no_memory() {
                 }
             }
             let (is_read, memory) = read(&bad);
-            values += usize::from(is_read);
-            let whose = format!("{} seed {seed} round {round}", path.display());
+            loaded += usize::from(is_read);
+            let label = format!("{} seed {seed} round {round}", path.display());
             assert!(
-                memory < AHEAD + good.len() * EXPANSION_MAX,
-                "{memory} bytes: {whose}"
+                memory < PREALLOCATION_MAX + good.len() * EXPANSION_MAX,
+                "{memory} bytes: {label}"
             );
-            assert!(!is_read || round % 4 != 0, "a cut file was read: {whose}");
+            assert!(
+                !is_read || round % 4 != 0,
+                "a truncated file was loaded: {label}"
+            );
         }
         assert!(
-            values > ROUNDS / 10,
-            "flipped bits of plain text are values: {values}"
+            loaded > ROUNDS / 10,
+            "bit flips in string data should load, but only {loaded} files did"
         );
     }
 }

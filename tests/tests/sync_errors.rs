@@ -4,19 +4,21 @@
 use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
-use almandine_tests::process::{Directory, Server, Start, TestNode, Trouble, wait_until};
+use almandine_tests::process::{
+    Directory, FaultInjector, Server, ServerBuilder, TestNode, wait_until,
+};
 use almandine_tests::resp::{Client, Value};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Logged before the node exits.
-const END: &str = "the append-only file is lost: the node stops";
+const EXIT_MESSAGE: &str = "Unrecoverable AOF error; exiting";
 
 fn start(dir: &Directory, policy: &str) -> TestNode {
     let args = ["--appendonly", "yes", "--appendfsync", policy];
     let mut node = TestNode::start_in(dir, &args);
     // The log file also holds the lines of earlier nodes in this directory.
-    for text in [END, "cannot be written anew", "rewrite terminated with"] {
-        node.announce(text);
+    for text in [EXIT_MESSAGE, "AOF rewrite", "rewrite terminated with"] {
+        node.allow_warning(text);
     }
     node
 }
@@ -32,7 +34,7 @@ fn push(client: &mut Client, number: i64) -> bool {
 }
 
 /// Restarts the node and asserts that the list has every acknowledged element and at most one more.
-fn holds(dir: &Directory, policy: &str, acknowledged: i64) {
+fn assert_recovers(dir: &Directory, policy: &str, acknowledged: i64) {
     let node = start(dir, policy);
     let found = node.client().call(&["LRANGE", "list", "0", "-1"]);
     let Ok(Value::Array(found)) = found else {
@@ -45,12 +47,12 @@ fn holds(dir: &Directory, policy: &str, acknowledged: i64) {
     }
 }
 
-fn ends(node: &mut TestNode) {
-    let status = node.wait_for_end().expect("the node stops");
+fn assert_exits(node: &mut TestNode) {
+    let status = node.wait_for_exit().expect("the node stops");
     assert_eq!((status.code(), status.signal()), (Some(1), None));
     let log = node.log();
-    let line = log.lines().find(|line| line.contains(END));
-    let line = line.unwrap_or_else(|| panic!("no word of it: {log}"));
+    let line = log.lines().find(|line| line.contains(EXIT_MESSAGE));
+    let line = line.unwrap_or_else(|| panic!("the failure was not logged: {log}"));
     assert!(line.contains("ERROR"), "{line}");
     assert!(line.contains("cannot sync appendonlydir"), "{line}");
     assert!(line.contains("Input/output error"), "{line}");
@@ -63,7 +65,7 @@ fn a_write_whose_sync_fails_is_not_acknowledged_and_the_node_stops() {
     let mut client = node.client();
     assert!(push(&mut client, 0));
     let fault = "inject=fdatasync:error=EIO:when=4+";
-    let Some(_trouble) = Trouble::begin(&node, &["-e", fault]) else {
+    let Some(_injection) = FaultInjector::attach(&node, &["-e", fault]) else {
         return;
     };
     let acknowledged = 1
@@ -71,55 +73,55 @@ fn a_write_whose_sync_fails_is_not_acknowledged_and_the_node_stops() {
             .take_while(|number| push(&mut client, *number))
             .count() as i64;
     assert_eq!(acknowledged, 4, "the fourth sync has failed");
-    ends(&mut node);
-    holds(&dir, "always", acknowledged);
+    assert_exits(&mut node);
+    assert_recovers(&dir, "always", acknowledged);
 }
 
 #[test]
-fn the_node_stops_when_the_sync_of_each_second_fails() {
+fn failed_everysec_fsync_stops_node() {
     let dir = Directory::new();
     let mut node = start(&dir, "everysec");
     let mut client = node.client();
     let fault = "inject=fdatasync:error=EIO:when=2+";
-    let Some(_trouble) = Trouble::begin(&node, &["-e", fault]) else {
+    let Some(_injection) = FaultInjector::attach(&node, &["-e", fault]) else {
         return;
     };
     let acknowledged = (0..)
         .take_while(|number| push(&mut client, *number))
         .count() as i64;
     assert!(acknowledged > 1, "the first sync has not failed");
-    ends(&mut node);
-    holds(&dir, "everysec", acknowledged);
+    assert_exits(&mut node);
+    assert_recovers(&dir, "everysec", acknowledged);
 }
 
 #[test]
-fn a_sync_that_fails_when_a_rewrite_begins_stops_the_node() {
+fn failed_fsync_at_rewrite_start_stops_node() {
     let dir = Directory::new();
     let mut node = start(&dir, "no");
     let mut client = node.client();
     assert!(push(&mut client, 0));
     // Fail the fsync of the directory.
     let fault = "inject=fsync:error=EIO";
-    let Some(_trouble) = Trouble::begin(&node, &["-e", fault]) else {
+    let Some(_injection) = FaultInjector::attach(&node, &["-e", fault]) else {
         return;
     };
     // The node may exit before it replies.
     let _ = client.call(&["BGREWRITEAOF"]);
-    ends(&mut node);
-    holds(&dir, "no", 1);
+    assert_exits(&mut node);
+    assert_recovers(&dir, "no", 1);
 }
 
 #[test]
-fn a_snapshot_that_cannot_be_synced_fails_and_the_one_before_stays() {
+fn failed_snapshot_fsync_keeps_previous_file() {
     let dir = Directory::new();
     let mut node = TestNode::start_in(&dir, &[]);
-    node.announce("Error trying to save the DB");
+    node.allow_warning("Error trying to save the DB");
     let mut client = node.client();
-    let mut call = |request: &[&str]| client.call(request).expect("the node answers");
+    let mut call = |request: &[&str]| client.call(request).expect("a reply");
     assert_eq!(call(&["SET", "k", "old"]), Value::ok());
     assert_eq!(call(&["SAVE"]), Value::ok());
     let fault = "inject=fdatasync:error=EIO";
-    let Some(_trouble) = Trouble::begin(&node, &["-e", fault]) else {
+    let Some(_injection) = FaultInjector::attach(&node, &["-e", fault]) else {
         return;
     };
     assert_eq!(call(&["SET", "k", "new"]), Value::ok());
@@ -127,13 +129,13 @@ fn a_snapshot_that_cannot_be_synced_fails_and_the_one_before_stays() {
     assert_eq!(call(&["SET", "k", "newer"]), Value::ok());
     node.restart(&[]);
     let found = node.client().call(&["GET", "k"]);
-    assert_eq!(found.expect("the node answers"), Value::bulk("old"));
+    assert_eq!(found.expect("a reply"), Value::bulk("old"));
 }
 
 #[test]
-fn a_manifest_for_which_there_is_no_room_costs_a_rewrite_and_nothing_else() {
+fn failed_manifest_write_fails_only_the_rewrite() {
     let dir = Directory::new();
-    let start = Start::new(Server::Almandine).dir(&dir);
+    let start = ServerBuilder::new(Server::Almandine).dir(&dir);
     let start = start.args(["--appendonly", "yes"]);
     let run = || {
         start
@@ -148,30 +150,30 @@ fn a_manifest_for_which_there_is_no_room_costs_a_rewrite_and_nothing_else() {
     // third succeeds.
     let manifest = "appendonlydir/temp-appendonly.aof.manifest";
     let fault = "inject=openat:error=ENOSPC:when=1..3+2";
-    let Some(_trouble) = Trouble::begin(&node, &["-P", manifest, "-e", fault]) else {
+    let Some(_injection) = FaultInjector::attach(&node, &["-P", manifest, "-e", fault]) else {
         return;
     };
-    let outcome = |client: &mut Client, text: &str| {
-        client.call(&["BGREWRITEAOF"]).expect("the node answers");
-        let is_over = wait_until(PATIENCE, || {
+    let rewrite = |client: &mut Client, text: &str| {
+        client.call(&["BGREWRITEAOF"]).expect("a reply");
+        let is_done = wait_until(TIMEOUT, || {
             let info = client.call(&["INFO", "persistence"]).ok();
             let info = info.and_then(|info| info.text()).unwrap_or_default();
             info.contains("aof_rewrite_in_progress:0")
                 && info.contains("aof_rewrite_scheduled:0")
                 && info.contains(&format!("aof_last_bgrewrite_status:{text}"))
         });
-        assert!(is_over, "{}", node.log());
+        assert!(is_done, "{}", node.log());
     };
-    outcome(&mut client, "err");
+    rewrite(&mut client, "err");
     assert!(push(&mut client, 1));
-    outcome(&mut client, "err");
+    rewrite(&mut client, "err");
     assert!(push(&mut client, 2));
-    outcome(&mut client, "ok");
+    rewrite(&mut client, "ok");
     assert!(push(&mut client, 3));
     let log = node.log();
-    assert!(log.contains("cannot be written anew"), "{log}");
+    assert!(log.contains("AOF rewrite"), "{log}");
     let reason = "cannot write appendonlydir/temp-appendonly.aof.manifest: No space left";
     assert!(log.contains(reason), "{log}");
     node.kill();
-    holds(&dir, "everysec", 4);
+    assert_recovers(&dir, "everysec", 4);
 }

@@ -8,16 +8,16 @@ use almandine_tests::process::{TestNode, wait_until};
 use almandine_tests::resp::{Client, Protocol, Value};
 use almandine_tests::sys::cpu_time;
 
-const PATIENCE: Duration = Duration::from_secs(60);
-const CROWD: usize = 8;
+const TIMEOUT: Duration = Duration::from_secs(60);
+const CLIENTS: usize = 8;
 /// At one request per millisecond, this spans three of the listener's load samples.
-const RUN: u64 = 300;
+const REQUESTS: u64 = 300;
 
 /// Runs `test` against a node that uses io_uring, if available, and against one that uses epoll.
-fn with_each(scene: impl Fn(&TestNode)) {
+fn with_each_transport(test: impl Fn(&TestNode)) {
     let args = ["--threads", "3", "--thread-busy-limit", "100", "--io-uring"];
     for transport in ["auto", "no"] {
-        scene(&TestNode::start_with(&[&args[..], &[transport]].concat()));
+        test(&TestNode::start_with(&[&args[..], &[transport]].concat()));
     }
 }
 
@@ -32,7 +32,7 @@ impl Counter {
     fn connect(node: &TestNode, number: usize) -> Counter {
         let protocol = [Protocol::Resp2, Protocol::Resp3][number % 2];
         let mut client = node.client_with(protocol);
-        client.timeout(PATIENCE);
+        client.timeout(TIMEOUT);
         client.line(&format!("SELECT {number}")).expect("a reply");
         let name = format!("CLIENT SETNAME counter-{number}");
         client.line(&name).expect("a reply");
@@ -46,12 +46,12 @@ impl Counter {
     /// Counts with pauses, because connections migrate only while a CPU has spare time.
     fn count_until(mut self, stop: &AtomicBool) -> Counter {
         while !stop.load(Ordering::Relaxed) {
-            let nothing = self.client.line("BLPOP nothing 0.002").expect("a reply");
-            assert!(nothing.is_null(), "{nothing:?}");
+            let reply = self.client.line("BLPOP nothing 0.002").expect("a reply");
+            assert!(reply.is_null(), "{reply:?}");
             match self.number % 4 {
                 0 | 1 => self.count_by_pipeline(),
                 2 => self.count_by_transaction(),
-                _ => self.count_once_the_key_is_watched(),
+                _ => self.count_with_watch(),
             }
         }
         self
@@ -75,15 +75,15 @@ impl Counter {
     }
 
     /// A change between WATCH and EXEC must be seen.
-    fn count_once_the_key_is_watched(&mut self) {
+    fn count_with_watch(&mut self) {
         self.client.line("WATCH n").expect("a reply");
         self.client.line("INCR n").expect("a reply");
         self.counted += 1;
         for command in ["MULTI", "INCR n"] {
             self.client.line(command).expect("a reply");
         }
-        let nothing = self.client.line("EXEC").expect("a reply");
-        assert!(nothing.is_null(), "{nothing:?}");
+        let reply = self.client.line("EXEC").expect("a reply");
+        assert!(reply.is_null(), "{reply:?}");
     }
 
     fn check(&mut self) {
@@ -95,9 +95,9 @@ impl Counter {
 }
 
 /// Returns the number of connections on each thread.
-fn carried(control: &mut Client) -> [usize; 3] {
+fn connections_per_thread(control: &mut Client) -> [usize; 3] {
     let list = control.line("CLIENT LIST").expect("a list").text();
-    let list = list.expect("a text");
+    let list = list.expect("a string reply");
     [0, 1, 2].map(|thread| list.matches(&format!(" io-thread={thread} ")).count())
 }
 
@@ -111,87 +111,91 @@ fn count_until_some_have_moved(control: &mut Client, counters: Vec<Counter>) -> 
     let stop = AtomicBool::new(false);
     set_limit(control, "1");
     scope(|scope| {
-        let begin = |counter: Counter| scope.spawn(|| counter.count_until(&stop));
-        let threads: Vec<_> = counters.into_iter().map(begin).collect();
-        let have_moved = wait_until(PATIENCE, || carried(control)[1..] != [0, 0]);
+        let spawn = |counter: Counter| scope.spawn(|| counter.count_until(&stop));
+        let threads: Vec<_> = counters.into_iter().map(spawn).collect();
+        let have_moved = wait_until(TIMEOUT, || connections_per_thread(control)[1..] != [0, 0]);
         stop.store(true, Ordering::Relaxed);
         let threads = threads.into_iter();
-        let counters = threads.map(|thread| thread.join().expect("it counts well"));
+        let counters = threads.map(|thread| thread.join().expect("the counter does not panic"));
         let counters = counters.collect();
-        assert!(have_moved, "one thread carries all of the load");
+        assert!(have_moved, "no connection was migrated");
         counters
     })
 }
 
 #[test]
 fn connections_move_when_their_thread_is_busy_and_come_back() {
-    with_each(|node| {
+    with_each_transport(|node| {
         let mut control = node.client();
-        let mut counters: Vec<Counter> = (0..CROWD)
+        let mut counters: Vec<Counter> = (0..CLIENTS)
             .map(|number| Counter::connect(node, number))
             .collect();
-        let together = [CROWD + 1, 0, 0];
-        assert_eq!(carried(&mut control), together);
+        let together = [CLIENTS + 1, 0, 0];
+        assert_eq!(connections_per_thread(&mut control), together);
         let files = node.open_files();
         for _ in 0..3 {
             counters = count_until_some_have_moved(&mut control, counters);
             counters.iter_mut().for_each(Counter::check);
             set_limit(&mut control, "100");
-            let are_back = wait_until(PATIENCE, || carried(&mut control) == together);
-            assert!(are_back, "{:?}", carried(&mut control));
+            let are_back = wait_until(TIMEOUT, || connections_per_thread(&mut control) == together);
+            assert!(are_back, "{:?}", connections_per_thread(&mut control));
             counters.iter_mut().for_each(Counter::check);
         }
         // Migration must not leak file descriptors.
-        assert!(wait_until(PATIENCE, || node.open_files() <= files));
+        assert!(wait_until(TIMEOUT, || node.open_files() <= files));
         let killed = control.line("CLIENT KILL SKIPME yes").expect("a reply");
-        assert_eq!(killed.integer(), Some(CROWD as i64));
+        assert_eq!(killed.integer(), Some(CLIENTS as i64));
         for counter in &mut counters {
-            counter.client.until_closed().expect("it is closed");
+            counter
+                .client
+                .until_closed()
+                .expect("the connection is closed");
         }
-        assert!(wait_until(PATIENCE, || carried(&mut control) == [1, 0, 0]));
+        assert!(wait_until(TIMEOUT, || connections_per_thread(&mut control)
+            == [1, 0, 0]));
     });
 }
 
 #[test]
-fn without_a_limit_all_threads_carry_equally_many() {
+fn zero_limit_balances_connections_evenly() {
     let node = TestNode::start_with(&["--threads", "3", "--thread-busy-limit", "0"]);
     let mut control = node.client();
-    let mut crowd: Vec<Client> = (0..CROWD).map(|_| node.client()).collect();
-    for client in &mut crowd {
+    let mut clients: Vec<Client> = (0..CLIENTS).map(|_| node.client()).collect();
+    for client in &mut clients {
         client.line("PING").expect("a reply");
     }
     // The harness's startup probe may still have been connected, which skews the distribution.
-    let share = carried(&mut control);
+    let share = connections_per_thread(&mut control);
     assert!(share.iter().all(|count| *count >= 2), "{share:?}");
 }
 
 #[test]
-fn a_thread_polls_while_one_client_keeps_asking_and_does_not_count_that_as_work() {
-    with_each(|node| {
+fn busy_polling_does_not_count_as_load() {
+    with_each_transport(|node| {
         let mut client = node.client();
         set_limit(&mut client, "90");
-        let sleeps_in_a_run = |client: &mut Client, patience_us| {
-            let setting = ["CONFIG", "SET", "busy-poll-us", patience_us];
+        let sleeps_in_a_run = |client: &mut Client, poll_us| {
+            let setting = ["CONFIG", "SET", "busy-poll-us", poll_us];
             client.call(&setting).expect("a reply");
             let before = node.sleeps();
-            for _ in 0..RUN {
+            for _ in 0..REQUESTS {
                 client.line("PING").expect("a reply");
                 std::thread::sleep(Duration::from_millis(1));
             }
             node.sleeps() - before
         };
-        let sleeps = || sleeps_in_a_run(&mut client, "0") > RUN * 3 / 4;
-        assert!(wait_until(PATIENCE, sleeps));
-        let polls = || sleeps_in_a_run(&mut client, "100000") < RUN / 2;
-        assert!(wait_until(PATIENCE, polls));
+        let sleeps = || sleeps_in_a_run(&mut client, "0") > REQUESTS * 3 / 4;
+        assert!(wait_until(TIMEOUT, sleeps));
+        let polls = || sleeps_in_a_run(&mut client, "100000") < REQUESTS / 2;
+        assert!(wait_until(TIMEOUT, polls));
         // The thread polled on a full CPU for two load samples, yet still gets the new connection.
-        assert_eq!(carried(&mut node.client()), [2, 0, 0]);
-        let used = || cpu_time(node.pid()).expect("it runs");
-        let rests = || {
+        assert_eq!(connections_per_thread(&mut node.client()), [2, 0, 0]);
+        let used = || cpu_time(node.pid()).expect("the node is running");
+        let is_idle = || {
             let before = used();
             std::thread::sleep(Duration::from_millis(200));
             used() - before < Duration::from_millis(20)
         };
-        assert!(wait_until(PATIENCE, rests));
+        assert!(wait_until(TIMEOUT, is_idle));
     });
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use almandine_engine::commands::table;
-use almandine_tests::process::{Run, TestNode, Tool};
+use almandine_tests::process::{Output, TestNode, Tool};
 use almandine_tests::resp::Value;
 
 /// Returns redis-cli configured for `node`. It runs without a terminal.
@@ -15,67 +15,67 @@ fn cli(node: &TestNode) -> Option<Tool> {
     Tool::if_installed("redis-cli").map(|cli| cli.args(["-p", &port]))
 }
 
-fn run(tool: &Tool, args: &[&str]) -> Run {
+fn run(tool: &Tool, args: &[&str]) -> Output {
     tool.clone().args(args).run(b"")
 }
 
 /// Runs redis-cli, asserts that it succeeds and returns its output.
 #[track_caller]
-fn says(cli: &Tool, args: &[&str]) -> String {
+fn output(cli: &Tool, args: &[&str]) -> String {
     run(cli, args).success()
 }
 
 /// Makes `count` strings `<prefix>:<n>`.
 fn populate(node: &TestNode, prefix: &str, count: usize) {
     let count = count.to_string();
-    let answer = node
+    let reply = node
         .client()
         .call(&["DEBUG", "POPULATE", &count, prefix, "10"]);
-    assert_eq!(answer.expect("an answer"), Value::ok());
+    assert_eq!(reply.expect("a reply"), Value::ok());
 }
 
 #[test]
 fn redis_cli_shows_replies_in_both_protocols() {
     let node = TestNode::start();
     let Some(cli) = cli(&node) else { return };
-    assert_eq!(says(&cli, &["SET", "k", "a b"]), "OK\n");
-    assert_eq!(says(&cli, &["--no-raw", "GET", "k"]), "\"a b\"\n");
-    assert_eq!(says(&cli, &["--no-raw", "GET", "nokey"]), "(nil)\n");
+    assert_eq!(output(&cli, &["SET", "k", "a b"]), "OK\n");
+    assert_eq!(output(&cli, &["--no-raw", "GET", "k"]), "\"a b\"\n");
+    assert_eq!(output(&cli, &["--no-raw", "GET", "nokey"]), "(nil)\n");
     assert_eq!(
-        says(&cli, &["--no-raw", "HSET", "h", "f", "1.5", "g", "x"]),
+        output(&cli, &["--no-raw", "HSET", "h", "f", "1.5", "g", "x"]),
         "(integer) 2\n"
     );
     let hash = ["--no-raw", "HGETALL", "h"];
     assert_eq!(
-        says(&cli, &hash),
+        output(&cli, &hash),
         "1) \"f\"\n2) \"1.5\"\n3) \"g\"\n4) \"x\"\n"
     );
     let cli3 = cli.clone().args(["-3"]);
     assert_eq!(
-        says(&cli3, &hash),
+        output(&cli3, &hash),
         "1# \"f\" => \"1.5\"\n2# \"g\" => \"x\"\n"
     );
     assert_eq!(
-        says(&cli3, &["--no-raw", "ZADD", "z", "INCR", "1.5", "m"]),
+        output(&cli3, &["--no-raw", "ZADD", "z", "INCR", "1.5", "m"]),
         "(double) 1.5\n"
     );
     assert_eq!(
-        says(&cli3, &["--json", "HGETALL", "h"]),
+        output(&cli3, &["--json", "HGETALL", "h"]),
         "{\"f\":\"1.5\",\"g\":\"x\"}\n"
     );
     assert_eq!(
-        says(&cli, &["--csv", "MGET", "k", "nokey"]),
+        output(&cli, &["--csv", "MGET", "k", "nokey"]),
         "\"a b\",NULL\n"
     );
-    assert_eq!(says(&cli, &["-n", "3", "DBSIZE"]), "0\n");
-    assert_eq!(says(&cli, &["-r", "3", "INCR", "n"]), "1\n2\n3\n");
+    assert_eq!(output(&cli, &["-n", "3", "DBSIZE"]), "0\n");
+    assert_eq!(output(&cli, &["-r", "3", "INCR", "n"]), "1\n2\n3\n");
     let from_input = cli
         .clone()
         .args(["-x", "SET", "binary"])
         .run(b"\x00\xff\r\n");
     assert_eq!(from_input.success(), "OK\n");
     assert_eq!(
-        says(&cli, &["--no-raw", "GET", "binary"]),
+        output(&cli, &["--no-raw", "GET", "binary"]),
         "\"\\x00\\xff\\r\\n\"\n"
     );
     let failed = run(&cli, &["-e", "nope"]);
@@ -111,14 +111,17 @@ fn redis_cli_logs_in() {
     let node = TestNode::start_with(&["--requirepass", "secret"]);
     let Some(cli) = cli(&node) else { return };
     let cli = cli.args(["--no-auth-warning"]);
-    assert_eq!(says(&cli, &["PING"]), "NOAUTH Authentication required.\n\n");
+    assert_eq!(
+        output(&cli, &["PING"]),
+        "NOAUTH Authentication required.\n\n"
+    );
     for login in [
         &["-a", "secret"][..],
         &["--user", "default", "--pass", "secret"],
         &["-3", "-a", "secret"],
     ] {
         assert_eq!(
-            says(&cli.clone().args(login), &["PING"]),
+            output(&cli.clone().args(login), &["PING"]),
             "PONG\n",
             "{login:?}"
         );
@@ -169,20 +172,20 @@ fn redis_cli_scans_every_key_once() {
     let Some(cli) = cli(&node) else { return };
     populate(&node, "user", 1000);
     populate(&node, "other", 1000);
-    let out = says(&cli, &["--scan", "--pattern", "user:*"]);
+    let out = output(&cli, &["--scan", "--pattern", "user:*"]);
     let found: Vec<&str> = out.lines().collect();
     let expected: BTreeSet<String> = (0..1000).map(|n| format!("user:{n}")).collect();
     assert_eq!(found.len(), expected.len());
     assert!(found.iter().all(|key| expected.contains(*key)));
-    assert_eq!(says(&cli, &["--scan"]).lines().count(), 2000);
+    assert_eq!(output(&cli, &["--scan"]).lines().count(), 2000);
     assert_eq!(
-        says(&cli, &["--scan", "--quoted-pattern", "\"no\\x00ne\""]),
+        output(&cli, &["--scan", "--quoted-pattern", "\"no\\x00ne\""]),
         ""
     );
 }
 
 /// A node with one key of each type.
-fn furnished() -> TestNode {
+fn node_with_keys() -> TestNode {
     let node = TestNode::start();
     let mut client = node.client();
     for line in [
@@ -193,7 +196,7 @@ fn furnished() -> TestNode {
         "ZADD board 1 a 2 b 3 c 4 d",
     ] {
         assert!(
-            client.line(line).is_ok_and(|answer| !answer.is_error()),
+            client.line(line).is_ok_and(|reply| !reply.is_error()),
             "{line}"
         );
     }
@@ -202,9 +205,9 @@ fn furnished() -> TestNode {
 
 #[test]
 fn redis_cli_finds_big_keys() {
-    let node = furnished();
+    let node = node_with_keys();
     let Some(cli) = cli(&node) else { return };
-    let out = says(&cli, &["--bigkeys"]);
+    let out = output(&cli, &["--bigkeys"]);
     for line in [
         "Sampled 5 keys in the keyspace!",
         "Biggest   list found '\"queue\"' has 5 items",
@@ -219,9 +222,9 @@ fn redis_cli_finds_big_keys() {
 
 #[test]
 fn redis_cli_finds_keys_that_take_much_memory() {
-    let node = furnished();
+    let node = node_with_keys();
     let Some(cli) = cli(&node) else { return };
-    let out = says(&cli, &["--memkeys"]);
+    let out = output(&cli, &["--memkeys"]);
     let mut client = node.client();
     for (kind, key) in [
         ("list", "queue"),
@@ -241,7 +244,7 @@ fn redis_cli_finds_keys_that_take_much_memory() {
 
 #[test]
 fn redis_cli_shows_statistics() {
-    let node = furnished();
+    let node = node_with_keys();
     let Some(cli) = cli(&node) else { return };
     // Output to a pipe is block-buffered, so the last row may be incomplete.
     let run = cli
@@ -272,23 +275,20 @@ fn redis_cli_measures_latency() {
     let node = TestNode::start();
     let Some(cli) = cli(&node) else { return };
     // Without a terminal it samples for a second and prints min, max, average and sample count.
-    let out = says(&cli, &["--latency", "-i", "1"]);
+    let out = output(&cli, &["--latency", "-i", "1"]);
     let numbers: Vec<f64> = out
         .split_whitespace()
         .map(|word| word.parse().expect("a number"))
         .collect();
-    let [least, most, average, samples] = numbers[..] else {
+    let [min, max, average, samples] = numbers[..] else {
         panic!("{out}");
     };
-    assert!(
-        least <= average && average <= most && samples > 10.0,
-        "{out}"
-    );
+    assert!(min <= average && average <= max && samples > 10.0, "{out}");
 }
 
 /// HGETDEL is newer than this redis-cli and DELIFEQ is Valkey's, so their help must come from COMMAND DOCS.
 #[test]
-fn redis_cli_shows_the_help_that_the_node_has() {
+fn redis_cli_shows_help_from_command_docs() {
     let node = TestNode::start();
     let Some(cli) = cli(&node) else { return };
     for (name, synopsis) in [
@@ -298,7 +298,7 @@ fn redis_cli_shows_the_help_that_the_node_has() {
     ] {
         let out = cli.run(format!("HELP {name}\n").as_bytes()).success();
         let command = table::all().find(|command| command.name == name.to_ascii_lowercase());
-        let command = command.expect("a command of ours");
+        let command = command.expect("a known command");
         for text in [
             synopsis,
             command.summary,
@@ -336,23 +336,23 @@ const BENCHMARKS: [&str; 20] = [
 
 /// Runs redis-benchmark and returns the requests per second of each test.
 #[track_caller]
-fn figures(node: &TestNode, args: &[&str]) -> Option<Vec<(String, f64)>> {
+fn run_benchmark(node: &TestNode, args: &[&str]) -> Option<Vec<(String, f64)>> {
     let benchmark = Tool::if_installed("redis-benchmark")?;
     let port = node.address().port().to_string();
     let run = run(&benchmark.args(["-p", &port, "-q"]), args);
-    let complains = |text: &str| {
+    let has_error = |text: &str| {
         ["rror", "ERR", "Could not"]
             .iter()
             .any(|word| text.contains(word))
     };
     assert!(run.status.is_some_and(|status| status.success()), "{run:?}");
-    assert!(!complains(&run.out) && !complains(&run.err), "{run:?}");
+    assert!(!has_error(&run.out) && !has_error(&run.err), "{run:?}");
     // Progress lines are overwritten with `\r` until a test is done.
     let lines = run.out.split(['\r', '\n']);
     let done = lines.filter_map(|line| {
-        let (name, figure) = line.split_once(": ")?;
-        let figure = figure.split_once(" requests per second")?.0;
-        Some((name.trim().to_owned(), figure.parse().ok()?))
+        let (name, rate) = line.split_once(": ")?;
+        let rate = rate.split_once(" requests per second")?.0;
+        Some((name.trim().to_owned(), rate.parse().ok()?))
     });
     Some(done.collect())
 }
@@ -360,15 +360,15 @@ fn figures(node: &TestNode, args: &[&str]) -> Option<Vec<(String, f64)>> {
 #[test]
 fn redis_benchmark_runs_all_its_tests() {
     let node = TestNode::start();
-    let Some(figures) = figures(&node, &["-n", "2000"]) else {
+    let Some(rates) = run_benchmark(&node, &["-n", "2000"]) else {
         return;
     };
     for name in BENCHMARKS {
-        let found = figures.iter().find(|(known, _)| known == name);
-        let per_second = found.unwrap_or_else(|| panic!("{name}: {figures:?}")).1;
+        let found = rates.iter().find(|(known, _)| known == name);
+        let per_second = found.unwrap_or_else(|| panic!("{name}: {rates:?}")).1;
         assert!(per_second > 0.0, "{name}");
     }
-    assert!(figures.len() >= BENCHMARKS.len());
+    assert!(rates.len() >= BENCHMARKS.len());
 }
 
 #[test]
@@ -390,21 +390,21 @@ fn redis_benchmark_pipelines_and_reconnects() {
         &["-n", "2000", "--threads", "2", "-t", "ping"],
         &["-n", "2000", "-3", "-t", "get"],
     ] {
-        let Some(figures) = figures(&node, args) else {
+        let Some(rates) = run_benchmark(&node, args) else {
             return;
         };
         let is_named = |name: &str| {
-            figures
+            rates
                 .iter()
                 .any(|(known, _)| known.eq_ignore_ascii_case(name))
         };
         let tests = args[args.len() - 1]
             .split(',')
             .filter(|name| *name != "ping");
-        tests.for_each(|name| assert!(is_named(name), "{args:?}: {figures:?}"));
+        tests.for_each(|name| assert!(is_named(name), "{args:?}: {rates:?}"));
         assert!(
-            figures.iter().all(|(_, per_second)| *per_second > 0.0),
-            "{figures:?}"
+            rates.iter().all(|(_, per_second)| *per_second > 0.0),
+            "{rates:?}"
         );
     }
 }

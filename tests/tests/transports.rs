@@ -8,24 +8,26 @@ use std::os::unix::net::UnixStream;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use almandine_tests::process::{self, Server, Start, StartError, TestNode, said_if_missing};
+use almandine_tests::process::{
+    self, Server, ServerBuilder, StartError, TestNode, report_if_missing,
+};
 use almandine_tests::resp::{Client, Value, encode_request, info_field};
 use almandine_tests::sys;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const MEGABYTE: usize = 1 << 20;
 
 /// Returns whether io_uring is available. Checks once, and reports a skip if it is not.
 fn has_io_uring() -> bool {
-    static ANSWER: OnceLock<bool> = OnceLock::new();
-    *ANSWER.get_or_init(|| {
-        let start = Start::new(Server::Almandine).args(["--io-uring", "yes"]);
+    static AVAILABLE: OnceLock<bool> = OnceLock::new();
+    *AVAILABLE.get_or_init(|| {
+        let start = ServerBuilder::new(Server::Almandine).args(["--io-uring", "yes"]);
         match start.run() {
             Ok(_) => true,
-            Err(StartError::Ended { status, log }) => {
-                assert!(log.contains("does not grant io_uring"), "{log}");
+            Err(StartError::Exited { status, log }) => {
+                assert!(log.contains("io_uring is unavailable"), "{log}");
                 assert_eq!(status.code(), Some(3));
-                said_if_missing(None::<()>, "io_uring").is_some()
+                report_if_missing(None::<()>, "io_uring").is_some()
             }
             Err(other) => panic!("{other}"),
         }
@@ -34,24 +36,24 @@ fn has_io_uring() -> bool {
 
 /// Runs `test` against a node with each transport.
 #[track_caller]
-fn with_each(args: &[&str], mut scene: impl FnMut(&mut TestNode)) {
-    for (wish, said) in [
-        ("yes", "clients are served by io_uring"),
-        ("no", "clients are served by epoll"),
+fn with_each_transport(args: &[&str], mut test: impl FnMut(&mut TestNode)) {
+    for (setting, logged) in [
+        ("yes", "Serving clients with io_uring"),
+        ("no", "Serving clients with epoll"),
     ] {
-        if wish == "yes" && !has_io_uring() {
+        if setting == "yes" && !has_io_uring() {
             continue;
         }
-        let mut node = TestNode::start_with(&[&["--io-uring", wish], args].concat());
-        assert!(node.log().contains(said), "{}", node.log());
-        scene(&mut node);
+        let mut node = TestNode::start_with(&[&["--io-uring", setting], args].concat());
+        assert!(node.log().contains(logged), "{}", node.log());
+        test(&mut node);
     }
 }
 
 fn connect(node: &TestNode) -> TcpStream {
     let stream = TcpStream::connect(node.address()).expect("the node accepts");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
-    stream.set_write_timeout(Some(PATIENCE)).expect("a socket");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
+    stream.set_write_timeout(Some(TIMEOUT)).expect("a socket");
     stream
 }
 
@@ -64,8 +66,8 @@ fn info(control: &mut Client, field: &str) -> u64 {
 
 /// Waits until only `control` is connected and the other clients' descriptors are closed.
 #[track_caller]
-fn is_alone(node: &TestNode, control: &mut Client, files: usize) {
-    let alone = process::wait_until(PATIENCE, || info(control, "connected_clients") == 1);
+fn assert_cleaned_up(node: &TestNode, control: &mut Client, files: usize) {
+    let alone = process::wait_until(TIMEOUT, || info(control, "connected_clients") == 1);
     assert!(
         alone,
         "{}",
@@ -75,20 +77,20 @@ fn is_alone(node: &TestNode, control: &mut Client, files: usize) {
             .text()
             .unwrap_or_default()
     );
-    let closed = process::wait_until(PATIENCE, || node.open_files() <= files);
+    let closed = process::wait_until(TIMEOUT, || node.open_files() <= files);
     assert!(closed, "{} files, {files} before", node.open_files());
 }
 
 /// Returns a well-behaved client, and the node's number of open files with only that client connected.
 fn control(node: &TestNode) -> (Client, usize) {
     let mut control = node.client();
-    control.line("PING").expect("the node answers");
+    control.line("PING").expect("a reply");
     // Get a reply from every thread, so that each has opened its descriptors.
-    let mut others: Vec<Client> = (0..16).map(|_| node.client()).collect();
-    for other in &mut others {
-        other.line("PING").expect("the node answers");
+    let mut clients: Vec<Client> = (0..16).map(|_| node.client()).collect();
+    for other in &mut clients {
+        other.line("PING").expect("a reply");
     }
-    (control, node.open_files() - others.len())
+    (control, node.open_files() - clients.len())
 }
 
 fn set(key: &str, value: &[u8]) -> Vec<u8> {
@@ -104,16 +106,16 @@ fn get(key: &str) -> Vec<u8> {
 }
 
 fn expect(stream: &mut impl Read, wanted: &[u8], what: &str) {
-    let mut heard = vec![0; wanted.len()];
+    let mut received = vec![0; wanted.len()];
     stream
-        .read_exact(&mut heard)
+        .read_exact(&mut received)
         .unwrap_or_else(|error| panic!("{what}: {error}"));
-    assert!(heard == wanted, "{what}: another answer");
+    assert!(received == wanted, "{what}: unexpected reply");
 }
 
 #[test]
-fn values_of_every_size_come_back_however_they_are_cut() {
-    with_each(&[], |node| {
+fn values_round_trip_in_any_size_and_split() {
+    with_each_transport(&[], |node| {
         let mut stream = connect(node);
         stream.set_nodelay(true).expect("a socket");
         for size in [
@@ -151,9 +153,9 @@ fn values_of_every_size_come_back_however_they_are_cut() {
 /// Each round runs in a separate event loop turn and the client does not read, so the socket fills up in the middle of
 /// a value.
 #[test]
-fn values_on_their_way_stay_as_they_were_when_they_were_asked_for() {
+fn pending_replies_are_unaffected_by_later_writes() {
     const SIZE: usize = 200_000;
-    with_each(&[], |node| {
+    with_each_transport(&[], |node| {
         let (mut control, mut stream) = (node.client(), connect(node));
         stream.set_nodelay(true).expect("a socket");
         let mut value: Vec<u8> = (0..SIZE).map(|i| (i % 251) as u8).collect();
@@ -171,7 +173,7 @@ fn values_on_their_way_stay_as_they_were_when_they_were_asked_for() {
             value[at] = b'!';
             let rounds = Value::bulk(round.to_string());
             let has_run = || control.line("GET rounds").expect("a reply") == rounds;
-            assert!(process::wait_until(PATIENCE, has_run));
+            assert!(process::wait_until(TIMEOUT, has_run));
         }
         expect(&mut stream, &replies, "all rounds");
     });
@@ -180,18 +182,18 @@ fn values_on_their_way_stay_as_they_were_when_they_were_asked_for() {
 /// A client that disconnects right after a request gets its reply if possible, and is cleaned up. The node is kept busy
 /// so that it sees the request and the disconnect together.
 #[test]
-fn ends_that_come_with_the_last_request_are_seen() {
-    with_each(&["--threads", "1"], |node| {
+fn detects_close_that_arrives_with_request() {
+    with_each_transport(&["--threads", "1"], |node| {
         let (mut control, files) = control(node);
-        let mut crowd: Vec<TcpStream> = (0..300).map(|_| connect(node)).collect();
-        for stream in &mut crowd {
+        let mut clients: Vec<TcpStream> = (0..300).map(|_| connect(node)).collect();
+        for stream in &mut clients {
             stream.write_all(b"PING\r\n").expect("the node reads");
             expect(stream, b"+PONG\r\n", "PING");
         }
         let slow = control.send(&["DEBUG", "SLEEP", "0.5"]);
         slow.expect("the node reads");
         let mut half_closed = Vec::new();
-        for (number, mut stream) in crowd.into_iter().enumerate() {
+        for (number, mut stream) in clients.into_iter().enumerate() {
             stream.write_all(b"PING\r\n*1\r\n").expect("the node reads");
             match number % 3 {
                 0 => sys::reset_on_close(stream.as_fd()).expect("a socket"),
@@ -204,18 +206,18 @@ fn ends_that_come_with_the_last_request_are_seen() {
         }
         assert_eq!(control.receive().expect("a reply"), Value::ok());
         for mut stream in half_closed {
-            let mut heard = Vec::new();
-            stream.read_to_end(&mut heard).expect("the node closes");
-            assert_eq!(heard, b"+PONG\r\n");
+            let mut received = Vec::new();
+            stream.read_to_end(&mut received).expect("the node closes");
+            assert_eq!(received, b"+PONG\r\n");
         }
-        is_alone(node, &mut control, files);
+        assert_cleaned_up(node, &mut control, files);
     });
 }
 
 #[test]
-fn ends_of_unix_sockets_are_seen() {
+fn detects_closed_unix_sockets() {
     let dir = process::build::scratch_dir();
-    with_each(
+    with_each_transport(
         &[
             "--unixsocket",
             dir.join("transports.sock").to_str().expect("a path"),
@@ -225,24 +227,24 @@ fn ends_of_unix_sockets_are_seen() {
             let path = dir.join("transports.sock");
             for round in 0..500 {
                 let mut stream = UnixStream::connect(&path).expect("the node accepts");
-                stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+                stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
                 stream.write_all(b"PING\r\nPI").expect("the node reads");
                 if round % 2 == 0 {
                     stream.shutdown(Shutdown::Write).expect("a socket");
-                    let mut heard = Vec::new();
-                    stream.read_to_end(&mut heard).expect("the node closes");
-                    assert_eq!(heard, b"+PONG\r\n");
+                    let mut received = Vec::new();
+                    stream.read_to_end(&mut received).expect("the node closes");
+                    assert_eq!(received, b"+PONG\r\n");
                 }
             }
-            is_alone(node, &mut control, files);
+            assert_cleaned_up(node, &mut control, files);
         },
     );
 }
 
 /// Like `printf ... | nc -N`: the client shuts down its write side and then reads the replies.
 #[test]
-fn who_ends_only_its_own_half_is_sent_everything() {
-    with_each(
+fn half_closed_client_gets_all_replies() {
+    with_each_transport(
         &["--appendonly", "yes", "--appendfsync", "always"],
         |node| {
             let (mut control, files) = control(node);
@@ -267,17 +269,17 @@ fn who_ends_only_its_own_half_is_sent_everything() {
             ] {
                 let mut stream = connect(node);
                 let mut writes = stream.try_clone().expect("a socket");
-                let asks = std::thread::spawn(move || {
+                let sender = std::thread::spawn(move || {
                     writes.write_all(&requests).expect("the node reads");
                     writes.shutdown(Shutdown::Write).expect("a socket");
                 });
-                let mut heard = Vec::new();
-                stream.read_to_end(&mut heard).expect("the node closes");
-                asks.join().expect("everything was asked");
+                let mut received = Vec::new();
+                stream.read_to_end(&mut received).expect("the node closes");
+                sender.join().expect("the sender does not panic");
                 assert!(
-                    heard == replies,
+                    received == replies,
                     "{} bytes of {}",
-                    heard.len(),
+                    received.len(),
                     replies.len()
                 );
             }
@@ -288,36 +290,36 @@ fn who_ends_only_its_own_half_is_sent_everything() {
             paused.shutdown(Shutdown::Write).expect("a socket");
             expect(&mut paused, b"+PONG\r\n", "PING");
             drop(paused);
-            is_alone(node, &mut control, files);
+            assert_cleaned_up(node, &mut control, files);
         },
     );
 }
 
 /// Sends far more at once than the receive buffers hold.
 #[test]
-fn a_crowd_that_sends_much_at_once_is_answered() {
-    with_each(&[], |node| {
+fn serves_many_large_requests_at_once() {
+    with_each_transport(&[], |node| {
         let (mut control, files) = control(node);
         let value = vec![b'v'; 50_000];
-        let mut crowd: Vec<TcpStream> = (0..400).map(|_| connect(node)).collect();
-        for (number, stream) in crowd.iter_mut().enumerate() {
+        let mut clients: Vec<TcpStream> = (0..400).map(|_| connect(node)).collect();
+        for (number, stream) in clients.iter_mut().enumerate() {
             let request = [set(&number.to_string(), &value), get(&number.to_string())].concat();
             stream.write_all(&request).expect("the node reads");
         }
         let reply = [b"+OK\r\n$50000\r\n".as_slice(), &value, b"\r\n"].concat();
-        for stream in &mut crowd {
+        for stream in &mut clients {
             expect(stream, &reply, "SET and GET");
         }
-        drop(crowd);
-        is_alone(node, &mut control, files);
+        drop(clients);
+        assert_cleaned_up(node, &mut control, files);
     });
 }
 
 /// Replies for a slow reader are buffered while other clients are served. A client that never reads is closed at its
 /// limit.
 #[test]
-fn slow_readers_get_everything_and_those_who_do_not_read_are_closed() {
-    with_each(&[], |node| {
+fn serves_slow_readers_and_closes_stalled_ones() {
+    with_each_transport(&[], |node| {
         let (mut control, files) = control(node);
         let value = vec![b'x'; MEGABYTE];
         let mut slow = connect(node);
@@ -329,7 +331,7 @@ fn slow_readers_get_everything_and_those_who_do_not_read_are_closed() {
         let reply = [format!("${MEGABYTE}\r\n").as_bytes(), &value, b"\r\n"].concat();
         for _ in 0..30 {
             assert_eq!(
-                control.line("PING").expect("others are served"),
+                control.line("PING").expect("other clients are served"),
                 Value::Simple(b"PONG".to_vec())
             );
             expect(&mut slow, &reply, "GET");
@@ -349,30 +351,33 @@ fn slow_readers_get_everything_and_those_who_do_not_read_are_closed() {
             "normal 8mb 0 0",
         ];
         assert_eq!(control.call(&limit).expect("a reply"), Value::ok());
-        let mut deaf = connect(node);
-        deaf.write_all(&get("megabyte").repeat(100))
+        let mut stalled = connect(node);
+        stalled
+            .write_all(&get("megabyte").repeat(100))
             .expect("the node reads");
-        is_alone(node, &mut control, files);
+        assert_cleaned_up(node, &mut control, files);
     });
 }
 
 #[test]
-fn killed_clients_are_gone_whatever_they_do() {
-    with_each(&[], |node| {
+fn client_kill_works_in_any_state() {
+    with_each_transport(&[], |node| {
         let (mut control, files) = control(node);
         let value = vec![b'x'; MEGABYTE];
-        let (mut idle, mut blocked, mut deaf) = (connect(node), connect(node), connect(node));
+        let (mut idle, mut blocked, mut stalled) = (connect(node), connect(node), connect(node));
         idle.write_all(b"PING\r\n").expect("the node reads");
         expect(&mut idle, b"+PONG\r\n", "PING");
         blocked
             .write_all(b"BLPOP nothing 0\r\n")
             .expect("the node reads");
-        deaf.write_all(&set("megabyte", &value))
+        stalled
+            .write_all(&set("megabyte", &value))
             .expect("the node reads");
-        expect(&mut deaf, b"+OK\r\n", "SET");
-        deaf.write_all(&get("megabyte").repeat(30))
+        expect(&mut stalled, b"+OK\r\n", "SET");
+        stalled
+            .write_all(&get("megabyte").repeat(30))
             .expect("the node reads");
-        let waits = process::wait_until(PATIENCE, || {
+        let waits = process::wait_until(TIMEOUT, || {
             let clients = control
                 .line("CLIENT LIST")
                 .expect("a list")
@@ -385,7 +390,7 @@ fn killed_clients_are_gone_whatever_they_do() {
             .line("CLIENT KILL TYPE normal SKIPME yes")
             .expect("a reply");
         assert_eq!(killed, Value::Integer(3));
-        is_alone(node, &mut control, files);
+        assert_cleaned_up(node, &mut control, files);
         assert_eq!(idle.read(&mut [0]).unwrap_or(0), 0);
     });
 }
@@ -393,47 +398,47 @@ fn killed_clients_are_gone_whatever_they_do() {
 /// Simulates a kernel with slow io_uring wakeups. Every client keeps its connection and state, and is served promptly
 /// again.
 #[test]
-fn clients_go_on_by_epoll_where_io_uring_wakes_threads_late() {
+fn falls_back_to_epoll_on_slow_wakeups() {
     if !has_io_uring() {
         return;
     }
     let mut node = TestNode::start_with(&["--io-uring", "yes", "--threads", "2"]);
-    node.announce("served by epoll from here on");
+    node.allow_warning("falling back to epoll");
     let mut control = node.client();
-    let says = |client: &mut Client, line: &str| client.line(line).expect("an answer");
+    let call = |client: &mut Client, line: &str| client.line(line).expect("a reply");
     assert!(
-        says(&mut control, "INFO server")
+        call(&mut control, "INFO server")
             .text()
             .is_some_and(|info| info.contains("client_transport:io_uring"))
     );
     let value = vec![b'v'; 8 * MEGABYTE];
     let mut sender = connect(&node);
     let request = set("long", &value);
-    let (begun, rest) = request.split_at(5 * MEGABYTE);
-    sender.write_all(begun).expect("the node reads");
+    let (head, rest) = request.split_at(5 * MEGABYTE);
+    sender.write_all(head).expect("the node reads");
     let mut reader = connect(&node);
     reader
         .write_all(&[set("read", &value), get("read").repeat(3)].concat())
         .expect("the node reads");
-    let mut others: Vec<Client> = (0..8).map(|_| node.client()).collect();
-    let [transaction, subscriber, blocked, ..] = &mut others[..] else {
+    let mut clients: Vec<Client> = (0..8).map(|_| node.client()).collect();
+    let [transaction, subscriber, blocked, ..] = &mut clients[..] else {
         unreachable!("there are eight");
     };
-    says(transaction, "MULTI");
-    says(transaction, "INCR counter");
-    says(subscriber, "SUBSCRIBE news");
+    call(transaction, "MULTI");
+    call(transaction, "INCR counter");
+    call(subscriber, "SUBSCRIBE news");
     blocked
         .send(&["BLPOP", "queue", "0"])
         .expect("the node reads");
-    assert_eq!(says(&mut control, "DEBUG IO-URING-DELAY 15"), Value::ok());
-    let has_left = process::wait_until(PATIENCE, || {
-        says(&mut control, "INFO server")
+    assert_eq!(call(&mut control, "DEBUG IO-URING-DELAY 15"), Value::ok());
+    let has_switched = process::wait_until(TIMEOUT, || {
+        call(&mut control, "INFO server")
             .text()
             .is_some_and(|info| info.contains("client_transport:epoll"))
     });
-    assert!(has_left, "{}", node.log());
-    let said = node.log().matches("served by epoll from here on").count();
-    assert_eq!(said, 1, "{}", node.log());
+    assert!(has_switched, "{}", node.log());
+    let logged = node.log().matches("falling back to epoll").count();
+    assert_eq!(logged, 1, "{}", node.log());
 
     sender.write_all(rest).expect("the node reads");
     expect(&mut sender, b"+OK\r\n", "SET");
@@ -442,28 +447,28 @@ fn clients_go_on_by_epoll_where_io_uring_wakes_threads_late() {
     for _ in 0..3 {
         expect(&mut reader, &reply, "GET");
     }
-    let [transaction, subscriber, blocked, idle @ ..] = &mut others[..] else {
+    let [transaction, subscriber, blocked, idle @ ..] = &mut clients[..] else {
         unreachable!("there are eight");
     };
     assert_eq!(
-        says(transaction, "EXEC"),
+        call(transaction, "EXEC"),
         Value::Array(vec![Value::Integer(1)])
     );
-    assert_eq!(says(&mut control, "PUBLISH news hello"), Value::Integer(1));
+    assert_eq!(call(&mut control, "PUBLISH news hello"), Value::Integer(1));
     let message = ["message", "news", "hello"].map(Value::bulk);
     assert_eq!(
         subscriber.receive().expect("a message"),
         Value::Array(message.to_vec())
     );
-    assert_eq!(says(&mut control, "RPUSH queue job"), Value::Integer(1));
+    assert_eq!(call(&mut control, "RPUSH queue job"), Value::Integer(1));
     assert!(matches!(blocked.receive(), Ok(Value::Array(pair)) if pair.len() == 2));
-    let began = Instant::now();
+    let started = Instant::now();
     for _ in 0..100 {
         for client in &mut *idle {
-            assert_eq!(says(client, "PING"), Value::Simple(b"PONG".to_vec()));
+            assert_eq!(call(client, "PING"), Value::Simple(b"PONG".to_vec()));
         }
     }
     // With io_uring, each of the 500 requests would take 15 ms.
-    assert!(began.elapsed() < Duration::from_secs(4), "{began:?}");
-    assert_eq!(says(&mut control, "DBSIZE"), Value::Integer(3));
+    assert!(started.elapsed() < Duration::from_secs(4), "{started:?}");
+    assert_eq!(call(&mut control, "DBSIZE"), Value::Integer(3));
 }

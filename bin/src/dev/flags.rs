@@ -31,25 +31,25 @@ fn command() -> Command {
     Command::new("almandine dev")
         .no_binary_name(true)
         .about(
-            "Starts a replication group of three nodes on this machine, to develop against; Ctrl-C ends it.",
+            "Run a local three-node replication group for development. Press Ctrl-C to stop it.",
         )
         .arg(
             Arg::new("cluster")
                 .long("cluster")
                 .action(ArgAction::SetTrue)
-                .help("A cluster instead: three primaries with a replica each"),
+                .help("Run a cluster of three primaries with one replica each instead"),
         )
         .arg(
             Arg::new("dir")
                 .long("dir")
                 .value_parser(value_parser!(PathBuf))
-                .help("Where data and logs are, and stay for the next time; without it they go at the end"),
+                .help("Directory for data and logs, kept between runs [default: a temporary directory, removed on exit]"),
         )
         .arg(
             Arg::new("port")
                 .long("port")
                 .value_parser(value_parser!(u16).range(1..=55_000))
                 .default_value(FIRST_PORT)
-                .help("Port of the first node; the others have the next ones, and nodes reach each other at 10000 more"),
+                .help("Port of the first node. The other nodes and the status page use the next ports; each cluster bus port is the node's port + 10000"),
         )
 }

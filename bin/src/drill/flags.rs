@@ -5,22 +5,22 @@ use std::hash::{BuildHasher, RandomState};
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
-use super::story::Story;
+use super::scenario::Scenario;
 
 #[derive(Debug)]
 pub(super) struct Options {
     /// Scenarios to run, in order.
-    pub(super) stories: Vec<Story>,
+    pub(super) scenarios: Vec<Scenario>,
     pub(super) rounds: usize,
     pub(super) writers: usize,
     /// Replaces one of the two replicas with a witness in the automatic scenario.
     pub(super) has_witness: bool,
-    pub(super) keeps_dir: bool,
+    pub(super) keep_dir: bool,
     /// Seeds the number of writes before each kill.
     pub(super) seed: u64,
 }
 
-const STORY: &str = "scenario";
+const SCENARIO: &str = "scenario";
 const ROUNDS: &str = "rounds";
 const WRITERS: &str = "writers";
 const WITNESS: &str = "witness";
@@ -33,20 +33,20 @@ pub(super) fn parse(args: impl Iterator<Item = OsString>) -> Result<Options, cla
     let number = |name: &str| matches.get_one::<u64>(name).copied();
     let size = |name: &str| number(name).map_or(1, |number| number as usize);
     Ok(Options {
-        stories: stories(&matches),
+        scenarios: scenarios(&matches),
         rounds: size(ROUNDS),
         writers: size(WRITERS),
         has_witness: matches.get_flag(WITNESS),
-        keeps_dir: matches.get_flag(KEEP),
+        keep_dir: matches.get_flag(KEEP),
         seed: number(SEED).unwrap_or_else(|| RandomState::new().hash_one(std::process::id())),
     })
 }
 
-fn stories(matches: &ArgMatches) -> Vec<Story> {
-    match matches.get_one::<String>(STORY).map(String::as_str) {
-        Some("reverse") => vec![Story::Reverse],
-        Some("automatic") => vec![Story::Automatic],
-        _ => vec![Story::Reverse, Story::Automatic],
+fn scenarios(matches: &ArgMatches) -> Vec<Scenario> {
+    match matches.get_one::<String>(SCENARIO).map(String::as_str) {
+        Some("reverse") => vec![Scenario::Reverse],
+        Some("automatic") => vec![Scenario::Automatic],
+        _ => vec![Scenario::Reverse, Scenario::Automatic],
     }
 }
 
@@ -61,36 +61,34 @@ fn command() -> Command {
     Command::new("almandine drill")
         .no_binary_name(true)
         .about(
-            "Starts a throw-away cluster of real processes on this machine, kills its primaries under load, and tells step by \
-             step what happens.",
+            "Test failover: start a temporary local cluster, kill its primaries under load and check for lost writes.",
         )
         .after_help(
-            "reverse: of two nodes the primary is killed, CLUSTER FAILOVER FORCE makes the replica lead, the killed one comes back \
-             and follows by itself; then the other way round.\n\
-             automatic: the primary of three nodes is killed, and nobody does anything about it.\n\
-             Exit code 0: nothing that was confirmed is lost and every step came in its time. Otherwise 1; then the directory \
-             with the logs is kept.",
+            "reverse: kills the primary of two nodes, promotes the replica with CLUSTER FAILOVER FORCE and restarts \
+             the old primary, which rejoins as a replica. Then repeats with the roles reversed.\nautomatic: kills the \
+             primary of three nodes and waits for automatic failover.\nExits with 0 if no confirmed write was lost or \
+             duplicated and no step timed out. Otherwise exits with 1 and keeps the logs.",
         )
         .arg(
-            Arg::new(STORY)
-                .long(STORY).alias("story")
+            Arg::new(SCENARIO)
+                .long(SCENARIO).alias("story")
                 .value_parser(["reverse", "automatic", "all"])
                 .default_value("all")
-                .help("What is played"),
+                .help("Scenario to run"),
         )
         .arg(
             number(ROUNDS)
                 .value_parser(value_parser!(u64).range(1..=100_000))
                 .default_value("1")
-                .help("How often each story is played"),
+                .help("Number of times to run each scenario"),
         )
         .arg(
             number(WRITERS)
                 .value_parser(value_parser!(u64).range(1..=1000))
                 .default_value("4")
-                .help("Clients that write all the time"),
+                .help("Number of clients that write continuously"),
         )
-        .arg(switch(WITNESS).help("One replica and a witness instead of two replicas, in the automatic story"))
-        .arg(switch(KEEP).help("Keep the directory with logs and data"))
-        .arg(number(SEED).help("Decides the moments of the kills"))
+        .arg(switch(WITNESS).help("Use one replica and a witness instead of two replicas in the automatic scenario"))
+        .arg(switch(KEEP).help("Keep logs and data after a successful run"))
+        .arg(number(SEED).help("Seed for the number of writes before each kill [default: random]"))
 }

@@ -9,11 +9,11 @@
 //! ```
 //! The writers and the check for lost writes are in `almandine_probe`.
 
+mod cluster;
 mod flags;
 mod nodes;
 mod report;
-mod stage;
-mod story;
+mod scenario;
 
 use std::ffi::OsString;
 use std::fs;
@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use std::process::{self, ExitCode};
 
 use self::flags::Options;
-pub(crate) use self::nodes::{Processes, end_with_drill, node_command};
+pub(crate) use self::nodes::{Processes, exit_with_parent, node_command};
 use self::report::Report;
 use crate::signals;
 
@@ -39,52 +39,53 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
         Ok(options) => options,
         Err(error) => error.exit(),
     };
-    let mut report = Report::begin();
-    match play(&options, &mut report) {
+    let mut report = Report::new();
+    match run_drill(&options, &mut report) {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {
-            report.failed(&reason);
+            report.print_failure(&reason);
             ExitCode::FAILURE
         }
     }
 }
 
-fn play(options: &Options, report: &mut Report) -> Result<(), String> {
-    let dir = fresh_dir()?;
+fn run_drill(options: &Options, report: &mut Report) -> Result<(), String> {
+    let dir = create_temp_dir()?;
     let processes = Processes::default();
-    let (running, left, keeps) = (processes.clone(), dir.clone(), options.keeps_dir);
-    let caught = signals::on_end(move || {
-        let _nobody_starts_more = running.end();
-        if !keeps {
+    let (running, cleanup_dir, keep_dir) = (processes.clone(), dir.clone(), options.keep_dir);
+    let installed = signals::on_exit_signal(move || {
+        let _spawn_guard = running.kill_all();
+        if !keep_dir {
             // Best-effort cleanup of the temporary directory.
-            let _ = fs::remove_dir_all(left);
+            let _ = fs::remove_dir_all(cleanup_dir);
         }
         process::exit(INTERRUPTED);
     });
-    caught.map_err(|error| format!("signals cannot be caught: {error}"))?;
+    installed.map_err(|error| format!("cannot install signal handlers: {error}"))?;
     report.step(&format!(
         "seed {}; logs and data are in {}",
         options.seed,
         dir.display()
     ));
-    let played = story::play(options, &dir, &processes, report);
-    drop(processes.end());
+    let run_result = scenario::run(options, &dir, &processes, report);
+    drop(processes.kill_all());
     report.table();
-    let outcome = played.and_then(|()| report.verdict());
+    let outcome = run_result.and_then(|()| report.verdict());
     match &outcome {
-        Ok(()) if !options.keeps_dir => {
+        Ok(()) if !options.keep_dir => {
             fs::remove_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
         }
-        Ok(()) | Err(_) => report.kept(&dir),
+        Ok(()) | Err(_) => report.print_kept_dir(&dir),
     }
     outcome
 }
 
-fn fresh_dir() -> Result<PathBuf, String> {
+fn create_temp_dir() -> Result<PathBuf, String> {
     let parent = std::env::temp_dir();
-    let named = |number: u32| parent.join(format!("almandine-drill-{}-{number}", process::id()));
+    let candidate =
+        |number: u32| parent.join(format!("almandine-drill-{}-{number}", process::id()));
     // An earlier process with the same PID may have left a directory behind.
-    let dir = (0..).map(named).find(|dir| !dir.exists());
+    let dir = (0..).map(candidate).find(|dir| !dir.exists());
     let dir = dir.unwrap_or(parent);
     match fs::create_dir(&dir) {
         Ok(()) => Ok(dir),

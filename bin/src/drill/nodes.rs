@@ -16,7 +16,7 @@ use almandine_probe::{Client, Value, free_port, wait_for};
 use super::{NAME, NODE};
 
 /// Time allowed for a new node to reply to PING.
-const START_MAX: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Another process may take a free port before the node does.
 const START_ATTEMPTS: usize = 5;
 /// Appears in the last log line of a node that failed to bind.
@@ -33,7 +33,7 @@ impl Processes {
     }
 
     /// Kills all children. No new child can be spawned while the returned guard is held.
-    pub(crate) fn end(&self) -> MutexGuard<'_, Vec<Child>> {
+    pub(crate) fn kill_all(&self) -> MutexGuard<'_, Vec<Child>> {
         let mut children = self.lock();
         children.drain(..).for_each(kill);
         children
@@ -43,28 +43,28 @@ impl Processes {
     pub(crate) fn start(&self, command: &mut Command) -> io::Result<u32> {
         let mut children = self.lock();
         let child = command.spawn()?;
-        let id = child.id();
+        let pid = child.id();
         children.push(child);
-        Ok(id)
+        Ok(pid)
     }
 
-    fn kill(&self, id: u32) {
+    fn kill(&self, pid: u32) {
         let mut children = self.lock();
-        if let Some(index) = children.iter().position(|child| child.id() == id) {
+        if let Some(index) = children.iter().position(|child| child.id() == pid) {
             kill(children.swap_remove(index));
         }
     }
 
     /// Returns whether any child has exited unexpectedly.
-    pub(crate) fn has_any_ended(&self) -> bool {
+    pub(crate) fn has_any_exited(&self) -> bool {
         let mut children = self.lock();
         let mut children = children.iter_mut();
         children.any(|child| matches!(child.try_wait(), Ok(Some(_))))
     }
 
-    fn has_ended(&self, id: u32) -> bool {
+    fn has_exited(&self, pid: u32) -> bool {
         let mut children = self.lock();
-        let child = children.iter_mut().find(|child| child.id() == id);
+        let child = children.iter_mut().find(|child| child.id() == pid);
         child.is_none_or(|child| matches!(child.try_wait(), Ok(Some(_))))
     }
 }
@@ -77,7 +77,7 @@ fn kill(mut child: Child) {
 }
 
 /// Makes this child node exit when its parent does, which it detects as EOF on stdin.
-pub(crate) fn end_with_drill() {
+pub(crate) fn exit_with_parent() {
     thread::spawn(|| {
         // The parent never writes, so this blocks until EOF.
         let _ = io::stdin().read(&mut [0]);
@@ -94,12 +94,12 @@ pub(crate) fn node_command(dir: &Path, port: u16, bus_port: u16) -> io::Result<C
     let mut command = Command::new(std::env::current_exe()?);
     // Ignore configuration from the environment. A separate process group makes Ctrl-C reach only the parent, which
     // stops the nodes.
-    let foreign = std::env::vars_os().map(|(name, _)| name);
-    let is_foreign = |name: &OsString| {
+    let env_names = std::env::vars_os().map(|(name, _)| name);
+    let is_config_var = |name: &OsString| {
         let name = name.to_string_lossy();
         name.starts_with("ALMANDINE_") || name == "RUST_LOG"
     };
-    foreign.filter(is_foreign).for_each(|name| {
+    env_names.filter(is_config_var).for_each(|name| {
         command.env_remove(name);
     });
     command
@@ -128,7 +128,7 @@ pub(super) enum NodeRole {
 #[derive(Debug)]
 struct Node {
     name: String,
-    duty: NodeRole,
+    role: NodeRole,
     dir: PathBuf,
     port: u16,
     bus_port: u16,
@@ -154,104 +154,104 @@ impl Nodes {
     }
 
     /// Adds and starts a node.
-    pub(super) fn add(&mut self, name: &str, duty: NodeRole) -> Result<(), String> {
-        let number = self.nodes.len();
+    pub(super) fn add(&mut self, name: &str, role: NodeRole) -> Result<(), String> {
+        let index = self.nodes.len();
         let dir = self.dir.join(name);
         fs::create_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
-        let port = || free_port().map_err(|error| format!("no port is free: {error}"));
+        let port = || free_port().map_err(|error| format!("cannot find a free port: {error}"));
         self.nodes.push(Node {
             name: name.to_owned(),
-            duty,
+            role,
             dir,
             port: port()?,
             bus_port: port()?,
             process: None,
         });
         for _ in 1..START_ATTEMPTS {
-            match self.start(number) {
+            match self.start(index) {
                 Err(reason) if reason.contains(PORT_TAKEN) => {
-                    self.nodes[number].port = port()?;
-                    self.nodes[number].bus_port = port()?;
+                    self.nodes[index].port = port()?;
+                    self.nodes[index].bus_port = port()?;
                 }
                 started => return started,
             }
         }
-        self.start(number)
+        self.start(index)
     }
 
     /// Starts a stopped node and waits until it replies to PING.
-    pub(super) fn start(&mut self, number: usize) -> Result<(), String> {
-        let id = self.spawn(number).map_err(|error| {
-            let name = &self.nodes[number].name;
-            format!("{name} cannot be started: {error}")
+    pub(super) fn start(&mut self, index: usize) -> Result<(), String> {
+        let pid = self.spawn(index).map_err(|error| {
+            let name = &self.nodes[index].name;
+            format!("cannot start {name}: {error}")
         })?;
-        self.nodes[number].process = Some(id);
-        let started = wait_for(START_MAX, || match self.processes.has_ended(id) {
+        self.nodes[index].process = Some(pid);
+        let started = wait_for(START_TIMEOUT, || match self.processes.has_exited(pid) {
             true => Some(false),
-            false => self.answers(number).then_some(true),
+            false => self.responds_to_ping(index).then_some(true),
         });
-        let name = &self.nodes[number].name;
+        let name = &self.nodes[index].name;
         match started {
             Some(true) => Ok(()),
             Some(false) => Err(format!(
-                "{name} has ended at once: {}",
-                self.last_line(number)
+                "{name} exited during startup: {}",
+                self.last_line(index)
             )),
             None => Err(format!(
-                "{name} does not answer: {}",
-                self.last_line(number)
+                "{name} is not responding: {}",
+                self.last_line(index)
             )),
         }
     }
 
-    fn spawn(&self, number: usize) -> io::Result<u32> {
-        let node = &self.nodes[number];
+    fn spawn(&self, index: usize) -> io::Result<u32> {
+        let node = &self.nodes[index];
         let mut command = node_command(&node.dir, node.port, node.bus_port)?;
         command.args(["--cluster-enabled", "yes"]);
-        if node.duty == NodeRole::Witness {
+        if node.role == NodeRole::Witness {
             command.args(["--witness", "yes"]);
         }
         self.processes.start(&mut command)
     }
 
-    fn answers(&self, number: usize) -> bool {
-        matches!(self.ask(number, &["PING"]), Ok(Value::Simple(_)))
+    fn responds_to_ping(&self, index: usize) -> bool {
+        matches!(self.call(index, &["PING"]), Ok(Value::Simple(_)))
     }
 
-    fn last_line(&self, number: usize) -> String {
-        let dir = &self.nodes[number].dir;
-        let said =
+    fn last_line(&self, index: usize) -> String {
+        let dir = &self.nodes[index].dir;
+        let logs =
             ["output", "log"].map(|name| fs::read_to_string(dir.join(name)).unwrap_or_default());
-        let lines = said.iter().flat_map(|text| text.lines());
-        lines.last().unwrap_or("it has said nothing").to_owned()
+        let lines = logs.iter().flat_map(|text| text.lines());
+        lines.last().unwrap_or("no output").to_owned()
     }
 
     /// Kills a node with SIGKILL.
-    pub(super) fn kill(&mut self, number: usize) {
-        if let Some(id) = self.nodes[number].process.take() {
-            self.processes.kill(id);
+    pub(super) fn kill(&mut self, index: usize) {
+        if let Some(pid) = self.nodes[index].process.take() {
+            self.processes.kill(pid);
         }
     }
 
-    pub(super) fn name(&self, number: usize) -> &str {
-        &self.nodes[number].name
+    pub(super) fn name(&self, index: usize) -> &str {
+        &self.nodes[index].name
     }
 
     /// Returns a node's client address.
-    pub(super) fn address(&self, number: usize) -> SocketAddr {
-        SocketAddr::from(([127, 0, 0, 1], self.nodes[number].port))
+    pub(super) fn address(&self, index: usize) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], self.nodes[index].port))
     }
 
     /// Returns a node's cluster bus port.
-    pub(super) fn bus_port(&self, number: usize) -> u16 {
-        self.nodes[number].bus_port
+    pub(super) fn bus_port(&self, index: usize) -> u16 {
+        self.nodes[index].bus_port
     }
 
     /// Returns the indexes of all nodes except witnesses.
-    pub(super) fn with_data(&self) -> impl Iterator<Item = usize> + use<'_> {
-        let numbered = self.nodes.iter().enumerate();
-        let with_data = numbered.filter(|(_, node)| node.duty == NodeRole::Data);
-        with_data.map(|(number, _)| number)
+    pub(super) fn data_nodes(&self) -> impl Iterator<Item = usize> + use<'_> {
+        let indexed = self.nodes.iter().enumerate();
+        let data_nodes = indexed.filter(|(_, node)| node.role == NodeRole::Data);
+        data_nodes.map(|(index, _)| index)
     }
 
     pub(super) fn count(&self) -> usize {
@@ -259,19 +259,19 @@ impl Nodes {
     }
 
     /// Opens a new connection to a node.
-    pub(super) fn client(&self, number: usize) -> Result<Client, String> {
-        let client = Client::connect(self.address(number));
-        client.map_err(|error| format!("{}: {error}", self.name(number)))
+    pub(super) fn client(&self, index: usize) -> Result<Client, String> {
+        let client = Client::connect(self.address(index));
+        client.map_err(|error| format!("{}: {error}", self.name(index)))
     }
 
     /// Runs a command on a node, converting an error reply to `Err`.
-    pub(super) fn ask(&self, number: usize, words: &[&str]) -> Result<Value, String> {
-        let name = self.name(number);
-        let failed = |reason: &str| format!("{name}: {}: {reason}", words.join(" "));
-        let answer = self.client(number)?.call(words);
-        match answer.map_err(|error| failed(&error.to_string()))? {
+    pub(super) fn call(&self, index: usize, args: &[&str]) -> Result<Value, String> {
+        let name = self.name(index);
+        let failed = |reason: &str| format!("{name}: {}: {reason}", args.join(" "));
+        let reply = self.client(index)?.call(args);
+        match reply.map_err(|error| failed(&error.to_string()))? {
             Value::Error(reason) => Err(failed(&String::from_utf8_lossy(&reason))),
-            answer => Ok(answer),
+            reply => Ok(reply),
         }
     }
 }

@@ -5,19 +5,19 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use almandine_probe::Found;
+use almandine_probe::Verification;
 
 /// Prints progress and collects failover results.
 #[derive(Debug)]
 pub(super) struct Report {
-    begun: Instant,
+    started_at: Instant,
     rows: Vec<Failover>,
 }
 
 /// The result of a completed failover.
 #[derive(Debug)]
 pub(super) struct Failover {
-    pub(super) story: &'static str,
+    pub(super) scenario: &'static str,
     /// Old and new primary, such as `A -> B`.
     pub(super) change: String,
     /// Time from the kill until a write sent after it was first acknowledged.
@@ -25,67 +25,67 @@ pub(super) struct Failover {
     /// Time from restarting the killed node until it is a connected replica.
     pub(super) in_sync: Duration,
     /// Verification results, one per writer.
-    pub(super) found: Vec<Found>,
+    pub(super) findings: Vec<Verification>,
 }
 
 impl Failover {
-    fn sum(&self, part: impl Fn(&Found) -> u64) -> u64 {
-        self.found.iter().map(part).sum()
+    fn sum(&self, field: impl Fn(&Verification) -> u64) -> u64 {
+        self.findings.iter().map(field).sum()
     }
 
     /// Formats the write counts.
     pub(super) fn counts(&self) -> String {
         format!(
-            "{} confirmed writes; {} are lost, {} are there twice; {} others are gone with the killed node",
-            self.sum(|found| found.replicated),
-            self.sum(|found| found.lost),
-            self.sum(|found| found.duplicates),
-            self.sum(|found| found.gone),
+            "{} confirmed writes, {} lost, {} duplicated; {} unconfirmed writes lost with the killed node",
+            self.sum(|findings| findings.replicated),
+            self.sum(|findings| findings.lost),
+            self.sum(|findings| findings.duplicates),
+            self.sum(|findings| findings.unreplicated_lost),
         )
     }
 
     fn cells(&self) -> [String; 8] {
-        let number = |part: fn(&Found) -> u64| self.sum(part).to_string();
+        let number = |field: fn(&Verification) -> u64| self.sum(field).to_string();
         [
-            self.story.to_owned(),
+            self.scenario.to_owned(),
             self.change.clone(),
             format!("{:.3} s", self.gap.as_secs_f64()),
             format!("{:.3} s", self.in_sync.as_secs_f64()),
-            number(|found| found.replicated),
-            number(|found| found.lost),
-            number(|found| found.duplicates),
-            number(|found| found.gone),
+            number(|findings| findings.replicated),
+            number(|findings| findings.lost),
+            number(|findings| findings.duplicates),
+            number(|findings| findings.unreplicated_lost),
         ]
     }
 }
 
-const HEAD: [&str; 8] = [
-    "story",
+const HEADER: [&str; 8] = [
+    "scenario",
     "primary",
     "write gap",
     "in sync after",
     "confirmed",
     "lost",
     "duplicates",
-    "unconfirmed, gone",
+    "unconfirmed lost",
 ];
 
 impl Report {
-    pub(super) fn begin() -> Self {
+    pub(super) fn new() -> Self {
         Report {
-            begun: Instant::now(),
+            started_at: Instant::now(),
             rows: Vec::new(),
         }
     }
 
     /// Prints a step with the elapsed time.
     pub(super) fn step(&self, text: &str) {
-        let time = self.begun.elapsed().as_secs_f64();
-        say(format_args!("{time:>9.3} s  {text}"));
+        let time = self.started_at.elapsed().as_secs_f64();
+        print_line(format_args!("{time:>9.3} s  {text}"));
     }
 
     pub(super) fn heading(&self, text: &str) {
-        say(format_args!("\n{text}"));
+        print_line(format_args!("\n{text}"));
     }
 
     pub(super) fn row(&mut self, row: Failover) {
@@ -97,20 +97,21 @@ impl Report {
         if self.rows.is_empty() {
             return;
         }
-        let mut lines = vec![HEAD.map(str::to_owned)];
+        let mut lines = vec![HEADER.map(str::to_owned)];
         lines.extend(self.rows.iter().map(Failover::cells));
         let width = |column: usize| {
             let widths = lines.iter().map(|line| line[column].len());
             widths.max().unwrap_or(0)
         };
         let widths: [usize; 8] = std::array::from_fn(width);
-        say("");
+        print_line("");
         for line in &lines {
-            say(Line(line, &widths));
+            print_line(Line(line, &widths));
         }
-        say(
-            "\nA write is confirmed when the primary has answered it and, asked by WAIT, a replica has it. What the killed node had \
-             answered and no replica had yet is gone with it: such writes are counted in the last column.",
+        print_line(
+            "\nA write is confirmed once the primary has acknowledged it and WAIT reports that a replica has it. The \
+             last column counts writes that the killed primary acknowledged but had not replicated; asynchronous \
+             replication can lose these.",
         );
     }
 
@@ -119,32 +120,35 @@ impl Report {
     /// # Errors
     /// Returns the first violation found.
     pub(super) fn verdict(&self) -> Result<(), String> {
-        let found = self.rows.iter().flat_map(|row| &row.found);
-        match found.filter_map(|found| found.fault.as_ref()).next() {
+        let findings = self.rows.iter().flat_map(|row| &row.findings);
+        match findings
+            .filter_map(|findings| findings.violation.as_ref())
+            .next()
+        {
             None => {
                 let confirmed: u64 = self
                     .rows
                     .iter()
-                    .map(|row| row.sum(|found| found.replicated))
+                    .map(|row| row.sum(|findings| findings.replicated))
                     .sum();
-                say(format_args!(
-                    "\nPASSED: {} failovers, {confirmed} confirmed writes, none lost, none twice",
+                print_line(format_args!(
+                    "\nPASSED: {} failovers, {confirmed} confirmed writes, none lost, none duplicated",
                     self.rows.len()
                 ));
                 Ok(())
             }
-            Some(fault) => Err(fault.clone()),
+            Some(violation) => Err(violation.clone()),
         }
     }
 
     /// Prints the location of the retained logs and data.
-    pub(super) fn kept(&self, dir: &Path) {
-        say(format_args!("logs and data are kept in {}", dir.display()));
+    pub(super) fn print_kept_dir(&self, dir: &Path) {
+        print_line(format_args!("logs and data are kept in {}", dir.display()));
     }
 
     /// Prints FAILED and the reason.
-    pub(super) fn failed(&self, reason: &str) {
-        say(format_args!("\nFAILED: {reason}"));
+    pub(super) fn print_failure(&self, reason: &str) {
+        print_line(format_args!("\nFAILED: {reason}"));
     }
 }
 
@@ -164,7 +168,7 @@ impl Display for Line<'_> {
     }
 }
 
-fn say(line: impl Display) {
+fn print_line(line: impl Display) {
     // If stdout is closed, the exit code still reports the result.
     let _ = writeln!(io::stdout(), "{line}");
 }

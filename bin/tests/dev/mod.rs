@@ -6,14 +6,14 @@ use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use crate::process::{Directory, almandine, until};
+use crate::process::{TempDir, almandine, wait_until};
 
 /// A running `almandine dev` process.
 struct Dev {
     child: Child,
     port: u16,
     /// Lines printed at startup.
-    told: Vec<String>,
+    output: Vec<String>,
 }
 
 /// Returns the first of `count` consecutive free ports whose bus ports are also free. Each call returns a different
@@ -30,7 +30,7 @@ fn free_ports(count: u16) -> u16 {
 }
 
 impl Dev {
-    fn begin(dir: &Directory, args: &[&str], nodes: u16) -> Dev {
+    fn start(dir: &TempDir, args: &[&str], nodes: u16) -> Dev {
         // One extra port for the status page.
         let port = free_ports(nodes + 1);
         let mut child = Command::new(env!("CARGO_BIN_EXE_almandine"))
@@ -41,29 +41,33 @@ impl Dev {
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let mut told = Vec::new();
+        let mut output = Vec::new();
         for line in lines {
-            told.push(line.unwrap());
-            if told.last().unwrap().starts_with("Ctrl-C") {
-                return Dev { child, port, told };
+            output.push(line.unwrap());
+            if output.last().unwrap().starts_with("Ctrl-C") {
+                return Dev {
+                    child,
+                    port,
+                    output,
+                };
             }
         }
-        panic!("{told:?}: {:?}", child.wait());
+        panic!("{output:?}: {:?}", child.wait());
     }
 
     /// Sends an inline command to the node in the printed `redis-cli` line and returns the reply.
-    fn ask(&self, line: &str) -> String {
+    fn call(&self, line: &str) -> String {
         let connect = self
-            .told
+            .output
             .iter()
             .find_map(|line| line.split_once("-p ")?.1.parse().ok());
         let port: u16 = connect.unwrap();
         assert!((self.port..self.port + 6).contains(&port));
         let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.write_all(format!("{line}\r\n").as_bytes()).unwrap();
-        let mut answer = [0; 64];
-        let length = stream.read(&mut answer).unwrap();
-        String::from_utf8_lossy(&answer[..length]).into_owned()
+        let mut reply = [0; 64];
+        let length = stream.read(&mut reply).unwrap();
+        String::from_utf8_lossy(&reply[..length]).into_owned()
     }
 
     fn interrupt(mut self) {
@@ -71,7 +75,7 @@ impl Dev {
         let status = Command::new("sh").args(["-c", &kill]).status().unwrap();
         assert!(status.success());
         assert_eq!(self.child.wait().unwrap().code(), Some(0));
-        until("the nodes have ended", || {
+        wait_until("the nodes have exited", || {
             TcpStream::connect(("127.0.0.1", self.port)).is_err()
         });
     }
@@ -86,36 +90,33 @@ impl Drop for Dev {
 }
 
 #[test]
-fn a_group_to_develop_against_takes_writes_and_leaves_its_files() {
-    let dir = Directory::new("dev");
-    let dev = Dev::begin(&dir, &[], 3);
+fn group_accepts_writes_and_keeps_files() {
+    let dir = TempDir::new("dev");
+    let dev = Dev::start(&dir, &[], 3);
     assert!(
-        dev.told[0].contains("'mymaster' of three nodes is ready"),
+        dev.output[0].contains("'mymaster' (1 primary, 2 replicas) is ready"),
         "{:?}",
-        dev.told
+        dev.output
     );
-    assert_eq!(dev.ask("SET kept 1"), "+OK\r\n");
+    assert_eq!(dev.call("SET kept 1"), "+OK\r\n");
     let page = TcpStream::connect(("127.0.0.1", dev.port + 3));
-    assert!(page.is_ok(), "{:?}", dev.told);
+    assert!(page.is_ok(), "{:?}", dev.output);
     dev.interrupt();
     assert_eq!(fs::read_dir(dir.path("nodes")).unwrap().count(), 3);
 }
 
 #[test]
-fn a_cluster_to_develop_against_takes_writes() {
-    let dir = Directory::new("dev-cluster");
-    let dev = Dev::begin(&dir, &["--cluster"], 6);
+fn cluster_accepts_writes() {
+    let dir = TempDir::new("dev-cluster");
+    let dev = Dev::start(&dir, &["--cluster"], 6);
     // This key hashes to the first shard's slot range.
-    let answer = dev.ask("SET {bar}1 x");
-    assert!(
-        answer == "+OK\r\n" || answer.starts_with("-MOVED"),
-        "{answer}"
-    );
+    let reply = dev.call("SET {bar}1 x");
+    assert!(reply == "+OK\r\n" || reply.starts_with("-MOVED"), "{reply}");
     dev.interrupt();
 }
 
 #[test]
-fn wrong_flags_are_named() {
+fn rejects_invalid_flags() {
     let run = almandine(&["dev", "--nodes", "7"]);
     assert_eq!(run.code, 2);
     assert!(run.err.contains("--nodes"), "{}", run.err);

@@ -5,25 +5,25 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::process::{Directory, almandine, almandine_in, until};
+use crate::process::{TempDir, almandine, almandine_with, wait_until};
 
 #[test]
-fn all_stories_end_well_and_leave_nothing() {
-    let dir = Directory::new("drill");
+fn all_scenarios_pass_and_clean_up() {
+    let dir = TempDir::new("drill");
     let temporary = dir.path("");
     let environment = [("TMPDIR", temporary.to_str().unwrap())];
-    let run = almandine_in(&environment, &["drill", "--rounds", "1", "--seed", "7"], "");
+    let run = almandine_with(&environment, &["drill", "--rounds", "1", "--seed", "7"], "");
     assert_eq!((run.code, run.err.as_str()), (0, ""), "{}", run.out);
-    for told in [
+    for expected in [
         "seed 7; logs and data are in ",
         "reverse: two nodes",
         "automatic: three nodes",
-        "writes are answered; kill -9 of A",
+        "writes acknowledged; killing A (kill -9)",
         "CLUSTER FAILOVER FORCE on B: OK after ",
         "CLUSTER FAILOVER FORCE on A: OK after ",
         "PASSED: 3 failovers, ",
     ] {
-        assert!(run.out.contains(told), "{told}: {}", run.out);
+        assert!(run.out.contains(expected), "{expected}: {}", run.out);
     }
     let cells =
         |line: &str| -> Vec<String> { line.split_whitespace().map(str::to_owned).collect() };
@@ -36,31 +36,31 @@ fn all_stories_end_well_and_leave_nothing() {
         let row = row.unwrap_or_else(|| panic!("{change:?}: {}", run.out));
         // The counts follow the write gap and rejoin time, each with its unit.
         let counts: Vec<u64> = row[8..].iter().map(|cell| cell.parse().unwrap()).collect();
-        let [confirmed, lost, duplicates, _gone] = counts[..] else {
+        let [confirmed, lost, duplicates, _unconfirmed_lost] = counts[..] else {
             panic!("{row:?}");
         };
         assert!(confirmed >= 200, "{row:?}");
         assert_eq!((lost, duplicates), (0, 0), "{row:?}");
     }
-    let left: Vec<_> = fs::read_dir(&temporary).unwrap().collect();
-    assert!(left.is_empty(), "{left:?}");
+    let leftovers: Vec<_> = fs::read_dir(&temporary).unwrap().collect();
+    assert!(leftovers.is_empty(), "{leftovers:?}");
 }
 
 #[test]
-fn a_witness_stands_in_for_a_replica_and_files_are_kept_for_who_wants_them() {
-    let dir = Directory::new("drill-witness");
+fn supports_witness_and_keep_flags() {
+    let dir = TempDir::new("drill-witness");
     let temporary = dir.path("");
     let environment = [("TMPDIR", temporary.to_str().unwrap())];
     let args = [
         "drill",
-        "--story",
+        "--scenario",
         "automatic",
         "--witness",
         "--keep",
         "--writers",
         "2",
     ];
-    let run = almandine_in(&environment, &args, "");
+    let run = almandine_with(&environment, &args, "");
     assert_eq!(run.code, 0, "{}", run.out);
     assert!(run.out.contains("witness at port"), "{}", run.out);
     let kept = run
@@ -76,9 +76,9 @@ fn a_witness_stands_in_for_a_replica_and_files_are_kept_for_who_wants_them() {
 }
 
 #[test]
-fn wrong_flags_are_named() {
+fn rejects_invalid_flags() {
     for (args, reason) in [
-        (&["drill", "--story", "x"][..], "invalid value 'x'"),
+        (&["drill", "--scenario", "x"][..], "invalid value 'x'"),
         (&["drill", "--rounds", "0"], "0 is not in"),
         (&["drill", "x"], "unexpected argument 'x'"),
     ] {
@@ -91,21 +91,21 @@ fn wrong_flags_are_named() {
 /// A running drill that has reached its first kill.
 struct Drill {
     child: Child,
-    dir: Directory,
+    dir: TempDir,
 }
 
 impl Drill {
-    fn begin(name: &str) -> Drill {
-        let dir = Directory::new(name);
+    fn start(name: &str) -> Drill {
+        let dir = TempDir::new(name);
         let mut child = Command::new(env!("CARGO_BIN_EXE_almandine"))
-            .args(["drill", "--story", "reverse", "--rounds", "1000"])
+            .args(["drill", "--scenario", "reverse", "--rounds", "1000"])
             .env("TMPDIR", dir.path(""))
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let has_begun = lines.any(|line| line.unwrap().contains("kill -9"));
-        assert!(has_begun, "{:?}", child.wait());
+        let reached_kill = lines.any(|line| line.unwrap().contains("kill -9"));
+        assert!(reached_kill, "{:?}", child.wait());
         Drill { child, dir }
     }
 
@@ -120,9 +120,9 @@ impl Drill {
         let dir = self.dir.path("");
         let processes = fs::read_dir("/proc").unwrap();
         let lines = processes.map(|process| fs::read(process.unwrap().path().join("cmdline")));
-        let names_dir =
+        let mentions_dir =
             |line: &Vec<u8>| String::from_utf8_lossy(line).contains(dir.to_str().unwrap());
-        lines.flatten().filter(names_dir).count()
+        lines.flatten().filter(mentions_dir).count()
     }
 }
 
@@ -135,20 +135,20 @@ impl Drop for Drill {
 }
 
 #[test]
-fn an_interrupt_ends_the_nodes_and_removes_their_files() {
-    let mut drill = Drill::begin("drill-interrupted");
-    until("nodes run", || drill.nodes() > 0);
+fn sigint_stops_nodes_and_removes_files() {
+    let mut drill = Drill::start("drill-interrupted");
+    wait_until("nodes run", || drill.nodes() > 0);
     drill.signal("INT");
     assert_eq!(drill.child.wait().unwrap().code(), Some(130));
     assert_eq!(drill.nodes(), 0);
-    let left: Vec<_> = fs::read_dir(drill.dir.path("")).unwrap().collect();
-    assert!(left.is_empty(), "{left:?}");
+    let leftovers: Vec<_> = fs::read_dir(drill.dir.path("")).unwrap().collect();
+    assert!(leftovers.is_empty(), "{leftovers:?}");
 }
 
 #[test]
-fn nodes_end_with_a_drill_that_is_killed() {
-    let drill = Drill::begin("drill-killed");
-    until("nodes run", || drill.nodes() > 0);
+fn nodes_exit_when_drill_is_killed() {
+    let drill = Drill::start("drill-killed");
+    wait_until("nodes run", || drill.nodes() > 0);
     drill.signal("KILL");
-    until("the nodes have ended", || drill.nodes() == 0);
+    wait_until("the nodes have exited", || drill.nodes() == 0);
 }

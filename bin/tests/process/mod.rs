@@ -10,25 +10,29 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Timeout for every wait, generous enough for a busy host.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Exit code and output of a finished process.
-pub(crate) struct Run {
+pub(crate) struct RunOutput {
     pub(crate) code: i32,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
 /// Runs the binary to completion.
-pub(crate) fn almandine(args: &[&str]) -> Run {
-    almandine_in(&[], args, "")
+pub(crate) fn almandine(args: &[&str]) -> RunOutput {
+    almandine_with(&[], args, "")
 }
 
 /// Runs the binary to completion with the given environment and stdin.
-pub(crate) fn almandine_in(environment: &[(&str, &str)], args: &[&str], input: &str) -> Run {
+pub(crate) fn almandine_with(
+    environment: &[(&str, &str)],
+    args: &[&str],
+    input: &str,
+) -> RunOutput {
     let child = spawn(environment, args, input, Stdio::piped());
     let output = child.wait_with_output().unwrap();
-    Run {
+    RunOutput {
         code: output.status.code().unwrap_or(-1),
         out: String::from_utf8(output.stdout).unwrap(),
         err: String::from_utf8(output.stderr).unwrap(),
@@ -61,16 +65,16 @@ fn spawn(environment: &[(&str, &str)], args: &[&str], input: &str, out: Stdio) -
 }
 
 /// A temporary directory, removed on drop.
-pub(crate) struct Directory(PathBuf);
+pub(crate) struct TempDir(PathBuf);
 
-impl Directory {
+impl TempDir {
     pub(crate) fn new(name: &str) -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let name = format!("almandine-{}-{number}-{name}", std::process::id());
         let path = std::env::temp_dir().join(name);
         fs::create_dir_all(&path).unwrap();
-        Directory(path)
+        TempDir(path)
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -84,7 +88,7 @@ impl Directory {
     }
 }
 
-impl Drop for Directory {
+impl Drop for TempDir {
     fn drop(&mut self) {
         // Cleanup is best effort.
         let _ = fs::remove_dir_all(&self.0);
@@ -92,10 +96,13 @@ impl Drop for Directory {
 }
 
 /// Polls until `condition` holds. Panics on timeout.
-pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "not seen in time: {what}");
+pub(crate) fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
+    let started_at = Instant::now();
+    while !condition() {
+        assert!(
+            started_at.elapsed() < TIMEOUT,
+            "timed out waiting until {description}"
+        );
         thread::sleep(Duration::from_millis(5));
     }
 }
@@ -104,7 +111,7 @@ pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 pub(crate) struct Node {
     child: Child,
     stream: UnixStream,
-    pub(crate) dir: Directory,
+    pub(crate) dir: TempDir,
 }
 
 impl Node {
@@ -116,7 +123,7 @@ impl Node {
         args: &[&str],
         input: &str,
     ) -> Self {
-        let dir = Directory::new(name);
+        let dir = TempDir::new(name);
         dir.write("node.conf", file);
         Node::start_in(dir, environment, args, input)
     }
@@ -130,11 +137,11 @@ impl Node {
     pub(crate) fn restart_after(mut node: Node, signal: &str, code: Option<i32>) -> Node {
         node.signal(signal);
         assert_eq!(node.wait(), code, "{signal}");
-        let dir = std::mem::replace(&mut node.dir, Directory::new("moved"));
+        let dir = std::mem::replace(&mut node.dir, TempDir::new("moved"));
         Node::start_in(dir, &[], &[], "")
     }
 
-    fn start_in(dir: Directory, environment: &[(&str, &str)], args: &[&str], input: &str) -> Self {
+    fn start_in(dir: TempDir, environment: &[(&str, &str)], args: &[&str], input: &str) -> Self {
         let file = dir.path("node.conf").to_str().unwrap().to_owned();
         let (directory, socket) = (dir.0.to_str().unwrap(), dir.path("node.sock"));
         let fixed = [
@@ -148,7 +155,7 @@ impl Node {
         ];
         let log = fs::File::create(dir.path("out")).unwrap();
         let mut child = spawn(environment, &[&fixed, args].concat(), input, log.into());
-        let began = Instant::now();
+        let started_at = Instant::now();
         let stream = loop {
             if let Ok(stream) = UnixStream::connect(&socket) {
                 break stream;
@@ -161,12 +168,15 @@ impl Node {
                     .unwrap()
                     .read_to_string(&mut reason)
                     .unwrap();
-                panic!("the node has ended: {status}: {reason}");
+                panic!("node exited: {status}: {reason}");
             }
-            assert!(began.elapsed() < PATIENCE, "the node does not answer");
+            assert!(
+                started_at.elapsed() < TIMEOUT,
+                "node did not start listening"
+            );
             thread::sleep(Duration::from_millis(5));
         };
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let mut node = Node { child, stream, dir };
         // The socket accepts connections before the node serves them.
         node.stream.write_all(b"PING\r\n").unwrap();
@@ -180,14 +190,14 @@ impl Node {
     }
 
     /// Sends an inline command and returns its one-line reply. Works for clients that may not run PING.
-    pub(crate) fn say(&mut self, line: &str) -> String {
+    pub(crate) fn call_single_line(&mut self, line: &str) -> String {
         self.send(line);
         let reply = self.read_until(|reply| reply.ends_with(b"\r\n"));
         String::from_utf8(reply).unwrap()
     }
 
     /// Sends an inline command and returns the raw reply, retrying on LOADING.
-    pub(crate) fn ask(&mut self, line: &str) -> String {
+    pub(crate) fn call(&mut self, line: &str) -> String {
         const END: &[u8] = b"+PONG\r\n";
         const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in memory\r\n";
         loop {
@@ -204,9 +214,9 @@ impl Node {
         }
     }
 
-    fn read_until(&mut self, is_end: impl Fn(&[u8]) -> bool) -> Vec<u8> {
+    fn read_until(&mut self, is_complete: impl Fn(&[u8]) -> bool) -> Vec<u8> {
         let mut reply = Vec::new();
-        while !is_end(&reply) {
+        while !is_complete(&reply) {
             let mut bytes = [0; 4096];
             let count = self.stream.read(&mut bytes).unwrap();
             assert!(count > 0, "the node has closed the connection");
@@ -217,7 +227,7 @@ impl Node {
 
     /// Returns a parameter's value from CONFIG GET.
     pub(crate) fn get(&mut self, name: &str) -> String {
-        let reply = self.ask(&format!("CONFIG GET {name}"));
+        let reply = self.call(&format!("CONFIG GET {name}"));
         reply.split("\r\n").nth(4).unwrap_or_default().to_owned()
     }
 
@@ -238,12 +248,12 @@ impl Node {
 
     /// Waits for the node to exit and returns its exit code.
     pub(crate) fn wait(&mut self) -> Option<i32> {
-        let began = Instant::now();
+        let started_at = Instant::now();
         loop {
             if let Some(status) = self.child.try_wait().unwrap() {
                 return status.code();
             }
-            assert!(began.elapsed() < PATIENCE, "the node does not end");
+            assert!(started_at.elapsed() < TIMEOUT, "node did not exit");
             thread::sleep(Duration::from_millis(5));
         }
     }

@@ -4,7 +4,7 @@
 //! file from conda-forge's `redis-server` 7.2.11 (BSD-3-Clause). Apart from paths, Valkey 7.2 matches Redis 7.2, and
 //! Debian's Valkey 9.1.2 matches 9.0.
 
-use super::process::{Directory, Node};
+use super::process::{Node, TempDir};
 
 const FILES: &[(&str, &str)] = &[
     ("redis-5.0", include_str!("redis-5.0.conf")),
@@ -19,23 +19,25 @@ const FILES: &[(&str, &str)] = &[
 ];
 
 /// Rewrites every path in a config file to point into `dir`.
-fn moved(file: &str, dir: &Directory) -> String {
-    let place = |name: &str| format!("{} ", dir.path(name).display());
+fn relocate_paths(file: &str, dir: &TempDir) -> String {
+    let path_in_dir = |name: &str| format!("{} ", dir.path(name).display());
     let lines = file.lines().map(|line| match line.split_once(' ') {
-        Some(("pidfile", _)) => format!("pidfile {}", place("server.pid")),
-        Some(("logfile", name)) if name != "\"\"" => format!("logfile {}", place("server.log")),
-        Some(("dir", _)) => format!("dir {}", place(".")),
+        Some(("pidfile", _)) => format!("pidfile {}", path_in_dir("server.pid")),
+        Some(("logfile", name)) if name != "\"\"" => {
+            format!("logfile {}", path_in_dir("server.log"))
+        }
+        Some(("dir", _)) => format!("dir {}", path_in_dir(".")),
         _ => line.to_owned(),
     });
     lines.map(|line| line + "\n").collect()
 }
 
 #[test]
-fn a_shipped_file_starts_a_node_that_says_the_same() {
+fn starts_with_stock_config_files() {
     for (name, file) in FILES {
-        let dir = Directory::new(name);
+        let dir = TempDir::new(name);
         let foreground = ["--daemonize", "no"];
-        let mut node = Node::start(name, &moved(file, &dir), &[], &foreground, "");
+        let mut node = Node::start(name, &relocate_paths(file, &dir), &[], &foreground, "");
         for (parameter, value) in [
             ("databases", "16"),
             ("maxmemory", "0"),

@@ -5,53 +5,53 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram, UnixStream};
 use std::time::Duration;
 
-use super::process::{Directory, Node, almandine, almandine_in, run, until};
+use super::process::{Node, TempDir, almandine, almandine_with, run, wait_until};
 
 /// Read timeout that keeps a test from hanging on a silent socket.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Waits for a notification that starts with `prefix`, skipping repeats of earlier stages.
-fn hear(socket: &UnixDatagram, beginning: &str) -> String {
+fn recv_notification(socket: &UnixDatagram, prefix: &str) -> String {
     loop {
         let mut message = [0; 4096];
-        let count = socket.recv(&mut message).expect(beginning);
+        let count = socket.recv(&mut message).expect(prefix);
         let message = String::from_utf8_lossy(&message[..count]).into_owned();
-        if message.starts_with(beginning) {
+        if message.starts_with(prefix) {
             return message;
         }
     }
 }
 
 #[test]
-fn systemd_hears_that_the_node_loads_is_ready_and_ends() {
-    let dir = Directory::new("notify");
+fn notifies_systemd_of_each_stage() {
+    let dir = TempDir::new("notify");
     let path = dir.path("notify").to_str().unwrap().to_owned();
     let name = format!("almandine-test-{}", std::process::id());
-    let hidden = SocketAddr::from_abstract_name(&name).unwrap();
+    let abstract_addr = SocketAddr::from_abstract_name(&name).unwrap();
     for (address, socket) in [
         (path.clone(), UnixDatagram::bind(&path)),
-        (format!("@{name}"), UnixDatagram::bind_addr(&hidden)),
+        (format!("@{name}"), UnixDatagram::bind_addr(&abstract_addr)),
     ] {
         let socket = socket.unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         let environment = [("NOTIFY_SOCKET", address.as_str())];
         // As in Debian's unit: the file enables `daemonize` and a flag disables it.
         let unit = ["--supervised", "systemd", "--daemonize", "no"];
         let mut node = Node::start("notify", "daemonize yes\n", &environment, &unit, "");
-        let loading = hear(&socket, "STATUS=Loading");
+        let loading = recv_notification(&socket, "STATUS=Loading");
         assert!(loading.contains("\nEXTEND_TIMEOUT_USEC="), "{loading}");
-        hear(&socket, "READY=1\n");
-        assert_eq!(node.ask("DBSIZE"), ":0\r\n");
+        recv_notification(&socket, "READY=1\n");
+        assert_eq!(node.call("DBSIZE"), ":0\r\n");
         node.signal("TERM");
-        hear(&socket, "STOPPING=1\n");
+        recv_notification(&socket, "STOPPING=1\n");
         assert_eq!(node.wait(), Some(0));
     }
 }
 
 #[test]
-fn a_supervisor_that_is_not_there_is_told_of_and_does_no_harm() {
+fn missing_supervisor_only_warns() {
     let mut node = Node::start("alone", "supervised systemd\n", &[], &[], "");
-    assert_eq!(node.ask("DBSIZE"), ":0\r\n");
+    assert_eq!(node.call("DBSIZE"), ":0\r\n");
     assert!(
         node.log().contains("systemd has not set NOTIFY_SOCKET"),
         "{}",
@@ -60,8 +60,8 @@ fn a_supervisor_that_is_not_there_is_told_of_and_does_no_harm() {
 }
 
 #[test]
-fn upstart_sees_the_node_stop_when_it_is_ready() {
-    let dir = Directory::new("upstart");
+fn raises_sigstop_for_upstart_when_ready() {
+    let dir = TempDir::new("upstart");
     let socket = dir.path("node.sock").to_str().unwrap().to_owned();
     let flags = [
         "--port",
@@ -75,7 +75,7 @@ fn upstart_sees_the_node_stop_when_it_is_ready() {
     ];
     let mut child = run(&[("UPSTART_JOB", "almandine")], &flags);
     let stat = format!("/proc/{}/stat", child.id());
-    until("the node stops itself", || {
+    wait_until("the node stops itself", || {
         fs::read_to_string(&stat).is_ok_and(|stat| stat.contains(") T "))
     });
     assert!(UnixStream::connect(&socket).is_ok());
@@ -93,7 +93,7 @@ fn upstart_sees_the_node_stop_when_it_is_ready() {
 struct Daemon(String);
 
 impl Daemon {
-    fn is_there(&self) -> bool {
+    fn is_running(&self) -> bool {
         // It may be a zombie that its new parent has not reaped yet.
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.0));
         stat.is_ok_and(|stat| !stat.contains(") Z "))
@@ -110,7 +110,7 @@ impl Daemon {
 
 impl Drop for Daemon {
     fn drop(&mut self) {
-        if self.is_there() {
+        if self.is_running() {
             self.signal("KILL");
         }
     }
@@ -118,15 +118,15 @@ impl Drop for Daemon {
 
 /// `Type=forking` units and init scripts expect the socket and PID file to exist when the parent exits.
 #[test]
-fn a_daemon_can_be_reached_when_its_parent_has_ended() {
-    let dir = Directory::new("daemon");
-    let place = |name: &str| dir.path(name).to_str().unwrap().to_owned();
+fn daemon_is_reachable_when_parent_exits() {
+    let dir = TempDir::new("daemon");
+    let path_in_dir = |name: &str| dir.path(name).to_str().unwrap().to_owned();
     let file = format!(
         "daemonize yes\nsupervised no\nport 0\nunixsocket {}\npidfile {}\nlogfile {}\ndir {}\nsave ''\n",
-        place("node.sock"),
-        place("node.pid"),
-        place("node.log"),
-        place(".")
+        path_in_dir("node.sock"),
+        path_in_dir("node.pid"),
+        path_in_dir("node.log"),
+        path_in_dir(".")
     );
     let file = dir.write("node.conf", &file);
     let parent = almandine(&[&file]);
@@ -134,9 +134,9 @@ fn a_daemon_can_be_reached_when_its_parent_has_ended() {
         (parent.code, parent.out.as_str(), parent.err.as_str()),
         (0, "", "")
     );
-    let pid = fs::read_to_string(dir.path("node.pid")).expect("the pidfile is there");
+    let pid = fs::read_to_string(dir.path("node.pid")).expect("the PID file exists");
     let daemon = Daemon(pid.trim().to_owned());
-    assert!(UnixStream::connect(place("node.sock")).is_ok());
+    assert!(UnixStream::connect(path_in_dir("node.sock")).is_ok());
     let stat = fs::read_to_string(format!("/proc/{}/stat", daemon.0)).unwrap();
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap().split(' ').collect();
     assert_eq!(
@@ -145,18 +145,18 @@ fn a_daemon_can_be_reached_when_its_parent_has_ended() {
         "a session without a terminal"
     );
     daemon.signal("TERM");
-    until("the daemon ends", || !daemon.is_there());
+    wait_until("the daemon exits", || !daemon.is_running());
     assert!(!dir.path("node.pid").exists());
     assert!(
-        fs::read_to_string(place("node.log"))
+        fs::read_to_string(path_in_dir("node.log"))
             .unwrap()
             .contains("bye bye")
     );
 }
 
 #[test]
-fn a_daemon_that_cannot_start_is_told_of_by_its_parent() {
-    let dir = Directory::new("nowhere");
+fn parent_reports_daemon_startup_failure() {
+    let dir = TempDir::new("nowhere");
     let socket = dir.path("no/such/node.sock");
     let flags = [
         "--port",
@@ -171,7 +171,7 @@ fn a_daemon_that_cannot_start_is_told_of_by_its_parent() {
     assert!(
         parent
             .err
-            .contains("a node in the background needs a logfile"),
+            .contains("daemonize is enabled but logfile is not set"),
         "{}",
         parent.err
     );
@@ -180,8 +180,8 @@ fn a_daemon_that_cannot_start_is_told_of_by_its_parent() {
 
 /// Bitnami's chart passes its config files with `--include` and disables commands in them.
 #[test]
-fn files_of_charts_are_included_by_flags() {
-    let dir = Directory::new("chart");
+fn include_flags_load_helm_chart_configs() {
+    let dir = TempDir::new("chart");
     let common = dir.write("redis.conf", "\tappendonly no\n\tsave \"\"\n\ttimeout 7\n");
     let role = "\tdir /tmp\n\trename-command FLUSHDB \"\"\n\trename-command FLUSHALL \"\"\n\trename-command CONFIG Settings\n";
     let role = dir.write("master.conf", role);
@@ -194,15 +194,15 @@ fn files_of_charts_are_included_by_flags() {
         &role,
     ];
     let mut node = Node::start("chart", "", &[], &flags, "");
-    assert!(node.say("GET a").starts_with("-NOAUTH "));
-    assert_eq!(node.ask("AUTH secret"), "+OK\r\n");
+    assert!(node.call_single_line("GET a").starts_with("-NOAUTH "));
+    assert_eq!(node.call("AUTH secret"), "+OK\r\n");
     for name in ["FLUSHALL", "flushdb", "CONFIG"] {
         let unknown = format!("-ERR unknown command '{name}'\r\n");
-        assert_eq!(node.ask(name), unknown);
+        assert_eq!(node.call(name), unknown);
     }
-    assert!(node.ask("SETTINGS GET timeout").ends_with("\r\n7\r\n"));
+    assert!(node.call("SETTINGS GET timeout").ends_with("\r\n7\r\n"));
     assert_eq!(
-        node.ask("COMMAND INFO flushall config settings")
+        node.call("COMMAND INFO flushall config settings")
             .matches("-1\r\n")
             .count(),
         2
@@ -211,26 +211,29 @@ fn files_of_charts_are_included_by_flags() {
 
 /// CONFIG REWRITE in Redis 6+ and Valkey adds a `user default` line.
 #[test]
-fn the_default_user_of_a_rewritten_file_is_ours() {
+fn loads_default_user_from_rewritten_config() {
     let hash = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
-    let free = "user default on nopass sanitize-payload ~* &* +@all";
-    let mut node = Node::start("free", &format!("{free}\n"), &[], &[], "");
-    assert_eq!(node.ask("CONFIG SET requirepass other"), "+OK\r\n");
-    assert_eq!(node.ask("CONFIG REWRITE"), "+OK\r\n");
+    let nopass_user = "user default on nopass sanitize-payload ~* &* +@all";
+    let mut node = Node::start("free", &format!("{nopass_user}\n"), &[], &[], "");
+    assert_eq!(node.call("CONFIG SET requirepass other"), "+OK\r\n");
+    assert_eq!(node.call("CONFIG REWRITE"), "+OK\r\n");
     let mut node = Node::restart(node);
-    assert!(node.say("GET a").starts_with("-NOAUTH "));
+    assert!(node.call_single_line("GET a").starts_with("-NOAUTH "));
     let hashed = format!("user default on sanitize-payload #{hash} ~* &* alldbs +@all\n");
     let mut node = Node::start("hashed", &hashed, &[], &[], "");
-    assert!(node.say("GET a").starts_with("-NOAUTH "));
-    assert!(node.say("AUTH other").starts_with("-WRONGPASS "));
-    assert_eq!(node.ask("AUTH secret"), "+OK\r\n");
-    assert_eq!(node.ask("CONFIG REWRITE"), "+OK\r\n");
+    assert!(node.call_single_line("GET a").starts_with("-NOAUTH "));
+    assert!(
+        node.call_single_line("AUTH other")
+            .starts_with("-WRONGPASS ")
+    );
+    assert_eq!(node.call("AUTH secret"), "+OK\r\n");
+    assert_eq!(node.call("CONFIG REWRITE"), "+OK\r\n");
     let file = fs::read_to_string(node.dir.path("node.conf")).unwrap();
     assert!(
         file.starts_with(&hashed) && !file.contains("requirepass"),
         "{file}"
     );
-    let dir = Directory::new("ruled");
+    let dir = TempDir::new("ruled");
     let rules = dir.write(
         "ruled.conf",
         "timeout 5\n\nuser default on >secret ~* &* +@all -nothing\n",
@@ -251,8 +254,8 @@ fn the_default_user_of_a_rewritten_file_is_ours() {
 }
 
 #[test]
-fn flags_of_redis_that_are_no_parameters_are_taken() {
-    let run = almandine_in(&[], &["--user", "alice", "on", "nopaas"], "");
+fn accepts_directives_as_flags() {
+    let run = almandine_with(&[], &["--user", "alice", "on", "nopaas"], "");
     assert!(
         run.code == 1
             && run
@@ -263,8 +266,8 @@ fn flags_of_redis_that_are_no_parameters_are_taken() {
     );
     let user = ["--user", "alice", "on", "nopass", "+ping"];
     let mut node = Node::start("alice", "", &[], &user, "");
-    assert_eq!(node.ask("AUTH alice x"), "+OK\r\n");
-    assert!(node.say("GET a").starts_with("-NOPERM "));
+    assert_eq!(node.call("AUTH alice x"), "+OK\r\n");
+    assert!(node.call_single_line("GET a").starts_with("-NOPERM "));
     // Flags passed by the entry point of the Redis 8 image.
     let modules = [
         "--loadmodule",
@@ -274,14 +277,15 @@ fn flags_of_redis_that_are_no_parameters_are_taken() {
     ];
     let node = Node::start("image", "", &[], &modules, "");
     assert!(
-        node.log().contains("the commands of rejson.so are unknown"),
+        node.log()
+            .contains("the commands of rejson.so are unavailable"),
         "{}",
         node.log()
     );
 }
 
 #[test]
-fn a_log_that_was_moved_away_goes_on_under_its_name() {
+fn recreates_rotated_log() {
     let mut node = Node::start("rotate", "logfile node.log\n", &[], &[], "");
     let log = node.dir.path("node.log");
     for round in 1..=3 {
@@ -292,10 +296,10 @@ fn a_log_that_was_moved_away_goes_on_under_its_name() {
         fs::remove_file(&old).unwrap();
         assert!(!before.is_empty());
         assert_eq!(
-            node.ask(&format!("CONFIG SET timeout {}", 500 + round)),
+            node.call(&format!("CONFIG SET timeout {}", 500 + round)),
             "+OK\r\n"
         );
-        until("the change is in the new file", || {
+        wait_until("the change is in the new file", || {
             fs::read_to_string(&log).is_ok_and(|log| log.contains("timeout"))
         });
     }

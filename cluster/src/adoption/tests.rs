@@ -1,20 +1,20 @@
 //! Tests adoption from consistent, stale and corrupt files.
 
 use super::*;
-use crate::nodes_conf::tests::{REDIS_7, REDIS_8, VALKEY, damage, foreign, node};
-use crate::topology::tests::random::Dice;
+use crate::nodes_conf::tests::{REDIS_7, REDIS_8, VALKEY, corrupt, foreign, node};
+use crate::topology::tests::random::Rng;
 
 const CLUSTER: ClusterId = ClusterId::new([9; 20]);
 
 /// Builds the file of node `author` from `(number, flags, primary, epoch, slots)` lines. A `primary` of 0 means none.
-pub(crate) fn file(of: u8, lines: &[(u8, &str, u8, u64, &str)]) -> NodesConf {
+pub(crate) fn file(author: u8, lines: &[(u8, &str, u8, u64, &str)]) -> NodesConf {
     let line = |&(number, flags, primary, epoch, slots): &(u8, &str, u8, u64, &str)| {
         let (id, port) = (node(number), 1000 + u16::from(number));
         let primary = match primary {
             0 => "-".to_owned(),
             primary => node(primary).to_hex(),
         };
-        let myself = if number == of { "myself," } else { "" };
+        let myself = if number == author { "myself," } else { "" };
         format!(
             "{id} 10.0.0.{number}:{port}@{number} {myself}{flags} {primary} 0 0 {epoch} connected {slots}\n"
         )
@@ -22,15 +22,15 @@ pub(crate) fn file(of: u8, lines: &[(u8, &str, u8, u64, &str)]) -> NodesConf {
     foreign(&lines.iter().map(line).collect::<String>())
 }
 
-fn together(files: impl IntoIterator<Item = NodesConf>) -> (Topology, BTreeSet<NodeId>) {
-    let mut legacies = AdoptedConfigs::default();
+fn adopt(files: impl IntoIterator<Item = NodesConf>) -> (Topology, BTreeSet<NodeId>) {
+    let mut configs = AdoptedConfigs::default();
     for conf in files {
         let address = conf.nodes[&conf.myself].address.clone();
-        legacies.insert(AdoptedConfig { conf, address });
+        configs.insert(AdoptedConfig { conf, address });
     }
-    let topology = legacies.topology(CLUSTER).expect("somebody is known");
+    let topology = configs.topology(CLUSTER).expect("the files list a node");
     assert_eq!(topology.check(), Ok(()));
-    let awaited = legacies.awaited(&topology);
+    let awaited = configs.required_nodes(&topology);
     (topology, awaited)
 }
 
@@ -39,7 +39,7 @@ fn nodes(numbers: impl IntoIterator<Item = u8>) -> BTreeSet<NodeId> {
 }
 
 /// Returns the primary of a replica, or the slots of a primary.
-fn place(topology: &Topology, number: u8) -> (Option<NodeId>, String) {
+fn role_of(topology: &Topology, number: u8) -> (Option<NodeId>, String) {
     let shard = topology.role(node(number)).and_then(Role::shard);
     let shard = &topology.shards()[&shard.expect("a shard")];
     match shard.primary == node(number) {
@@ -49,7 +49,7 @@ fn place(topology: &Topology, number: u8) -> (Option<NodeId>, String) {
 }
 
 /// Two primaries with a replica each.
-const FOUR: [(u8, &str, u8, u64, &str); 4] = [
+const FOUR_NODES: [(u8, &str, u8, u64, &str); 4] = [
     (1, "master", 0, 1, "0-8191"),
     (2, "master", 0, 2, "8192-16383"),
     (3, "slave", 1, 1, ""),
@@ -57,21 +57,21 @@ const FOUR: [(u8, &str, u8, u64, &str); 4] = [
 ];
 
 #[test]
-fn nodes_that_agree_go_on_as_they_were() {
-    let (topology, awaited) = together((1..=4).map(|of| file(of, &FOUR)));
+fn consistent_files_preserve_topology() {
+    let (topology, awaited) = adopt((1..=4).map(|author| file(author, &FOUR_NODES)));
     assert_eq!(awaited, nodes(1..=4));
-    assert_eq!(place(&topology, 1), (None, "[0..=8191]".to_owned()));
-    assert_eq!(place(&topology, 2), (None, "[8192..=16383]".to_owned()));
-    assert_eq!(place(&topology, 3).0, Some(node(1)));
-    assert_eq!(place(&topology, 4).0, Some(node(2)));
+    assert_eq!(role_of(&topology, 1), (None, "[0..=8191]".to_owned()));
+    assert_eq!(role_of(&topology, 2), (None, "[8192..=16383]".to_owned()));
+    assert_eq!(role_of(&topology, 3).0, Some(node(1)));
+    assert_eq!(role_of(&topology, 4).0, Some(node(2)));
     let shard = topology.member(node(2)).expect("a member").shard;
     assert_eq!(topology.shards()[&shard].epoch, 2);
 }
 
 #[test]
-fn one_file_tells_whom_to_wait_for() {
+fn one_file_determines_required_nodes() {
     for (text, count) in [(REDIS_7, 6), (REDIS_8, 6), (VALKEY, 6)] {
-        let (topology, awaited) = together([foreign(text)]);
+        let (topology, awaited) = adopt([foreign(text)]);
         assert_eq!((topology.members().len(), awaited.len()), (6, count));
         assert_eq!(topology.current_epoch, 6);
         let slots = topology.shards().values().map(|shard| shard.slots.len());
@@ -81,7 +81,7 @@ fn one_file_tells_whom_to_wait_for() {
 
 /// Node 3 was promoted while node 1 was down.
 #[test]
-fn a_primary_that_was_replaced_follows_its_successor() {
+fn replaced_primary_becomes_replica() {
     let later = [
         (1, "master,fail", 0, 1, ""),
         (2, "master", 0, 2, "8192-16383"),
@@ -89,65 +89,61 @@ fn a_primary_that_was_replaced_follows_its_successor() {
         (4, "slave", 2, 2, ""),
     ];
     let files = [
-        file(1, &FOUR),
+        file(1, &FOUR_NODES),
         file(2, &later),
         file(3, &later),
-        file(4, &FOUR),
+        file(4, &FOUR_NODES),
     ];
-    let (topology, _) = together(files.clone());
-    assert_eq!(place(&topology, 3), (None, "[0..=8191]".to_owned()));
-    assert_eq!(place(&topology, 1).0, Some(node(3)));
+    let (topology, _) = adopt(files.clone());
+    assert_eq!(role_of(&topology, 3), (None, "[0..=8191]".to_owned()));
+    assert_eq!(role_of(&topology, 1).0, Some(node(3)));
     assert_eq!(topology.current_epoch, 7);
-    let (same, _) = together(files.into_iter().rev());
-    assert_eq!(same, topology, "whatever comes first");
+    let (same, _) = adopt(files.into_iter().rev());
+    assert_eq!(same, topology, "the order of the files must not matter");
 }
 
 #[test]
-fn who_is_down_and_owns_nothing_is_not_awaited() {
-    let without = |flags| {
-        let mut lines = FOUR;
+fn failed_node_without_slots_is_not_required() {
+    let with_flags = |flags| {
+        let mut lines = FOUR_NODES;
         lines[3].1 = flags;
         lines
     };
-    let (topology, awaited) = together([1, 2].map(|of| file(of, &without("slave,fail"))));
+    let (topology, awaited) = adopt([1, 2].map(|author| file(author, &with_flags("slave,fail"))));
     assert_eq!(awaited, nodes(1..=3));
     assert_eq!(
-        place(&topology, 4).0,
+        role_of(&topology, 4).0,
         Some(node(2)),
-        "it has its place when it comes"
+        "the failed node keeps its role"
     );
-    let (_, awaited) = together([1, 2].map(|of| file(of, &without("slave,fail?"))));
-    assert_eq!(
-        awaited,
-        nodes(1..=4),
-        "one node has suspected it, no majority"
-    );
-    let mut lines = FOUR;
+    let (_, awaited) = adopt([1, 2].map(|author| file(author, &with_flags("slave,fail?"))));
+    assert_eq!(awaited, nodes(1..=4), "PFAIL is not enough");
+    let mut lines = FOUR_NODES;
     lines[1].1 = "master,fail";
-    let (_, awaited) = together([1, 3].map(|of| file(of, &lines)));
-    assert_eq!(awaited, nodes(1..=4), "its slots are nobody else's");
+    let (_, awaited) = adopt([1, 3].map(|author| file(author, &lines)));
+    assert_eq!(awaited, nodes(1..=4), "the failed node still owns slots");
 }
 
 #[test]
-fn who_was_forgotten_is_not_awaited_and_waits_for_nobody() {
-    let rest = [FOUR[0], FOUR[1], FOUR[2]];
-    let (topology, awaited) = together([file(1, &rest), file(2, &rest), file(4, &FOUR)]);
+fn forgotten_node_is_not_required() {
+    let rest = [FOUR_NODES[0], FOUR_NODES[1], FOUR_NODES[2]];
+    let (topology, awaited) = adopt([file(1, &rest), file(2, &rest), file(4, &FOUR_NODES)]);
     assert_eq!(awaited, nodes(1..=3));
     assert_eq!(topology.member(node(4)), None);
-    let (_, awaited) = together([file(1, &rest), file(2, &FOUR)]);
+    let (_, awaited) = adopt([file(1, &rest), file(2, &FOUR_NODES)]);
     assert_eq!(awaited, nodes(1..=4), "one of two may not have met it yet");
 }
 
 #[test]
-fn open_slots_stay_open() {
+fn preserves_slot_migrations() {
     let id = |number: u8| node(number).to_hex();
-    let mut lines = FOUR;
-    let (leaving, coming) = (
+    let mut lines = FOUR_NODES;
+    let (migrating, importing) = (
         format!("0-8191 [5->-{}]", id(2)),
         format!("8192-16383 [5-<-{}]", id(1)),
     );
-    (lines[0].4, lines[1].4) = (&leaving, &coming);
-    let (topology, _) = together([1, 2].map(|of| file(of, &lines)));
+    (lines[0].4, lines[1].4) = (&migrating, &importing);
+    let (topology, _) = adopt([1, 2].map(|author| file(author, &lines)));
     let open = topology
         .shards()
         .values()
@@ -159,26 +155,26 @@ fn open_slots_stay_open() {
 }
 
 #[test]
-fn files_that_contradict_each_other_make_a_cluster_all_the_same() {
-    let mut dice = Dice(11);
+fn contradictory_files_yield_valid_topology() {
+    let mut rng = Rng(11);
     for _ in 0..3_000 {
         let mut files: Vec<NodesConf> = Vec::new();
         for text in [REDIS_7, REDIS_8, VALKEY, REDIS_7, REDIS_7] {
-            if let Ok(crate::nodes_conf::Found::Foreign(conf)) =
-                crate::nodes_conf::read(&damage(text, &mut dice))
+            if let Ok(crate::nodes_conf::ParsedFile::Foreign(conf)) =
+                crate::nodes_conf::read(&corrupt(text, &mut rng))
             {
                 files.push(conf);
             }
         }
-        let mut legacies = AdoptedConfigs::default();
+        let mut configs = AdoptedConfigs::default();
         for conf in files {
             let address = conf.nodes[&conf.myself].address.clone();
-            legacies.insert(AdoptedConfig { conf, address });
+            configs.insert(AdoptedConfig { conf, address });
         }
         // Corrupt files may have no members in common.
-        if let Some(topology) = legacies.topology(CLUSTER) {
+        if let Some(topology) = configs.topology(CLUSTER) {
             assert_eq!(topology.check(), Ok(()));
-            legacies.awaited(&topology);
+            configs.required_nodes(&topology);
         }
     }
 }

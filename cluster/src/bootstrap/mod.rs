@@ -26,13 +26,13 @@ use crate::refusal::Obstacle;
 use crate::switches::{Rule, is_off};
 
 /// Ticks for which an empty node collects greetings before it joins another empty node (200 ms).
-const COLLECT: u32 = 8;
+const COLLECT_TICKS: u32 = 8;
 /// Ticks for which a new cluster node listens for an existing cluster before it joins a new one (1 s).
-const LISTEN: u32 = 40;
+const LISTEN_TICKS: u32 = 40;
 /// Ticks for which a new group with a single seed listens for an existing group (3 s). Members dial their seeds every 2 s.
-const LISTEN_AT_SEED: u32 = 120;
+const SINGLE_SEED_LISTEN_TICKS: u32 = 120;
 /// Ticks after which two nodes with keys are reported as incompatible (1 s). Until then they compare histories.
-const COMPARE: u32 = 40;
+const COMPARE_TICKS: u32 = 40;
 /// Limit on queued greetings, and on tracked incompatible peers.
 const PEERS_MAX: usize = 1024;
 
@@ -50,7 +50,7 @@ pub struct LocalData {
 #[derive(Debug, Clone)]
 pub struct Greeting {
     pub frame: Frame,
-    pub seen: Option<IpAddr>,
+    pub source_ip: Option<IpAddr>,
 }
 
 /// An input of [`Bootstrap`].
@@ -78,12 +78,12 @@ pub enum Effect {
     /// Apply [`Machine::assignment`], then end the pause.
     ResumeWrites,
     /// Log why this node cannot merge with a peer.
-    StayApart(Stranger),
+    ReportIncompatible(IncompatiblePeer),
 }
 
 /// A node that this one cannot merge with.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stranger {
+pub struct IncompatiblePeer {
     pub ip: Option<IpAddr>,
     pub port: u16,
     pub obstacle: Obstacle,
@@ -112,7 +112,7 @@ pub struct Bootstrap {
     pause: Pause,
     collected: Vec<Greeting>,
     /// Incompatible peers, with the ticks until each is reported (`None` once it has been).
-    strangers: BTreeMap<NodeId, (Stranger, Option<u32>)>,
+    incompatible_peers: BTreeMap<NodeId, (IncompatiblePeer, Option<u32>)>,
 }
 
 impl Bootstrap {
@@ -134,7 +134,7 @@ impl Bootstrap {
         if is_off(Rule::NewGroupsAwaitSeeds) {
             return topology.members().len() <= self.seeds.count() / 2;
         }
-        let is_listening = self.seeds.count() == 1 && self.age < LISTEN_AT_SEED;
+        let is_listening = self.seeds.count() == 1 && self.age < SINGLE_SEED_LISTEN_TICKS;
         is_listening || self.seeds.missing(topology).next().is_some()
     }
 
@@ -188,7 +188,7 @@ impl Bootstrap {
     fn tick(&mut self, machine: &Machine, data: &LocalData, effects: &mut Vec<Effect>) {
         self.age = self.age.saturating_add(1);
         self.note_formed(machine, data);
-        effects.push(keys_of(data));
+        effects.push(holds_keys_event(data));
         match &mut self.pause {
             Pause::Collecting(ticks) => {
                 *ticks += 1;
@@ -200,14 +200,14 @@ impl Bootstrap {
             }
             Pause::None | Pause::Requested | Pause::Deciding => {}
         }
-        for (stranger, due) in self.strangers.values_mut() {
+        for (peer, due) in self.incompatible_peers.values_mut() {
             if *due == Some(0) {
-                effects.push(Effect::StayApart(stranger.clone()));
+                effects.push(Effect::ReportIncompatible(peer.clone()));
             }
             *due = due.and_then(|ticks| ticks.checked_sub(1));
         }
         let (identity, topology) = (machine.identity(), machine.topology());
-        self.strangers.retain(|&node, (_, due)| {
+        self.incompatible_peers.retain(|&node, (_, due)| {
             let has_merged = identity.joining.is_some() || topology.member(node).is_some();
             due.is_none() || !has_merged
         });
@@ -233,19 +233,21 @@ impl Bootstrap {
                 return effects.extend(
                     machine
                         .topology()
-                        .leads(frame.from)
+                        .is_primary(frame.from)
                         .then_some(Effect::Leave),
                 );
             }
             _ => return,
         };
         let holds_keys = data.is_some_and(|data| data.holds_keys);
-        let obstacle = machine.obstacle(frame.cluster, hello, holds_keys);
-        self.note_stranger(&greeting, hello, obstacle.clone());
+        let obstacle = machine.join_obstacle(frame.cluster, hello, holds_keys);
+        self.track_incompatible_peer(&greeting, hello, obstacle.clone());
         if frame.cluster == identity.cluster {
             return effects.push(forward(greeting));
         }
-        if !Self::may_dial_seeds(machine, data) || !self.may_found(machine, hello, greeting.seen) {
+        if !Self::may_dial_seeds(machine, data)
+            || !self.may_form_cluster(machine, hello, greeting.source_ip)
+        {
             return;
         }
         let Some(data) = data.filter(|_| identity.group.is_some()) else {
@@ -254,7 +256,7 @@ impl Bootstrap {
         if let (Some(Obstacle::Keys), Some((history, offset))) = (&obstacle, &data.position) {
             let body = Body::Dataset {
                 hello: machine.hello_with(holds_keys),
-                history: history.print(*offset),
+                history: history.encode(*offset),
             };
             let to = frame.from;
             effects.push(Effect::Send { to, body });
@@ -263,22 +265,22 @@ impl Bootstrap {
         if is_empty && machine.is_unattached() {
             return self.collect(greeting, effects);
         }
-        if is_empty && machine.gives_way_to(frame.cluster, hello) {
+        if is_empty && machine.should_dissolve_for(frame.cluster, hello) {
             // Only a replica with a working link knows that its primary has no keys either.
             match data.is_linked {
                 true => return effects.push(Effect::Leave),
                 false => self.disband(machine, data, effects),
             }
         }
-        effects.extend([keys_of(data), forward(greeting)]);
+        effects.extend([holds_keys_event(data), forward(greeting)]);
     }
 
     /// Asks the other members to leave, if this node is the primary of a group that has never served.
     fn disband(&self, machine: &Machine, data: &LocalData, effects: &mut Vec<Effect>) {
         let (myself, topology) = (machine.identity().node, machine.topology());
-        if topology.leads(myself) && self.awaits_seeds(machine, Some(data)) {
-            let others = topology.members().keys().filter(|&&node| node != myself);
-            effects.extend(others.map(|&to| Effect::Send {
+        if topology.is_primary(myself) && self.awaits_seeds(machine, Some(data)) {
+            let peers = topology.members().keys().filter(|&&node| node != myself);
+            effects.extend(peers.map(|&to| Effect::Send {
                 to,
                 body: Body::Disband,
             }));
@@ -286,8 +288,13 @@ impl Bootstrap {
     }
 
     /// Whether a new cluster node may merge with the sender of `hello`.
-    fn may_found(&self, machine: &Machine, hello: &Hello, seen: Option<IpAddr>) -> bool {
-        if !is_new_cluster(machine) || hello.standing.members > 1 || hello.standing.holds_data {
+    fn may_form_cluster(
+        &self,
+        machine: &Machine,
+        hello: &Hello,
+        source_ip: Option<IpAddr>,
+    ) -> bool {
+        if !is_new_cluster(machine) || hello.summary.members > 1 || hello.summary.holds_data {
             return true;
         }
         let is_first = |ip: Option<IpAddr>, bus_port: u16| {
@@ -296,31 +303,39 @@ impl Bootstrap {
         let theirs = hello.address.bus_port;
         // A node without seeds is itself the seed of its peers.
         let involves_first = self.seeds.count() == 0
-            || is_first(hello.you, machine.address().bus_port)
-            || is_first(seen, theirs)
+            || is_first(hello.receiver_ip, machine.address().bus_port)
+            || is_first(source_ip, theirs)
             || is_first(hello.address.ip, theirs);
-        involves_first && self.age >= LISTEN
+        involves_first && self.age >= LISTEN_TICKS
     }
 
-    fn note_stranger(&mut self, greeting: &Greeting, hello: &Hello, obstacle: Option<Obstacle>) {
+    fn track_incompatible_peer(
+        &mut self,
+        greeting: &Greeting,
+        hello: &Hello,
+        obstacle: Option<Obstacle>,
+    ) {
         let from = greeting.frame.from;
         let Some(obstacle) = obstacle else {
-            self.strangers.remove(&from);
+            self.incompatible_peers.remove(&from);
             return;
         };
         let due = if obstacle == Obstacle::Keys {
-            COMPARE
+            COMPARE_TICKS
         } else {
             0
         };
-        let stranger = Stranger {
-            ip: hello.address.ip.or(greeting.seen),
+        let peer = IncompatiblePeer {
+            ip: hello.address.ip.or(greeting.source_ip),
             port: hello.address.port,
             obstacle,
         };
-        let known = self.strangers.get(&from).map(|(known, _)| &known.obstacle);
-        if known != Some(&stranger.obstacle) && self.strangers.len() < PEERS_MAX {
-            self.strangers.insert(from, (stranger, Some(due)));
+        let known = self
+            .incompatible_peers
+            .get(&from)
+            .map(|(known, _)| &known.obstacle);
+        if known != Some(&peer.obstacle) && self.incompatible_peers.len() < PEERS_MAX {
+            self.incompatible_peers.insert(from, (peer, Some(due)));
         }
     }
 
@@ -342,17 +357,17 @@ impl Bootstrap {
     /// Passes the collected greetings on, those of nodes with keys or peers first.
     fn decide(&mut self, machine: &Machine, data: &LocalData, effects: &mut Vec<Effect>) {
         let is_established = |greeting: &Greeting| match &greeting.frame.body {
-            Body::Hello(hello) => hello.standing.holds_data || hello.standing.members > 1,
+            Body::Hello(hello) => hello.summary.holds_data || hello.summary.members > 1,
             _ => true,
         };
-        let is_late = matches!(self.pause, Pause::Collecting(COLLECT..));
+        let is_late = matches!(self.pause, Pause::Collecting(COLLECT_TICKS..));
         if !is_late && !self.collected.iter().any(is_established) {
             return;
         }
         self.pause = Pause::Deciding;
         self.collected
             .sort_by_key(|greeting| !is_established(greeting));
-        effects.push(keys_of(data));
+        effects.push(holds_keys_event(data));
         for greeting in std::mem::take(&mut self.collected) {
             match &greeting.frame.body {
                 // A write may have come in before the pause.
@@ -361,7 +376,7 @@ impl Bootstrap {
                         via: greeting.frame.from,
                         cluster: greeting.frame.cluster,
                         address: hello.address.clone(),
-                        seen: greeting.seen,
+                        source_ip: greeting.source_ip,
                     }));
                 }
                 Body::Dataset { .. } => {}
@@ -371,13 +386,13 @@ impl Bootstrap {
     }
 }
 
-fn forward(Greeting { frame, seen }: Greeting) -> Effect {
-    Effect::Forward(machine::Event::Received { frame, seen })
+fn forward(Greeting { frame, source_ip }: Greeting) -> Effect {
+    Effect::Forward(machine::Event::Received { frame, source_ip })
 }
 
 /// Returns the `HoldsKeys` event that precedes every forwarded greeting, so that the state machine never uses a stale
 /// flag.
-fn keys_of(data: &LocalData) -> Effect {
+fn holds_keys_event(data: &LocalData) -> Effect {
     let holds_keys = data.holds_keys && !is_off(Rule::JoinersHaveNoKeys);
     Effect::Forward(machine::Event::HoldsKeys(holds_keys))
 }
@@ -399,12 +414,12 @@ fn is_contained(machine: &Machine, data: &LocalData, frame: &Frame) -> bool {
         return false;
     };
     let identity = machine.identity();
-    let is_kin = identity.group.is_some() && hello.group == identity.group;
+    let is_same_group = identity.group.is_some() && hello.group == identity.group;
     let has_peers = machine.topology().members().len() > 1;
     let ours = (*offset, has_peers, Reverse(identity.cluster));
-    let yields = ours < (end, hello.standing.members > 1, Reverse(frame.cluster));
-    is_kin
+    let yields = ours < (end, hello.summary.members > 1, Reverse(frame.cluster));
+    is_same_group
         && frame.cluster != identity.cluster
-        && own.common(*offset, &theirs, end) == Some(*offset)
+        && own.common_offset(*offset, &theirs, end) == Some(*offset)
         && yields
 }

@@ -12,7 +12,7 @@ pub struct Seeds {
     /// Each entry with the bus addresses that it resolved to.
     entries: Vec<(String, Vec<SocketAddr>)>,
     /// The node that last responded at an address. It may announce another address, for example behind a proxy.
-    answered: BTreeMap<SocketAddr, NodeId>,
+    responders: BTreeMap<SocketAddr, NodeId>,
 }
 
 impl Seeds {
@@ -24,18 +24,18 @@ impl Seeds {
     }
 
     /// Records the result of a DNS lookup.
-    pub fn resolved(&mut self, name: &str, addresses: &[SocketAddr]) {
+    pub fn record_resolution(&mut self, name: &str, addresses: &[SocketAddr]) {
         for (_, known) in self.entries.iter_mut().filter(|(entry, _)| entry == name) {
             addresses.clone_into(known);
         }
         let entries = &self.entries;
-        self.answered.retain(|at, _| is_listed(entries, *at));
+        self.responders.retain(|addr, _| is_listed(entries, *addr));
     }
 
     /// Records which node responded at an address.
-    pub fn answered(&mut self, address: SocketAddr, node: NodeId) {
+    pub fn record_responder(&mut self, address: SocketAddr, node: NodeId) {
         if is_listed(&self.entries, address) {
-            self.answered.insert(address, node);
+            self.responders.insert(address, node);
         }
     }
 
@@ -50,21 +50,25 @@ impl Seeds {
 
     /// The entries that are not known to be members of `topology`.
     pub fn missing<'a>(&'a self, topology: &'a Topology) -> impl Iterator<Item = &'a str> {
-        let is_member = move |at: &SocketAddr| {
+        let is_member = move |addr: &SocketAddr| {
             let mut members = topology.members().iter();
             members.any(|(node, member)| {
                 let announced = (member.address.ip, member.address.bus_port);
-                announced == (Some(at.ip()), at.port()) || self.answered.get(at) == Some(node)
+                announced == (Some(addr.ip()), addr.port())
+                    || self.responders.get(addr) == Some(node)
             })
         };
         // A name may resolve to several nodes, or to one node that listens in only one address family.
-        let is_met = move |addresses: &[SocketAddr]| {
+        let has_joined = move |addresses: &[SocketAddr]| {
             [true, false].into_iter().any(|is_ipv4| {
-                let family = addresses.iter().filter(|at| at.is_ipv4() == is_ipv4);
+                let family = addresses.iter().filter(|addr| addr.is_ipv4() == is_ipv4);
                 family.clone().next().is_some() && family.clone().all(is_member)
             })
         };
-        let missing = self.entries.iter().filter(move |(_, at)| !is_met(at));
+        let missing = self
+            .entries
+            .iter()
+            .filter(move |(_, addr)| !has_joined(addr));
         missing.map(|(name, _)| name.as_str())
     }
 }

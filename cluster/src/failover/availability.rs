@@ -39,7 +39,7 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn note_status(&mut self, node: NodeId, status: Status, now: u64) {
+    pub(super) fn record_status(&mut self, node: NodeId, status: Status, now: u64) {
         self.statuses.insert(node, (status, now));
     }
 }
@@ -59,7 +59,7 @@ impl Failover {
                 || is_small
                 || is_off(Rule::ReadinessNeedsQuorum),
             lacks_primary: self
-                .own_seat()
+                .shard_and_primary()
                 .is_some_and(|(shard, _)| !self.is_served(shard, now)),
             is_isolated: self.health.impairment == Some(Impairment::Isolated)
                 && self.lacks_min_insync(),
@@ -67,7 +67,7 @@ impl Failover {
     }
 
     fn spare_voters(&self) -> usize {
-        let is_reachable = |node| node == self.myself || self.detector.hears(node);
+        let is_reachable = |node| node == self.myself || self.detector.is_reachable(node);
         self.log_view
             .as_ref()
             .map_or(0, |view| view.voter_sets.spare(is_reachable))
@@ -92,7 +92,7 @@ impl Failover {
     pub(super) fn is_served(&self, shard: ShardId, now: u64) -> bool {
         self.shard(shard).is_some_and(|&Shard { primary, .. }| {
             let has_lease = match primary == self.myself {
-                true => self.authority.is_given(now),
+                true => self.authority.is_valid(now),
                 false => {
                     !self.detector.suspects_node(primary) && self.detector.claims_lease(primary)
                 }
@@ -135,7 +135,7 @@ impl Failover {
             };
             let mut since = before.get(&id).copied().unwrap_or(Some(now));
             if since.take_if(|since| now >= *since + WARN_MS).is_some() {
-                self.tell(Stage::Waiting, id, shard.primary, reason);
+                self.log_step(Stage::Waiting, id, shard.primary, reason);
             }
             self.monitor.outages.insert(id, since);
         }
@@ -154,7 +154,7 @@ impl Failover {
             (Verdict::Failed, AckMode::Async) => {
                 "the primary has failed, and no reachable replica that may be promoted has synced with it"
             }
-            (Verdict::Suspected, _) if !self.hears_majority() => {
+            (Verdict::Suspected, _) if !self.reaches_quorum() => {
                 "neither the primary nor a quorum is reachable from this node"
             }
             (Verdict::Reachable, _) if is_waiting() => {

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::restart::has_synced;
-use super::{AGAIN_MS, Beat, Effect, Failover, GRANT_MS, Message, Own, Stage};
+use super::{DataState, Effect, Failover, GRANT_MS, Message, RETRY_MS, SeqNo, Stage};
 use crate::id::{NodeId, ShardId};
 use crate::switches::{Rule, is_off};
 use crate::topology::{AckMode, Change, Shard};
@@ -31,7 +31,7 @@ const PROPOSAL_MS: u64 = 1000;
 const FRESH_MS: u64 = 400;
 /// For how many node timeouts a candidate may have been disconnected from a live primary
 /// (`cluster-replica-validity-factor`).
-const VALIDITY: u64 = 10;
+const VALIDITY_FACTOR: u64 = 10;
 
 /// The Raft leader's request to stop renewing a primary's lease.
 #[derive(
@@ -42,7 +42,7 @@ pub struct Fence {
     /// The shard epoch that the promotion will expect.
     pub epoch: u64,
     /// The leader's fencing round; increases monotonically.
-    pub round: Beat,
+    pub round: SeqNo,
 }
 
 /// A voter's promise not to renew the lease.
@@ -55,8 +55,8 @@ pub struct Fenced {
 
 /// A fence that is requested of, or promised by, this voter.
 #[derive(Debug, Clone, Copy)]
-struct VoterState {
-    by: NodeId,
+struct FenceEntry {
+    sender: NodeId,
     fence: Fence,
     until: u64,
 }
@@ -64,20 +64,20 @@ struct VoterState {
 /// The voter's fencing state, keyed by primary.
 #[derive(Debug, Default)]
 pub(super) struct Fences {
-    asked: BTreeMap<NodeId, VoterState>,
+    requested: BTreeMap<NodeId, FenceEntry>,
     /// Primaries whose leases must not be renewed.
-    promises: BTreeMap<NodeId, VoterState>,
+    promises: BTreeMap<NodeId, FenceEntry>,
 }
 
 impl Fences {
     /// Whether the lease of this primary, of a shard at this epoch, must not be extended.
-    pub(super) fn holds(&self, primary: NodeId, epoch: u64, now: u64) -> bool {
+    pub(super) fn is_fenced(&self, primary: NodeId, epoch: u64, now: u64) -> bool {
         let promise = self.promises.get(&primary);
         promise.is_some_and(|promise| now < promise.until && epoch <= promise.fence.epoch)
     }
 
-    fn forget_old(&mut self, now: u64) {
-        self.asked.retain(|_, asked| now < asked.until);
+    fn remove_expired(&mut self, now: u64) {
+        self.requested.retain(|_, requested| now < requested.until);
         self.promises.retain(|_, promise| now < promise.until);
     }
 }
@@ -87,14 +87,14 @@ impl Fences {
 struct FailedShard {
     primary: NodeId,
     epoch: u64,
-    round: Beat,
-    begun_at: u64,
-    asked_at: u64,
+    round: SeqNo,
+    started_at: u64,
+    requested_at: u64,
     fenced: BTreeSet<NodeId>,
     /// Whether [`Stage::Fenced`] has been logged.
-    is_told: bool,
+    is_logged: bool,
     /// The latest contact with the primary among the voters in `fenced`.
-    heard_at: u64,
+    last_seen_at: u64,
     proposed_at: Option<u64>,
 }
 
@@ -111,73 +111,81 @@ impl FailedShard {
 /// The failovers that this node is running as Raft leader.
 #[derive(Debug, Default)]
 pub(super) struct Decisions {
-    cases: BTreeMap<ShardId, FailedShard>,
+    failovers: BTreeMap<ShardId, FailedShard>,
     /// Number of fencing rounds started.
     rounds: u64,
     /// When this node became responsible for failovers.
-    leads_since: Option<u64>,
+    leader_since: Option<u64>,
 }
 
 /// Voter side.
 impl Failover {
-    pub(super) fn fence(&mut self, by: NodeId, fence: Fence, now: u64) {
-        if !self.is_voter(self.myself) || !self.is_voter(by) || fence.primary == self.myself {
+    pub(super) fn fence(&mut self, sender: NodeId, fence: Fence, now: u64) {
+        if !self.is_voter(self.myself) || !self.is_voter(sender) || fence.primary == self.myself {
             return;
         }
         let until = now + ROUND_MS;
-        let asked = VoterState { by, fence, until };
-        self.fences.asked.insert(fence.primary, asked);
+        let requested = FenceEntry {
+            sender,
+            fence,
+            until,
+        };
+        self.fences.requested.insert(fence.primary, requested);
     }
 
-    pub(super) fn spare(&mut self, by: NodeId, fence: Fence) {
-        for words in [&mut self.fences.promises, &mut self.fences.asked] {
-            words.retain(|_, word| (word.by, word.fence) != (by, fence));
+    pub(super) fn on_unfence(&mut self, sender: NodeId, fence: Fence) {
+        for entries in [&mut self.fences.promises, &mut self.fences.requested] {
+            entries.retain(|_, entry| (entry.sender, entry.fence) != (sender, fence));
         }
     }
 
     /// Acknowledges the requested fences whose conditions now hold.
-    pub(super) fn look_at_fences(&mut self, now: u64) {
-        self.fences.forget_old(now);
-        let asked: Vec<(NodeId, VoterState)> = {
-            let asked = self.fences.asked.iter();
-            let is_due = |primary| self.is_out(primary, now) && self.grants.is_over(primary, now);
-            let asked = asked.map(|(&primary, &asked)| (primary, asked));
-            asked.filter(|&(primary, _)| is_due(primary)).collect()
+    pub(super) fn check_fences(&mut self, now: u64) {
+        self.fences.remove_expired(now);
+        let requested: Vec<(NodeId, FenceEntry)> = {
+            let requested = self.fences.requested.iter();
+            let is_due = |primary| {
+                self.is_unavailable(primary, now) && self.grants.has_expired(primary, now)
+            };
+            let requested = requested.map(|(&primary, &requested)| (primary, requested));
+            requested.filter(|&(primary, _)| is_due(primary)).collect()
         };
-        for (primary, asked) in asked {
-            let VoterState { by, fence, .. } = asked;
-            self.fences.asked.remove(&primary);
+        for (primary, requested) in requested {
+            let FenceEntry { sender, fence, .. } = requested;
+            self.fences.requested.remove(&primary);
             let until = now + PROMISE_MS;
             self.fences
                 .promises
-                .insert(primary, VoterState { until, ..asked });
+                .insert(primary, FenceEntry { until, ..requested });
             let fenced = Fenced {
                 fence,
                 silence_ms: now.saturating_sub(self.detector.reported_at(primary)),
             };
-            match by == self.myself {
-                true => self.fenced(by, fenced, now),
-                false => self.send(by, Message::Fenced(fenced)),
+            match sender == self.myself {
+                true => self.fenced(sender, fenced, now),
+                false => self.send(sender, Message::Fenced(fenced)),
             }
         }
     }
 
     /// Returns the earliest time at which a requested fence can be acknowledged, so that the caller can schedule a
     /// tick.
-    pub fn promises_at(&self) -> Option<u64> {
-        let asked = self.fences.asked.keys();
-        asked.filter_map(|&primary| self.grants.end(primary)).min()
+    pub fn next_fence_at(&self) -> Option<u64> {
+        let requested = self.fences.requested.keys();
+        requested
+            .filter_map(|&primary| self.grants.expires_at(primary))
+            .min()
     }
 
     /// Returns whether this node sees the primary as unreachable or unable to serve.
-    fn is_out(&self, primary: NodeId, now: u64) -> bool {
+    fn is_unavailable(&self, primary: NodeId, now: u64) -> bool {
         self.detector.suspects_node(primary)
             || self.has_lost_data(primary)
-            || self.does_nothing(primary, now)
+            || self.is_not_serving(primary, now)
     }
 
     /// Returns whether a running primary has not claimed its lease for too long, for example while loading its files.
-    fn does_nothing(&self, primary: NodeId, now: u64) -> bool {
+    fn is_not_serving(&self, primary: NodeId, now: u64) -> bool {
         let for_ms = self.settings.node_timeout_ms;
         match primary == self.myself {
             true => self.is_idle(now, for_ms),
@@ -185,242 +193,253 @@ impl Failover {
         }
     }
 
-    fn why_out(&self, primary: NodeId) -> &'static str {
-        if self.detector.has_ended(primary) {
-            "its process has ended"
+    fn failover_reason(&self, primary: NodeId) -> &'static str {
+        if self.detector.has_exited(primary) {
+            "the primary's process has exited"
         } else if self.detector.verdict(primary) == Verdict::Failed {
-            "it is silent"
+            "the primary missed heartbeats"
         } else if self.has_lost_data(primary) {
-            "it has lost data that others have"
+            "the primary has lost data that a replica has"
         } else {
-            "it does not act"
+            "the primary is running but not serving"
         }
     }
 
     fn has_lost_data(&self, node: NodeId) -> bool {
-        self.reported(node).is_some_and(|own| !own.is_whole)
+        self.reported_data(node)
+            .is_some_and(|data| !data.is_complete)
     }
 
     /// Returns the dataset state that a node last reported.
-    pub(super) fn reported(&self, node: NodeId) -> Option<Own> {
+    pub(super) fn reported_data(&self, node: NodeId) -> Option<DataState> {
         match node == self.myself {
-            true => self.shown(),
-            false => self.detector.report(node).and_then(|report| report.own),
+            true => self.advertised_data(),
+            false => self.detector.report(node).and_then(|report| report.data),
         }
     }
 }
 
 /// Raft leader side.
 impl Failover {
-    pub(super) fn fenced(&mut self, by: NodeId, fenced: Fenced, now: u64) {
+    pub(super) fn fenced(&mut self, sender: NodeId, fenced: Fenced, now: u64) {
         let Fenced { fence, silence_ms } = fenced;
-        let mut cases = self.decisions.cases.values_mut();
-        let case = cases.find(|case| (case.primary, case.round) == (fence.primary, fence.round));
-        if let Some(case) = case {
-            case.fenced.insert(by);
-            case.heard_at = case.heard_at.max(now.saturating_sub(silence_ms));
-            self.are_cases_due = true;
+        let mut failovers = self.decisions.failovers.values_mut();
+        let failover = failovers
+            .find(|failover| (failover.primary, failover.round) == (fence.primary, fence.round));
+        if let Some(failover) = failover {
+            failover.fenced.insert(sender);
+            failover.last_seen_at = failover.last_seen_at.max(now.saturating_sub(silence_ms));
+            self.needs_failover_check = true;
         }
     }
 
     /// Returns whether a failover of the shard is in progress.
-    pub(super) fn is_replacing(&self, shard: ShardId) -> bool {
-        self.decisions.cases.contains_key(&shard)
+    pub(super) fn is_failing_over(&self, shard: ShardId) -> bool {
+        self.decisions.failovers.contains_key(&shard)
     }
 
-    pub(super) fn is_replacing_any(&self) -> bool {
-        !self.decisions.cases.is_empty()
+    pub(super) fn has_active_failover(&self) -> bool {
+        !self.decisions.failovers.is_empty()
     }
 
     /// Returns whether this node is the Raft leader and a quorum can form without one of the voters.
-    fn decides(&self) -> bool {
+    fn runs_failovers(&self) -> bool {
         let log_view = self.log_view.as_ref();
         log_view.is_some_and(|log_view| {
             log_view.leader == Some(self.myself) && log_view.voter_sets.can_lose_one()
         })
     }
 
-    pub(super) fn look_at_cases(&mut self, now: u64) {
-        let leads_since = self.decisions.leads_since.unwrap_or(now);
-        self.decisions.leads_since = self.decides().then_some(leads_since);
-        let due = match self.decisions.leads_since {
-            Some(_) => self.due(now),
+    pub(super) fn check_failovers(&mut self, now: u64) {
+        let leader_since = self.decisions.leader_since.unwrap_or(now);
+        self.decisions.leader_since = self.runs_failovers().then_some(leader_since);
+        let due = match self.decisions.leader_since {
+            Some(_) => self.failed_shards(now),
             None => BTreeMap::new(),
         };
-        let is_same = |shard: &ShardId, case: &FailedShard| {
-            let same = |led: &Shard| (led.primary, led.epoch) == (case.primary, case.epoch);
+        let is_same = |shard: &ShardId, failover: &FailedShard| {
+            let same = |shard_state: &Shard| {
+                (shard_state.primary, shard_state.epoch) == (failover.primary, failover.epoch)
+            };
             due.get(shard).is_some_and(same)
         };
-        let cases = std::mem::take(&mut self.decisions.cases);
-        let (kept, over): (BTreeMap<_, _>, BTreeMap<_, _>) = cases
+        let failovers = std::mem::take(&mut self.decisions.failovers);
+        let (kept, finished): (BTreeMap<_, _>, BTreeMap<_, _>) = failovers
             .into_iter()
-            .partition(|(shard, case)| is_same(shard, case));
-        self.decisions.cases = kept;
-        for case in over.into_values() {
-            self.close(&case);
+            .partition(|(shard, failover)| is_same(shard, failover));
+        self.decisions.failovers = kept;
+        for failover in finished.into_values() {
+            self.release_fences(&failover);
         }
-        for (shard, led) in &due {
-            self.look_at_case(*shard, led, now);
+        for (shard, shard_state) in &due {
+            self.advance_failover(*shard, shard_state, now);
         }
     }
 
     /// Returns the shards that need a failover and have a candidate.
-    fn due(&self, now: u64) -> BTreeMap<ShardId, Shard> {
+    fn failed_shards(&self, now: u64) -> BTreeMap<ShardId, Shard> {
         let Some(log_view) = &self.log_view else {
             return BTreeMap::new();
         };
         let shards = log_view.topology.shards().iter();
         // A primary may be idle only because there was no Raft leader, so allow it one node timeout.
-        let leads_since = self.decisions.leads_since.unwrap_or(now);
-        let is_known = now >= leads_since + self.settings.node_timeout_ms;
+        let leader_since = self.decisions.leader_since.unwrap_or(now);
+        let is_past_grace = now >= leader_since + self.settings.node_timeout_ms;
         let is_due = |&(&id, shard): &(&ShardId, &Shard)| {
             let has_failed = self.detector.verdict(shard.primary) == Verdict::Failed;
-            let is_out = has_failed
+            let is_unavailable = has_failed
                 || self.has_lost_data(shard.primary)
-                || (is_known && self.does_nothing(shard.primary, now));
-            is_out && !shard.slots.is_empty() && self.candidate(id, shard.primary, now).is_some()
+                || (is_past_grace && self.is_not_serving(shard.primary, now));
+            is_unavailable
+                && !shard.slots.is_empty()
+                && self.candidate(id, shard.primary, now).is_some()
         };
         let due = shards.filter(is_due);
         due.map(|(&id, shard)| (id, shard.clone())).collect()
     }
 
-    fn look_at_case(&mut self, shard: ShardId, led: &Shard, now: u64) {
-        let is_over = |case: &FailedShard| match case.proposed_at {
+    fn advance_failover(&mut self, shard: ShardId, shard_state: &Shard, now: u64) {
+        let is_expired = |failover: &FailedShard| match failover.proposed_at {
             Some(at) => now >= at + PROPOSAL_MS,
-            None => now >= case.begun_at + ROUND_MS,
+            None => now >= failover.started_at + ROUND_MS,
         };
-        let case = self.decisions.cases.get(&shard);
-        if case.is_none_or(is_over) {
-            self.open(shard, led, now);
+        let failover = self.decisions.failovers.get(&shard);
+        if failover.is_none_or(is_expired) {
+            self.start_fencing_round(shard, shard_state, now);
         }
-        self.ask_again(shard, now);
-        let Some(case) = self.decisions.cases.get(&shard) else {
+        self.send_fences(shard, now);
+        let Some(failover) = self.decisions.failovers.get(&shard) else {
             return;
         };
         let is_fenced = self.log_view.as_ref().is_some_and(|log_view| {
             log_view
                 .voter_sets
-                .is_majority(|voter| case.fenced.contains(&voter))
-                || (is_off(Rule::FencesNeedMajorities) && !case.fenced.is_empty())
+                .is_majority(|voter| failover.fenced.contains(&voter))
+                || (is_off(Rule::FencesNeedMajorities) && !failover.fenced.is_empty())
         });
-        if case.proposed_at.is_some() || !is_fenced {
+        if failover.proposed_at.is_some() || !is_fenced {
             return;
         }
-        let begun_at = case.begun_at;
-        let reason = self.why_out(led.primary);
-        if let Some(case) = self.decisions.cases.get_mut(&shard)
-            && !std::mem::replace(&mut case.is_told, true)
+        let started_at = failover.started_at;
+        let reason = self.failover_reason(shard_state.primary);
+        if let Some(failover) = self.decisions.failovers.get_mut(&shard)
+            && !std::mem::replace(&mut failover.is_logged, true)
         {
-            self.tell(Stage::Fenced, shard, led.primary, reason);
+            self.log_step(Stage::Fenced, shard, shard_state.primary, reason);
         }
-        let has_failed = self.detector.verdict(led.primary) == Verdict::Failed;
-        let heard_at = self.heard_at(shard, led.primary).min(begun_at);
-        let is_draining = has_failed && self.is_draining(shard, heard_at, now);
+        let has_failed = self.detector.verdict(shard_state.primary) == Verdict::Failed;
+        let last_seen_at = self
+            .last_seen_at(shard, shard_state.primary)
+            .min(started_at);
+        let is_draining = has_failed && self.is_draining(shard, last_seen_at, now);
         if !self.grants.is_settled(now) || is_draining {
             return;
         }
-        if let Some(candidate) = self.candidate(shard, led.primary, now) {
-            let is_whole = self.reported(candidate).is_some_and(|own| own.is_whole);
+        if let Some(candidate) = self.candidate(shard, shard_state.primary, now) {
+            let is_complete = self
+                .reported_data(candidate)
+                .is_some_and(|data| data.is_complete);
             assert!(
-                led.may_succeed(candidate) && (is_whole || is_off(Rule::LeadersAreWhole)),
+                shard_state.may_promote(candidate)
+                    && (is_complete || is_off(Rule::PrimariesHaveCompleteData)),
                 "only a replica with a complete dataset of the shard is promoted"
             );
-            let expected_epoch = led.epoch;
-            self.tell(Stage::Proposed, shard, candidate, reason);
+            let expected_epoch = shard_state.epoch;
+            self.log_step(Stage::Proposed, shard, candidate, reason);
             self.effects.push(Effect::Propose(Change::Promote {
                 shard,
                 expected_epoch,
                 candidate,
             }));
-            if let Some(case) = self.decisions.cases.get_mut(&shard) {
-                case.proposed_at = Some(now);
+            if let Some(failover) = self.decisions.failovers.get_mut(&shard) {
+                failover.proposed_at = Some(now);
             }
         }
     }
 
     /// Starts a fencing round.
-    fn open(&mut self, shard: ShardId, led: &Shard, now: u64) {
+    fn start_fencing_round(&mut self, shard: ShardId, shard_state: &Shard, now: u64) {
         self.decisions.rounds += 1;
-        let round = Beat {
-            start: self.beat.start,
+        let round = SeqNo {
+            incarnation: self.seq.incarnation,
             number: self.decisions.rounds,
         };
-        let primary = led.primary;
-        let before = self.decisions.cases.get(&shard);
-        let is_told = before.is_some_and(|before| before.is_told);
-        let case = FailedShard {
+        let primary = shard_state.primary;
+        let before = self.decisions.failovers.get(&shard);
+        let is_logged = before.is_some_and(|before| before.is_logged);
+        let failover = FailedShard {
             primary,
-            epoch: led.epoch,
+            epoch: shard_state.epoch,
             round,
-            begun_at: now,
-            asked_at: 0,
+            started_at: now,
+            requested_at: 0,
             fenced: BTreeSet::new(),
-            is_told,
-            heard_at: 0,
+            is_logged,
+            last_seen_at: 0,
             proposed_at: None,
         };
-        let fence = case.fence();
-        self.decisions.cases.insert(shard, case);
+        let fence = failover.fence();
+        self.decisions.failovers.insert(shard, failover);
         self.fence(self.myself, fence, now);
-        self.look_at_fences(now);
+        self.check_fences(now);
     }
 
     /// Sends the fence to the voters that have not acknowledged it.
-    fn ask_again(&mut self, shard: ShardId, now: u64) {
+    fn send_fences(&mut self, shard: ShardId, now: u64) {
         let Some(log_view) = &self.log_view else {
             return;
         };
-        let Some(case) = self.decisions.cases.get_mut(&shard) else {
+        let Some(failover) = self.decisions.failovers.get_mut(&shard) else {
             return;
         };
-        if now < case.asked_at + AGAIN_MS || case.proposed_at.is_some() {
+        if now < failover.requested_at + RETRY_MS || failover.proposed_at.is_some() {
             return;
         }
-        case.asked_at = now;
-        let (primary, fence) = (case.primary, case.fence());
-        let is_asked = |voter: &NodeId| {
-            ![self.myself, primary].contains(voter) && !case.fenced.contains(voter)
+        failover.requested_at = now;
+        let (primary, fence) = (failover.primary, failover.fence());
+        let is_pending = |voter: &NodeId| {
+            ![self.myself, primary].contains(voter) && !failover.fenced.contains(voter)
         };
-        let asked: Vec<NodeId> = log_view.voter_sets.all().filter(is_asked).collect();
-        for voter in asked {
+        let requested: Vec<NodeId> = log_view.voter_sets.all().filter(is_pending).collect();
+        for voter in requested {
             self.send(voter, Message::Fence(fence));
         }
     }
 
     /// Releases the voters from their promises, unless a promotion has been proposed.
-    fn close(&mut self, case: &FailedShard) {
-        let (None, Some(log_view)) = (case.proposed_at, &self.log_view) else {
+    fn release_fences(&mut self, failover: &FailedShard) {
+        let (None, Some(log_view)) = (failover.proposed_at, &self.log_view) else {
             return;
         };
         let voters: Vec<NodeId> = log_view.voter_sets.all().collect();
-        let fence = case.fence();
+        let fence = failover.fence();
         for voter in voters {
             match voter == self.myself {
-                true => self.spare(voter, fence),
-                false => self.send(voter, Message::Spare(fence)),
+                true => self.on_unfence(voter, fence),
+                false => self.send(voter, Message::Unfence(fence)),
             }
         }
     }
 
     /// Returns whether a node has reported recently and is not suspected.
-    pub(super) fn is_there(&self, node: NodeId, now: u64) -> bool {
+    pub(super) fn is_responsive(&self, node: NodeId, now: u64) -> bool {
         self.detector.is_fresh(node, now, FRESH_MS) && !self.detector.suspects_node(node)
     }
 
     /// Returns the latest contact with the primary by this node or by a voter that has fenced it.
-    fn heard_at(&self, shard: ShardId, primary: NodeId) -> u64 {
-        let case = self.decisions.cases.get(&shard);
-        let heard_at = case.map_or(0, |case| case.heard_at);
-        heard_at.max(self.detector.reported_at(primary))
+    fn last_seen_at(&self, shard: ShardId, primary: NodeId) -> u64 {
+        let failover = self.decisions.failovers.get(&shard);
+        let last_seen_at = failover.map_or(0, |failover| failover.last_seen_at);
+        last_seen_at.max(self.detector.reported_at(primary))
     }
 
     /// Returns the replica to promote, or `None` if the shard must wait.
     ///
     /// Prefers the highest position; health, `replica-priority` and the node ID break ties.
     pub(super) fn candidate(&self, id: ShardId, primary: NodeId, now: u64) -> Option<NodeId> {
-        let heard_at = self.heard_at(id, primary);
+        let last_seen_at = self.last_seen_at(id, primary);
         let (topology, shard) = (&self.log_view.as_ref()?.topology, self.shard(id)?);
-        let validity = VALIDITY * self.settings.node_timeout_ms;
+        let validity = VALIDITY_FACTOR * self.settings.node_timeout_ms;
         let reports = || {
             topology
                 .replicas(id)
@@ -429,49 +448,49 @@ impl Failover {
         // Waiting is pointless if the primary is back without its data and every replica has reported.
         let is_last_resort = self
             .fresh_report(primary, now)
-            .is_some_and(|own| !own.is_whole)
-            && reports().all(|(_, own)| own.is_some());
-        let able = reports().filter_map(|(node, own)| {
-            let own = own?;
+            .is_some_and(|data| !data.is_complete)
+            && reports().all(|(_, data)| data.is_some());
+        let eligible = reports().filter_map(|(node, data)| {
+            let data = data?;
             let linked_at = match node == self.myself {
                 true => self.linked_at,
                 false => self.detector.linked_at(node),
             };
             // How long the primary stayed alive after this replica's link went down.
-            let went_without = heard_at.saturating_sub(linked_at);
-            let is_recent = has_synced(shard, node, own)
-                && (went_without <= validity || shard.ack_mode == AckMode::Durable);
-            let is_whole = own.is_whole || is_off(Rule::LeadersAreWhole);
-            let is_usable = is_whole && own.is_promotable() && shard.may_succeed(node);
-            (is_usable && (is_recent || is_last_resort)).then_some((node, own))
+            let disconnected_ms = last_seen_at.saturating_sub(linked_at);
+            let is_recent = has_synced(shard, node, data)
+                && (disconnected_ms <= validity || shard.ack_mode == AckMode::Durable);
+            let is_complete = data.is_complete || is_off(Rule::PrimariesHaveCompleteData);
+            let is_usable = is_complete && data.is_promotable() && shard.may_promote(node);
+            (is_usable && (is_recent || is_last_resort)).then_some((node, data))
         });
         // Each in-sync replica holds a prefix of the acknowledged writes, whichever primary it last replicated from.
-        let rank = |own: &Own| match shard.ack_mode {
-            AckMode::Durable => (0, own.position.offset),
-            AckMode::Async => (own.position.term, own.position.offset),
+        let rank = |data: &DataState| match shard.ack_mode {
+            AckMode::Durable => (0, data.position.offset),
+            AckMode::Async => (data.position.term, data.position.offset),
         };
-        let (node, own) = able.min_by_key(|(node, own)| {
+        let (node, data) = eligible.min_by_key(|(node, data)| {
             let is_impaired = self.status_of(*node, now).impairment.is_some();
             (
-                std::cmp::Reverse(rank(own)),
+                std::cmp::Reverse(rank(data)),
                 is_impaired,
-                own.priority,
+                data.priority,
                 *node,
             )
         })?;
         // A restarted primary that has more data resumes as soon as it has compared offsets.
-        let is_outdone = shard.ack_mode == AckMode::Async
-            && self.does_nothing(primary, now)
+        let primary_is_ahead = shard.ack_mode == AckMode::Async
+            && self.is_not_serving(primary, now)
             && self.fresh_report(primary, now).is_some_and(|theirs| {
-                theirs.is_whole && theirs.position.offset > own.position.offset
+                theirs.is_complete && theirs.position.offset > data.position.offset
             });
-        (!is_outdone).then_some(node)
+        (!primary_is_ahead).then_some(node)
     }
 
     /// The report of a node that is reachable and has loaded its files.
-    pub(super) fn fresh_report(&self, node: NodeId, now: u64) -> Option<Own> {
-        let is_there = node == self.myself || self.is_there(node, now);
-        self.reported(node).filter(|_| is_there)
+    pub(super) fn fresh_report(&self, node: NodeId, now: u64) -> Option<DataState> {
+        let is_responsive = node == self.myself || self.is_responsive(node, now);
+        self.reported_data(node).filter(|_| is_responsive)
     }
 }
 

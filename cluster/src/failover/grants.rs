@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Beat, Claim, Failover, GRANT_MS, LEASE_MS, Message, Pong, VoterSets};
+use super::{Claim, Failover, GRANT_MS, LEASE_MS, Message, Pong, SeqNo, VoterSets};
 use crate::id::{NodeId, ShardId};
 use crate::switches::{Rule, is_off};
 use crate::topology::Role;
@@ -17,8 +17,8 @@ struct Grant {
 
 /// A claim that could not be granted yet. It is retried, since the previous holder may be about to release its lease.
 #[derive(Debug)]
-struct Refused {
-    beat: Beat,
+struct PendingClaim {
+    seq: SeqNo,
     claim: Claim,
     at: u64,
 }
@@ -27,27 +27,27 @@ struct Refused {
 #[derive(Debug)]
 pub(super) struct Grants {
     /// When all grants from before the restart have expired.
-    knows_from: u64,
+    startup_wait_until: u64,
     /// When all grants by previous voter sets have expired.
     settled_from: u64,
     voter_sets: VoterSets,
     grants: BTreeMap<ShardId, Grant>,
     /// The latest ungranted claim of each node, including this one.
-    refused: BTreeMap<NodeId, Refused>,
+    pending: BTreeMap<NodeId, PendingClaim>,
 }
 
 impl Grants {
     pub(super) fn new(now: u64) -> Grants {
         Grants {
-            knows_from: now + GRANT_MS,
+            startup_wait_until: now + GRANT_MS,
             settled_from: now + GRANT_MS,
             voter_sets: VoterSets::default(),
             grants: BTreeMap::new(),
-            refused: BTreeMap::new(),
+            pending: BTreeMap::new(),
         }
     }
 
-    pub(super) fn look(&mut self, voter_sets: &VoterSets, now: u64) {
+    pub(super) fn update_voters(&mut self, voter_sets: &VoterSets, now: u64) {
         if self.voter_sets != *voter_sets {
             self.voter_sets = voter_sets.clone();
             self.settled_from = now + GRANT_MS;
@@ -64,8 +64,8 @@ impl Grants {
         let is_taken = |grant: &Grant| {
             grant.holder != holder && now < grant.until && !is_off(Rule::LeasesAreExclusive)
         };
-        let is_silent = now < self.knows_from && !is_off(Rule::StartersGrantNothing);
-        if is_silent || self.grants.get(&shard).is_some_and(is_taken) {
+        let is_starting = now < self.startup_wait_until && !is_off(Rule::RestartsDelayGrants);
+        if is_starting || self.grants.get(&shard).is_some_and(is_taken) {
             return false;
         }
         let until = now + GRANT_MS;
@@ -74,17 +74,17 @@ impl Grants {
     }
 
     /// Returns whether all grants to `holder` have expired.
-    pub(super) fn is_over(&self, holder: NodeId, now: u64) -> bool {
+    pub(super) fn has_expired(&self, holder: NodeId, now: u64) -> bool {
         let is_held = |grant: &Grant| grant.holder == holder && now < grant.until;
-        let is_silent = now < self.knows_from && !is_off(Rule::StartersGrantNothing);
-        (!is_silent && !self.grants.values().any(is_held)) || is_off(Rule::FencesOutlastLeases)
+        let is_starting = now < self.startup_wait_until && !is_off(Rule::RestartsDelayGrants);
+        (!is_starting && !self.grants.values().any(is_held)) || is_off(Rule::FencesOutlastLeases)
     }
 
     /// Returns when [`Grants::has_expired`] becomes true if nothing else changes.
-    pub(super) fn end(&self, holder: NodeId) -> Option<u64> {
+    pub(super) fn expires_at(&self, holder: NodeId) -> Option<u64> {
         let held = self.grants.values().filter(|grant| grant.holder == holder);
         let until = held.map(|grant| grant.until).max()?;
-        Some(until.max(self.knows_from))
+        Some(until.max(self.startup_wait_until))
     }
 
     /// Drops the grants to `holder` for all shards except `kept`.
@@ -92,58 +92,59 @@ impl Grants {
         self.grants
             .retain(|&shard, grant| grant.holder != holder || Some(shard) == kept);
         if kept.is_none() {
-            self.refused.remove(&holder);
+            self.pending.remove(&holder);
         }
     }
 }
 
 impl Failover {
     /// Handles the claim in a node's latest ping. Returns whether it was granted.
-    pub(super) fn answer_claim(
+    pub(super) fn on_claim(
         &mut self,
         from: NodeId,
-        beat: Beat,
+        seq: SeqNo,
         claim: Option<Claim>,
         now: u64,
     ) -> bool {
         let shard = claim.as_ref().map(|claim| claim.shard);
-        let leads = self.led_by(from).is_some();
-        self.detector.note_claim(from, leads, shard.is_some(), now);
+        let is_primary = self.shard_of_primary(from).is_some();
+        self.detector
+            .record_claim(from, is_primary, shard.is_some(), now);
         self.grants.release(from, shard);
-        claim.is_some_and(|claim| self.extends_or_waits(from, beat, claim, now))
+        claim.is_some_and(|claim| self.grant_or_queue(from, seq, claim, now))
     }
 
     /// Grants a claim and returns true, or queues it until it can be granted or a newer one arrives.
-    pub(super) fn extends_or_waits(
+    pub(super) fn grant_or_queue(
         &mut self,
         holder: NodeId,
-        beat: Beat,
+        seq: SeqNo,
         claim: Claim,
         now: u64,
     ) -> bool {
-        let is_extended = self.extends(holder, &claim, now);
+        let is_extended = self.try_grant(holder, &claim, now);
         let at = now;
-        let refused = Refused { beat, claim, at };
+        let pending = PendingClaim { seq, claim, at };
         match is_extended {
-            true => self.grants.refused.remove(&holder),
-            false => self.grants.refused.insert(holder, refused),
+            true => self.grants.pending.remove(&holder),
+            false => self.grants.pending.insert(holder, pending),
         };
         is_extended
     }
 
     /// Retries pending claims. A lease runs from when it was claimed, so a late grant is as safe as a delayed pong.
-    pub(super) fn look_at_refused(&mut self, now: u64) {
-        for (holder, refused) in std::mem::take(&mut self.grants.refused) {
-            if now >= refused.at + LEASE_MS {
+    pub(super) fn retry_pending_claims(&mut self, now: u64) {
+        for (holder, pending) in std::mem::take(&mut self.grants.pending) {
+            if now >= pending.at + LEASE_MS {
                 continue;
             }
-            if !self.extends(holder, &refused.claim, now) {
-                self.grants.refused.insert(holder, refused);
+            if !self.try_grant(holder, &pending.claim, now) {
+                self.grants.pending.insert(holder, pending);
             } else if holder == self.myself {
-                self.confirmed(holder, refused.beat.number);
+                self.record_grant(holder, pending.seq.number);
             } else {
                 let pong = Pong {
-                    answers: refused.beat,
+                    ping_seq: pending.seq,
                     is_extended: true,
                     report: self.report(),
                 };
@@ -153,24 +154,24 @@ impl Failover {
     }
 
     /// Extends the lease if this node is a voter and the claim is valid. Returns whether it was extended.
-    pub(super) fn extends(&mut self, holder: NodeId, claim: &Claim, now: u64) -> bool {
+    pub(super) fn try_grant(&mut self, holder: NodeId, claim: &Claim, now: u64) -> bool {
         let Some(log_view) = &self.log_view else {
             return false;
         };
         let voter_sets = &log_view.voter_sets;
         let is_primary = log_view.topology.role(holder) == Some(Role::Primary(claim.shard));
-        let epoch = self.shard(claim.shard).map_or(0, |led| led.epoch);
-        let counts_the_same = voter_sets.coming.iter().eq(&claim.voters);
+        let epoch = self.shard(claim.shard).map_or(0, |shard| shard.epoch);
+        let has_same_voters = voter_sets.pending.iter().eq(&claim.voters);
         // A committed promotion is in the log of at least one voter of every quorum. That voter must refuse, even if a
         // restart erased its promise and it does not know yet that the entry is committed.
-        let may_be_deposed = log_view.may_be_deposed.contains(&holder);
+        let may_be_demoted = log_view.pending_demotions.contains(&holder);
         // A suspected holder would not receive the grant anyway.
-        let is_possible = voter_sets.has(self.myself)
+        let is_possible = voter_sets.contains(self.myself)
             && is_primary
-            && counts_the_same
-            && !may_be_deposed
+            && has_same_voters
+            && !may_be_demoted
             && !self.detector.suspects_node(holder)
-            && !self.fences.holds(holder, epoch, now);
+            && !self.fences.is_fenced(holder, epoch, now);
         is_possible && self.grants.extend(claim.shard, holder, now)
     }
 }

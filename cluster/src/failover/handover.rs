@@ -10,7 +10,7 @@
 //! No write is lost, because the replica times out before the primary resumes. Either side can abort until the
 //! promotion is proposed.
 
-use super::{AGAIN_MS, Beat, Cause, Effect, Failover, Message, Position, Stage};
+use super::{Cause, Effect, Failover, Message, Position, RETRY_MS, SeqNo, Stage};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, is_off};
@@ -18,9 +18,9 @@ use crate::topology::{Change, Role};
 use crate::view::Verdict;
 
 /// How long a replica tries to take over, as in Redis.
-pub const PATIENCE_MS: u64 = 5000;
+pub const TIMEOUT_MS: u64 = 5000;
 /// How much longer than [`TIMEOUT_MS`] the primary stays paused, since a late proposal may still be committed.
-const LONGER_MS: u64 = 1000;
+const PAUSE_MARGIN_MS: u64 = 1000;
 
 /// The initiator of a handover.
 #[derive(Debug, Clone, Copy)]
@@ -28,23 +28,23 @@ pub(super) enum Requester {
     /// A local client, which waits for the result.
     Client(u64),
     /// A local client that wants a forced failover if the primary is down.
-    Successor(u64),
+    ForcingClient(u64),
     /// The primary, which is shutting down.
-    Primary { offer: Beat },
+    Primary { offer: SeqNo },
 }
 
 /// The replica's side of a handover.
 #[derive(Debug)]
 struct Request {
-    by: Requester,
-    round: Beat,
+    requester: Requester,
+    round: SeqNo,
     primary: NodeId,
     shard: ShardId,
     epoch: u64,
-    begun_at: u64,
-    asked_at: u64,
+    started_at: u64,
+    requested_at: u64,
     /// The position at which the primary paused.
-    goal: Option<Position>,
+    target: Option<Position>,
     is_proposed: bool,
 }
 
@@ -52,45 +52,48 @@ struct Request {
 #[derive(Debug)]
 struct Pause {
     replica: NodeId,
-    round: Beat,
+    round: SeqNo,
     until: u64,
     position: Option<Position>,
     /// Set while the primary is trying to abort.
-    recall: Option<Recall>,
+    pending_abort: Option<PendingAbort>,
 }
 
 /// The primary's attempt to abort a handover.
 #[derive(Debug, Default)]
-struct Recall {
+struct PendingAbort {
     /// The clients waiting for the result.
     clients: Vec<u64>,
-    said_at: u64,
+    sent_at: u64,
 }
 
 /// A message of the handover protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum HandOver {
+pub enum HandoverMessage {
     /// The replica requests a write pause. `offer` is set if it responds to the primary's offer.
-    Asked {
-        round: Beat,
+    #[serde(rename = "Asked")]
+    Requested {
+        round: SeqNo,
         epoch: u64,
-        offer: Option<Beat>,
+        offer: Option<SeqNo>,
     },
     /// The primary refuses the request.
-    Declined { round: Beat },
+    Declined { round: SeqNo },
     /// The primary has paused writes at this position.
-    Paused { round: Beat, position: Position },
+    Paused { round: SeqNo, position: Position },
     /// The replica has given up, so the primary may resume writes.
-    CalledOff { round: Beat },
+    #[serde(rename = "CalledOff")]
+    Cancelled { round: SeqNo },
     /// The primary is shutting down and offers its role.
-    Offered { offer: Beat, epoch: u64 },
+    Offered { offer: SeqNo, epoch: u64 },
     /// The primary wants the replica to cancel, unless it has already proposed.
-    Recalled { round: Beat },
+    #[serde(rename = "Recalled")]
+    AbortRequested { round: SeqNo },
 }
 
 /// A node's handover state, as replica and as primary.
 #[derive(Debug, Default)]
-pub(super) struct HandOvers {
+pub(super) struct Handovers {
     request: Option<Request>,
     pause: Option<Pause>,
     /// Number of handovers started.
@@ -99,18 +102,18 @@ pub(super) struct HandOvers {
 
 impl Request {
     fn cause(&self) -> Cause {
-        match self.by {
-            Requester::Client(_) | Requester::Successor(_) => Cause::Planned,
+        match self.requester {
+            Requester::Client(_) | Requester::ForcingClient(_) => Cause::Planned,
             Requester::Primary { .. } => Cause::Shutdown,
         }
     }
 }
 
-impl HandOvers {
+impl Handovers {
     /// Returns the cause and start time of the handover if this node has proposed its promotion.
     pub(super) fn proposed(&self) -> Option<(Cause, u64)> {
         let request = self.request.as_ref().filter(|request| request.is_proposed);
-        request.map(|request| (request.cause(), request.begun_at))
+        request.map(|request| (request.cause(), request.started_at))
     }
 
     /// Returns the state as shown in INFO.
@@ -126,15 +129,15 @@ impl HandOvers {
 /// Replica side.
 impl Failover {
     /// Starts a handover to this node for a client.
-    pub(super) fn request_hand_over(&mut self, by: Requester, now: u64) {
-        match self.new_request(by, now) {
+    pub(super) fn request_handover(&mut self, requester: Requester, now: u64) {
+        match self.new_request(requester, now) {
             Ok(request) => self.handovers.request = Some(request),
-            Err(refusal) => self.answer(by, Err(refusal)),
+            Err(refusal) => self.reply(requester, Err(refusal)),
         }
     }
 
     /// Handles the primary's offer. No refusal is sent: the primary times out and tries the next replica.
-    fn offered(&mut self, from: NodeId, offer: Beat, epoch: u64, now: u64) {
+    fn on_offer(&mut self, from: NodeId, offer: SeqNo, epoch: u64, now: u64) {
         if let Ok(request) = self.new_request(Requester::Primary { offer }, now)
             && (request.primary, request.epoch) == (from, epoch)
         {
@@ -142,7 +145,7 @@ impl Failover {
         }
     }
 
-    fn new_request(&mut self, by: Requester, now: u64) -> Result<Request, Refusal> {
+    fn new_request(&mut self, requester: Requester, now: u64) -> Result<Request, Refusal> {
         if self.handovers.request.is_some() {
             return Err(Refusal::FailoverInProgress);
         }
@@ -150,73 +153,74 @@ impl Failover {
         else {
             return Err(Refusal::NotReplica);
         };
-        let Some(led) = log_view.topology.shards().get(&shard) else {
+        let Some(own_shard) = log_view.topology.shards().get(&shard) else {
             return Err(Refusal::UnknownPrimary);
         };
         // A requester that falls back to FORCE need not wait for the verdict.
-        let is_cut_off =
-            matches!(by, Requester::Successor(_)) && !self.detector.has_link(led.primary);
-        if is_cut_off || self.detector.verdict(led.primary) != Verdict::Reachable {
+        let is_disconnected = matches!(requester, Requester::ForcingClient(_))
+            && !self.detector.has_link(own_shard.primary);
+        if is_disconnected || self.detector.verdict(own_shard.primary) != Verdict::Reachable {
             return Err(Refusal::PrimaryDown);
         }
-        if !led.may_succeed(self.myself) {
+        if !own_shard.may_promote(self.myself) {
             return Err(Refusal::NotInSync);
         }
-        let (primary, epoch) = (led.primary, led.epoch);
+        let (primary, epoch) = (own_shard.primary, own_shard.epoch);
         self.handovers.rounds += 1;
-        let round = Beat {
-            start: self.beat.start,
+        let round = SeqNo {
+            incarnation: self.seq.incarnation,
             number: self.handovers.rounds,
         };
         Ok(Request {
-            by,
+            requester,
             round,
             primary,
             shard,
             epoch,
-            begun_at: now,
-            asked_at: 0,
-            goal: None,
+            started_at: now,
+            requested_at: 0,
+            target: None,
             is_proposed: false,
         })
     }
 
-    fn answer(&mut self, by: Requester, outcome: Result<(), Refusal>) {
-        match (by, outcome) {
+    fn reply(&mut self, requester: Requester, outcome: Result<(), Refusal>) {
+        match (requester, outcome) {
             (Requester::Primary { .. }, _) => {}
-            (Requester::Successor(client), Err(Refusal::PrimaryDown)) => {
+            (Requester::ForcingClient(client), Err(Refusal::PrimaryDown)) => {
                 self.force(client, false, self.ticked_at);
             }
-            (Requester::Client(client) | Requester::Successor(client), outcome) => {
-                self.effects.push(Effect::Answer { client, outcome });
+            (Requester::Client(client) | Requester::ForcingClient(client), outcome) => {
+                self.effects.push(Effect::Reply { client, outcome });
             }
         }
     }
 
-    fn look_at_request(&mut self, now: u64) {
+    fn advance_request(&mut self, now: u64) {
         let Some(request) = &self.handovers.request else {
             return;
         };
         if let Some(outcome) = self.outcome(request, now) {
-            return self.end_request(outcome);
+            return self.finish_request(outcome);
         }
         // Without a live replication link, the same offset may refer to different data.
-        let own = self.own.filter(|own| own.is_linked && own.is_whole);
+        let data = self.data.filter(|data| data.is_linked && data.is_complete);
         // A new primary cannot serve right after a voter change, and a replica cannot catch up without its link. Do not
         // pause writes in either case.
-        let may_lead = (self.is_free() || self.grants.is_settled(now)) && own.is_some();
+        let may_start =
+            (self.is_in_every_quorum() || self.grants.is_settled(now)) && data.is_some();
         let Some(request) = &mut self.handovers.request else {
             return;
         };
-        if own.is_none() && !is_off(Rule::HandOversCatchUp) {
+        if data.is_none() && !is_off(Rule::HandoversCatchUp) {
             // The primary may have restarted and resumed writes, so request its position again.
-            request.goal = None;
+            request.target = None;
         }
-        let has_come = |goal: Position| {
-            let has_all = |at: Position| at.term == goal.term && at.offset >= goal.offset;
-            own.is_some_and(|own| has_all(own.position)) || is_off(Rule::HandOversCatchUp)
+        let has_caught_up = |target: Position| {
+            let has_all = |at: Position| at.term == target.term && at.offset >= target.offset;
+            data.is_some_and(|data| has_all(data.position)) || is_off(Rule::HandoversCatchUp)
         };
-        if request.goal.is_some_and(has_come) && !request.is_proposed {
+        if request.target.is_some_and(has_caught_up) && !request.is_proposed {
             request.is_proposed = true;
             let change = Change::Promote {
                 shard: request.shard,
@@ -224,122 +228,131 @@ impl Failover {
                 candidate: self.myself,
             };
             let (shard, cause) = (request.shard, request.cause());
-            self.tell(Stage::Proposed, shard, self.myself, cause.name());
+            self.log_step(Stage::Proposed, shard, self.myself, cause.name());
             self.effects.push(Effect::Propose(change));
-        } else if request.goal.is_none() && may_lead && now >= request.asked_at + AGAIN_MS {
-            request.asked_at = now;
+        } else if request.target.is_none() && may_start && now >= request.requested_at + RETRY_MS {
+            request.requested_at = now;
             let (primary, round, epoch) = (request.primary, request.round, request.epoch);
-            let offer = match request.by {
-                Requester::Client(_) | Requester::Successor(_) => None,
+            let offer = match request.requester {
+                Requester::Client(_) | Requester::ForcingClient(_) => None,
                 Requester::Primary { offer } => Some(offer),
             };
-            let asked = HandOver::Asked {
+            let pause_request = HandoverMessage::Requested {
                 round,
                 epoch,
                 offer,
             };
-            self.send(primary, Message::HandOver(asked));
+            self.send(primary, Message::Handover(pause_request));
         }
     }
 
     /// Discards the pause position when the link to the primary is lost, because a pause does not survive a restart.
-    pub(super) fn doubt_pause(&mut self, node: NodeId) {
+    pub(super) fn forget_pause_position(&mut self, node: NodeId) {
         let request = self.handovers.request.as_mut();
         if let Some(request) = request.filter(|request| request.primary == node) {
-            request.goal = None;
+            request.target = None;
         }
     }
 
-    fn end_request(&mut self, outcome: Result<(), Refusal>) {
+    fn finish_request(&mut self, outcome: Result<(), Refusal>) {
         let Some(request) = self.handovers.request.take() else {
             return;
         };
         if outcome.is_err() && !request.is_proposed {
             let round = request.round;
-            let off = HandOver::CalledOff { round };
-            self.send(request.primary, Message::HandOver(off));
+            let cancelled = HandoverMessage::Cancelled { round };
+            self.send(request.primary, Message::Handover(cancelled));
         }
-        self.answer(request.by, outcome);
+        self.reply(request.requester, outcome);
     }
 
     /// Handles the primary's abort request. Ignored after the proposal, which may be committed.
-    fn recalled(&mut self, from: NodeId, round: Beat) {
+    fn on_abort_requested(&mut self, from: NodeId, round: SeqNo) {
         let may_end = |request: &Request| {
             (request.primary, request.round) == (from, round) && !request.is_proposed
         };
         if self.handovers.request.as_ref().is_some_and(may_end) {
-            self.end_request(Err(Refusal::PrimaryAborted));
+            self.finish_request(Err(Refusal::PrimaryAborted));
         }
     }
 
     /// Returns the result of the handover, or `None` while it is in progress.
     fn outcome(&self, request: &Request, now: u64) -> Option<Result<(), Refusal>> {
-        let led = self
+        let own_shard = self
             .log_view
             .as_ref()?
             .topology
             .shards()
             .get(&request.shard);
-        match led {
-            Some(led) if led.primary == self.myself => return Some(Ok(())),
-            Some(led) if led.primary == request.primary => {}
+        match own_shard {
+            Some(own_shard) if own_shard.primary == self.myself => return Some(Ok(())),
+            Some(own_shard) if own_shard.primary == request.primary => {}
             _ => return Some(Err(Refusal::PrimaryChanged)),
         }
         let is_down = self.detector.verdict(request.primary) != Verdict::Reachable;
-        if is_down && !request.is_proposed && matches!(request.by, Requester::Successor(_)) {
+        if is_down
+            && !request.is_proposed
+            && matches!(request.requester, Requester::ForcingClient(_))
+        {
             return Some(Err(Refusal::PrimaryDown));
         }
-        if now < request.begun_at + PATIENCE_MS {
+        if now < request.started_at + TIMEOUT_MS {
             return None;
         }
         let is_impaired = self.status_of(request.primary, now).impairment.is_some();
-        Some(Err(match (request.goal, request.is_proposed) {
+        Some(Err(match (request.target, request.is_proposed) {
             (_, true) => Refusal::PromotionTimedOut,
             _ if is_impaired => Refusal::PrimaryDown,
-            (None, _) if request.asked_at > 0 => Refusal::PauseTimedOut,
+            (None, _) if request.requested_at > 0 => Refusal::PauseTimedOut,
             _ => Refusal::CatchUpTimedOut,
         }))
     }
 
-    fn declined(&mut self, from: NodeId, round: Beat) {
-        let is_it = |request: &Request| {
+    fn on_declined(&mut self, from: NodeId, round: SeqNo) {
+        let is_current = |request: &Request| {
             request.primary == from && request.round == round && !request.is_proposed
         };
-        if self.handovers.request.as_ref().is_some_and(is_it)
+        if self.handovers.request.as_ref().is_some_and(is_current)
             && let Some(request) = self.handovers.request.take()
         {
-            self.answer(request.by, Err(Refusal::PrimaryDeclined));
+            self.reply(request.requester, Err(Refusal::PrimaryDeclined));
         }
     }
 }
 
 /// Primary side.
 impl Failover {
-    fn asked(&mut self, replica: NodeId, asked: (Beat, u64, Option<Beat>), now: u64) {
-        let (round, epoch, offer) = asked;
+    fn pause_request(
+        &mut self,
+        replica: NodeId,
+        pause_request: (SeqNo, u64, Option<SeqNo>),
+        now: u64,
+    ) {
+        let (round, epoch, offer) = pause_request;
         if let Some(pause) = &self.handovers.pause
             && (pause.replica, pause.round) == (replica, round)
         {
-            return self.tell_pause();
+            return self.send_pause_position();
         }
-        let led = self.led_by(self.myself);
-        let led = led.and_then(|shard| {
-            let led = self.shard(shard)?;
-            (led.epoch == epoch && self.role(replica) == Some(Role::Replica(shard))).then_some(())
+        let own_shard = self.shard_of_primary(self.myself);
+        let own_shard = own_shard.and_then(|shard| {
+            let own_shard = self.shard(shard)?;
+            (own_shard.epoch == epoch && self.role(replica) == Some(Role::Replica(shard)))
+                .then_some(())
         });
         // A stalled replica may respond to a withdrawn offer.
-        let is_meant = offer.is_none_or(|offer| self.offers(offer));
-        if led.is_none() || self.handovers.pause.is_some() || !is_meant {
-            let declined = HandOver::Declined { round };
-            return self.send(replica, Message::HandOver(declined));
+        let is_valid_offer = offer.is_none_or(|offer| self.is_current_offer(offer));
+        if own_shard.is_none() || self.handovers.pause.is_some() || !is_valid_offer {
+            let declined = HandoverMessage::Declined { round };
+            return self.send(replica, Message::Handover(declined));
         }
-        let until = now + PATIENCE_MS + LONGER_MS;
+        let until = now + TIMEOUT_MS + PAUSE_MARGIN_MS;
         self.handovers.pause = Some(Pause {
             replica,
             round,
             until,
             position: None,
-            recall: None,
+            pending_abort: None,
         });
         self.effects.push(Effect::PauseWrites {
             round,
@@ -348,23 +361,23 @@ impl Failover {
     }
 
     /// Records that writes are paused and sends the position to the replica.
-    pub(super) fn paused(&mut self, round: Beat, position: Position) {
+    pub(super) fn on_paused(&mut self, round: SeqNo, position: Position) {
         if let Some(pause) = &mut self.handovers.pause
             && pause.round == round
         {
             pause.position = Some(position);
-            self.tell_pause();
+            self.send_pause_position();
         }
     }
 
-    fn tell_pause(&mut self) {
+    fn send_pause_position(&mut self) {
         let Some(pause) = &self.handovers.pause else {
             return;
         };
         if let Some(position) = pause.position {
             let round = pause.round;
-            let paused = HandOver::Paused { round, position };
-            self.send(pause.replica, Message::HandOver(paused));
+            let paused = HandoverMessage::Paused { round, position };
+            self.send(pause.replica, Message::Handover(paused));
         }
     }
 
@@ -375,48 +388,52 @@ impl Failover {
 
     /// Aborts the handover on the primary. Once the pause position has been sent, the replica may have proposed its
     /// promotion and must confirm the abort.
-    pub(super) fn recall(&mut self, client: Option<u64>, now: u64) {
+    pub(super) fn abort_pause(&mut self, client: Option<u64>, now: u64) {
         let Some(pause) = &mut self.handovers.pause else {
             return;
         };
-        pause.recall.get_or_insert_default().clients.extend(client);
+        pause
+            .pending_abort
+            .get_or_insert_default()
+            .clients
+            .extend(client);
         match pause.position {
-            Some(_) => self.look_at_pause(now),
+            Some(_) => self.check_pause(now),
             None => {
                 let (replica, round) = (pause.replica, pause.round);
-                let declined = HandOver::Declined { round };
-                self.send(replica, Message::HandOver(declined));
-                self.go_on(Ok(()));
+                let declined = HandoverMessage::Declined { round };
+                self.send(replica, Message::Handover(declined));
+                self.resume_writes(Ok(()));
             }
         }
     }
 
-    fn look_at_pause(&mut self, now: u64) {
-        let is_primary = self.led_by(self.myself).is_some();
+    fn check_pause(&mut self, now: u64) {
+        let is_primary = self.shard_of_primary(self.myself).is_some();
         let Some(pause) = &mut self.handovers.pause else {
             return;
         };
         if !is_primary {
-            self.go_on(Err(Refusal::AlreadyPromoted));
+            self.resume_writes(Err(Refusal::AlreadyPromoted));
         } else if now >= pause.until {
-            self.go_on(Ok(()));
-        } else if let Some(recall) = &mut pause.recall
-            && now >= recall.said_at + AGAIN_MS
+            self.resume_writes(Ok(()));
+        } else if let Some(pending_abort) = &mut pause.pending_abort
+            && now >= pending_abort.sent_at + RETRY_MS
         {
-            recall.said_at = now;
+            pending_abort.sent_at = now;
             let (replica, round) = (pause.replica, pause.round);
-            let recalled = HandOver::Recalled { round };
-            self.send(replica, Message::HandOver(recalled));
+            let abort = HandoverMessage::AbortRequested { round };
+            self.send(replica, Message::Handover(abort));
         }
     }
 
     /// Resumes writes and replies to the clients that requested an abort.
-    fn go_on(&mut self, recalled: Result<(), Refusal>) {
+    fn resume_writes(&mut self, abort_result: Result<(), Refusal>) {
         let pause = self.handovers.pause.take();
-        let recall = pause.and_then(|pause| pause.recall);
+        let pending_abort = pause.and_then(|pause| pause.pending_abort);
         self.effects.push(Effect::ResumeWrites);
-        for client in recall.unwrap_or_default().clients {
-            self.answer(Requester::Client(client), recalled.clone());
+        for client in pending_abort.unwrap_or_default().clients {
+            self.reply(Requester::Client(client), abort_result.clone());
         }
     }
 }
@@ -428,45 +445,45 @@ impl Failover {
         let outcome = match &self.handovers.request {
             Some(request) if request.is_proposed => Err(Refusal::AlreadyProposed),
             Some(_) => Ok(()),
-            None if self.is_handing_over() => return self.recall(Some(client), now),
+            None if self.is_handing_over() => return self.abort_pause(Some(client), now),
             None => Err(Refusal::NothingToAbort),
         };
         if outcome.is_ok() {
-            self.end_request(Err(Refusal::Aborted));
+            self.finish_request(Err(Refusal::Aborted));
         }
-        self.answer(Requester::Client(client), outcome);
+        self.reply(Requester::Client(client), outcome);
     }
 }
 
 impl Failover {
-    pub(super) fn look_at_handovers(&mut self, now: u64) {
-        self.look_at_request(now);
-        self.look_at_pause(now);
+    pub(super) fn check_handovers(&mut self, now: u64) {
+        self.advance_request(now);
+        self.check_pause(now);
     }
 
-    pub(super) fn hand_over(&mut self, from: NodeId, said: HandOver, now: u64) {
-        match said {
-            HandOver::Asked {
+    pub(super) fn on_handover_message(&mut self, from: NodeId, message: HandoverMessage, now: u64) {
+        match message {
+            HandoverMessage::Requested {
                 round,
                 epoch,
                 offer,
-            } => self.asked(from, (round, epoch, offer), now),
-            HandOver::Declined { round } => self.declined(from, round),
-            HandOver::Paused { round, position } => {
+            } => self.pause_request(from, (round, epoch, offer), now),
+            HandoverMessage::Declined { round } => self.on_declined(from, round),
+            HandoverMessage::Paused { round, position } => {
                 if let Some(request) = &mut self.handovers.request
                     && (request.primary, request.round) == (from, round)
                 {
-                    request.goal = request.goal.or(Some(position));
+                    request.target = request.target.or(Some(position));
                 }
             }
-            HandOver::CalledOff { round } => {
-                let is_it = |pause: &Pause| (pause.replica, pause.round) == (from, round);
-                if self.handovers.pause.as_ref().is_some_and(is_it) {
-                    self.go_on(Ok(()));
+            HandoverMessage::Cancelled { round } => {
+                let is_current = |pause: &Pause| (pause.replica, pause.round) == (from, round);
+                if self.handovers.pause.as_ref().is_some_and(is_current) {
+                    self.resume_writes(Ok(()));
                 }
             }
-            HandOver::Offered { offer, epoch } => self.offered(from, offer, epoch, now),
-            HandOver::Recalled { round } => self.recalled(from, round),
+            HandoverMessage::Offered { offer, epoch } => self.on_offer(from, offer, epoch, now),
+            HandoverMessage::AbortRequested { round } => self.on_abort_requested(from, round),
         }
     }
 }

@@ -26,17 +26,17 @@ use crate::switches::{Rule, is_off};
 use crate::topology::{AckMode, Change, InSync, Role, Shard, Topology};
 
 /// Maximum lag in bytes at which a replica may start to join the in-sync set, since writes then wait for it.
-const BEHIND_MAX: u64 = 1 << 20;
+const JOIN_LAG_MAX: u64 = 1 << 20;
 /// Backoff after a replica has failed to catch up.
-const REST_MS: u64 = 3000;
+const JOIN_BACKOFF_MS: u64 = 3000;
 /// How long a proposal may take before it is made again.
 const PROPOSAL_MS: u64 = 5000;
 /// A longer gap between samples is a local stall and does not count as replica lag.
-const LATE_MS: u64 = 200;
+const STALL_MS: u64 = 200;
 
 /// A sample of the replication offsets of a primary and its replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Stream {
+pub struct ReplicationProgress {
     /// The primary's offset.
     pub offset: u64,
     /// The durably acknowledged offset of each connected replica.
@@ -52,14 +52,14 @@ pub struct Stream {
 pub(super) struct InSyncTracker {
     /// The configured mode to propose, if any. A downgrade to async only counts if it is configured on the primary.
     wanted: Option<AckMode>,
-    led: Option<LedShard>,
+    state: Option<ShardSyncState>,
     /// Whether this node's log has been confirmed as current since startup.
-    has_begun: bool,
+    has_been_current: bool,
 }
 
 /// In-sync state of the shard whose primary is this node.
 #[derive(Debug)]
-struct LedShard {
+struct ShardSyncState {
     shard: ShardId,
     /// The replicas that replies wait for. `None` forces the next [`Effect::AwaitReplicas`].
     awaited: Option<BTreeSet<NodeId>>,
@@ -74,9 +74,9 @@ struct LedShard {
     joining: Option<Joining>,
     proposed: Option<Proposed>,
     /// The shard revision for which a proposal from before the restart may still be in flight.
-    forgotten: Option<u64>,
-    rests_until: u64,
-    looked_at: u64,
+    restart_revision: Option<u64>,
+    backoff_until: u64,
+    sampled_at: u64,
 }
 
 /// The primary's offset at time `at`. A replica lags if it does not reach it within `isr-timeout`.
@@ -92,7 +92,7 @@ struct Joining {
     replica: NodeId,
     since: u64,
     /// The highest offset that may have been acknowledged without this replica, once known.
-    goal: Option<u64>,
+    target: Option<u64>,
 }
 
 /// The in-flight `SetInSync` proposals for one epoch and revision.
@@ -104,7 +104,7 @@ struct Proposed {
     /// The union of the proposed sets, since any of them may still be committed.
     replicas: BTreeSet<NodeId>,
     /// Whether async mode was proposed, which makes every replica promotable.
-    is_weak: bool,
+    is_async: bool,
 }
 
 impl InSyncTracker {
@@ -112,8 +112,8 @@ impl InSyncTracker {
     pub(super) fn new(ack_mode: AckMode) -> InSyncTracker {
         InSyncTracker {
             wanted: (ack_mode == AckMode::Durable).then_some(ack_mode),
-            led: None,
-            has_begun: false,
+            state: None,
+            has_been_current: false,
         }
     }
 
@@ -123,9 +123,9 @@ impl InSyncTracker {
     }
 }
 
-impl LedShard {
-    fn new(shard: ShardId, now: u64) -> LedShard {
-        LedShard {
+impl ShardSyncState {
+    fn new(shard: ShardId, now: u64) -> ShardSyncState {
+        ShardSyncState {
             shard,
             awaited: None,
             in_sync: BTreeSet::new(),
@@ -135,77 +135,85 @@ impl LedShard {
             marks: BTreeMap::new(),
             joining: None,
             proposed: None,
-            forgotten: None,
-            rests_until: 0,
-            looked_at: now,
+            restart_revision: None,
+            backoff_until: 0,
+            sampled_at: now,
         }
     }
 
     /// Returns whether a forgotten or obsolete proposal could make any replica promotable.
-    fn is_open(&self, mode: AckMode) -> bool {
-        let is_weak = self.proposed.as_ref().is_some_and(|made| made.is_weak);
-        self.forgotten.is_some() || (is_weak && mode == AckMode::Durable)
+    fn must_await_all(&self, mode: AckMode) -> bool {
+        let is_async = self
+            .proposed
+            .as_ref()
+            .is_some_and(|proposal| proposal.is_async);
+        self.restart_revision.is_some() || (is_async && mode == AckMode::Durable)
     }
 
     /// Returns the replicas that are, may already be, or are about to be in the in-sync set.
-    fn wants_awaited(
+    fn replicas_to_await(
         &self,
         mode: AckMode,
         replicas: impl Iterator<Item = NodeId>,
     ) -> BTreeSet<NodeId> {
-        if self.is_open(mode) {
+        if self.must_await_all(mode) {
             return replicas.collect();
         }
-        let proposed = self.proposed.iter().flat_map(|made| &made.replicas);
+        let proposed = self.proposed.iter().flat_map(|proposal| &proposal.replicas);
         let joining = self.joining.iter().map(|joining| &joining.replica);
         let all = self.in_sync.iter().chain(proposed).chain(joining);
         all.copied().collect()
     }
 
     /// Drops proposals that can no longer succeed because the shard's epoch or revision has changed.
-    fn forget_decided(&mut self, shard: &Shard) {
-        self.proposed.take_if(|made| {
-            (made.expected_epoch, made.expected_revision) != (shard.epoch, shard.revision)
+    fn drop_stale_proposals(&mut self, shard: &Shard) {
+        self.proposed.take_if(|proposal| {
+            (proposal.expected_epoch, proposal.expected_revision) != (shard.epoch, shard.revision)
         });
-        let is_weak = shard.ack_mode == AckMode::Async;
-        self.forgotten
-            .take_if(|revision| is_weak || *revision != shard.revision);
+        let is_async = shard.ack_mode == AckMode::Async;
+        self.restart_revision
+            .take_if(|revision| is_async || *revision != shard.revision);
     }
 
-    fn note_proposed(&mut self, said: &InSync, now: u64) {
-        let made = self.proposed.get_or_insert_with(|| Proposed {
-            expected_epoch: said.expected_epoch,
-            expected_revision: said.expected_revision,
+    fn record_proposal(&mut self, update: &InSync, now: u64) {
+        let proposal = self.proposed.get_or_insert_with(|| Proposed {
+            expected_epoch: update.expected_epoch,
+            expected_revision: update.expected_revision,
             at: now,
             replicas: BTreeSet::new(),
-            is_weak: false,
+            is_async: false,
         });
-        made.at = now;
-        made.is_weak |= said.ack_mode == AckMode::Async;
-        made.replicas.extend(&said.replicas);
+        proposal.at = now;
+        proposal.is_async |= update.ack_mode == AckMode::Async;
+        proposal.replicas.extend(&update.replicas);
     }
 
     /// Updates the lag marks. Unreachable replicas count as making no progress.
-    fn note(&mut self, stream: &Stream, is_heard: impl Fn(NodeId) -> bool, now: u64) {
-        let passed = now.saturating_sub(self.looked_at);
-        self.looked_at = now;
-        let forgiven = match passed > LATE_MS {
-            true => passed,
+    fn record_progress(
+        &mut self,
+        progress: &ReplicationProgress,
+        is_reachable: impl Fn(NodeId) -> bool,
+        now: u64,
+    ) {
+        let elapsed = now.saturating_sub(self.sampled_at);
+        self.sampled_at = now;
+        let stall_ms = match elapsed > STALL_MS {
+            true => elapsed,
             false => 0,
         };
         let in_sync = &self.in_sync;
         self.marks.retain(|replica, _| in_sync.contains(replica));
         for &replica in in_sync {
-            let has = stream.replicas.get(&replica).copied();
+            let acked = progress.replicas.get(&replica).copied();
             let reached = Mark {
-                offset: stream.offset,
+                offset: progress.offset,
                 at: now,
             };
             let mark = self.marks.entry(replica).or_insert(reached);
-            mark.at = (mark.at + forgiven).min(now);
-            if is_heard(replica) && has.is_some_and(|has| has >= mark.offset) {
+            mark.at = (mark.at + stall_ms).min(now);
+            if is_reachable(replica) && acked.is_some_and(|acked| acked >= mark.offset) {
                 *mark = reached;
-            } else if stream.has_grace && is_heard(replica) && has.is_some() {
+            } else if progress.has_grace && is_reachable(replica) && acked.is_some() {
                 mark.at = now;
             }
         }
@@ -222,25 +230,25 @@ impl LedShard {
     }
 
     /// Lets one replica at a time catch up, and backs off if it times out.
-    fn look_at_joining(
+    fn advance_joining(
         &mut self,
-        stream: &Stream,
+        progress: &ReplicationProgress,
         next: Option<NodeId>,
-        patience_ms: u64,
+        timeout_ms: u64,
         now: u64,
     ) {
         let is_proposed = self.proposed.is_some();
         match &mut self.joining {
-            Some(joining) if !is_proposed && now > joining.since + patience_ms => {
+            Some(joining) if !is_proposed && now > joining.since + timeout_ms => {
                 self.joining = None;
-                self.rests_until = now + REST_MS;
+                self.backoff_until = now + JOIN_BACKOFF_MS;
             }
-            Some(joining) => joining.goal = joining.goal.or(Some(stream.offset)),
-            None if now >= self.rests_until && !is_proposed => {
+            Some(joining) => joining.target = joining.target.or(Some(progress.offset)),
+            None if now >= self.backoff_until && !is_proposed => {
                 self.joining = next.map(|replica| Joining {
                     replica,
                     since: now,
-                    goal: None,
+                    target: None,
                 });
             }
             None => {}
@@ -248,109 +256,123 @@ impl LedShard {
     }
 
     /// Returns the in-sync set that the current offsets call for.
-    fn due(&self, mode: AckMode, stream: &Stream, patience_ms: u64, now: u64) -> BTreeSet<NodeId> {
+    fn desired_set(
+        &self,
+        mode: AckMode,
+        progress: &ReplicationProgress,
+        timeout_ms: u64,
+        now: u64,
+    ) -> BTreeSet<NodeId> {
         if mode == AckMode::Async {
             return BTreeSet::new();
         }
-        let mut replicas = self.without_laggards(patience_ms, now);
-        let has_come = |joining: &Joining| {
-            let has = stream.replicas.get(&joining.replica);
-            has.is_some_and(|&has| joining.goal.is_some_and(|goal| has >= goal))
+        let mut replicas = self.without_laggards(timeout_ms, now);
+        let has_caught_up = |joining: &Joining| {
+            let acked = progress.replicas.get(&joining.replica);
+            acked.is_some_and(|&acked| joining.target.is_some_and(|target| acked >= target))
         };
-        let joined = self.joining.filter(has_come);
+        let joined = self.joining.filter(has_caught_up);
         replicas.extend(joined.map(|joining| joining.replica));
-        replicas.retain(|replica| !stream.leaving.contains(replica));
+        replicas.retain(|replica| !progress.leaving.contains(replica));
         replicas
     }
 }
 
 impl Failover {
     /// Handles a settings change; `before` is the previous mode.
-    pub(super) fn mode_was(&mut self, before: AckMode) {
-        let now = self.settings.ack_mode;
-        if now == before {
+    pub(super) fn on_ack_mode_changed(&mut self, before: AckMode) {
+        let mode = self.settings.ack_mode;
+        if mode == before {
             return;
         }
-        let leads = self.led_by(self.myself).is_some();
-        self.keeping.wanted = (now == AckMode::Durable || leads).then_some(now);
+        let is_primary = self.shard_of_primary(self.myself).is_some();
+        self.in_sync_tracker.wanted = (mode == AckMode::Durable || is_primary).then_some(mode);
     }
 
     /// Whether this primary refuses writes because members of the in-sync set lag.
     pub(super) fn lacks_min_insync(&self) -> bool {
-        self.keeping
-            .led
+        self.in_sync_tracker
+            .state
             .as_ref()
-            .is_some_and(|led| !led.lagging.is_empty())
+            .is_some_and(|state| !state.lagging.is_empty())
     }
 
     /// Returns this node's shard and the topology, if this node is a primary.
     fn own_shard(&self) -> Option<(ShardId, Arc<Topology>)> {
-        let shard = self.led_by(self.myself)?;
+        let shard = self.shard_of_primary(self.myself)?;
         Some((shard, self.log_view.as_ref()?.topology.clone()))
     }
 
     /// Makes replies wait for the committed in-sync set. Must run before other reactions to a log change.
-    pub(super) fn look_at_in_sync(&mut self, now: u64) {
+    pub(super) fn update_in_sync(&mut self, now: u64) {
         let own = self.own_shard();
         let id = own.as_ref().map(|(id, _)| *id);
-        if id != self.keeping.led.as_ref().map(|led| led.shard) {
-            if !is_off(Rule::DeposedGiveUp) {
-                self.effects.push(Effect::GiveUp);
+        if id != self.in_sync_tracker.state.as_ref().map(|state| state.shard) {
+            if !is_off(Rule::DemotionAbandonsWrites) {
+                self.effects.push(Effect::AbandonPendingWrites);
             }
-            let before =
-                std::mem::replace(&mut self.keeping.led, id.map(|id| LedShard::new(id, now)));
-            if before.is_some_and(|led| !led.lagging.is_empty()) {
+            let before = std::mem::replace(
+                &mut self.in_sync_tracker.state,
+                id.map(|id| ShardSyncState::new(id, now)),
+            );
+            if before.is_some_and(|state| !state.lagging.is_empty()) {
                 self.effects.push(Effect::Lagging(BTreeSet::new()));
             }
             if id.is_none() {
-                self.effects.push(Effect::Await(BTreeSet::new()));
+                self.effects.push(Effect::AwaitReplicas(BTreeSet::new()));
             }
         }
-        let forgets = !self.keeping.has_begun && !is_off(Rule::ForgottenAreAwaited);
+        let is_starting =
+            !self.in_sync_tracker.has_been_current && !is_off(Rule::RestartsAwaitAllReplicas);
         let log_view = self.log_view.as_ref();
-        self.keeping.has_begun |= log_view.is_some_and(|log_view| log_view.is_current);
-        let place = own
+        self.in_sync_tracker.has_been_current |=
+            log_view.is_some_and(|log_view| log_view.is_current);
+        let current = own
             .as_ref()
             .and_then(|(id, topology)| Some((topology, topology.shards().get(id)?)));
-        let (Some((topology, shard)), Some(led)) = (place, &mut self.keeping.led) else {
+        let (Some((topology, shard)), Some(state)) = (current, &mut self.in_sync_tracker.state)
+        else {
             // A pending downgrade is void once this node is no longer primary.
-            self.keeping.wanted.take_if(|mode| *mode == AckMode::Async);
+            self.in_sync_tracker
+                .wanted
+                .take_if(|mode| *mode == AckMode::Async);
             return;
         };
         // A completed downgrade is cleared. Durable stays wanted, so that it is proposed again after a promotion.
-        let is_weak = shard.ack_mode == AckMode::Async;
-        self.keeping
+        let is_async = shard.ack_mode == AckMode::Async;
+        self.in_sync_tracker
             .wanted
-            .take_if(|mode| is_weak && *mode == AckMode::Async);
-        if forgets {
-            led.forgotten = Some(shard.revision);
+            .take_if(|mode| is_async && *mode == AckMode::Async);
+        if is_starting {
+            state.restart_revision = Some(shard.revision);
         }
-        led.forget_decided(shard);
+        state.drop_stale_proposals(shard);
         let in_sync = &shard.in_sync;
-        led.joining
+        state
+            .joining
             .take_if(|joining| in_sync.contains(&joining.replica));
-        let least = self.settings.min_insync;
-        let healthy = in_sync.difference(&led.applied_lagging).count();
-        let before = std::mem::replace(&mut led.healthy, healthy);
-        if before + 1 >= least && healthy + 1 < least && !is_weak {
+        let min_insync = self.settings.min_insync;
+        let healthy = in_sync.difference(&state.applied_lagging).count();
+        let before = std::mem::replace(&mut state.healthy, healthy);
+        if before + 1 >= min_insync && healthy + 1 < min_insync && !is_async {
             // Pending writes can no longer reach `min-insync` nodes.
-            self.effects.push(Effect::GiveUp);
-            led.awaited = None;
+            self.effects.push(Effect::AbandonPendingWrites);
+            state.awaited = None;
         }
-        led.in_sync.clone_from(in_sync);
-        self.await_all(topology, shard);
+        state.in_sync.clone_from(in_sync);
+        self.update_awaited(topology, shard);
     }
 
-    fn await_all(&mut self, topology: &Topology, shard: &Shard) {
-        let mode = self.keeping.mode(shard);
-        let Some(led) = &mut self.keeping.led else {
+    fn update_awaited(&mut self, topology: &Topology, shard: &Shard) {
+        let mode = self.in_sync_tracker.mode(shard);
+        let Some(state) = &mut self.in_sync_tracker.state else {
             return;
         };
-        let replicas = topology.replicas(led.shard);
-        let awaited = led.wants_awaited(mode, replicas.map(|(replica, _)| replica));
-        if led.awaited.as_ref() != Some(&awaited) {
-            led.awaited = Some(awaited.clone());
-            self.effects.push(Effect::Await(awaited));
+        let replicas = topology.replicas(state.shard);
+        let awaited = state.replicas_to_await(mode, replicas.map(|(replica, _)| replica));
+        if state.awaited.as_ref() != Some(&awaited) {
+            state.awaited = Some(awaited.clone());
+            self.effects.push(Effect::AwaitReplicas(awaited));
         }
     }
 
@@ -358,8 +380,8 @@ impl Failover {
     ///
     /// A primary that has lost data or may be stale must not remove replicas: they may have data that it lacks, and
     /// they cannot sync from it.
-    pub(super) fn streamed(&mut self, stream: &Stream, now: u64) {
-        if !self.is_fit_to_lead() {
+    pub(super) fn on_replication_progress(&mut self, progress: &ReplicationProgress, now: u64) {
+        if !self.can_claim_lease() {
             return;
         }
         let Some((id, topology)) = self.own_shard() else {
@@ -369,54 +391,58 @@ impl Failover {
             return;
         };
         let detector = &self.detector;
-        let is_heard = |replica| !detector.suspects_node(replica);
+        let is_reachable = |replica| !detector.suspects_node(replica);
         let members = topology.replicas(id).map(|(replica, _)| replica);
-        let mut others = members.filter(|replica| !shard.in_sync.contains(replica));
-        let next = others.find(|&replica| is_heard(replica) && keeps_up(stream, replica));
-        let patience_ms = self.settings.isr_timeout_ms;
-        let mode = self.keeping.mode(shard);
-        let Some(led) = &mut self.keeping.led else {
+        let mut out_of_sync = members.filter(|replica| !shard.in_sync.contains(replica));
+        let next =
+            out_of_sync.find(|&replica| is_reachable(replica) && keeps_up(progress, replica));
+        let timeout_ms = self.settings.isr_timeout_ms;
+        let mode = self.in_sync_tracker.mode(shard);
+        let Some(state) = &mut self.in_sync_tracker.state else {
             return;
         };
         let has_left = |node: &NodeId| topology.role(*node) != Some(Role::Replica(id));
-        led.joining
-            .take_if(|it| has_left(&it.replica) || stream.leaving.contains(&it.replica));
+        state
+            .joining
+            .take_if(|it| has_left(&it.replica) || progress.leaving.contains(&it.replica));
         // The log refuses a set that names a removed replica, and writes wait for that replica until another set is committed.
-        let is_refused = (led.proposed.iter()).any(|made| made.replicas.iter().any(has_left));
-        led.note(stream, is_heard, now);
+        let is_refused =
+            (state.proposed.iter()).any(|proposal| proposal.replicas.iter().any(has_left));
+        state.record_progress(progress, is_reachable, now);
         let next = next.filter(|_| shard.ack_mode == AckMode::Durable);
-        led.look_at_joining(stream, next, patience_ms, now);
-        let is_waiting = |made: &Proposed| now < made.at + PROPOSAL_MS;
-        let mut replicas = led.due(mode, stream, patience_ms, now);
+        state.advance_joining(progress, next, timeout_ms, now);
+        let is_waiting = |proposal: &Proposed| now < proposal.at + PROPOSAL_MS;
+        let mut replicas = state.desired_set(mode, progress, timeout_ms, now);
         let is_short = mode == AckMode::Durable && replicas.len() + 1 < self.settings.min_insync;
         let lagging = shard.in_sync.difference(&replicas).filter(|_| is_short);
         let lagging: BTreeSet<NodeId> = lagging.copied().collect();
         replicas.extend(&lagging);
         // Pending writes are given up one tick after new ones are refused, so that none is left waiting.
-        led.applied_lagging = std::mem::replace(&mut led.lagging, lagging);
-        if led.lagging != led.applied_lagging {
-            self.effects.push(Effect::Lagging(led.lagging.clone()));
+        state.applied_lagging = std::mem::replace(&mut state.lagging, lagging);
+        if state.lagging != state.applied_lagging {
+            self.effects.push(Effect::Lagging(state.lagging.clone()));
         }
         let differs = mode != shard.ack_mode || replicas != shard.in_sync;
-        let is_due = differs || is_refused || led.is_open(mode);
-        if is_due && !led.proposed.as_ref().is_some_and(is_waiting) {
-            let said = InSync {
+        let is_due = differs || is_refused || state.must_await_all(mode);
+        if is_due && !state.proposed.as_ref().is_some_and(is_waiting) {
+            let update = InSync {
                 shard: id,
                 expected_epoch: shard.epoch,
                 expected_revision: shard.revision,
                 ack_mode: mode,
                 replicas,
             };
-            led.note_proposed(&said, now);
-            self.effects.push(Effect::Propose(Change::SetInSync(said)));
+            state.record_proposal(&update, now);
+            self.effects
+                .push(Effect::Propose(Change::SetInSync(update)));
         }
-        self.await_all(&topology, shard);
+        self.update_awaited(&topology, shard);
     }
 }
 
 /// Returns whether a replica is close enough for writes to wait for it.
-fn keeps_up(stream: &Stream, replica: NodeId) -> bool {
-    let has = stream.replicas.get(&replica);
-    has.is_some_and(|has| has.saturating_add(BEHIND_MAX) >= stream.offset)
-        && !stream.leaving.contains(&replica)
+fn keeps_up(progress: &ReplicationProgress, replica: NodeId) -> bool {
+    let acked = progress.replicas.get(&replica);
+    acked.is_some_and(|acked| acked.saturating_add(JOIN_LAG_MAX) >= progress.offset)
+        && !progress.leaving.contains(&replica)
 }

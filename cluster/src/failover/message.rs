@@ -2,15 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Fence, Fenced, HandOver, Impairment, StepDown, Succession};
+use super::{FailoverRecord, Fence, Fenced, HandoverMessage, Impairment, StepDown};
 use crate::id::{NodeId, ShardId};
 
 /// A sequence number that increases across restarts. Links may duplicate and reorder messages; the higher number is
 /// newer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
-pub struct Beat {
+pub struct SeqNo {
     /// How many times the node has been started.
-    pub start: u64,
+    pub incarnation: u64,
     pub number: u64,
 }
 
@@ -24,25 +24,25 @@ pub struct Position {
 
 /// The state of a node's dataset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Own {
+pub struct DataState {
     pub position: Position,
     /// Whether the node is a replica whose replication link is up.
     pub is_linked: bool,
     /// Whether it has all data up to its position. False before its first sync with the shard, during a full resync,
     /// and after a restart that lost acknowledged data.
-    pub is_whole: bool,
+    pub is_complete: bool,
     /// `replica-priority`: lower is preferred, and 0 prevents promotion. Also 0 with `cluster-replica-no-failover`.
     pub priority: u32,
 }
 
-impl Own {
+impl DataState {
     /// Replaces the priority while a restarted replica has not compared its offset with another member's. Earlier releases cannot
     /// read an additional field, and take this for the least preferred priority.
     pub(super) const UNVERIFIED: u32 = u32::MAX;
 
     /// Whether the node allows its automatic promotion.
     pub(super) fn is_promotable(self) -> bool {
-        !matches!(self.priority, 0 | Own::UNVERIFIED)
+        !matches!(self.priority, 0 | DataState::UNVERIFIED)
     }
 }
 
@@ -50,9 +50,9 @@ impl Own {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// The sender's latest ping round.
-    pub beat: Beat,
+    pub seq: SeqNo,
     /// `None` while the sender is loading its files.
-    pub own: Option<Own>,
+    pub data: Option<DataState>,
     /// The nodes that the sender suspects. Only counted if it is a voter.
     pub suspects: Vec<NodeId>,
 }
@@ -64,7 +64,7 @@ pub struct Claim {
     /// The voters as of the end of the sender's log.
     pub voters: Vec<NodeId>,
     /// The failover that promoted the sender.
-    pub succession: Option<Succession>,
+    pub last_failover: Option<FailoverRecord>,
 }
 
 /// A heartbeat. A ping without a claim releases the sender's lease.
@@ -78,7 +78,7 @@ pub struct Ping {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pong {
     /// The sequence number of the ping.
-    pub answers: Beat,
+    pub ping_seq: SeqNo,
     /// The claim was granted.
     pub is_extended: bool,
     pub report: Report,
@@ -102,8 +102,10 @@ pub enum Message {
     /// The voter's grant has expired, and it promises not to renew it for a while.
     Fenced(Fenced),
     /// The Raft leader releases the voter from that promise.
-    Spare(Fence),
-    HandOver(HandOver),
+    #[serde(rename = "Spare")]
+    Unfence(Fence),
+    #[serde(rename = "HandOver")]
+    Handover(HandoverMessage),
     Status(Status),
     StepDown(StepDown),
 }

@@ -13,7 +13,7 @@ use crate::view::Verdict;
 
 /// How long a shard is orphaned before a replica moves, as in Redis. A restart takes less.
 const DELAY_MS: u64 = 5000;
-const REST_MS: u64 = 5000;
+const COOLDOWN_MS: u64 = 5000;
 
 /// The Raft leader's replica migration state.
 #[derive(Debug, Default)]
@@ -25,23 +25,23 @@ pub(super) struct Migrations {
 }
 
 impl Failover {
-    pub(super) fn look_at_orphans(&mut self, now: u64) {
+    pub(super) fn check_orphans(&mut self, now: u64) {
         let orphans = self.orphans();
         let since = std::mem::take(&mut self.migrations.orphaned);
         let since = |shard: ShardId| since.get(&shard).copied().unwrap_or(now);
         let orphans = orphans.into_iter().map(|shard| (shard, since(shard)));
         self.migrations.orphaned = orphans.collect();
-        let is_busy = |at: u64| now < at + REST_MS;
+        let is_busy = |at: u64| now < at + COOLDOWN_MS;
         if self.migrations.proposed_at.is_some_and(is_busy) {
             return;
         }
         let mut orphaned = self.migrations.orphaned.iter();
         let due = orphaned.find(|(_, since)| now >= *since + DELAY_MS);
         let Some((&orphan, _)) = due else { return };
-        if let Some((node, primary)) = self.migrant(orphan) {
+        if let Some((node, primary)) = self.pick_migration(orphan) {
             self.migrations.proposed_at = Some(now);
             let reason = "the shard has no working replica";
-            self.tell(Stage::Moves, orphan, node, reason);
+            self.log_step(Stage::ReplicaMigration, orphan, node, reason);
             let change = Change::Replicate { node, primary };
             self.effects.push(Effect::Propose(change));
         }
@@ -58,10 +58,10 @@ impl Failover {
         let is_orphaned = |&(&id, shard): &(&ShardId, &Shard)| {
             let mut replicas = log_view.topology.replicas(id).map(|(node, _)| node);
             let has_failed = |node| self.detector.verdict(node) == Verdict::Failed;
-            let had_some = log_view.topology.replicas(id).next().is_some();
+            let has_replicas = log_view.topology.replicas(id).next().is_some();
             !shard.slots.is_empty()
-                && had_some
-                && self.is_settled(id, shard)
+                && has_replicas
+                && self.is_stable(id, shard)
                 && replicas.all(has_failed)
         };
         let shards = log_view.topology.shards().iter();
@@ -69,21 +69,23 @@ impl Failover {
     }
 
     /// Returns whether the shard's primary is reachable and no failover is in progress.
-    fn is_settled(&self, id: ShardId, shard: &Shard) -> bool {
-        self.detector.verdict(shard.primary) == Verdict::Reachable && !self.is_replacing(id)
+    fn is_stable(&self, id: ShardId, shard: &Shard) -> bool {
+        self.detector.verdict(shard.primary) == Verdict::Reachable && !self.is_failing_over(id)
     }
 
     /// Returns the replica to move and its new primary.
-    fn migrant(&self, orphan: ShardId) -> Option<(NodeId, NodeId)> {
+    fn pick_migration(&self, orphan: ShardId) -> Option<(NodeId, NodeId)> {
         let barrier = self.settings.migration_barrier?;
         let topology = &self.log_view.as_ref()?.topology;
         let primary = self.shard(orphan)?.primary;
         let working = |id: ShardId| -> Vec<NodeId> {
             let replicas = topology.replicas(id).map(|(node, _)| node);
-            replicas.filter(|&node| self.works(node)).collect()
+            replicas
+                .filter(|&node| self.is_healthy_replica(node))
+                .collect()
         };
         let donors = topology.shards().iter();
-        let donors = donors.filter(|(id, shard)| self.is_settled(**id, shard));
+        let donors = donors.filter(|(id, shard)| self.is_stable(**id, shard));
         let donors = donors.map(|(&id, _)| working(id));
         let most = donors.max_by_key(Vec::len)?;
         let is_enough = u32::try_from(most.len()).is_ok_and(|count| count > barrier);
@@ -93,10 +95,10 @@ impl Failover {
     }
 
     /// Returns whether a replica is reachable, linked to its primary and has complete data.
-    pub(super) fn works(&self, node: NodeId) -> bool {
+    pub(super) fn is_healthy_replica(&self, node: NodeId) -> bool {
         self.detector.verdict(node) == Verdict::Reachable
             && self
-                .reported(node)
-                .is_some_and(|own| own.is_linked && own.is_whole)
+                .reported_data(node)
+                .is_some_and(|data| data.is_linked && data.is_complete)
     }
 }

@@ -32,36 +32,36 @@
 mod authority;
 mod availability;
 mod decision;
-mod departure;
 mod detector;
-mod ended;
 mod grants;
 mod handover;
 mod in_sync;
 mod message;
 mod migration;
+mod process_exit;
+mod progress;
 mod replacement;
 mod restart;
 mod settings;
+mod shutdown;
 mod step_down;
-mod succession;
 mod voter_sets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use self::authority::Leadership;
+use self::authority::PrimaryState;
 use self::availability::Monitor;
 use self::decision::{Decisions, Fences};
-use self::departure::Departure;
 use self::detector::{Detector, Round};
 use self::grants::Grants;
-use self::handover::{HandOvers, Requester};
+use self::handover::{Handovers, Requester};
 use self::in_sync::InSyncTracker;
 use self::migration::Migrations;
+use self::progress::{Forced, PendingPromotion};
 use self::restart::Restart;
+use self::shutdown::ShutdownHandover;
 use self::step_down::Health;
-use self::succession::{Forced, PendingPromotion};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, is_off};
@@ -71,20 +71,20 @@ use crate::view::{Peer, Verdict};
 pub use authority::{Authority, Reason};
 pub use availability::Availability;
 pub use decision::{Fence, Fenced};
-pub use departure::Departed;
-pub use handover::{HandOver, PATIENCE_MS as HAND_OVER_MS};
-pub use in_sync::Stream;
-pub use message::{Beat, Claim, Message, Own, Ping, Pong, Position, Report, Status};
+pub use handover::{HandoverMessage, TIMEOUT_MS as HANDOVER_TIMEOUT_MS};
+pub use in_sync::ReplicationProgress;
+pub use message::{Claim, DataState, Message, Ping, Pong, Position, Report, SeqNo, Status};
+pub use progress::{Cause, FailoverRecord, Stage, Step};
 pub use replacement::ShardSize;
 pub use settings::{Settings, Timeout, TwoNodePolicy};
+pub use shutdown::ShutdownOutcome;
 pub use step_down::{Impairment, StepDown, Vitals};
-pub use succession::{Cause, Stage, Step, Succession};
 pub use voter_sets::VoterSets;
 
 /// Interval between pings to a peer.
 pub const PING_MS: u64 = 100;
 /// Interval between retransmissions of an unacknowledged message.
-const AGAIN_MS: u64 = 100;
+const RETRY_MS: u64 = 100;
 /// Lease duration on the primary's clock, counted from when it sent the ping that a quorum granted.
 pub const LEASE_MS: u64 = 500;
 /// How long a voter honours a grant, on its own clock. The extra 10% allows for clock drift.
@@ -107,7 +107,7 @@ pub struct LogView {
     /// leader is lost.
     pub is_current: bool,
     /// Primaries that an unapplied log entry demotes. The entry may already be committed.
-    pub may_be_deposed: BTreeSet<NodeId>,
+    pub pending_demotions: BTreeSet<NodeId>,
 }
 
 /// An input of [`Failover`].
@@ -116,7 +116,7 @@ pub enum Event {
     /// A timer tick, expected every 25 ms.
     Tick,
     /// The topology, the voters, the leader or another part of the view has changed.
-    Changed(LogView),
+    LogChanged(LogView),
     /// A [`crate::frame::Body::Failover`] frame from the same cluster and generation has arrived.
     Received {
         from: NodeId,
@@ -132,7 +132,7 @@ pub enum Event {
     },
     /// The node's process has exited: a port that it holds for its lifetime is closed. No more messages from it will
     /// arrive.
-    ProcessEnded {
+    ProcessExited {
         node: NodeId,
     },
     /// Another process has taken over the links to this node; what the previous one reported is void.
@@ -140,14 +140,14 @@ pub enum Event {
         node: NodeId,
     },
     /// The state of the local dataset. Sent once the files are loaded, and on every change.
-    Own(Own),
+    DataChanged(DataState),
     /// A primary's replication progress. Sampled on every tick, after all earlier effects have been applied.
-    Streamed(Stream),
+    ReplicationProgress(ReplicationProgress),
     /// Sent with every tick.
     Observed(Vitals),
     Configure(Settings),
     /// CLUSTER FAILOVER; results in [`Effect::Reply`].
-    RequestHandOver {
+    RequestHandover {
         client: u64,
     },
     /// Like [`Event::RequestHandover`], but results in [`Effect::Force`] if the primary is down or fails before it
@@ -166,14 +166,14 @@ pub enum Event {
     },
     /// The node is shutting down and should hand over to a replica within the timeout; results in
     /// [`Effect::ShutdownReady`].
-    Depart {
-        patience_ms: u64,
+    PrepareShutdown {
+        timeout_ms: u64,
     },
     /// The shutdown was cancelled. There is no reply.
-    Stay,
+    CancelShutdown,
     /// [`Effect::PauseWrites`] has taken effect: no write is running, and the replication stream ends at `position`.
     Paused {
-        round: Beat,
+        round: SeqNo,
         position: Position,
     },
 }
@@ -190,9 +190,9 @@ pub enum Effect {
     /// This node's authority to serve as primary has changed. Must take effect before later effects.
     Authority(Authority),
     /// Never acknowledge the writes that are pending now; their outcome is unknown.
-    GiveUp,
+    AbandonPendingWrites,
     /// From now on, acknowledge a write only when all of these replicas have it.
-    Await(BTreeSet<NodeId>),
+    AwaitReplicas(BTreeSet<NodeId>),
     /// These members of the in-sync set lag and do not count toward `min-insync`.
     Lagging(BTreeSet<NodeId>),
     /// Propose this change to the Raft log.
@@ -202,7 +202,7 @@ pub enum Effect {
     /// Start no writes before the monotonic time `until_ms`, and send [`Event::Paused`] when the running ones have
     /// finished.
     PauseWrites {
-        round: Beat,
+        round: SeqNo,
         until_ms: u64,
     },
     /// Resume writes, if this node is still a primary.
@@ -210,12 +210,12 @@ pub enum Effect {
     /// Log the progress of a failover.
     Step(Step),
     /// Record the latest known failover of a shard.
-    Succeeded {
+    FailoverCompleted {
         shard: ShardId,
-        succession: Succession,
+        last_failover: FailoverRecord,
     },
     /// The result of [`Event::PrepareShutdown`].
-    Departed(Departed),
+    ShutdownReady(ShutdownOutcome),
     /// Pass a forced failover on to the machine.
     Force {
         client: u64,
@@ -226,7 +226,7 @@ pub enum Effect {
     /// This primary's incomplete data is the best that exists, or an operator has chosen it: mark it as complete.
     AcceptData,
     /// Reply to a client's CLUSTER FAILOVER.
-    Answer {
+    Reply {
         client: u64,
         outcome: Result<(), Refusal>,
     },
@@ -239,9 +239,9 @@ pub struct Failover {
     settings: Settings,
     log_view: Option<LogView>,
     /// `None` until the node has loaded its data.
-    own: Option<Own>,
+    data: Option<DataState>,
     /// Sequence number of the last ping round.
-    beat: Beat,
+    seq: SeqNo,
     /// When the last ping round was sent.
     pinged_at: u64,
     ticked_at: u64,
@@ -250,24 +250,24 @@ pub struct Failover {
     fences: Fences,
     decisions: Decisions,
     /// Set when an input of the Raft leader's failover decisions has changed.
-    are_cases_due: bool,
+    needs_failover_check: bool,
     migrations: Migrations,
-    handovers: HandOvers,
-    departure: Option<Departure>,
+    handovers: Handovers,
+    shutdown: Option<ShutdownHandover>,
     /// Number of shutdown handovers started; identifies offers.
-    departures: u64,
+    shutdown_count: u64,
     forced: Option<Forced>,
-    accession: Option<PendingPromotion>,
+    pending_promotion: Option<PendingPromotion>,
     /// The epoch of a new primary that this replica has yet to connect to.
-    follows: Option<u64>,
+    reconnect_epoch: Option<u64>,
     /// The latest known failover of each shard.
-    successions: BTreeMap<ShardId, Succession>,
+    last_failovers: BTreeMap<ShardId, FailoverRecord>,
     /// When the replication link was last up; initially the start time.
     linked_at: u64,
     restart: Restart,
-    leadership: Option<Leadership>,
+    primary_state: Option<PrimaryState>,
     authority: Authority,
-    keeping: InSyncTracker,
+    in_sync_tracker: InSyncTracker,
     health: Health,
     monitor: Monitor,
     next_replacement_at: u64,
@@ -276,33 +276,36 @@ pub struct Failover {
 
 impl Failover {
     /// Creates the state machine. `incarnation` increases with every restart of the node.
-    pub fn new(myself: NodeId, start: u64, settings: Settings, now: Now) -> Failover {
+    pub fn new(myself: NodeId, incarnation: u64, settings: Settings, now: Now) -> Failover {
         Failover {
             myself,
             settings,
             log_view: None,
-            own: None,
-            beat: Beat { start, number: 0 },
+            data: None,
+            seq: SeqNo {
+                incarnation,
+                number: 0,
+            },
             pinged_at: 0,
             ticked_at: now.ms,
             detector: Detector::default(),
             grants: Grants::new(now.ms),
             fences: Fences::default(),
             decisions: Decisions::default(),
-            are_cases_due: false,
+            needs_failover_check: false,
             migrations: Migrations::default(),
-            handovers: HandOvers::default(),
-            departure: None,
-            departures: 0,
+            handovers: Handovers::default(),
+            shutdown: None,
+            shutdown_count: 0,
             forced: None,
-            accession: None,
-            follows: None,
-            successions: BTreeMap::new(),
+            pending_promotion: None,
+            reconnect_epoch: None,
+            last_failovers: BTreeMap::new(),
             linked_at: now.ms,
-            restart: Restart::new(start),
-            leadership: None,
-            authority: Authority::No(Reason::NotPrimary),
-            keeping: InSyncTracker::new(settings.ack_mode),
+            restart: Restart::new(incarnation),
+            primary_state: None,
+            authority: Authority::Denied(Reason::NotPrimary),
+            in_sync_tracker: InSyncTracker::new(settings.ack_mode),
             health: Health::default(),
             monitor: Monitor::default(),
             next_replacement_at: 0,
@@ -317,7 +320,7 @@ impl Failover {
 
     /// Returns the number of the last ping round.
     pub fn round(&self) -> u64 {
-        self.beat.number
+        self.seq.number
     }
 
     /// Returns whether, and until when, this node may serve as primary.
@@ -326,7 +329,7 @@ impl Failover {
     }
 
     /// Returns the state of this node's handover, as in Redis's `master_failover_state`.
-    pub fn hand_over_state(&self) -> &'static str {
+    pub fn handover_state(&self) -> &'static str {
         self.handovers.state()
     }
 
@@ -334,110 +337,110 @@ impl Failover {
     pub fn handle(&mut self, now: Now, event: Event) -> Vec<Effect> {
         match event {
             Event::Tick => self.tick(now),
-            Event::Changed(log_view) => self.changed(log_view, now),
+            Event::LogChanged(log_view) => self.on_log_changed(log_view, now),
             Event::Received { from, message } => self.receive(from, message, now),
             Event::LinkUp { node } => self.detector.link_up(node),
             Event::LinkLost { node } => {
                 self.detector.link_lost(node, now.ms);
-                self.doubt_pause(node);
+                self.forget_pause_position(node);
                 if is_off(Rule::LostLinksProveNothing) {
-                    self.process_ended(node);
+                    self.on_process_exited(node);
                 }
             }
-            Event::ProcessEnded { node } => self.process_ended(node),
+            Event::ProcessExited { node } => self.on_process_exited(node),
             Event::ProcessReplaced { node } => self.detector.forget_reports(node),
-            Event::Own(own) => self.note_own(own, now),
-            Event::Streamed(stream) => self.streamed(&stream, now.ms),
+            Event::DataChanged(data) => self.on_data_changed(data, now),
+            Event::ReplicationProgress(progress) => self.on_replication_progress(&progress, now.ms),
             Event::Observed(vitals) => self.observe(vitals, now.ms),
             Event::Configure(settings) => {
                 let before = std::mem::replace(&mut self.settings, settings);
-                self.mode_was(before.ack_mode);
-                self.watch(now);
+                self.on_ack_mode_changed(before.ack_mode);
+                self.update_peers(now);
             }
-            Event::RequestHandOver { client } => {
-                self.request_hand_over(Requester::Client(client), now.ms)
+            Event::RequestHandover { client } => {
+                self.request_handover(Requester::Client(client), now.ms)
             }
             Event::TakeOver { client } => {
-                self.request_hand_over(Requester::Successor(client), now.ms)
+                self.request_handover(Requester::ForcingClient(client), now.ms)
             }
             Event::Forced {
                 client,
                 is_takeover,
             } => self.force(client, is_takeover, now.ms),
             Event::Abort { client } => self.abort(client, now.ms),
-            Event::Depart { patience_ms } => self.depart(patience_ms, now.ms),
-            Event::Stay => self.stay(now.ms),
-            Event::Paused { round, position } => self.paused(round, position),
+            Event::PrepareShutdown { timeout_ms } => self.prepare_shutdown(timeout_ms, now.ms),
+            Event::CancelShutdown => self.cancel_shutdown(now.ms),
+            Event::Paused { round, position } => self.on_paused(round, position),
         }
-        self.look(now);
+        self.reconcile(now);
         std::mem::take(&mut self.effects)
     }
 
     fn tick(&mut self, now: Now) {
-        let passed = now.ms.saturating_sub(self.ticked_at);
-        self.detector.forgive(passed, now.ms);
+        let elapsed = now.ms.saturating_sub(self.ticked_at);
+        self.detector.discount_stall(elapsed, now.ms);
         self.ticked_at = now.ms;
-        if self.own.is_some_and(|own| own.is_linked) {
+        if self.data.is_some_and(|data| data.is_linked) {
             self.linked_at = now.ms;
         }
-        self.detector.judge(now.ms, &self.settings);
-        self.are_cases_due = true;
+        self.detector.check_timeouts(now.ms, &self.settings);
+        self.needs_failover_check = true;
         self.replace_dead_members(now.ms);
         self.monitor_availability(now.ms);
-        self.look_at_orphans(now.ms);
+        self.check_orphans(now.ms);
         self.repeat_acceptance();
-        if now.ms >= self.pinged_at + self.pace_ms(now.ms) {
+        if now.ms >= self.pinged_at + self.ping_interval_ms(now.ms) {
             self.ping(Round::Periodic, now);
         }
     }
 
     /// Pings at once if the replication link went down, because the Raft leader waits for final offsets before it picks
     /// a replica.
-    fn note_own(&mut self, own: Own, now: Now) {
-        let before = self.own.replace(own);
-        self.are_cases_due = true;
-        if before.is_some_and(|before| before.is_linked) && !own.is_linked {
-            self.ping(Round::News, now);
+    fn on_data_changed(&mut self, data: DataState, now: Now) {
+        let before = self.data.replace(data);
+        self.needs_failover_check = true;
+        if before.is_some_and(|before| before.is_linked) && !data.is_linked {
+            self.ping(Round::Urgent, now);
         }
     }
 
-    fn changed(&mut self, log_view: LogView, now: Now) {
-        self.grants.look(&log_view.voter_sets, now.ms);
-        let before = self.own_seat();
+    fn on_log_changed(&mut self, log_view: LogView, now: Now) {
+        self.grants.update_voters(&log_view.voter_sets, now.ms);
+        let before = self.shard_and_primary();
         self.log_view = Some(log_view);
-        self.note_succession(before, now.ms);
-        self.are_cases_due = true;
-        self.watch(now);
+        self.detect_primary_change(before, now.ms);
+        self.needs_failover_check = true;
+        self.update_peers(now);
     }
 
     /// Re-evaluates derived state; runs after every event.
-    fn look(&mut self, now: Now) {
-        let has_changed = self.detector.has_changed();
-        self.look_at_refused(now.ms);
-        self.look_at_in_sync(now.ms);
-        let is_other_leadership = self.look_at_leadership(now.ms);
-        self.look_at_authority(now.ms);
+    fn reconcile(&mut self, now: Now) {
+        let has_changed = self.detector.take_changed();
+        self.retry_pending_claims(now.ms);
+        self.update_in_sync(now.ms);
+        let claim_changed = self.update_primary_state(now.ms);
+        self.update_authority(now.ms);
         // Peers should learn promptly of new suspicions, and of claimed or released leases.
-        if (has_changed && self.is_voter(self.myself)) || is_other_leadership {
+        if (has_changed && self.is_voter(self.myself)) || claim_changed {
             // Suspicions are urgent only for voters, which every round reaches.
             self.ping(
-                if is_other_leadership {
-                    Round::News
+                if claim_changed {
+                    Round::Urgent
                 } else {
                     Round::Periodic
                 },
                 now,
             );
-            self.look_at_authority(now.ms);
+            self.update_authority(now.ms);
         }
-        self.look_at_succession(now.ms, now.unix_ms);
-        self.are_cases_due |= self.look_at_verdicts();
-        self.look_at_fences(now.ms);
-        if std::mem::take(&mut self.are_cases_due) {
-            self.look_at_cases(now.ms);
+        self.check_failover_completion(now.ms, now.unix_ms);
+        self.needs_failover_check |= self.update_verdicts();
+        self.check_fences(now.ms);
+        if std::mem::take(&mut self.needs_failover_check) {
+            self.check_failovers(now.ms);
         }
-        self.look_at_handovers(now.ms);
-        self.look_at_departure(now.ms);
+        self.check_handovers(now.ms);
+        self.check_shutdown(now.ms);
     }
 
     fn send(&mut self, to: NodeId, message: Message) {
@@ -458,7 +461,7 @@ impl Failover {
 
     fn is_voter(&self, node: NodeId) -> bool {
         let log_view = self.log_view.as_ref();
-        log_view.is_some_and(|log_view| log_view.voter_sets.has(node))
+        log_view.is_some_and(|log_view| log_view.voter_sets.contains(node))
     }
 
     fn shard(&self, id: ShardId) -> Option<&Shard> {
@@ -470,7 +473,7 @@ impl Failover {
     }
 
     /// Returns the node's shard if the node is a primary.
-    fn led_by(&self, node: NodeId) -> Option<ShardId> {
+    fn shard_of_primary(&self, node: NodeId) -> Option<ShardId> {
         match self.role(node) {
             Some(Role::Primary(shard)) => Some(shard),
             _ => None,
@@ -482,22 +485,22 @@ impl Failover {
         if self.log_view.is_none() {
             return;
         }
-        self.beat.number += 1;
+        self.seq.number += 1;
         self.pinged_at = now.ms;
         let claim = self.claim();
         let claimed = claim.as_ref().map(|claim| claim.shard);
         self.grants.release(self.myself, claimed);
-        self.note_round(now.ms);
+        self.record_round(now.ms);
         if let Some(claim) = claim.clone()
-            && self.extends_or_waits(self.myself, self.beat, claim, now.ms)
+            && self.grant_or_queue(self.myself, self.seq, claim, now.ms)
         {
-            self.confirmed(self.myself, self.beat.number);
+            self.record_grant(self.myself, self.seq.number);
         }
         let ping = Ping {
             report: self.report(),
             claim,
         };
-        for to in self.detector.pinged(round, now) {
+        for to in self.detector.ping_targets(round, now) {
             self.send_heartbeat(to, Message::Ping(ping.clone()));
         }
     }
@@ -508,8 +511,8 @@ impl Failover {
             false => Vec::new(),
         };
         Report {
-            beat: self.beat,
-            own: self.shown(),
+            seq: self.seq,
+            data: self.advertised_data(),
             suspects,
         }
     }
@@ -519,44 +522,44 @@ impl Failover {
             return;
         }
         match message {
-            Message::Ping(ping) => self.pinged(from, ping, now),
-            Message::Pong(pong) => self.ponged(from, pong, now),
+            Message::Ping(ping) => self.on_ping(from, ping, now),
+            Message::Pong(pong) => self.on_pong(from, pong, now),
             Message::Fence(fence) => self.fence(from, fence, now.ms),
             Message::Fenced(fenced) => self.fenced(from, fenced, now.ms),
-            Message::Spare(fence) => self.spare(from, fence),
-            Message::Status(status) => self.monitor.note_status(from, status, now.ms),
+            Message::Unfence(fence) => self.on_unfence(from, fence),
+            Message::Status(status) => self.monitor.record_status(from, status, now.ms),
             Message::StepDown(request) => self.accept_step_down(from, request, now.ms),
-            Message::HandOver(said) => self.hand_over(from, said, now.ms),
+            Message::Handover(handover) => self.on_handover_message(from, handover, now.ms),
         }
     }
 
-    fn pinged(&mut self, from: NodeId, ping: Ping, now: Now) {
+    fn on_ping(&mut self, from: NodeId, ping: Ping, now: Now) {
         if let Some(claim) = &ping.claim
-            && let Some(succession) = claim.succession.filter(|known| known.to == from)
+            && let Some(last_failover) = claim.last_failover.filter(|known| known.to == from)
         {
-            self.learn_succession(claim.shard, succession);
+            self.record_failover(claim.shard, last_failover);
         }
-        self.are_cases_due |= self.is_replacing_any();
-        let beat = ping.report.beat;
-        let is_news = self.detector.pinged_by(from, ping.report, now.ms);
-        let is_extended = is_news && self.answer_claim(from, beat, ping.claim, now.ms);
+        self.needs_failover_check |= self.has_active_failover();
+        let seq = ping.report.seq;
+        let is_latest = self.detector.record_ping(from, ping.report, now.ms);
+        let is_extended = is_latest && self.on_claim(from, seq, ping.claim, now.ms);
         let pong = Pong {
-            answers: beat,
+            ping_seq: seq,
             is_extended,
             report: self.report(),
         };
         self.send_heartbeat(from, Message::Pong(pong));
     }
 
-    fn ponged(&mut self, from: NodeId, pong: Pong, now: Now) {
-        if pong.answers.start != self.beat.start || pong.answers > self.beat {
+    fn on_pong(&mut self, from: NodeId, pong: Pong, now: Now) {
+        if pong.ping_seq.incarnation != self.seq.incarnation || pong.ping_seq > self.seq {
             return;
         }
-        self.are_cases_due |= self.is_replacing_any();
-        let round = pong.answers.number;
-        self.detector.ponged_by(from, round, pong.report, now);
+        self.needs_failover_check |= self.has_active_failover();
+        let round = pong.ping_seq.number;
+        self.detector.record_pong(from, round, pong.report, now);
         if pong.is_extended {
-            self.confirmed(from, round);
+            self.record_grant(from, round);
         }
     }
 }

@@ -29,12 +29,12 @@ impl Failover {
     /// Whether this node has no role yet and may be given one.
     pub(super) fn is_spare(&self) -> bool {
         matches!(self.settings.shard_size, ShardSize::Replicas(_))
-            && self.own.is_some()
+            && self.data.is_some()
             && self.is_unassigned(self.myself)
     }
 
     fn is_unassigned(&self, node: NodeId) -> bool {
-        let (Some(id), Some(view)) = (self.led_by(node), &self.log_view) else {
+        let (Some(id), Some(view)) = (self.shard_of_primary(node), &self.log_view) else {
             return false;
         };
         self.shard(id)
@@ -56,11 +56,11 @@ impl Failover {
     }
 
     pub(super) fn replace_dead_members(&mut self, now: u64) {
-        let leading = self
+        let leader_view = self
             .log_view
             .as_ref()
             .filter(|view| view.leader == Some(self.myself) && view.is_current);
-        let Some(topology) = leading
+        let Some(topology) = leader_view
             .filter(|_| now >= self.next_replacement_at)
             .map(|view| view.topology.clone())
         else {
@@ -69,7 +69,12 @@ impl Failover {
         let failed: Vec<(NodeId, u64)> = self.detector.failed(now).collect();
         for (node, failed_ms) in failed {
             if let Some((spare, shard)) = self.spare_for(&topology, node, failed_ms, now) {
-                self.tell(Stage::Moves, shard, spare, "it replaces a dead member");
+                self.log_step(
+                    Stage::ReplicaMigration,
+                    shard,
+                    spare,
+                    "it replaces a dead member",
+                );
                 let primary = topology.shards()[&shard].primary;
                 self.effects.push(Effect::Propose(Change::Replicate {
                     node: spare,
@@ -86,13 +91,18 @@ impl Failover {
     }
 
     /// The node that was installed at the address of `node`. One that has been started before may only have swapped addresses.
-    fn displacer(&self, topology: &Topology, node: NodeId, now: u64) -> Option<NodeId> {
+    fn replacement_at_address(
+        &self,
+        topology: &Topology,
+        node: NodeId,
+        now: u64,
+    ) -> Option<NodeId> {
         topology.sharing_address(node).find(|&other| {
-            let beat = match other == self.myself {
-                true => Some(self.beat),
-                false => self.detector.report(other).map(|report| report.beat),
+            let seq = match other == self.myself {
+                true => Some(self.seq),
+                false => self.detector.report(other).map(|report| report.seq),
             };
-            self.fresh_report(other, now).is_some() && beat.is_some_and(|beat| beat.start == 1)
+            self.fresh_report(other, now).is_some() && seq.is_some_and(|seq| seq.incarnation == 1)
         })
     }
 
@@ -112,7 +122,7 @@ impl Failover {
             .copied()
             .filter(|_| failed_ms >= VACANCY_MS);
         let mut nodes = self
-            .displacer(topology, failed, now)
+            .replacement_at_address(topology, failed, now)
             .into_iter()
             .chain(anywhere);
         let spare =
@@ -134,7 +144,7 @@ impl Failover {
             .dead_member_timeout_ms
             .is_some_and(|timeout| failed_ms >= timeout);
         is_expendable
-            && (self.displacer(topology, node, now).is_some()
+            && (self.replacement_at_address(topology, node, now).is_some()
                 || (is_overdue && self.is_surplus(topology, node)))
     }
 
@@ -143,7 +153,7 @@ impl Failover {
         let working = |shard| {
             topology
                 .replicas(shard)
-                .filter(|&(replica, _)| self.works(replica))
+                .filter(|&(replica, _)| self.is_healthy_replica(replica))
                 .count()
         };
         let reachable = topology

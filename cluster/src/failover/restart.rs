@@ -4,7 +4,7 @@
 //! A primary claims no lease until then, and proposes the promotion of a replica that has more. In durable mode a replica is not
 //! eligible for promotion until then, or until it has synced again.
 
-use super::{Effect, Failover, Own, Stage};
+use super::{DataState, Effect, Failover, Stage};
 use crate::id::{NodeId, ShardId};
 use crate::switches::{Rule, is_off};
 use crate::topology::{AckMode, Change, Shard};
@@ -34,7 +34,7 @@ impl Restart {
 enum Comparison {
     Pending,
     UpToDate,
-    Behind(NodeId, Own),
+    Behind(NodeId, DataState),
 }
 
 impl Failover {
@@ -44,16 +44,16 @@ impl Failover {
         if self.restart.is_verified || !(is_current || is_survivor) {
             return;
         }
-        let own = self.own.filter(|own| own.is_whole);
-        let (Some(own), Some((shard, primary))) = (own, self.own_seat()) else {
+        let data = self.data.filter(|data| data.is_complete);
+        let (Some(data), Some((shard, primary))) = (data, self.shard_and_primary()) else {
             return;
         };
         let is_primary = primary == self.myself;
-        if own.is_linked || !(is_primary || self.is_durable()) {
+        if data.is_linked || !(is_primary || self.is_durable()) {
             self.restart.is_verified = true;
             return;
         }
-        match self.compare(shard, own) {
+        match self.compare(shard, data) {
             Comparison::UpToDate => self.restart.is_verified = true,
             Comparison::Behind(replica, theirs) if is_primary && theirs.is_promotable() => {
                 self.yield_to(shard, replica, now);
@@ -64,32 +64,34 @@ impl Failover {
 
     /// Whether this node is a replica that must not be promoted before it has compared offsets.
     pub(super) fn is_unverified_replica(&self) -> bool {
-        !self.restart.is_verified && self.leadership.is_none() && self.is_durable()
+        !self.restart.is_verified && self.primary_state.is_none() && self.is_durable()
     }
 
     fn is_durable(&self) -> bool {
-        let shard = self.own_seat().and_then(|(shard, _)| self.shard(shard));
+        let shard = self
+            .shard_and_primary()
+            .and_then(|(shard, _)| self.shard(shard));
         shard.is_some_and(|shard| shard.ack_mode == AckMode::Durable)
     }
 
-    fn compare(&self, id: ShardId, own: Own) -> Comparison {
+    fn compare(&self, id: ShardId, data: DataState) -> Comparison {
         let (Some(log_view), Some(shard)) = (&self.log_view, self.shard(id)) else {
             return Comparison::Pending;
         };
         let is_durable = shard.ack_mode == AckMode::Durable;
         let replicas = log_view.topology.replicas(id).map(|(node, _)| node);
         let members = replicas
-            .filter(|&node| shard.may_succeed(node))
+            .filter(|&node| shard.may_promote(node))
             .chain([shard.primary]);
         let (mut has_second_copy, mut misses_one) = (false, false);
-        let mut best: Option<(NodeId, Own)> = None;
+        let mut best: Option<(NodeId, DataState)> = None;
         for node in members.filter(|&node| node != self.myself) {
             let is_down = self.detector.suspects_node(node);
-            match self.detector.answered_after(node, 0) {
-                Some(Some(theirs)) if theirs.is_whole && (is_durable || !is_down) => {
+            match self.detector.data_in_pong_after(node, 0) {
+                Some(Some(theirs)) if theirs.is_complete && (is_durable || !is_down) => {
                     has_second_copy = true;
                     let may_serve = node == shard.primary || theirs.priority > 0;
-                    let most = best.map_or(own, |(_, best)| best).position.offset;
+                    let most = best.map_or(data, |(_, best)| best).position.offset;
                     let is_synced = is_durable || has_synced(shard, node, theirs);
                     if may_serve && is_synced && theirs.position.offset > most {
                         best = Some((node, theirs));
@@ -113,14 +115,15 @@ impl Failover {
     /// Proposes the promotion of a replica that has more data. This node holds no lease, so it needs no fence.
     pub(super) fn yield_to(&mut self, shard: ShardId, candidate: NodeId, now: u64) {
         let is_due = (self.restart.proposed_at).is_none_or(|at| now >= at + PROPOSAL_MS);
-        let is_possible = is_due && self.is_there(candidate, now) && !self.authority.is_given(now);
+        let is_possible =
+            is_due && self.is_responsive(candidate, now) && !self.authority.is_valid(now);
         let Some(expected_epoch) = self.shard(shard).filter(|_| is_possible).map(|it| it.epoch)
         else {
             return;
         };
         self.restart.proposed_at = Some(now);
         let reason = "it has more data than the restarted primary";
-        self.tell(Stage::Proposed, shard, candidate, reason);
+        self.log_step(Stage::Proposed, shard, candidate, reason);
         self.effects.push(Effect::Propose(Change::Promote {
             shard,
             expected_epoch,
@@ -132,9 +135,9 @@ impl Failover {
 /// Whether a replica that reports `own` has the data of the shard's current primary.
 ///
 /// In durable mode the in-sync set decides. In async mode the replica must have completed a sync with that primary.
-pub(super) fn has_synced(shard: &Shard, replica: NodeId, own: Own) -> bool {
+pub(super) fn has_synced(shard: &Shard, replica: NodeId, data: DataState) -> bool {
     match shard.ack_mode {
         AckMode::Durable => shard.in_sync.contains(&replica),
-        AckMode::Async => own.position.term == shard.epoch || is_off(Rule::SyncsNameThePrimary),
+        AckMode::Async => data.position.term == shard.epoch || is_off(Rule::SyncsMatchPrimary),
     }
 }

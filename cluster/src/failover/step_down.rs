@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::restart::has_synced;
-use super::{AGAIN_MS, Effect, Failover, Message, Stage};
+use super::{Effect, Failover, Message, RETRY_MS, Stage};
 use crate::id::NodeId;
 use crate::switches::{Rule, is_off};
 use crate::topology::{AckMode, Change};
@@ -95,7 +95,7 @@ impl Health {
         self.attempt.is_some()
     }
 
-    fn note(&mut self, impairment: Option<Impairment>, now: u64) {
+    fn record(&mut self, impairment: Option<Impairment>, now: u64) {
         let gap = now.saturating_sub(std::mem::replace(&mut self.observed_at, now));
         self.impairment = impairment;
         self.impaired_ms = impairment.map_or(0, |_| self.impaired_ms + gap.min(GAP_MAX_MS));
@@ -109,7 +109,7 @@ impl Health {
 
 impl Failover {
     pub(super) fn observe(&mut self, vitals: Vitals, now: u64) {
-        if self.leadership.is_none() {
+        if self.primary_state.is_none() {
             (self.health.attempt, self.health.writes_at_contact) = (None, None);
         } else if vitals.has_replica_contact {
             self.health.writes_at_contact = Some(vitals.writes);
@@ -119,23 +119,23 @@ impl Failover {
             self.health.writes_at_contact == Some(vitals.writes) || self.lacks_min_insync();
         let is_isolated =
             !vitals.has_replica_contact && is_idle && self.healthy_successor(now).is_some();
-        self.health.note(
+        self.health.record(
             vitals.fault.or(is_isolated.then_some(Impairment::Isolated)),
             now,
         );
 
         self.health.attempt.take_if(|attempt| now >= attempt.until);
         if self.health.attempt.is_none() {
-            self.health.attempt = self.begin_step_down(now);
+            self.health.attempt = self.start_step_down(now);
         }
         if let Some(attempt) = self.health.attempt.as_mut().filter(|it| now >= it.send_at) {
-            attempt.send_at = now + AGAIN_MS;
+            attempt.send_at = now + RETRY_MS;
             let (to, request) = (attempt.successor, attempt.request);
             self.send(to, Message::StepDown(request));
         }
     }
 
-    fn begin_step_down(&mut self, now: u64) -> Option<Attempt> {
+    fn start_step_down(&mut self, now: u64) -> Option<Attempt> {
         let (impairment, strikes) = (self.health.impairment?, self.health.strikes(now));
         let timeout = self
             .settings
@@ -144,19 +144,22 @@ impl Failover {
         let timeout = timeout.saturating_mul(BACKOFF.pow(strikes));
         let is_due = self.health.impaired_ms >= timeout && now >= self.health.retry_at;
         if !is_due
-            || !self.is_fit_to_lead()
-            || !self.hears_majority()
+            || !self.can_claim_lease()
+            || !self.reaches_quorum()
             || is_off(Rule::ImpairedPrimariesStepDown)
         {
             return None;
         }
-        let (shard, successor) = (self.led_by(self.myself)?, self.healthy_successor(now)?);
+        let (shard, successor) = (
+            self.shard_of_primary(self.myself)?,
+            self.healthy_successor(now)?,
+        );
         let request = StepDown {
             epoch: self.shard(shard)?.epoch,
             impairment,
             strikes: strikes + 1,
         };
-        self.tell(Stage::SteppingDown, shard, successor, impairment.describe());
+        self.log_step(Stage::SteppingDown, shard, successor, impairment.describe());
         let until = now + ATTEMPT_MS;
         self.health.retry_at = until.saturating_add(timeout);
         // The lease is given up before the request leaves.
@@ -170,17 +173,21 @@ impl Failover {
 
     /// The best replica of this primary that is eligible and not impaired itself.
     fn healthy_successor(&self, now: u64) -> Option<NodeId> {
-        let id = self.led_by(self.myself).filter(|&id| self.has_slots(id))?;
+        let id = self
+            .shard_of_primary(self.myself)
+            .filter(|&id| self.has_slots(id))?;
         let (topology, shard) = (&self.log_view.as_ref()?.topology, self.shard(id)?);
         let eligible = topology.replicas(id).filter_map(|(node, _)| {
-            let own = self.fresh_report(node, now)?;
+            let data = self.fresh_report(node, now)?;
             let is_recent = shard.ack_mode == AckMode::Durable
                 || now <= self.detector.linked_at(node) + self.health.impaired_ms + STALE_MS;
-            let is_eligible =
-                own.is_whole && own.is_promotable() && has_synced(shard, node, own) && is_recent;
+            let is_eligible = data.is_complete
+                && data.is_promotable()
+                && has_synced(shard, node, data)
+                && is_recent;
             (is_eligible && self.status_of(node, now).impairment.is_none()).then_some((
-                std::cmp::Reverse(own.position.offset),
-                own.priority,
+                std::cmp::Reverse(data.position.offset),
+                data.priority,
                 node,
             ))
         });
@@ -188,18 +195,21 @@ impl Failover {
     }
 
     pub(super) fn accept_step_down(&mut self, from: NodeId, request: StepDown, now: u64) {
-        let Some((id, _)) = self.own_seat().filter(|&(_, primary)| primary == from) else {
+        let Some((id, _)) = self
+            .shard_and_primary()
+            .filter(|&(_, primary)| primary == from)
+        else {
             return;
         };
-        let is_eligible = self
-            .shard(id)
-            .zip(self.shown())
-            .is_some_and(|(shard, own)| {
-                shard.epoch == request.epoch
-                    && own.is_whole
-                    && own.is_promotable()
-                    && has_synced(shard, self.myself, own)
-            });
+        let is_eligible =
+            self.shard(id)
+                .zip(self.advertised_data())
+                .is_some_and(|(shard, data)| {
+                    shard.epoch == request.epoch
+                        && data.is_complete
+                        && data.is_promotable()
+                        && has_synced(shard, self.myself, data)
+                });
         let is_due = self
             .health
             .accepted
@@ -207,7 +217,7 @@ impl Failover {
         // A primary that claims its lease again has given the attempt up.
         if is_eligible && is_due && !self.detector.claims_lease(from) {
             self.health.accepted = Some((request, now));
-            self.tell(
+            self.log_step(
                 Stage::Proposed,
                 id,
                 self.myself,

@@ -11,7 +11,7 @@ pub struct VoterSets {
     /// The current voters.
     pub voters: BTreeSet<NodeId>,
     /// The voters once this node's entire log is committed. Equal to `voters` unless a change is in progress.
-    pub coming: BTreeSet<NodeId>,
+    pub pending: BTreeSet<NodeId>,
 }
 
 impl VoterSets {
@@ -19,23 +19,23 @@ impl VoterSets {
     pub fn settled(voters: impl IntoIterator<Item = NodeId>) -> VoterSets {
         let voters: BTreeSet<NodeId> = voters.into_iter().collect();
         VoterSets {
-            coming: voters.clone(),
+            pending: voters.clone(),
             voters,
         }
     }
 
     fn sets(&self) -> [&BTreeSet<NodeId>; 2] {
-        [&self.voters, &self.coming]
+        [&self.voters, &self.pending]
     }
 
     /// Returns whether the node is in either set.
-    pub fn has(&self, node: NodeId) -> bool {
-        self.voters.contains(&node) || self.coming.contains(&node)
+    pub fn contains(&self, node: NodeId) -> bool {
+        self.voters.contains(&node) || self.pending.contains(&node)
     }
 
     /// Returns the union of both sets.
     pub(super) fn all(&self) -> impl Iterator<Item = NodeId> {
-        self.voters.union(&self.coming).copied()
+        self.voters.union(&self.pending).copied()
     }
 
     /// Returns whether a majority survives the loss of one voter, as is needed to commit without the primary.
@@ -44,31 +44,31 @@ impl VoterSets {
     }
 
     /// Returns whether the predicate holds for a majority of both sets.
-    pub(super) fn is_majority(&self, is_for: impl Fn(NodeId) -> bool) -> bool {
+    pub(super) fn is_majority(&self, predicate: impl Fn(NodeId) -> bool) -> bool {
         self.sets().iter().all(|set| {
-            let count = set.iter().filter(|&&node| is_for(node)).count();
+            let count = set.iter().filter(|&&node| predicate(node)).count();
             count > set.len() / 2
         })
     }
 
     /// How many of the reachable voters are not needed for a majority.
     pub(super) fn spare(&self, is_reachable: impl Fn(NodeId) -> bool) -> usize {
-        let [voters, coming] = self.sets().map(|set| {
+        let [voters, pending] = self.sets().map(|set| {
             let reachable = set.iter().filter(|&&node| is_reachable(node)).count();
             reachable.saturating_sub(set.len() / 2 + 1)
         });
-        voters.min(coming)
+        voters.min(pending)
     }
 
     /// Returns the latest timestamp that a majority of both sets has reached.
-    pub(super) fn reached(&self, moment: impl Fn(NodeId) -> Option<u64>) -> Option<u64> {
+    pub(super) fn quorum_time(&self, timestamp: impl Fn(NodeId) -> Option<u64>) -> Option<u64> {
         let of_set = |set: &BTreeSet<NodeId>| {
-            let mut moments: Vec<u64> = set.iter().filter_map(|&node| moment(node)).collect();
-            moments.sort_unstable_by(|a, b| b.cmp(a));
-            moments.get(set.len() / 2).copied()
+            let mut timestamps: Vec<u64> = set.iter().filter_map(|&node| timestamp(node)).collect();
+            timestamps.sort_unstable_by(|a, b| b.cmp(a));
+            timestamps.get(set.len() / 2).copied()
         };
-        let [voters, coming] = self.sets().map(of_set);
-        Some(voters?.min(coming?))
+        let [voters, pending] = self.sets().map(of_set);
+        Some(voters?.min(pending?))
     }
 }
 
@@ -80,11 +80,11 @@ mod tests {
         NodeId::new([number; 20])
     }
 
-    fn voter_sets(voters: &[u8], coming: &[u8]) -> VoterSets {
+    fn voter_sets(voters: &[u8], pending: &[u8]) -> VoterSets {
         let set = |numbers: &[u8]| numbers.iter().map(|&number| node(number)).collect();
         VoterSets {
             voters: set(voters),
-            coming: set(coming),
+            pending: set(pending),
         }
     }
 
@@ -104,15 +104,19 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_reached_when_a_majority_has_reached_it() {
-        let moments = [None, Some(10), Some(30), Some(20), None];
-        let reached = |voter_sets: &VoterSets| {
-            let of = |voter| (0..5).find(|&number| node(number) == voter);
-            voter_sets.reached(|voter| of(voter).and_then(|at| moments[usize::from(at)]))
+    fn quorum_time_needs_majority_of_both_sets() {
+        let timestamps = [None, Some(10), Some(30), Some(20), None];
+        let quorum_time = |voter_sets: &VoterSets| {
+            let index_of = |voter| (0..5).find(|&number| node(number) == voter);
+            voter_sets
+                .quorum_time(|voter| index_of(voter).and_then(|at| timestamps[usize::from(at)]))
         };
-        assert_eq!(reached(&voter_sets(&[1, 2, 3], &[1, 2, 3])), Some(20));
-        assert_eq!(reached(&voter_sets(&[1, 2, 3], &[1, 2, 3, 4])), Some(10));
-        assert_eq!(reached(&voter_sets(&[2, 4], &[2, 4])), None);
-        assert_eq!(reached(&voter_sets(&[], &[])), None);
+        assert_eq!(quorum_time(&voter_sets(&[1, 2, 3], &[1, 2, 3])), Some(20));
+        assert_eq!(
+            quorum_time(&voter_sets(&[1, 2, 3], &[1, 2, 3, 4])),
+            Some(10)
+        );
+        assert_eq!(quorum_time(&voter_sets(&[2, 4], &[2, 4])), None);
+        assert_eq!(quorum_time(&voter_sets(&[], &[])), None);
     }
 }

@@ -10,7 +10,7 @@ pub enum Assignment {
     Primary {
         epoch: u64,
         /// The server outside the group that this primary replicates from.
-        outside: Option<ExternalPrimary>,
+        external_primary: Option<ExternalPrimary>,
     },
     /// Replicate from the shard's primary.
     Replica { epoch: u64, primary: Address },
@@ -30,12 +30,12 @@ impl Machine {
         let epoch = shard.epoch;
         if shard.primary == self.identity.node {
             // Writes to a node that is joining a group would be replaced, and a node that was removed holds only a copy.
-            let is_joining = self.identity.joining.is_some() || self.is_a_stranger();
+            let is_joining = self.identity.joining.is_some() || self.is_newly_admitted();
             return match self.identity.group.is_some() && (is_joining || shard.slots.is_empty()) {
                 true => Assignment::Standby,
                 false => Assignment::Primary {
                     epoch,
-                    outside: shard.outside.clone(),
+                    external_primary: shard.external_primary.clone(),
                 },
             };
         }

@@ -4,7 +4,7 @@
 //! replaced, so it joins only while it has no keys. [`crate::bootstrap`] prevents writes during the join.
 
 use super::{JoinDirection, Machine};
-use crate::frame::{Hello, Standing};
+use crate::frame::{ClusterSummary, Hello};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::id_generator::IdGenerator;
 use crate::refusal::Obstacle;
@@ -19,20 +19,23 @@ pub(super) fn shard(group: &str) -> ShardId {
 }
 
 /// Decides which side joins the other. The cluster rules apply, except that a node with keys never joins.
-pub(super) fn judge(us: (Standing, NodeId), them: (Standing, NodeId)) -> JoinDirection {
+pub(super) fn join_direction(
+    us: (ClusterSummary, NodeId),
+    them: (ClusterSummary, NodeId),
+) -> JoinDirection {
     let (ours, theirs) = (us.0, them.0);
     match (ours.holds_data, theirs.holds_data) {
         (true, true) => JoinDirection::Neither,
         (true, false) if theirs.members > 1 => JoinDirection::Neither,
         (false, true) if ours.members > 1 => JoinDirection::Neither,
-        _ => super::meet::judge(us, them),
+        _ => super::meet::join_direction(us, them),
     }
 }
 
 impl Machine {
     /// Returns why neither this node nor the sender of `hello` can join the other. Returns `None` if one can, possibly
     /// after [`Machine::should_dissolve_for`].
-    pub(crate) fn obstacle(
+    pub(crate) fn join_obstacle(
         &self,
         cluster: ClusterId,
         hello: &Hello,
@@ -40,22 +43,23 @@ impl Machine {
     ) -> Option<Obstacle> {
         if hello.group != self.identity.group {
             let theirs = hello.group.clone();
-            return Some(Obstacle::Stranger { theirs });
+            return Some(Obstacle::GroupMismatch { theirs });
         }
         if cluster == self.identity.cluster || hello.group.is_none() {
             return None;
         }
-        let have_keys = self.standing_with(holds_keys).holds_data && hello.standing.holds_data;
+        let have_keys = self.summary_with(holds_keys).holds_data && hello.summary.holds_data;
         have_keys.then_some(Obstacle::Keys)
     }
 
     /// Whether this node's group, if it has no keys, should dissolve and join the sender's. This reunites groups that
     /// formed separately. If neither has keys, the one with the lower cluster ID remains.
-    pub(crate) fn gives_way_to(&self, cluster: ClusterId, hello: &Hello) -> bool {
-        let is_kin = hello.group.is_some() && hello.group == self.identity.group;
-        let theirs = hello.standing;
-        let is_less = theirs.holds_data || (theirs.members > 1 && cluster < self.identity.cluster);
-        is_kin && cluster != self.identity.cluster && self.knows_the_log() && is_less
+    pub(crate) fn should_dissolve_for(&self, cluster: ClusterId, hello: &Hello) -> bool {
+        let is_same_group = hello.group.is_some() && hello.group == self.identity.group;
+        let theirs = hello.summary;
+        let is_outranked =
+            theirs.holds_data || (theirs.members > 1 && cluster < self.identity.cluster);
+        is_same_group && cluster != self.identity.cluster && self.has_log() && is_outranked
     }
 }
 
@@ -63,8 +67,8 @@ impl Machine {
 mod tests {
     use super::*;
 
-    fn standing(members: u32, holds_data: bool) -> Standing {
-        Standing {
+    fn summary(members: u32, holds_data: bool) -> ClusterSummary {
+        ClusterSummary {
             members,
             holds_data,
             epoch: 0,
@@ -72,12 +76,15 @@ mod tests {
     }
 
     #[test]
-    fn nobody_who_has_keys_joins_others_and_both_sides_know_it() {
+    fn both_sides_agree_that_node_with_keys_never_joins() {
         let (a, b) = (NodeId::new([1; 20]), NodeId::new([2; 20]));
         let all = [(1, false), (1, true), (3, false), (3, true)];
-        for us in all.map(|(members, data)| standing(members, data)) {
-            for them in all.map(|(members, data)| standing(members, data)) {
-                let (ours, theirs) = (judge((us, a), (them, b)), judge((them, b), (us, a)));
+        for us in all.map(|(members, data)| summary(members, data)) {
+            for them in all.map(|(members, data)| summary(members, data)) {
+                let (ours, theirs) = (
+                    join_direction((us, a), (them, b)),
+                    join_direction((them, b), (us, a)),
+                );
                 let expected = match ours {
                     JoinDirection::WeJoin => JoinDirection::TheyJoin,
                     JoinDirection::TheyJoin => JoinDirection::WeJoin,
@@ -93,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn all_nodes_of_a_group_name_the_same_shard() {
+    fn shard_id_depends_only_on_group_name() {
         assert_eq!(shard("mymaster"), shard("mymaster"));
         assert_ne!(shard("mymaster"), shard("mymaster2"));
     }

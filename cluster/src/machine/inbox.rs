@@ -59,8 +59,8 @@ impl Machine {
                 | Event::Meet { client, .. }
                 | Event::Reset { client, .. }
                 | Event::Force { client, .. },
-            ) => self.answer(client, Err(Refusal::DiskBehind)),
-            Some(_) => self.dropped += 1,
+            ) => self.reply(client, Err(Refusal::DiskBehind)),
+            Some(_) => self.dropped_frames += 1,
         }
     }
 }

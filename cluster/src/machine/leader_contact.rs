@@ -4,7 +4,7 @@ use crate::raft::Engine;
 use crate::topology::RaftId;
 
 /// Ticks without a leader after which the quorum is considered lost (1 s). An election takes much less.
-pub(super) const QUORUM_TIMEOUT: u32 = 40;
+pub(super) const QUORUM_TIMEOUT_TICKS: u32 = 40;
 
 /// Timers that Raft itself lacks: a learner has no election timeout, so it never notices that its leader is gone.
 #[derive(Debug, Default)]
@@ -12,9 +12,9 @@ pub(super) struct LeaderContact {
     /// The last known leader, or 0.
     leader: RaftId,
     /// Ticks since the last Raft message; 0 on the leader.
-    silence: u32,
+    silent_ticks: u32,
     /// Ticks without a live leader.
-    leaderless: u32,
+    leaderless_ticks: u32,
 }
 
 impl LeaderContact {
@@ -24,35 +24,35 @@ impl LeaderContact {
     }
 
     pub(super) fn message_received(&mut self) {
-        self.silence = 0;
+        self.silent_ticks = 0;
     }
 
     pub(super) fn log_replaced(&mut self) {
-        (self.leader, self.silence) = (0, 0);
+        (self.leader, self.silent_ticks) = (0, 0);
     }
 
     /// Advances and returns the number of ticks since the last Raft message.
     pub(super) fn tick_silence(&mut self, engine: &Engine) -> u32 {
-        self.silence = match engine.is_leader() {
+        self.silent_ticks = match engine.is_leader() {
             true => 0,
-            false => self.silence.wrapping_add(1),
+            false => self.silent_ticks.wrapping_add(1),
         };
-        self.silence
+        self.silent_ticks
     }
 
     pub(super) fn tick_leaderless(&mut self, engine: &Engine) {
-        let is_live = engine.is_voter() || self.silence <= QUORUM_TIMEOUT;
-        self.leaderless = match engine.leader() != 0 && is_live {
+        let is_live = engine.is_voter() || self.silent_ticks <= QUORUM_TIMEOUT_TICKS;
+        self.leaderless_ticks = match engine.leader() != 0 && is_live {
             true => 0,
-            false => self.leaderless.saturating_add(1),
+            false => self.leaderless_ticks.saturating_add(1),
         };
     }
 
     pub(super) fn is_leaderless(&self) -> bool {
-        self.leaderless > 0
+        self.leaderless_ticks > 0
     }
 
     pub(super) fn has_lost_quorum(&self) -> bool {
-        self.leaderless >= QUORUM_TIMEOUT
+        self.leaderless_ticks >= QUORUM_TIMEOUT_TICKS
     }
 }

@@ -13,8 +13,8 @@
 use std::cmp::Ordering;
 use std::net::IpAddr;
 
-use super::{AGAIN, Machine, PATIENCE, admission, group};
-use crate::frame::{Body, Frame, Hello, Standing};
+use super::{Machine, REQUEST_TIMEOUT_TICKS, RETRY_TICKS, admission, group};
+use crate::frame::{Body, ClusterSummary, Frame, Hello};
 use crate::id::{ClusterId, NodeId};
 use crate::raft::Engine;
 use crate::raft::state::JoinRequest;
@@ -24,17 +24,17 @@ use crate::slot::SlotSet;
 use crate::topology::{Address, Applied, RaftId, Role};
 
 /// How long a node tries to join one cluster before it considers another (30 s).
-const LOYALTY: u32 = 1200;
+const JOIN_TIMEOUT_TICKS: u32 = 1200;
 /// How long a node tries one sponsor before it switches to another member of the same cluster (1 s).
-const SPONSOR_TIMEOUT: u32 = 40;
+const SPONSOR_TIMEOUT_TICKS: u32 = 40;
 /// Timeout of MEET once the other node has replied (20 s). Admissions are serial, and slow on a busy host.
-const ADMISSION: u32 = 800;
+const ADMISSION_TIMEOUT_TICKS: u32 = 800;
 /// Maximum number of pending MEET commands.
-const MEETINGS_MAX: usize = 1024;
+const PENDING_MEETS_MAX: usize = 1024;
 
 /// A CLUSTER MEET that waits until the target node and this one are in the same cluster.
 #[derive(Debug)]
-pub(super) struct Meeting {
+pub(super) struct PendingMeet {
     client: u64,
     ip: IpAddr,
     bus_port: u16,
@@ -43,9 +43,12 @@ pub(super) struct Meeting {
     age: u32,
 }
 
-impl Meeting {
-    fn is_late(&self) -> bool {
-        self.age >= self.node.map_or(PATIENCE, |_| ADMISSION)
+impl PendingMeet {
+    fn is_timed_out(&self) -> bool {
+        self.age
+            >= self
+                .node
+                .map_or(REQUEST_TIMEOUT_TICKS, |_| ADMISSION_TIMEOUT_TICKS)
     }
 }
 
@@ -66,7 +69,10 @@ pub(super) enum JoinDirection {
     Neither,
 }
 
-pub(super) fn judge(us: (Standing, NodeId), them: (Standing, NodeId)) -> JoinDirection {
+pub(super) fn join_direction(
+    us: (ClusterSummary, NodeId),
+    them: (ClusterSummary, NodeId),
+) -> JoinDirection {
     match (us.0.members > 1, them.0.members > 1) {
         (true, true) => return JoinDirection::Neither,
         (false, true) => return JoinDirection::WeJoin,
@@ -74,7 +80,7 @@ pub(super) fn judge(us: (Standing, NodeId), them: (Standing, NodeId)) -> JoinDir
         (false, false) => {}
     }
     // The side that holds data stays. Ties go to the higher epoch, then to the lower node ID.
-    let weight = |(standing, _): (Standing, NodeId)| (standing.holds_data, standing.epoch);
+    let weight = |(summary, _): (ClusterSummary, NodeId)| (summary.holds_data, summary.epoch);
     match weight(us).cmp(&weight(them)).then(them.1.cmp(&us.1)) {
         Ordering::Less => JoinDirection::WeJoin,
         _ => JoinDirection::TheyJoin,
@@ -83,10 +89,10 @@ pub(super) fn judge(us: (Standing, NodeId), them: (Standing, NodeId)) -> JoinDir
 
 impl Machine {
     pub(super) fn meet(&mut self, client: u64, ip: IpAddr, bus_port: u16) {
-        if self.meetings.len() >= MEETINGS_MAX {
-            return self.answer(client, Err(Refusal::TooManyMeets));
+        if self.meets.len() >= PENDING_MEETS_MAX {
+            return self.reply(client, Err(Refusal::TooManyMeets));
         }
-        self.meetings.push(Meeting {
+        self.meets.push(PendingMeet {
             client,
             ip,
             bus_port,
@@ -98,7 +104,7 @@ impl Machine {
 
     /// Returns a `Hello` that makes the node at `ip` join if it is alone. Unlike MEET, it never starts a merge.
     pub fn invitation(&self, ip: IpAddr) -> Frame {
-        self.frame(self.introduction(Some(ip), false))
+        self.frame(self.hello_body(Some(ip), false))
     }
 
     fn dial(&mut self, ip: IpAddr, bus_port: u16) {
@@ -110,10 +116,10 @@ impl Machine {
         });
     }
 
-    pub(super) fn introduction(&self, you: Option<IpAddr>, is_answer: bool) -> Body {
+    pub(super) fn hello_body(&self, receiver_ip: Option<IpAddr>, is_reply: bool) -> Body {
         Body::Hello(Hello {
-            you,
-            is_answer,
+            receiver_ip,
+            is_reply,
             ..self.hello_with(self.holds_keys)
         })
     }
@@ -121,18 +127,18 @@ impl Machine {
     /// Describes this node in a reply.
     pub(crate) fn hello_with(&self, holds_keys: bool) -> Hello {
         Hello {
-            standing: self.standing_with(holds_keys),
+            summary: self.summary_with(holds_keys),
             address: self.address(),
-            you: None,
-            is_answer: true,
+            receiver_ip: None,
+            is_reply: true,
             group: self.identity.group.clone(),
         }
     }
 
     /// Sends a newly connected member a `Hello` with its observed source IP.
-    pub(super) fn greet(&mut self, node: NodeId, seen: IpAddr) {
+    pub(super) fn on_link_up(&mut self, node: NodeId, source_ip: IpAddr) {
         if self.topology().member(node).is_some() {
-            let hello = self.introduction(Some(seen), false);
+            let hello = self.hello_body(Some(source_ip), false);
             self.send(node, hello);
         }
     }
@@ -142,77 +148,72 @@ impl Machine {
         from: NodeId,
         cluster: ClusterId,
         hello: Hello,
-        seen: Option<IpAddr>,
+        source_ip: Option<IpAddr>,
     ) {
-        self.note_seen(from, hello.you);
-        self.note_who_answers(from, &hello, seen);
-        self.replace_sponsor(cluster, sponsor(from, &hello.address, seen));
-        if let Some(obstacle) = self.obstacle(cluster, &hello, self.holds_keys) {
-            self.refuse(from, &Refusal::Incompatible(obstacle));
+        self.record_observed_ip(from, hello.receiver_ip);
+        self.identify_meet_target(from, &hello, source_ip);
+        self.replace_sponsor(cluster, sponsor(from, &hello.address, source_ip));
+        if let Some(obstacle) = self.join_obstacle(cluster, &hello, self.holds_keys) {
+            self.fail_meets(from, &Refusal::Incompatible(obstacle));
         }
-        let is_kin = hello.group == self.identity.group;
+        let is_same_group = hello.group == self.identity.group;
         let is_ours = cluster == self.identity.cluster;
         // Nodes that are still waiting for an adoption do not admit each other.
-        let waits = self.is_adopting() && hello.standing.members <= 1;
-        let (us, them) = (
-            (self.standing(), self.identity.node),
-            (hello.standing, from),
-        );
-        let judgement = match (&hello.group, is_ours || waits || !is_kin) {
+        let awaits_adoption = self.is_adopting() && hello.summary.members <= 1;
+        let (us, them) = ((self.summary(), self.identity.node), (hello.summary, from));
+        let direction = match (&hello.group, is_ours || awaits_adoption || !is_same_group) {
             (_, true) => None,
-            (None, false) => Some(judge(us, them)),
-            (Some(_), false) => Some(group::judge(us, them)),
+            (None, false) => Some(join_direction(us, them)),
+            (Some(_), false) => Some(group::join_direction(us, them)),
         };
-        match judgement {
-            Some(JoinDirection::WeJoin) => self.begin_joining(from, cluster, &hello.address, seen),
+        match direction {
+            Some(JoinDirection::WeJoin) => {
+                self.start_join(from, cluster, &hello.address, source_ip)
+            }
             // Only an operator's MEET starts a merge. A reused address must not.
-            Some(JoinDirection::Neither)
-                if self.meetings.iter().any(|it| it.node == Some(from)) =>
-            {
+            Some(JoinDirection::Neither) if self.meets.iter().any(|it| it.node == Some(from)) => {
                 self.offer_merge(from, false)
             }
             Some(JoinDirection::TheyJoin | JoinDirection::Neither) | None => {}
         }
-        if !hello.is_answer {
-            let body = self.introduction(seen, true);
+        if !hello.is_reply {
+            let body = self.hello_body(source_ip, true);
             self.send(from, body);
         }
-        self.look_at_meetings();
+        self.check_meets();
     }
 
-    fn note_who_answers(&mut self, from: NodeId, hello: &Hello, seen: Option<IpAddr>) {
-        for meeting in &mut self.meetings {
-            let is_it = meeting.bus_port == hello.address.bus_port
-                && [seen, hello.address.ip].contains(&Some(meeting.ip));
-            if is_it || meeting.node == Some(from) {
-                meeting.node = Some(from);
+    fn identify_meet_target(&mut self, from: NodeId, hello: &Hello, source_ip: Option<IpAddr>) {
+        for meet in &mut self.meets {
+            let is_target = meet.bus_port == hello.address.bus_port
+                && [source_ip, hello.address.ip].contains(&Some(meet.ip));
+            if is_target || meet.node == Some(from) {
+                meet.node = Some(from);
             }
         }
     }
 
     /// Fails every pending MEET that targets `from`.
-    pub(super) fn refuse(&mut self, from: NodeId, refusal: &Refusal) {
-        let is_it = |meeting: &Meeting| meeting.node == Some(from);
-        let refused: Vec<Meeting> = self
-            .meetings
-            .extract_if(.., |meeting| is_it(meeting))
-            .collect();
-        for meeting in refused {
-            self.answer(meeting.client, Err(refusal.clone()));
+    pub(super) fn fail_meets(&mut self, from: NodeId, refusal: &Refusal) {
+        let is_target = |meet: &PendingMeet| meet.node == Some(from);
+        let refused: Vec<PendingMeet> = self.meets.extract_if(.., |meet| is_target(meet)).collect();
+        for meet in refused {
+            self.reply(meet.client, Err(refusal.clone()));
         }
     }
 
-    pub(super) fn begin_joining(
+    pub(super) fn start_join(
         &mut self,
-        by: NodeId,
+        via: NodeId,
         cluster: ClusterId,
         address: &Address,
-        seen: Option<IpAddr>,
+        source_ip: Option<IpAddr>,
     ) {
         // The first cluster may already have admitted this node, so try another only after a timeout.
-        let asks = self.identity.joining.is_some() && self.join_attempt.age < LOYALTY;
-        if !asks && self.may_begin_joining() && (self.is_alone() || self.is_adopting()) {
-            self.persist_joining(sponsor(by, address, seen));
+        let is_joining =
+            self.identity.joining.is_some() && self.join_attempt.age < JOIN_TIMEOUT_TICKS;
+        if !is_joining && self.may_start_join() && (self.is_alone() || self.is_adopting()) {
+            self.persist_joining(sponsor(via, address, source_ip));
             self.join_attempt.cluster = Some(cluster);
         }
     }
@@ -222,7 +223,7 @@ impl Machine {
     fn replace_sponsor(&mut self, cluster: ClusterId, member: Joining) {
         let attempt = &self.join_attempt;
         if attempt.cluster == Some(cluster)
-            && attempt.age >= SPONSOR_TIMEOUT
+            && attempt.age >= SPONSOR_TIMEOUT_TICKS
             && let Some(sponsor) = &mut self.identity.joining
         {
             *sponsor = member;
@@ -230,8 +231,8 @@ impl Machine {
     }
 
     /// Whether no change is pending. An acknowledged change must carry over into the other cluster.
-    pub(super) fn may_begin_joining(&self) -> bool {
-        !self.asks.is_under_way() && !self.membership.has_admissions()
+    pub(super) fn may_start_join(&self) -> bool {
+        !self.proposals.is_in_flight() && !self.membership.has_admissions()
     }
 
     pub(super) fn persist_joining(&mut self, joining: Joining) {
@@ -243,15 +244,15 @@ impl Machine {
             return;
         }
         // Persist the join number so that it is never reused.
-        let identity = crate::record::of_identity(&self.identity);
-        self.persist(vec![identity], super::Pending::Nothing);
+        let identity = crate::record::identity_write(&self.identity);
+        self.persist(vec![identity], super::AfterWrite::Nothing);
     }
 
     fn is_alone(&self) -> bool {
-        self.topology().members().len() == 1 && self.knows_the_log()
+        self.topology().members().len() == 1 && self.has_log()
     }
 
-    fn applicant(&self) -> JoinRequest {
+    fn join_request(&self) -> JoinRequest {
         let topology = self.topology();
         let shard = match topology.role(self.identity.node) {
             Some(Role::Primary(shard)) => topology.shards().get(&shard),
@@ -273,35 +274,47 @@ impl Machine {
     pub(super) fn join(
         &mut self,
         mut applicant: JoinRequest,
-        line: Option<Generation>,
-        seen: Option<IpAddr>,
+        target_generation: Option<Generation>,
+        source_ip: Option<IpAddr>,
     ) {
-        let is_higher = line.is_some_and(|line| line > self.identity.generation);
-        if self.identity.joining.is_some() || !self.knows_the_log() || is_higher {
+        let is_higher = target_generation
+            .is_some_and(|target_generation| target_generation > self.identity.generation);
+        if self.identity.joining.is_some() || !self.has_log() || is_higher {
             return;
         }
         if applicant.admission.address.ip.is_none() {
-            applicant.admission.address.ip = seen;
+            applicant.admission.address.ip = source_ip;
         }
         if !self.engine.is_leader() {
             if let Some(leader) = self.node_of(self.engine.leader()) {
-                self.send(leader, Body::Join { applicant, line });
+                self.send(
+                    leader,
+                    Body::Join {
+                        applicant,
+                        target_generation,
+                    },
+                );
             }
             return;
         }
         let node = applicant.admission.node;
         let join = applicant.admission.join;
         let member = self.topology().member(node);
-        match member.map(|member| (member.join.cmp(&join), self.takes_part(member.raft_id))) {
+        match member.map(|member| {
+            (
+                member.join.cmp(&join),
+                self.is_in_raft_config(member.raft_id),
+            )
+        }) {
             // The node missed its `Accepted`.
             Some((Ordering::Equal, true)) => {
-                self.welcome_one(node, join);
+                self.send_accepted(node, join);
             }
             // A copy of an old request must not remove a live member.
             Some((Ordering::Greater, _)) => {}
             // The node was removed while it was in a lower generation.
-            None if line.is_some() && self.topology().has_left(node) => {
-                self.send(node, Body::Dismissed { join });
+            None if target_generation.is_some() && self.topology().has_left(node) => {
+                self.send(node, Body::RejoinRejected { join });
             }
             // The node was admitted and has left since.
             None if self.engine.state().has_joined(node, join) => {}
@@ -309,9 +322,9 @@ impl Machine {
         }
     }
 
-    pub(super) fn accepted(
+    pub(super) fn on_accepted(
         &mut self,
-        by: NodeId,
+        via: NodeId,
         cluster: ClusterId,
         generation: Generation,
         raft_id: RaftId,
@@ -319,20 +332,21 @@ impl Machine {
     ) {
         // The sponsor may have joined another cluster since and forwarded the request.
         let is_own = cluster == self.identity.cluster;
-        let is_fit = match self.identity.superior {
-            Some(superior) => is_own && generation >= superior,
+        let is_acceptable = match self.identity.newer_generation {
+            Some(newer) => is_own && generation >= newer,
             None => !is_own && (self.is_alone() || self.is_adopting() || self.is_merging()),
         };
-        let is_awaited = is_fit && self.identity.joining.is_some() && join == self.identity.join;
+        let is_awaited =
+            is_acceptable && self.identity.joining.is_some() && join == self.identity.join;
         if raft_id == 0 || (is_own && !is_awaited) {
             return;
         }
         if !is_awaited && self.is_adopting() {
             // The node has restarted since it sent the request, which was not persisted.
-            return self.tell_legacy(by);
+            return self.send_adopted_config(via);
         }
         if !is_awaited {
-            return self.send(by, Body::Elsewhere { join });
+            return self.send(via, Body::JoinWithdrawn { join });
         }
         if self.is_merging() {
             // A queued failover was meant for a primary that had only moved.
@@ -344,7 +358,7 @@ impl Machine {
             raft_id,
             sponsor: self.identity.joining.clone(),
             joining: None,
-            superior: None,
+            newer_generation: None,
             ..self.identity.clone()
         };
         // The node reports its old topology until the first snapshot arrives.
@@ -354,95 +368,102 @@ impl Machine {
             state.topology.cluster = cluster;
         }
         let log = Engine::empty_log(state);
-        self.begin_log(identity, log, Vec::new(), None);
+        self.replace_log(identity, log, Vec::new(), None);
     }
 
-    pub(super) fn tick_meetings(&mut self) {
-        self.ask_to_join();
-        let mut again = Vec::new();
-        let mut late = Vec::new();
-        let is_joining = self.identity.joining.is_some() || !self.knows_the_log();
-        for meeting in &mut self.meetings {
-            meeting.age += 1;
-            match meeting.age {
-                _ if meeting.is_late() => late.push((meeting.client, meeting.node.is_some())),
+    pub(super) fn tick_meets(&mut self) {
+        self.tick_join();
+        let mut redial = Vec::new();
+        let mut timed_out = Vec::new();
+        let is_joining = self.identity.joining.is_some() || !self.has_log();
+        for meet in &mut self.meets {
+            meet.age += 1;
+            match meet.age {
+                _ if meet.is_timed_out() => timed_out.push((meet.client, meet.node.is_some())),
                 // Every attempt is a new connection, and a seed may be admitting many nodes.
-                _ if is_joining && meeting.node.is_some() => {}
-                age if age % AGAIN == 0 => again.push((meeting.ip, meeting.bus_port)),
+                _ if is_joining && meet.node.is_some() => {}
+                age if age % RETRY_TICKS == 0 => redial.push((meet.ip, meet.bus_port)),
                 _ => {}
             }
         }
-        self.meetings.retain(|meeting| !meeting.is_late());
-        for (ip, bus_port) in again {
+        self.meets.retain(|meet| !meet.is_timed_out());
+        for (ip, bus_port) in redial {
             self.dial(ip, bus_port);
         }
-        for (client, has_answered) in late {
-            let refusal = match has_answered {
+        for (client, has_replied) in timed_out {
+            let refusal = match has_replied {
                 true => Refusal::JoinTimedOut,
                 false => Refusal::BusUnreachable,
             };
-            self.answer(client, Err(refusal));
+            self.reply(client, Err(refusal));
         }
     }
 
-    fn ask_to_join(&mut self) {
+    fn tick_join(&mut self) {
         let Some(joining) = self.identity.joining.clone() else {
             return;
         };
-        let due = match self.join_attempt.age.is_multiple_of(AGAIN) {
+        let due = match self.join_attempt.age.is_multiple_of(RETRY_TICKS) {
             true if self.is_merging() => self.advance_merge(&joining),
             is_due => is_due.then_some(joining),
         };
         if let Some(joining) = due {
-            let turn = self.join_attempt.age / AGAIN;
-            let (by, address) = (joining.by, Some(joining.address));
-            let elsewhere = self.somebody(turn / 2).filter(|_| self.is_superseded());
+            let attempt = self.join_attempt.age / RETRY_TICKS;
+            let (via, address) = (joining.via, Some(joining.address));
+            let alternate = self.pick_peer(attempt / 2).filter(|_| self.is_superseded());
             // The node that reported the higher generation may be down, so alternate with other members.
-            let (to, address) = match elsewhere {
-                Some(elsewhere) if turn % 2 == 1 => elsewhere,
-                _ => (by, address),
+            let (to, address) = match alternate {
+                Some(alternate) if attempt % 2 == 1 => alternate,
+                _ => (via, address),
             };
-            let (applicant, line) = (self.applicant(), self.identity.superior);
-            self.send_to(to, address, Body::Join { applicant, line });
+            let (applicant, target_generation) =
+                (self.join_request(), self.identity.newer_generation);
+            self.send_to(
+                to,
+                address,
+                Body::Join {
+                    applicant,
+                    target_generation,
+                },
+            );
         }
         self.join_attempt.age = self.join_attempt.age.wrapping_add(1);
     }
 
     /// Completes every pending MEET whose target is now a member.
-    pub(super) fn look_at_meetings(&mut self) {
+    pub(super) fn check_meets(&mut self) {
         let members = self.topology();
-        let is_met = |meeting: &Meeting| {
-            let member = meeting.node.filter(|&node| members.member(node).is_some());
-            member.is_some() && self.knows_the_log()
+        let is_met = |meet: &PendingMeet| {
+            let member = meet.node.filter(|&node| members.member(node).is_some());
+            member.is_some() && self.has_log()
         };
         let met: Vec<u64> = self
-            .meetings
+            .meets
             .iter()
-            .filter(|meeting| is_met(meeting))
-            .map(|meeting| meeting.client)
+            .filter(|meet| is_met(meet))
+            .map(|meet| meet.client)
             .collect();
-        self.meetings
-            .retain(|meeting| !met.contains(&meeting.client));
+        self.meets.retain(|meet| !met.contains(&meet.client));
         for client in met {
-            self.answer(client, Ok(Applied::Done));
+            self.reply(client, Ok(Applied::Done));
         }
     }
 }
 
-fn sponsor(by: NodeId, address: &Address, seen: Option<IpAddr>) -> Joining {
+fn sponsor(via: NodeId, address: &Address, source_ip: Option<IpAddr>) -> Joining {
     let address = Address {
-        ip: address.ip.or(seen),
+        ip: address.ip.or(source_ip),
         ..address.clone()
     };
-    Joining { by, address }
+    Joining { via, address }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn standing(members: u32, holds_data: bool, epoch: u64) -> Standing {
-        Standing {
+    fn summary(members: u32, holds_data: bool, epoch: u64) -> ClusterSummary {
+        ClusterSummary {
             members,
             holds_data,
             epoch,
@@ -450,18 +471,21 @@ mod tests {
     }
 
     #[test]
-    fn both_sides_come_to_the_same_judgement() {
-        let standings = [
-            standing(1, false, 0),
-            standing(1, false, 5),
-            standing(1, true, 0),
-            standing(1, true, 2),
-            standing(3, false, 0),
+    fn both_sides_agree_on_join_direction() {
+        let summaries = [
+            summary(1, false, 0),
+            summary(1, false, 5),
+            summary(1, true, 0),
+            summary(1, true, 2),
+            summary(3, false, 0),
         ];
         let (a, b) = (NodeId::new([1; 20]), NodeId::new([2; 20]));
-        for us in standings {
-            for them in standings {
-                let (ours, theirs) = (judge((us, a), (them, b)), judge((them, b), (us, a)));
+        for us in summaries {
+            for them in summaries {
+                let (ours, theirs) = (
+                    join_direction((us, a), (them, b)),
+                    join_direction((them, b), (us, a)),
+                );
                 let expected = match ours {
                     JoinDirection::WeJoin => JoinDirection::TheyJoin,
                     JoinDirection::TheyJoin => JoinDirection::WeJoin,
@@ -470,11 +494,26 @@ mod tests {
                 assert_eq!(theirs, expected, "{us:?} {them:?}");
             }
         }
-        let judge = |us, them| judge((us, b), (them, a));
-        assert_eq!(judge(standings[0], standings[4]), JoinDirection::WeJoin);
-        assert_eq!(judge(standings[2], standings[1]), JoinDirection::TheyJoin);
-        assert_eq!(judge(standings[3], standings[2]), JoinDirection::TheyJoin);
-        assert_eq!(judge(standings[0], standings[0]), JoinDirection::WeJoin);
-        assert_eq!(judge(standings[4], standings[4]), JoinDirection::Neither);
+        let join_direction = |us, them| join_direction((us, b), (them, a));
+        assert_eq!(
+            join_direction(summaries[0], summaries[4]),
+            JoinDirection::WeJoin
+        );
+        assert_eq!(
+            join_direction(summaries[2], summaries[1]),
+            JoinDirection::TheyJoin
+        );
+        assert_eq!(
+            join_direction(summaries[3], summaries[2]),
+            JoinDirection::TheyJoin
+        );
+        assert_eq!(
+            join_direction(summaries[0], summaries[0]),
+            JoinDirection::WeJoin
+        );
+        assert_eq!(
+            join_direction(summaries[4], summaries[4]),
+            JoinDirection::Neither
+        );
     }
 }

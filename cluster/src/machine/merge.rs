@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Machine, Pending};
+use super::{AfterWrite, Machine};
 use crate::frame::{Body, Merge};
 use crate::id::{ClusterId, NodeId};
 use crate::record::{self, Joining};
@@ -36,7 +36,7 @@ impl Machine {
 
     fn may_merge(&self) -> bool {
         self.identity.group.is_none()
-            && self.knows_the_log()
+            && self.has_log()
             && !self.is_superseded()
             && self.topology().members().len() > 1
     }
@@ -79,7 +79,7 @@ impl Machine {
             Merge::Left(left) if left == self.identity.cluster && is_member => {
                 self.merge.arrived.insert(from);
             }
-            _ => self.dropped += 1,
+            _ => self.dropped_frames += 1,
         }
     }
 
@@ -95,10 +95,11 @@ impl Machine {
             return;
         }
         if conflicts(ours, theirs) {
-            return self.refuse(from, &Refusal::MergeConflict);
+            return self.fail_meets(from, &Refusal::MergeConflict);
         }
         // Both sides must reach the same result, even if members or a few slots are added meanwhile.
-        let weight = |topology: &Topology| (assigned(topology).len() > SLOTS / 2, topology.cluster);
+        let weight =
+            |topology: &Topology| (assigned_slots(topology).len() > SLOTS / 2, topology.cluster);
         let Some(member) = theirs
             .member(from)
             .filter(|_| weight(ours) < weight(theirs))
@@ -106,7 +107,7 @@ impl Machine {
             return;
         };
         let via = Joining {
-            by: from,
+            via: from,
             address: member.address.clone(),
         };
         match self.leader() {
@@ -126,7 +127,7 @@ impl Machine {
     }
 
     fn freeze(&mut self, via: Joining) {
-        if self.identity.joining.is_none() && self.may_begin_joining() {
+        if self.identity.joining.is_none() && self.may_start_join() {
             self.persist_joining(via);
         }
     }
@@ -138,8 +139,8 @@ impl Machine {
             // The commit index is persisted lazily, and the old cluster will have no leader to repeat it.
             self.merge.durable = applied;
             self.persist(
-                vec![record::of_hard(self.engine.log().hard())],
-                Pending::Nothing,
+                vec![record::hard_state_write(self.engine.log().hard())],
+                AfterWrite::Nothing,
             );
             return None;
         }
@@ -164,28 +165,31 @@ impl Machine {
             && !is_off(Rule::PrimariesMoveFirst)
         {
             // The first member of a shard to arrive becomes its primary.
-            let by = *arrived.get(&topology.shards().get(&shard)?.primary)?;
-            let address = topology.member(by)?.address.clone();
-            return Some(Joining { by, address });
+            let primary = *arrived.get(&topology.shards().get(&shard)?.primary)?;
+            let address = topology.member(primary)?.address.clone();
+            return Some(Joining {
+                via: primary,
+                address,
+            });
         }
         let are_frozen = peers.iter().all(|peer| frozen.get(peer) == Some(&applied));
         (are_frozen || !arrived.is_empty()).then(|| via.clone())
     }
 }
 
-fn assigned(topology: &Topology) -> SlotSet {
+fn assigned_slots(topology: &Topology) -> SlotSet {
     let mut slots = SlotSet::default();
     topology
         .shards()
         .values()
-        .for_each(|shard| slots.unite(&shard.slots));
+        .for_each(|shard| slots.union_with(&shard.slots));
     slots
 }
 
 /// Whether a merge would lose slots, or the state of a slot migration.
 fn conflicts(ours: &Topology, theirs: &Topology) -> bool {
     let mut shards = ours.shards().values().chain(theirs.shards().values());
-    !assigned(ours).is_disjoint(&assigned(theirs))
+    !assigned_slots(ours).is_disjoint(&assigned_slots(theirs))
         || ours
             .shards()
             .keys()

@@ -32,57 +32,57 @@
 //! | `tick_rate` | slowing the Raft clock on a slow disk |
 
 mod address;
-mod adopt;
-mod ask;
+mod adoption;
 mod assignment;
-mod confirm;
-mod force;
-mod freshness;
-mod govern;
+mod departure;
+mod forced_failover;
+mod generation;
 mod group;
 mod inbox;
 mod leader_contact;
-mod leave;
-mod lines;
 mod meet;
+mod membership;
 mod merge;
-mod pace;
+mod no_ops;
 mod peers;
 mod placement;
-mod standing;
+mod proposals;
+mod read_index;
+mod ready;
+mod status;
 mod store;
 mod takeover;
-mod turns;
+mod tick_rate;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use self::address::OwnAddress;
-use self::adopt::Adoption;
-use self::ask::{Proposals, Proposer};
+use self::adoption::Adoption;
 pub use self::assignment::Assignment;
-use self::confirm::Confirming;
-use self::force::{Forced, Forcing};
-use self::freshness::Freshness;
-use self::govern::MembershipQueue;
+use self::departure::Departure;
+use self::forced_failover::{ForceRequest, ForcedFailover};
 use self::inbox::Inbox;
 use self::leader_contact::LeaderContact;
-use self::leave::Departure;
-use self::meet::{JoinAttempt, JoinDirection, Meeting};
+use self::meet::{JoinAttempt, JoinDirection, PendingMeet};
+use self::membership::MembershipQueue;
 use self::merge::MergeProgress;
-use self::pace::TickRate;
+use self::no_ops::PendingNoOp;
 use self::peers::Peers;
-pub use self::standing::Voters;
+use self::proposals::{Proposals, Proposer};
+use self::read_index::ReadIndexState;
+use self::ready::AfterWrite;
+pub use self::status::Voters;
 use self::store::StoreState;
-use self::turns::Pending;
+use self::tick_rate::TickRate;
 use crate::dataset::{Lineage, Provenance};
 use crate::frame::{Body, Frame, VERSION};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::id_generator::IdGenerator;
 use crate::raft::state::State;
-pub use crate::raft::state::{JoinRequest, Order, Request, Stamp};
+pub use crate::raft::state::{JoinRequest, Proposal, Request, RequestSeq};
 use crate::raft::{Engine, InvalidMessage};
-use crate::record::{self, Damaged, Generation, Identity, Notes, Records, Write};
+use crate::record::{self, Damaged, Generation, Identity, LocalState, Records, Write};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, is_off};
 use crate::topology::{Address, Admission, Applied, Kind, Layout, Topology};
@@ -90,8 +90,8 @@ use crate::topology::{Address, Admission, Applied, Kind, Layout, Topology};
 /// Duration of one [`Event::Tick`] in milliseconds.
 pub const TICK_MS: u64 = 25;
 /// The retry interval (200 ms), and the timeout of a client's request (5 s).
-const AGAIN: u32 = 8;
-const PATIENCE: u32 = 200;
+const RETRY_TICKS: u32 = 8;
+const REQUEST_TIMEOUT_TICKS: u32 = 200;
 
 /// An input to the state machine.
 #[derive(Debug, Clone)]
@@ -99,11 +99,14 @@ pub enum Event {
     /// [`TICK_MS`] have passed.
     Tick,
     /// A frame has arrived from another node.
-    Received { frame: Frame, seen: Option<IpAddr> },
+    Received {
+        frame: Frame,
+        source_ip: Option<IpAddr>,
+    },
     /// The [`Effect::Persist`] with this number is durable.
     Persisted { number: u64 },
     /// A client proposes a change; [`Effect::Reply`] follows.
-    Propose { client: u64, order: Order },
+    Propose { client: u64, proposal: Proposal },
     /// CLUSTER MEET; [`Effect::Reply`] follows.
     Meet {
         client: u64,
@@ -120,18 +123,18 @@ pub enum Event {
         is_in_sync: bool,
     },
     /// The failure detector reports that `node` has become unreachable, or reachable again.
-    Silent { node: NodeId, is_silent: bool },
+    Reachability { node: NodeId, is_silent: bool },
     /// A cluster bus link to `node` is up.
-    LinkUp { node: NodeId, seen: IpAddr },
+    LinkUp { node: NodeId, source_ip: IpAddr },
     /// The last cluster bus link to `node` has closed.
     LinkLost { node: NodeId },
     /// The process of `node` is known to have exited. If it was the Raft leader, an election need not wait for the
     /// timeout.
-    ProcessEnded { node: NodeId },
+    ProcessExited { node: NodeId },
     /// This node's configured address has changed. Without an IP, the one that peers observe is used.
-    Readdressed(Address),
+    AddressChanged(Address),
     /// This node has reached itself at [`Machine::unconfirmed_address`].
-    FoundItself,
+    AddressConfirmed,
     /// Whether this node has keys, which affects the join direction of a MEET.
     HoldsKeys(bool),
     /// Join the group of `via`, whose history contains all local data.
@@ -139,7 +142,7 @@ pub enum Event {
         via: NodeId,
         cluster: ClusterId,
         address: Address,
-        seen: Option<IpAddr>,
+        source_ip: Option<IpAddr>,
     },
     /// The `availability-zone` of a node, possibly of this one.
     Zone { node: NodeId, zone: String },
@@ -172,7 +175,7 @@ pub enum Effect {
     /// [`Machine::topology`], [`Machine::identity`], [`Machine::is_current`] or the Raft leader has changed.
     Changed,
     /// Return the result of a request to its client.
-    Answer {
+    Reply {
         client: u64,
         outcome: Result<Applied, Refusal>,
     },
@@ -182,7 +185,7 @@ pub enum Effect {
 
 /// Settings for a node that has no stored state.
 #[derive(Debug, Clone)]
-pub struct Founder {
+pub struct NodeOptions {
     pub node: NodeId,
     pub kind: Kind,
     pub address: Address,
@@ -199,73 +202,73 @@ pub struct Founder {
 pub struct Machine {
     // Persisted state.
     identity: Identity,
-    notes: Notes,
+    local_state: LocalState,
     engine: Engine,
 
     // Input and output.
     inbox: Inbox,
     store: StoreState,
-    pace: TickRate,
+    tick_rate: TickRate,
     ids: IdGenerator,
     effects: Vec<Effect>,
     /// Number of dropped frames.
-    dropped: u64,
+    dropped_frames: u64,
 
     // What this node knows outside the log.
     own_address: OwnAddress,
     holds_keys: bool,
     peers: Peers,
     contact: LeaderContact,
-    freshness: Freshness,
+    read_index: ReadIndexState,
     /// The last reported value of [`Machine::pending_demotions`].
-    deposable: BTreeSet<NodeId>,
+    reported_demotions: BTreeSet<NodeId>,
 
     // Operations in progress.
-    asks: Proposals,
-    confirming: Vec<Confirming>,
+    proposals: Proposals,
+    no_ops: Vec<PendingNoOp>,
     membership: MembershipQueue,
-    meetings: Vec<Meeting>,
+    meets: Vec<PendingMeet>,
     join_attempt: JoinAttempt,
     merge: MergeProgress,
     adoption: Option<Adoption>,
-    forcing: Option<Forcing>,
+    forced_failover: Option<ForcedFailover>,
     departure: Departure,
 }
 
 impl Machine {
     /// Creates a new single-node cluster. Returns the state machine and its initial effects.
-    pub fn found(founder: Founder) -> (Machine, Vec<Effect>) {
-        let mut ids = IdGenerator::new(founder.seed);
-        let (cluster, own) = (ClusterId::new(ids.id()), ShardId::new(ids.id()));
-        let shard = founder.group.as_deref().map_or(own, group::shard);
+    pub fn create(options: NodeOptions) -> (Machine, Vec<Effect>) {
+        let mut ids = IdGenerator::new(options.seed);
+        let (cluster, new_shard) = (ClusterId::new(ids.id()), ShardId::new(ids.id()));
+        let shard = options.group.as_deref().map_or(new_shard, group::shard);
         let identity = Identity {
-            node: founder.node,
-            kind: founder.kind,
+            node: options.node,
+            kind: options.kind,
             shard,
             cluster,
             generation: Generation {
                 counter: 1,
-                maker: founder.node,
+                creator: options.node,
             },
             raft_id: 1,
             join: 0,
             joining: None,
             sponsor: None,
-            superior: None,
-            start: 1,
-            group: founder.group,
+            newer_generation: None,
+            incarnation: 1,
+            group: options.group,
         };
-        let admission = admission(&identity, &founder.address);
-        let mut topology = Topology::alone(cluster, shard, admission);
+        let admission = admission(&identity, &options.address);
+        let mut topology = Topology::single_node(cluster, shard, admission);
         match identity.group {
-            Some(_) => topology.own_everything(identity.node),
-            None => topology.plan(founder.layout),
+            Some(_) => topology.assign_all_slots(identity.node),
+            None => topology.set_layout(options.layout),
         }
         let state = State::new(topology);
-        let log = Engine::first_log(1, state);
-        let engine = Engine::new(1, log).expect("the first log is in order");
-        let mut machine = Machine::with(identity, engine, founder.address, ids, 2..2);
-        machine.persist_first();
+        let log = Engine::initial_log(1, state);
+        let engine = Engine::new(1, log).expect("the initial log is valid");
+        let mut machine = Machine::from_parts(identity, engine, options.address, ids, 2..2);
+        machine.persist_initial_state();
         let effects = machine.take_effects();
         (machine, effects)
     }
@@ -276,62 +279,62 @@ impl Machine {
         address: Address,
         seed: u64,
     ) -> Result<(Machine, Vec<Effect>), Damaged> {
-        let (mut identity, log, held) = record::read(records)?;
-        identity.start += 1;
+        let (mut identity, log, stored_entries) = record::read(records)?;
+        identity.incarnation += 1;
         let engine = Engine::new(identity.raft_id, log).map_err(Damaged)?;
-        let changed = record::of_identity(&identity);
-        let mut machine = Machine::with(
+        let write = record::identity_write(&identity);
+        let mut machine = Machine::from_parts(
             identity,
             engine,
             address,
             IdGenerator::new(seed),
-            held.clone(),
+            stored_entries.clone(),
         );
-        machine.notes = record::read_notes(records)?;
-        machine.store = StoreState::new(held, machine.notes);
-        machine.persist(vec![changed], Pending::Nothing);
+        machine.local_state = record::read_local_state(records)?;
+        machine.store = StoreState::new(stored_entries, machine.local_state);
+        machine.persist(vec![write], AfterWrite::Nothing);
         let effects = machine.take_effects();
         Ok((machine, effects))
     }
 
-    fn with(
+    fn from_parts(
         identity: Identity,
         engine: Engine,
         address: Address,
         ids: IdGenerator,
-        held: std::ops::Range<u64>,
+        stored_entries: std::ops::Range<u64>,
     ) -> Machine {
-        let notes = Notes {
+        let local_state = LocalState {
             provenance: Provenance::Unsynced,
             takeover: None,
         };
         let mut machine = Machine {
             identity,
-            notes,
+            local_state,
             engine,
             inbox: Inbox::default(),
-            store: StoreState::new(held, notes),
-            pace: TickRate::default(),
+            store: StoreState::new(stored_entries, local_state),
+            tick_rate: TickRate::default(),
             ids,
             effects: Vec::new(),
-            dropped: 0,
+            dropped_frames: 0,
             own_address: OwnAddress::new(address),
             holds_keys: false,
             peers: Peers::default(),
             contact: LeaderContact::default(),
-            freshness: Freshness::default(),
-            deposable: BTreeSet::new(),
-            asks: Proposals::default(),
-            confirming: Vec::new(),
+            read_index: ReadIndexState::default(),
+            reported_demotions: BTreeSet::new(),
+            proposals: Proposals::default(),
+            no_ops: Vec::new(),
             membership: MembershipQueue::default(),
-            meetings: Vec::new(),
+            meets: Vec::new(),
             join_attempt: JoinAttempt::default(),
             merge: MergeProgress::default(),
             adoption: None,
-            forcing: None,
+            forced_failover: None,
             departure: Departure::default(),
         };
-        machine.note_place();
+        machine.record_own_role();
         machine
     }
 
@@ -346,46 +349,46 @@ impl Machine {
 
     /// Returns where this node's data comes from.
     pub fn provenance(&self) -> Provenance {
-        self.notes.provenance
+        self.local_state.provenance
     }
 
     /// Returns the number of frames dropped since startup.
-    pub fn dropped(&self) -> u64 {
-        self.dropped
+    pub fn dropped_frames(&self) -> u64 {
+        self.dropped_frames
     }
 
     /// Processes an event and returns the effects to execute.
     pub fn handle(&mut self, event: Event) -> Vec<Effect> {
         match event {
             Event::Persisted { number } if self.store.awaits(number) => {
-                self.pace.wrote(self.inbox.ticks());
-                self.persisted();
+                self.tick_rate.record_write(self.inbox.ticks());
+                self.on_persisted();
             }
             Event::Persisted { .. } => {}
             event if self.store.is_writing() => self.defer(event),
             event => {
-                self.obey(event);
-                self.pump();
+                self.dispatch(event);
+                self.process_ready();
             }
         }
         // Process deferred events as a batch with a single write. With one write each, they could arrive faster than
         // they are drained.
         while let Some(event) = self.next_event() {
-            self.obey(event);
+            self.dispatch(event);
             while let Some(event) = self.next_event() {
-                self.obey(event);
+                self.dispatch(event);
             }
-            self.pump();
+            self.process_ready();
         }
         self.take_effects()
     }
 
-    fn obey(&mut self, event: Event) {
+    fn dispatch(&mut self, event: Event) {
         match event {
             Event::Tick => self.tick(),
-            Event::Received { frame, seen } => self.receive(frame, seen),
+            Event::Received { frame, source_ip } => self.receive(frame, source_ip),
             Event::Persisted { .. } => {}
-            Event::Propose { client, order } => self.ask(Proposer::Client(client), order),
+            Event::Propose { client, proposal } => self.propose(Proposer::Client(client), proposal),
             Event::Meet {
                 client,
                 ip,
@@ -396,67 +399,67 @@ impl Machine {
                 client,
                 is_takeover,
                 is_in_sync,
-            } => self.force(Forced {
+            } => self.start_forced_failover(ForceRequest {
                 client,
                 is_takeover,
                 is_in_sync,
             }),
-            Event::Silent { node, is_silent } => self.peers.set_silent(node, is_silent),
-            Event::LinkUp { node, seen } => self.greet(node, seen),
+            Event::Reachability { node, is_silent } => self.peers.set_silent(node, is_silent),
+            Event::LinkUp { node, source_ip } => self.on_link_up(node, source_ip),
             Event::LinkLost { node } => {
-                self.forget_seen(node);
+                self.remove_observed_ip(node);
                 if let Some(member) = self.topology().member(node) {
                     let raft_id = member.raft_id;
-                    self.engine.is_unreachable(raft_id);
+                    self.engine.report_unreachable(raft_id);
                 } else {
                     self.peers.remove_zone(node);
                 }
             }
-            Event::ProcessEnded { node } => {
+            Event::ProcessExited { node } => {
                 if let Some(member) = self.topology().member(node) {
                     let raft_id = member.raft_id;
-                    self.engine.has_ended(raft_id);
+                    self.engine.on_process_exited(raft_id);
                 }
             }
-            Event::Readdressed(address) => self.readdress(address),
+            Event::AddressChanged(address) => self.set_address(address),
             Event::Zone { node, zone } => self.peers.set_zone(node, zone),
-            Event::FoundItself => self.found_itself(),
+            Event::AddressConfirmed => self.on_address_confirmed(),
             Event::HoldsKeys(holds_keys) => self.holds_keys = holds_keys,
             Event::Join {
                 via,
                 cluster,
                 address,
-                seen,
-            } => self.begin_joining(via, cluster, &address, seen),
-            Event::Synced(lineage) => self.notes.provenance = Provenance::Synced(lineage),
+                source_ip,
+            } => self.start_join(via, cluster, &address, source_ip),
+            Event::Synced(lineage) => self.local_state.provenance = Provenance::Synced(lineage),
         }
     }
 
     fn tick(&mut self) {
         self.peers.tick();
         if !self.is_superseded() {
-            if self.pace.tick() {
+            if self.tick_rate.tick() {
                 self.engine.tick();
             }
-            self.engine.lead_if_alone();
-            self.govern();
-            self.welcome_again();
-            self.tick_freshness();
+            self.engine.campaign_if_sole_voter();
+            self.advance_membership();
+            self.tick_announcements();
+            self.tick_read_index();
             self.tick_address();
             self.repeat_takeover();
         }
-        self.tick_asks();
-        self.tick_confirming();
-        self.tick_meetings();
+        self.tick_proposals();
+        self.tick_no_ops();
+        self.tick_meets();
         // Each of these can start replacing the log, after which the rest must not run.
-        let ends = [
+        let steps = [
             Self::tick_adoption,
             Self::tick_reset,
-            Self::tick_lost,
-            Self::tick_farewell,
-            Self::tick_force,
+            Self::tick_membership_query,
+            Self::tick_step_down,
+            Self::tick_forced_failover,
         ];
-        for tick in ends {
+        for tick in steps {
             if !self.store.is_writing() {
                 tick(self);
             }
@@ -464,68 +467,73 @@ impl Machine {
     }
 
     /// Whether the node has applied any of its log. False between admission and the first snapshot.
-    fn knows_the_log(&self) -> bool {
+    fn has_log(&self) -> bool {
         self.engine.log().applied() > 0
     }
 
-    fn receive(&mut self, frame: Frame, seen: Option<IpAddr>) {
+    fn receive(&mut self, frame: Frame, source_ip: Option<IpAddr>) {
         if frame.from == self.identity.node {
-            self.dropped += 1;
+            self.dropped_frames += 1;
             return;
         }
-        let is_kin = frame.cluster == self.identity.cluster;
-        if is_kin {
-            self.compare_lines(frame.from, frame.generation, &frame.body);
+        let is_same_cluster = frame.cluster == self.identity.cluster;
+        if is_same_cluster {
+            self.compare_generations(frame.from, frame.generation, &frame.body);
         }
-        let is_own_line =
-            frame.generation == self.identity.generation || is_off(Rule::LinesAreApart);
-        let is_ours = is_kin && is_own_line && !self.is_superseded();
+        let is_same_generation =
+            frame.generation == self.identity.generation || is_off(Rule::GenerationsAreIsolated);
+        let is_ours = is_same_cluster && is_same_generation && !self.is_superseded();
         match frame.body {
-            Body::Hello(hello) => self.hello(frame.from, frame.cluster, hello, seen),
-            Body::Join { applicant, line } => self.join(applicant, line, seen),
+            Body::Hello(hello) => self.hello(frame.from, frame.cluster, hello, source_ip),
+            Body::Join {
+                applicant,
+                target_generation,
+            } => self.join(applicant, target_generation, source_ip),
             Body::Accepted { raft_id, join } => {
                 let generation = frame.generation;
-                self.accepted(frame.from, frame.cluster, generation, raft_id, join);
+                self.on_accepted(frame.from, frame.cluster, generation, raft_id, join);
             }
             Body::Merge(message) => self.receive_merge(frame.from, frame.cluster, is_ours, message),
-            Body::Elsewhere { join } if !is_kin => self.let_go(frame.from, join),
+            Body::JoinWithdrawn { join } if !is_same_cluster => {
+                self.on_join_withdrawn(frame.from, join)
+            }
             Body::Removed { raft_id } if is_ours && raft_id == self.engine.id() => self.leave(),
-            Body::Lost { raft_id } if is_ours => {
-                self.look_for(frame.from, raft_id);
+            Body::MembershipQuery { raft_id } if is_ours => {
+                self.notify_if_removed(frame.from, raft_id);
             }
-            Body::Ask(request) if is_ours => self.take(request),
+            Body::Propose(request) if is_ours => self.on_proposal(request),
             Body::Raft(bytes) if is_ours => self.step(frame.from, &bytes),
-            Body::Dismissed { join } if frame.cluster == self.identity.cluster => {
-                self.dismissed(frame.generation, join);
+            Body::RejoinRejected { join } if frame.cluster == self.identity.cluster => {
+                self.on_rejoin_rejected(frame.generation, join);
             }
-            Body::Call => self.called(frame.from, frame.cluster),
-            Body::Legacy(legacy) => self.hear_legacy(frame.from, *legacy),
-            Body::Lost { .. }
+            Body::Rejoin => self.on_rejoin(frame.from, frame.cluster),
+            Body::Adoption(config) => self.on_adopted_config(frame.from, *config),
+            Body::MembershipQuery { .. }
             | Body::Removed { .. }
-            | Body::Dismissed { .. }
-            | Body::Ask(_)
+            | Body::RejoinRejected { .. }
+            | Body::Propose(_)
             | Body::Raft(_)
             | Body::Failover(_)
             | Body::Moved(_)
-            | Body::Succeed { .. }
+            | Body::Switchover { .. }
             | Body::SentinelPort(_)
-            | Body::Switch
+            | Body::SentinelFailover
             | Body::Dataset { .. }
             | Body::Disband
             | Body::Zone(_)
-            | Body::Elsewhere { .. }
+            | Body::JoinWithdrawn { .. }
             | Body::Publish(_) => {
-                self.dropped += 1;
+                self.dropped_frames += 1;
             }
         }
     }
 
     fn step(&mut self, from: NodeId, bytes: &[u8]) {
         let Some(sender) = Engine::sender(bytes) else {
-            self.dropped += 1;
+            self.dropped_frames += 1;
             return;
         };
-        if self.look_for(from, sender) {
+        if self.notify_if_removed(from, sender) {
             return;
         }
         match self.engine.step(bytes) {
@@ -533,16 +541,17 @@ impl Machine {
                 self.contact.message_received();
                 self.peers.add_route(sender, from);
             }
-            Err(InvalidMessage::Malformed(_)) => self.dropped += 1,
+            Err(InvalidMessage::Malformed(_)) => self.dropped_frames += 1,
             Err(InvalidMessage::LostLog) => {
-                let reason = "this node has lost what it had confirmed to the cluster".to_owned();
+                let reason =
+                    "this node has lost Raft log entries that it had acknowledged".to_owned();
                 self.effects.push(Effect::Halt { reason });
             }
         }
     }
 
-    fn answer(&mut self, client: u64, outcome: Result<Applied, Refusal>) {
-        self.effects.push(Effect::Answer { client, outcome });
+    fn reply(&mut self, client: u64, outcome: Result<Applied, Refusal>) {
+        self.effects.push(Effect::Reply { client, outcome });
     }
 
     /// Wraps `body` in a frame with this node's ID, cluster and generation.

@@ -8,21 +8,21 @@ use crate::switches::{Rule, is_off};
 use crate::topology::{Kind, Member, RaftId};
 
 /// The usual numbers of voters. An even number survives no more failures than the odd one below it.
-const SMALL: usize = 3;
-const LARGE: usize = 5;
+const SMALL_VOTER_SET: usize = 3;
+const LARGE_VOTER_SET: usize = 5;
 
 /// Whether the Raft leader reaches a member; the worst comes last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Liveness {
     Reachable,
     /// Unreachable for a short time; it may be restarting.
-    Silent,
+    Suspected,
     Dead,
 }
 
 /// A member's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Vote {
+pub(super) enum RaftRole {
     Leader,
     Follower,
     /// A learner that has every committed entry.
@@ -37,7 +37,7 @@ pub(super) struct Candidate<'a> {
     /// Members without a zone share the empty one.
     pub(super) zone: &'a str,
     pub(super) liveness: Liveness,
-    pub(super) vote: Vote,
+    pub(super) role: RaftRole,
 }
 
 impl Candidate<'_> {
@@ -60,22 +60,22 @@ pub(super) struct Placement<'a> {
 impl<'a> Placement<'a> {
     pub(super) fn new(members: impl Iterator<Item = Candidate<'a>>) -> Self {
         let (voters, learners) =
-            members.partition(|it| matches!(it.vote, Vote::Leader | Vote::Follower));
+            members.partition(|it| matches!(it.role, RaftRole::Leader | RaftRole::Follower));
         Placement { voters, learners }
     }
 
     /// Returns the next change toward the best set of voters, and the member that it affects.
     pub(super) fn next_change(&self) -> Option<(RaftId, Membership)> {
         let promote = |id| (id, Membership::Promote(id));
-        let wanted = self.wanted();
-        if self.voters.len() < wanted {
+        let target_voters = self.target_voters();
+        if self.voters.len() < target_voters {
             return self.best_learner().map(promote);
         }
         let worst = self
             .followers()
             .max_by_key(|it| (it.liveness, self.rank(it)))?;
         let is_replaceable = worst.liveness == Liveness::Dead && self.best_learner().is_some();
-        if self.voters.len() > wanted || is_replaceable {
+        if self.voters.len() > target_voters || is_replaceable {
             return Some((worst.id(), Membership::Demote(worst.id())));
         }
         // A live voter is demoted only after the promotion, so the fault tolerance never drops.
@@ -91,42 +91,47 @@ impl<'a> Placement<'a> {
     }
 
     fn followers(&self) -> impl Iterator<Item = &Candidate<'a>> {
-        self.voters.iter().filter(|it| it.vote == Vote::Follower)
+        self.voters
+            .iter()
+            .filter(|it| it.role == RaftRole::Follower)
     }
 
     fn eligible(&self) -> impl Iterator<Item = &Candidate<'a>> {
         self.learners
             .iter()
-            .filter(|it| (it.vote, it.liveness) == (Vote::Eligible, Liveness::Reachable))
+            .filter(|it| (it.role, it.liveness) == (RaftRole::Eligible, Liveness::Reachable))
     }
 
     /// Returns the target number of voters. Failures never reduce it below three, because different rules apply to two
     /// voters (`two-node-policy`).
-    fn wanted(&self) -> usize {
+    fn target_voters(&self) -> usize {
         let all = self.voters.iter().chain(&self.learners);
         let live = all.clone().filter(|it| it.liveness != Liveness::Dead);
-        if live.clone().count() < LARGE {
-            return all.count().min(SMALL);
+        if live.clone().count() < LARGE_VOTER_SET {
+            return all.count().min(SMALL_VOTER_SET);
         }
         let by_zone = voters_for_domains(live.clone().map(|it| it.zone));
         by_zone
             .or_else(|| voters_for_domains(live.map(Candidate::host)))
-            .unwrap_or(LARGE)
+            .unwrap_or(LARGE_VOTER_SET)
     }
 
     /// Counts the voters that share the zone and the host of `member`, excluding the voter `without`.
-    fn crowding(&self, member: &Candidate<'_>, without: RaftId) -> (usize, usize) {
+    fn colocated_voters(&self, member: &Candidate<'_>, without: RaftId) -> (usize, usize) {
         if is_off(Rule::VotersAreSpread) {
             return (0, 0);
         }
-        let others = self
+        let other_voters = self
             .voters
             .iter()
             .filter(|it| it.id() != without && it.liveness != Liveness::Dead);
-        let in_zone = others.clone().filter(|it| it.zone == member.zone).count();
+        let in_zone = other_voters
+            .clone()
+            .filter(|it| it.zone == member.zone)
+            .count();
         (
             in_zone,
-            others.filter(|it| it.host() == member.host()).count(),
+            other_voters.filter(|it| it.host() == member.host()).count(),
         )
     }
 
@@ -145,7 +150,7 @@ impl<'a> Placement<'a> {
             .filter(|it| it.member.shard == shard)
             .count();
         (
-            self.crowding(candidate, raft_id),
+            self.colocated_voters(candidate, raft_id),
             kind == Kind::Data,
             in_shard,
             raft_id,
@@ -156,8 +161,10 @@ impl<'a> Placement<'a> {
     /// lowers the total, so swaps cannot cycle.
     fn better_placed_learner(&self) -> Option<RaftId> {
         let improves = |learner: &&Candidate<'_>| {
-            self.followers()
-                .any(|voter| self.crowding(learner, voter.id()) < self.crowding(voter, voter.id()))
+            self.followers().any(|voter| {
+                self.colocated_voters(learner, voter.id())
+                    < self.colocated_voters(voter, voter.id())
+            })
         };
         self.eligible()
             .filter(improves)
@@ -171,9 +178,13 @@ impl<'a> Placement<'a> {
 fn voters_for_domains<D: Ord>(domains: impl Iterator<Item = D>) -> Option<usize> {
     let mut sizes = BTreeMap::new();
     domains.for_each(|domain| *sizes.entry(domain).or_insert(0) += 1);
-    let seats: usize = sizes
+    let capacity: usize = sizes
         .values()
-        .map(|&size: &usize| size.min(LARGE / 2))
+        .map(|&size: &usize| size.min(LARGE_VOTER_SET / 2))
         .sum();
-    (sizes.len() >= SMALL).then_some(if seats >= LARGE { LARGE } else { SMALL })
+    (sizes.len() >= SMALL_VOTER_SET).then_some(if capacity >= LARGE_VOTER_SET {
+        LARGE_VOTER_SET
+    } else {
+        SMALL_VOTER_SET
+    })
 }

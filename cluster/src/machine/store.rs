@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use super::Effect;
-use super::turns::Pending;
-use crate::raft::{Log, Turn};
-use crate::record::{self, Notes, Write};
+use super::ready::AfterWrite;
+use crate::raft::{Log, ReadyBatch};
+use crate::record::{self, LocalState, Write};
 
 /// The state machine's record of its durable state.
 #[derive(Debug)]
@@ -13,18 +13,18 @@ pub(super) struct StoreState {
     /// Indexes of the stored Raft entries.
     entries: Range<u64>,
     /// The local state that was last written.
-    notes: Notes,
+    local_state: LocalState,
     /// Sequence number of the latest [`Effect::Persist`].
     write_number: u64,
     /// What to do when that write is durable.
-    pending: Option<Pending>,
+    pending: Option<AfterWrite>,
 }
 
 impl StoreState {
-    pub(super) fn new(entries: Range<u64>, notes: Notes) -> StoreState {
+    pub(super) fn new(entries: Range<u64>, local_state: LocalState) -> StoreState {
         StoreState {
             entries,
-            notes,
+            local_state,
             write_number: 0,
             pending: None,
         }
@@ -44,7 +44,7 @@ impl StoreState {
         &mut self,
         writes: Vec<Write>,
         are_independent: bool,
-        then: Pending,
+        then: AfterWrite,
     ) -> Effect {
         self.write_number += 1;
         self.pending = Some(then);
@@ -56,15 +56,15 @@ impl StoreState {
     }
 
     /// Completes the write in flight and returns its continuation.
-    pub(super) fn finish_write(&mut self) -> Option<Pending> {
+    pub(super) fn finish_write(&mut self) -> Option<AfterWrite> {
         self.pending.take()
     }
 
     /// Returns the writes for one Raft `Ready`, and whether a crash may safely keep only some of them.
-    pub(super) fn ready_writes(&mut self, ready: &Turn, log: &Log) -> (Vec<Write>, bool) {
-        let are_independent = record::is_independent(&ready.stored, &self.entries);
+    pub(super) fn ready_writes(&mut self, ready: &ReadyBatch, log: &Log) -> (Vec<Write>, bool) {
+        let are_independent = record::is_independent(&ready.changes, &self.entries);
         (
-            record::of_turn(&ready.stored, log, &mut self.entries),
+            record::log_writes(&ready.changes, log, &mut self.entries),
             are_independent,
         )
     }
@@ -72,14 +72,17 @@ impl StoreState {
     /// Returns the writes that replace the `compacted` entries with a snapshot.
     pub(super) fn compaction_writes(&mut self, log: &Log, compacted: Range<u64>) -> Vec<Write> {
         self.entries.start = compacted.end;
-        let mut writes = vec![record::of_state(log), record::of_hard(log.hard())];
-        writes.extend(record::without_entries(compacted));
+        let mut writes = vec![
+            record::snapshot_write(log),
+            record::hard_state_write(log.hard()),
+        ];
+        writes.extend(record::delete_entries(compacted));
         writes
     }
 
     /// Returns the writes that delete every stored entry.
     pub(super) fn entry_deletions(&self) -> Vec<Write> {
-        record::without_entries(self.entries.clone()).collect()
+        record::delete_entries(self.entries.clone()).collect()
     }
 
     /// Records that `log`, which has no entries yet, has replaced the stored log.
@@ -88,13 +91,13 @@ impl StoreState {
         self.entries = first..first;
     }
 
-    pub(super) fn has_notes(&self, notes: &Notes) -> bool {
-        self.notes == *notes
+    pub(super) fn has_local_state(&self, local_state: &LocalState) -> bool {
+        self.local_state == *local_state
     }
 
     /// Returns the write that stores `local_state`.
-    pub(super) fn notes_write(&mut self, notes: Notes) -> Write {
-        self.notes = notes;
-        record::of_notes(&notes)
+    pub(super) fn local_state_write(&mut self, local_state: LocalState) -> Write {
+        self.local_state = local_state;
+        record::local_state_write(&local_state)
     }
 }

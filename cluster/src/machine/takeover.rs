@@ -4,8 +4,8 @@
 //! knows nothing of the other takeovers, so each of those nodes proposes its own again once it has joined it.
 
 use super::Machine;
-use super::ask::Proposer;
-use crate::raft::state::Order;
+use super::proposals::Proposer;
+use crate::raft::state::Proposal;
 use crate::record::Takeover;
 use crate::topology::{Change, Role};
 
@@ -19,29 +19,29 @@ impl Machine {
         Some(Takeover {
             cluster: self.identity.cluster,
             shard: id,
-            deposed: shard.primary,
+            demoted: shard.primary,
             epoch: shard.epoch,
         })
     }
 
     /// Returns the takeover to repeat, if the shard is back under the primary that this node demoted.
     pub(super) fn undone_takeover(&self) -> Option<Takeover> {
-        let (done, now) = (self.notes.takeover?, self.pending_takeover()?);
+        let (done, now) = (self.local_state.takeover?, self.pending_takeover()?);
         let is_undone = now.epoch <= done.epoch
             && Takeover { epoch: 0, ..now } == Takeover { epoch: 0, ..done };
         // If the winning generation was started within this shard, the operator has chosen its primary.
-        let maker = self.topology().member(self.identity.generation.maker);
-        let is_overruled = maker.is_some_and(|maker| maker.shard == now.shard);
+        let creator = self.topology().member(self.identity.generation.creator);
+        let is_overruled = creator.is_some_and(|creator| creator.shard == now.shard);
         (is_undone && !is_overruled).then_some(now)
     }
 
     pub(super) fn repeat_takeover(&mut self) {
         if self.is_current()
-            && self.asks.is_idle()
+            && self.proposals.is_idle()
             && let Some(Takeover { shard, epoch, .. }) = self.undone_takeover()
         {
             let change = Change::forced(shard, epoch, self.identity.node, true);
-            self.ask(Proposer::Nobody, Order::Change(change));
+            self.propose(Proposer::Internal, Proposal::Change(change));
         }
     }
 }

@@ -2,11 +2,11 @@
 
 mod addresses;
 mod adoption;
-mod decisions;
 mod disks;
+mod generations;
 mod groups;
 mod layouts;
-mod lines;
+mod proposals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,29 +15,29 @@ use super::*;
 use crate::slot::SlotSet;
 use crate::topology::Change;
 
-const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 #[derive(Default)]
 struct Net {
     machines: BTreeMap<NodeId, Machine>,
     disks: BTreeMap<NodeId, Records>,
-    answers: BTreeMap<u64, Result<Applied, Refusal>>,
+    replies: BTreeMap<u64, Result<Applied, Refusal>>,
     clients: u64,
     down: BTreeSet<NodeId>,
     /// Pairs of nodes that cannot reach each other, lower ID first.
-    apart: BTreeSet<(NodeId, NodeId)>,
-    loss: u64,
+    partitions: BTreeSet<(NodeId, NodeId)>,
+    loss_percent: u64,
     /// Source IPs of nodes that are not at [`LOCALHOST`].
-    elsewhere: BTreeMap<NodeId, IpAddr>,
+    source_ips: BTreeMap<NodeId, IpAddr>,
     /// The IP in the last `Hello` for each sender and receiver.
-    said: BTreeMap<(NodeId, NodeId), Option<IpAddr>>,
+    announced_ips: BTreeMap<(NodeId, NodeId), Option<IpAddr>>,
     /// Whether all Raft messages are dropped.
-    is_mute: bool,
-    dice: u64,
+    drops_raft: bool,
+    rng: u64,
     /// Duration of a write; 0 completes it immediately.
-    disk: u32,
+    write_ticks: u32,
     /// Writes in flight: remaining ticks, node and write number.
-    writing: Vec<(u32, NodeId, u64)>,
+    pending_writes: Vec<(u32, NodeId, u64)>,
 }
 
 fn node(number: u8) -> NodeId {
@@ -49,22 +49,22 @@ fn port(number: u8) -> u16 {
 }
 
 impl Net {
-    fn with(count: u8) -> Net {
+    fn with_nodes(count: u8) -> Net {
         let mut net = Net::default();
         for number in 1..=count {
-            net.found(number, Kind::Data);
+            net.add_node(number, Kind::Data);
         }
         net
     }
 
     /// Creates a cluster of three voters and returns their numbers, the Raft leader first.
-    fn trio() -> (Net, [u8; 3]) {
-        let mut net = Net::with(3);
+    fn three_voters() -> (Net, [u8; 3]) {
+        let mut net = Net::with_nodes(3);
         net.meet(2, 1).unwrap();
         net.meet(3, 1).unwrap();
         net.tick(80);
         let leader = (1..=3).find(|&number| net.machine(number).is_leader());
-        let leader = leader.expect("somebody leads");
+        let leader = leader.expect("a leader is elected");
         (net, [leader, leader % 3 + 1, (leader + 1) % 3 + 1])
     }
 
@@ -78,12 +78,12 @@ impl Net {
         }
     }
 
-    fn found(&mut self, number: u8, kind: Kind) {
-        self.found_in(None, number, kind);
+    fn add_node(&mut self, number: u8, kind: Kind) {
+        self.add_node_in(None, number, kind);
     }
 
-    fn found_in(&mut self, group: Option<&str>, number: u8, kind: Kind) {
-        let founder = Founder {
+    fn add_node_in(&mut self, group: Option<&str>, number: u8, kind: Kind) {
+        let options = NodeOptions {
             node: node(number),
             kind,
             address: Net::address(number),
@@ -91,97 +91,100 @@ impl Net {
             layout: None,
             seed: u64::from(number),
         };
-        let (machine, effects) = Machine::found(founder);
+        let (machine, effects) = Machine::create(options);
         self.machines.insert(node(number), machine);
-        self.carry(node(number), effects);
+        self.run_effects(node(number), effects);
     }
 
     fn restart(&mut self, number: u8) {
         let records = &self.disks[&node(number)];
-        let again = Machine::recover(records, Net::address(number), 99);
-        let (machine, effects) = again.expect("whole records");
+        let recovered = Machine::recover(records, Net::address(number), 99);
+        let (machine, effects) = recovered.expect("the records are intact");
         self.machines.insert(node(number), machine);
-        self.carry(node(number), effects);
+        self.run_effects(node(number), effects);
     }
 
-    fn carry(&mut self, who: NodeId, effects: Vec<Effect>) {
+    fn run_effects(&mut self, id: NodeId, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
                 Effect::Persist { number, writes, .. } => {
-                    let disk = self.disks.entry(who).or_default();
+                    let disk = self.disks.entry(id).or_default();
                     for (key, value) in writes {
                         match value {
                             Some(value) => disk.insert(key, value),
                             None => disk.remove(&key),
                         };
                     }
-                    match self.disk {
-                        0 => self.event(who, Event::Persisted { number }),
-                        ticks => self.writing.push((ticks, who, number)),
+                    match self.write_ticks {
+                        0 => self.event(id, Event::Persisted { number }),
+                        ticks => self.pending_writes.push((ticks, id, number)),
                     }
                 }
-                Effect::Send { to, frame, .. } => self.deliver(who, to, frame),
+                Effect::Send { to, frame, .. } => self.deliver(id, to, frame),
                 Effect::Dial {
                     bus_port, frame, ..
-                } => self.deliver(who, node(bus_port as u8), frame),
-                Effect::Answer { client, outcome } => {
-                    assert!(self.answers.insert(client, outcome).is_none());
+                } => self.deliver(id, node(bus_port as u8), frame),
+                Effect::Reply { client, outcome } => {
+                    assert!(self.replies.insert(client, outcome).is_none());
                 }
                 Effect::Changed => {}
-                Effect::Halt { reason } => panic!("{who}: {reason}"),
+                Effect::Halt { reason } => panic!("{id}: {reason}"),
             }
         }
     }
 
-    fn place(&self, who: NodeId) -> IpAddr {
-        self.elsewhere.get(&who).copied().unwrap_or(HERE)
+    fn ip_of(&self, id: NodeId) -> IpAddr {
+        self.source_ips.get(&id).copied().unwrap_or(LOCALHOST)
     }
 
-    fn roll(&mut self, sides: u64) -> u64 {
-        self.dice = self
-            .dice
+    fn random_below(&mut self, bound: u64) -> u64 {
+        self.rng = self
+            .rng
             .wrapping_mul(6364136223846793005)
             .wrapping_add(1442695040888963407);
-        (self.dice >> 33) % sides
+        (self.rng >> 33) % bound
     }
 
     fn deliver(&mut self, from: NodeId, to: NodeId, frame: Frame) {
         let bytes = frame.to_bytes();
-        let frame = Frame::from_bytes(&bytes).expect("a frame is read as it was written");
+        let frame = Frame::from_bytes(&bytes).expect("the frame round-trips");
         let pair = (from.min(to), from.max(to));
-        let is_mute = self.is_mute && matches!(frame.body, Body::Raft(_));
-        let is_lost = is_mute || self.apart.contains(&pair) || self.roll(100) < self.loss;
+        let drops_raft = self.drops_raft && matches!(frame.body, Body::Raft(_));
+        let is_lost = drops_raft
+            || self.partitions.contains(&pair)
+            || self.random_below(100) < self.loss_percent;
         if !self.down.contains(&to) && !is_lost {
             if let Body::Hello(hello) = &frame.body {
-                self.said.insert((from, to), hello.address.ip);
+                self.announced_ips.insert((from, to), hello.address.ip);
             }
-            let seen = Some(self.place(from));
-            self.event(to, Event::Received { frame, seen });
+            let source_ip = Some(self.ip_of(from));
+            self.event(to, Event::Received { frame, source_ip });
         }
     }
 
-    fn event(&mut self, who: NodeId, event: Event) {
-        let Some(machine) = self.machines.get_mut(&who) else {
+    fn event(&mut self, id: NodeId, event: Event) {
+        let Some(machine) = self.machines.get_mut(&id) else {
             return;
         };
         let effects = machine.handle(event);
-        self.carry(who, effects);
+        self.run_effects(id, effects);
     }
 
     fn tick(&mut self, times: u32) {
         for _ in 0..times {
-            let mut writing = std::mem::take(&mut self.writing);
-            writing.iter_mut().for_each(|(left, ..)| *left -= 1);
-            let (done, busy): (Vec<_>, Vec<_>) =
-                writing.into_iter().partition(|(left, ..)| *left == 0);
-            self.writing = busy;
-            for (_, who, number) in done {
-                self.event(who, Event::Persisted { number });
+            let mut pending_writes = std::mem::take(&mut self.pending_writes);
+            pending_writes.iter_mut().for_each(|(left, ..)| *left -= 1);
+            let (done, busy): (Vec<_>, Vec<_>) = pending_writes
+                .into_iter()
+                .partition(|(left, ..)| *left == 0);
+            self.pending_writes = busy;
+            for (_, id, number) in done {
+                self.event(id, Event::Persisted { number });
             }
             let nodes: Vec<NodeId> = self.machines.keys().copied().collect();
-            for who in nodes {
-                if !self.down.contains(&who) {
-                    self.event(who, Event::Tick);
+            for id in nodes {
+                if !self.down.contains(&id) {
+                    self.event(id, Event::Tick);
                 }
             }
         }
@@ -193,9 +196,9 @@ impl Net {
     }
 
     /// Submits a proposal and waits for its result.
-    fn propose(&mut self, number: u8, order: Order) -> Result<Applied, Refusal> {
+    fn propose(&mut self, number: u8, proposal: Proposal) -> Result<Applied, Refusal> {
         let client = self.client();
-        self.event(node(number), Event::Propose { client, order });
+        self.event(node(number), Event::Propose { client, proposal });
         self.outcome(client)
     }
 
@@ -205,7 +208,7 @@ impl Net {
             node(number),
             Event::Meet {
                 client,
-                ip: HERE,
+                ip: LOCALHOST,
                 bus_port: port(other),
             },
         );
@@ -214,12 +217,12 @@ impl Net {
 
     fn outcome(&mut self, client: u64) -> Result<Applied, Refusal> {
         for _ in 0..400 {
-            if let Some(outcome) = self.answers.remove(&client) {
+            if let Some(outcome) = self.replies.remove(&client) {
                 return outcome;
             }
             self.tick(1);
         }
-        panic!("no answer within ten seconds");
+        panic!("no reply within ten seconds");
     }
 
     fn machine(&self, number: u8) -> &Machine {
@@ -227,7 +230,7 @@ impl Net {
     }
 
     #[track_caller]
-    fn agree(&self, numbers: impl IntoIterator<Item = u8>) {
+    fn assert_converged(&self, numbers: impl IntoIterator<Item = u8>) {
         let topologies: Vec<&Topology> = numbers
             .into_iter()
             .map(|number| self.machine(number).topology())
@@ -239,17 +242,17 @@ impl Net {
     }
 }
 
-fn add_slots(number: u8, range: std::ops::Range<u16>) -> Order {
+fn add_slots(number: u8, range: std::ops::Range<u16>) -> Proposal {
     let slots: SlotSet = range.filter_map(|slot| slot.try_into().ok()).collect();
-    Order::Change(Change::AddSlots {
+    Proposal::Change(Change::AddSlots {
         node: node(number),
         slots,
     })
 }
 
 #[test]
-fn a_node_alone_is_a_cluster() {
-    let mut net = Net::with(1);
+fn single_node_commits_and_recovers() {
+    let mut net = Net::with_nodes(1);
     assert!(net.machine(1).is_leader());
     assert_eq!(net.propose(1, add_slots(1, 0..16384)), Ok(Applied::Done));
     let refused = net.propose(1, add_slots(1, 5..6));
@@ -262,13 +265,13 @@ fn a_node_alone_is_a_cluster() {
 }
 
 #[test]
-fn two_that_meet_are_one_cluster_and_keep_what_they_had() {
-    let mut net = Net::with(2);
+fn meet_keeps_slots_of_both_nodes() {
+    let mut net = Net::with_nodes(2);
     net.propose(1, add_slots(1, 0..100)).unwrap();
     net.propose(2, add_slots(2, 100..200)).unwrap();
     assert_eq!(net.meet(1, 2), Ok(Applied::Done));
     net.tick(40);
-    net.agree([1, 2]);
+    net.assert_converged([1, 2]);
     assert_eq!(
         net.machine(1).identity().cluster,
         net.machine(2).identity().cluster
@@ -282,7 +285,11 @@ fn two_that_meet_are_one_cluster_and_keep_what_they_had() {
             .address
             .ip
     };
-    assert_eq!([ip(1), ip(2)], [Some(HERE); 2], "they have told each other");
+    assert_eq!(
+        [ip(1), ip(2)],
+        [Some(LOCALHOST); 2],
+        "each node learns its IP from the other"
+    );
     for (number, slot) in [(1, 50u16), (2, 150)] {
         let owner = net.machine(1).topology().owner(slot.try_into().unwrap());
         assert_eq!(owner.unwrap().1.primary, node(number));
@@ -290,32 +297,42 @@ fn two_that_meet_are_one_cluster_and_keep_what_they_had() {
 }
 
 #[test]
-fn voters_are_kept_odd_while_nodes_come_and_go() {
-    let mut net = Net::with(7);
+fn voter_count_stays_odd() {
+    let mut net = Net::with_nodes(7);
     for number in 2..=7 {
         assert_eq!(net.meet(number, 1), Ok(Applied::Done), "{number}");
     }
     net.tick(80);
-    net.agree(1..=7);
+    net.assert_converged(1..=7);
     assert_eq!(net.machine(3).voters().voters.len(), 5);
     for gone in 5..=7 {
-        assert_eq!(net.propose(1, Order::Forget(node(gone))), Ok(Applied::Done));
-        assert_eq!(net.propose(2, Order::Forget(node(gone))), Ok(Applied::Done));
+        assert_eq!(
+            net.propose(1, Proposal::Forget(node(gone))),
+            Ok(Applied::Done)
+        );
+        assert_eq!(
+            net.propose(2, Proposal::Forget(node(gone))),
+            Ok(Applied::Done)
+        );
     }
     net.tick(80);
-    net.agree(1..=4);
+    net.assert_converged(1..=4);
     assert_eq!(net.machine(1).voters().voters.len(), 3);
     for gone in 5..=7 {
         let machine = net.machine(gone);
-        assert_eq!(machine.topology().members().len(), 1, "{gone} has heard it");
+        assert_eq!(
+            machine.topology().members().len(),
+            1,
+            "node {gone} learns of its removal"
+        );
         assert!(machine.is_leader());
     }
     // A leader transfers leadership before it is removed.
     let leader = (1..=4).find(|&number| net.machine(number).is_leader());
-    let leader = leader.expect("somebody leads");
+    let leader = leader.expect("a leader is elected");
     let other = if leader == 1 { 2 } else { 1 };
     assert_eq!(
-        net.propose(other, Order::Forget(node(leader))),
+        net.propose(other, Proposal::Forget(node(leader))),
         Ok(Applied::Done)
     );
     net.tick(80);
@@ -324,8 +341,8 @@ fn voters_are_kept_odd_while_nodes_come_and_go() {
 }
 
 #[test]
-fn two_clusters_with_a_common_slot_stay_apart() {
-    let mut net = Net::with(4);
+fn overlapping_slots_prevent_merge() {
+    let mut net = Net::with_nodes(4);
     net.propose(1, add_slots(1, 0..10)).unwrap();
     net.propose(3, add_slots(3, 9..20)).unwrap();
     net.meet(1, 2).unwrap();
@@ -334,13 +351,13 @@ fn two_clusters_with_a_common_slot_stay_apart() {
         panic!("they were merged");
     };
     assert_eq!(refusal, Refusal::MergeConflict);
-    net.agree([1, 2]);
-    net.agree([3, 4]);
+    net.assert_converged([1, 2]);
+    net.assert_converged([3, 4]);
 }
 
 #[test]
-fn the_others_go_on_without_the_leader_and_it_comes_back() {
-    let mut net = Net::with(3);
+fn survives_leader_failure_and_restart() {
+    let mut net = Net::with_nodes(3);
     net.meet(2, 1).unwrap();
     net.meet(3, 1).unwrap();
     net.tick(60);
@@ -357,12 +374,12 @@ fn the_others_go_on_without_the_leader_and_it_comes_back() {
     net.down.clear();
     net.restart(leader);
     net.tick(60);
-    net.agree(1..=3);
+    net.assert_converged(1..=3);
 }
 
 #[test]
-fn a_node_that_is_reset_is_alone_again() {
-    let mut net = Net::with(3);
+fn reset_leaves_cluster() {
+    let mut net = Net::with_nodes(3);
     net.meet(2, 1).unwrap();
     net.meet(3, 1).unwrap();
     net.propose(2, add_slots(2, 0..10)).unwrap();
@@ -378,7 +395,7 @@ fn a_node_that_is_reset_is_alone_again() {
     net.tick(20);
     assert_eq!(net.machine(2).topology().members().len(), 1);
     assert_eq!(net.machine(1).topology().members().len(), 2);
-    net.agree([1, 3]);
+    net.assert_converged([1, 3]);
     let old = net.machine(2).identity().node;
     let client = net.client();
     net.event(
@@ -395,42 +412,43 @@ fn a_node_that_is_reset_is_alone_again() {
 
 /// Tools send CLUSTER FORGET to every peer and reset the node before it learns of its removal.
 #[test]
-fn a_node_that_is_forgotten_while_it_is_reset_can_be_met_again() {
-    let mut net = Net::with(3);
+fn node_forgotten_during_reset_can_rejoin() {
+    let mut net = Net::with_nodes(3);
     for number in 2..=3 {
         net.meet(number, 1).expect("met");
     }
     net.tick(100);
     for number in 1..=2 {
-        net.apart.insert((node(number), node(3)));
+        net.partitions.insert((node(number), node(3)));
     }
     let client = net.client();
     let is_hard = false;
     net.event(node(3), Event::Reset { client, is_hard });
-    net.propose(1, Order::Forget(node(3))).expect("forgotten");
-    net.apart.clear();
+    net.propose(1, Proposal::Forget(node(3)))
+        .expect("forgotten");
+    net.partitions.clear();
     net.outcome(client).expect("reset");
     assert_eq!(net.machine(3).topology().members().len(), 1);
     net.meet(3, 1).expect("met again");
-    net.agree(1..=3);
+    net.assert_converged(1..=3);
 }
 
 /// Covers replicas that learn of their removal while running and after a restart.
 #[test]
-fn the_copies_of_replicas_that_were_forgotten_are_not_their_own() {
-    let mut net = Net::with(4);
+fn forgotten_replicas_do_not_own_their_keys() {
+    let mut net = Net::with_nodes(4);
     for number in 2..=4 {
         net.meet(number, 1).expect("met");
     }
     for number in 2..=3 {
         let (node, primary) = (node(number), node(1));
-        let order = Order::Change(Change::Replicate { node, primary });
-        net.propose(number, order).expect("a replica");
+        let proposal = Proposal::Change(Change::Replicate { node, primary });
+        net.propose(number, proposal).expect("a replica");
     }
     net.tick(100);
     net.down.insert(node(3));
     for number in [3, 2, 4] {
-        net.propose(1, Order::Forget(node(number)))
+        net.propose(1, Proposal::Forget(node(number)))
             .expect("forgotten");
         net.tick(100);
     }
@@ -447,9 +465,9 @@ fn the_copies_of_replicas_that_were_forgotten_are_not_their_own() {
 }
 
 #[test]
-fn a_witness_votes_before_the_second_replica() {
-    let mut net = Net::with(2);
-    net.found(9, Kind::Witness);
+fn witness_becomes_third_voter() {
+    let mut net = Net::with_nodes(2);
+    net.add_node(9, Kind::Witness);
     net.meet(2, 1).unwrap();
     net.meet(9, 1).unwrap();
     net.tick(60);
@@ -458,16 +476,16 @@ fn a_witness_votes_before_the_second_replica() {
 }
 
 #[test]
-fn a_node_alone_is_current_at_once() {
-    let mut net = Net::with(1);
+fn single_node_is_current_immediately() {
+    let mut net = Net::with_nodes(1);
     assert!(net.machine(1).is_current());
     net.restart(1);
     assert!(net.machine(1).is_current() && net.machine(1).is_leader());
 }
 
 #[test]
-fn a_node_that_comes_back_is_current_when_the_others_have_told_it() {
-    let mut net = Net::with(4);
+fn restarted_node_needs_quorum_to_be_current() {
+    let mut net = Net::with_nodes(4);
     for number in 2..=4 {
         net.meet(number, 1).unwrap();
     }
@@ -486,19 +504,19 @@ fn a_node_that_comes_back_is_current_when_the_others_have_told_it() {
         let other = number % 4 + 1;
         net.propose(
             other,
-            Order::Change(Change::BumpEpoch { node: node(other) }),
+            Proposal::Change(Change::BumpEpoch { node: node(other) }),
         )
         .unwrap();
         net.down.clear();
         net.tick(80);
         assert!(net.machine(number).is_current(), "{number} {is_learner}");
-        net.agree(1..=4);
+        net.assert_converged(1..=4);
     }
 }
 
 #[test]
-fn a_voter_that_is_gone_is_replaced_by_one_that_is_there() {
-    let mut net = Net::with(4);
+fn dead_voter_is_replaced_by_reachable_learner() {
+    let mut net = Net::with_nodes(4);
     for number in 2..=4 {
         net.meet(number, 1).unwrap();
     }
@@ -511,16 +529,16 @@ fn a_voter_that_is_gone_is_replaced_by_one_that_is_there() {
         .unwrap();
     let spare = voters.learners[0];
     net.down.insert(gone);
-    let tell = |net: &mut Net, is_silent| {
+    let set_silent = |net: &mut Net, is_silent| {
         for number in (1..=4).filter(|&number| node(number) != gone) {
             let node = gone;
             net.event(
                 super::tests::node(number),
-                Event::Silent { node, is_silent },
+                Event::Reachability { node, is_silent },
             );
         }
     };
-    tell(&mut net, true);
+    set_silent(&mut net, true);
     net.tick(150);
     // The voter is kept at first, because it may be restarting.
     let leader = (1..=4)
@@ -535,11 +553,11 @@ fn a_voter_that_is_gone_is_replaced_by_one_that_is_there() {
     );
     assert_eq!(voters.voters.len(), 3);
     // An unreachable learner is not promoted, even if a voter is missing.
-    net.propose(leader, Order::Forget(spare)).unwrap();
+    net.propose(leader, Proposal::Forget(spare)).unwrap();
     net.tick(200);
     assert!(!net.machine(leader).voters().voters.contains(&gone));
     net.down.clear();
-    tell(&mut net, false);
+    set_silent(&mut net, false);
     net.tick(200);
     assert!(net.machine(leader).voters().voters.contains(&gone));
 }

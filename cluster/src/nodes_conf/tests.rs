@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::id::ClusterId;
-use crate::topology::tests::random::Dice;
+use crate::topology::tests::random::Rng;
 use crate::topology::{Admission, Kind, Topology};
-use crate::view::Preferred;
+use crate::view::EndpointType;
 
 pub(crate) const REDIS_7: &str = include_str!("captured/redis-7.0.conf");
 pub(crate) const REDIS_8: &str = include_str!("captured/redis-8.10.conf");
@@ -17,13 +17,13 @@ pub(crate) fn node(number: u8) -> NodeId {
 #[track_caller]
 pub(crate) fn foreign(text: &str) -> NodesConf {
     match read(text) {
-        Ok(Found::Foreign(conf)) => conf,
+        Ok(ParsedFile::Foreign(conf)) => conf,
         other => panic!("{other:?}\n{text}"),
     }
 }
 
 fn slots(conf: &NodesConf) -> usize {
-    conf.nodes.values().map(|known| known.slots.len()).sum()
+    conf.nodes.values().map(|entry| entry.slots.len()).sum()
 }
 
 #[test]
@@ -34,14 +34,14 @@ fn files_of_redis_and_valkey_are_read() {
             (conf.nodes.len(), slots(&conf), conf.current_epoch),
             (6, 16384, 6)
         );
-        let replicas = conf.nodes.values().filter(|known| known.primary.is_some());
+        let replicas = conf.nodes.values().filter(|entry| entry.primary.is_some());
         assert_eq!(replicas.count(), 3);
-        let failed = conf.nodes.values().filter(|known| known.is_failed);
+        let failed = conf.nodes.values().filter(|entry| entry.is_failed);
         assert_eq!(failed.count(), 1);
-        for known in conf.nodes.values() {
-            assert_eq!(known.shard.is_some(), has_shards);
-            assert_eq!(known.address.bus_port, known.address.port + 10_000);
-            assert!(known.address.ip.is_some());
+        for entry in conf.nodes.values() {
+            assert_eq!(entry.shard.is_some(), has_shards);
+            assert_eq!(entry.address.bus_port, entry.address.port + 10_000);
+            assert!(entry.address.ip.is_some());
         }
     }
     let conf = foreign(REDIS_7);
@@ -51,7 +51,7 @@ fn files_of_redis_and_valkey_are_read() {
 }
 
 #[test]
-fn names_and_ports_stand_behind_the_address() {
+fn parses_auxiliary_address_fields() {
     let id = node(7);
     let read = |address: &str| {
         let line = format!("{id} {address} myself,master - 0 0 0 connected\n");
@@ -67,7 +67,7 @@ fn names_and_ports_stand_behind_the_address() {
 }
 
 #[test]
-fn the_copy_for_people_is_not_taken_for_a_file_of_others() {
+fn recognizes_exported_file() {
     let founder = Admission {
         node: node(1),
         join: 0,
@@ -80,78 +80,90 @@ fn the_copy_for_people_is_not_taken_for_a_file_of_others() {
             .address,
     };
     let shard = ShardId::new([1; 20]);
-    let topology = Topology::alone(ClusterId::new([9; 20]), shard, founder);
+    let topology = Topology::single_node(ClusterId::new([9; 20]), shard, founder);
     let peers = BTreeMap::new();
     let view = View {
         topology: &topology,
         myself: node(1),
         peers: &peers,
-        preferred: Preferred::Ip,
+        endpoint_type: EndpointType::Ip,
         over_tls: false,
     };
     let copy = write(&view);
-    assert_eq!(read(&copy), Ok(Found::Copy));
+    assert_eq!(read(&copy), Ok(ParsedFile::Exported));
     // Redis drops the marker when it rewrites the file.
     let theirs = foreign(&copy.replace(" almandine 1", ""));
     assert_eq!(theirs.myself, node(1));
-    assert_eq!(read(""), Ok(Found::Nothing));
-    assert_eq!(read("\n\n"), Ok(Found::Nothing));
+    assert_eq!(read(""), Ok(ParsedFile::Empty));
+    assert_eq!(read("\n\n"), Ok(ParsedFile::Empty));
 }
 
 #[test]
-fn what_is_wrong_with_a_file_has_a_line() {
+fn errors_include_line_number() {
     let (a, b) = (node(1), node(2));
     let good = format!("{a} 127.0.0.1:1@10001 myself,master - 0 0 1 connected 0-9\n");
-    let flaw = |line: String| read(&format!("{good}{line}\n")).unwrap_err().to_string();
+    let error_for = |line: String| read(&format!("{good}{line}\n")).unwrap_err().to_string();
     let cases = [
         (format!("{b} 127.0.0.1:1 master"), "eight fields"),
-        ("x :1@2 master - 0 0 1 connected".to_owned(), "no node's id"),
+        (
+            "x :1@2 master - 0 0 1 connected".to_owned(),
+            "invalid node ID",
+        ),
         (format!("{b} 127.0.0.1 master - 0 0 1 connected"), "no port"),
-        (format!("{b} :1@x master - 0 0 1 connected"), "no port"),
+        (format!("{b} :1@x master - 0 0 1 connected"), "invalid port"),
         (
             format!("{b} :1,a_b master - 0 0 1 connected"),
-            "host's name",
+            "invalid hostname",
         ),
         (format!("{b} :1 slave x 0 0 1 connected"), "primary's id"),
         (
             format!("{b} :1 master - 0 0 {} connected", u64::MAX),
-            "no epoch",
+            "invalid epoch",
         ),
-        (format!("{b} :1 master - 0 0 1 connected 16384"), "no slot"),
-        (format!("{b} :1 master - 0 0 1 connected 9-5"), "no slot"),
+        (
+            format!("{b} :1 master - 0 0 1 connected 16384"),
+            "invalid slot",
+        ),
+        (
+            format!("{b} :1 master - 0 0 1 connected 9-5"),
+            "invalid slot",
+        ),
         (
             format!("{b} :1 master - 0 0 1 connected [5->-x]"),
-            "no slot",
+            "invalid slot",
         ),
         (
             format!("{b} :1 myself,master - 0 0 1 connected"),
-            "second node",
+            "more than one node",
         ),
-        (format!("{a} :1 master - 0 0 1 connected"), "a line already"),
+        (
+            format!("{a} :1 master - 0 0 1 connected"),
+            "duplicate node ID",
+        ),
         ("vars currentEpoch".to_owned(), "no value"),
     ];
-    for (line, says) in cases {
-        let told = flaw(line.clone());
+    for (line, expected) in cases {
+        let message = error_for(line.clone());
         assert!(
-            told.starts_with("line 2: ") && told.contains(says),
-            "{line}: {told}"
+            message.starts_with("line 2: ") && message.contains(expected),
+            "{line}: {message}"
         );
     }
-    let nobody = read(&good.replace("myself,", "")).unwrap_err();
-    assert_eq!(nobody.to_string(), "no line is marked as that of this node");
+    let error = read(&good.replace("myself,", "")).unwrap_err();
+    assert_eq!(error.to_string(), "no node has the myself flag");
 }
 
 /// Randomly changes, deletes or duplicates some bytes.
-pub(crate) fn damage(text: &str, dice: &mut Dice) -> String {
+pub(crate) fn corrupt(text: &str, rng: &mut Rng) -> String {
     let mut bytes = text.as_bytes().to_vec();
-    for _ in 0..=dice.below(4) {
-        let at = dice.below(bytes.len() as u64) as usize;
-        let end = (at + dice.below(60) as usize).min(bytes.len());
-        match dice.below(4) {
-            0 => bytes[at] = b" \n,:@-[]0129abf"[dice.below(15) as usize],
+    for _ in 0..=rng.below(4) {
+        let at = rng.below(bytes.len() as u64) as usize;
+        let end = (at + rng.below(60) as usize).min(bytes.len());
+        match rng.below(4) {
+            0 => bytes[at] = b" \n,:@-[]0129abf"[rng.below(15) as usize],
             1 => drop(bytes.drain(at..end)),
             2 => bytes.extend_from_within(at..end),
-            _ => bytes[at] = dice.below(256) as u8,
+            _ => bytes[at] = rng.below(256) as u8,
         }
         bytes.push(b'\n');
     }
@@ -159,16 +171,16 @@ pub(crate) fn damage(text: &str, dice: &mut Dice) -> String {
 }
 
 #[test]
-fn damaged_files_are_refused_or_hold_together() {
-    let mut dice = Dice(7);
-    let (mut refused, mut read_all) = (0, 0);
+fn corrupt_files_are_rejected_or_consistent() {
+    let mut rng = Rng(7);
+    let (mut refused, mut accepted) = (0, 0);
     for turn in 0..30_000 {
-        let text = damage([REDIS_7, REDIS_8, VALKEY][turn % 3], &mut dice);
+        let text = corrupt([REDIS_7, REDIS_8, VALKEY][turn % 3], &mut rng);
         match read(&text) {
-            Ok(Found::Foreign(conf)) => {
-                read_all += 1;
+            Ok(ParsedFile::Foreign(conf)) => {
+                accepted += 1;
                 assert!(conf.nodes.contains_key(&conf.myself), "{text}");
-                let epochs = conf.nodes.values().map(|known| known.epoch);
+                let epochs = conf.nodes.values().map(|entry| entry.epoch);
                 assert!(
                     epochs.max() <= Some(conf.current_epoch) && conf.current_epoch <= EPOCH_MAX
                 );
@@ -177,5 +189,5 @@ fn damaged_files_are_refused_or_hold_together() {
             Err(_) => refused += 1,
         }
     }
-    assert!(refused > 1000 && read_all > 1000, "{refused} {read_all}");
+    assert!(refused > 1000 && accepted > 1000, "{refused} {accepted}");
 }

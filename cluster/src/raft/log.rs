@@ -34,7 +34,7 @@ impl Log {
         Log {
             hard,
             floor,
-            bytes: entries.iter().map(weight).sum(),
+            bytes: entries.iter().map(entry_size).sum(),
             entries,
             applied,
             conf,
@@ -88,9 +88,9 @@ impl Log {
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         let keep = self.position(first.index).unwrap_or(0);
-        let lost = self.entries.get(keep..).unwrap_or_default();
-        self.bytes -= lost.iter().map(weight).sum::<usize>();
-        self.bytes += entries.iter().map(weight).sum::<usize>();
+        let replaced = self.entries.get(keep..).unwrap_or_default();
+        self.bytes -= replaced.iter().map(entry_size).sum::<usize>();
+        self.bytes += entries.iter().map(entry_size).sum::<usize>();
         self.entries.truncate(keep);
         self.entries.extend_from_slice(entries);
     }
@@ -123,22 +123,22 @@ impl Log {
     /// indexes.
     pub(super) fn compact(&mut self, keep: u64, keep_bytes: usize) -> std::ops::Range<u64> {
         let first = self.floor.0 + 1;
-        let mut floor = match is_off(Rule::CompactionKeepsTheRest) {
+        let mut floor = match is_off(Rule::CompactionKeepsUnapplied) {
             true => self.last(),
             false => self.applied,
         };
         let end = floor;
         let mut bytes = 0;
         while floor > self.floor.0 && end - floor < keep {
-            bytes += self.entry(floor).map_or(0, weight);
+            bytes += self.entry(floor).map_or(0, entry_size);
             if bytes > keep_bytes {
                 break;
             }
             floor -= 1;
         }
         if let Some(term) = self.term_of(floor) {
-            let gone = self.entries.drain(..(floor - self.floor.0) as usize);
-            self.bytes -= gone.map(|entry| weight(&entry)).sum::<usize>();
+            let removed = self.entries.drain(..(floor - self.floor.0) as usize);
+            self.bytes -= removed.map(|entry| entry_size(&entry)).sum::<usize>();
             self.floor = (floor, term);
         }
         first..self.floor.0 + 1
@@ -162,7 +162,7 @@ impl Log {
 }
 
 /// Returns the memory size of an entry, including overhead.
-fn weight(entry: &Entry) -> usize {
+fn entry_size(entry: &Entry) -> usize {
     entry.data.len() + entry.context.len() + size_of::<Entry>()
 }
 

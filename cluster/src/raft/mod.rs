@@ -10,11 +10,11 @@
 //! `ready` and `finish`. A leader may send new entries before it persists them, because it counts its own copy only
 //! once that is durable.
 
-mod guard;
-mod line;
+mod generation;
 mod log;
 mod rank;
 pub(crate) mod state;
+mod validation;
 
 use std::collections::BTreeSet;
 
@@ -26,11 +26,11 @@ use raft::eraftpb::{
 };
 use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole};
 
-pub(crate) use self::guard::InvalidMessage;
-pub(crate) use self::line::{Line, LogGap};
+pub(crate) use self::generation::{LogGap, NewGeneration};
 pub(crate) use self::log::Log;
-pub(crate) use self::state::Answered;
+pub(crate) use self::state::RequestResult;
 use self::state::{Membership, Request, State, decode, encode};
+pub(crate) use self::validation::InvalidMessage;
 use crate::switches::log_max;
 use crate::topology::RaftId;
 
@@ -48,23 +48,23 @@ pub(crate) struct Engine {
     node: RawNode<Log>,
     id: RaftId,
     /// Learners that were sent a heartbeat in this period of [`LEARNER_HEARTBEAT_TICKS`].
-    beaten: BTreeSet<RaftId>,
+    heartbeat_sent: BTreeSet<RaftId>,
     ticks: u64,
 }
 
 /// One Raft `Ready`, to be completed by [`Engine::finish`].
-pub(crate) struct Turn {
+pub(crate) struct ReadyBatch {
     ready: Ready,
     /// Leader messages to send at once, so that followers persist entries in parallel with the leader.
-    pub(crate) early: Vec<Message>,
+    pub(crate) early_messages: Vec<Message>,
     /// Changes that must be durable before [`Engine::finish`].
-    pub(crate) stored: Stored,
+    pub(crate) changes: LogChanges,
     messages: Vec<Message>,
 }
 
 /// The part of the log that has changed.
 #[derive(Debug, Default)]
-pub(crate) struct Stored {
+pub(crate) struct LogChanges {
     /// Whether a snapshot has replaced the state and all entries.
     pub(crate) is_restored: bool,
     pub(crate) hard: Option<HardState>,
@@ -78,26 +78,26 @@ pub(crate) struct Stored {
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) messages: Vec<Message>,
-    pub(crate) answers: Vec<Answered>,
+    pub(crate) results: Vec<RequestResult>,
     /// Results of [`Engine::read_index`]: the request context and the commit index.
-    pub(crate) indexes: Vec<(Vec<u8>, u64)>,
+    pub(crate) read_indexes: Vec<(Vec<u8>, u64)>,
     /// Whether the applied state has changed.
     pub(crate) has_changed: bool,
     /// Whether the Raft membership has changed.
     pub(crate) has_new_members: bool,
     /// Whether a committed entry is unreadable by this release, so that this node cannot continue.
-    pub(crate) is_stuck: bool,
+    pub(crate) has_unreadable_entry: bool,
 }
 
-impl Stored {
+impl LogChanges {
     pub(crate) fn is_empty(&self) -> bool {
         !self.is_restored && self.hard.is_none() && self.entries.is_empty()
     }
 
     /// Returns whether the new entries include a membership change.
     pub(crate) fn changes_members(&self) -> bool {
-        let is_plain = |entry: &Entry| entry.get_entry_type() == EntryType::EntryNormal;
-        !self.entries.iter().all(is_plain)
+        let is_normal = |entry: &Entry| entry.get_entry_type() == EntryType::EntryNormal;
+        !self.entries.iter().all(is_normal)
     }
 }
 
@@ -133,14 +133,14 @@ impl Engine {
         Ok(Engine {
             node,
             id,
-            beaten: BTreeSet::new(),
+            heartbeat_sent: BTreeSet::new(),
             ticks: 0,
         })
     }
 
     /// Returns the initial log of a single-node cluster. It starts compacted at index 1, so a joining node gets a
     /// snapshot with the membership.
-    pub(crate) fn first_log(id: RaftId, state: State) -> Log {
+    pub(crate) fn initial_log(id: RaftId, state: State) -> Log {
         let hard = HardState {
             term: 1,
             commit: 1,
@@ -193,18 +193,18 @@ impl Engine {
     }
 
     /// Returns whether this node is the leader and only voter, and has applied an entry of its current term.
-    pub(crate) fn decides_alone(&self) -> bool {
+    pub(crate) fn commits_alone(&self) -> bool {
         let raft = &self.node.raft;
         self.is_leader() && self.is_sole_voter() && raft.apply_to_current_term()
     }
 
     /// Sends a ReadIndex request. The result, if any, appears in [`Progress::read_indexes`].
-    pub(crate) fn ask_index(&mut self, question: Vec<u8>) {
-        self.node.read_index(question);
+    pub(crate) fn read_index(&mut self, context: Vec<u8>) {
+        self.node.read_index(context);
     }
 
     /// Becomes leader at once if this node is the only voter and has applied all committed entries.
-    pub(crate) fn lead_if_alone(&mut self) {
+    pub(crate) fn campaign_if_sole_voter(&mut self) {
         if self.is_sole_voter() && self.node.raft.state == StateRole::Follower {
             // A failure is temporary; the next tick retries.
             let _ = self.node.campaign();
@@ -218,24 +218,24 @@ impl Engine {
         self.node.tick();
         self.ticks += 1;
         if self.ticks.is_multiple_of(LEARNER_HEARTBEAT_TICKS) {
-            self.beaten.clear();
+            self.heartbeat_sent.clear();
         }
     }
 
     /// Whether `message` is a heartbeat that its receiver can do without. Every ReadIndex request also causes one to every member.
-    pub(crate) fn skips(&mut self, message: &Message) -> bool {
+    pub(crate) fn should_skip(&mut self, message: &Message) -> bool {
         message.get_msg_type() == MessageType::MsgHeartbeat
             && self.state().topology.is_large()
             && self.log().conf().learners.contains(&message.to)
             && self
                 .progress_of(message.to)
                 .is_some_and(|(matched, _)| matched >= self.log().commit())
-            && !self.beaten.insert(message.to)
+            && !self.heartbeat_sent.insert(message.to)
     }
 
     /// Handles the known exit of a member's process. If it was the leader, skips the election timeout: the first-ranked
     /// voter campaigns at once, without pre-vote, and the rest follow by rank.
-    pub(crate) fn has_ended(&mut self, id: RaftId) {
+    pub(crate) fn on_process_exited(&mut self, id: RaftId) {
         let (raft, conf) = (&self.node.raft, self.node.store().conf());
         let is_leader = id != raft::INVALID_ID && raft.leader_id == id;
         if !is_leader || id == self.id || !self.is_voter() {
@@ -245,15 +245,15 @@ impl Engine {
         self.node.raft.election_elapsed = rank::MIN_TICKS - 1;
         if timeout == rank::MIN_TICKS {
             // Simulate a leadership transfer from the dead leader.
-            let mut order = Message {
+            let mut message = Message {
                 from: id,
                 to: self.id,
                 term: self.term(),
                 ..Message::default()
             };
-            order.set_msg_type(MessageType::MsgTimeoutNow);
+            message.set_msg_type(MessageType::MsgTimeoutNow);
             // If this fails, the node campaigns on the next tick.
-            let _ = self.node.step(order);
+            let _ = self.node.step(message);
         }
     }
 
@@ -266,24 +266,24 @@ impl Engine {
     pub(crate) fn to_bytes(message: &Message) -> Vec<u8> {
         message
             .write_to_bytes()
-            .expect("memory does not refuse bytes")
+            .expect("encoding to memory cannot fail")
     }
 
     /// Validates and processes a peer's Raft message.
     pub(crate) fn step(&mut self, bytes: &[u8]) -> Result<(), InvalidMessage> {
         let message = Message::parse_from_bytes(bytes);
-        let message = message.map_err(|_| InvalidMessage::Malformed("no message"))?;
-        guard::check(&message, self.id, self.node.raft.raft_log.last_index())?;
+        let message = message.map_err(|_| InvalidMessage::Malformed("invalid protobuf"))?;
+        validation::check(&message, self.id, self.node.raft.raft_log.last_index())?;
         let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
         if is_snapshot && State::from_bytes(message.get_snapshot().get_data()).is_err() {
-            return Err(InvalidMessage::Malformed("a snapshot of something else"));
+            return Err(InvalidMessage::Malformed("invalid snapshot data"));
         }
         // Raft tolerates dropped messages; the sender retries.
         let _ = self.node.step(message);
         Ok(())
     }
 
-    pub(crate) fn is_unreachable(&mut self, id: RaftId) {
+    pub(crate) fn report_unreachable(&mut self, id: RaftId) {
         self.node.report_unreachable(id);
     }
 
@@ -307,7 +307,7 @@ impl Engine {
         let kind = match membership {
             Membership::Admit(_) | Membership::Demote(_) => ConfChangeType::AddLearnerNode,
             Membership::Promote(_) => ConfChangeType::AddNode,
-            Membership::Supersede(_) | Membership::Dismiss(_) => ConfChangeType::RemoveNode,
+            Membership::Supersede(_) | Membership::Remove(_) => ConfChangeType::RemoveNode,
         };
         let mut change = ConfChangeV2::default();
         let mut single = ConfChangeSingle {
@@ -321,13 +321,13 @@ impl Engine {
     }
 
     /// Becomes a follower without a leader, because a newer generation supersedes this log.
-    pub(crate) fn stand_back(&mut self) {
+    pub(crate) fn step_down(&mut self) {
         let term = self.term();
         self.node.raft.become_follower(term, raft::INVALID_ID);
     }
 
     /// Transfers Raft leadership to `id`.
-    pub(crate) fn transfer(&mut self, id: RaftId) {
+    pub(crate) fn transfer_leader(&mut self, id: RaftId) {
         self.node.transfer_leader(id);
     }
 
@@ -338,20 +338,20 @@ impl Engine {
     }
 
     /// Returns the next batch of work, if any.
-    pub(crate) fn turn(&mut self) -> Option<Turn> {
+    pub(crate) fn ready(&mut self) -> Option<ReadyBatch> {
         if !self.node.has_ready() {
             return None;
         }
         let mut ready = self.node.ready();
         let log = self.node.mut_store();
         let durable = (log.hard.term, log.hard.vote);
-        let mut stored = Stored {
+        let mut changes = LogChanges {
             is_new_term: ready
                 .hs()
                 .is_some_and(|hard| (hard.term, hard.vote) != durable),
-            ..Stored::default()
+            ..LogChanges::default()
         };
-        let (early, mut messages) = sort_messages(&mut ready, stored.is_new_term);
+        let (early_messages, mut messages) = split_messages(&mut ready, changes.is_new_term);
         messages.extend(ready.take_persisted_messages());
         if ready.snapshot().get_metadata().index > 0 {
             match State::from_bytes(ready.snapshot().get_data()) {
@@ -359,40 +359,40 @@ impl Engine {
                 // `step` has already validated the snapshot.
                 Err(unreadable) => debug_assert!(false, "{unreadable:?}"),
             }
-            stored.is_restored = true;
+            changes.is_restored = true;
         }
-        stored.entries = ready.take_entries();
-        log.append(&stored.entries);
+        changes.entries = ready.take_entries();
+        log.append(&changes.entries);
         if let Some(hard) = ready.hs() {
             log.hard = hard.clone();
         }
         // The commit index is only persisted along with other changes.
-        if ready.must_sync() || !stored.is_empty() {
-            stored.hard = Some(log.hard.clone());
+        if ready.must_sync() || !changes.is_empty() {
+            changes.hard = Some(log.hard.clone());
         }
-        Some(Turn {
+        Some(ReadyBatch {
             ready,
-            early,
-            stored,
+            early_messages,
+            changes,
             messages,
         })
     }
 
     /// Completes a batch whose changes are durable, and applies the committed entries.
-    pub(crate) fn finish(&mut self, turn: Turn) -> Progress {
-        let Turn {
+    pub(crate) fn finish(&mut self, batch: ReadyBatch) -> Progress {
+        let ReadyBatch {
             mut ready,
-            early: _,
-            stored,
+            early_messages: _,
+            changes,
             messages,
-        } = turn;
+        } = batch;
         let mut progress = Progress {
             messages,
-            has_changed: stored.is_restored,
+            has_changed: changes.is_restored,
             ..Progress::default()
         };
         let read = ready.take_read_states().into_iter();
-        progress.indexes = read.map(|read| (read.request_ctx, read.index)).collect();
+        progress.read_indexes = read.map(|read| (read.request_ctx, read.index)).collect();
         for entry in ready.take_committed_entries() {
             self.apply(&entry, &mut progress);
         }
@@ -420,11 +420,11 @@ impl Engine {
             EntryType::EntryNormal if entry.data.is_empty() => {}
             EntryType::EntryNormal => {
                 let Ok(request) = decode::<Request>(&entry.data) else {
-                    progress.is_stuck = true;
+                    progress.has_unreadable_entry = true;
                     return;
                 };
-                let answer = self.node.mut_store().state_mut().carry_out(&request);
-                progress.answers.extend(answer);
+                let result = self.node.mut_store().state_mut().apply_request(&request);
+                progress.results.extend(result);
                 progress.has_changed = true;
             }
             EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
@@ -436,16 +436,16 @@ impl Engine {
 
     fn apply_membership(&mut self, data: &[u8], progress: &mut Progress) {
         let Some((change, single, membership)) = read_membership(data) else {
-            progress.is_stuck = true;
+            progress.has_unreadable_entry = true;
             return;
         };
         let state = self.node.mut_store().state_mut();
-        let (holds, answer) = state.change_members(single.node_id, &membership);
-        progress.answers.extend(answer);
+        let (is_valid, result) = state.change_members(single.node_id, &membership);
+        progress.results.extend(result);
         progress.has_changed = true;
-        progress.has_new_members |= holds;
+        progress.has_new_members |= is_valid;
         // Validation is deterministic, so all nodes skip the same invalid changes.
-        if holds && let Ok(conf) = self.node.apply_conf_change(&change) {
+        if is_valid && let Ok(conf) = self.node.apply_conf_change(&change) {
             self.node.mut_store().set_conf(conf);
         }
     }
@@ -453,15 +453,15 @@ impl Engine {
     /// Compacts the log if it is too long. Returns the removed indexes.
     pub(crate) fn compact(&mut self) -> Option<std::ops::Range<u64>> {
         let log = self.node.mut_store();
-        let most = log_max(COMPACT_ABOVE);
-        let keep = most / 4;
-        let is_long = log.len() > most + keep;
+        let max_entries = log_max(COMPACT_ABOVE);
+        let keep = max_entries / 4;
+        let is_long = log.len() > max_entries + keep;
         if !is_long && log.bytes() <= COMPACT_ABOVE_BYTES {
             return None;
         }
-        let gone = log.compact(keep as u64, KEEP_BYTES);
+        let removed = log.compact(keep as u64, KEEP_BYTES);
         // Unapplied entries are never removed.
-        (!gone.is_empty()).then_some(gone)
+        (!removed.is_empty()).then_some(removed)
     }
 }
 
@@ -469,7 +469,7 @@ impl Engine {
 ///
 /// All must wait if the term is not durable yet, as when a sole voter elects itself. Snapshots wait because
 /// [`Engine::finish`] reports them as sent.
-fn sort_messages(ready: &mut Ready, is_new_term: bool) -> (Vec<Message>, Vec<Message>) {
+fn split_messages(ready: &mut Ready, is_new_term: bool) -> (Vec<Message>, Vec<Message>) {
     let is_early =
         |message: &Message| !is_new_term && message.get_msg_type() != MessageType::MsgSnapshot;
     ready.take_messages().into_iter().partition(is_early)

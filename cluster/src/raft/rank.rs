@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn voters_stand_apart_from_each_other_and_in_turn() {
+    fn timeouts_are_staggered_and_rotate() {
         for term in 0..10 {
             let mut all: Vec<usize> = [9, 2, 5, 7]
                 .map(|id| timeout(&[7, 2, 9, 5, 1], id, 1, term))

@@ -12,14 +12,14 @@ use crate::topology::{Admission, Applied, Change, ForgetAction, RaftId, Role, To
 
 /// Orders the requests of one node, across restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Stamp {
-    pub start: u64,
+pub struct RequestSeq {
+    pub incarnation: u64,
     pub number: u64,
 }
 
 /// An operation proposed to the Raft log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Order {
+pub enum Proposal {
     Change(Change),
     /// CLUSTER FORGET.
     Forget(NodeId),
@@ -32,8 +32,8 @@ pub enum Order {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     pub origin: NodeId,
-    pub stamp: Stamp,
-    pub order: Order,
+    pub seq: RequestSeq,
+    pub proposal: Proposal,
 }
 
 /// A node's request for admission.
@@ -59,14 +59,15 @@ pub(crate) enum Membership {
     /// Removes the old Raft ID of a node that has lost its log, before it is admitted again.
     Supersede(RaftId),
     /// Removes a member; see [`Proposal::Forget`] and [`Proposal::Leave`].
-    Dismiss(Request),
+    #[serde(rename = "Dismiss")]
+    Remove(Request),
 }
 
 /// The result of applying a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Answered {
+pub(crate) struct RequestResult {
     pub(crate) origin: NodeId,
-    pub(crate) stamp: Stamp,
+    pub(crate) seq: RequestSeq,
     pub(crate) outcome: Result<Applied, Refusal>,
 }
 
@@ -75,7 +76,7 @@ pub(crate) struct Answered {
 pub(crate) struct State {
     pub(crate) topology: Topology,
     /// The last request of each node.
-    last: BTreeMap<NodeId, Stamp>,
+    last: BTreeMap<NodeId, RequestSeq>,
     /// The last join of each node, including removed ones, so that a duplicate request cannot readmit them.
     joins: BTreeMap<NodeId, u64>,
 }
@@ -85,7 +86,7 @@ const JOINS_MAX: usize = 4096;
 
 /// A MessagePack decoding error.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Unreadable(pub(crate) String);
+pub(crate) struct DecodeError(pub(crate) String);
 
 impl State {
     pub(crate) fn new(topology: Topology) -> State {
@@ -100,40 +101,40 @@ impl State {
         encode(self)
     }
 
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, Unreadable> {
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, DecodeError> {
         decode(bytes)
     }
 
     /// Applies a committed request. Returns `None` if it is a duplicate or comes from a non-member.
-    pub(super) fn carry_out(&mut self, request: &Request) -> Option<Answered> {
+    pub(super) fn apply_request(&mut self, request: &Request) -> Option<RequestResult> {
         if !self.is_new(request) {
             return None;
         }
-        let outcome = match &request.order {
-            Order::Change(change) => self.topology.apply(change),
-            Order::Forget(node) => match self.topology.may_dismiss(request.origin, *node) {
-                Ok(ForgetAction::Due) => self.dismiss(*node),
-                Ok(ForgetAction::Done) => Ok(Applied::Done),
+        let outcome = match &request.proposal {
+            Proposal::Change(change) => self.topology.apply(change),
+            Proposal::Forget(node) => match self.topology.may_remove(request.origin, *node) {
+                Ok(ForgetAction::Remove) => self.remove_member(*node),
+                Ok(ForgetAction::AlreadyRemoved) => Ok(Applied::Done),
                 Err(refusal) => Err(refusal),
             },
-            Order::Leave => {
+            Proposal::Leave => {
                 let node = request.origin;
                 let flush = Change::FlushSlots { node };
                 // This fails for a replica, which owns no slots.
                 let _ = self.topology.apply(&flush);
-                self.dismiss(node)
+                self.remove_member(node)
             }
         };
-        Some(Answered {
+        Some(RequestResult {
             origin: request.origin,
-            stamp: request.stamp,
+            seq: request.seq,
             outcome,
         })
     }
 
-    fn dismiss(&mut self, node: NodeId) -> Result<Applied, Refusal> {
+    fn remove_member(&mut self, node: NodeId) -> Result<Applied, Refusal> {
         let join = self.topology.member(node).map(|member| member.join);
-        self.topology.dismiss(node)?;
+        self.topology.remove_member(node)?;
         self.last.remove(&node);
         // A duplicate of its join request must not readmit the node.
         self.joins.extend(join.map(|join| (node, join)));
@@ -141,20 +142,20 @@ impl State {
     }
 
     /// Returns whether this request, or a later one from the same node, has been applied or refused.
-    pub(crate) fn has_dealt_with(&self, origin: NodeId, stamp: Stamp) -> bool {
+    pub(crate) fn has_processed(&self, origin: NodeId, seq: RequestSeq) -> bool {
         let last = self.last.get(&origin);
-        last.is_some_and(|&last| stamp <= last) && !is_off(Rule::RequestsCountOnce)
+        last.is_some_and(|&last| seq <= last) && !is_off(Rule::RequestsApplyOnce)
     }
 
     fn is_new(&mut self, request: &Request) -> bool {
-        if self.has_dealt_with(request.origin, request.stamp) {
+        if self.has_processed(request.origin, request.seq) {
             return false;
         }
         // Ignore non-members, whose entries in `last` would never be removed.
         if self.topology.member(request.origin).is_none() {
             return false;
         }
-        self.last.insert(request.origin, request.stamp);
+        self.last.insert(request.origin, request.seq);
         true
     }
 
@@ -169,10 +170,10 @@ impl State {
         &mut self,
         id: RaftId,
         membership: &Membership,
-    ) -> (bool, Option<Answered>) {
+    ) -> (bool, Option<RequestResult>) {
         match membership {
             Membership::Admit(JoinRequest { admission, .. })
-                if (self.topology.next_raft_id() != id && !is_off(Rule::NamesAreNew))
+                if (self.topology.next_raft_id() != id && !is_off(Rule::RaftIdsAreFresh))
                     || self.has_joined(admission.node, admission.join) =>
             {
                 (false, None)
@@ -185,22 +186,22 @@ impl State {
                 (self.topology.member_by_raft_id(*id).is_some(), None)
             }
             Membership::Supersede(_) => (true, None),
-            Membership::Dismiss(request) => {
-                let answer = self.carry_out(request);
-                (self.topology.member_by_raft_id(id).is_none(), answer)
+            Membership::Remove(request) => {
+                let result = self.apply_request(request);
+                (self.topology.member_by_raft_id(id).is_none(), result)
             }
         }
     }
 
     /// Starts a generation with `node` as the only Raft member and as the primary of its shard, and voids its join
     /// requests up to `join`. The other nodes stay in the topology and may be readmitted with their latest request.
-    pub(super) fn begin_line(
+    pub(super) fn start_generation(
         &mut self,
         node: NodeId,
         join: u64,
         is_takeover: bool,
     ) -> Result<(), Refusal> {
-        self.topology.note_join(node, join);
+        self.topology.record_join(node, join);
         if let Some(Role::Replica(shard)) = self.topology.role(node) {
             let expected_epoch = self.topology.shards()[&shard].epoch;
             let change = Change::forced(shard, expected_epoch, node, is_takeover);
@@ -226,14 +227,14 @@ impl State {
             .topology
             .admit(applicant.shard, applicant.admission.clone());
         if !is_known {
-            let bring = Change::Bring {
+            let claim = Change::CarryOver {
                 node,
                 slots: applicant.slots.clone(),
                 epoch: applicant.epoch,
             };
             // This fails for a witness, which has no slots.
-            let _ = self.topology.apply(&bring);
-            self.topology.assemble();
+            let _ = self.topology.apply(&claim);
+            self.topology.apply_layout();
         }
         raft_id
     }
@@ -241,10 +242,9 @@ impl State {
 
 /// Encodes a value as MessagePack.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    rmp_serde::to_vec(value)
-        .expect("our types have a MessagePack form, and memory does not refuse bytes")
+    rmp_serde::to_vec(value).expect("encoding these types to memory cannot fail")
 }
 
-pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Unreadable> {
-    rmp_serde::from_slice(bytes).map_err(|error| Unreadable(error.to_string()))
+pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
+    rmp_serde::from_slice(bytes).map_err(|error| DecodeError(error.to_string()))
 }

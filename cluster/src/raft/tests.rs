@@ -1,10 +1,10 @@
 use super::*;
 use crate::id::{ClusterId, NodeId, ShardId};
-use crate::raft::state::{Order, Stamp};
+use crate::raft::state::{Proposal, RequestSeq};
 use crate::slot::SlotSet;
 use crate::topology::{Address, Admission, Change, Kind, Topology};
 
-fn founder(engine_id: u8) -> State {
+fn initial_state(engine_id: u8) -> State {
     let admission = Admission {
         node: NodeId::new([engine_id; 20]),
         join: 1,
@@ -18,62 +18,65 @@ fn founder(engine_id: u8) -> State {
         },
     };
     let (cluster, shard) = (ClusterId::new([7; 20]), ShardId::new([engine_id; 20]));
-    State::new(Topology::alone(cluster, shard, admission))
+    State::new(Topology::single_node(cluster, shard, admission))
 }
 
 /// Processes batches until idle, treating every write as durable at once.
 fn drain(engine: &mut Engine) -> Progress {
     let mut all = Progress::default();
-    while let Some(turn) = engine.turn() {
-        let progress = engine.finish(turn);
+    while let Some(batch) = engine.ready() {
+        let progress = engine.finish(batch);
         all.messages.extend(progress.messages);
-        all.answers.extend(progress.answers);
+        all.results.extend(progress.results);
         all.has_changed |= progress.has_changed;
     }
     all
 }
 
 #[test]
-fn a_cluster_of_one_leads_at_once_and_carries_out_each_request_once() {
-    let mut engine = Engine::new(1, Engine::first_log(1, founder(1))).expect("a log");
-    engine.lead_if_alone();
+fn single_node_elects_itself_and_deduplicates_requests() {
+    let mut engine = Engine::new(1, Engine::initial_log(1, initial_state(1))).expect("a log");
+    engine.campaign_if_sole_voter();
     drain(&mut engine);
     assert!(engine.is_leader());
     let node = NodeId::new([1; 20]);
-    let order = Order::Change(Change::AddSlots {
+    let proposal = Proposal::Change(Change::AddSlots {
         node,
         slots: SlotSet::full(),
     });
-    let stamp = Stamp {
-        start: 1,
+    let seq = RequestSeq {
+        incarnation: 1,
         number: 1,
     };
     let request = Request {
         origin: node,
-        stamp,
-        order,
+        seq,
+        proposal,
     };
     assert!(engine.propose(&request) && engine.propose(&request));
     let progress = drain(&mut engine);
-    assert_eq!(progress.answers.len(), 1);
-    assert!(progress.answers[0].outcome.is_ok() && progress.has_changed);
+    assert_eq!(progress.results.len(), 1);
+    assert!(progress.results[0].outcome.is_ok() && progress.has_changed);
     let shards = engine.state().topology.shards();
     assert!(shards.values().all(|shard| shard.slots.len() == 16384));
 }
 
 #[test]
-fn a_long_log_is_shortened_and_goes_on() {
-    let mut engine = Engine::new(1, Engine::first_log(1, founder(1))).expect("a log");
-    engine.lead_if_alone();
+fn compacts_by_entry_count() {
+    let mut engine = Engine::new(1, Engine::initial_log(1, initial_state(1))).expect("a log");
+    engine.campaign_if_sole_voter();
     drain(&mut engine);
     let node = NodeId::new([1; 20]);
     for number in 1..2000 {
-        let order = Order::Change(Change::BumpEpoch { node });
-        let stamp = Stamp { start: 1, number };
+        let proposal = Proposal::Change(Change::BumpEpoch { node });
+        let seq = RequestSeq {
+            incarnation: 1,
+            number,
+        };
         assert!(engine.propose(&Request {
             origin: node,
-            stamp,
-            order
+            seq,
+            proposal
         }));
         drain(&mut engine);
         engine.compact();
@@ -85,9 +88,9 @@ fn a_long_log_is_shortened_and_goes_on() {
 }
 
 #[test]
-fn a_log_of_large_entries_is_shortened_too() {
-    let mut engine = Engine::new(1, Engine::first_log(1, founder(1))).expect("a log");
-    engine.lead_if_alone();
+fn compacts_by_size() {
+    let mut engine = Engine::new(1, Engine::initial_log(1, initial_state(1))).expect("a log");
+    engine.campaign_if_sole_voter();
     drain(&mut engine);
     let node = NodeId::new([1; 20]);
     let mut highest = 0;
@@ -98,12 +101,15 @@ fn a_log_of_large_entries_is_shortened_too() {
         .collect();
     for number in 1..100 {
         let slots = slots.clone();
-        let order = Order::Change(Change::AddSlots { node, slots });
-        let stamp = Stamp { start: 1, number };
+        let proposal = Proposal::Change(Change::AddSlots { node, slots });
+        let seq = RequestSeq {
+            incarnation: 1,
+            number,
+        };
         assert!(engine.propose(&Request {
             origin: node,
-            stamp,
-            order
+            seq,
+            proposal
         }));
         drain(&mut engine);
         highest = highest.max(engine.log().bytes());

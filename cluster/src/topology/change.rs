@@ -34,9 +34,11 @@ pub enum Change {
         from: NodeId,
     },
     /// CLUSTER SETSLOT STABLE.
-    CloseSlot { node: NodeId, slot: Slot },
+    #[serde(rename = "CloseSlot")]
+    MarkStable { node: NodeId, slot: Slot },
     /// CLUSTER SETSLOT NODE, run on the node `by`.
-    GiveSlots {
+    #[serde(rename = "GiveSlots")]
+    AssignSlots {
         by: NodeId,
         slots: SlotSet,
         to: NodeId,
@@ -49,7 +51,8 @@ pub enum Change {
     /// CLUSTER BUMPEPOCH.
     BumpEpoch { node: NodeId },
     /// Carries over a joining node's slots and epoch, as far as they are not taken in this cluster.
-    Bring {
+    #[serde(rename = "Bring")]
+    CarryOver {
         node: NodeId,
         slots: SlotSet,
         epoch: u64,
@@ -69,11 +72,13 @@ pub enum Change {
     /// Sets the shard's acknowledgement mode and in-sync set.
     SetInSync(InSync),
     /// Updates a node's address.
-    Move { node: NodeId, address: Address },
+    #[serde(rename = "Move")]
+    SetAddress { node: NodeId, address: Address },
     /// REPLICAOF on the primary of a replication group: starts or stops replication from an external server.
-    FollowOutside {
+    #[serde(rename = "FollowOutside")]
+    SetExternalPrimary {
         node: NodeId,
-        outside: Option<ExternalPrimary>,
+        external_primary: Option<ExternalPrimary>,
     },
 }
 
@@ -123,7 +128,7 @@ impl fmt::Display for Applied {
 
 impl Topology {
     /// Returns whether the change would succeed without changing anything.
-    pub(crate) fn has(&self, change: &Change) -> bool {
+    pub(crate) fn is_no_op(&self, change: &Change) -> bool {
         let mut after = self.clone();
         after.apply(change) == Ok(Applied::Done) && after == *self
     }
@@ -136,37 +141,44 @@ impl Topology {
             Change::FlushSlots { node } => self.flush_slots(*node),
             Change::MarkMigrating { node, slot, to } => self.mark_migrating(*node, *slot, *to),
             Change::MarkImporting { node, slot, from } => self.mark_importing(*node, *slot, *from),
-            Change::CloseSlot { node, slot } => self.close_slot(*node, *slot),
-            Change::GiveSlots {
+            Change::MarkStable { node, slot } => self.mark_stable(*node, *slot),
+            Change::AssignSlots {
                 by,
                 slots,
                 to,
                 emptied,
-            } => self.give_slots(*by, slots, *to, *emptied),
+            } => self.assign_slots(*by, slots, *to, *emptied),
             Change::Replicate { node, primary } => self.replicate(*node, *primary),
             Change::SetConfigEpoch { node, epoch } => self.set_config_epoch(*node, *epoch),
             Change::BumpEpoch { node } => return self.bump_epoch(*node),
-            Change::Bring { node, slots, epoch } => self.bring(*node, slots, *epoch),
+            Change::CarryOver { node, slots, epoch } => self.carry_over(*node, slots, *epoch),
             Change::Promote {
                 shard,
                 expected_epoch,
                 candidate,
-            } => self.promote(*shard, *expected_epoch, *candidate, Shard::may_succeed),
+            } => self.promote(*shard, *expected_epoch, *candidate, Shard::may_promote),
             Change::TakeOver {
                 shard,
                 expected_epoch,
                 candidate,
             } => self.promote(*shard, *expected_epoch, *candidate, |_, _| true),
-            Change::SetInSync(said) => self.set_in_sync(said),
-            Change::Move { node, address } => self.relocate(*node, address),
-            Change::FollowOutside { node, outside } => self.follow_outside(*node, outside.as_ref()),
+            Change::SetInSync(update) => self.set_in_sync(update),
+            Change::SetAddress { node, address } => self.set_address(*node, address),
+            Change::SetExternalPrimary {
+                node,
+                external_primary,
+            } => self.set_external_primary(*node, external_primary.as_ref()),
         }?;
-        self.look_at_layout();
+        self.discard_obsolete_layout();
         Ok(Applied::Done)
     }
 
     /// Returns the shard whose primary is `node`, or the error for the primary-only `command`.
-    pub(super) fn led(&self, node: NodeId, command: &'static str) -> Result<ShardId, Refusal> {
+    pub(super) fn require_primary(
+        &self,
+        node: NodeId,
+        command: &'static str,
+    ) -> Result<ShardId, Refusal> {
         match self.role(node) {
             Some(Role::Primary(shard)) => Ok(shard),
             Some(Role::Replica(_) | Role::Witness) => Err(Refusal::OnlyPrimaries(command)),
@@ -188,7 +200,7 @@ impl Topology {
         };
         match self.role(node) {
             Some(Role::Primary(own)) if self.shards[&own].slots.is_empty() => {
-                self.dissolve(own, target);
+                self.merge_shard(own, target);
             }
             Some(Role::Primary(_)) => {
                 return Err(Refusal::NotEmpty);
@@ -197,9 +209,9 @@ impl Topology {
                 if let Some(member) = self.members.get_mut(&node)
                     && member.shard != target
                 {
-                    let left = std::mem::replace(&mut member.shard, target);
-                    if let Some(left) = self.shards.get_mut(&left) {
-                        left.distrust(node);
+                    let old_shard = std::mem::replace(&mut member.shard, target);
+                    if let Some(old_shard) = self.shards.get_mut(&old_shard) {
+                        old_shard.remove_from_in_sync(node);
                     }
                 }
             }
@@ -212,13 +224,13 @@ impl Topology {
     }
 
     /// Moves all members of a shard without slots into another as replicas, since replication is never chained.
-    pub(super) fn dissolve(&mut self, shard: ShardId, into: ShardId) {
+    pub(super) fn merge_shard(&mut self, shard: ShardId, into: ShardId) {
         for member in self.members.values_mut() {
             if member.shard == shard {
                 member.shard = into;
             }
         }
-        self.end(shard);
+        self.remove_shard(shard);
     }
 
     fn promote(
@@ -226,7 +238,7 @@ impl Topology {
         shard: ShardId,
         expected: u64,
         candidate: NodeId,
-        may_succeed: impl Fn(&Shard, NodeId) -> bool,
+        is_eligible: impl Fn(&Shard, NodeId) -> bool,
     ) -> Result<(), Refusal> {
         let is_member = match self.role(candidate) {
             Some(Role::Primary(own) | Role::Replica(own)) => own == shard,
@@ -235,9 +247,9 @@ impl Topology {
         if !is_member {
             return Err(Refusal::NotInShard(candidate, shard));
         }
-        let led = &self.shards[&shard];
-        let &Shard { epoch, primary, .. } = led;
-        if epoch != expected && !is_off(Rule::PromotionsNameEpochs) {
+        let state = &self.shards[&shard];
+        let &Shard { epoch, primary, .. } = state;
+        if epoch != expected && !is_off(Rule::PromotionsCheckEpochs) {
             return Err(Refusal::StaleEpoch {
                 shard,
                 epoch,
@@ -247,12 +259,12 @@ impl Topology {
         if primary == candidate {
             return Ok(());
         }
-        if !may_succeed(led, candidate) && !is_off(Rule::SuccessorsAreInSync) {
+        if !is_eligible(state, candidate) && !is_off(Rule::SuccessorsAreInSync) {
             return Err(Refusal::CandidateNotInSync(candidate, shard));
         }
         let next = self.next_epoch()?;
         if let Some(shard) = self.shards.get_mut(&shard) {
-            shard.succeed(candidate);
+            shard.promote(candidate);
         }
         if !is_off(Rule::PromotionsRaiseEpochs) {
             self.set_epoch(shard, next);
@@ -260,22 +272,24 @@ impl Topology {
         Ok(())
     }
 
-    fn follow_outside(
+    fn set_external_primary(
         &mut self,
         node: NodeId,
-        outside: Option<&ExternalPrimary>,
+        external_primary: Option<&ExternalPrimary>,
     ) -> Result<(), Refusal> {
-        let own = self.led(node, "REPLICAOF")?;
-        if outside.is_some_and(|outside| outside.host.len() > ExternalPrimary::HOST_MAX) {
+        let own = self.require_primary(node, "REPLICAOF")?;
+        if external_primary
+            .is_some_and(|external_primary| external_primary.host.len() > ExternalPrimary::HOST_MAX)
+        {
             return Err(Refusal::HostTooLong);
         }
         if let Some(shard) = self.shards.get_mut(&own) {
-            shard.outside = outside.cloned();
+            shard.external_primary = external_primary.cloned();
         }
         Ok(())
     }
 
-    fn relocate(&mut self, node: NodeId, address: &Address) -> Result<(), Refusal> {
+    fn set_address(&mut self, node: NodeId, address: &Address) -> Result<(), Refusal> {
         if !Address::is_hostname(&address.hostname) {
             return Err(Refusal::BadHostname);
         }

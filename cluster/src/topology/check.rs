@@ -18,9 +18,11 @@ impl Topology {
         let mut owned = SlotSet::default();
         for (&id, shard) in &self.shards {
             if !owned.is_disjoint(&shard.slots) {
-                return Err(format!("slots of shard {id} have another owner too"));
+                return Err(format!(
+                    "shard {id} owns slots that another shard also owns"
+                ));
             }
-            owned.unite(&shard.slots);
+            owned.union_with(&shard.slots);
             self.check_shard(id, shard)?;
         }
         Ok(())
@@ -28,24 +30,26 @@ impl Topology {
 
     fn check_members(&self) -> Result<(), String> {
         if self.members.is_empty() || self.next_raft_id > RAFT_ID_MAX {
-            return Err("nobody is left, or too many came".to_owned());
+            return Err("there are no members, or the next Raft ID is out of range".to_owned());
         }
         let mut raft_ids = BTreeSet::new();
         for (node, member) in &self.members {
             let raft_id = member.raft_id;
             if raft_id == 0 || raft_id >= self.next_raft_id || !raft_ids.insert(raft_id) {
-                return Err(format!("node {node} has the log's id {raft_id}"));
+                return Err(format!(
+                    "node {node} has the invalid or duplicate Raft ID {raft_id}"
+                ));
             }
             if member.kind == Kind::Data && !self.shards.contains_key(&member.shard) {
                 return Err(format!("node {node} is in no shard"));
             }
             if !Address::is_hostname(&member.address.hostname) {
-                return Err(format!("node {node} has a strange name"));
+                return Err(format!("node {node} has an invalid hostname"));
             }
         }
-        let is_back = |node: &_| self.members.contains_key(node);
-        if self.departed.len() > DEPARTED_MAX || self.departed.iter().any(is_back) {
-            return Err("those who left are too many, or here".to_owned());
+        let is_member = |node: &_| self.members.contains_key(node);
+        if self.departed.len() > DEPARTED_MAX || self.departed.iter().any(is_member) {
+            return Err("the list of removed nodes is too long or contains a member".to_owned());
         }
         Ok(())
     }
@@ -54,37 +58,39 @@ impl Topology {
         if self.current_epoch > EPOCH_MAX {
             return Err(format!("epoch {} is too high", self.current_epoch));
         }
-        let mut given = BTreeSet::new();
+        let mut epochs = BTreeSet::new();
         for (id, shard) in &self.shards {
             if shard.epoch > self.current_epoch {
                 return Err(format!("shard {id} is ahead of the current epoch"));
             }
             let must_be_distinct = shard.epoch > 0 || !shard.slots.is_empty();
-            if must_be_distinct && !given.insert(shard.epoch) {
-                return Err(format!("shard {id} has the epoch of another"));
+            if must_be_distinct && !epochs.insert(shard.epoch) {
+                return Err(format!("shard {id} has the same epoch as another shard"));
             }
         }
         Ok(())
     }
 
     fn check_shard(&self, id: ShardId, shard: &Shard) -> Result<(), String> {
-        let is_in = |member: &Member| member.kind == Kind::Data && member.shard == id;
-        if !self.members.get(&shard.primary).is_some_and(is_in) {
+        let is_in_shard = |member: &Member| member.kind == Kind::Data && member.shard == id;
+        if !self.members.get(&shard.primary).is_some_and(is_in_shard) {
             return Err(format!("the primary of shard {id} is not in it"));
         }
-        let follows = |replica: &NodeId| {
-            *replica != shard.primary && self.members.get(replica).is_some_and(is_in)
+        let is_replica = |replica: &NodeId| {
+            *replica != shard.primary && self.members.get(replica).is_some_and(is_in_shard)
         };
-        let is_asked_for = shard.ack_mode == AckMode::Durable || shard.in_sync.is_empty();
-        if !shard.in_sync.iter().all(follows) || !is_asked_for {
-            return Err(format!("shard {id} is in sync with strange nodes"));
+        let matches_mode = shard.ack_mode == AckMode::Durable || shard.in_sync.is_empty();
+        if !shard.in_sync.iter().all(is_replica) || !matches_mode {
+            return Err(format!("shard {id} has an invalid in-sync set"));
         }
         let is_other = |other: &ShardId| *other != id && self.shards.contains_key(other);
         let migrates = |(slot, to): (&Slot, &ShardId)| shard.slots.contains(*slot) && is_other(to);
         let imports =
             |(slot, from): (&Slot, &ShardId)| !shard.slots.contains(*slot) && is_other(from);
         if !shard.migrating.iter().all(migrates) || !shard.importing.iter().all(imports) {
-            return Err(format!("an open slot of shard {id} makes no sense"));
+            return Err(format!(
+                "shard {id} has an invalid migrating or importing slot"
+            ));
         }
         Ok(())
     }

@@ -10,12 +10,12 @@ pub(crate) const EPOCH_MAX: u64 = i64::MAX as u64;
 impl Topology {
     /// CLUSTER SET-CONFIG-EPOCH: allowed only on a node with no peers and an epoch of 0.
     pub(super) fn set_config_epoch(&mut self, node: NodeId, epoch: u64) -> Result<(), Refusal> {
-        let shard = self.led(node, "SET-CONFIG-EPOCH")?;
+        let shard = self.require_primary(node, "SET-CONFIG-EPOCH")?;
         if epoch > EPOCH_MAX {
             return Err(Refusal::InvalidEpoch(epoch));
         }
         if self.members.len() > 1 {
-            return Err(Refusal::EpochOfMember);
+            return Err(Refusal::EpochWithPeers);
         }
         if self.shards[&shard].epoch != 0 {
             return Err(Refusal::EpochIsSet);
@@ -32,7 +32,7 @@ impl Topology {
             Some(Role::Witness) | None => return Err(Refusal::UnknownNode(node)),
         };
         let before = self.shards[&shard].epoch;
-        let epoch = self.highest(shard)?;
+        let epoch = self.bumped_epoch(shard)?;
         self.set_epoch(shard, epoch);
         Ok(match epoch == before {
             true => Applied::Still(epoch),
@@ -56,7 +56,7 @@ impl Topology {
     }
 
     /// Returns the shard's epoch if it is the highest, or else a new one.
-    pub(super) fn highest(&self, shard: ShardId) -> Result<u64, Refusal> {
+    pub(super) fn bumped_epoch(&self, shard: ShardId) -> Result<u64, Refusal> {
         match self.shards[&shard].epoch {
             0 => self.next_epoch(),
             epoch if epoch == self.current_epoch => Ok(epoch),
@@ -66,7 +66,7 @@ impl Topology {
 
     /// Returns `epoch` if it would be unique once the shard owns slots, or else a new one. Redis resolves epoch
     /// collisions afterwards; here they never occur.
-    pub(super) fn distinct(&self, shard: ShardId, epoch: u64) -> Result<u64, Refusal> {
+    pub(super) fn unique_epoch(&self, shard: ShardId, epoch: u64) -> Result<u64, Refusal> {
         let is_taken = self.shards.iter().any(|(&id, other)| {
             id != shard && other.epoch == epoch && (epoch > 0 || !other.slots.is_empty())
         });

@@ -41,7 +41,7 @@ pub struct InSync {
 
 impl Shard {
     /// Returns whether promoting the replica preserves the guarantee of the acknowledgement mode.
-    pub fn may_succeed(&self, replica: NodeId) -> bool {
+    pub fn may_promote(&self, replica: NodeId) -> bool {
         self.ack_mode == AckMode::Async || self.in_sync.contains(&replica)
     }
 
@@ -50,7 +50,7 @@ impl Shard {
     /// The other in-sync replicas still have every acknowledged write and stay in the set. The old primary may have
     /// unacknowledged writes and must resync first. If the new primary was not in sync, the set is cleared, since its
     /// members may have diverged from it.
-    pub(super) fn succeed(&mut self, replica: NodeId) {
+    pub(super) fn promote(&mut self, replica: NodeId) {
         if !self.in_sync.remove(&replica) {
             self.in_sync.clear();
         }
@@ -59,7 +59,7 @@ impl Shard {
     }
 
     /// Removes a replica that has left, or may have lost data, from the in-sync set.
-    pub(super) fn distrust(&mut self, replica: NodeId) {
+    pub(super) fn remove_from_in_sync(&mut self, replica: NodeId) {
         if self.in_sync.remove(&replica) {
             self.revision += 1;
         }
@@ -67,19 +67,19 @@ impl Shard {
 }
 
 impl Topology {
-    pub(super) fn set_in_sync(&mut self, said: &InSync) -> Result<(), Refusal> {
-        let id = said.shard;
+    pub(super) fn set_in_sync(&mut self, update: &InSync) -> Result<(), Refusal> {
+        let id = update.shard;
         let is_replica = |node: &NodeId| self.role(*node) == Some(Role::Replica(id));
-        if let Some(stranger) = said.replicas.iter().find(|node| !is_replica(node)) {
-            return Err(Refusal::NotReplicaOf(*stranger, id));
+        if let Some(non_replica) = update.replicas.iter().find(|node| !is_replica(node)) {
+            return Err(Refusal::NotReplicaOf(*non_replica, id));
         }
-        if said.ack_mode == AckMode::Async && !said.replicas.is_empty() {
+        if update.ack_mode == AckMode::Async && !update.replicas.is_empty() {
             return Err(Refusal::InSyncWithoutAcks);
         }
         let shard = self.shards.get_mut(&id).ok_or(Refusal::UnknownShard(id))?;
         let (known, expected) = (
             (shard.epoch, shard.revision),
-            (said.expected_epoch, said.expected_revision),
+            (update.expected_epoch, update.expected_revision),
         );
         if known != expected {
             return Err(Refusal::StaleRevision {
@@ -88,8 +88,8 @@ impl Topology {
                 expected,
             });
         }
-        shard.ack_mode = said.ack_mode;
-        shard.in_sync.clone_from(&said.replicas);
+        shard.ack_mode = update.ack_mode;
+        shard.in_sync.clone_from(&update.replicas);
         shard.revision += 1;
         Ok(())
     }

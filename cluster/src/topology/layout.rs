@@ -31,19 +31,19 @@ impl Topology {
     }
 
     /// Sets the layout of a cluster without slots.
-    pub(crate) fn plan(&mut self, layout: Option<Layout>) {
+    pub(crate) fn set_layout(&mut self, layout: Option<Layout>) {
         self.layout = layout.filter(|layout| layout.primaries > 0);
-        self.assemble();
+        self.apply_layout();
     }
 
     /// Discards the layout if any slot has an owner.
-    pub(super) fn look_at_layout(&mut self) {
+    pub(super) fn discard_obsolete_layout(&mut self) {
         let is_owned = self.shards.values().any(|shard| !shard.slots.is_empty());
         self.layout = self.layout.filter(|_| !is_owned);
     }
 
     /// Applies the layout if there are enough nodes. The earliest members become primaries.
-    pub(crate) fn assemble(&mut self) {
+    pub(crate) fn apply_layout(&mut self) {
         let members = self.members.iter();
         let data = members.filter(|(_, member)| member.kind == Kind::Data);
         let mut nodes: Vec<(RaftId, NodeId)> =
@@ -54,25 +54,25 @@ impl Topology {
         self.layout = None;
         nodes.sort_unstable();
         // Nodes that are already replicas keep their role.
-        let leads = |&(_, node): &(RaftId, NodeId)| match self.role(node) {
+        let as_primary = |&(_, node): &(RaftId, NodeId)| match self.role(node) {
             Some(Role::Primary(shard)) => Some((node, shard)),
             _ => None,
         };
-        let leaders: Vec<(NodeId, ShardId)> = nodes.iter().filter_map(leads).collect();
-        let count = leaders.len().min(usize::from(layout.primaries));
+        let candidates: Vec<(NodeId, ShardId)> = nodes.iter().filter_map(as_primary).collect();
+        let count = candidates.len().min(usize::from(layout.primaries));
         if EPOCH_MAX - self.current_epoch < count as u64 {
             return;
         }
-        let (primaries, others) = leaders.split_at(count);
+        let (primaries, rest) = candidates.split_at(count);
         for (number, &(_, shard)) in primaries.iter().enumerate() {
             if let Some(shard) = self.shards.get_mut(&shard) {
-                shard.gain(&share(number, count));
+                shard.add_slots(&slot_share(number, count));
             }
             self.set_epoch(shard, self.current_epoch + 1);
         }
-        for &(node, own) in others {
+        for &(node, own) in rest {
             if let Some(shard) = self.shard_for(node, primaries) {
-                self.dissolve(own, shard);
+                self.merge_shard(own, shard);
             }
         }
     }
@@ -81,10 +81,10 @@ impl Topology {
     fn shard_for(&self, node: NodeId, primaries: &[(NodeId, ShardId)]) -> Option<ShardId> {
         let host = |node| self.members.get(&node).and_then(|member| member.address.ip);
         let own = host(node);
-        let is_near = |primary: NodeId| own.is_some() && host(primary) == own;
+        let is_same_host = |primary: NodeId| own.is_some() && host(primary) == own;
         let shards = primaries.iter().min_by_key(|&&(primary, shard)| {
             let mut replicas = self.replicas(shard).map(|(replica, _)| replica);
-            let is_shared = is_near(primary) || replicas.any(is_near);
+            let is_shared = is_same_host(primary) || replicas.any(is_same_host);
             (self.replicas(shard).count(), is_shared)
         });
         shards.map(|&(_, shard)| shard)
@@ -92,7 +92,7 @@ impl Topology {
 }
 
 /// Returns the slots of primary `number` when they are divided evenly among `count` primaries.
-fn share(number: usize, count: usize) -> SlotSet {
+fn slot_share(number: usize, count: usize) -> SlotSet {
     let all: Vec<Slot> = Slot::all().collect();
     let end = |number: usize| all.len() * number / count;
     all[end(number)..end(number + 1)].iter().copied().collect()

@@ -37,7 +37,10 @@ pub struct Address {
 /// Maximum hostname length in bytes, as in Redis.
 const HOSTNAME_MAX: usize = 255;
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks so")]
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
 fn is_none(port: &u16) -> bool {
     *port == 0
 }
@@ -53,8 +56,8 @@ impl Address {
 
     /// Returns whether the text is a valid hostname.
     pub fn is_hostname(text: &str) -> bool {
-        let is_fit = |byte: u8| byte.is_ascii_alphanumeric() || b"-.".contains(&byte);
-        text.len() <= HOSTNAME_MAX && text.bytes().all(is_fit)
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-.".contains(&byte);
+        text.len() <= HOSTNAME_MAX && text.bytes().all(is_allowed)
     }
 }
 
@@ -62,7 +65,7 @@ fn hostname<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Err
     let text = String::deserialize(deserializer)?;
     match Address::is_hostname(&text) {
         true => Ok(text),
-        false => Err(D::Error::custom("this is no host's name")),
+        false => Err(D::Error::custom("invalid hostname")),
     }
 }
 

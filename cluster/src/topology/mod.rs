@@ -25,7 +25,7 @@ pub use in_sync::{AckMode, InSync};
 pub use layout::Layout;
 pub use member::{Address, Admission, Kind, Member, RaftId};
 pub use shard::{ExternalPrimary, Shard};
-pub use slots::{EmptyShardPolicy, Naming};
+pub use slots::{EmptyShardPolicy, SlotOperation};
 
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::refusal::Refusal;
@@ -74,13 +74,13 @@ impl Role {
 /// The action that CLUSTER FORGET requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ForgetAction {
-    Due,
-    Done,
+    Remove,
+    AlreadyRemoved,
 }
 
 impl Topology {
     /// Creates a single-node cluster, the initial topology of every node.
-    pub fn alone(cluster: ClusterId, shard: ShardId, founder: Admission) -> Topology {
+    pub fn single_node(cluster: ClusterId, shard: ShardId, founder: Admission) -> Topology {
         let mut topology = Topology {
             cluster,
             current_epoch: 0,
@@ -96,7 +96,7 @@ impl Topology {
 
     /// Returns a node's topology after CLUSTER RESET SOFT: no peers and no slots, but the same epochs. The node must
     /// already have left this cluster if it has other members. `holds_copy` is whether the node was a replica.
-    pub fn refounded(
+    pub fn after_soft_reset(
         &self,
         cluster: ClusterId,
         shard: ShardId,
@@ -106,10 +106,13 @@ impl Topology {
         let node = founder.node;
         let epoch = match self.role(node) {
             // A replica's epoch belongs to its primary.
-            Some(Role::Primary(led)) => self.shards.get(&led).map_or(0, |led| led.epoch),
+            Some(Role::Primary(own_shard)) => self
+                .shards
+                .get(&own_shard)
+                .map_or(0, |own_shard| own_shard.epoch),
             _ => 0,
         };
-        let mut topology = Topology::alone(cluster, shard, founder);
+        let mut topology = Topology::single_node(cluster, shard, founder);
         topology.current_epoch = self.current_epoch;
         if let Some(own) = topology.shards.get_mut(&shard) {
             own.epoch = epoch;
@@ -146,7 +149,7 @@ impl Topology {
     }
 
     /// Whether the node is the primary of its shard.
-    pub fn leads(&self, node: NodeId) -> bool {
+    pub fn is_primary(&self, node: NodeId) -> bool {
         matches!(self.role(node), Some(Role::Primary(_)))
     }
 
@@ -171,11 +174,11 @@ impl Topology {
     pub(crate) fn sharing_address(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
         let bus = |member: &Member| Some((member.address.ip?, member.address.bus_port));
         let own = self.member(node).and_then(bus);
-        let others = self
+        let peers = self
             .members
             .iter()
             .filter(move |(other, member)| **other != node && own.is_some() && bus(member) == own);
-        others.map(|(&other, _)| other)
+        peers.map(|(&other, _)| other)
     }
 
     /// Whether the cluster is so large that heartbeats which no lease depends on are sent less often.
@@ -195,7 +198,7 @@ impl Topology {
     }
 
     /// Raises a member's join counter, which voids its earlier join requests.
-    pub(crate) fn note_join(&mut self, node: NodeId, join: u64) {
+    pub(crate) fn record_join(&mut self, node: NodeId, join: u64) {
         if let Some(member) = self.members.get_mut(&node) {
             member.join = member.join.max(join);
         }
@@ -208,7 +211,7 @@ impl Topology {
     pub fn admit(&mut self, shard: ShardId, admission: Admission) -> RaftId {
         let node = admission.node;
         let old = self.members.get(&node).map(|known| known.raft_id);
-        let raft_id = match old.filter(|_| is_off(Rule::NamesAreNew)) {
+        let raft_id = match old.filter(|_| is_off(Rule::RaftIdsAreFresh)) {
             Some(old) => old,
             None => self.next_raft_id,
         };
@@ -222,7 +225,7 @@ impl Topology {
             let member = Member::new(raft_id, own_shard, admission);
             self.members.insert(node, member);
             if let Some(shard) = self.shards.get_mut(&own_shard) {
-                shard.distrust(node);
+                shard.remove_from_in_sync(node);
             }
             return raft_id;
         }
@@ -244,32 +247,32 @@ impl Topology {
     /// Checks whether CLUSTER FORGET of `node` is allowed on the node `by`.
     pub fn may_forget(&self, by: NodeId, node: NodeId) -> Result<ForgetAction, Refusal> {
         let shard = self.members.get(&node).map(|member| member.shard);
-        let is_followed = shard.is_some_and(|shard| self.role(by) == Some(Role::Replica(shard)));
-        if is_followed && self.leads(node) {
+        let is_own_shard = shard.is_some_and(|shard| self.role(by) == Some(Role::Replica(shard)));
+        if is_own_shard && self.is_primary(node) {
             return Err(Refusal::ForgetsPrimary);
         }
-        self.may_dismiss(by, node)
+        self.may_remove(by, node)
     }
 
     /// Checks whether `by` may propose the removal of `node`. Unlike CLUSTER FORGET, this allows its own primary.
-    pub fn may_dismiss(&self, by: NodeId, node: NodeId) -> Result<ForgetAction, Refusal> {
+    pub fn may_remove(&self, by: NodeId, node: NodeId) -> Result<ForgetAction, Refusal> {
         if !self.members.contains_key(&node) {
             return match self.has_left(node) {
-                true => Ok(ForgetAction::Done),
+                true => Ok(ForgetAction::AlreadyRemoved),
                 false => Err(Refusal::UnknownNode(node)),
             };
         }
         if node == by {
             return Err(Refusal::ForgetsItself);
         }
-        self.may_leave(node).map(|()| ForgetAction::Due)
+        self.may_leave(node).map(|()| ForgetAction::Remove)
     }
 
     /// Removes a node, if present, for CLUSTER FORGET or its own CLUSTER RESET.
     ///
     /// Fails while the node owns slots: unlike in Redis, they would be unassigned cluster-wide and not just in one
     /// node's view. If it has replicas, one of them becomes primary.
-    pub fn dismiss(&mut self, node: NodeId) -> Result<(), Refusal> {
+    pub fn remove_member(&mut self, node: NodeId) -> Result<(), Refusal> {
         if !self.members.contains_key(&node) {
             return Ok(());
         }
@@ -298,28 +301,28 @@ impl Topology {
         if let Some(Role::Primary(shard)) = self.role(node) {
             let successor = self.replicas(shard).next().map(|(successor, _)| successor);
             match (successor, self.shards.get_mut(&shard)) {
-                (Some(successor), Some(led)) => {
-                    led.succeed(successor);
+                (Some(successor), Some(own_shard)) => {
+                    own_shard.promote(successor);
                     if let Ok(epoch) = self.next_epoch() {
                         self.set_epoch(shard, epoch);
                     }
                 }
-                _ => self.end(shard),
+                _ => self.remove_shard(shard),
             }
         }
         if let Some(Role::Replica(shard)) = self.role(node)
             && let Some(shard) = self.shards.get_mut(&shard)
         {
-            shard.distrust(node);
+            shard.remove_from_in_sync(node);
         }
         self.members.remove(&node);
     }
 
     /// Removes a shard that has no members left.
-    fn end(&mut self, shard: ShardId) {
+    fn remove_shard(&mut self, shard: ShardId) {
         self.shards.remove(&shard);
         for other in self.shards.values_mut() {
-            other.forget(shard);
+            other.clear_migrations_with(shard);
         }
     }
 }

@@ -32,7 +32,7 @@ pub struct Shard {
     /// The external server that a replication group replicates from; its primary then accepts no writes. Omitted if
     /// `None`, for compatibility with earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub outside: Option<ExternalPrimary>,
+    pub external_primary: Option<ExternalPrimary>,
 }
 
 /// A Redis, Valkey or standalone server outside the group.
@@ -60,25 +60,25 @@ impl Shard {
             in_sync: BTreeSet::new(),
             revision: 0,
             holds_copy: false,
-            outside: None,
+            external_primary: None,
         }
     }
 
     /// Adds slots and clears their IMPORTING state.
-    pub(super) fn gain(&mut self, slots: &SlotSet) {
-        self.slots.unite(slots);
+    pub(super) fn add_slots(&mut self, slots: &SlotSet) {
+        self.slots.union_with(slots);
         self.holds_copy &= slots.is_empty();
         self.importing.retain(|&slot, _| !slots.contains(slot));
     }
 
     /// Removes slots and clears their MIGRATING state.
-    pub(super) fn lose(&mut self, slots: &SlotSet) {
+    pub(super) fn remove_slots(&mut self, slots: &SlotSet) {
         self.slots.subtract(slots);
         self.migrating.retain(|&slot, _| !slots.contains(slot));
     }
 
     /// Clears the migrations to and from a removed shard.
-    pub(super) fn forget(&mut self, other: ShardId) {
+    pub(super) fn clear_migrations_with(&mut self, other: ShardId) {
         self.migrating.retain(|_, shard| *shard != other);
         self.importing.retain(|_, shard| *shard != other);
     }

@@ -13,16 +13,18 @@ use crate::slot::{Slot, SlotSet};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EmptyShardPolicy {
     /// Keep the shard, without slots.
-    Stays,
+    #[serde(rename = "Stays")]
+    Keep,
     /// Make its members replicas of the new owner.
-    Follows,
+    #[serde(rename = "Follows")]
+    Replicate,
 }
 
 /// Whether a command adds or deletes slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Naming {
-    ToAdd,
-    ToDelete,
+pub enum SlotOperation {
+    Add,
+    Delete,
 }
 
 impl Topology {
@@ -30,17 +32,17 @@ impl Topology {
     ///
     /// Duplicates must be detected here, and Redis reports the first error in argument order, so ownership is checked
     /// here too, against the local topology. It is checked again when the change is applied.
-    pub fn named_slots(
+    pub fn collect_slots(
         &self,
-        naming: Naming,
-        named: impl IntoIterator<Item = Slot>,
+        operation: SlotOperation,
+        requested: impl IntoIterator<Item = Slot>,
     ) -> Result<SlotSet, Refusal> {
         let owned = self.owned();
         let mut slots = SlotSet::default();
-        for slot in named {
-            match (naming, owned.contains(slot)) {
-                (Naming::ToAdd, true) => return Err(Refusal::SlotBusy(slot)),
-                (Naming::ToDelete, false) => return Err(Refusal::SlotUnassigned(slot)),
+        for slot in requested {
+            match (operation, owned.contains(slot)) {
+                (SlotOperation::Add, true) => return Err(Refusal::SlotBusy(slot)),
+                (SlotOperation::Delete, false) => return Err(Refusal::SlotUnassigned(slot)),
                 _ => {}
             }
             if !slots.insert(slot) {
@@ -53,7 +55,7 @@ impl Topology {
     fn owned(&self) -> SlotSet {
         let mut owned = SlotSet::default();
         for shard in self.shards.values() {
-            owned.unite(&shard.slots);
+            owned.union_with(&shard.slots);
         }
         owned
     }
@@ -63,32 +65,32 @@ impl Topology {
         if let Some(slot) = slots.iter().find(|&slot| owned.contains(slot)) {
             return Err(Refusal::SlotBusy(slot));
         }
-        let own = self.led(node, "ADDSLOTS")?;
-        self.gain(own, slots)
+        let own = self.require_primary(node, "ADDSLOTS")?;
+        self.assign_free_slots(own, slots)
     }
 
     /// Assigns unowned slots to a shard.
-    fn gain(&mut self, own: ShardId, slots: &SlotSet) -> Result<(), Refusal> {
+    fn assign_free_slots(&mut self, own: ShardId, slots: &SlotSet) -> Result<(), Refusal> {
         if slots.is_empty() {
             return Ok(());
         }
-        let epoch = self.distinct(own, self.shards[&own].epoch)?;
+        let epoch = self.unique_epoch(own, self.shards[&own].epoch)?;
         if let Some(shard) = self.shards.get_mut(&own) {
-            shard.gain(slots);
+            shard.add_slots(slots);
         }
         self.set_epoch(own, epoch);
         Ok(())
     }
 
     /// Assigns all slots to the node's shard. Does nothing unless the node is a primary.
-    pub(crate) fn own_everything(&mut self, node: NodeId) {
+    pub(crate) fn assign_all_slots(&mut self, node: NodeId) {
         if let Some(Role::Primary(own)) = self.role(node) {
             let all = Slot::all().collect();
             for shard in self.shards.values_mut() {
-                shard.lose(&all);
+                shard.remove_slots(&all);
             }
             if let Some(shard) = self.shards.get_mut(&own) {
-                shard.gain(&all);
+                shard.add_slots(&all);
             }
         }
     }
@@ -99,7 +101,7 @@ impl Topology {
             return Err(Refusal::SlotUnassigned(slot));
         }
         for shard in self.shards.values_mut() {
-            shard.lose(slots);
+            shard.remove_slots(slots);
         }
         Ok(())
     }
@@ -109,7 +111,7 @@ impl Topology {
             Some(Role::Primary(own)) => {
                 if let Some(shard) = self.shards.get_mut(&own) {
                     let all = shard.slots.clone();
-                    shard.lose(&all);
+                    shard.remove_slots(&all);
                 }
                 Ok(())
             }
@@ -125,11 +127,11 @@ impl Topology {
         slot: Slot,
         to: NodeId,
     ) -> Result<(), Refusal> {
-        let own = self.led(node, "SETSLOT")?;
+        let own = self.require_primary(node, "SETSLOT")?;
         if !self.shards[&own].slots.contains(slot) {
             return Err(Refusal::NotOwner(slot));
         }
-        let target = self.counterpart(own, to)?;
+        let target = self.migration_peer(own, to)?;
         if let Some(shard) = self.shards.get_mut(&own) {
             shard.migrating.insert(slot, target);
         }
@@ -142,11 +144,11 @@ impl Topology {
         slot: Slot,
         from: NodeId,
     ) -> Result<(), Refusal> {
-        let own = self.led(node, "SETSLOT")?;
+        let own = self.require_primary(node, "SETSLOT")?;
         if self.shards[&own].slots.contains(slot) {
             return Err(Refusal::AlreadyOwner(slot));
         }
-        let source = self.counterpart(own, from)?;
+        let source = self.migration_peer(own, from)?;
         if let Some(shard) = self.shards.get_mut(&own) {
             shard.importing.insert(slot, source);
         }
@@ -155,7 +157,7 @@ impl Topology {
 
     /// Returns the shard at the other end of a migration. Like Valkey, this rejects the node itself; Redis accepts it
     /// and then redirects clients in a loop.
-    fn counterpart(&self, own: ShardId, node: NodeId) -> Result<ShardId, Refusal> {
+    fn migration_peer(&self, own: ShardId, node: NodeId) -> Result<ShardId, Refusal> {
         Err(match self.role(node) {
             Some(Role::Primary(shard)) if shard != own => return Ok(shard),
             Some(Role::Primary(_)) => Refusal::TargetIsMyself,
@@ -164,8 +166,8 @@ impl Topology {
         })
     }
 
-    pub(super) fn close_slot(&mut self, node: NodeId, slot: Slot) -> Result<(), Refusal> {
-        let own = self.led(node, "SETSLOT")?;
+    pub(super) fn mark_stable(&mut self, node: NodeId, slot: Slot) -> Result<(), Refusal> {
+        let own = self.require_primary(node, "SETSLOT")?;
         if let Some(shard) = self.shards.get_mut(&own) {
             shard.migrating.remove(&slot);
             shard.importing.remove(&slot);
@@ -175,14 +177,14 @@ impl Topology {
 
     /// Moves slots to a shard and clears their migration state on both sides. The new owner's epoch is bumped unless it
     /// is already the highest, so a long migration does not use one epoch per slot.
-    pub(super) fn give_slots(
+    pub(super) fn assign_slots(
         &mut self,
         by: NodeId,
         slots: &SlotSet,
         to: NodeId,
         emptied: EmptyShardPolicy,
     ) -> Result<(), Refusal> {
-        self.led(by, "SETSLOT")?;
+        self.require_primary(by, "SETSLOT")?;
         let target = match self.role(to) {
             Some(Role::Primary(target)) => target,
             Some(Role::Replica(_)) => {
@@ -190,38 +192,38 @@ impl Topology {
             }
             Some(Role::Witness) | None => return Err(Refusal::UnknownNode(to)),
         };
-        let mut coming = slots.clone();
-        coming.subtract(&self.shards[&target].slots);
-        if coming.is_empty() {
+        let mut incoming = slots.clone();
+        incoming.subtract(&self.shards[&target].slots);
+        if incoming.is_empty() {
             return Ok(());
         }
-        let epoch = self.highest(target)?;
+        let epoch = self.bumped_epoch(target)?;
         let mut left_empty = Vec::new();
         for (&id, shard) in &mut self.shards {
-            if id != target && !shard.slots.is_disjoint(&coming) {
-                shard.lose(&coming);
+            if id != target && !shard.slots.is_disjoint(&incoming) {
+                shard.remove_slots(&incoming);
                 left_empty.extend(shard.slots.is_empty().then_some(id));
             }
         }
         if let Some(shard) = self.shards.get_mut(&target) {
-            shard.gain(&coming);
+            shard.add_slots(&incoming);
         }
         self.set_epoch(target, epoch);
-        if emptied == EmptyShardPolicy::Follows {
+        if emptied == EmptyShardPolicy::Replicate {
             for shard in left_empty {
-                self.dissolve(shard, target);
+                self.merge_shard(shard, target);
             }
         }
         Ok(())
     }
 
-    pub(super) fn bring(
+    pub(super) fn carry_over(
         &mut self,
         node: NodeId,
         slots: &SlotSet,
         epoch: u64,
     ) -> Result<(), Refusal> {
-        let own = self.led(node, "MEET")?;
+        let own = self.require_primary(node, "MEET")?;
         let mut free = slots.clone();
         free.subtract(&self.owned());
         // If this change was applied before, the shard's current epoch is newer.
@@ -231,11 +233,11 @@ impl Topology {
         };
         let will_own = !free.is_empty() || !self.shards[&own].slots.is_empty();
         if wanted > 0 || will_own {
-            let epoch = self.distinct(own, wanted)?;
+            let epoch = self.unique_epoch(own, wanted)?;
             self.set_epoch(own, epoch);
         }
         if let Some(shard) = self.shards.get_mut(&own) {
-            shard.gain(&free);
+            shard.add_slots(&free);
         }
         Ok(())
     }

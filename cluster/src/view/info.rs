@@ -12,7 +12,7 @@ pub enum State {
 
 /// Whether this node can reach a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum QuorumSide {
     Majority,
     Minority,
 }
@@ -51,7 +51,7 @@ impl Traffic {
 
 /// Slot counts by the verdict on their owners.
 #[derive(Default)]
-struct Served {
+struct SlotCounts {
     ok: usize,
     suspected: usize,
     failed: usize,
@@ -59,29 +59,29 @@ struct Served {
 
 impl View<'_> {
     /// Returns `cluster_state`. The Raft quorum replaces Redis's majority of slot-owning primaries.
-    pub fn state(&self, standing: Standing, coverage: Coverage) -> State {
-        let Served { ok, suspected, .. } = self.served();
+    pub fn state(&self, side: QuorumSide, coverage: Coverage) -> State {
+        let SlotCounts { ok, suspected, .. } = self.slot_counts();
         let needed = match coverage {
             Coverage::Full => SLOTS,
             Coverage::Partial => 1,
         };
-        match standing == Standing::Majority && ok + suspected >= needed {
+        match side == QuorumSide::Majority && ok + suspected >= needed {
             true => State::Ok,
             false => State::Fail,
         }
     }
 
-    fn served(&self) -> Served {
-        let mut served = Served::default();
+    fn slot_counts(&self) -> SlotCounts {
+        let mut slot_counts = SlotCounts::default();
         for shard in self.topology.shards().values() {
             let count = match self.verdict(shard.primary) {
-                Verdict::Reachable => &mut served.ok,
-                Verdict::Suspected => &mut served.suspected,
-                Verdict::Failed => &mut served.failed,
+                Verdict::Reachable => &mut slot_counts.ok,
+                Verdict::Suspected => &mut slot_counts.suspected,
+                Verdict::Failed => &mut slot_counts.failed,
             };
             *count += shard.slots.len();
         }
-        served
+        slot_counts
     }
 
     /// CLUSTER INFO.
@@ -91,29 +91,29 @@ impl View<'_> {
             State::Fail => "fail",
         };
         let mut text = format!("cluster_state:{state}\r\n");
-        for (name, value) in self.figures(traffic) {
+        for (name, value) in self.info_fields(traffic) {
             text += &format!("{name}:{value}\r\n");
         }
         text
     }
 
     /// Returns the numeric fields of CLUSTER INFO.
-    pub fn figures(&self, traffic: &Traffic) -> Vec<(String, u64)> {
-        let Served {
+    pub fn info_fields(&self, traffic: &Traffic) -> Vec<(String, u64)> {
+        let SlotCounts {
             ok,
             suspected,
             failed,
-        } = self.served();
+        } = self.slot_counts();
         let shards = self.topology.shards();
-        let leading = shards.values().filter(|shard| !shard.slots.is_empty());
+        let with_slots = shards.values().filter(|shard| !shard.slots.is_empty());
         let mine = self.my_shard().and_then(|shard| shards.get(&shard));
-        let mut figures: Vec<(String, u64)> = [
+        let mut info_fields: Vec<(String, u64)> = [
             ("slots_assigned", (ok + suspected + failed) as u64),
             ("slots_ok", ok as u64),
             ("slots_pfail", suspected as u64),
             ("slots_fail", failed as u64),
-            ("known_nodes", self.shown().count() as u64),
-            ("size", leading.count() as u64),
+            ("known_nodes", self.data_members().count() as u64),
+            ("size", with_slots.count() as u64),
             ("current_epoch", self.topology.current_epoch),
             ("my_epoch", mine.map_or(0, |shard| shard.epoch)),
         ]
@@ -122,11 +122,11 @@ impl View<'_> {
         for (direction, counts) in [("sent", &traffic.sent), ("received", &traffic.received)] {
             let name = |kind: &str| format!("cluster_stats_messages_{kind}{direction}");
             let counted = counts.iter().filter(|(_, count)| *count > 0);
-            figures.extend(counted.map(|(kind, count)| (name(&format!("{kind}_")), *count)));
-            figures.push((name(""), counts.iter().map(|(_, count)| count).sum()));
+            info_fields.extend(counted.map(|(kind, count)| (name(&format!("{kind}_")), *count)));
+            info_fields.push((name(""), counts.iter().map(|(_, count)| count).sum()));
         }
         let dropped = traffic.links_dropped;
-        figures.push(("total_cluster_links_buffer_limit_exceeded".into(), dropped));
-        figures
+        info_fields.push(("total_cluster_links_buffer_limit_exceeded".into(), dropped));
+        info_fields
     }
 }

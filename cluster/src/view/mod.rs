@@ -16,10 +16,10 @@ mod tree;
 
 use std::collections::BTreeMap;
 
-pub use info::{Coverage, Standing, State, Traffic};
+pub use info::{Coverage, QuorumSide, State, Traffic};
 pub use links::{Direction, Link};
-pub use routing::{Call, Down, Place, Presence, Redirection, Routing, Target, WhenDown};
-pub use slot_stats::{Metric, Order, SlotUsage};
+pub use routing::{Call, Down, Presence, Redirection, Routing, SlotOwner, Target, WhenDown};
+pub use slot_stats::{Metric, SlotUsage, SortOrder};
 pub use tree::Tree;
 
 use crate::id::{NodeId, ShardId};
@@ -61,7 +61,7 @@ impl Peer {
 
 /// The kind of endpoint reported to clients: `cluster-preferred-endpoint-type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Preferred {
+pub enum EndpointType {
     Ip,
     Hostname,
     /// `cluster-announce-ip` is a host name: nodes that announce one are named by it, the rest by IP address.
@@ -70,15 +70,15 @@ pub enum Preferred {
     Unknown,
 }
 
-impl Preferred {
+impl EndpointType {
     /// Returns the host to report. Empty means the host that the client is connected to.
     fn endpoint(self, address: &Address) -> String {
         match self {
-            Preferred::Ip => ip(address),
-            Preferred::Hostname if address.hostname.is_empty() => "?".to_owned(),
-            Preferred::Announced if address.hostname.is_empty() => ip(address),
-            Preferred::Hostname | Preferred::Announced => address.hostname.clone(),
-            Preferred::Unknown => String::new(),
+            EndpointType::Ip => ip(address),
+            EndpointType::Hostname if address.hostname.is_empty() => "?".to_owned(),
+            EndpointType::Announced if address.hostname.is_empty() => ip(address),
+            EndpointType::Hostname | EndpointType::Announced => address.hostname.clone(),
+            EndpointType::Unknown => String::new(),
         }
     }
 }
@@ -95,7 +95,7 @@ pub struct View<'a> {
     pub myself: NodeId,
     /// Peer states. Nodes that have never been contacted may be missing.
     pub peers: &'a BTreeMap<NodeId, Peer>,
-    pub preferred: Preferred,
+    pub endpoint_type: EndpointType,
     /// Whether to report TLS ports.
     pub over_tls: bool,
 }
@@ -120,7 +120,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns all members except witnesses.
-    fn shown(&self) -> impl Iterator<Item = (NodeId, &'a Member)> {
+    fn data_members(&self) -> impl Iterator<Item = (NodeId, &'a Member)> {
         let members = self.topology.members().iter();
         let data = members.filter(|(_, member)| member.kind == Kind::Data);
         data.map(|(&node, member)| (node, member))

@@ -121,15 +121,15 @@ impl Line<'_> {
         let Some(shard) = self.view.topology.shards().get(&self.member.shard) else {
             return Ok(());
         };
-        let leaving = shard
+        let migrating = shard
             .migrating
             .iter()
             .map(|(&slot, to)| (slot, ("->-", to)));
-        let coming = shard
+        let importing = shard
             .importing
             .iter()
             .map(|(&slot, from)| (slot, ("-<-", from)));
-        let open: BTreeMap<_, _> = leaving.chain(coming).collect();
+        let open: BTreeMap<_, _> = migrating.chain(importing).collect();
         for (slot, (arrow, other)) in open {
             if let Some(primary) = self.primary_of(*other) {
                 write!(f, " [{slot}{arrow}{primary}]")?;

@@ -8,7 +8,7 @@ use crate::slot::{SLOTS, Slot, SlotSet};
 use crate::topology::{Role, Shard};
 
 /// The owner index of an unassigned slot.
-const NOBODY: u16 = u16::MAX;
+const UNASSIGNED: u16 = u16::MAX;
 
 /// An immutable routing table that all connections read without locking. Rebuilt when the topology, the cluster state
 /// or a setting changes.
@@ -17,13 +17,13 @@ pub struct Routing {
     /// For each slot, the index of its owner in `shards`, or [`UNASSIGNED`].
     owners: Box<[u16]>,
     /// The shards that own slots; never more than there are slots.
-    places: Vec<Place>,
-    part: Part,
+    shards: Vec<SlotOwner>,
+    local_role: LocalRole,
     /// Migrating slots and their targets.
     migrating: BTreeMap<Slot, Target>,
     importing: SlotSet,
     /// See [`Routing::owned_slots`].
-    mine: SlotSet,
+    owned_slots: SlotSet,
     /// See [`Routing::serves`].
     served: SlotSet,
     state: State,
@@ -32,7 +32,7 @@ pub struct Routing {
 
 /// This node's role, with the index of its shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum LocalRole {
     Primary(u16),
     Replica(u16),
     /// Its shard has no slots, or it is a witness.
@@ -41,7 +41,7 @@ enum Part {
 
 /// A shard with slots.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct SlotOwner {
     pub shard: ShardId,
     pub primary: Target,
 }
@@ -80,10 +80,10 @@ pub struct Call {
 /// Whether a command's keys exist locally. Only needed for a migrating or importing slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Presence {
-    pub some_here: bool,
+    pub some_present: bool,
     pub some_missing: bool,
     /// Whether the command has more than one distinct key.
-    pub are_several: bool,
+    pub is_multi_key: bool,
 }
 
 /// Why a command is not served here.
@@ -108,12 +108,12 @@ pub enum Down {
 impl View<'_> {
     pub fn routing(&self, state: State, when_down: WhenDown) -> Routing {
         let mut routing = Routing {
-            owners: vec![NOBODY; SLOTS].into_boxed_slice(),
-            places: Vec::new(),
-            part: Part::None,
+            owners: vec![UNASSIGNED; SLOTS].into_boxed_slice(),
+            shards: Vec::new(),
+            local_role: LocalRole::None,
             migrating: BTreeMap::new(),
             importing: SlotSet::default(),
-            mine: SlotSet::default(),
+            owned_slots: SlotSet::default(),
             served: SlotSet::default(),
             state,
             when_down,
@@ -121,28 +121,32 @@ impl View<'_> {
         let role = self.topology.role(self.myself);
         let all = self.topology.shards().iter();
         let with_slots = all.filter(|(_, shard)| !shard.slots.is_empty());
-        for (index, (&id, shard)) in (0..NOBODY).zip(with_slots) {
+        for (index, (&id, shard)) in (0..UNASSIGNED).zip(with_slots) {
             for range in shard.slots.ranges() {
                 let (first, last) = range.into_inner();
                 routing.owners[usize::from(first)..=usize::from(last)].fill(index);
             }
             let primary = self.target(shard);
-            routing.places.push(Place { shard: id, primary });
+            routing.shards.push(SlotOwner { shard: id, primary });
             match role {
-                Some(Role::Primary(own)) if own == id => routing.part = Part::Primary(index),
-                Some(Role::Replica(own)) if own == id => routing.part = Part::Replica(index),
+                Some(Role::Primary(own)) if own == id => {
+                    routing.local_role = LocalRole::Primary(index)
+                }
+                Some(Role::Replica(own)) if own == id => {
+                    routing.local_role = LocalRole::Replica(index)
+                }
                 _ => {}
             }
         }
         if let Some(Role::Primary(own)) = role {
             let shards = self.topology.shards();
             let own = &shards[&own];
-            let leaving = own.migrating.iter();
-            routing.migrating = leaving
+            let migrating = own.migrating.iter();
+            routing.migrating = migrating
                 .filter_map(|(&slot, to)| Some((slot, self.target(shards.get(to)?))))
                 .collect();
             routing.importing = own.importing.keys().copied().collect();
-            routing.mine = own.slots.clone();
+            routing.owned_slots = own.slots.clone();
             if state == State::Ok {
                 routing.served = own.slots.clone();
                 for slot in own.migrating.keys() {
@@ -157,7 +161,7 @@ impl View<'_> {
         let member = self.topology.member(shard.primary);
         let endpoint = |over_tls| {
             member.map_or_else(String::new, |member| {
-                let host = self.preferred.endpoint(&member.address);
+                let host = self.endpoint_type.endpoint(&member.address);
                 format!("{host}:{}", member.address.port_for(over_tls))
             })
         };
@@ -170,18 +174,18 @@ impl View<'_> {
 }
 
 impl Routing {
-    pub fn owner(&self, slot: Slot) -> Option<&Place> {
-        self.places.get(usize::from(self.owners[slot.index()]))
+    pub fn owner(&self, slot: Slot) -> Option<&SlotOwner> {
+        self.shards.get(usize::from(self.owners[slot.index()]))
     }
 
     /// Returns whether this node is the slot's primary.
-    pub fn is_mine(&self, slot: Slot) -> bool {
-        self.mine.contains(slot)
+    pub fn owns(&self, slot: Slot) -> bool {
+        self.owned_slots.contains(slot)
     }
 
     /// Returns the slots whose primary is this node.
-    pub fn mine(&self) -> &SlotSet {
-        &self.mine
+    pub fn owned_slots(&self) -> &SlotSet {
+        &self.owned_slots
     }
 
     /// Returns whether [`Routing::route`] accepts every command whose keys are all in this slot.
@@ -191,8 +195,8 @@ impl Routing {
     }
 
     /// Returns whether this node is a primary that owns slots.
-    pub fn leads(&self) -> bool {
-        matches!(self.part, Part::Primary(_))
+    pub fn owns_slots(&self) -> bool {
+        matches!(self.local_role, LocalRole::Primary(_))
     }
 
     /// Returns whether the slot is migrating or importing, so that routing depends on which keys exist locally.
@@ -219,7 +223,7 @@ impl Routing {
             return Ok(());
         };
         let owner = self.owners[slot.index()];
-        let Some(place) = self.places.get(usize::from(owner)) else {
+        let Some(slot_owner) = self.shards.get(usize::from(owner)) else {
             return Err(Redirection::Down(Down::NotServed));
         };
         if slots.any(|other| other != slot) {
@@ -228,8 +232,8 @@ impl Routing {
         if self.state == State::Fail {
             self.when_down.admit(call).map_err(Redirection::Down)?;
         }
-        if self.part == Part::Primary(owner) {
-            return self.route_mine(slot, call, keys);
+        if self.local_role == LocalRole::Primary(owner) {
+            return self.route_owned(slot, call, keys);
         }
         if self.importing.contains(slot) {
             if call.is_migrate {
@@ -240,16 +244,16 @@ impl Routing {
             }
         }
         let reads_here = call.is_readonly || call.is_shard_pubsub;
-        match reads_here && !call.is_write && self.part == Part::Replica(owner) {
+        match reads_here && !call.is_write && self.local_role == LocalRole::Replica(owner) {
             true => Ok(()),
             false => Err(Redirection::Moved {
                 slot,
-                to: &place.primary,
+                to: &slot_owner.primary,
             }),
         }
     }
 
-    fn route_mine(
+    fn route_owned(
         &self,
         slot: Slot,
         call: Call,
@@ -263,7 +267,7 @@ impl Routing {
             return Ok(());
         }
         let keys = keys();
-        match (keys.some_missing, keys.some_here) {
+        match (keys.some_missing, keys.some_present) {
             (false, _) => Ok(()),
             (true, true) => Err(Redirection::TryAgain),
             (true, false) => Err(Redirection::Ask { slot, to }),
@@ -278,7 +282,7 @@ fn serve_imported<'a>(call: Call, keys: impl FnOnce() -> Presence) -> Result<(),
         true => Presence::default(),
         false => keys(),
     };
-    match keys.are_several && keys.some_missing {
+    match keys.is_multi_key && keys.some_missing {
         true => Err(Redirection::TryAgain),
         false => Ok(()),
     }
@@ -300,10 +304,10 @@ impl Presence {
     pub fn of<'k>(keys: impl IntoIterator<Item = (&'k [u8], bool)>) -> Presence {
         let mut presence = Presence::default();
         let mut first = None;
-        for (key, is_here) in keys {
-            presence.some_here |= is_here;
-            presence.some_missing |= !is_here;
-            presence.are_several |= *first.get_or_insert(key) != key;
+        for (key, exists) in keys {
+            presence.some_present |= exists;
+            presence.some_missing |= !exists;
+            presence.is_multi_key |= *first.get_or_insert(key) != key;
         }
         presence
     }

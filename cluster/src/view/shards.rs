@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::{Preferred, Tree, Verdict, View, ip};
+use super::{EndpointType, Tree, Verdict, View, ip};
 use crate::id::{NodeId, ShardId};
 use crate::topology::{Member, Shard};
 
@@ -13,9 +13,9 @@ impl View<'_> {
         for (&id, shard) in self.topology.shards() {
             let shown = self
                 .members(id)
-                .filter(|&(node, _)| node == shard.primary || self.is_of_use(node));
+                .filter(|&(node, _)| node == shard.primary || self.is_available(node));
             let nodes: Vec<Tree> = shown
-                .map(|(node, member)| self.brief(node, member))
+                .map(|(node, member)| self.slots_node_entry(node, member))
                 .collect();
             let ranges = shard.slots.ranges().into_iter();
             entries.extend(ranges.map(|range| (range, nodes.clone())));
@@ -29,29 +29,29 @@ impl View<'_> {
     }
 
     /// Returns whether a replica has synced and has not failed.
-    fn is_of_use(&self, node: NodeId) -> bool {
+    fn is_available(&self, node: NodeId) -> bool {
         self.verdict(node) != Verdict::Failed && self.peer(node).has_synced()
     }
 
     /// Builds a node entry of CLUSTER SLOTS: `[endpoint, port, id, metadata]`.
-    fn brief(&self, node: NodeId, member: &Member) -> Tree {
+    fn slots_node_entry(&self, node: NodeId, member: &Member) -> Tree {
         let address = &member.address;
-        let endpoint = match self.preferred {
-            Preferred::Unknown => Tree::Nil,
+        let endpoint = match self.endpoint_type {
+            EndpointType::Unknown => Tree::Nil,
             known => known.endpoint(address).into(),
         };
-        let mut rest = Vec::new();
-        if self.preferred != Preferred::Ip {
-            rest.push(("ip", ip(address).into()));
+        let mut metadata = Vec::new();
+        if self.endpoint_type != EndpointType::Ip {
+            metadata.push(("ip", ip(address).into()));
         }
-        if self.preferred != Preferred::Hostname && !address.hostname.is_empty() {
-            rest.push(("hostname", address.hostname.as_str().into()));
+        if self.endpoint_type != EndpointType::Hostname && !address.hostname.is_empty() {
+            metadata.push(("hostname", address.hostname.as_str().into()));
         }
         Tree::Array(vec![
             endpoint,
             address.port_for(self.over_tls).into(),
             node.to_hex().into(),
-            Tree::Map(rest),
+            Tree::Map(metadata),
         ])
     }
 
@@ -66,14 +66,14 @@ impl View<'_> {
         let ranges = shard.slots.ranges().into_iter();
         let bounds = ranges.flat_map(|range| [Tree::from(*range.start()), (*range.end()).into()]);
         let members = self.members(id);
-        let nodes = members.map(|(node, member)| self.full(shard, node, member));
+        let nodes = members.map(|(node, member)| self.shards_node_entry(shard, node, member));
         Tree::Map(vec![
             ("slots", Tree::Array(bounds.collect())),
             ("nodes", Tree::Array(nodes.collect())),
         ])
     }
 
-    fn full(&self, shard: &Shard, node: NodeId, member: &Member) -> Tree {
+    fn shards_node_entry(&self, shard: &Shard, node: NodeId, member: &Member) -> Tree {
         let address = &member.address;
         let is_replica = shard.primary != node;
         let offset = self.peer(node).offset;
@@ -88,7 +88,7 @@ impl View<'_> {
         fields.extend(ports.map(|(name, port)| (name, port.into())));
         fields.extend([
             ("ip", ip(address).into()),
-            ("endpoint", self.preferred.endpoint(address).into()),
+            ("endpoint", self.endpoint_type.endpoint(address).into()),
         ]);
         if !address.hostname.is_empty() {
             fields.push(("hostname", address.hostname.as_str().into()));

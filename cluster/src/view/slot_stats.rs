@@ -17,7 +17,7 @@ pub enum Metric {
 
 /// The sort order of ORDERBY.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum SortOrder {
     Ascending,
     Descending,
 }
@@ -78,7 +78,7 @@ impl View<'_> {
     pub fn slots_by(
         &self,
         by: Metric,
-        order: Order,
+        order: SortOrder,
         limit: usize,
         metrics: &[Metric],
         usage: impl Fn(Slot) -> SlotUsage,
@@ -86,8 +86,8 @@ impl View<'_> {
         let mut slots: Vec<(Slot, SlotUsage)> =
             self.my_slots().map(|slot| (slot, usage(slot))).collect();
         match order {
-            Order::Ascending => slots.sort_by_key(|&(_, usage)| by.of(usage)),
-            Order::Descending => slots.sort_by_key(|&(_, usage)| Reverse(by.of(usage))),
+            SortOrder::Ascending => slots.sort_by_key(|&(_, usage)| by.of(usage)),
+            SortOrder::Descending => slots.sort_by_key(|&(_, usage)| Reverse(by.of(usage))),
         }
         slots.truncate(limit);
         let entries = slots

@@ -2,7 +2,7 @@
 
 use almandine_protocol::{Span, number};
 
-use crate::Fault;
+use crate::CommandError;
 
 /// A request's arguments, starting with the command name. Borrows the read buffer, so it is cheap to copy.
 #[derive(Debug, Clone, Copy)]
@@ -62,18 +62,18 @@ impl<'a> Args<'a> {
 
     /// Parses argument `i` as an `i64`, or fails with `ERR value is not an integer or out of range`.
     #[inline]
-    pub fn integer(self, i: usize) -> Result<i64, Fault> {
+    pub fn integer(self, i: usize) -> Result<i64, CommandError> {
         self.get(i)
             .and_then(number::parse_i64)
-            .ok_or(Fault::NOT_INTEGER)
+            .ok_or(CommandError::NOT_INTEGER)
     }
 
     /// Parses argument `i` as an `f64`, or fails with `ERR value is not a valid float`.
     #[inline]
-    pub fn double(self, i: usize) -> Result<f64, Fault> {
+    pub fn double(self, i: usize) -> Result<f64, CommandError> {
         self.get(i)
             .and_then(number::parse_double)
-            .ok_or(Fault::NOT_FLOAT)
+            .ok_or(CommandError::NOT_FLOAT)
     }
 
     /// Returns the nested request that starts at argument `i`, as passed to COMMAND GETKEYS.
@@ -87,17 +87,17 @@ impl<'a> Args<'a> {
 
     /// Returns the raw request if it is already canonical RESP, so it can be propagated without re-encoding. To stay
     /// cheap, only recognizes up to 9 arguments of up to 99 bytes each.
-    pub fn as_written(self) -> Option<&'a [u8]> {
+    pub fn as_resp(self) -> Option<&'a [u8]> {
         let [first, ..] = self.spans else { return None };
         let (mut begin, mut end) = (first.start as usize, None);
         for span in self.spans {
             let (start, length) = (span.start as usize, span.end.checked_sub(span.start)?);
             let digit = |number: u32| b'0' + number as u8;
             let header = match length {
-                0..10 => self.stands_before(start, [b'$', digit(length), b'\r', b'\n']),
+                0..10 => self.match_before(start, [b'$', digit(length), b'\r', b'\n']),
                 10..100 => {
                     let (tens, ones) = (digit(length / 10), digit(length % 10));
-                    self.stands_before(start, [b'$', tens, ones, b'\r', b'\n'])
+                    self.match_before(start, [b'$', tens, ones, b'\r', b'\n'])
                 }
                 _ => None,
             }?;
@@ -107,11 +107,11 @@ impl<'a> Args<'a> {
                 Some(_) => {}
             }
             end = Some(span.end as usize + 2);
-            self.stands_before(span.end as usize + 2, *b"\r\n")?;
+            self.match_before(span.end as usize + 2, *b"\r\n")?;
         }
         let count = u8::try_from(self.spans.len()).ok()?;
         let begin = match count {
-            1..10 => self.stands_before(begin, [b'*', b'0' + count, b'\r', b'\n']),
+            1..10 => self.match_before(begin, [b'*', b'0' + count, b'\r', b'\n']),
             _ => None,
         }?;
         self.buffer.get(begin..end?)
@@ -119,7 +119,7 @@ impl<'a> Args<'a> {
 
     /// Returns the start offset of `bytes` if they immediately precede `end`.
     #[inline]
-    fn stands_before<const N: usize>(self, end: usize, bytes: [u8; N]) -> Option<usize> {
+    fn match_before<const N: usize>(self, end: usize, bytes: [u8; N]) -> Option<usize> {
         let (head, found) = self.buffer.get(..end)?.split_last_chunk()?;
         (*found == bytes).then_some(head.len())
     }
@@ -189,18 +189,18 @@ mod tests {
     use super::*;
 
     /// Returns the result of [`Args::as_resp`] and the re-encoded form of each request.
-    fn told(bytes: &[u8]) -> Vec<(Option<Vec<u8>>, Vec<u8>)> {
+    fn encodings(bytes: &[u8]) -> Vec<(Option<Vec<u8>>, Vec<u8>)> {
         let mut batch = Batch::default();
         let parsed = Parser::default().parse(bytes, &Limits::default(), &mut batch);
-        parsed.expect("sound requests");
-        let told = |i: usize| {
+        parsed.expect("valid requests");
+        let encodings = |i: usize| {
             let (buffer, spans) = batch.slices(bytes, i);
             let args = Args::new(buffer, spans);
-            let mut written = Vec::new();
-            write_request(args.from(0), &mut written);
-            (args.as_written().map(<[u8]>::to_vec), written)
+            let mut encoded = Vec::new();
+            write_request(args.from(0), &mut encoded);
+            (args.as_resp().map(<[u8]>::to_vec), encoded)
         };
-        (0..batch.requests.len()).map(told).collect()
+        (0..batch.requests.len()).map(encodings).collect()
     }
 
     fn request(lengths: &[usize]) -> Vec<u8> {
@@ -211,33 +211,37 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_is_sent_as_it_is_written_is_passed_on_as_it_stands() {
+    fn canonical_requests_are_reused() {
         let lengths: [&[usize]; 4] = [&[1], &[3, 0, 9], &[3, 10, 99], &[1, 2, 3, 4, 5, 6, 7, 8, 9]];
-        let together: Vec<u8> = lengths
+        let pipeline: Vec<u8> = lengths
             .iter()
             .flat_map(|lengths| request(lengths))
             .collect();
-        let all = told(&together);
+        let all = encodings(&pipeline);
         assert_eq!(all.len(), lengths.len());
-        for (as_written, written) in all {
-            assert_eq!(as_written, Some(written));
+        for (as_resp, encoded) in all {
+            assert_eq!(as_resp, Some(encoded));
         }
     }
 
     #[test]
-    fn any_other_request_is_written_anew() {
-        assert_eq!(told(b"SET a b\r\n")[0].0, None);
-        assert_eq!(told(b"PING\r\n")[0].0, None);
-        assert_eq!(told(&request(&[3, 100]))[0].0, None, "long to find out");
-        assert_eq!(told(&request(&[1; 10]))[0].0, None);
+    fn inline_and_large_requests_need_encoding() {
+        assert_eq!(encodings(b"SET a b\r\n")[0].0, None);
+        assert_eq!(encodings(b"PING\r\n")[0].0, None);
+        assert_eq!(
+            encodings(&request(&[3, 100]))[0].0,
+            None,
+            "argument too long for the fast path"
+        );
+        assert_eq!(encodings(&request(&[1; 10]))[0].0, None);
     }
 
     #[test]
-    fn whatever_is_passed_on_as_it_stands_is_what_would_be_written() {
+    fn reused_bytes_always_match_encoding() {
         let mut state = 7_u64;
         for _ in 0..20_000 {
-            let sound = request(&[3, 11, 2]);
-            let mut bytes = sound.clone();
+            let valid = request(&[3, 11, 2]);
+            let mut bytes = valid.clone();
             state = state
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1);
@@ -246,8 +250,8 @@ mod tests {
             let mut batch = Batch::default();
             let parsed = Parser::default().parse(&bytes, &Limits::default(), &mut batch);
             if parsed.is_ok() {
-                for (as_written, written) in told(&bytes) {
-                    assert!(as_written.is_none_or(|as_written| as_written == written));
+                for (as_resp, encoded) in encodings(&bytes) {
+                    assert!(as_resp.is_none_or(|as_resp| as_resp == encoded));
                 }
             }
         }

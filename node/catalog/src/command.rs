@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use crate::Fault;
+use crate::CommandError;
 use crate::databases::DatabaseSpec;
 use crate::keys::KeyParser;
 
@@ -131,7 +131,7 @@ impl<H: Copy> Command<H> {
     }
 
     /// Returns the name used in replies. Redis reports module commands in uppercase.
-    pub fn shown_name(&self) -> Cow<'static, str> {
+    pub fn display_name(&self) -> Cow<'static, str> {
         match self.group {
             Group::Module => self.name.to_ascii_uppercase().into(),
             _ => self.name.into(),
@@ -140,8 +140,8 @@ impl<H: Copy> Command<H> {
 
     /// Returns the "wrong number of arguments" error for this command.
     #[cold]
-    pub fn wrong_arity(&self) -> Fault {
-        Fault::arity(&self.shown_name())
+    pub fn wrong_arity(&self) -> CommandError {
+        CommandError::arity(&self.display_name())
     }
 
     /// Returns the legacy `(first key, last key, step)` triple, or zeros if no such range applies. A negative last key
@@ -151,17 +151,17 @@ impl<H: Copy> Command<H> {
         if let [spec] = self.keys {
             return spec.range().unwrap_or_default();
         }
-        let mut whole: Option<(i32, i32)> = None;
+        let mut merged: Option<(i32, i32)> = None;
         for (first, last, step) in ranges {
-            match whole {
+            match merged {
                 // Only adjacent ranges with step 1 can be merged.
                 _ if step != 1 => {}
-                None => whole = Some((first, last)),
-                Some((from, to)) if to == first - 1 => whole = Some((from, last)),
+                None => merged = Some((first, last)),
+                Some((from, to)) if to == first - 1 => merged = Some((from, last)),
                 Some(_) => {}
             }
         }
-        whole.map_or((0, 0, 0), |(first, last)| (first, last, 1))
+        merged.map_or((0, 0, 0), |(first, last)| (first, last, 1))
     }
 
     /// Returns the subcommands, or an empty slice if this is not a container.
@@ -272,9 +272,9 @@ pub enum Secrets {
     /// The two arguments after AUTH.
     AfterAuth,
     /// One argument after AUTH, or two after AUTH2.
-    OfMigrate,
+    MigrateAuth,
     /// All arguments after the subcommand name.
-    OfSubcommand,
+    AfterSubcommand,
     /// Values of sensitive parameters, in the name-value pairs that follow the subcommand.
     ParameterValues,
 }
@@ -386,7 +386,7 @@ bitflags::bitflags! {
 
 impl Acl {
     /// Looks up a category by name, ignoring case.
-    pub fn named(name: &[u8]) -> Option<Acl> {
+    pub fn by_name(name: &[u8]) -> Option<Acl> {
         let mut known = Acl::all().iter_names();
         let found = known.find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name));
         found.map(|(_, category)| category)
@@ -458,8 +458,8 @@ impl KeySpec {
     #[inline]
     fn is_first_argument(&self) -> bool {
         let is_key = !self.flags.contains(KeyFlags::NOT_KEY);
-        let begins_there = matches!(self.begin, Begin::Index(1));
-        is_key && begins_there && matches!(self.find, Find::Range { last: 0, .. })
+        let starts_at_first = matches!(self.begin, Begin::Index(1));
+        is_key && starts_at_first && matches!(self.find, Find::Range { last: 0, .. })
     }
 
     /// Returns `(first, last, step)` if the spec is a fixed range.

@@ -3,16 +3,16 @@
 use crate::Args;
 
 /// Returns whether the arguments consist entirely of complete conditions.
-pub fn are_whole(args: Args<'_>) -> bool {
+pub fn are_valid(args: Args<'_>) -> bool {
     let mut i = 1;
-    while let Some((_, width)) = at(args, i) {
+    while let Some((_, width)) = parse_at(args, i) {
         i += width;
     }
     i == args.len()
 }
 
 /// Returns the key and argument count of the condition at argument `i`.
-pub fn at(args: Args<'_>, i: usize) -> Option<(&[u8], usize)> {
+pub fn parse_at(args: Args<'_>, i: usize) -> Option<(&[u8], usize)> {
     let width = match () {
         () if args.is(i, "nx") || args.is(i, "xx") => 2,
         () if args.is(i, "ifeq") || args.is(i, "ifne") => 3,
@@ -26,9 +26,9 @@ pub fn at(args: Args<'_>, i: usize) -> Option<(&[u8], usize)> {
 pub fn keys(args: Args<'_>) -> impl Iterator<Item = (usize, &[u8])> {
     let mut i = 1;
     std::iter::from_fn(move || {
-        let (key, width) = at(args, i)?;
-        let place = i + 1;
+        let (key, width) = parse_at(args, i)?;
+        let index = i + 1;
         i += width;
-        Some((place, key))
+        Some((index, key))
     })
 }

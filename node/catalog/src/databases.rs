@@ -41,7 +41,7 @@ pub enum Database {
 
 /// Calls `visit` for each database accessed. The arity must be valid. Unparsable numbers are skipped, for the handler
 /// to reject.
-pub fn each<H: Copy>(command: &Command<H>, args: Args<'_>, mut visit: impl FnMut(Database)) {
+pub fn for_each<H: Copy>(command: &Command<H>, args: Args<'_>, mut visit: impl FnMut(Database)) {
     let named = |at: usize| {
         let number = args.get(at).and_then(number::parse_i64);
         let number = number.and_then(|number| u32::try_from(number).ok());
@@ -60,15 +60,15 @@ pub fn each<H: Copy>(command: &Command<H>, args: Args<'_>, mut visit: impl FnMut
             let options = (3..args.len()).filter(|i| args.is(*i, "db"));
             options.filter_map(|i| named(i + 1)).for_each(visit);
         }
-        DatabaseSpec::Selected if is_about_data(command) => visit(Database::Selected),
+        DatabaseSpec::Selected if accesses_keyspace(command) => visit(Database::Selected),
         DatabaseSpec::Selected => {}
     }
 }
 
 /// Returns whether the command accesses the keyspace.
-fn is_about_data<H: Copy>(command: &Command<H>) -> bool {
-    const LOOKS: Flags = Flags::READONLY.union(Flags::WRITE);
-    command.flags.intersects(LOOKS)
+fn accesses_keyspace<H: Copy>(command: &Command<H>) -> bool {
+    const DATA_ACCESS: Flags = Flags::READONLY.union(Flags::WRITE);
+    command.flags.intersects(DATA_ACCESS)
         || command.categories().contains(Acl::KEYSPACE)
         || keys::has_keys(command)
 }
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
     use crate::Run;
 
-    fn about(databases: DatabaseSpec, flags: Flags, line: &str) -> Vec<Database> {
+    fn accessed(databases: DatabaseSpec, flags: Flags, line: &str) -> Vec<Database> {
         let command = Command::<()> {
             databases,
             flags,
@@ -95,38 +95,44 @@ mod tests {
             spans.push(Span { start, end });
         }
         let mut found = Vec::new();
-        each(&command, Args::new(&buffer, &spans), |database| {
+        for_each(&command, Args::new(&buffer, &spans), |database| {
             found.push(database);
         });
         found
     }
 
     #[test]
-    fn every_database_that_a_request_names_is_shown() {
+    fn visits_every_accessed_database() {
         let named = |at, number| Database::Named { at, number };
         let write = Flags::WRITE;
         assert_eq!(
-            about(DatabaseSpec::Selects, Flags::empty(), "select 3"),
+            accessed(DatabaseSpec::Selects, Flags::empty(), "select 3"),
             [named(1, 3)]
         );
-        assert_eq!(about(DatabaseSpec::Selects, Flags::empty(), "select x"), []);
         assert_eq!(
-            about(DatabaseSpec::Pair, write, "swapdb 3 4"),
+            accessed(DatabaseSpec::Selects, Flags::empty(), "select x"),
+            []
+        );
+        assert_eq!(
+            accessed(DatabaseSpec::Pair, write, "swapdb 3 4"),
             [named(1, 3), named(2, 4)]
         );
         assert_eq!(
-            about(
+            accessed(
                 DatabaseSpec::TargetOption,
                 write,
                 "copy a b DB 1 REPLACE db 2"
             ),
             [Database::Selected, named(4, 1), named(7, 2)]
         );
-        assert_eq!(about(DatabaseSpec::All, write, "flushall"), [Database::All]);
         assert_eq!(
-            about(DatabaseSpec::Selected, Flags::READONLY, "dbsize"),
+            accessed(DatabaseSpec::All, write, "flushall"),
+            [Database::All]
+        );
+        assert_eq!(
+            accessed(DatabaseSpec::Selected, Flags::READONLY, "dbsize"),
             [Database::Selected]
         );
-        assert_eq!(about(DatabaseSpec::Selected, Flags::empty(), "ping"), []);
+        assert_eq!(accessed(DatabaseSpec::Selected, Flags::empty(), "ping"), []);
     }
 }

@@ -88,7 +88,7 @@ impl Kind {
 
 /// A syntax error in a synopsis.
 #[derive(Debug, PartialEq, Eq)]
-pub struct BadSynopsis {
+pub struct SynopsisError {
     /// Description of the expected input.
     pub expected: &'static str,
     /// Offset in the synopsis.
@@ -96,7 +96,7 @@ pub struct BadSynopsis {
 }
 
 /// Parses a synopsis.
-pub fn arguments(synopsis: &'static str) -> Result<Vec<Argument>, BadSynopsis> {
+pub fn arguments(synopsis: &'static str) -> Result<Vec<Argument>, SynopsisError> {
     let mut parser = Parser {
         text: synopsis,
         at: 0,
@@ -110,10 +110,10 @@ pub fn arguments(synopsis: &'static str) -> Result<Vec<Argument>, BadSynopsis> {
 
 /// Writes the entry of `command` in COMMAND DOCS, subcommands included.
 pub fn write<H: Copy>(reply: &mut Reply<'_>, command: &Command<H>) {
-    let arguments = arguments(command.args).expect("a test reads the synopsis of every command");
+    let arguments = arguments(command.args).expect("every synopsis is validated by a test");
     let deprecated = command.deprecated;
     let subcommands = command.subcommands();
-    let place = reply.reserve();
+    let header = reply.reserve();
     let mut pairs = 0;
     let mut text = |reply: &mut Reply<'_>, key: &str, value: &str| {
         reply.bulk(key.as_bytes());
@@ -155,7 +155,7 @@ pub fn write<H: Copy>(reply: &mut Reply<'_>, command: &Command<H>) {
         }
         pairs += 1;
     }
-    reply.fill_map(place, pairs);
+    reply.fill_map(header, pairs);
 }
 
 /// Writes arguments as COMMAND DOCS does.
@@ -165,7 +165,7 @@ fn write_arguments<H: Copy>(reply: &mut Reply<'_>, command: &Command<H>, argumen
         path: String::new(),
         keys: 0,
     };
-    writer.all(reply, arguments);
+    writer.write_list(reply, arguments);
 }
 
 struct Writer<'a, H: 'static> {
@@ -177,7 +177,7 @@ struct Writer<'a, H: 'static> {
 }
 
 impl<H: Copy> Writer<'_, H> {
-    fn all(&mut self, reply: &mut Reply<'_>, arguments: &[Argument]) {
+    fn write_list(&mut self, reply: &mut Reply<'_>, arguments: &[Argument]) {
         reply.array(arguments.len());
         for argument in arguments {
             let outer = self.path.len();
@@ -185,19 +185,19 @@ impl<H: Copy> Writer<'_, H> {
                 self.path.push('/');
             }
             self.path.push_str(&argument.name);
-            self.one(reply, argument);
+            self.write_argument(reply, argument);
             self.path.truncate(outer);
         }
     }
 
-    fn one(&mut self, reply: &mut Reply<'_>, argument: &Argument) {
+    fn write_argument(&mut self, reply: &mut Reply<'_>, argument: &Argument) {
         let note = self
             .command
             .notes
             .iter()
             .find(|note| note.path == self.path);
         let note = note.copied().unwrap_or(Note::on(""));
-        let place = reply.reserve();
+        let header = reply.reserve();
         let mut pairs = 0;
         let mut text = |reply: &mut Reply<'_>, key: &str, value: &str| {
             reply.bulk(key.as_bytes());
@@ -239,10 +239,10 @@ impl<H: Copy> Writer<'_, H> {
         }
         if !argument.parts.is_empty() {
             reply.bulk(b"arguments");
-            self.all(reply, &argument.parts);
+            self.write_list(reply, &argument.parts);
             pairs += 1;
         }
-        reply.fill_map(place, pairs);
+        reply.fill_map(header, pairs);
     }
 
     fn key_spec(&mut self, argument: &Argument, note: Note) -> Option<usize> {
@@ -294,7 +294,7 @@ struct Parser {
 }
 
 impl Parser {
-    fn sequence(&mut self) -> Result<Vec<Argument>, BadSynopsis> {
+    fn sequence(&mut self) -> Result<Vec<Argument>, SynopsisError> {
         let mut arguments = Vec::new();
         loop {
             while self.eat(" ") {}
@@ -306,15 +306,15 @@ impl Parser {
         }
     }
 
-    fn argument(&mut self) -> Result<Argument, BadSynopsis> {
+    fn argument(&mut self) -> Result<Argument, SynopsisError> {
         let mut argument = if self.eat("[") {
-            let mut inner = self.only("]")?;
+            let mut inner = self.single_argument("]")?;
             inner.optional = true;
             inner
         } else if self.eat("{") {
-            let mut inner = self.only("}")?;
+            let mut inner = self.single_argument("}")?;
             if inner.token.is_none() || !self.rest().starts_with("...") {
-                return Err(self.expected("a token in the braces and dots behind them"));
+                return Err(self.expected("a token inside the braces and dots after them"));
             }
             inner.multiple_token = true;
             inner
@@ -326,19 +326,19 @@ impl Parser {
     }
 
     /// Parses exactly one argument followed by `close`.
-    fn only(&mut self, close: &'static str) -> Result<Argument, BadSynopsis> {
+    fn single_argument(&mut self, close: &'static str) -> Result<Argument, SynopsisError> {
         let mut inner = self.sequence()?;
-        self.want(close)?;
+        self.require(close)?;
         match (inner.pop(), inner.is_empty()) {
             (Some(argument), true) => Ok(argument),
             _ => Err(self.expected("exactly one argument in brackets")),
         }
     }
 
-    fn word(&mut self) -> Result<Argument, BadSynopsis> {
+    fn word(&mut self) -> Result<Argument, SynopsisError> {
         let word = self.bare_word()?;
         if self.eat("=") {
-            return self.defined(word);
+            return self.definition(word);
         }
         if is_token(word) {
             return self.token(word);
@@ -354,7 +354,7 @@ impl Parser {
     }
 
     /// Parses the definition after `name=`.
-    fn defined(&mut self, name: &'static str) -> Result<Argument, BadSynopsis> {
+    fn definition(&mut self, name: &'static str) -> Result<Argument, SynopsisError> {
         if self.eat("<") {
             let mut argument = Argument::value(name, Kind::OneOf);
             loop {
@@ -363,13 +363,13 @@ impl Parser {
                     break;
                 }
             }
-            self.want(">")?;
+            self.require(">")?;
             return Ok(argument);
         }
         if self.eat("(") {
             let mut argument = Argument::value(name, Kind::Block);
             argument.parts = self.sequence()?;
-            self.want(")")?;
+            self.require(")")?;
             return Ok(argument);
         }
         // The token may itself be an equals sign.
@@ -383,26 +383,26 @@ impl Parser {
         Ok(argument)
     }
 
-    fn choice(&mut self) -> Result<Argument, BadSynopsis> {
+    fn choice(&mut self) -> Result<Argument, SynopsisError> {
         let mut parts = self.sequence()?;
         match (parts.pop(), parts.is_empty()) {
             (Some(choice), true) => Ok(choice),
-            _ => Err(self.expected("exactly one argument a choice; several need a block")),
+            _ => Err(self.expected("exactly one argument per choice; use a block for several")),
         }
     }
 
     /// Parses a pure token, or a token and its value.
-    fn token(&mut self, token: &'static str) -> Result<Argument, BadSynopsis> {
+    fn token(&mut self, token: &'static str) -> Result<Argument, SynopsisError> {
         let value_follows = self
             .rest()
             .strip_prefix(' ')
             .is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_lowercase()));
         if value_follows {
-            self.want(" ")?;
+            self.require(" ")?;
             let mut argument = self.argument()?;
             // `TOKEN name=TOKEN2` would give one argument two tokens.
             if argument.token.replace(token).is_some() {
-                return Err(self.expected("a value behind a token"));
+                return Err(self.expected("a value after the token"));
             }
             return Ok(argument);
         }
@@ -411,7 +411,7 @@ impl Parser {
         Ok(argument)
     }
 
-    fn bare_word(&mut self) -> Result<&'static str, BadSynopsis> {
+    fn bare_word(&mut self) -> Result<&'static str, SynopsisError> {
         let rest = self.rest();
         let delimiter = rest.find([' ', '|', ':', '=', '[', ']', '<', '>', '(', ')', '{', '}']);
         let word = &rest[..delimiter.unwrap_or(rest.len())];
@@ -428,14 +428,14 @@ impl Parser {
     }
 
     fn eat(&mut self, text: &str) -> bool {
-        let there = self.rest().starts_with(text);
-        if there {
+        let matched = self.rest().starts_with(text);
+        if matched {
             self.at += text.len();
         }
-        there
+        matched
     }
 
-    fn want(&mut self, text: &'static str) -> Result<(), BadSynopsis> {
+    fn require(&mut self, text: &'static str) -> Result<(), SynopsisError> {
         if self.eat(text) {
             Ok(())
         } else {
@@ -443,8 +443,8 @@ impl Parser {
         }
     }
 
-    fn expected(&self, expected: &'static str) -> BadSynopsis {
-        BadSynopsis {
+    fn expected(&self, expected: &'static str) -> SynopsisError {
+        SynopsisError {
             expected,
             at: self.at,
         }
@@ -462,9 +462,9 @@ mod tests {
 
     /// Renders the parsed synopsis compactly for assertions.
     fn shape(synopsis: &'static str) -> String {
-        fn one(argument: &Argument) -> String {
+        fn render(argument: &Argument) -> String {
             let token = argument.token.map(|token| format!("{token}!"));
-            let parts: Vec<_> = argument.parts.iter().map(one).collect();
+            let parts: Vec<_> = argument.parts.iter().map(render).collect();
             let parts = match parts.is_empty() {
                 true => String::new(),
                 false => format!("({})", parts.join(",")),
@@ -479,13 +479,13 @@ mod tests {
             )
         }
         match arguments(synopsis) {
-            Ok(arguments) => arguments.iter().map(one).collect::<Vec<_>>().join(" "),
-            Err(BadSynopsis { expected, at }) => format!("{at}: {expected}"),
+            Ok(arguments) => arguments.iter().map(render).collect::<Vec<_>>().join(" "),
+            Err(SynopsisError { expected, at }) => format!("{at}: {expected}"),
         }
     }
 
     #[test]
-    fn every_form_of_the_language_is_read() {
+    fn parses_every_form() {
         assert_eq!(shape(""), "");
         assert_eq!(shape("key:key value"), "key:key value:string");
         assert_eq!(
@@ -523,18 +523,18 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named_with_their_place() {
+    fn errors_include_offset() {
         assert_eq!(shape("[key"), "4: ]");
         assert_eq!(shape("key]"), "3: an argument");
         assert_eq!(shape("key:number"), "10: a type");
         assert_eq!(
             shape("a=<b c|d>"),
-            "6: exactly one argument a choice; several need a block"
+            "6: exactly one argument per choice; use a block for several"
         );
         assert_eq!(shape("[a b]"), "5: exactly one argument in brackets");
         assert_eq!(
             shape("{x}..."),
-            "3: a token in the braces and dots behind them"
+            "3: a token inside the braces and dots after them"
         );
         assert_eq!(shape("key:"), "4: a word");
     }

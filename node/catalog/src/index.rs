@@ -12,8 +12,8 @@ use std::ops::Index;
 pub use self::errors::{
     check_arity, not_for_subscribers, unknown_command, unknown_subcommand, wrong_subcommand_syntax,
 };
-use self::names::Names;
-use crate::{Args, Command, Description, Fault, Renames};
+use self::names::NameTable;
+use crate::{Args, Command, CommandError, Description, Renames};
 
 /// Identifies a command or subcommand. IDs are dense in `0..`[`CommandIndex::count`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -31,17 +31,17 @@ impl CommandId {
 pub struct CommandIndex {
     entries: Vec<Entry>,
     /// Commands that have not been renamed.
-    names: Names,
+    names: NameTable,
     /// Names assigned by `rename-command`.
     renamed: Vec<(Vec<u8>, CommandId)>,
     /// Original names of renamed or disabled commands, which clients cannot use.
-    withdrawn: Vec<(&'static str, CommandId)>,
+    hidden: Vec<(&'static str, CommandId)>,
 }
 
 struct Entry {
     command: &'static Description,
     /// Present only for container commands.
-    subcommands: Option<Names>,
+    subcommands: Option<NameTable>,
     is_callable: bool,
 }
 
@@ -51,8 +51,8 @@ impl CommandIndex {
         commands: impl Iterator<Item = &'static Command<H>>,
         renames: &Renames,
     ) -> (CommandIndex, Vec<&'static Command<H>>) {
-        let mut numbered: Vec<_> = commands.collect();
-        let described = numbered.iter().map(|command| command.description());
+        let mut by_id: Vec<_> = commands.collect();
+        let described = by_id.iter().map(|command| command.description());
         let (mut entries, mut top) = (Vec::new(), Vec::new());
         for command in &*Vec::from_iter(described).leak() {
             let is_callable = renames.name_of(command.name) != Some(b"");
@@ -71,27 +71,28 @@ impl CommandIndex {
                     (&sub.name[name.len() + 1..], id)
                 })
                 .collect();
-            entries[id.index()].subcommands = (!subs.is_empty()).then(|| Names::build(&subs));
-            numbered.extend(numbered[id.index()].subcommands());
+            entries[id.index()].subcommands = (!subs.is_empty()).then(|| NameTable::build(&subs));
+            by_id.extend(by_id[id.index()].subcommands());
         }
-        let given = |(name, id): &(&str, CommandId)| Some((renames.name_of(name)?.to_vec(), *id));
-        let renamed = top.iter().filter_map(given);
+        let new_name =
+            |(name, id): &(&str, CommandId)| Some((renames.name_of(name)?.to_vec(), *id));
+        let renamed = top.iter().filter_map(new_name);
         let renamed = renamed.filter(|(name, _)| !name.is_empty()).collect();
-        let (own, withdrawn): (Vec<_>, _) = top
+        let (unchanged, hidden): (Vec<_>, _) = top
             .into_iter()
             .partition(|(name, _)| renames.name_of(name).is_none());
         let index = CommandIndex {
-            names: Names::build(&own),
+            names: NameTable::build(&unchanged),
             entries,
             renamed,
-            withdrawn,
+            hidden,
         };
-        (index, numbered)
+        (index, by_id)
     }
 
     /// Creates an index with no commands.
     pub fn empty() -> CommandIndex {
-        CommandIndex::build::<()>(std::iter::empty(), &Renames::of(|_| None)).0
+        CommandIndex::build::<()>(std::iter::empty(), &Renames::new(|_| None)).0
     }
 
     /// Returns the number of commands and subcommands.
@@ -136,9 +137,9 @@ impl CommandIndex {
     }
 
     /// Looks up a full name, ignoring case and `rename-command`, so that ACL rules survive renames.
-    pub fn find_own(&self, name: &[u8]) -> Option<CommandId> {
-        let is_it = |id: &CommandId| self[*id].name.as_bytes().eq_ignore_ascii_case(name);
-        self.ids().find(is_it)
+    pub fn find_canonical(&self, name: &[u8]) -> Option<CommandId> {
+        let has_name = |id: &CommandId| self[*id].name.as_bytes().eq_ignore_ascii_case(name);
+        self.ids().find(has_name)
     }
 
     /// Iterates over a container's subcommands.
@@ -156,14 +157,14 @@ impl CommandIndex {
     /// # Errors
     /// Fails if the command or subcommand is unknown.
     #[inline]
-    pub fn resolve(&self, args: Args<'_>) -> Result<CommandId, Fault> {
+    pub fn resolve(&self, args: Args<'_>) -> Result<CommandId, CommandError> {
         if let Some((word, length)) = args.name_word()
             && let Some(id) = self.names.find_word(word, length)
             && self.entries[id.index()].subcommands.is_none()
         {
             return Ok(id);
         }
-        self.resolve_any(args)
+        self.resolve_slow(args)
     }
 
     /// Resolves a request from the AOF or the replication stream. Unlike [`CommandIndex::resolve`], also accepts the
@@ -171,25 +172,25 @@ impl CommandIndex {
     ///
     /// # Errors
     /// Fails if the command or subcommand is unknown.
-    pub fn resolve_written(&self, args: Args<'_>) -> Result<CommandId, Fault> {
-        self.resolve(args).or_else(|fault| {
+    pub fn resolve_replayed(&self, args: Args<'_>) -> Result<CommandId, CommandError> {
+        self.resolve(args).or_else(|error| {
             let name = args.get(0).unwrap_or_default();
-            let id = find_among(&self.withdrawn, name).ok_or(fault)?;
-            self.resolve_within(id, args)
+            let id = find_among(&self.hidden, name).ok_or(error)?;
+            self.resolve_subcommand(id, args)
         })
     }
 
     /// Slow path for long or unknown names and for containers.
     #[inline(never)]
-    fn resolve_any(&self, args: Args<'_>) -> Result<CommandId, Fault> {
+    fn resolve_slow(&self, args: Args<'_>) -> Result<CommandId, CommandError> {
         match self.find(args.get(0).unwrap_or_default()) {
-            Some(id) => self.resolve_within(id, args),
+            Some(id) => self.resolve_subcommand(id, args),
             None => Err(unknown_command(args)),
         }
     }
 
     /// Resolves the subcommand if `id` is a container; otherwise returns `id`.
-    fn resolve_within(&self, id: CommandId, args: Args<'_>) -> Result<CommandId, Fault> {
+    fn resolve_subcommand(&self, id: CommandId, args: Args<'_>) -> Result<CommandId, CommandError> {
         if args.len() == 1 || self.entries[id.index()].subcommands.is_none() {
             return Ok(id);
         }
@@ -220,7 +221,7 @@ fn find_among<N: AsRef<[u8]>>(names: &[(N, CommandId)], name: &[u8]) -> Option<C
 }
 
 fn push(entries: &mut Vec<Entry>, command: &'static Description, is_callable: bool) -> CommandId {
-    let id = u16::try_from(entries.len()).expect("the commands are written by hand, hundreds");
+    let id = u16::try_from(entries.len()).expect("fewer than 65536 commands");
     entries.push(Entry {
         command,
         subcommands: None,

@@ -18,7 +18,7 @@ pub struct Key {
 
 /// The keys cannot be located in the arguments. The handler will report a more specific error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Unclear;
+pub struct InvalidKeyArgs;
 
 /// Custom parsing for a command whose options determine its keys or their access flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub enum KeyParser {
 }
 
 impl KeyParser {
-    fn each(self, args: Args<'_>, visit: &mut impl FnMut(Key)) -> Result<(), Unclear> {
+    fn for_each(self, args: Args<'_>, visit: &mut impl FnMut(Key)) -> Result<(), InvalidKeyArgs> {
         match self {
             KeyParser::Set => visit(key(1, set_flags(args))),
             KeyParser::Delex => visit(key(1, delex_flags(args))),
@@ -63,7 +63,7 @@ pub fn has_keys<H>(command: &Command<H>) -> bool {
 }
 
 /// Returns the key's flags if the first argument is always the only key and its flags are fixed.
-pub fn only_first<H>(command: &Command<H>) -> Option<KeyFlags> {
+pub fn single_key_flags<H>(command: &Command<H>) -> Option<KeyFlags> {
     match command.keys {
         [
             KeySpec {
@@ -71,35 +71,35 @@ pub fn only_first<H>(command: &Command<H>) -> Option<KeyFlags> {
                 find: Find::Range { last: 0, .. },
                 flags,
             },
-        ] if !flags.intersects(NEEDS_READING.union(KeyFlags::NOT_KEY)) => Some(*flags),
+        ] if !flags.intersects(NEEDS_PARSER.union(KeyFlags::NOT_KEY)) => Some(*flags),
         _ => None,
     }
 }
 
 /// Calls `visit` for each key. The arity must be valid. On `Err`, no key has been visited.
 #[inline]
-pub fn each<H>(
+pub fn for_each<H>(
     command: &Command<H>,
     args: Args<'_>,
     mut visit: impl FnMut(Key),
-) -> Result<(), Unclear> {
+) -> Result<(), InvalidKeyArgs> {
     if let [spec] = command.keys
-        && !spec.flags.intersects(NEEDS_READING)
+        && !spec.flags.intersects(NEEDS_PARSER)
     {
         if !is_key(spec) {
             return Ok(());
         }
-        let Some(stretch) = stretch(spec, args) else {
-            return by_loose_count(command, args, &mut visit);
+        let Some(key_range) = key_range(spec, args) else {
+            return for_each_lenient(command, args, &mut visit);
         };
-        stretch.show(&mut visit);
+        key_range.for_each(&mut visit);
         return Ok(());
     }
-    each_of_many(command, args, &mut visit)
+    for_each_slow(command, args, &mut visit)
 }
 
 /// Specs with these flags need a [`KeyParser`].
-const NEEDS_READING: KeyFlags = KeyFlags::INCOMPLETE.union(KeyFlags::VARIABLE_FLAGS);
+const NEEDS_PARSER: KeyFlags = KeyFlags::INCOMPLETE.union(KeyFlags::VARIABLE_FLAGS);
 
 const ACCESS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
 const OVERWRITE: KeyFlags = KeyFlags::OW.union(KeyFlags::UPDATE);
@@ -110,25 +110,25 @@ fn is_key(spec: &KeySpec) -> bool {
     !spec.flags.contains(KeyFlags::NOT_KEY)
 }
 
-fn each_of_many<H>(
+fn for_each_slow<H>(
     command: &Command<H>,
     args: Args<'_>,
     visit: &mut impl FnMut(Key),
-) -> Result<(), Unclear> {
+) -> Result<(), InvalidKeyArgs> {
     if let Some(parser) = command.key_parser {
-        return parser.each(args, visit);
+        return parser.for_each(args, visit);
     }
     // Validate all specs before visiting any key.
-    let all_clear = command.keys.iter().filter(|spec| is_key(spec)).all(|spec| {
-        let is_clear = stretch(spec, args).is_some() || names_none(spec, args);
-        is_clear && !spec.flags.intersects(NEEDS_READING)
+    let all_valid = command.keys.iter().filter(|spec| is_key(spec)).all(|spec| {
+        let is_valid = key_range(spec, args).is_some() || is_empty_trailing_range(spec, args);
+        is_valid && !spec.flags.intersects(NEEDS_PARSER)
     });
-    if !all_clear {
-        return by_loose_count(command, args, visit);
+    if !all_valid {
+        return for_each_lenient(command, args, visit);
     }
     for spec in command.keys.iter().filter(|spec| is_key(spec)) {
-        if let Some(stretch) = stretch(spec, args) {
-            stretch.show(visit);
+        if let Some(key_range) = key_range(spec, args) {
+            key_range.for_each(visit);
         }
     }
     Ok(())
@@ -136,7 +136,7 @@ fn each_of_many<H>(
 
 /// Returns whether the spec is a trailing range that is empty, as in PFMERGE without sources. The other specs still
 /// apply.
-fn names_none(spec: &KeySpec, args: Args<'_>) -> bool {
+fn is_empty_trailing_range(spec: &KeySpec, args: Args<'_>) -> bool {
     match (spec.begin, spec.find) {
         (Begin::Index(first), Find::Range { last: -1, .. }) => {
             usize::try_from(first).is_ok_and(|first| first == args.len())
@@ -147,11 +147,11 @@ fn names_none(spec: &KeySpec, args: Args<'_>) -> bool {
 
 /// Fallback for an invalid key count. Redis reparses it with `atoi`, ignoring leading whitespace and trailing garbage.
 /// It then reports the destination key last and all keys without flags.
-fn by_loose_count<H>(
+fn for_each_lenient<H>(
     command: &Command<H>,
     args: Args<'_>,
     visit: &mut impl FnMut(Key),
-) -> Result<(), Unclear> {
+) -> Result<(), InvalidKeyArgs> {
     let counted = command.keys.iter().find_map(|spec| match spec.find {
         Find::KeyNum { at, first, step: 1 } => Some((spec, at, first)),
         _ => None,
@@ -161,29 +161,29 @@ fn by_loose_count<H>(
             return None;
         };
         let begin = index(begin, args)?;
-        let count = loose_count(args.get(begin.checked_add_signed(at as isize)?)?)?;
+        let count = parse_count_lenient(args.get(begin.checked_add_signed(at as isize)?)?)?;
         let first = begin.checked_add_signed(first as isize)?;
         let end = first.checked_add(count)?;
         (count > 0 && end <= args.len()).then_some(first..end)
     });
     let Some(counted) = found else {
-        return none_or_unclear(command);
+        return check_keys_optional(command);
     };
     counted.for_each(|at| visit(key(at, KeyFlags::empty())));
-    let others = command.keys.iter().filter(|spec| is_key(spec));
-    for spec in others.filter(|spec| matches!(spec.find, Find::Range { .. })) {
-        if let Some(stretch) = stretch(spec, args) {
-            let unflagged = Stretch {
+    let specs = command.keys.iter().filter(|spec| is_key(spec));
+    for spec in specs.filter(|spec| matches!(spec.find, Find::Range { .. })) {
+        if let Some(key_range) = key_range(spec, args) {
+            let unflagged = KeyRange {
                 flags: KeyFlags::empty(),
-                ..stretch
+                ..key_range
             };
-            unflagged.show(visit);
+            unflagged.for_each(visit);
         }
     }
     Ok(())
 }
 
-fn loose_count(text: &[u8]) -> Option<usize> {
+fn parse_count_lenient(text: &[u8]) -> Option<usize> {
     let text = text.trim_ascii_start();
     let text = text.strip_prefix(b"+").unwrap_or(text);
     let end = text.iter().position(|byte| !byte.is_ascii_digit());
@@ -192,11 +192,11 @@ fn loose_count(text: &[u8]) -> Option<usize> {
 }
 
 /// Succeeds only if keys are optional, as they are for scripts.
-fn none_or_unclear<H>(command: &Command<H>) -> Result<(), Unclear> {
+fn check_keys_optional<H>(command: &Command<H>) -> Result<(), InvalidKeyArgs> {
     if command.flags.contains(Flags::NO_MANDATORY_KEYS) {
         Ok(())
     } else {
-        Err(Unclear)
+        Err(InvalidKeyArgs)
     }
 }
 
@@ -205,16 +205,16 @@ fn key(at: usize, flags: KeyFlags) -> Key {
 }
 
 /// Keys at `first`, `first + step`, ... up to `last`. All indexes are in bounds.
-struct Stretch {
+struct KeyRange {
     first: usize,
     last: usize,
     step: usize,
     flags: KeyFlags,
 }
 
-impl Stretch {
+impl KeyRange {
     #[inline]
-    fn show(&self, visit: &mut impl FnMut(Key)) {
+    fn for_each(&self, visit: &mut impl FnMut(Key)) {
         let mut at = self.first;
         while at <= self.last {
             visit(key(at, self.flags));
@@ -225,7 +225,7 @@ impl Stretch {
 
 /// Applies a spec to a request. Returns `None` if the request does not match it.
 #[inline]
-fn stretch(spec: &KeySpec, args: Args<'_>) -> Option<Stretch> {
+fn key_range(spec: &KeySpec, args: Args<'_>) -> Option<KeyRange> {
     let begin = match spec.begin {
         Begin::Index(position) => index(position, args)?,
         Begin::Keyword(word, from) => keyword(word, from, args)?,
@@ -248,13 +248,13 @@ fn stretch(spec: &KeySpec, args: Args<'_>) -> Option<Stretch> {
             let count = usize::try_from(number::parse_i64(count)?).ok()?;
             let first = begin.checked_add_signed(first as isize)?;
             let steps = count.checked_sub(1)?;
-            let reach = steps.checked_mul(usize::try_from(step).ok()?)?;
-            (first, first.checked_add(reach)?, step)
+            let last_offset = steps.checked_mul(usize::try_from(step).ok()?)?;
+            (first, first.checked_add(last_offset)?, step)
         }
         Find::Unknown => return None,
     };
     let step = usize::try_from(step).ok().filter(|step| *step > 0)?;
-    (first <= last && last < args.len()).then_some(Stretch {
+    (first <= last && last < args.len()).then_some(KeyRange {
         first,
         last,
         step,
@@ -285,20 +285,20 @@ fn keyword(word: &str, from: i32, args: Args<'_>) -> Option<usize> {
 fn set_flags(args: Args<'_>) -> KeyFlags {
     match (3..args.len()).any(|i| args.is(i, "get")) {
         true => CHANGE,
-        false if compares(args, 3) => KeyFlags::RW.union(KeyFlags::UPDATE),
+        false if has_comparison(args, 3) => KeyFlags::RW.union(KeyFlags::UPDATE),
         false => OVERWRITE,
     }
 }
 
 fn delex_flags(args: Args<'_>) -> KeyFlags {
-    match compares(args, 2) {
+    match has_comparison(args, 2) {
         true => KeyFlags::RW.union(KeyFlags::DELETE),
         false => KeyFlags::RM.union(KeyFlags::DELETE),
     }
 }
 
 /// Returns whether any argument from `start` onwards is a comparison option.
-fn compares(args: Args<'_>, start: usize) -> bool {
+fn has_comparison(args: Args<'_>, start: usize) -> bool {
     let words = ["ifeq", "ifne", "ifdeq", "ifdne"];
     (start..args.len()).any(|i| words.iter().any(|word| args.is(i, word)))
 }
@@ -342,12 +342,12 @@ fn sort(args: Args<'_>, visit: &mut impl FnMut(Key)) {
 }
 
 /// `MIGRATE host port key ...`, or `MIGRATE host port "" ... KEYS key...`.
-fn migrate(args: Args<'_>, visit: &mut impl FnMut(Key)) -> Result<(), Unclear> {
+fn migrate(args: Args<'_>, visit: &mut impl FnMut(Key)) -> Result<(), InvalidKeyArgs> {
     let mut i = 6;
     while i < args.len() {
         if args.is(i, "keys") {
             if !args.at(3).is_empty() || i + 1 >= args.len() {
-                return Err(Unclear);
+                return Err(InvalidKeyArgs);
             }
             (i + 1..args.len()).for_each(|at| visit(key(at, TAKE)));
             return Ok(());
@@ -364,7 +364,7 @@ fn migrate(args: Args<'_>, visit: &mut impl FnMut(Key)) -> Result<(), Unclear> {
 
 /// Visits the first half of the arguments after STREAMS. Options are parsed because a group or consumer may be named
 /// STREAMS.
-fn xread(args: Args<'_>, visit: &mut impl FnMut(Key)) -> Result<(), Unclear> {
+fn xread(args: Args<'_>, visit: &mut impl FnMut(Key)) -> Result<(), InvalidKeyArgs> {
     let with_value = ["block", "claim", "count", "maxcount", "maxsize"];
     let mut i = 1;
     while i < args.len() && !args.is(i, "streams") {
@@ -372,13 +372,13 @@ fn xread(args: Args<'_>, visit: &mut impl FnMut(Key)) -> Result<(), Unclear> {
             () if args.is(i, "noack") => 1,
             () if args.is(i, "group") => 3,
             () if with_value.iter().any(|word| args.is(i, word)) => 2,
-            () => return Err(Unclear),
+            () => return Err(InvalidKeyArgs),
         };
     }
     let first = i + 1;
     let count = args.len().saturating_sub(first);
     if count == 0 || count % 2 == 1 {
-        return Err(Unclear);
+        return Err(InvalidKeyArgs);
     }
     (first..first + count / 2).for_each(|at| visit(key(at, ACCESS)));
     Ok(())

@@ -18,8 +18,8 @@ mod command;
 pub mod conditions;
 pub mod databases;
 pub mod docs;
+mod error;
 pub mod events;
-mod fault;
 pub mod index;
 pub mod keys;
 pub mod params;
@@ -30,7 +30,7 @@ pub use command::{
     Acl, Begin, Channels, Command, Deprecated, Description, Find, Flags, Group, KeyFlags, KeySpec,
     Note, Run, Secrets, Traits,
 };
-pub use fault::Fault;
+pub use error::CommandError;
 pub use index::{CommandId, CommandIndex};
 pub use renames::{CommandNames, Renames};
 
@@ -42,7 +42,7 @@ pub const REDIS_VERSION: &str = "7.4.0";
 #[cfg(test)]
 mod testing {
     /// Looks up a name in a minimal command table.
-    pub(crate) fn named(name: &[u8]) -> Option<&'static str> {
+    pub(crate) fn lookup_command(name: &[u8]) -> Option<&'static str> {
         let mut names = ["config", "flushall", "get", "keys", "set"].into_iter();
         names.find(|known| known.as_bytes() == name)
     }

@@ -8,15 +8,15 @@ pub type CommandNames = fn(&[u8]) -> Option<&'static str>;
 pub struct Renames {
     commands: CommandNames,
     /// Pairs of original and lowercase new name. An empty new name disables the command.
-    given: Vec<(&'static str, Vec<u8>)>,
+    entries: Vec<(&'static str, Vec<u8>)>,
 }
 
 impl Renames {
     /// Creates an empty set of renames.
-    pub fn of(commands: CommandNames) -> Self {
+    pub fn new(commands: CommandNames) -> Self {
         Renames {
             commands,
-            given: Vec::new(),
+            entries: Vec::new(),
         }
     }
 
@@ -27,7 +27,7 @@ impl Renames {
     /// command, because the AOF and replication stream use original names.
     pub fn add(&mut self, name: &[u8], new: &[u8]) -> Result<(), String> {
         let (name, new) = (name.to_ascii_lowercase(), new.to_ascii_lowercase());
-        let renamed = self.given.iter().find(|(_, known)| *known == name);
+        let renamed = self.entries.iter().find(|(_, known)| *known == name);
         let command = match renamed {
             Some((command, _)) if !name.is_empty() => Some(*command),
             _ => (self.commands)(&name).filter(|command| self.name_of(command).is_none()),
@@ -37,21 +37,21 @@ impl Renames {
         };
         let is_taken = |new: &[u8]| match (self.commands)(new) {
             Some(other) => other != command,
-            None => self.given.iter().any(|(_, known)| known == new),
+            None => self.entries.iter().any(|(_, known)| known == new),
         };
         if !new.is_empty() && new != name && is_taken(&new) {
             return Err("Target command name already exists".to_owned());
         }
-        self.given.retain(|(known, _)| *known != command);
+        self.entries.retain(|(known, _)| *known != command);
         if new != command.as_bytes() {
-            self.given.push((command, new));
+            self.entries.push((command, new));
         }
         Ok(())
     }
 
     /// Returns the new name of `command`, if it was renamed.
     pub fn name_of(&self, command: &str) -> Option<&[u8]> {
-        let renamed = self.given.iter().find(|(known, _)| *known == command);
+        let renamed = self.entries.iter().find(|(known, _)| *known == command);
         renamed.map(|(_, new)| new.as_slice())
     }
 }
@@ -59,11 +59,11 @@ impl Renames {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::named;
+    use crate::testing::lookup_command;
 
     #[test]
-    fn names_are_given_and_taken_as_in_redis() {
-        let mut renames = Renames::of(named);
+    fn renames_and_disables_like_redis() {
+        let mut renames = Renames::new(lookup_command);
         let mut add = |name: &str, new: &str| renames.add(name.as_bytes(), new.as_bytes());
         assert_eq!(add("FlushAll", ""), Ok(()));
         assert_eq!(add("config", "SECRET"), Ok(()));

@@ -11,14 +11,14 @@ static ALLOCATOR: Counting<System> = Counting(System);
 
 /// Asserts that the size reported for the key `key` equals the bytes that `make` allocates.
 #[track_caller]
-fn check(what: &str, make: impl FnOnce(&mut Db)) {
-    let mut db = Db::new(Layout::Whole, 1);
+fn check(label: &str, make: impl FnOnce(&mut Db)) {
+    let mut db = Db::new(Layout::Single, 1);
     let (table, before) = (db.table_memory(), used());
     make(&mut db);
     let allocated = used() - before - (db.table_memory() - table);
-    let details = db.details(b"key", 0).expect("the key was made");
-    assert_eq!(details.block + details.heap, allocated, "{what}");
-    assert_eq!(details.memory(), allocated + size_of::<usize>(), "{what}");
+    let details = db.details(b"key", 0).expect("key exists");
+    assert_eq!(details.entry_size + details.heap_size, allocated, "{label}");
+    assert_eq!(details.memory(), allocated + size_of::<usize>(), "{label}");
 }
 
 /// Runs without the test harness, whose threads would allocate concurrently.
@@ -29,7 +29,7 @@ fn main() {
         check("timed", |db| db.set_string(b"key", &text, Ttl::At(1 << 50)));
         check("edited", |db| {
             let edit = |bytes: &mut Vec<u8>| bytes.extend_from_slice(&text);
-            db.edit_string(b"key", edit).expect("a string");
+            db.edit_string(b"key", edit).expect("key is a string");
         });
     }
     check("int", |db| db.set_int(b"key", 123_456));
@@ -40,43 +40,43 @@ fn main() {
             .collect();
         let mut rng = Rng::new(1);
         check("list", |db| {
-            let list = db.list_or_create(b"key").expect("no other type");
+            let list = db.list_or_create(b"key").expect("key is a list");
             for name in &names {
                 list.push(End::Right, name.as_bytes(), &limits);
             }
         });
         check("set", |db| {
-            let set = db.set_or_create(b"key").expect("no other type");
+            let set = db.set_or_create(b"key").expect("key is a set");
             for name in &names {
                 set.add(name.as_bytes(), &limits, &mut rng);
             }
         });
         check("intset", |db| {
-            let set = db.set_or_create(b"key").expect("no other type");
+            let set = db.set_or_create(b"key").expect("key is a set");
             for n in 0..count {
                 set.add((n * 70_000).to_string().as_bytes(), &limits, &mut rng);
             }
         });
         check("hash", |db| {
-            let hash = db.hash_or_create(b"key").expect("no other type");
+            let hash = db.hash_or_create(b"key").expect("key is a hash");
             for name in &names {
                 hash.set(name.as_bytes(), name.as_bytes(), &limits, &mut rng);
             }
         });
         check("sorted set", |db| {
-            let zset = db.zset_or_create(b"key").expect("no other type");
+            let zset = db.zset_or_create(b"key").expect("key is a sorted set");
             for (n, name) in names.iter().enumerate() {
                 zset.set(name.as_bytes(), n as f64 / 8.0, &limits, &mut rng);
             }
         });
     }
-    samples_stand_for_the_rest();
+    sampling_is_exact_for_uniform_fields();
 }
 
-fn samples_stand_for_the_rest() {
+fn sampling_is_exact_for_uniform_fields() {
     let (limits, mut rng) = (Thresholds::default(), Rng::new(1));
-    let mut db = Db::new(Layout::Whole, 1);
-    let hash = db.hash_or_create(b"key").expect("no other type");
+    let mut db = Db::new(Layout::Single, 1);
+    let hash = db.hash_or_create(b"key").expect("key is a hash");
     for n in 0..2000 {
         hash.set(
             format!("field {n:04}").as_bytes(),

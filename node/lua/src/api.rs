@@ -6,9 +6,9 @@ use almandine_protocol::{Version, number};
 use mlua_sys as ffi;
 
 use crate::vm::errors::{push_error, raise};
-use crate::vm::exchange::{Dialect, Exchange, LogLevel, Names, Step, set_function};
+use crate::vm::exchange::{Dialect, Exchange, LogLevel, ServerInfo, Step, set_function};
 use crate::vm::heap::Heap;
-use crate::vm::interrupt::killed;
+use crate::vm::interrupt::killed_message;
 use crate::vm::raw::{Function, State};
 use crate::vm::{raw, to_lua};
 
@@ -26,7 +26,7 @@ const FUNCTIONS: [(&[u8], Function); 9] = [
 ];
 
 /// Legacy functions available only to EVAL scripts.
-const FUNCTIONS_OF_SCRIPTS: [(&[u8], Function); 3] = [
+const EVAL_ONLY_FUNCTIONS: [(&[u8], Function); 3] = [
     (b"replicate_commands", replicate_commands),
     (b"breakpoint", breakpoint),
     (b"debug", debug),
@@ -40,7 +40,7 @@ const LOG_LEVELS: [(&[u8], LogLevel); 4] = [
 ];
 
 /// Propagation flags for `redis.set_repl`.
-const COPIES: [(&[u8], u8); 5] = [
+const REPL_FLAGS: [(&[u8], u8); 5] = [
     (b"REPL_NONE", 0),
     (b"REPL_AOF", 1),
     (b"REPL_SLAVE", 2),
@@ -52,20 +52,25 @@ const COPIES: [(&[u8], u8); 5] = [
 ///
 /// # Safety
 /// The exchange must outlive the VM.
-pub(crate) unsafe fn fill(state: State, exchange: *mut Exchange, dialect: Dialect, names: Names) {
+pub(crate) unsafe fn fill(
+    state: State,
+    exchange: *mut Exchange,
+    dialect: Dialect,
+    server_info: ServerInfo,
+) {
     // SAFETY: each function gets the exchange that it reads as its first upvalue.
     unsafe {
         let more: &[_] = match dialect {
-            Dialect::Scripts => &FUNCTIONS_OF_SCRIPTS,
+            Dialect::Scripts => &EVAL_ONLY_FUNCTIONS,
             Dialect::Functions => &[],
         };
         for (name, function) in FUNCTIONS.iter().chain(more) {
             set_function(state, exchange, name, *function);
         }
-        for (name, copies) in COPIES {
-            set_number(state, name, f64::from(copies));
+        for (name, flags) in REPL_FLAGS {
+            set_number(state, name, f64::from(flags));
         }
-        fill_constants(state, names);
+        fill_constants(state, server_info);
     }
 }
 
@@ -73,7 +78,11 @@ pub(crate) unsafe fn fill(state: State, exchange: *mut Exchange, dialect: Dialec
 ///
 /// # Safety
 /// As for [`fill`].
-pub(crate) unsafe fn fill_for_loading(state: State, exchange: *mut Exchange, names: Names) {
+pub(crate) unsafe fn fill_for_loading(
+    state: State,
+    exchange: *mut Exchange,
+    server_info: ServerInfo,
+) {
     // SAFETY: as in `fill`.
     unsafe {
         set_function(state, exchange, b"log", log);
@@ -83,20 +92,20 @@ pub(crate) unsafe fn fill_for_loading(state: State, exchange: *mut Exchange, nam
             b"register_function",
             crate::functions::register,
         );
-        fill_constants(state, names);
+        fill_constants(state, server_info);
     }
 }
 
-unsafe fn fill_constants(state: State, names: Names) {
+unsafe fn fill_constants(state: State, server_info: ServerInfo) {
     // SAFETY: the target table is on top of the stack.
     unsafe {
         for (name, level) in LOG_LEVELS {
             set_number(state, name, f64::from(level as u8));
         }
         for (name, text) in [
-            (b"REDIS_VERSION".as_slice(), names.redis_version),
-            (b"SERVER_NAME", names.server_name),
-            (b"SERVER_VERSION", names.server_version),
+            (b"REDIS_VERSION".as_slice(), server_info.redis_version),
+            (b"SERVER_NAME", server_info.server_name),
+            (b"SERVER_VERSION", server_info.server_version),
         ] {
             raw::push(state, text.as_bytes());
             raw::set(state, -2, name);
@@ -104,7 +113,7 @@ unsafe fn fill_constants(state: State, names: Names) {
         set_number(
             state,
             b"REDIS_VERSION_NUM",
-            version_number(names.redis_version),
+            version_number(server_info.redis_version),
         );
     }
 }
@@ -145,19 +154,23 @@ unsafe extern "C-unwind" fn pcall(state: State) -> c_int {
 unsafe fn run_command(state: State) -> bool {
     // SAFETY: no reference to the exchange is held across the yield.
     unsafe {
-        if let Err(reason) = take_request(state) {
+        if let Err(reason) = build_request(state) {
             push_error(state, reason.as_bytes(), true);
             return false;
         }
         let exchange: *mut Exchange = Exchange::of(state);
-        Exchange::stop(exchange, Step::Command);
+        Exchange::suspend(exchange, Step::Command);
         let exchange = &mut *exchange;
         if exchange.is_killed {
-            raise(state, killed(exchange.dialect));
+            raise(state, killed_message(exchange.dialect));
         }
         let is_error = exchange.reply.first() == Some(&b'-');
         if to_lua::push(state, &exchange.reply).is_none() {
-            push_error(state, b"The reply cannot be read by scripts", true);
+            push_error(
+                state,
+                b"The command's reply cannot be converted to a Lua value",
+                true,
+            );
             return false;
         }
         !is_error
@@ -180,7 +193,7 @@ unsafe fn check_argument_bytes(state: State) {
 }
 
 /// Copies the arguments into the request.
-unsafe fn take_request(state: State) -> Result<(), &'static str> {
+unsafe fn build_request(state: State) -> Result<(), &'static str> {
     // SAFETY: strings stay on the stack while they are copied.
     unsafe {
         let (exchange, count) = (Exchange::of(state), ffi::lua_gettop(state));
@@ -215,11 +228,11 @@ unsafe fn take_request(state: State) -> Result<(), &'static str> {
 unsafe extern "C-unwind" fn acl_check_cmd(state: State) -> c_int {
     // SAFETY: as in `run_command`.
     unsafe {
-        if let Err(reason) = take_request(state) {
+        if let Err(reason) = build_request(state) {
             raise(state, reason);
         }
         let exchange: *mut Exchange = Exchange::of(state);
-        Exchange::stop(exchange, Step::Permission);
+        Exchange::suspend(exchange, Step::Permission);
         let reply = &(*exchange).reply;
         if reply.first() == Some(&b'-') {
             let end = reply.len().saturating_sub(2);
@@ -268,7 +281,7 @@ unsafe extern "C-unwind" fn log(state: State) -> c_int {
                 }
             }
         }
-        Exchange::stop(exchange, Step::Log(*level));
+        Exchange::suspend(exchange, Step::Log(*level));
         0
     }
 }
@@ -295,7 +308,7 @@ unsafe extern "C-unwind" fn set_repl(state: State) -> c_int {
             raise(state, "redis.set_repl() requires one argument.");
         }
         match raw::to_integer(ffi::lua_tonumber(state, 1)) {
-            copies @ 0..=3 => Exchange::of(state).copies = copies as u8,
+            flags @ 0..=3 => Exchange::of(state).repl_targets = flags as u8,
             _ => raise(
                 state,
                 "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",

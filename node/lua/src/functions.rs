@@ -5,7 +5,7 @@ use std::ffi::c_int;
 use mlua_sys as ffi;
 
 use crate::vm::errors::raise;
-use crate::vm::exchange::{Chunk, Declared, Exchange};
+use crate::vm::exchange::{Chunk, Exchange, RegisteredFunction};
 use crate::vm::heap::Heap;
 use crate::vm::raw;
 use crate::vm::raw::State;
@@ -25,7 +25,7 @@ pub(crate) unsafe extern "C-unwind" fn register(state: State) -> c_int {
             );
         }
         if count == 1 {
-            spread_fields(state);
+            unpack_named_args(state);
         } else if ffi::lua_type(state, 2) != ffi::LUA_TFUNCTION {
             raise(
                 state,
@@ -55,7 +55,7 @@ pub(crate) unsafe extern "C-unwind" fn register(state: State) -> c_int {
 }
 
 /// Converts the named-argument table to positional arguments: name, callback, flags, description.
-unsafe fn spread_fields(state: State) {
+unsafe fn unpack_named_args(state: State) {
     // SAFETY: the table stays at index 1 until its fields are copied, and all error messages are static.
     unsafe {
         if ffi::lua_type(state, 1) != ffi::LUA_TTABLE {
@@ -67,22 +67,22 @@ unsafe fn spread_fields(state: State) {
         ffi::lua_settop(state, 5);
         ffi::lua_pushnil(state);
         while ffi::lua_next(state, 1) != 0 {
-            let place = match raw::string(state, -2) {
+            let index = match raw::string(state, -2) {
                 Some(b"function_name") => 2,
                 Some(b"callback") => 3,
                 Some(b"flags") => 4,
                 Some(b"description") => 5,
                 _ => raise(state, "unknown argument given to redis.register_function"),
             };
-            let is_fitting = match place {
+            let is_valid = match index {
                 2 | 5 => ffi::lua_isstring(state, -1) != 0,
                 3 => ffi::lua_type(state, -1) == ffi::LUA_TFUNCTION,
                 _ => ffi::lua_type(state, -1) == ffi::LUA_TTABLE,
             };
-            if !is_fitting {
+            if !is_valid {
                 raise(
                     state,
-                    match place {
+                    match index {
                         2 => {
                             "function_name argument given to redis.register_function must be a string"
                         }
@@ -98,7 +98,7 @@ unsafe fn spread_fields(state: State) {
                     },
                 );
             }
-            ffi::lua_replace(state, place);
+            ffi::lua_replace(state, index);
         }
         if ffi::lua_type(state, 2) == ffi::LUA_TNIL {
             raise(
@@ -124,7 +124,7 @@ unsafe fn declare(state: State, handle: c_int) -> Result<(), &'static str> {
             return Err("redis.register_function can only be called on FUNCTION LOAD command");
         };
         let name = raw::string(state, 1).unwrap_or_default();
-        if !is_name(name) {
+        if !is_valid_name(name) {
             return Err(BAD_NAME);
         }
         if declared.iter().any(|other| other.name == name) {
@@ -151,7 +151,7 @@ unsafe fn declare(state: State, handle: c_int) -> Result<(), &'static str> {
         if exchange.declared_bytes > Heap::of(state).limit() {
             return Err("not enough memory");
         }
-        declared.push(Declared {
+        declared.push(RegisteredFunction {
             name: name.to_vec(),
             chunk: Chunk(handle),
             description: description.map(<[u8]>::to_vec),
@@ -171,7 +171,7 @@ pub const FLAGS: [&[u8]; 5] = [
 ];
 
 /// Returns whether `name` is a valid library or function name.
-pub fn is_name(name: &[u8]) -> bool {
-    let is_fitting = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
-    !name.is_empty() && name.iter().all(is_fitting)
+pub fn is_valid_name(name: &[u8]) -> bool {
+    let is_valid = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
+    !name.is_empty() && name.iter().all(is_valid)
 }

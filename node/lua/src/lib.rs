@@ -15,16 +15,16 @@
 //! Lua borrows no server state, and the caller may keep a script suspended indefinitely.
 #![expect(
     unsafe_code,
-    reason = "functions of the C API raise errors by the script's position and cost nothing on the way"
+    reason = "the raw Lua C API gives errors the script's position and adds no call overhead"
 )]
 
 mod api;
 mod functions;
 mod library;
-mod machine;
+mod runtime;
 mod sandbox;
 mod vm;
 
-pub use functions::{FLAGS, is_name};
-pub use machine::{Failure, Invocation, Machine};
-pub use vm::exchange::{Chunk, Declared, Dialect, LogLevel, Names, Request, Step};
+pub use functions::{FLAGS, is_valid_name};
+pub use runtime::{Invocation, LoadError, LuaVm};
+pub use vm::exchange::{Chunk, Dialect, LogLevel, RegisteredFunction, Request, ServerInfo, Step};

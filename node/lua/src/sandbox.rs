@@ -9,7 +9,7 @@ use std::ffi::{c_int, c_void};
 use mlua_sys as ffi;
 
 use crate::vm::errors::push_error;
-use crate::vm::exchange::{Dialect, Exchange, Names};
+use crate::vm::exchange::{Dialect, Exchange, ServerInfo};
 use crate::vm::raw;
 use crate::vm::raw::{Function, State, call_guarded};
 use crate::{api, library};
@@ -36,7 +36,7 @@ const GLOBALS: [&[u8]; 17] = [
 ];
 
 /// `(library, name)` of the functions that write or read their table argument without consulting its metatable.
-const WRITING: [(&[u8], &[u8]); 6] = [
+const RAW_WRITERS: [(&[u8], &[u8]); 6] = [
     (b"", b"rawset"),
     (b"", b"setmetatable"),
     (b"table", b"insert"),
@@ -44,16 +44,21 @@ const WRITING: [(&[u8], &[u8]); 6] = [
     (b"table", b"setn"),
     (b"table", b"sort"),
 ];
-const READING: [(&[u8], &[u8]); 2] = [(b"", b"rawget"), (b"", b"next")];
+const RAW_READERS: [(&[u8], &[u8]); 2] = [(b"", b"rawget"), (b"", b"next")];
 
 /// The address of this static marks proxy tables. Its distinct value keeps it from being merged with another static.
-static MARK: u8 = 2;
+static PROXY_MARKER: u8 = 2;
 
 /// Installs the sandbox as the globals of `state`, and pushes the real table behind the proxy.
 ///
 /// # Safety
 /// The base, `string`, `table`, `math` and `os` libraries must be loaded, and the exchange must outlive the VM.
-pub(crate) unsafe fn build(state: State, exchange: *mut Exchange, dialect: Dialect, names: Names) {
+pub(crate) unsafe fn build(
+    state: State,
+    exchange: *mut Exchange,
+    dialect: Dialect,
+    server_info: ServerInfo,
+) {
     // SAFETY: the new globals table stays at index `globals` throughout.
     unsafe {
         ffi::lua_createtable(state, 0, 40);
@@ -62,26 +67,26 @@ pub(crate) unsafe fn build(state: State, exchange: *mut Exchange, dialect: Diale
             raw::get(state, ffi::LUA_GLOBALSINDEX, name);
             raw::set(state, globals, name);
         }
-        for (library, name) in WRITING {
-            guard(state, globals, library, name, writing);
+        for (library, name) in RAW_WRITERS {
+            guard(state, globals, library, name, guarded_write);
         }
-        for (library, name) in READING {
-            guard(state, globals, library, name, reading);
+        for (library, name) in RAW_READERS {
+            guard(state, globals, library, name, guarded_read);
         }
         library::install(state, globals, exchange);
         set_pairs(state, globals);
 
         ffi::lua_createtable(state, 0, 24);
-        api::fill(state, exchange, dialect, names);
+        api::fill(state, exchange, dialect, server_info);
         ffi::lua_pushvalue(state, -1);
         raw::set(state, globals, b"server");
         raw::set(state, globals, b"redis");
 
         protect_libraries(state, globals);
         protect_strings(state, globals);
-        refuse_missing(state, globals);
+        reject_missing_fields(state, globals);
         // Stack: globals, proxy.
-        push_front(state, globals);
+        push_proxy(state, globals);
         ffi::lua_pushvalue(state, -1);
         raw::set(state, globals, b"_G");
         ffi::lua_replace(state, ffi::LUA_GLOBALSINDEX);
@@ -92,20 +97,24 @@ pub(crate) unsafe fn build(state: State, exchange: *mut Exchange, dialect: Diale
 ///
 /// # Safety
 /// As for [`build`], which must have been called.
-pub(crate) unsafe fn push_loading_globals(state: State, exchange: *mut Exchange, names: Names) {
+pub(crate) unsafe fn push_loading_globals(
+    state: State,
+    exchange: *mut Exchange,
+    server_info: ServerInfo,
+) {
     // SAFETY: the stack holds the globals, then `redis`, then its proxy.
     unsafe {
         ffi::lua_createtable(state, 0, 2);
         let globals = ffi::lua_gettop(state);
         ffi::lua_createtable(state, 0, 12);
-        api::fill_for_loading(state, exchange, names);
-        refuse_missing(state, -1);
-        push_front(state, -1);
+        api::fill_for_loading(state, exchange, server_info);
+        reject_missing_fields(state, -1);
+        push_proxy(state, -1);
         ffi::lua_pushvalue(state, -1);
         raw::set(state, globals, b"server");
         raw::set(state, globals, b"redis");
         ffi::lua_pop(state, 1);
-        refuse_missing(state, globals);
+        reject_missing_fields(state, globals);
     }
 }
 
@@ -113,7 +122,7 @@ pub(crate) unsafe fn push_loading_globals(state: State, exchange: *mut Exchange,
 ///
 /// # Safety
 /// The sandbox must be installed, and the top value must be a table.
-pub(crate) unsafe fn exchange_globals(state: State) {
+pub(crate) unsafe fn swap_globals(state: State) {
     // SAFETY: the proxy's metatable has the real globals as `__index`.
     unsafe {
         ffi::lua_getmetatable(state, ffi::LUA_GLOBALSINDEX);
@@ -128,7 +137,7 @@ pub(crate) unsafe fn exchange_globals(state: State) {
 }
 
 /// Pushes a read-only proxy for the table at `index`.
-unsafe fn push_front(state: State, index: c_int) {
+unsafe fn push_proxy(state: State, index: c_int) {
     // SAFETY: only modifies the two tables created here.
     unsafe {
         let real = raw::absolute(state, index);
@@ -136,19 +145,19 @@ unsafe fn push_front(state: State, index: c_int) {
         ffi::lua_createtable(state, 0, 4);
         ffi::lua_pushvalue(state, real);
         raw::set(state, -2, b"__index");
-        ffi::lua_pushcclosure(state, refuse, 0);
+        ffi::lua_pushcclosure(state, reject_write, 0);
         raw::set(state, -2, b"__newindex");
         ffi::lua_pushboolean(state, 0);
         raw::set(state, -2, b"__metatable");
-        ffi::lua_pushlightuserdata(state, mark());
+        ffi::lua_pushlightuserdata(state, proxy_marker());
         ffi::lua_pushvalue(state, real);
         ffi::lua_rawset(state, -3);
         ffi::lua_setmetatable(state, -2);
     }
 }
 
-fn mark() -> *mut c_void {
-    (&raw const MARK).cast_mut().cast()
+fn proxy_marker() -> *mut c_void {
+    (&raw const PROXY_MARKER).cast_mut().cast()
 }
 
 /// If the value at `index` is a proxy, pushes its real table and returns true.
@@ -158,14 +167,14 @@ unsafe fn push_real(state: State, index: c_int) -> bool {
         if ffi::lua_getmetatable(state, index) == 0 {
             return false;
         }
-        ffi::lua_pushlightuserdata(state, mark());
+        ffi::lua_pushlightuserdata(state, proxy_marker());
         ffi::lua_rawget_(state, -2);
         ffi::lua_remove(state, -2);
-        let is_front = ffi::lua_type(state, -1) == ffi::LUA_TTABLE;
-        if !is_front {
+        let is_proxy = ffi::lua_type(state, -1) == ffi::LUA_TTABLE;
+        if !is_proxy {
             ffi::lua_pop(state, 1);
         }
-        is_front
+        is_proxy
     }
 }
 
@@ -187,7 +196,7 @@ unsafe fn protect_libraries(state: State, globals: c_int) {
     unsafe {
         for name in LIBRARIES {
             raw::get(state, globals, name);
-            push_front(state, -1);
+            push_proxy(state, -1);
             raw::set(state, globals, name);
             ffi::lua_pop(state, 1);
         }
@@ -203,25 +212,25 @@ unsafe fn protect_strings(state: State, globals: c_int) {
         ffi::lua_createtable(state, 0, 1);
         raw::get(state, globals, b"string");
         raw::set(state, -2, b"__index");
-        push_front(state, -1);
+        push_proxy(state, -1);
         raw::set(state, -3, b"__metatable");
         ffi::lua_pop(state, 3);
     }
 }
 
 /// Makes reading a missing field of the table at `index` raise an error.
-unsafe fn refuse_missing(state: State, index: c_int) {
+unsafe fn reject_missing_fields(state: State, index: c_int) {
     // SAFETY: the value at `index` is a table, and its metatable is created here.
     unsafe {
         let table = raw::absolute(state, index);
         ffi::lua_createtable(state, 0, 1);
-        ffi::lua_pushcclosure(state, missing, 0);
+        ffi::lua_pushcclosure(state, missing_field, 0);
         raw::set(state, -2, b"__index");
         ffi::lua_setmetatable(state, table);
     }
 }
 
-unsafe extern "C-unwind" fn missing(state: State) -> c_int {
+unsafe extern "C-unwind" fn missing_field(state: State) -> c_int {
     // SAFETY: Lua copies the name into the message.
     unsafe {
         ffi::luaL_error(
@@ -233,13 +242,13 @@ unsafe extern "C-unwind" fn missing(state: State) -> c_int {
 }
 
 /// The `__newindex` metamethod of proxies.
-unsafe extern "C-unwind" fn refuse(state: State) -> c_int {
+unsafe extern "C-unwind" fn reject_write(state: State) -> c_int {
     // SAFETY: the message is a static C string.
     unsafe { ffi::luaL_error(state, c"Attempt to modify a readonly table".as_ptr()) }
 }
 
 /// Replaces a standard function with `wrapper`, which gets the original as its first upvalue.
-unsafe fn guard(state: State, globals: c_int, library: &[u8], name: &[u8], guarding: Function) {
+unsafe fn guard(state: State, globals: c_int, library: &[u8], name: &[u8], wrapper: Function) {
     // SAFETY: the containing table is below the closure on the stack.
     unsafe {
         let is_global = library.is_empty();
@@ -248,20 +257,20 @@ unsafe fn guard(state: State, globals: c_int, library: &[u8], name: &[u8], guard
         } else {
             raw::get(state, globals, library);
         }
-        let place = ffi::lua_gettop(state);
+        let table = ffi::lua_gettop(state);
         let source = if is_global {
             ffi::LUA_GLOBALSINDEX
         } else {
-            place
+            table
         };
         raw::get(state, source, name);
-        ffi::lua_pushcclosure(state, guarding, 1);
-        raw::set(state, place, name);
+        ffi::lua_pushcclosure(state, wrapper, 1);
+        raw::set(state, table, name);
         ffi::lua_pop(state, 1);
     }
 }
 
-unsafe extern "C-unwind" fn writing(state: State) -> c_int {
+unsafe extern "C-unwind" fn guarded_write(state: State) -> c_int {
     // SAFETY: the original function is never called on a proxy.
     unsafe {
         if push_real(state, 1) {
@@ -272,7 +281,7 @@ unsafe extern "C-unwind" fn writing(state: State) -> c_int {
     }
 }
 
-unsafe extern "C-unwind" fn reading(state: State) -> c_int {
+unsafe extern "C-unwind" fn guarded_read(state: State) -> c_int {
     // SAFETY: the script receives only the real table's contents, never the table itself.
     unsafe {
         if push_real(state, 1) {

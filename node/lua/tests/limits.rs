@@ -1,14 +1,14 @@
 //! Extreme integers, long strings and large buffers: a script gets a result or an error, within its memory limit.
-#![expect(unsafe_code, reason = "an allocator that counts")]
+#![expect(unsafe_code, reason = "implements a counting allocator")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use almandine_lua::{Dialect, Failure, Invocation, Machine, Names, Step};
+use almandine_lua::{Dialect, Invocation, LoadError, LuaVm, ServerInfo, Step};
 use almandine_protocol::Version;
 
-const NAMES: Names = Names {
+const NAMES: ServerInfo = ServerInfo {
     redis_version: "7.4.0",
     server_name: "almandine",
     server_version: "0.1.0",
@@ -53,38 +53,38 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-fn machine() -> Machine {
-    Machine::new(Dialect::Scripts, NAMES, LIMIT).expect("there is memory")
+fn new_vm() -> LuaVm {
+    LuaVm::new(Dialect::Scripts, NAMES, LIMIT).expect("VM creation succeeds")
 }
 
 /// Runs a script and returns the start of its reply or error. A script that is still running after `timeout` is killed.
-fn run_for(machine: &mut Machine, source: &str, timeout: Option<Duration>) -> String {
-    let chunk = machine.compile(source.as_bytes()).expect("it is Lua");
-    machine.arguments().clear();
-    machine.begin(Invocation {
+fn run_for(vm: &mut LuaVm, source: &str, timeout: Option<Duration>) -> String {
+    let chunk = vm.compile(source.as_bytes()).expect("script compiles");
+    vm.arguments().clear();
+    vm.start(Invocation {
         chunk,
         name: b"sha",
         keys: 0,
         version: Version::Resp2,
     });
-    let until = timeout.map(|timeout| Instant::now() + timeout);
+    let deadline = timeout.map(|timeout| Instant::now() + timeout);
     loop {
-        match machine.resume(until) {
-            Step::Command | Step::Permission => machine.reply().extend_from_slice(b":1\r\n"),
+        match vm.resume(deadline) {
+            Step::Command | Step::Permission => vm.reply().extend_from_slice(b":1\r\n"),
             Step::Log(_) => {}
-            Step::Pause => machine.kill(),
+            Step::Pause => vm.kill(),
             Step::Done => break,
         }
     }
-    let (Ok(text) | Err(text)) = machine.result();
+    let (Ok(text) | Err(text)) = vm.result();
     let text = String::from_utf8_lossy(&text[..text.len().min(200)]).replace("\r\n", " ");
-    machine.release_buffers();
-    machine.release(chunk);
+    vm.release_buffers();
+    vm.release(chunk);
     text.trim_end().to_owned()
 }
 
 fn run(source: &str) -> String {
-    run_for(&mut machine(), source, None)
+    run_for(&mut new_vm(), source, None)
 }
 
 #[test]
@@ -160,12 +160,12 @@ fn extreme_integers_give_a_result_or_an_error() {
         "redis.log(a, b)",
         "redis.set_repl(a), redis.setresp(b)",
     ];
-    let mut machine = machine();
+    let mut vm = new_vm();
     for call in CALLS {
         for (a, b) in NUMBERS.iter().flat_map(|a| NUMBERS.map(|b| (a, b))) {
             let source = format!("local a, b = {a}, {b} return {{{call}}}");
-            run_for(&mut machine, &source, Some(Duration::from_millis(2)));
-            assert!(!machine.is_dead(), "{source}");
+            run_for(&mut vm, &source, Some(Duration::from_millis(2)));
+            assert!(!vm.is_dead(), "{source}");
         }
     }
 }
@@ -240,15 +240,12 @@ const REPEATED: &str = "local s, t = ('x'):rep(2^20), {} for i = 1, 200 do t[i] 
 
 /// Runs a script, and returns its reply, its peak memory and the memory that it leaves allocated.
 fn measure(source: &str) -> (String, isize, isize) {
-    let mut machine = machine();
+    let mut vm = new_vm();
     ALLOCATED.set((0, 0));
-    let reply = run_for(&mut machine, source, None);
-    let (left, peak) = ALLOCATED.get();
-    assert_eq!(
-        run_for(&mut machine, "return cjson.encode({1})", None),
-        "$3 [1]"
-    );
-    (reply, peak, left)
+    let reply = run_for(&mut vm, source, None);
+    let (retained, peak) = ALLOCATED.get();
+    assert_eq!(run_for(&mut vm, "return cjson.encode({1})", None), "$3 [1]");
+    (reply, peak, retained)
 }
 
 #[test]
@@ -261,10 +258,10 @@ fn library_buffers_count_against_the_memory_limit() {
         "local a = {} for i = 1, 3 do a[i] = a end cmsgpack.pack(a)",
         "struct.pack(('c0'):rep(200), unpack(t))",
     ] {
-        let (reply, peak, left) = measure(&format!("{REPEATED} {call}"));
+        let (reply, peak, retained) = measure(&format!("{REPEATED} {call}"));
         assert!(reply.contains("not enough memory"), "{call}: {reply}");
         assert!(peak <= LIMIT as isize + MIB, "{call}: peak of {peak} bytes");
-        assert!(left < MIB, "{call}: {left} bytes left");
+        assert!(retained < MIB, "{call}: {retained} bytes left");
     }
 }
 
@@ -277,11 +274,11 @@ fn requests_log_lines_and_results_are_bounded() {
         "return t",
         "for i = 1, 200 do t[i] = {ok = s} end return t",
     ] {
-        let (reply, peak, left) = measure(&format!("{REPEATED} {call}"));
+        let (reply, peak, retained) = measure(&format!("{REPEATED} {call}"));
         assert!(reply.contains("not enough memory"), "{call}: {reply}");
         // A vector reserves up to twice what it holds.
         assert!(peak <= 3 * LIMIT as isize, "{call}: peak of {peak} bytes");
-        assert!(left < 2 * MIB, "{call}: {left} bytes left");
+        assert!(retained < 2 * MIB, "{call}: {retained} bytes left");
     }
 }
 
@@ -295,9 +292,9 @@ fn buffers_are_freed_when_a_script_ends() {
         ("redis.log(redis.LOG_DEBUG, unpack(t))", "$-1"),
         ("return t", "*100"),
     ] {
-        let (reply, _, left) = measure(&format!("{FEW} {call}"));
+        let (reply, _, retained) = measure(&format!("{FEW} {call}"));
         assert!(reply.contains(expected), "{call}: {reply}");
-        assert!(left < 2 * MIB, "{call}: {left} bytes left");
+        assert!(retained < 2 * MIB, "{call}: {retained} bytes left");
     }
 }
 
@@ -319,12 +316,12 @@ fn garbage_does_not_make_an_encoder_fail() {
 
 #[test]
 fn the_declarations_of_a_library_are_bounded() {
-    let mut machine = Machine::new(Dialect::Functions, NAMES, 1 << 20).expect("there is memory");
+    let mut vm = LuaVm::new(Dialect::Functions, NAMES, 1 << 20).expect("VM creation succeeds");
     let library = "local s = ('x'):rep(2^16) for i = 1, 100 do
         redis.register_function{function_name = 'f' .. i, callback = function() end, description = s} end";
-    let failure = machine.load(library.as_bytes()).err();
+    let failure = vm.load(library.as_bytes()).err();
     assert_eq!(
         failure,
-        Some(Failure::Run(b"ERR not enough memory".to_vec()))
+        Some(LoadError::Run(b"ERR not enough memory".to_vec()))
     );
 }

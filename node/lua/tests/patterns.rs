@@ -3,18 +3,18 @@
 
 use std::time::{Duration, Instant};
 
-use almandine_lua::{Chunk, Dialect, Invocation, Machine, Names, Step};
+use almandine_lua::{Chunk, Dialect, Invocation, LuaVm, ServerInfo, Step};
 use almandine_protocol::Version;
 use mlua_sys as ffi;
 
-const NAMES: Names = Names {
+const NAMES: ServerInfo = ServerInfo {
     redis_version: "7.4.0",
     server_name: "almandine",
     server_version: "0.1.0",
 };
 
 /// Exercises every pattern function on the text and pattern in `ARGV`.
-const EVERYTHING: &str = r"
+const PATTERN_SCRIPT: &str = r"
 local out = {}
 local function note(...)
   for i = 1, select('#', ...) do out[#out + 1] = tostring((select(i, ...))) end
@@ -38,17 +38,17 @@ end
 return table.concat(out, ',')
 ";
 
-fn machine() -> Machine {
-    Machine::new(Dialect::Scripts, NAMES, 64 << 20).expect("there is memory")
+fn new_vm() -> LuaVm {
+    LuaVm::new(Dialect::Scripts, NAMES, 64 << 20).expect("VM creation succeeds")
 }
 
-fn begin(machine: &mut Machine, chunk: Chunk, arguments: &[&[u8]]) {
-    let request = machine.arguments();
+fn start(vm: &mut LuaVm, chunk: Chunk, arguments: &[&[u8]]) {
+    let request = vm.arguments();
     request.clear();
     for argument in arguments {
         request.push(argument);
     }
-    machine.begin(Invocation {
+    vm.start(Invocation {
         chunk,
         name: b"sha",
         keys: 0,
@@ -57,11 +57,11 @@ fn begin(machine: &mut Machine, chunk: Chunk, arguments: &[&[u8]]) {
 }
 
 /// A stock Lua VM with [`PATTERN_SCRIPT`] compiled on top of its stack.
-struct Original(*mut ffi::lua_State);
+struct StockLua(*mut ffi::lua_State);
 
-impl Original {
+impl StockLua {
     fn new() -> Self {
-        let source = format!("local ARGV = {{...}} {EVERYTHING}");
+        let source = format!("local ARGV = {{...}} {PATTERN_SCRIPT}");
         // SAFETY: only out-of-memory errors can be raised here.
         unsafe {
             let state = ffi::luaL_newstate();
@@ -72,7 +72,7 @@ impl Original {
             let status =
                 ffi::luaL_loadbuffer(state, source.as_ptr().cast(), source.len(), c"".as_ptr());
             assert_eq!(status, ffi::LUA_OK);
-            Original(state)
+            StockLua(state)
         }
     }
 
@@ -94,7 +94,7 @@ impl Original {
     }
 }
 
-impl Drop for Original {
+impl Drop for StockLua {
     fn drop(&mut self) {
         // SAFETY: the VM is closed once.
         unsafe { ffi::lua_close(self.0) }
@@ -102,9 +102,9 @@ impl Drop for Original {
 }
 
 /// A deterministic xorshift generator.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, bound: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -112,58 +112,60 @@ impl Dice {
         (self.0 >> 16) as usize % bound
     }
 
-    fn word(&mut self, parts: &[&str], most: usize) -> Vec<u8> {
-        let count = self.below(most + 1);
+    fn word(&mut self, parts: &[&str], max_parts: usize) -> Vec<u8> {
+        let count = self.below(max_parts + 1);
         let parts = (0..count).flat_map(|_| parts[self.below(parts.len())].bytes());
         parts.collect()
     }
 }
 
 #[test]
-fn patterns_mean_what_they_mean_in_lua() {
+fn matches_like_stock_lua() {
     const CASES: usize = 20_000;
     const ITEMS: &[&str] = &[
         "a", "b", ".", "%a", "%W", "%s", "%z", "%b()", "%bab", "%f[b]", "%f[^%w]", "%1", "%2",
         "[ab]", "[^a]", "[%w-]", "[a-c]", "[]]", "[", "]", "%", "^", "$", "*", "+", "-", "?", "*",
         "-", "(", ")", "()", "(", ")", "\0",
     ];
-    let mut original = Original::new();
-    let mut ours = machine();
-    let chunk = ours.compile(EVERYTHING.as_bytes()).expect("it is Lua");
-    let mut dice = Dice(0x9E37_79B9_7F4A_7C15);
+    let mut stock = StockLua::new();
+    let mut ours = new_vm();
+    let chunk = ours
+        .compile(PATTERN_SCRIPT.as_bytes())
+        .expect("script compiles");
+    let mut rng = Rng(0x9E37_79B9_7F4A_7C15);
     let mut matching = 0;
     for _ in 0..CASES {
-        let text = dice.word(
+        let text = rng.word(
             &["a", "a", "b", "ab", "(", ")", " ", "-", "]", "\0", "\u{b}"],
             12,
         );
-        let pattern = dice.word(ITEMS, 7);
-        let expected = original.run([&text, &pattern]);
-        begin(&mut ours, chunk, &[&text, &pattern]);
+        let pattern = rng.word(ITEMS, 7);
+        let expected = stock.run([&text, &pattern]);
+        start(&mut ours, chunk, &[&text, &pattern]);
         assert_eq!(ours.resume(None), Step::Done);
-        let said = ours
+        let actual = ours
             .result()
             .map_err(|error| error.escape_ascii().to_string());
-        let said = said.expect("it has its own pcalls");
-        let said = &said[said
+        let actual = actual.expect("the script catches all errors");
+        let actual = &actual[actual
             .iter()
             .position(|byte| *byte == b'\n')
-            .map_or(0, |end| end + 1)..said.len() - 2];
+            .map_or(0, |end| end + 1)..actual.len() - 2];
         assert_eq!(
-            said.escape_ascii().to_string(),
+            actual.escape_ascii().to_string(),
             expected.escape_ascii().to_string(),
             "{:?} in {:?}",
             pattern.escape_ascii().to_string(),
             text.escape_ascii().to_string(),
         );
-        matching += usize::from(said.starts_with(b"true,1"));
+        matching += usize::from(actual.starts_with(b"true,1"));
     }
-    assert!(matching > CASES / 20, "only {matching} have matched");
+    assert!(matching > CASES / 20, "only {matching} cases matched");
 }
 
 /// Each script would run for at least minutes if it were not killed.
 #[test]
-fn whatever_takes_long_rests_and_can_be_killed() {
+fn slow_operations_yield_and_can_be_killed() {
     /// Creates a table of 30 entries whose length is 2^29.
     const SPARSE: &str = "local t = {} for i = 29, 0, -1 do t[2^i] = 1 end assert(#t == 2^29)";
     for source in [
@@ -183,16 +185,16 @@ fn whatever_takes_long_rests_and_can_be_killed() {
         &format!("{SPARSE} table.sort(t, redis.debug)"),
         &format!("{SPARSE} table.foreachi(t, math.randomseed)"),
     ] {
-        let mut machine = machine();
-        let chunk = machine.compile(source.as_bytes()).expect("it is Lua");
-        begin(&mut machine, chunk, &[]);
+        let mut vm = new_vm();
+        let chunk = vm.compile(source.as_bytes()).expect("script compiles");
+        start(&mut vm, chunk, &[]);
         for _ in 0..2 {
-            let until = Instant::now() + Duration::from_millis(1);
-            assert_eq!(machine.resume(Some(until)), Step::Pause, "{source}");
+            let deadline = Instant::now() + Duration::from_millis(1);
+            assert_eq!(vm.resume(Some(deadline)), Step::Pause, "{source}");
         }
-        machine.kill();
-        assert_eq!(machine.resume(None), Step::Done, "{source}");
-        let reason = machine.result().expect_err("it was killed");
+        vm.kill();
+        assert_eq!(vm.resume(None), Step::Done, "{source}");
+        let reason = vm.result().expect_err("it was killed");
         assert!(reason.starts_with(b"ERR Script killed"), "{source}");
     }
 }

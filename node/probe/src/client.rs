@@ -28,7 +28,7 @@ impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ClientError::Closed => write!(f, "the server closed the connection"),
-            ClientError::TimedOut => write!(f, "no reply in time"),
+            ClientError::TimedOut => write!(f, "timed out waiting for a reply"),
             ClientError::Malformed(reason) => reason.fmt(f),
             ClientError::Io(reason) => reason.fmt(f),
         }
@@ -77,7 +77,7 @@ impl Client {
         if version == Version::Resp3 {
             let reply = client.call(&["HELLO", "3"])?;
             if !matches!(reply, Value::Map(_)) {
-                let reason = format!("HELLO 3 was answered by {reply:?}");
+                let reason = format!("unexpected reply to HELLO 3: {reply:?}");
                 return Err(ClientError::Malformed(Malformed { reason }));
             }
         }
@@ -130,34 +130,34 @@ impl Client {
     pub fn receive(&mut self) -> Result<Value, ClientError> {
         let deadline = Instant::now() + self.timeout;
         loop {
-            if let Some(value) = self.take()? {
+            if let Some(value) = self.try_decode()? {
                 return Ok(value);
             }
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
                 return Err(ClientError::TimedOut);
             }
-            self.fill(left)?;
+            self.fill(remaining)?;
         }
     }
 
     /// Returns the next reply if it is available without blocking.
     pub fn receive_now(&mut self) -> Result<Option<Value>, ClientError> {
-        if let Some(value) = self.take()? {
+        if let Some(value) = self.try_decode()? {
             return Ok(Some(value));
         }
         self.stream.set_nonblocking(true)?;
         let filled = self.fill_once();
         self.stream.set_nonblocking(false)?;
         match filled {
-            Ok(()) => self.take(),
+            Ok(()) => self.try_decode(),
             Err(ClientError::TimedOut) => Ok(None),
             Err(other) => Err(other),
         }
     }
 
     /// Returns whether there is unread data or the connection is closed.
-    pub fn has_news(&mut self) -> bool {
+    pub fn is_readable(&mut self) -> bool {
         if self.read < self.buffer.len() {
             return true;
         }
@@ -192,7 +192,7 @@ impl Client {
         self.stream.local_addr()
     }
 
-    fn take(&mut self) -> Result<Option<Value>, ClientError> {
+    fn try_decode(&mut self) -> Result<Option<Value>, ClientError> {
         let decoded = decode(&self.buffer[self.read..]).map_err(ClientError::Malformed)?;
         let Some((value, length)) = decoded else {
             return Ok(None);

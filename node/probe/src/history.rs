@@ -7,42 +7,42 @@ use std::time::Duration;
 use almandine_protocol::Value;
 
 use crate::client::Client;
-use crate::watch::Watch;
+use crate::progress::WriteProgress;
 
 /// The result of checking a node's data against a writer's history.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct Verification {
     /// Writes that were acknowledged.
     pub acknowledged: u64,
     /// Acknowledged writes that are known to have reached a replica.
     pub replicated: u64,
     /// Missing writes that a killed node acknowledged but had not replicated. This loss is permitted.
-    pub gone: u64,
+    pub unreplicated_lost: u64,
     /// Lower bound on the time between the first such write and the killed node's last acknowledgement.
-    pub gone_span: Duration,
+    pub loss_window: Duration,
     /// Missing writes that should have survived.
     pub lost: u64,
     /// Writes that are duplicated or out of order.
     pub duplicates: u64,
     /// Unacknowledged writes that were applied.
-    pub unheard: u64,
+    pub unacked_present: u64,
     /// Unacknowledged writes that were not applied.
-    pub unheard_gone: u64,
+    pub unacked_absent: u64,
     /// Description of the first consistency violation.
-    pub fault: Option<String>,
+    pub violation: Option<String>,
 }
 
-impl Found {
-    pub(super) fn fault(&mut self, what: impl FnOnce() -> String) {
-        if self.fault.is_none() {
-            self.fault = Some(what());
+impl Verification {
+    pub(super) fn record_violation(&mut self, describe: impl FnOnce() -> String) {
+        if self.violation.is_none() {
+            self.violation = Some(describe());
         }
     }
 }
 
 /// The outcome of a write, as observed by the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum WriteOutcome {
     Unknown,
     /// Acknowledged by a node. `at` is a [`WriteProgress`] timestamp.
     Acknowledged {
@@ -53,20 +53,20 @@ pub(super) enum Fate {
 }
 
 /// The killed nodes, whose unreplicated writes may be lost.
-pub(super) struct Killed<'a> {
+pub(super) struct KilledNodes<'a> {
     pub(super) addresses: &'a [SocketAddr],
-    pub(super) watch: &'a Watch,
+    pub(super) progress: &'a WriteProgress,
     pub(super) shard: usize,
 }
 
-impl Killed<'_> {
-    pub(super) fn has(&self, address: SocketAddr) -> bool {
+impl KilledNodes<'_> {
+    pub(super) fn contains(&self, address: SocketAddr) -> bool {
         self.addresses.contains(&address)
     }
 
     /// Returns a lower bound on the time from `at` to the last acknowledgement from `by`.
-    pub(super) fn span(&self, by: SocketAddr, at: u64) -> Duration {
-        let last = self.watch.last_sent(self.shard, by);
+    pub(super) fn loss_window(&self, by: SocketAddr, at: u64) -> Duration {
+        let last = self.progress.last_sent(self.shard, by);
         Duration::from_nanos(last.saturating_sub(at))
     }
 }
@@ -79,13 +79,13 @@ pub(super) struct Counter {
     acknowledged: u64,
     replicated: u64,
     /// The highest replicated value. The counter must never drop below it.
-    kept: u64,
+    floor: u64,
     /// The last value returned by each node.
-    heard: BTreeMap<SocketAddr, u64>,
+    last_by_node: BTreeMap<SocketAddr, u64>,
     /// The last value returned by any node.
     last: u64,
     /// Acknowledged increments that were rolled back, detected by a value being returned twice.
-    gone: u64,
+    unreplicated_lost: u64,
 }
 
 impl Counter {
@@ -97,7 +97,7 @@ impl Counter {
     }
 
     /// Records an increment with an unknown outcome.
-    pub(super) fn unheard(&mut self) {
+    pub(super) fn record_unknown(&mut self) {
         self.sent += 1;
     }
 
@@ -105,7 +105,7 @@ impl Counter {
     ///
     /// # Errors
     /// Fails if the reply contradicts the history.
-    pub(super) fn heard(
+    pub(super) fn record_ack(
         &mut self,
         by: SocketAddr,
         reply: &Value,
@@ -113,19 +113,23 @@ impl Counter {
     ) -> Result<(), String> {
         self.sent += 1;
         let Counter {
-            key, sent, kept, ..
+            key, sent, floor, ..
         } = &*self;
         let value = reply.integer().and_then(|value| u64::try_from(value).ok());
         let value = value
-            .filter(|value| value > kept && value <= sent)
-            .ok_or_else(|| format!("{key}: {reply:?}, but {kept} were kept of {sent} sent"))?;
+            .filter(|value| value > floor && value <= sent)
+            .ok_or_else(|| {
+                format!(
+                    "{key}: INCR returned {reply:?}, expected more than {floor} and at most {sent}"
+                )
+            })?;
         self.acknowledged += 1;
-        self.heard.insert(by, value);
-        self.gone += (self.last + 1).saturating_sub(value);
+        self.last_by_node.insert(by, value);
+        self.unreplicated_lost += (self.last + 1).saturating_sub(value);
         self.last = value;
         if is_replicated {
             self.replicated += 1;
-            self.kept = value;
+            self.floor = value;
         }
         Ok(())
     }
@@ -134,26 +138,34 @@ impl Counter {
     ///
     /// # Errors
     /// Fails if the value cannot be read.
-    pub(super) fn compare(
+    pub(super) fn verify(
         &self,
         client: &mut Client,
-        killed: &Killed<'_>,
-        found: &mut Found,
+        killed: &KilledNodes<'_>,
+        result: &mut Verification,
     ) -> Result<(), String> {
         let Counter { key, sent, .. } = self;
         let value = call(client, &["GET", key])?.text();
         let value = value.map_or(Ok(0), |text| text.parse::<u64>());
         let value = value.map_err(|error| format!("{key}: {error}"))?;
-        let heard = self.heard.iter().filter(|(by, _)| !killed.has(**by));
-        let kept = heard.map(|(_, value)| *value).fold(self.kept, u64::max);
-        found.acknowledged += self.acknowledged;
-        found.replicated += self.replicated;
-        let lost = kept.saturating_sub(value);
-        found.lost += lost;
-        found.gone += self.gone + self.last.saturating_sub(value.max(kept));
-        found.duplicates += value.saturating_sub(*sent);
-        if !(kept..=*sent).contains(&value) {
-            found.fault(|| format!("{key}: {value}, but {kept} were kept of {sent} sent"));
+        let last_by_node = self
+            .last_by_node
+            .iter()
+            .filter(|(by, _)| !killed.contains(**by));
+        let floor = last_by_node
+            .map(|(_, value)| *value)
+            .fold(self.floor, u64::max);
+        result.acknowledged += self.acknowledged;
+        result.replicated += self.replicated;
+        let lost = floor.saturating_sub(value);
+        result.lost += lost;
+        result.unreplicated_lost +=
+            self.unreplicated_lost + self.last.saturating_sub(value.max(floor));
+        result.duplicates += value.saturating_sub(*sent);
+        if !(floor..=*sent).contains(&value) {
+            result.record_violation(|| {
+                format!("{key}: value is {value}, expected between {floor} and {sent}")
+            });
         }
         Ok(())
     }
@@ -162,7 +174,7 @@ impl Counter {
     ///
     /// # Errors
     /// Fails if DEL fails.
-    pub(super) fn forget(&mut self, client: &mut Client) -> Result<(), String> {
+    pub(super) fn reset(&mut self, client: &mut Client) -> Result<(), String> {
         *self = Counter {
             key: std::mem::take(&mut self.key),
             ..Counter::default()

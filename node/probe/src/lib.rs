@@ -17,19 +17,19 @@ mod client;
 mod deployment;
 mod history;
 mod load;
-mod numbers;
 mod ports;
+mod progress;
+mod sequence;
 mod wait;
-mod watch;
 mod writer;
 
 pub use almandine_protocol::Value;
 
 pub use client::{Client, ClientError};
 pub use deployment::{Deployment, RaftStatus};
-pub use history::Found;
+pub use history::Verification;
 pub use load::{under_load, wait_for_writes};
 pub use ports::free_port;
+pub use progress::WriteProgress;
 pub use wait::{wait_for, wait_until};
-pub use watch::Watch;
 pub use writer::Writer;

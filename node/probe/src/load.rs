@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::{Watch, Writer, wait_until};
+use crate::{WriteProgress, Writer, wait_until};
 
 const WRITES_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -13,16 +13,16 @@ const WRITES_TIMEOUT: Duration = Duration::from_secs(60);
 /// The error of a writer, or else that of `action`.
 pub fn under_load<T>(
     writers: &mut [Writer],
-    watch: &Watch,
+    watch: &WriteProgress,
     action: impl FnOnce() -> Result<T, String>,
 ) -> Result<T, String> {
     thread::scope(|scope| {
         let threads: Vec<_> = writers
             .iter_mut()
-            .map(|writer| scope.spawn(|| writer.write(watch).inspect_err(|_| watch.end())))
+            .map(|writer| scope.spawn(|| writer.write(watch).inspect_err(|_| watch.stop())))
             .collect();
         let result = action();
-        watch.end();
+        watch.stop();
         for thread in threads {
             thread.join().map_err(|_| "a writer panicked")??;
         }
@@ -34,10 +34,10 @@ pub fn under_load<T>(
 ///
 /// # Errors
 /// A timeout, or the writers have stopped.
-pub fn wait_for_writes(watch: &Watch, shard: usize, count: u64) -> Result<(), String> {
+pub fn wait_for_writes(watch: &WriteProgress, shard: usize, count: u64) -> Result<(), String> {
     let wanted = watch.count(shard) + count;
-    let is_done = || watch.is_over() || watch.count(shard) >= wanted;
-    match wait_until(WRITES_TIMEOUT, is_done) && !watch.is_over() {
+    let is_done = || watch.is_stopped() || watch.count(shard) >= wanted;
+    match wait_until(WRITES_TIMEOUT, is_done) && !watch.is_stopped() {
         true => Ok(()),
         false => Err(format!(
             "shard {shard} acknowledged only {} of {wanted} writes",

@@ -6,21 +6,21 @@ use std::time::Duration;
 use almandine_protocol::Value;
 
 use crate::client::{Client, ClientError};
-use crate::history::{Counter, Fate, Found, Killed};
-use crate::numbers::{Numbers, Shape};
+use crate::history::{Counter, KilledNodes, Verification, WriteOutcome};
+use crate::progress::WriteProgress;
+use crate::sequence::{Sequence, Workload};
 use crate::wait::wait_until;
-use crate::watch::Watch;
 
 /// Exceeds the longest write pause during a failover.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between attempts while no node accepts writes.
-const PAUSE: Duration = Duration::from_millis(4);
+const RETRY_DELAY: Duration = Duration::from_millis(4);
 /// Timeout passed to WAIT, in milliseconds.
-const CONFIRMATION_MS: &str = "100";
+const WAIT_TIMEOUT_MS: &str = "100";
 
 /// Writes continuously to one shard and records the outcome of each write.
 pub struct Writer {
-    numbers: [Numbers; 4],
+    numbers: [Sequence; 4],
     counter: Counter,
     route: Route,
 }
@@ -34,7 +34,7 @@ struct Route {
     target: SocketAddr,
     client: Option<Client>,
     /// Whether each write is followed by WAIT.
-    is_careful: bool,
+    uses_wait: bool,
     /// Whether acknowledged but unreplicated writes may be lost.
     may_lose: bool,
 }
@@ -48,7 +48,7 @@ enum Attempt {
     /// The write was definitely not applied.
     Refused(Vec<u8>),
     /// The write may or may not have been applied.
-    Broken,
+    Indeterminate,
 }
 
 impl Writer {
@@ -58,19 +58,24 @@ impl Writer {
         shard: usize,
         tag: &str,
         addresses: Vec<SocketAddr>,
-        is_careful: bool,
+        uses_wait: bool,
         may_lose: bool,
     ) -> Writer {
-        let shapes = [Shape::List, Shape::Set, Shape::Stream, Shape::Group];
+        let workloads = [
+            Workload::List,
+            Workload::Set,
+            Workload::Stream,
+            Workload::Script,
+        ];
         Writer {
-            numbers: shapes.map(|shape| Numbers::new(shape, tag)),
+            numbers: workloads.map(|workload| Sequence::new(workload, tag)),
             counter: Counter::new(tag),
             route: Route {
                 shard,
                 target: addresses[0],
                 addresses,
                 client: None,
-                is_careful,
+                uses_wait,
                 may_lose,
             },
         }
@@ -85,12 +90,12 @@ impl Writer {
     ///
     /// # Errors
     /// Fails if a reply contradicts an earlier one.
-    pub fn write(&mut self, watch: &Watch) -> Result<(), String> {
-        while !watch.is_over() {
+    pub fn write(&mut self, progress: &WriteProgress) -> Result<(), String> {
+        while !progress.is_stopped() {
             for numbers in &mut self.numbers {
-                self.route.put(numbers, watch)?;
+                self.route.write_next(numbers, progress)?;
             }
-            self.route.count(&mut self.counter, watch)?;
+            self.route.increment(&mut self.counter, progress)?;
         }
         Ok(())
     }
@@ -100,79 +105,83 @@ impl Writer {
     ///
     /// # Errors
     /// Fails if the data cannot be read or deleted.
-    pub fn compare(
+    pub fn verify(
         &mut self,
         client: &mut Client,
-        watch: &Watch,
+        progress: &WriteProgress,
         killed: &[SocketAddr],
-    ) -> Result<Found, String> {
-        let mut found = Found::default();
-        let killed = Killed {
+    ) -> Result<Verification, String> {
+        let mut result = Verification::default();
+        let killed = KilledNodes {
             addresses: killed,
-            watch,
+            progress,
             shard: self.route.shard,
         };
         for numbers in &mut self.numbers {
-            numbers.compare(client, &killed, &mut found)?;
-            numbers.forget(client)?;
+            numbers.verify(client, &killed, &mut result)?;
+            numbers.reset(client)?;
         }
-        self.counter.compare(client, &killed, &mut found)?;
-        self.counter.forget(client)?;
-        Ok(found)
+        self.counter.verify(client, &killed, &mut result)?;
+        self.counter.reset(client)?;
+        Ok(result)
     }
 }
 
 impl Route {
-    fn put(&mut self, numbers: &mut Numbers, watch: &Watch) -> Result<(), String> {
+    fn write_next(
+        &mut self,
+        numbers: &mut Sequence,
+        progress: &WriteProgress,
+    ) -> Result<(), String> {
         let number = numbers.next.to_string();
-        while !watch.is_over() {
+        while !progress.is_stopped() {
             let by = self.target;
             let request = numbers.request(&number);
-            match self.attempt(&request, watch) {
+            match self.attempt(&request, progress) {
                 Attempt::Refused(_) => {}
-                Attempt::Broken => return numbers.note(Fate::Unknown, None),
+                Attempt::Indeterminate => return numbers.record(WriteOutcome::Unknown, None),
                 Attempt::Done {
                     is_replicated,
                     reply,
                 } => {
-                    let at = watch.now();
-                    let fate = match is_replicated {
-                        true => Fate::Replicated,
-                        false => Fate::Acknowledged { by, at },
+                    let at = progress.now();
+                    let outcome = match is_replicated {
+                        true => WriteOutcome::Replicated,
+                        false => WriteOutcome::Acknowledged { by, at },
                     };
-                    return numbers.note(fate, Some(&reply));
+                    return numbers.record(outcome, Some(&reply));
                 }
             }
         }
         Ok(())
     }
 
-    fn count(&mut self, counter: &mut Counter, watch: &Watch) -> Result<(), String> {
-        while !watch.is_over() {
+    fn increment(&mut self, counter: &mut Counter, progress: &WriteProgress) -> Result<(), String> {
+        while !progress.is_stopped() {
             let by = self.target;
-            match self.attempt(&["INCR", &counter.key], watch) {
+            match self.attempt(&["INCR", &counter.key], progress) {
                 Attempt::Refused(_) => {}
-                Attempt::Broken => {
-                    counter.unheard();
+                Attempt::Indeterminate => {
+                    counter.record_unknown();
                     return Ok(());
                 }
                 Attempt::Done {
                     is_replicated,
                     reply,
-                } => return counter.heard(by, &reply, is_replicated),
+                } => return counter.record_ack(by, &reply, is_replicated),
             }
         }
         Ok(())
     }
 
     /// Tries a write once. On failure, retargets to the redirect address or the next node.
-    fn attempt(&mut self, request: &[&str], watch: &Watch) -> Attempt {
-        let (sent, by) = (watch.now(), self.target);
-        let attempt = match self.connected() {
+    fn attempt(&mut self, request: &[&str], progress: &WriteProgress) -> Attempt {
+        let (sent, by) = (progress.now(), self.target);
+        let attempt = match self.take_connection() {
             None => Attempt::Refused(b"no connection".to_vec()),
             Some(mut client) => {
-                let attempt = self.ask(&mut client, request, watch, sent);
-                if !matches!(attempt, Attempt::Broken) {
+                let attempt = self.send_write(&mut client, request, progress, sent);
+                if !matches!(attempt, Attempt::Indeterminate) {
                     self.client = Some(client);
                 }
                 attempt
@@ -181,22 +190,22 @@ impl Route {
         let moved = match &attempt {
             Attempt::Done { .. } => return attempt,
             Attempt::Refused(reason) => moved_to(reason),
-            Attempt::Broken => None,
+            Attempt::Indeterminate => None,
         };
-        watch.failed(self.shard);
-        let others = self.addresses.iter().copied();
-        let next = moved.or_else(|| others.cycle().skip_while(|other| *other != by).nth(1));
+        progress.record_error(self.shard);
+        let candidates = self.addresses.iter().copied();
+        let next = moved.or_else(|| candidates.cycle().skip_while(|other| *other != by).nth(1));
         self.target = next.unwrap_or(by);
         if self.target != by {
             self.client = None;
         }
         if moved.is_none() {
-            wait_until(PAUSE, || watch.is_over());
+            wait_until(RETRY_DELAY, || progress.is_stopped());
         }
         attempt
     }
 
-    fn connected(&mut self) -> Option<Client> {
+    fn take_connection(&mut self) -> Option<Client> {
         match self.client.take() {
             Some(client) => Some(client),
             None => {
@@ -210,21 +219,27 @@ impl Route {
         }
     }
 
-    fn ask(&self, client: &mut Client, request: &[&str], watch: &Watch, sent: u64) -> Attempt {
+    fn send_write(
+        &self,
+        client: &mut Client,
+        request: &[&str],
+        progress: &WriteProgress,
+        sent: u64,
+    ) -> Attempt {
         let exchange = |client: &mut Client| -> Result<Value, ClientError> {
             client.send(request)?;
-            if self.is_careful {
-                client.send(&["WAIT", "1", CONFIRMATION_MS])?;
+            if self.uses_wait {
+                client.send(&["WAIT", "1", WAIT_TIMEOUT_MS])?;
             }
             client.receive()
         };
         let Ok(reply) = exchange(client) else {
-            return Attempt::Broken;
+            return Attempt::Indeterminate;
         };
         if !reply.is_error() {
-            watch.acknowledged(self.shard, self.target, sent);
+            progress.record_ack(self.shard, self.target, sent);
         }
-        let confirmations = match self.is_careful {
+        let confirmations = match self.uses_wait {
             true => client.receive().ok(),
             false => None,
         };
@@ -233,7 +248,7 @@ impl Route {
             .and_then(Value::integer)
             .is_some_and(|count| count > 0);
         match reply {
-            Value::Error(reason) if reason.starts_with(b"UNCERTAIN ") => Attempt::Broken,
+            Value::Error(reason) if reason.starts_with(b"UNCERTAIN ") => Attempt::Indeterminate,
             Value::Error(reason) => Attempt::Refused(reason),
             reply => Attempt::Done {
                 is_replicated: is_replicated || !self.may_lose,
@@ -247,6 +262,6 @@ impl Route {
 fn moved_to(reason: &[u8]) -> Option<SocketAddr> {
     let text = std::str::from_utf8(reason).ok()?;
     let mut words = text.split(' ');
-    let is_named = matches!(words.next(), Some("MOVED" | "REDIRECT"));
-    words.next_back().filter(|_| is_named)?.parse().ok()
+    let is_redirect = matches!(words.next(), Some("MOVED" | "REDIRECT"));
+    words.next_back().filter(|_| is_redirect)?.parse().ok()
 }

@@ -25,22 +25,22 @@
 //! | `SentinelActor` | sentinel | the Sentinel port | the process exits |
 //! | `PubSubActor` | pubsub | queues and connections for pub/sub between cluster nodes | the process exits |
 
+mod backoff;
 pub mod bus;
 pub mod config;
 pub mod connection;
 mod dial;
 pub mod exit_guard;
 pub mod failure_detector;
-pub mod gate;
 pub mod handshake;
 pub mod http;
 pub mod listener;
+pub mod meta_store;
 pub mod node;
-mod pace;
 pub mod persistence;
 pub mod pubsub;
 pub mod replication;
+pub mod reply_gate;
 pub mod sentinel;
 pub mod shard;
 mod stream;
-pub mod vault;

@@ -12,7 +12,7 @@ use tokio::net::{TcpStream, UnixStream};
 /// The first byte of a TLS connection.
 pub(super) const TLS_HANDSHAKE: u8 = 0x16;
 /// The read size for TLS records, in bytes.
-const RECORDS: usize = 128 << 10;
+const READ_SIZE: usize = 128 << 10;
 
 /// A socket with an optional TLS session. With TLS, a write that did not complete must be retried with the same bytes.
 pub(super) struct Stream {
@@ -94,13 +94,13 @@ impl Stream {
             bytes.len()
         };
         let read = session.read(take, |records| {
-            records.reserve(RECORDS);
+            records.reserve(READ_SIZE);
             match socket.try_read(records) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
                 outcome => Poll::Ready(outcome),
             }
         });
-        if session.has_answers() {
+        if session.needs_flush() {
             // Anything that cannot be sent now goes out with the next write.
             let _ = session.flush(|records| socket.try_write(records));
         }
@@ -136,7 +136,7 @@ impl Socket {
 
     /// Appends the available input to `into`.
     fn poll_append(&self, into: &mut Vec<u8>, task: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        into.reserve(RECORDS);
+        into.reserve(READ_SIZE);
         loop {
             match self.try_read(into) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
@@ -163,7 +163,7 @@ impl Socket {
 }
 
 /// Converts `WouldBlock` to `Pending`.
-fn polled<T>(outcome: io::Result<T>) -> Poll<io::Result<T>> {
+fn to_poll<T>(outcome: io::Result<T>) -> Poll<io::Result<T>> {
     match outcome {
         Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
         outcome => Poll::Ready(outcome),
@@ -174,24 +174,24 @@ impl AsyncRead for Stream {
     fn poll_read(
         self: Pin<&mut Self>,
         task: &mut Context<'_>,
-        room: &mut ReadBuf<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let Stream { socket, session } = self.get_mut();
         let Some(session) = session else {
             return match socket {
-                Socket::Tcp(stream) => Pin::new(stream).poll_read(task, room),
-                Socket::Unix(stream) => Pin::new(stream).poll_read(task, room),
+                Socket::Tcp(stream) => Pin::new(stream).poll_read(task, buf),
+                Socket::Unix(stream) => Pin::new(stream).poll_read(task, buf),
             };
         };
         let take = |bytes: &[u8]| {
-            let count = bytes.len().min(room.remaining());
-            room.put_slice(&bytes[..count]);
+            let count = bytes.len().min(buf.remaining());
+            buf.put_slice(&bytes[..count]);
             count
         };
         let read = session.read(take, |records| socket.poll_append(records, task));
-        if session.has_answers() {
+        if session.needs_flush() {
             let flushed = session.flush(|records| socket.write_or_wake(records, task));
-            if let Poll::Ready(Err(error)) = polled(flushed) {
+            if let Poll::Ready(Err(error)) = to_poll(flushed) {
                 return Poll::Ready(Err(error));
             }
         }
@@ -207,7 +207,7 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         let Stream { socket, session } = self.get_mut();
         let mut send = |bytes: &[u8]| socket.write_or_wake(bytes, task);
-        polled(match session {
+        to_poll(match session {
             None => send(bytes),
             Some(session) => session.write(bytes, send),
         })

@@ -13,7 +13,7 @@ const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 
 /// The identities in a certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Names {
+pub struct SubjectNames {
     /// The first common name of the subject.
     pub common: Option<String>,
     /// The URI subject alternative names.
@@ -22,58 +22,60 @@ pub struct Names {
 
 /// Certificate details reported by INFO.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shown {
+pub struct CertificateInfo {
     /// Serial number in hex.
     pub serial: String,
     /// Expiry time since the Unix epoch.
-    pub until: Duration,
+    pub not_after: Duration,
 }
 
 /// A certificate's validity period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Validity {
-    from: Duration,
-    until: Duration,
+    not_before: Duration,
+    not_after: Duration,
 }
 
 fn parse(certificate: &CertificateDer<'_>) -> Result<Certificate, String> {
-    Certificate::from_der(certificate)
-        .map_err(|error| format!("its certificate cannot be read: {error}"))
+    Certificate::from_der(certificate).map_err(|error| format!("cannot parse certificate: {error}"))
 }
 
-impl Names {
+impl SubjectNames {
     /// Extracts the names. An unparsable certificate has none.
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Self {
         let Ok(certificate) = parse(certificate) else {
-            return Names::default();
+            return SubjectNames::default();
         };
         let subject = &certificate.tbs_certificate.subject.0;
         let mut attributes = subject.iter().flat_map(|part| part.0.iter());
         let common = attributes
             .find(|attribute| attribute.oid == COMMON_NAME)
             .and_then(|attribute| String::from_utf8(attribute.value.value().to_vec()).ok());
-        let others = certificate.tbs_certificate.get::<SubjectAltName>();
-        let others = others.ok().flatten().map(|(_, names)| names.0);
-        let uris = others.into_iter().flatten().filter_map(|name| match name {
-            GeneralName::UniformResourceIdentifier(uri) => Some(uri.to_string()),
-            _ => None,
-        });
-        Names {
+        let alt_names = certificate.tbs_certificate.get::<SubjectAltName>();
+        let alt_names = alt_names.ok().flatten().map(|(_, names)| names.0);
+        let uris = alt_names
+            .into_iter()
+            .flatten()
+            .filter_map(|name| match name {
+                GeneralName::UniformResourceIdentifier(uri) => Some(uri.to_string()),
+                _ => None,
+            });
+        SubjectNames {
             common,
             uris: uris.collect(),
         }
     }
 }
 
-impl Shown {
+impl CertificateInfo {
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let certificate = parse(certificate).ok()?.tbs_certificate;
         let serial = certificate.serial_number.as_bytes().iter();
         let digits = serial.map(|byte| format!("{byte:02X}"));
-        Some(Shown {
+        Some(CertificateInfo {
             // Strip the leading zero byte that DER adds to keep the number positive.
             serial: digits.collect::<String>().trim_start_matches("00").into(),
-            until: certificate.validity.not_after.to_unix_duration(),
+            not_after: certificate.validity.not_after.to_unix_duration(),
         })
     }
 }
@@ -83,8 +85,8 @@ impl Validity {
         let certificate = parse(certificate)?;
         let validity = certificate.tbs_certificate.validity;
         Ok(Validity {
-            from: validity.not_before.to_unix_duration(),
-            until: validity.not_after.to_unix_duration(),
+            not_before: validity.not_before.to_unix_duration(),
+            not_after: validity.not_after.to_unix_duration(),
         })
     }
 
@@ -94,13 +96,15 @@ impl Validity {
     /// Fails if the certificate has expired or is not yet valid.
     pub(crate) fn check(self, now: SystemTime) -> Result<(), String> {
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-        if now > self.until {
-            let days = (now - self.until).as_secs() / 86_400;
-            return Err(format!("its certificate has expired {days} days ago"));
+        if now > self.not_after {
+            let days = (now - self.not_after).as_secs() / 86_400;
+            return Err(format!("certificate expired {days} days ago"));
         }
-        if now < self.from {
-            let minutes = (self.from - now).as_secs() / 60;
-            return Err(format!("its certificate holds only in {minutes} minutes"));
+        if now < self.not_before {
+            let minutes = (self.not_before - now).as_secs() / 60;
+            return Err(format!(
+                "certificate is not valid for another {minutes} minutes; check the system clock"
+            ));
         }
         Ok(())
     }
@@ -110,7 +114,7 @@ impl Validity {
 mod tests {
     use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 
-    use super::Names;
+    use super::SubjectNames;
 
     fn common(names: &[&str]) -> Option<String> {
         // rcgen keeps one value per `DnType`, so add the second CN by its OID.
@@ -121,16 +125,16 @@ mod tests {
             params.distinguished_name.push(kind, *name);
         }
         let key = KeyPair::generate().unwrap();
-        Names::of(params.self_signed(&key).unwrap().der()).common
+        SubjectNames::of(params.self_signed(&key).unwrap().der()).common
     }
 
     #[test]
-    fn a_name_does_not_end_at_a_nul() {
+    fn common_name_keeps_embedded_nul() {
         assert_eq!(common(&["admin\0x"]).as_deref(), Some("admin\0x"));
     }
 
     #[test]
-    fn of_several_names_the_first_counts() {
+    fn uses_first_common_name() {
         assert_eq!(common(&["one", "two"]).as_deref(), Some("one"));
         assert_eq!(common(&[]), None);
     }

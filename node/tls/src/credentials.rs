@@ -13,12 +13,12 @@ use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVeri
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
 
+use crate::algorithms::{provider, versions};
 use crate::certificate::{self, Validity};
-use crate::choices::{provider, versions};
-use crate::files::Reader;
-use crate::memory::Memory;
-use crate::peers::{CaVerifier, Shown};
-use crate::{Session, Unfit};
+use crate::files::PemReader;
+use crate::peers::{CaVerifier, CertResolver};
+use crate::session_cache::SessionCache;
+use crate::{Session, TlsConfigError};
 
 /// The current credentials, or none if TLS is not in use.
 #[derive(Debug, Default)]
@@ -32,13 +32,13 @@ pub struct Credentials {
     /// Configuration for incoming node connections; `None` without a CA.
     members: Option<Arc<ServerConfig>>,
     /// Configuration for outgoing connections; `None` without a CA.
-    dialled: Option<Arc<ClientConfig>>,
+    outgoing: Option<Arc<ClientConfig>>,
     /// `tls-expected-peer-name`
     peer_name: Option<ServerName<'static>>,
     /// Hash of the source files, used to detect changes.
-    mark: u64,
+    fingerprint: u64,
     /// The server certificate, the client certificate and the first CA certificate.
-    pub in_use: [Option<certificate::Shown>; 3],
+    pub in_use: [Option<certificate::CertificateInfo>; 3],
 }
 
 impl Tls {
@@ -56,10 +56,10 @@ impl Tls {
     ///
     /// # Errors
     /// Fails if a file is invalid, keeping the old credentials.
-    pub fn reload(&self, params: &Params) -> Result<bool, Unfit> {
+    pub fn reload(&self, params: &Params) -> Result<bool, TlsConfigError> {
         let new = Credentials::load(params)?;
-        let mark = |credentials: &Credentials| credentials.mark;
-        if new.as_ref().map(mark) == self.current().as_deref().map(mark) {
+        let fingerprint = |credentials: &Credentials| credentials.fingerprint;
+        if new.as_ref().map(fingerprint) == self.current().as_deref().map(fingerprint) {
             return Ok(false);
         }
         self.replace(new);
@@ -72,7 +72,7 @@ struct BaseConfig<'a> {
     params: &'a Params,
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
-    shown: Vec<Arc<CertifiedKey>>,
+    server_certs: Vec<Arc<CertifiedKey>>,
 }
 
 impl Credentials {
@@ -80,22 +80,22 @@ impl Credentials {
     ///
     /// # Errors
     /// Identifies the invalid file or parameter.
-    pub fn load(params: &Params) -> Result<Option<Self>, Unfit> {
+    pub fn load(params: &Params) -> Result<Option<Self>, TlsConfigError> {
         if !params.uses_tls() {
             return Ok(None);
         }
-        let mut reader = Reader::default();
+        let mut reader = PemReader::default();
         let provider = Arc::new(provider(params)?);
-        let (shown, own) = own_certificates(params, &provider, &mut reader)?;
-        let (roots, authority) = match authorities(params, &mut reader)? {
+        let (server_certs, client_cert) = load_certificates(params, &provider, &mut reader)?;
+        let (roots, authority) = match load_ca_roots(params, &mut reader)? {
             Some((roots, authority)) => (Some(Arc::new(roots)), authority),
             None => (None, None),
         };
-        let has_own = !params.tls_client_cert_file.is_empty();
+        let has_client_cert = !params.tls_client_cert_file.is_empty();
         let in_use = [
-            certificate::Shown::of(&shown[0].cert[0]),
-            has_own
-                .then(|| certificate::Shown::of(&own.cert[0]))
+            certificate::CertificateInfo::of(&server_certs[0].cert[0]),
+            has_client_cert
+                .then(|| certificate::CertificateInfo::of(&client_cert.cert[0]))
                 .flatten(),
             authority,
         ];
@@ -103,37 +103,37 @@ impl Credentials {
             "" => None,
             name => Some(
                 ServerName::try_from(name.to_owned())
-                    .map_err(|error| Unfit::new("tls-expected-peer-name", error))?,
+                    .map_err(|error| TlsConfigError::new("tls-expected-peer-name", error))?,
             ),
         };
         let base = BaseConfig {
             params,
             provider,
             versions: versions(params)?,
-            shown,
+            server_certs,
         };
         let members = roots.as_ref().map(|roots| {
             let verifier = base.verifier(roots, false)?;
-            base.accepting(verifier).map(Arc::new)
+            base.server_config(verifier).map(Arc::new)
         });
-        let dialled = roots.as_ref().map(|roots| {
-            let known = CaVerifier {
+        let outgoing = roots.as_ref().map(|roots| {
+            let ca_verifier = CaVerifier {
                 roots: roots.clone(),
                 algorithms: base.provider.signature_verification_algorithms,
                 name: peer_name.clone(),
             };
-            base.dialling(known, own).map(Arc::new)
+            base.client_config(ca_verifier, client_cert).map(Arc::new)
         });
         let verifier = match (params.tls_auth_clients, &roots) {
             ("no", _) | (_, None) => WebPkiClientVerifier::no_client_auth(),
-            (who, Some(roots)) => base.verifier(roots, who == "optional")?,
+            (auth_mode, Some(roots)) => base.verifier(roots, auth_mode == "optional")?,
         };
         Ok(Some(Credentials {
-            clients: Arc::new(base.accepting(verifier)?),
+            clients: Arc::new(base.server_config(verifier)?),
             members: members.transpose()?,
-            dialled: dialled.transpose()?,
+            outgoing: outgoing.transpose()?,
             peer_name,
-            mark: reader.mark(),
+            fingerprint: reader.fingerprint(),
             in_use,
         }))
     }
@@ -151,7 +151,7 @@ impl Credentials {
     /// # Errors
     /// Fails if no CA is configured.
     pub fn accept_member(&self) -> Result<Session, rustls::Error> {
-        let members = self.members.as_ref().ok_or_else(no_authorities)?;
+        let members = self.members.as_ref().ok_or_else(no_ca_error)?;
         Session::accept(members.clone())
     }
 
@@ -160,8 +160,8 @@ impl Credentials {
     /// # Errors
     /// Fails if no CA is configured.
     pub fn dial(&self, host: &str) -> Result<Session, rustls::Error> {
-        let dialled = self.dialled.as_ref().ok_or_else(no_authorities)?;
-        Session::dial(dialled.clone(), host)
+        let outgoing = self.outgoing.as_ref().ok_or_else(no_ca_error)?;
+        Session::dial(outgoing.clone(), host)
     }
 
     /// Checks a connecting node's certificate against `tls-expected-peer-name`.
@@ -178,7 +178,7 @@ impl Credentials {
     }
 }
 
-fn no_authorities() -> rustls::Error {
+fn no_ca_error() -> rustls::Error {
     rustls::Error::General("neither tls-ca-cert-file nor tls-ca-cert-dir is set".into())
 }
 
@@ -186,134 +186,144 @@ impl BaseConfig<'_> {
     fn verifier(
         &self,
         roots: &Arc<RootCertStore>,
-        may_lack: bool,
-    ) -> Result<Arc<dyn ClientCertVerifier>, Unfit> {
+        is_optional: bool,
+    ) -> Result<Arc<dyn ClientCertVerifier>, TlsConfigError> {
         let verifier =
             WebPkiClientVerifier::builder_with_provider(roots.clone(), self.provider.clone());
-        let verifier = match may_lack {
+        let verifier = match is_optional {
             true => verifier.allow_unauthenticated(),
             false => verifier,
         };
         let verifier = verifier.build();
-        verifier.map_err(|error| Unfit::new("tls-ca-cert-file", error))
+        verifier.map_err(|error| TlsConfigError::new("tls-ca-cert-file", error))
     }
 
-    fn accepting(&self, verifier: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig, Unfit> {
+    fn server_config(
+        &self,
+        verifier: Arc<dyn ClientCertVerifier>,
+    ) -> Result<ServerConfig, TlsConfigError> {
         let params = self.params;
         let config = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
-            .map_err(|error| Unfit::new("tls-protocols", error))?;
+            .map_err(|error| TlsConfigError::new("tls-protocols", error))?;
         let mut config = config
             .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::new(Shown(self.shown.clone())));
+            .with_cert_resolver(Arc::new(CertResolver(self.server_certs.clone())));
         config.ignore_client_order = params.tls_prefer_server_ciphers;
         config.send_tls13_tickets = usize::from(params.tls_session_caching);
         config.session_storage = match params.tls_session_caching {
             true => {
-                let most = match params.tls_session_cache_size {
+                let capacity = match params.tls_session_cache_size {
                     0 => usize::MAX,
-                    most => most as usize,
+                    capacity => capacity as usize,
                 };
                 let lifetime = Duration::from_secs(params.tls_session_cache_timeout.into());
-                Arc::new(Memory::new(most, lifetime))
+                Arc::new(SessionCache::new(capacity, lifetime))
             }
             false => Arc::new(NoServerSessionStorage {}),
         };
         Ok(config)
     }
 
-    fn dialling(&self, known: CaVerifier, own: Arc<CertifiedKey>) -> Result<ClientConfig, Unfit> {
+    fn client_config(
+        &self,
+        ca_verifier: CaVerifier,
+        client_cert: Arc<CertifiedKey>,
+    ) -> Result<ClientConfig, TlsConfigError> {
         let config = ClientConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
-            .map_err(|error| Unfit::new("tls-protocols", error))?;
+            .map_err(|error| TlsConfigError::new("tls-protocols", error))?;
         Ok(config
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(known))
-            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
+            .with_custom_certificate_verifier(Arc::new(ca_verifier))
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(client_cert))))
     }
 }
 
 /// Loads the server certificates, in order of preference, and the client certificate.
-fn own_certificates(
+fn load_certificates(
     params: &Params,
     provider: &CryptoProvider,
-    reader: &mut Reader,
-) -> Result<(Vec<Arc<CertifiedKey>>, Arc<CertifiedKey>), Unfit> {
-    let first = Pair {
+    reader: &mut PemReader,
+) -> Result<(Vec<Arc<CertifiedKey>>, Arc<CertifiedKey>), TlsConfigError> {
+    let first = CertKeyFiles {
         certificate: ("tls-cert-file", &params.tls_cert_file),
         key: ("tls-key-file", &params.tls_key_file),
         password: params.tls_key_file_pass.as_bytes(),
     };
     let first = first.load(provider, reader)?;
-    let mut shown = vec![first.clone()];
+    let mut server_certs = vec![first.clone()];
     if !params.tls_alt_cert_file.is_empty() || !params.tls_alt_key_file.is_empty() {
-        let second = Pair {
+        let second = CertKeyFiles {
             certificate: ("tls-alt-cert-file", &params.tls_alt_cert_file),
             key: ("tls-alt-key-file", &params.tls_alt_key_file),
             password: params.tls_alt_key_file_pass.as_bytes(),
         };
-        shown.push(second.load(provider, reader)?);
+        server_certs.push(second.load(provider, reader)?);
     }
     if params.tls_client_cert_file.is_empty() {
-        return Ok((shown, first));
+        return Ok((server_certs, first));
     }
-    let own = Pair {
+    let client_cert = CertKeyFiles {
         certificate: ("tls-client-cert-file", &params.tls_client_cert_file),
         key: ("tls-client-key-file", &params.tls_client_key_file),
         password: params.tls_client_key_file_pass.as_bytes(),
     };
-    let own = own.load(provider, reader)?;
-    Ok((shown, own))
+    let client_cert = client_cert.load(provider, reader)?;
+    Ok((server_certs, client_cert))
 }
 
 /// A certificate and its key, each as `(parameter name, path)`.
-struct Pair<'a> {
+struct CertKeyFiles<'a> {
     certificate: (&'a str, &'a str),
     key: (&'a str, &'a str),
     password: &'a [u8],
 }
 
-impl Pair<'_> {
+impl CertKeyFiles<'_> {
     fn load(
         self,
         provider: &CryptoProvider,
-        reader: &mut Reader,
-    ) -> Result<Arc<CertifiedKey>, Unfit> {
+        reader: &mut PemReader,
+    ) -> Result<Arc<CertifiedKey>, TlsConfigError> {
         for (param, path) in [self.certificate, self.key] {
             if path.is_empty() {
-                return Err(Unfit::new(param, "it names no file, and TLS needs one"));
+                return Err(TlsConfigError::new(
+                    param,
+                    "must be set when TLS is enabled",
+                ));
             }
         }
         let (certificate, key) = (self.certificate.1, self.key.1);
         let chain = reader.certificates(certificate)?;
         let validity = Validity::of(&chain[0]);
         let validity = validity.and_then(|validity| validity.check(SystemTime::now()));
-        validity.map_err(|reason| Unfit::new(certificate, reason))?;
+        validity.map_err(|reason| TlsConfigError::new(certificate, reason))?;
         let secret = reader.key(key, self.password)?;
         let secret = provider.key_provider.load_private_key(secret);
-        let secret = secret.map_err(|error| Unfit::new(key, error))?;
+        let secret = secret.map_err(|error| TlsConfigError::new(key, error))?;
         let pair = CertifiedKey::new(chain, secret);
         match pair.keys_match() {
             Ok(()) | Err(rustls::Error::InconsistentKeys(rustls::InconsistentKeys::Unknown)) => {
                 Ok(Arc::new(pair))
             }
             Err(rustls::Error::InconsistentKeys(_)) => {
-                let reason = format!("its key is not that of the certificate in {certificate}");
-                Err(Unfit::new(key, reason))
+                let reason = format!("private key does not match the certificate in {certificate}");
+                Err(TlsConfigError::new(key, reason))
             }
-            Err(error) => Err(Unfit::new(certificate, error)),
+            Err(error) => Err(TlsConfigError::new(certificate, error)),
         }
     }
 }
 
 /// Loads the trusted CAs and the details of the first. Returns `None` if none is configured or required.
-fn authorities(
+fn load_ca_roots(
     params: &Params,
-    reader: &mut Reader,
-) -> Result<Option<(RootCertStore, Option<certificate::Shown>)>, Unfit> {
+    reader: &mut PemReader,
+) -> Result<Option<(RootCertStore, Option<certificate::CertificateInfo>)>, TlsConfigError> {
     let (file, dir) = (&params.tls_ca_cert_file, &params.tls_ca_cert_dir);
     if file.is_empty() && dir.is_empty() {
-        let demands = [
+        let needs_ca = [
             ("tls-cluster", params.tls_cluster),
             ("tls-replication", params.tls_replication),
             (
@@ -321,8 +331,8 @@ fn authorities(
                 params.tls_port != 0 && params.tls_auth_clients != "no",
             ),
         ];
-        return match demands.into_iter().find(|(_, demands)| *demands) {
-            Some((param, _)) => Err(Unfit::new(
+        return match needs_ca.into_iter().find(|(_, needs_ca)| *needs_ca) {
+            Some((param, _)) => Err(TlsConfigError::new(
                 param,
                 "Either tls-ca-cert-file or tls-ca-cert-dir must be specified when tls-cluster, tls-replication or tls-auth-clients are enabled!",
             )),
@@ -332,34 +342,34 @@ fn authorities(
     let (mut roots, mut all) = (RootCertStore::empty(), Vec::new());
     if !file.is_empty() {
         all = reader.certificates(file)?;
-        trust(&mut roots, file, &all)?;
+        add_valid_roots(&mut roots, file, &all)?;
     }
     if !dir.is_empty() {
         let found = reader.directory(dir)?;
-        trust(&mut roots, dir, &found)?;
+        add_valid_roots(&mut roots, dir, &found)?;
         all.extend(found);
     }
-    let first = all.first().and_then(certificate::Shown::of);
+    let first = all.first().and_then(certificate::CertificateInfo::of);
     Ok(Some((roots, first)))
 }
 
 /// Adds the currently valid certificates to `roots`, because a bundle may include expired ones. Fails if none is valid.
-fn trust(
+fn add_valid_roots(
     roots: &mut RootCertStore,
     path: &str,
     certificates: &[CertificateDer<'static>],
-) -> Result<(), Unfit> {
-    let (now, mut last, before) = (SystemTime::now(), None, roots.len());
+) -> Result<(), TlsConfigError> {
+    let (now, mut last_error, before) = (SystemTime::now(), None, roots.len());
     for certificate in certificates {
         let validity = Validity::of(certificate).and_then(|validity| validity.check(now));
-        let taken = validity.and_then(|()| {
+        let result = validity.and_then(|()| {
             let added = roots.add(certificate.clone());
             added.map_err(|error| error.to_string())
         });
-        last = taken.err().or(last);
+        last_error = result.err().or(last_error);
     }
-    match last {
-        Some(reason) if roots.len() == before => Err(Unfit::new(path, reason)),
+    match last_error {
+        Some(reason) if roots.len() == before => Err(TlsConfigError::new(path, reason)),
         _ => Ok(()),
     }
 }

@@ -9,7 +9,7 @@ use pkcs8::{EncryptedPrivateKeyInfo, SecretDocument};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use crate::Unfit;
+use crate::TlsConfigError;
 
 const ENCRYPTED: (&str, &str) = (
     "-----BEGIN ENCRYPTED PRIVATE KEY-----",
@@ -18,16 +18,17 @@ const ENCRYPTED: (&str, &str) = (
 
 /// Reads files and keeps a running hash of their contents.
 #[derive(Default)]
-pub(crate) struct Reader(DefaultHasher);
+pub(crate) struct PemReader(DefaultHasher);
 
-impl Reader {
+impl PemReader {
     /// Returns the hash of all files read so far.
-    pub(crate) fn mark(&self) -> u64 {
+    pub(crate) fn fingerprint(&self) -> u64 {
         self.0.finish()
     }
 
-    fn read(&mut self, path: &str) -> Result<Vec<u8>, Unfit> {
-        let bytes = fs::read(path).map_err(|error| Unfit::new(path, told(&error)))?;
+    fn read(&mut self, path: &str) -> Result<Vec<u8>, TlsConfigError> {
+        let bytes =
+            fs::read(path).map_err(|error| TlsConfigError::new(path, describe_io_error(&error)))?;
         self.0.write_usize(bytes.len());
         self.0.write(&bytes);
         Ok(bytes)
@@ -37,19 +38,22 @@ impl Reader {
     pub(crate) fn certificates(
         &mut self,
         path: &str,
-    ) -> Result<Vec<CertificateDer<'static>>, Unfit> {
+    ) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
         let text = self.read(path)?;
         let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
         match found {
             Ok(found) if !found.is_empty() => Ok(found),
-            Ok(_) => Err(Unfit::new(path, "there is no certificate in it (PEM)")),
-            Err(error) => Err(Unfit::new(path, error)),
+            Ok(_) => Err(TlsConfigError::new(path, "no PEM certificate found")),
+            Err(error) => Err(TlsConfigError::new(path, error)),
         }
     }
 
     /// Reads the certificates in a directory, skipping files that contain none.
-    pub(crate) fn directory(&mut self, path: &str) -> Result<Vec<CertificateDer<'static>>, Unfit> {
-        let failed = |error: io::Error| Unfit::new(path, told(&error));
+    pub(crate) fn directory(
+        &mut self,
+        path: &str,
+    ) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
+        let failed = |error: io::Error| TlsConfigError::new(path, describe_io_error(&error));
         let mut files = Vec::new();
         for entry in fs::read_dir(path).map_err(failed)? {
             files.push(entry.map_err(failed)?.path());
@@ -61,9 +65,9 @@ impl Reader {
             found.extend(self.certificates(&file).unwrap_or_default());
         }
         match found.is_empty() {
-            true => Err(Unfit::new(
+            true => Err(TlsConfigError::new(
                 path,
-                "there is no certificate in any of its files",
+                "no PEM certificate found in this directory",
             )),
             false => Ok(found),
         }
@@ -74,21 +78,22 @@ impl Reader {
         &mut self,
         path: &str,
         password: &[u8],
-    ) -> Result<PrivateKeyDer<'static>, Unfit> {
+    ) -> Result<PrivateKeyDer<'static>, TlsConfigError> {
         let bytes = self.read(path)?;
         let text = String::from_utf8_lossy(&bytes);
         if text.contains("Proc-Type: 4,ENCRYPTED") {
-            let reason = "its key is encrypted in the old format of OpenSSL, which is not supported: convert it with 'openssl pkcs8 -topk8'";
-            return Err(Unfit::new(path, reason));
+            let reason = "private key uses legacy OpenSSL encryption, which is not supported; convert it with 'openssl pkcs8 -topk8'";
+            return Err(TlsConfigError::new(path, reason));
         }
         if let Some(encrypted) = between(&text, ENCRYPTED) {
-            return decrypt(encrypted, password).map_err(|reason| Unfit::new(path, reason));
+            return decrypt(encrypted, password)
+                .map_err(|reason| TlsConfigError::new(path, reason));
         }
         PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| match error {
             rustls::pki_types::pem::Error::NoItemsFound => {
-                Unfit::new(path, "there is no private key in it (PEM)")
+                TlsConfigError::new(path, "no PEM private key found")
             }
-            error => Unfit::new(path, error),
+            error => TlsConfigError::new(path, error),
         })
     }
 }
@@ -101,23 +106,23 @@ fn between<'a>(text: &'a str, (begin, end): (&str, &str)) -> Option<&'a str> {
 
 fn decrypt(text: &str, password: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     if password.is_empty() {
-        return Err("its key is encrypted, and no password is given for it".into());
+        return Err("private key is encrypted, but no password is configured".into());
     }
     let (_, document) = SecretDocument::from_pem(text).map_err(|error| error.to_string())?;
     let info = EncryptedPrivateKeyInfo::try_from(document.as_bytes());
-    let info = info.map_err(|error| format!("its key is encrypted in an unknown way: {error}"))?;
+    let info = info.map_err(|error| format!("unsupported private key encryption: {error}"))?;
     let key = info.decrypt(password).map_err(|_| {
-        "its key cannot be decrypted: the password is wrong, or the way is none of PBES2 with AES"
+        "cannot decrypt private key: the password is wrong, or the encryption is not PBES2 with AES"
             .to_owned()
     })?;
     Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
 }
 
 /// Formats common I/O errors without the OS error number.
-fn told(error: &io::Error) -> String {
+fn describe_io_error(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::NotFound => "there is no such file".into(),
-        io::ErrorKind::PermissionDenied => "it may not be read".into(),
+        io::ErrorKind::NotFound => "no such file or directory".into(),
+        io::ErrorKind::PermissionDenied => "permission denied".into(),
         _ => error.to_string(),
     }
 }

@@ -11,41 +11,41 @@
 //!
 //! Architecture invariant: no sockets, threads or timers. The owner of the connection performs all I/O.
 
+mod algorithms;
 mod certificate;
-mod choices;
 mod credentials;
 mod files;
-mod memory;
 mod peers;
 mod session;
+mod session_cache;
 
 use std::fmt;
 
-pub use self::certificate::{Names, Shown};
+pub use self::certificate::{CertificateInfo, SubjectNames};
 pub use self::credentials::{Credentials, Tls};
 pub use self::session::{Received, Session};
 
 /// An invalid TLS configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unfit {
+pub struct TlsConfigError {
     /// The offending file or parameter.
-    what: String,
+    subject: String,
     reason: String,
 }
 
-impl Unfit {
-    fn new(what: impl Into<String>, reason: impl fmt::Display) -> Self {
-        Unfit {
-            what: what.into(),
+impl TlsConfigError {
+    fn new(subject: impl Into<String>, reason: impl fmt::Display) -> Self {
+        TlsConfigError {
+            subject: subject.into(),
             reason: reason.to_string(),
         }
     }
 }
 
-impl fmt::Display for Unfit {
+impl fmt::Display for TlsConfigError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}: {}", self.what, self.reason)
+        write!(out, "{}: {}", self.subject, self.reason)
     }
 }
 
-impl std::error::Error for Unfit {}
+impl std::error::Error for TlsConfigError {}

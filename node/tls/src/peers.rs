@@ -67,12 +67,12 @@ impl ServerCertVerifier for CaVerifier {
 
 /// Presents the first certificate whose signature scheme the client supports.
 #[derive(Debug)]
-pub(crate) struct Shown(pub(crate) Vec<Arc<CertifiedKey>>);
+pub(crate) struct CertResolver(pub(crate) Vec<Arc<CertifiedKey>>);
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for CertResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let schemes = hello.signature_schemes();
-        let is_fit = |shown: &&Arc<CertifiedKey>| shown.key.choose_scheme(schemes).is_some();
-        self.0.iter().find(is_fit).or(self.0.first()).cloned()
+        let is_supported = |cert: &&Arc<CertifiedKey>| cert.key.choose_scheme(schemes).is_some();
+        self.0.iter().find(is_supported).or(self.0.first()).cloned()
     }
 }

@@ -24,51 +24,51 @@ use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, UnbufferedStatus};
 use rustls::{ClientConfig, CommonState, Error, ServerConfig};
 
-use crate::Names;
+use crate::SubjectNames;
 
 /// Maximum plaintext bytes per write: four full records.
-const AT_ONCE: usize = 64 * 1024;
+const MAX_WRITE: usize = 64 * 1024;
 /// Extra space for record framing and a preceding key update.
-const GROWTH: usize = 1024;
+const RECORD_OVERHEAD: usize = 1024;
 
 thread_local! {
     /// Per-thread record buffers, so that idle connections need none.
     static INCOMING: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
     static OUTGOING: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
     /// Contiguous copy of the plaintext of a vectored write.
-    static GATHERED: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    static COALESCED: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
 /// One endpoint of a TLS connection.
 pub struct Session {
-    end: End,
+    connection: Connection,
     /// A partially received record.
     records: Vec<u8>,
     /// Decrypted bytes that have not been read.
-    heard: Vec<u8>,
+    plaintext: Vec<u8>,
     /// Outgoing records, of which the first `sent` bytes have been sent.
     unsent: Vec<u8>,
     sent: usize,
     /// Plaintext bytes that are already encrypted but not yet reported as written.
-    promised: usize,
+    pending_write: usize,
     /// The peer sent `close_notify`.
-    has_ended: bool,
+    peer_closed: bool,
     /// A fatal TLS error occurred, and an alert was queued.
     has_failed: bool,
 }
 
-enum End {
-    Accepted(UnbufferedServerConnection),
-    Dialled(UnbufferedClientConnection),
+enum Connection {
+    Server(UnbufferedServerConnection),
+    Client(UnbufferedClientConnection),
 }
 
 /// The state of the connection after processing records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Received {
     /// More records may follow.
-    Nothing,
+    Open,
     /// The peer closed its side.
-    End,
+    Closed,
 }
 
 /// The output to produce after processing incoming records.
@@ -113,22 +113,22 @@ impl Endpoint for UnbufferedClientConnection {
 /// Destinations for the results of processing records.
 struct Sinks<'a> {
     /// Outgoing handshake messages and alerts.
-    answers: &'a mut Vec<u8>,
+    outgoing: &'a mut Vec<u8>,
     /// Receives decrypted application data.
-    hear: &'a mut dyn FnMut(&[u8]),
+    on_plaintext: &'a mut dyn FnMut(&[u8]),
 }
 
 /// Processes all complete records, then encrypts `output`. Returns the bytes consumed from `records` and the bytes of
 /// output produced.
 fn process_records<C: Endpoint>(
-    end: &mut C,
+    connection: &mut C,
     records: &mut [u8],
     sinks: Sinks<'_>,
     output: Output<'_>,
 ) -> (usize, Result<(Received, usize), Error>) {
-    let (mut used, mut received) = (0, Received::Nothing);
+    let (mut used, mut received) = (0, Received::Open);
     loop {
-        let UnbufferedStatus { discard, state } = end.process(&mut records[used..]);
+        let UnbufferedStatus { discard, state } = connection.process(&mut records[used..]);
         used += discard;
         let state = match state {
             Ok(state) => state,
@@ -140,29 +140,29 @@ fn process_records<C: Endpoint>(
                     match record {
                         Ok(record) => {
                             used += record.discard;
-                            (sinks.hear)(record.payload);
+                            (sinks.on_plaintext)(record.payload);
                         }
                         Err(error) => return (used, Err(error)),
                     }
                 }
             }
-            ConnectionState::EncodeTlsData(data) => encode(data, sinks.answers),
+            ConnectionState::EncodeTlsData(data) => encode(data, sinks.outgoing),
             // Every send path flushes queued protocol records first.
             ConnectionState::TransmitTlsData(data) => data.done(),
-            ConnectionState::PeerClosed => received = Received::End,
+            ConnectionState::PeerClosed => received = Received::Closed,
             ConnectionState::WriteTraffic(mut traffic) => {
-                let made = match output {
+                let produced = match output {
                     Output::Nothing => Ok(0),
-                    Output::Bytes(bytes, room) => traffic.encrypt(bytes, room),
-                    Output::CloseNotify(room) => traffic.queue_close_notify(room),
+                    Output::Bytes(bytes, buffer) => traffic.encrypt(bytes, buffer),
+                    Output::CloseNotify(buffer) => traffic.queue_close_notify(buffer),
                 };
-                let made = made.map_err(|error| Error::General(error.to_string()));
-                return (used, made.map(|made| (received, made)));
+                let produced = produced.map_err(|error| Error::General(error.to_string()));
+                return (used, produced.map(|produced| (received, produced)));
             }
-            ConnectionState::Closed => return (used, Ok((Received::End, 0))),
+            ConnectionState::Closed => return (used, Ok((Received::Closed, 0))),
             ConnectionState::BlockedHandshake => return (used, Ok((received, 0))),
             _ => {
-                let error = Error::General("data before the handshake is not accepted".into());
+                let error = Error::General("TLS early data is not supported".into());
                 return (used, Err(error));
             }
         }
@@ -170,53 +170,55 @@ fn process_records<C: Endpoint>(
 }
 
 /// After an error, queues the next outgoing record or discards unread data. Returns false if there was neither.
-fn take_answer<C: Endpoint>(end: &mut C, answers: &mut Vec<u8>) -> bool {
-    match end.process(&mut []).state {
-        Ok(ConnectionState::EncodeTlsData(data)) => encode(data, answers),
+fn drain_after_error<C: Endpoint>(connection: &mut C, outgoing: &mut Vec<u8>) -> bool {
+    match connection.process(&mut []).state {
+        Ok(ConnectionState::EncodeTlsData(data)) => encode(data, outgoing),
         Ok(ConnectionState::ReadTraffic(mut traffic)) => while traffic.next_record().is_some() {},
         _ => return false,
     }
     true
 }
 
-fn encode<Data>(mut data: EncodeTlsData<'_, Data>, answers: &mut Vec<u8>) {
-    let before = answers.len();
+fn encode<Data>(mut data: EncodeTlsData<'_, Data>, outgoing: &mut Vec<u8>) {
+    let before = outgoing.len();
     if let Err(EncodeError::InsufficientSize(size)) = data.encode(&mut []) {
-        answers.resize(before + size.required_size, 0);
-        let written = data.encode(&mut answers[before..]);
-        answers.truncate(before + written.unwrap_or(0));
+        outgoing.resize(before + size.required_size, 0);
+        let written = data.encode(&mut outgoing[before..]);
+        outgoing.truncate(before + written.unwrap_or(0));
     }
 }
 
 impl Session {
     pub(crate) fn accept(config: Arc<ServerConfig>) -> Result<Self, Error> {
-        UnbufferedServerConnection::new(config).map(|end| Session::at(End::Accepted(end)))
+        UnbufferedServerConnection::new(config)
+            .map(|connection| Session::new(Connection::Server(connection)))
     }
 
     /// Creates a client session. Sends no SNI if `host` is not a valid server name.
     pub(crate) fn dial(config: Arc<ClientConfig>, host: &str) -> Result<Self, Error> {
         let name = ServerName::try_from(host.to_owned());
         let name = name.unwrap_or(ServerName::from(Ipv4Addr::UNSPECIFIED));
-        UnbufferedClientConnection::new(config, name).map(|end| Session::at(End::Dialled(end)))
+        UnbufferedClientConnection::new(config, name)
+            .map(|connection| Session::new(Connection::Client(connection)))
     }
 
-    fn at(end: End) -> Self {
+    fn new(connection: Connection) -> Self {
         Session {
-            end,
+            connection,
             records: Vec::new(),
-            heard: Vec::new(),
+            plaintext: Vec::new(),
             unsent: Vec::new(),
             sent: 0,
-            promised: 0,
-            has_ended: false,
+            pending_write: 0,
+            peer_closed: false,
             has_failed: false,
         }
     }
 
     fn state(&self) -> &CommonState {
-        match &self.end {
-            End::Accepted(end) => end,
-            End::Dialled(end) => end,
+        match &self.connection {
+            Connection::Server(connection) => connection,
+            Connection::Client(connection) => connection,
         }
     }
 
@@ -226,8 +228,8 @@ impl Session {
     }
 
     /// Returns the names in the peer's certificate.
-    pub fn names(&self) -> Names {
-        self.certificate().map(Names::of).unwrap_or_default()
+    pub fn peer_names(&self) -> SubjectNames {
+        self.certificate().map(SubjectNames::of).unwrap_or_default()
     }
 
     /// Decrypts `records`, then encrypts `output`. `take` returns how many plaintext bytes it consumed; the rest are
@@ -241,38 +243,38 @@ impl Session {
         if self.has_failed {
             return (0, Err(Error::General("the connection has failed".into())));
         }
-        let heard = &mut self.heard;
-        let mut hear = |bytes: &[u8]| {
-            let taken = match heard.is_empty() {
+        let plaintext = &mut self.plaintext;
+        let mut on_plaintext = |bytes: &[u8]| {
+            let taken = match plaintext.is_empty() {
                 true => take(bytes),
                 false => 0,
             };
-            heard.extend_from_slice(&bytes[taken..]);
+            plaintext.extend_from_slice(&bytes[taken..]);
         };
         let sinks = Sinks {
-            answers: &mut self.unsent,
-            hear: &mut hear,
+            outgoing: &mut self.unsent,
+            on_plaintext: &mut on_plaintext,
         };
-        let (used, outcome) = match &mut self.end {
-            End::Accepted(end) => process_records(end, records, sinks, output),
-            End::Dialled(end) => process_records(end, records, sinks, output),
+        let (used, result) = match &mut self.connection {
+            Connection::Server(connection) => process_records(connection, records, sinks, output),
+            Connection::Client(connection) => process_records(connection, records, sinks, output),
         };
-        if outcome.is_err() {
+        if result.is_err() {
             self.queue_alert();
         }
-        self.has_ended |= matches!(outcome, Ok((Received::End, _)));
-        (used, outcome.map(|(_, made)| made))
+        self.peer_closed |= matches!(result, Ok((Received::Closed, _)));
+        (used, result.map(|(_, produced)| produced))
     }
 
     /// Marks the session as failed and queues the alert for the peer.
     fn queue_alert(&mut self) {
         self.has_failed = true;
         while self.state().wants_write() {
-            let is_told = match &mut self.end {
-                End::Accepted(end) => take_answer(end, &mut self.unsent),
-                End::Dialled(end) => take_answer(end, &mut self.unsent),
+            let progressed = match &mut self.connection {
+                Connection::Server(connection) => drain_after_error(connection, &mut self.unsent),
+                Connection::Client(connection) => drain_after_error(connection, &mut self.unsent),
             };
-            if !is_told {
+            if !progressed {
                 return;
             }
         }
@@ -283,13 +285,13 @@ impl Session {
     ///
     /// # Errors
     /// Fails if the handshake fails.
-    pub fn greet(&mut self, received: &[u8]) -> Result<bool, Error> {
+    pub fn handshake(&mut self, received: &[u8]) -> Result<bool, Error> {
         self.receive(received)?;
         Ok(!self.state().is_handshaking())
     }
 
     /// Removes and returns the records queued for the peer.
-    pub fn answers(&mut self) -> Vec<u8> {
+    pub fn take_outgoing(&mut self) -> Vec<u8> {
         mem::take(&mut self.unsent)
     }
 
@@ -300,15 +302,15 @@ impl Session {
     pub fn receive(&mut self, received: &[u8]) -> Result<(), Error> {
         let mut records = mem::take(&mut self.records);
         records.extend_from_slice(received);
-        let (used, outcome) = self.process_records(&mut records, &mut |_| 0, Output::Nothing);
+        let (used, result) = self.process_records(&mut records, &mut |_| 0, Output::Nothing);
         records.drain(..used);
         self.records = records;
-        outcome.map(|_| ())
+        result.map(|_| ())
     }
 
     /// Removes and returns the buffered plaintext.
-    pub fn heard(&mut self) -> Vec<u8> {
-        mem::take(&mut self.heard)
+    pub fn take_plaintext(&mut self) -> Vec<u8> {
+        mem::take(&mut self.plaintext)
     }
 
     /// Reads plaintext. `receive` appends incoming records, and `take` returns how many plaintext bytes it consumed.
@@ -321,30 +323,30 @@ impl Session {
         mut take: impl FnMut(&[u8]) -> usize,
         mut receive: impl FnMut(&mut Vec<u8>) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        if !self.heard.is_empty() {
-            let taken = take(&self.heard);
-            match taken == self.heard.len() {
-                true => self.heard = Vec::new(),
-                false => drop(self.heard.drain(..taken)),
+        if !self.plaintext.is_empty() {
+            let taken = take(&self.plaintext);
+            match taken == self.plaintext.len() {
+                true => self.plaintext = Vec::new(),
+                false => drop(self.plaintext.drain(..taken)),
             }
             return Poll::Ready(Ok(taken));
         }
         let mut incoming = INCOMING.take();
-        let outcome = self.read_by(&mut incoming, &mut take, &mut receive);
-        if incoming.capacity() <= 8 * AT_ONCE {
+        let result = self.read_with_buffer(&mut incoming, &mut take, &mut receive);
+        if incoming.capacity() <= 8 * MAX_WRITE {
             incoming.clear();
             INCOMING.set(incoming);
         }
-        outcome
+        result
     }
 
-    fn read_by(
+    fn read_with_buffer(
         &mut self,
         incoming: &mut Vec<u8>,
         take: &mut dyn FnMut(&[u8]) -> usize,
         receive: &mut dyn FnMut(&mut Vec<u8>) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        while !self.has_ended {
+        while !self.peer_closed {
             incoming.clear();
             incoming.extend_from_slice(&self.records);
             if ready!(receive(incoming))? == 0 {
@@ -352,18 +354,18 @@ impl Session {
             }
             let mut taken = 0;
             let mut count = |bytes: &[u8]| {
-                let some = take(bytes);
-                taken += some;
-                some
+                let consumed = take(bytes);
+                taken += consumed;
+                consumed
             };
-            let (used, outcome) = self.process_records(incoming, &mut count, Output::Nothing);
+            let (used, result) = self.process_records(incoming, &mut count, Output::Nothing);
             if used < incoming.len() {
                 self.records.clear();
                 self.records.extend_from_slice(&incoming[used..]);
             } else if self.records.capacity() > 0 {
                 self.records = Vec::new();
             }
-            outcome.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
+            result.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
             if taken > 0 {
                 return Poll::Ready(Ok(taken));
             }
@@ -382,20 +384,20 @@ impl Session {
         mut send: impl FnMut(&[u8]) -> io::Result<usize>,
     ) -> io::Result<usize> {
         self.flush(&mut send)?;
-        if self.promised > 0 {
-            let count = self.promised.min(bytes.len());
-            self.promised -= count;
+        if self.pending_write > 0 {
+            let count = self.pending_write.min(bytes.len());
+            self.pending_write -= count;
             return Ok(count);
         }
-        let bytes = &bytes[..bytes.len().min(AT_ONCE)];
+        let bytes = &bytes[..bytes.len().min(MAX_WRITE)];
         if bytes.is_empty() {
             return Ok(0);
         }
-        let mut room = OUTGOING.take();
-        room.resize(AT_ONCE + GROWTH, 0);
-        let outcome = self.seal_and_send(bytes, &mut room, &mut send);
-        OUTGOING.set(room);
-        outcome
+        let mut buffer = OUTGOING.take();
+        buffer.resize(MAX_WRITE + RECORD_OVERHEAD, 0);
+        let result = self.seal_and_send(bytes, &mut buffer, &mut send);
+        OUTGOING.set(buffer);
+        result
     }
 
     /// Vectored form of [`Session::write`]. Coalesces the parts so that they share records.
@@ -410,58 +412,58 @@ impl Session {
         if let [bytes] = parts {
             return self.write(bytes, send);
         }
-        let mut gathered = GATHERED.take();
-        gathered.clear();
+        let mut coalesced = COALESCED.take();
+        coalesced.clear();
         for part in parts {
-            let room = AT_ONCE - gathered.len();
-            gathered.extend_from_slice(&part[..part.len().min(room)]);
+            let available = MAX_WRITE - coalesced.len();
+            coalesced.extend_from_slice(&part[..part.len().min(available)]);
         }
-        let outcome = self.write(&gathered, send);
-        GATHERED.set(gathered);
-        outcome
+        let result = self.write(&coalesced, send);
+        COALESCED.set(coalesced);
+        result
     }
 
     fn seal_and_send(
         &mut self,
         bytes: &[u8],
-        room: &mut [u8],
+        buffer: &mut [u8],
         send: &mut dyn FnMut(&[u8]) -> io::Result<usize>,
     ) -> io::Result<usize> {
-        let made = self.seal(|room| Output::Bytes(bytes, room), room)?;
+        let produced = self.seal(|buffer| Output::Bytes(bytes, buffer), buffer)?;
         let mut sent = 0;
         // Queued protocol records must be sent first.
         if self.unsent.is_empty() {
-            sent = match send(&room[..made]) {
+            sent = match send(&buffer[..produced]) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
-                outcome => outcome?,
+                result => result?,
             };
-            if sent == made {
+            if sent == produced {
                 return Ok(bytes.len());
             }
         }
-        self.unsent.extend_from_slice(&room[sent..made]);
-        self.promised = bytes.len();
+        self.unsent.extend_from_slice(&buffer[sent..produced]);
+        self.pending_write = bytes.len();
         self.flush(send)?;
-        Ok(mem::take(&mut self.promised))
+        Ok(mem::take(&mut self.pending_write))
     }
 
     fn seal<'a>(
         &mut self,
         output: impl FnOnce(&'a mut [u8]) -> Output<'a>,
-        room: &'a mut [u8],
+        buffer: &'a mut [u8],
     ) -> io::Result<usize> {
         let mut records = mem::take(&mut self.records);
-        let (used, outcome) = self.process_records(&mut records, &mut |_| 0, output(room));
+        let (used, result) = self.process_records(&mut records, &mut |_| 0, output(buffer));
         records.drain(..used);
         self.records = records;
-        outcome.map_err(|error| io::Error::new(ErrorKind::BrokenPipe, error))
+        result.map_err(|error| io::Error::new(ErrorKind::BrokenPipe, error))
     }
 
     /// Returns whether protocol records need a [`Session::flush`]. False while a write is pending, because its retry
     /// sends them.
     #[inline]
-    pub fn has_answers(&self) -> bool {
-        !self.unsent.is_empty() && self.promised == 0
+    pub fn needs_flush(&self) -> bool {
+        !self.unsent.is_empty() && self.pending_write == 0
     }
 
     /// Sends the queued records.
@@ -483,14 +485,16 @@ impl Session {
 
     /// Sends `close_notify` if that is possible without blocking.
     pub fn close(&mut self, mut send: impl FnMut(&[u8]) -> io::Result<usize>) {
-        let is_over = self.has_failed || self.state().is_handshaking();
-        if self.flush(&mut send).is_err() || is_over {
+        let skip_notify = self.has_failed || self.state().is_handshaking();
+        if self.flush(&mut send).is_err() || skip_notify {
             return;
         }
-        let mut room = [0; 256];
-        if let Ok(made) = self.seal(Output::CloseNotify, &mut room) {
+        let mut buffer = [0; 256];
+        if let Ok(produced) = self.seal(Output::CloseNotify, &mut buffer) {
             // Best effort: the peer sees the connection close anyway.
-            let _ = self.flush(&mut send).and_then(|()| send(&room[..made]));
+            let _ = self
+                .flush(&mut send)
+                .and_then(|()| send(&buffer[..produced]));
         }
     }
 }

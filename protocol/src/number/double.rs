@@ -10,7 +10,7 @@ use super::Itoa;
 const DIGITS_MAX: usize = 18;
 
 /// Redis formats integral doubles up to this magnitude (2^62) as integers.
-const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;
+const INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
 
 /// The bit that a normal double does not store.
 const HIDDEN_BIT: u64 = 1 << 52;
@@ -24,7 +24,7 @@ const POWERS_STEP: i32 = 8;
 
 /// Appends `x` as Redis 7.2 and later print a double.
 pub fn write_double(out: &mut Vec<u8>, x: f64) {
-    if x != 0.0 && x.abs() <= WHOLE_MAX && x == x.trunc() {
+    if x != 0.0 && x.abs() <= INTEGER_MAX && x == x.trunc() {
         out.extend_from_slice(Itoa::new().format(x as i64).as_bytes());
     } else {
         write_shortest(out, x);
@@ -44,12 +44,12 @@ pub fn write_shortest(out: &mut Vec<u8>, x: f64) {
             out.push(b'-');
         }
         let digits = Digits::of(x.abs());
-        lay_out(out, digits.as_slice(), digits.power, x < 0.0);
+        format_digits(out, digits.as_slice(), digits.power, x < 0.0);
     }
 }
 
 /// Appends `x` like C's `%.17g`, as ZSCAN does for large sorted sets.
-pub fn write_double_in_full(out: &mut Vec<u8>, x: f64) {
+pub fn write_double_g17(out: &mut Vec<u8>, x: f64) {
     if !x.is_finite() {
         return write_double(out, x);
     }
@@ -57,11 +57,11 @@ pub fn write_double_in_full(out: &mut Vec<u8>, x: f64) {
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     let digits: String = mantissa.chars().filter(char::is_ascii_digit).collect();
     let exponent = exponent.parse().unwrap_or(0);
-    lay_out_in_full(out, x.is_sign_negative(), &digits, exponent);
+    format_g17(out, x.is_sign_negative(), &digits, exponent);
 }
 
 /// Formats 17 digits like C's `%.17g`. The first digit has the weight `10^exponent`.
-pub(super) fn lay_out_in_full(out: &mut Vec<u8>, is_negative: bool, digits: &str, exponent: i32) {
+pub(super) fn format_g17(out: &mut Vec<u8>, is_negative: bool, digits: &str, exponent: i32) {
     let digits = match digits.trim_end_matches('0') {
         "" => "0",
         digits => digits,
@@ -80,8 +80,8 @@ pub(super) fn lay_out_in_full(out: &mut Vec<u8>, is_negative: bool, digits: &str
             out.extend_from_slice(format!("{digits}{zeros}").as_bytes());
         }
         0..17 => {
-            let (whole, decimals) = digits.split_at(exponent as usize + 1);
-            out.extend_from_slice(format!("{whole}.{decimals}").as_bytes());
+            let (int_part, decimals) = digits.split_at(exponent as usize + 1);
+            out.extend_from_slice(format!("{int_part}.{decimals}").as_bytes());
         }
         _ => {
             let (first, rest) = digits.split_at(1);
@@ -94,21 +94,21 @@ pub(super) fn lay_out_in_full(out: &mut Vec<u8>, is_negative: bool, digits: &str
 }
 
 /// Formats `digits * 10^power`, choosing plain or scientific notation as fpconv does.
-fn lay_out(out: &mut Vec<u8>, digits: &[u8], power: i32, is_negative: bool) {
+fn format_digits(out: &mut Vec<u8>, digits: &[u8], power: i32, is_negative: bool) {
     let count = digits.len() as i32;
     let exponent = power + count - 1;
     if power >= 0 && exponent < count + 7 {
         out.extend_from_slice(digits);
         out.extend(std::iter::repeat_n(b'0', power as usize));
     } else if power < 0 && (power > -7 || exponent.abs() < 4) {
-        let whole = count + power;
-        if whole <= 0 {
+        let int_part = count + power;
+        if int_part <= 0 {
             out.extend_from_slice(b"0.");
-            out.extend(std::iter::repeat_n(b'0', -whole as usize));
+            out.extend(std::iter::repeat_n(b'0', -int_part as usize));
             out.extend_from_slice(digits);
         } else {
-            let (whole, decimals) = digits.split_at(whole as usize);
-            out.extend_from_slice(whole);
+            let (int_part, decimals) = digits.split_at(int_part as usize);
+            out.extend_from_slice(int_part);
             out.push(b'.');
             out.extend_from_slice(decimals);
         }
@@ -165,7 +165,7 @@ impl Scaled {
     }
 
     /// Returns the midpoints to the next higher and lower doubles, with a common exponent.
-    fn neighbours(self) -> (Scaled, Scaled) {
+    fn boundaries(self) -> (Scaled, Scaled) {
         let upper = Scaled {
             fraction: (self.fraction << 1) + 1,
             exponent: self.exponent - 1,
@@ -216,7 +216,7 @@ impl Digits {
     /// Generates the digits of a positive number.
     fn of(x: f64) -> Self {
         let exact = Scaled::of(x);
-        let (upper, lower) = exact.neighbours();
+        let (upper, lower) = exact.boundaries();
         let (power, logarithm) = power_for(upper.exponent);
         let number = exact.normalized().times(power);
         // Narrow the interval by one unit on each side, because the products are rounded.
@@ -244,28 +244,28 @@ impl Digits {
     /// value, which is `distance` below `upper`.
     fn generate(&mut self, upper: u64, point: u32, mut delta: u64, distance: u64) {
         let one = 1_u64 << point;
-        let (mut whole, mut part) = (upper >> point, upper & (one - 1));
+        let (mut int_part, mut frac_part) = (upper >> point, upper & (one - 1));
         let mut unit = 1_000_000_000_u64;
         for left in (0..10).rev() {
-            self.push(whole / unit);
-            whole %= unit;
-            let rest = (whole << point) + part;
+            self.push(int_part / unit);
+            int_part %= unit;
+            let rest = (int_part << point) + frac_part;
             if rest <= delta {
                 self.power += left;
-                return self.approach(delta, rest, unit << point, distance);
+                return self.round_last_digit(delta, rest, unit << point, distance);
             }
             unit /= 10;
         }
         let mut scale = 1_u64;
         loop {
-            part *= 10;
+            frac_part *= 10;
             delta *= 10;
             scale = scale.wrapping_mul(10);
             self.power -= 1;
-            self.push(part >> point);
-            part &= one - 1;
-            if part < delta {
-                return self.approach(delta, part, one, distance.wrapping_mul(scale));
+            self.push(frac_part >> point);
+            frac_part &= one - 1;
+            if frac_part < delta {
+                return self.round_last_digit(delta, frac_part, one, distance.wrapping_mul(scale));
             }
         }
     }
@@ -279,7 +279,7 @@ impl Digits {
     }
 
     /// Decrements the last digit while that moves closer to the exact value.
-    fn approach(&mut self, delta: u64, mut rest: u64, step: u64, distance: u64) {
+    fn round_last_digit(&mut self, delta: u64, mut rest: u64, step: u64, distance: u64) {
         while rest < distance
             && delta - rest >= step
             && (rest + step < distance || distance - rest > rest + step - distance)
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn in_full_doubles_have_the_digits_of_17_places() {
+    fn g17_matches_printf() {
         for (x, text) in [
             (0.0, "0"),
             (-0.0, "-0"),
@@ -385,7 +385,7 @@ mod tests {
             (f64::NEG_INFINITY, "-inf"),
         ] {
             let mut out = Vec::new();
-            write_double_in_full(&mut out, x);
+            write_double_g17(&mut out, x);
             assert_eq!(String::from_utf8_lossy(&out), text);
         }
     }

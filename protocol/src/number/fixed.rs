@@ -3,20 +3,20 @@
 use super::Itoa;
 
 /// Scale factor for four decimals.
-const PARTS: u64 = 10_000;
+const SCALE: u64 = 10_000;
 
 /// Appends `x` with four decimals, rounding ties to even. Saturates if the scaled value exceeds an `i64`.
 pub fn write_fixed(out: &mut Vec<u8>, x: f64) {
-    let parts = (x * PARTS as f64).round_ties_even() as i64;
-    if parts < 0 {
+    let scaled = (x * SCALE as f64).round_ties_even() as i64;
+    if scaled < 0 {
         out.push(b'-');
     }
-    let (whole, rest) = (parts.unsigned_abs() / PARTS, parts.unsigned_abs() % PARTS);
-    out.extend_from_slice(Itoa::new().format(whole).as_bytes());
+    let (int_part, frac_part) = (scaled.unsigned_abs() / SCALE, scaled.unsigned_abs() % SCALE);
+    out.extend_from_slice(Itoa::new().format(int_part).as_bytes());
     out.push(b'.');
     // Adding `SCALE` pads the decimals with leading zeros; the extra digit is dropped.
     let mut digits = Itoa::new();
-    out.extend_from_slice(&digits.format(PARTS + rest).as_bytes()[1..]);
+    out.extend_from_slice(&digits.format(SCALE + frac_part).as_bytes()[1..]);
 }
 
 #[cfg(test)]
@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn four_decimals_are_written_whatever_the_number() {
+    fn always_writes_four_decimals() {
         for (x, text) in [
             (0.0, "0.0000"),
             (0.00004, "0.0000"),

@@ -5,7 +5,7 @@ use std::fmt;
 
 use num_bigint::BigUint;
 
-use super::double::{Scaled, lay_out_in_full};
+use super::double::{Scaled, format_g17};
 use super::{is_hex, is_infinity, split_sign};
 
 /// Input length limit in bytes (Redis's `MAX_LONG_DOUBLE_CHARS`).
@@ -157,7 +157,7 @@ impl LongDouble {
     }
 
     /// Returns an integer with the same ordering: the exponent above the mantissa, as in the hardware format.
-    fn rank(self) -> i128 {
+    fn sort_key(self) -> i128 {
         let magnitude = match self.mantissa {
             0 => 0,
             mantissa => (i128::from(self.exponent - EXPONENT_MIN) << 64) | i128::from(mantissa),
@@ -173,53 +173,53 @@ impl LongDouble {
         let Ok(product) = Self::round(self.negative, product, one, self.exponent) else {
             return limit;
         };
-        let (whole, is_inexact) = match u32::try_from(-product.exponent) {
+        let (int_part, is_inexact) = match u32::try_from(-product.exponent) {
             Ok(shift) => {
-                let whole = product.mantissa.checked_shr(shift).unwrap_or(0);
-                let back = whole.checked_shl(shift).unwrap_or(0);
-                (i128::from(whole), back != product.mantissa)
+                let int_part = product.mantissa.checked_shr(shift).unwrap_or(0);
+                let back = int_part.checked_shl(shift).unwrap_or(0);
+                (i128::from(int_part), back != product.mantissa)
             }
             Err(_) if product.exponent >= 64 => return limit,
             Err(_) => (i128::from(product.mantissa) << product.exponent, false),
         };
-        let up = match self.negative {
-            true => -whole,
-            false => whole + i128::from(is_inexact),
+        let ceiling = match self.negative {
+            true => -int_part,
+            false => int_part + i128::from(is_inexact),
         };
-        i64::try_from(up).unwrap_or(limit)
+        i64::try_from(ceiling).unwrap_or(limit)
     }
 
     /// Truncates towards zero. Returns `None` on overflow.
     pub fn to_i64(self) -> Option<i64> {
-        let whole = match u32::try_from(-self.exponent) {
+        let int_part = match u32::try_from(-self.exponent) {
             Ok(shift) => self.mantissa.checked_shr(shift).unwrap_or(0),
             Err(_) if self.mantissa == 0 => 0,
             Err(_) => return None,
         };
         match self.negative {
-            true => 0_i64.checked_sub_unsigned(whole),
-            false => i64::try_from(whole).ok(),
+            true => 0_i64.checked_sub_unsigned(int_part),
+            false => i64::try_from(int_part).ok(),
         }
     }
 
     /// Appends the number with 17 digits, as C's `%.17Lg` prints it.
-    pub fn write_in_full(self, out: &mut Vec<u8>) {
+    pub fn write_g17(self, out: &mut Vec<u8>) {
         if self.mantissa == 0 {
-            return lay_out_in_full(out, false, "0", 0);
+            return format_g17(out, false, "0", 0);
         }
         // Estimate the decimal exponent; it may be one too low.
         let bits = (self.exponent + i64::from(self.mantissa.ilog2())) as f64;
         let mut power = (bits * std::f64::consts::LOG10_2).floor() as i32;
-        let mut digits = self.rounded_above(power - DIGITS + 1).to_string();
+        let mut digits = self.div_pow10(power - DIGITS + 1).to_string();
         if digits.len() as i32 > DIGITS {
             power += 1;
-            digits = self.rounded_above(power - DIGITS + 1).to_string();
+            digits = self.div_pow10(power - DIGITS + 1).to_string();
         }
-        lay_out_in_full(out, self.negative, &digits, power);
+        format_g17(out, self.negative, &digits, power);
     }
 
     /// Divides by `10^power` and rounds to the nearest integer, ties to even.
-    fn rounded_above(self, power: i32) -> BigUint {
+    fn div_pow10(self, power: i32) -> BigUint {
         let ten = BigUint::from(10_u8).pow(power.unsigned_abs());
         let two = BigUint::from(1_u8) << self.exponent.unsigned_abs();
         let (mut numerator, mut denominator) = (BigUint::from(self.mantissa), BigUint::from(1_u8));
@@ -231,12 +231,12 @@ impl LongDouble {
             true => denominator *= two,
             false => numerator *= two,
         }
-        let whole = &numerator / &denominator;
-        let twice = (numerator - &whole * &denominator) << 1_u8;
+        let int_part = &numerator / &denominator;
+        let twice = (numerator - &int_part * &denominator) << 1_u8;
         match twice.cmp(&denominator) {
-            Ordering::Less => whole,
-            Ordering::Equal if !whole.bit(0) => whole,
-            Ordering::Equal | Ordering::Greater => whole + 1_u8,
+            Ordering::Less => int_part,
+            Ordering::Equal if !int_part.bit(0) => int_part,
+            Ordering::Equal | Ordering::Greater => int_part + 1_u8,
         }
     }
 
@@ -359,7 +359,7 @@ impl TryFrom<f64> for LongDouble {
 
 impl Ord for LongDouble {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.rank().cmp(&other.rank())
+        self.sort_key().cmp(&other.sort_key())
     }
 }
 
@@ -376,11 +376,11 @@ impl fmt::Display for LongDouble {
         let rounded = if self.exponent >= 0 {
             scaled << self.exponent as u64
         } else {
-            shifted_to_nearest(scaled, self.exponent.unsigned_abs())
+            shr_rounded(scaled, self.exponent.unsigned_abs())
         };
         let digits = rounded.to_string();
         let digits = format!("{digits:0>width$}", width = DECIMALS as usize + 1);
-        let (whole, decimals) = digits.split_at(digits.len() - DECIMALS as usize);
+        let (int_part, decimals) = digits.split_at(digits.len() - DECIMALS as usize);
         let decimals = decimals.trim_end_matches('0');
         let sign = if self.negative && rounded != BigUint::ZERO {
             "-"
@@ -388,9 +388,9 @@ impl fmt::Display for LongDouble {
             ""
         };
         if decimals.is_empty() {
-            write!(f, "{sign}{whole}")
+            write!(f, "{sign}{int_part}")
         } else {
-            write!(f, "{sign}{whole}.{decimals}")
+            write!(f, "{sign}{int_part}.{decimals}")
         }
     }
 }
@@ -446,7 +446,7 @@ pub(super) fn parse_hex_double(body: &[u8]) -> Option<f64> {
     let lowest = exponent.saturating_add(surplus).max(-1074);
     let shift = lowest - exponent;
     let mantissa = match u64::try_from(shift) {
-        Ok(shift) => shifted_to_nearest(number.clone(), shift),
+        Ok(shift) => shr_rounded(number.clone(), shift),
         Err(_) => number.clone() << shift.unsigned_abs(),
     };
     // At most 2^53, hence exact, and so are both products.
@@ -457,17 +457,17 @@ pub(super) fn parse_hex_double(body: &[u8]) -> Option<f64> {
 }
 
 /// Returns `number / 2^shift`, rounded to the nearest integer, ties to even.
-fn shifted_to_nearest(number: BigUint, shift: u64) -> BigUint {
+fn shr_rounded(number: BigUint, shift: u64) -> BigUint {
     let Some(below) = shift.checked_sub(1) else {
         return number;
     };
-    let whole = &number >> shift;
-    let rest = number - (&whole << shift);
+    let int_part = &number >> shift;
+    let rest = number - (&int_part << shift);
     let half = BigUint::from(1_u8) << below;
-    if rest > half || (rest == half && whole.bit(0)) {
-        whole + 1_u8
+    if rest > half || (rest == half && int_part.bit(0)) {
+        int_part + 1_u8
     } else {
-        whole
+        int_part
     }
 }
 

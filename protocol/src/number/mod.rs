@@ -10,7 +10,7 @@ mod long_double;
 
 pub use itoa::Buffer as Itoa;
 
-pub use self::double::{write_double, write_double_in_full, write_shortest};
+pub use self::double::{write_double, write_double_g17, write_shortest};
 pub use self::fixed::write_fixed;
 pub use self::long_double::{Infinite, LongDouble};
 use crate::before_nul;
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_may_be_behind_blanks_and_have_no_range() {
+    fn bounds_allow_leading_whitespace_and_saturate() {
         for (text, value) in [
             ("", Some(0.0)),
             ("+1.5e3", Some(1500.0)),
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_are_canonical_or_nothing() {
+    fn rejects_non_canonical_integers() {
         let limits = ["9223372036854775807", "-9223372036854775808"];
         assert_eq!(
             limits.map(|text| parse_i64(text.as_bytes())),

@@ -7,7 +7,7 @@
 //! ```
 //! After a crash between any two steps, the manifest lists files that exist and contain all data.
 
-mod found;
+mod import;
 mod replace;
 mod rewrite;
 
@@ -16,20 +16,20 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::manifest::{BadManifest, FileKind, Manifest, Segment};
+use super::manifest::{FileKind, Manifest, ManifestError, Segment};
 use super::requests::RequestEncoder;
 use crate::disk::{Disk, DiskDir, DiskFile};
 
 /// The append-only file, open for writing.
 #[derive(Debug)]
 pub struct Log<D: Disk> {
-    place: Place<D>,
+    aof_dir: AofDir<D>,
     manifest: Manifest,
     file: Arc<D::File>,
     /// Size of the current increment in bytes.
     length: u64,
     /// Total size of the base and all earlier increments in bytes.
-    earlier: u64,
+    sealed_size: u64,
     /// Whether the current increment needs an fsync.
     is_dirty: bool,
 }
@@ -48,12 +48,12 @@ pub struct Rewrite {
     pub temporary: PathBuf,
     /// Sequence number of the first increment after the snapshot.
     first_increment: u64,
-    form: BaseForm,
+    format: BaseFormat,
 }
 
 /// The position in the replication stream at which an increment starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Beginning {
+pub struct StartPosition {
     /// Replication offset of the first byte.
     pub offset: u64,
     /// The database selected at that offset. Servers start loading each file in database 0.
@@ -62,25 +62,25 @@ pub struct Beginning {
 
 /// The format of the base file (`aof-use-rdb-preamble`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BaseForm {
+pub enum BaseFormat {
     /// An RDB file.
     Rdb,
     /// RESP requests that recreate the keys.
     Requests,
 }
 
-impl BaseForm {
+impl BaseFormat {
     fn extension(self) -> &'static str {
         match self {
-            BaseForm::Rdb => "rdb",
-            BaseForm::Requests => "aof",
+            BaseFormat::Rdb => "rdb",
+            BaseFormat::Requests => "aof",
         }
     }
 }
 
 /// The AOF directory and file name prefix.
 #[derive(Debug, Clone)]
-struct Place<D> {
+struct AofDir<D> {
     disk: D,
     dir: PathBuf,
     name: String,
@@ -88,7 +88,7 @@ struct Place<D> {
 
 /// An append that stopped early, typically because the disk is full.
 #[derive(Debug)]
-pub struct Full {
+pub struct PartialAppend {
     /// Bytes that were appended.
     pub appended: usize,
     /// The error from the failed write.
@@ -96,13 +96,13 @@ pub struct Full {
 }
 
 /// Maximum bytes per write. Bounds the work wasted when the disk is full.
-const PIECE: usize = 1 << 20;
+const WRITE_CHUNK: usize = 1 << 20;
 
 /// An error from an operation on the AOF directory.
 #[derive(Debug)]
 pub enum LogError {
     /// The manifest is corrupt.
-    Manifest(PathBuf, BadManifest),
+    Manifest(PathBuf, ManifestError),
     /// A file listed in the manifest does not exist.
     Missing(PathBuf),
     /// An I/O error, with the name of the operation and the path.
@@ -114,9 +114,13 @@ impl fmt::Display for LogError {
         match self {
             LogError::Manifest(path, bad) => write!(f, "{}: {bad}", path.display()),
             LogError::Missing(path) => {
-                write!(f, "{} is missing, the manifest names it", path.display())
+                write!(
+                    f,
+                    "{} is listed in the AOF manifest but does not exist",
+                    path.display()
+                )
             }
-            LogError::Io(what, path, _) => write!(f, "cannot {what} {}", path.display()),
+            LogError::Io(operation, path, _) => write!(f, "cannot {operation} {}", path.display()),
         }
     }
 }
@@ -133,7 +137,7 @@ impl std::error::Error for LogError {
 impl LogError {
     /// Returns whether an fsync failed. The on-disk state is then unknown and the node must stop. Other directory
     /// errors leave the AOF unchanged.
-    pub fn is_final(&self) -> bool {
+    pub fn is_fatal(&self) -> bool {
         matches!(self, LogError::Io("sync", ..))
     }
 }
@@ -147,19 +151,19 @@ impl<F: DiskFile> Syncer<F> {
     }
 }
 
-impl<D: Disk> Place<D> {
+impl<D: Disk> AofDir<D> {
     fn path(&self, file: &str) -> PathBuf {
         self.dir.join(file)
     }
 
-    fn base(&self, seq: u64, form: BaseForm) -> String {
-        format!("{}.{seq}.base.{}", self.name, form.extension())
+    fn base_name(&self, seq: u64, format: BaseFormat) -> String {
+        format!("{}.{seq}.base.{}", self.name, format.extension())
     }
 
     /// Returns the sequence number for the next base.
-    fn next_base(&self, manifest: &Manifest, form: BaseForm) -> u64 {
+    fn next_base_seq(&self, manifest: &Manifest, format: BaseFormat) -> u64 {
         let first = manifest.next_seq(FileKind::Base);
-        self.free_seq(first, 0, |seq| self.base(seq, form))
+        self.free_seq(first, 0, |seq| self.base_name(seq, format))
     }
 
     fn manifest_path(&self) -> PathBuf {
@@ -181,14 +185,14 @@ impl<D: Disk> Place<D> {
         let temporary = self.path(&format!("temp-{}.manifest", self.name));
         let failed = |error| LogError::Io("write", temporary.clone(), error);
         let file = self.disk.create(&temporary).map_err(failed)?;
-        file.write_all(manifest.print().as_bytes())
+        file.write_all(manifest.to_text().as_bytes())
             .map_err(failed)?;
         file.sync()
             .map_err(|error| LogError::Io("sync", temporary.clone(), error))?;
         self.disk
             .rename(&temporary, &self.manifest_path())
             .map_err(failed)?;
-        self.sync_names(&dir)
+        self.sync_dir(&dir)
     }
 
     /// Opens the directory. Call this before the changes that [`AofDir::sync_dir`] should make durable.
@@ -197,8 +201,8 @@ impl<D: Disk> Place<D> {
         dir.map_err(|error| LogError::Io("open", self.dir.clone(), error))
     }
 
-    fn sync_names(&self, dir: &D::Dir) -> Result<(), LogError> {
-        let synced = dir.sync_names();
+    fn sync_dir(&self, dir: &D::Dir) -> Result<(), LogError> {
+        let synced = dir.sync_entries();
         synced.map_err(|error| LogError::Io("sync", self.dir.clone(), error))
     }
 
@@ -206,11 +210,11 @@ impl<D: Disk> Place<D> {
     fn create_increment(
         &self,
         manifest: &Manifest,
-        beginning: Beginning,
+        start: StartPosition,
     ) -> Result<(Segment, D::File), LogError> {
         let mut preamble = Vec::new();
-        if beginning.db > 0 {
-            RequestEncoder::select(beginning.db, &mut preamble);
+        if start.db > 0 {
+            RequestEncoder::select(start.db, &mut preamble);
         }
         let name = |seq| format!("{}.{seq}.incr.aof", self.name);
         let first = manifest.next_seq(FileKind::Increment);
@@ -219,7 +223,7 @@ impl<D: Disk> Place<D> {
             file: name(seq),
             seq,
             kind: FileKind::Increment,
-            start_offset: Some(beginning.offset),
+            start_offset: Some(start.offset),
             preamble: preamble.len() as u64,
         };
         let path = self.path(&segment.file);
@@ -246,7 +250,7 @@ impl<D: Disk> Place<D> {
         match self.disk.length(&path) {
             Ok(length) => Ok(length),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(LogError::Missing(path)),
-            Err(error) => Err(LogError::Io("look at", path, error)),
+            Err(error) => Err(LogError::Io("stat", path, error)),
         }
     }
 }
@@ -254,20 +258,20 @@ impl<D: Disk> Place<D> {
 impl<D: Disk> Log<D> {
     /// Reads the manifest in `dir`, if any, and checks that its files exist. `name` is `appendfilename`.
     pub fn find(disk: &D, dir: &Path, name: &str) -> Result<Option<Manifest>, LogError> {
-        let place = Place {
+        let aof_dir = AofDir {
             disk: disk.clone(),
             dir: dir.to_owned(),
             name: name.to_owned(),
         };
-        if !disk.exists(&place.manifest_path()) {
+        if !disk.exists(&aof_dir.manifest_path()) {
             return Ok(None);
         }
-        let manifest = place.read_manifest()?;
-        if place.lacks_its_base(&manifest) {
+        let manifest = aof_dir.read_manifest()?;
+        if aof_dir.is_import_pending(&manifest) {
             return Ok(None);
         }
         for segment in manifest.base.iter().chain(&manifest.increments) {
-            place.length(segment)?;
+            aof_dir.length(segment)?;
         }
         Ok(Some(manifest))
     }
@@ -281,37 +285,37 @@ impl<D: Disk> Log<D> {
         dir: &Path,
         name: &str,
         manifest: Option<Manifest>,
-        end: Beginning,
+        end: StartPosition,
     ) -> Result<Self, LogError> {
-        let place = Place {
+        let aof_dir = AofDir {
             disk: disk.clone(),
             dir: dir.to_owned(),
             name: name.to_owned(),
         };
-        let made = disk.make_dir(dir);
-        made.map_err(|error| LogError::Io("create", dir.to_owned(), error))?;
+        let created = disk.create_dir(dir);
+        created.map_err(|error| LogError::Io("create", dir.to_owned(), error))?;
         let mut manifest = manifest.unwrap_or_default();
         if manifest.increments.is_empty() {
-            let (segment, _) = place.create_increment(&manifest, end)?;
+            let (segment, _) = aof_dir.create_increment(&manifest, end)?;
             manifest.increments.push(segment);
-            place.write_manifest(&manifest)?;
+            aof_dir.write_manifest(&manifest)?;
         }
         let Some((last, before)) = manifest.increments.split_last() else {
-            unreachable!("one was just made");
+            unreachable!("an increment was just created");
         };
-        let path = place.path(&last.file);
+        let path = aof_dir.path(&last.file);
         let file = disk.append(&path);
         let file = file.map_err(|error| LogError::Io("open", path, error))?;
-        let length = place.length(last)?;
-        let earlier = manifest.base.iter().chain(before);
-        let earlier = earlier.map(|segment| place.length(segment));
-        let earlier = earlier.sum::<Result<u64, _>>()?;
+        let length = aof_dir.length(last)?;
+        let sealed_size = manifest.base.iter().chain(before);
+        let sealed_size = sealed_size.map(|segment| aof_dir.length(segment));
+        let sealed_size = sealed_size.sum::<Result<u64, _>>()?;
         let mut log = Log {
-            place,
+            aof_dir,
             manifest,
             file: Arc::new(file),
             length,
-            earlier,
+            sealed_size,
             is_dirty: false,
         };
         log.remove_history()?;
@@ -323,16 +327,18 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// The file is in an unknown state, and the node must stop.
-    pub fn append(&mut self, bytes: &[u8]) -> Result<Result<(), Full>, LogError> {
+    pub fn append(&mut self, bytes: &[u8]) -> Result<Result<(), PartialAppend>, LogError> {
         let before = self.length;
-        for piece in bytes.chunks(PIECE) {
-            if let Err(error) = self.file.write_all(piece) {
-                let cut = self.file.cut(self.length);
-                cut.map_err(|worse| LogError::Io("truncate", self.path(), worse))?;
+        for chunk in bytes.chunks(WRITE_CHUNK) {
+            if let Err(error) = self.file.write_all(chunk) {
+                let truncated = self.file.set_len(self.length);
+                truncated.map_err(|truncate_error| {
+                    LogError::Io("truncate", self.path(), truncate_error)
+                })?;
                 let appended = (self.length - before) as usize;
-                return Ok(Err(Full { appended, error }));
+                return Ok(Err(PartialAppend { appended, error }));
             }
-            self.length += piece.len() as u64;
+            self.length += chunk.len() as u64;
             self.is_dirty = true;
         }
         Ok(Ok(()))
@@ -344,8 +350,8 @@ impl<D: Disk> Log<D> {
         if !self.is_dirty {
             return Ok(());
         }
-        let done = self.file.sync();
-        done.map_err(|error| LogError::Io("sync", self.path(), error))?;
+        let result = self.file.sync();
+        result.map_err(|error| LogError::Io("sync", self.path(), error))?;
         self.is_dirty = false;
         Ok(())
     }
@@ -360,12 +366,12 @@ impl<D: Disk> Log<D> {
 
     /// Returns the total size of the base and the increments in bytes.
     pub fn size(&self) -> u64 {
-        self.earlier + self.length
+        self.sealed_size + self.length
     }
 
     /// Returns the file name prefix (`appendfilename`).
     pub fn name(&self) -> &str {
-        &self.place.name
+        &self.aof_dir.name
     }
 
     pub fn manifest(&self) -> &Manifest {
@@ -373,27 +379,27 @@ impl<D: Disk> Log<D> {
     }
 
     pub fn path_of(&self, segment: &Segment) -> PathBuf {
-        self.place.path(&segment.file)
+        self.aof_dir.path(&segment.file)
     }
 
     /// Starts a new AOF at `start`, where the caller takes a snapshot. Existing files become obsolete but stay on disk
     /// until [`Log::finish_rewrite`].
-    pub fn begin_anew(
+    pub fn start_fresh(
         disk: &D,
         dir: &Path,
         name: &str,
-        beginning: Beginning,
-        form: BaseForm,
+        start: StartPosition,
+        format: BaseFormat,
     ) -> Result<(Self, Rewrite), LogError> {
-        let made = disk.make_dir(dir);
-        made.map_err(|error| LogError::Io("create", dir.to_owned(), error))?;
+        let created = disk.create_dir(dir);
+        created.map_err(|error| LogError::Io("create", dir.to_owned(), error))?;
         let old = Log::find(disk, dir, name)?.unwrap_or_default();
-        let place = Place {
+        let aof_dir = AofDir {
             disk: disk.clone(),
             dir: dir.to_owned(),
             name: name.to_owned(),
         };
-        let (segment, file) = place.create_increment(&old, beginning)?;
+        let (segment, file) = aof_dir.create_increment(&old, start)?;
         let (first_increment, length) = (segment.seq, segment.preamble);
         let mut manifest = Manifest {
             increments: vec![segment],
@@ -411,28 +417,28 @@ impl<D: Disk> Log<D> {
             })
             .collect();
         let log = Log {
-            place,
+            aof_dir,
             manifest,
             file: Arc::new(file),
             length,
-            earlier: 0,
+            sealed_size: 0,
             is_dirty: false,
         };
-        let rewrite = log.rewrite(first_increment, form);
+        let rewrite = log.rewrite(first_increment, format);
         Ok((log, rewrite))
     }
 
-    fn rewrite(&self, first_increment: u64, form: BaseForm) -> Rewrite {
+    fn rewrite(&self, first_increment: u64, format: BaseFormat) -> Rewrite {
         Rewrite {
-            temporary: temporary_base(&self.place.dir, &self.place.name),
+            temporary: temporary_base(&self.aof_dir.dir, &self.aof_dir.name),
             first_increment,
-            form,
+            format,
         }
     }
 
     fn path(&self) -> PathBuf {
         let last = self.manifest.increments.last();
-        last.map_or_else(|| self.place.dir.clone(), |last| self.path_of(last))
+        last.map_or_else(|| self.aof_dir.dir.clone(), |last| self.path_of(last))
     }
 }
 

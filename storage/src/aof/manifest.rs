@@ -56,7 +56,7 @@ pub struct Term {
 
 /// A manifest parse error.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BadManifest {
+pub struct ManifestError {
     /// 1-based line number.
     pub line: usize,
     pub reason: &'static str,
@@ -65,20 +65,20 @@ pub struct BadManifest {
 /// Redis's maximum line length in bytes.
 const LINE_MAX: usize = 1024;
 
-impl fmt::Display for BadManifest {
+impl fmt::Display for ManifestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "line {}: {}", self.line, self.reason)
     }
 }
 
-impl std::error::Error for BadManifest {}
+impl std::error::Error for ManifestError {}
 
 impl Manifest {
     /// Parses a manifest. Ignores unknown fields, as Redis does.
-    pub fn parse(text: &[u8]) -> Result<Manifest, BadManifest> {
+    pub fn parse(text: &[u8]) -> Result<Manifest, ManifestError> {
         let mut manifest = Manifest::default();
-        let at = |line: usize| move |reason| BadManifest { line, reason };
-        let text = std::str::from_utf8(text).map_err(|_| at(1)("not a text"))?;
+        let at = |line: usize| move |reason| ManifestError { line, reason };
+        let text = std::str::from_utf8(text).map_err(|_| at(1)("invalid UTF-8"))?;
         for (number, line) in text.lines().enumerate() {
             let at = at(number + 1);
             if line.starts_with('#') {
@@ -90,20 +90,20 @@ impl Manifest {
                 .map_err(at)?;
         }
         if manifest.base.is_none() && manifest.increments.is_empty() {
-            return Err(at(1)("it names no file"));
+            return Err(at(1)("manifest lists no files"));
         }
         Ok(manifest)
     }
 
     /// Serializes the manifest.
-    pub fn print(&self) -> String {
+    pub fn to_text(&self) -> String {
         let all = self
             .base
             .iter()
             .chain(&self.history)
             .chain(&self.increments);
-        let terms = self.terms.iter().map(Term::print);
-        all.map(Segment::print).chain(terms).collect()
+        let terms = self.terms.iter().map(Term::to_text);
+        all.map(Segment::to_text).chain(terms).collect()
     }
 
     /// Returns the sequence number for the next base or increment.
@@ -160,7 +160,7 @@ impl Term {
         Some(Term { id, end })
     }
 
-    fn print(&self) -> String {
+    fn to_text(&self) -> String {
         match self.end {
             None => format!("# stream {}\n", self.id),
             Some(end) => format!("# stream {} until {end}\n", self.id),
@@ -208,7 +208,7 @@ impl Segment {
         })
     }
 
-    fn print(&self) -> String {
+    fn to_text(&self) -> String {
         let kind = match self.kind {
             FileKind::Base => 'b',
             FileKind::Increment => 'i',
@@ -285,14 +285,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_of_redis_is_read_and_printed_again() {
+    fn redis_manifest_round_trips() {
         let text = "file appendonly.aof.2.base.rdb seq 2 type b\n\
                     file appendonly.aof.1.base.rdb seq 1 type h\n\
                     file appendonly.aof.4.incr.aof seq 4 type i\n\
                     file appendonly.aof.5.incr.aof seq 5 type i startoffset 77\n\
                     file appendonly.aof.6.incr.aof seq 6 type i startoffset 99 preamble 23\n";
         let manifest = Manifest::parse(text.as_bytes()).expect("a manifest");
-        assert_eq!(manifest.print(), text);
+        assert_eq!(manifest.to_text(), text);
         assert_eq!(manifest.next_seq(FileKind::Base), 3);
         assert_eq!(manifest.next_seq(FileKind::Increment), 7);
         assert_eq!(manifest.increments[1].start_offset, Some(77));
@@ -301,14 +301,14 @@ mod tests {
     }
 
     #[test]
-    fn the_ids_of_the_stream_are_comments() {
+    fn stores_replication_ids_as_comments() {
         let text = "file a.1.incr.aof seq 1 type i startoffset 7\n\
                     # stream aa until 5\n\
                     # stream bb\n";
         let manifest = Manifest::parse(text.as_bytes()).expect("a manifest");
         let term = |id: &str, end| Term { id: id.into(), end };
         assert_eq!(manifest.terms, [term("aa", Some(5)), term("bb", None)]);
-        assert_eq!(manifest.print(), text);
+        assert_eq!(manifest.to_text(), text);
         for other in [
             "# streams aa",
             "#stream aa",
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn names_with_blanks_and_quotes_are_one_word() {
+    fn quotes_special_file_names() {
         let manifest = Manifest {
             increments: vec![Segment {
                 file: "my \"aof\\\n\u{e9}.incr.".into(),
@@ -333,29 +333,29 @@ mod tests {
             ..Manifest::default()
         };
         assert_eq!(
-            Manifest::parse(manifest.print().as_bytes()),
+            Manifest::parse(manifest.to_text().as_bytes()),
             Ok(manifest.clone())
         );
     }
 
     #[test]
-    fn names_are_read_as_redis_escapes_them() {
+    fn parses_redis_escapes() {
         let text = br#"file "donn\xc3\xa9es\t.aof.1.incr.aof" seq 1 type i"#;
         let manifest = Manifest::parse(text).expect("a manifest");
         assert_eq!(manifest.increments[0].file, "donn\u{e9}es\t.aof.1.incr.aof");
     }
 
     #[test]
-    fn words_of_later_versions_and_comments_are_passed_over() {
+    fn ignores_unknown_fields_and_comments() {
         let text = b"# a comment\nFILE a.1.incr.aof endoffset 9 seq 1 type i\n";
         let manifest = Manifest::parse(text).expect("a manifest");
         assert_eq!(manifest.increments.len(), 1);
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_its_line() {
+    fn errors_include_line_number() {
         for (text, line, reason) in [
-            ("", 1, "it names no file"),
+            ("", 1, "manifest lists no files"),
             ("\n", 1, "empty or too long"),
             ("file a seq 1\n", 1, "not a list of names and values"),
             ("file a seq 1 type\n", 1, "not a list of names and values"),
@@ -385,7 +385,7 @@ mod tests {
         ] {
             assert_eq!(
                 Manifest::parse(text.as_bytes()),
-                Err(BadManifest { line, reason }),
+                Err(ManifestError { line, reason }),
                 "{text:?}"
             );
         }

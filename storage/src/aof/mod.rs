@@ -18,8 +18,10 @@ mod manifest;
 mod read;
 mod requests;
 
-pub use log::{BaseForm, Beginning, Full, Log, LogError, Rewrite, Syncer, temporary_base};
-pub use manifest::{BadManifest, FileKind, Manifest, Segment, Term};
-pub use read::{BadFile, Requests, Tail, Unit, holds_request};
+pub use log::{
+    BaseFormat, Log, LogError, PartialAppend, Rewrite, StartPosition, Syncer, temporary_base,
+};
+pub use manifest::{FileKind, Manifest, ManifestError, Segment, Term};
+pub use read::{ReadError, RequestReader, Tail, Unit, contains_request};
 pub use requests::RequestEncoder;
-pub(crate) use requests::{ELEMENTS, Words};
+pub(crate) use requests::{ELEMENTS_PER_REQUEST, RequestBuilder};

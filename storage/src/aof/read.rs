@@ -10,7 +10,7 @@ use std::ops::Range;
 
 /// An error from reading an AOF file.
 #[derive(Debug)]
-pub enum BadFile {
+pub enum ReadError {
     Io(io::Error),
     /// The file is corrupt.
     Format {
@@ -24,11 +24,11 @@ pub enum BadFile {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tail {
     /// The file ends after a complete request, outside any transaction.
-    Whole,
+    Complete,
     /// The file ends with an incomplete write.
     Torn {
         /// Length of the prefix that holds complete requests and transactions.
-        good: u64,
+        valid_len: u64,
         /// Offset of the incomplete request, or of EOF if the file ends between the requests of a transaction.
         at: u64,
     },
@@ -42,22 +42,22 @@ const LINE_MAX: u64 = 128;
 /// Bytes read at a time.
 const READ_BUFFER: usize = 1 << 18;
 
-impl fmt::Display for BadFile {
+impl fmt::Display for ReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            BadFile::Io(_) => write!(f, "the file cannot be read"),
-            BadFile::Format { offset, reason } => {
+            ReadError::Io(_) => write!(f, "the file cannot be read"),
+            ReadError::Format { offset, reason } => {
                 write!(f, "bad format at offset {offset}: {reason}")
             }
         }
     }
 }
 
-impl std::error::Error for BadFile {
+impl std::error::Error for ReadError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
-            BadFile::Io(error) => Some(error),
-            BadFile::Format { .. } => None,
+            ReadError::Io(error) => Some(error),
+            ReadError::Format { .. } => None,
         }
     }
 }
@@ -66,7 +66,7 @@ impl std::error::Error for BadFile {
 enum Stop {
     End,
     Torn,
-    Bad(&'static str),
+    Corrupt(&'static str),
     Io(io::Error),
 }
 
@@ -78,7 +78,7 @@ impl From<io::Error> for Stop {
 
 /// Reads an increment sequentially. A transaction is returned as one unit, and only if it is complete.
 #[derive(Debug)]
-pub struct Requests<R> {
+pub struct RequestReader<R> {
     source: Source<R>,
     unit: Unit,
 }
@@ -90,7 +90,7 @@ pub struct Unit {
     pub offset: u64,
     bytes: Vec<u8>,
     /// The range in `bytes` of each argument.
-    words: Vec<Range<usize>>,
+    args: Vec<Range<usize>>,
     /// The range in `args` of each request.
     requests: Vec<Range<usize>>,
 }
@@ -100,7 +100,7 @@ impl Unit {
     pub fn requests(&self) -> impl Iterator<Item = &[Range<usize>]> {
         self.requests
             .iter()
-            .map(|request| &self.words[request.clone()])
+            .map(|request| &self.args[request.clone()])
     }
 
     /// Returns the concatenated arguments of all requests.
@@ -110,21 +110,21 @@ impl Unit {
 
     fn clear(&mut self) {
         self.bytes.clear();
-        self.words.clear();
+        self.args.clear();
         self.requests.clear();
     }
 
     /// Returns whether the last request consists of `word` alone, ignoring case.
     fn ends_with(&self, word: &[u8]) -> bool {
-        let last = self.requests.last().map(|last| &self.words[last.clone()]);
+        let last = self.requests.last().map(|last| &self.args[last.clone()]);
         matches!(last, Some([only]) if self.bytes[only.clone()].eq_ignore_ascii_case(word))
     }
 }
 
-impl<R: Read> Requests<R> {
+impl<R: Read> RequestReader<R> {
     /// Creates a reader. `start` is the number of bytes already consumed from `file` (an RDB preamble).
     pub fn new(file: R, start: u64) -> Self {
-        Requests {
+        RequestReader {
             source: Source {
                 file: BufReader::with_capacity(READ_BUFFER, file),
                 at: start,
@@ -134,28 +134,33 @@ impl<R: Read> Requests<R> {
     }
 
     /// Returns the next request or transaction, or the [`Tail`] at the end of the file.
-    pub fn next_unit(&mut self) -> Result<Result<&Unit, Tail>, BadFile> {
-        let (mut is_open, good) = (false, self.source.at);
+    pub fn next_unit(&mut self) -> Result<Result<&Unit, Tail>, ReadError> {
+        let (mut in_multi, valid_len) = (false, self.source.at);
         self.unit.clear();
-        self.unit.offset = good;
+        self.unit.offset = valid_len;
         loop {
             let offset = self.source.at;
             match self.source.request(&mut self.unit) {
                 Ok(false) => {}
-                Ok(true) if !is_open && self.unit.ends_with(b"multi") => {
-                    is_open = true;
+                Ok(true) if !in_multi && self.unit.ends_with(b"multi") => {
+                    in_multi = true;
                     self.unit.clear();
                 }
-                Ok(true) if !is_open => return Ok(Ok(&self.unit)),
+                Ok(true) if !in_multi => return Ok(Ok(&self.unit)),
                 Ok(true) if self.unit.ends_with(b"exec") => {
                     self.unit.requests.pop();
                     return Ok(Ok(&self.unit));
                 }
                 Ok(true) => {}
-                Err(Stop::End) if !is_open => return Ok(Err(Tail::Whole)),
-                Err(Stop::End | Stop::Torn) => return Ok(Err(Tail::Torn { good, at: offset })),
-                Err(Stop::Bad(reason)) => return Err(BadFile::Format { offset, reason }),
-                Err(Stop::Io(error)) => return Err(BadFile::Io(error)),
+                Err(Stop::End) if !in_multi => return Ok(Err(Tail::Complete)),
+                Err(Stop::End | Stop::Torn) => {
+                    return Ok(Err(Tail::Torn {
+                        valid_len,
+                        at: offset,
+                    }));
+                }
+                Err(Stop::Corrupt(reason)) => return Err(ReadError::Format { offset, reason }),
+                Err(Stop::Io(error)) => return Err(ReadError::Io(error)),
             }
         }
     }
@@ -167,10 +172,10 @@ impl<R: Read> Requests<R> {
 }
 
 /// Number of well-formed arguments after which the rest of a request is assumed to be valid.
-const ENOUGH: usize = 16;
+const MAX_CHECKED_ARGS: usize = 16;
 
 /// Returns whether a complete request starts anywhere in `bytes` after the first byte.
-pub fn holds_request(bytes: &[u8]) -> bool {
+pub fn contains_request(bytes: &[u8]) -> bool {
     let starts = bytes.iter().enumerate().skip(1);
     let mut starts = starts.filter(|(_, byte)| **byte == b'*');
     starts.any(|(at, _)| is_request(&bytes[at..]))
@@ -180,19 +185,19 @@ fn is_request(mut bytes: &[u8]) -> bool {
     let Some(count) = take_header(&mut bytes, b'*') else {
         return false;
     };
-    let is_whole = (0..count.min(ENOUGH)).all(|_| {
+    let is_complete = (0..count.min(MAX_CHECKED_ARGS)).all(|_| {
         let length = take_header(&mut bytes, b'$');
         let rest = length.and_then(|length| bytes.get(length..)?.strip_prefix(b"\r\n"));
         bytes = rest.unwrap_or_default();
         rest.is_some()
     });
-    count > 0 && is_whole
+    count > 0 && is_complete
 }
 
-fn take_header(bytes: &mut &[u8], mark: u8) -> Option<usize> {
+fn take_header(bytes: &mut &[u8], type_byte: u8) -> Option<usize> {
     let line = &bytes[..bytes.len().min(LINE_MAX as usize)];
     let end = line.windows(2).position(|pair| pair == b"\r\n")?;
-    let digits = line[..end].strip_prefix(&[mark])?;
+    let digits = line[..end].strip_prefix(&[type_byte])?;
     let number = std::str::from_utf8(digits).ok()?.parse().ok()?;
     *bytes = &bytes[end + 2..];
     Some(number)
@@ -221,16 +226,16 @@ impl<R: Read> Source<R> {
         }
         let count = self.header(b'*', ARGUMENTS_MAX)?;
         if count == 0 {
-            return Err(Stop::Bad("a request without words"));
+            return Err(Stop::Corrupt("request has no arguments"));
         }
-        let first = unit.words.len();
+        let first = unit.args.len();
         for _ in 0..count {
             let length = self.header(b'$', BULK_MAX)?;
             let start = unit.bytes.len();
             self.bulk(length, &mut unit.bytes)?;
-            unit.words.push(start..unit.bytes.len());
+            unit.args.push(start..unit.bytes.len());
         }
-        unit.requests.push(first..unit.words.len());
+        unit.requests.push(first..unit.args.len());
         Ok(true)
     }
 
@@ -238,21 +243,21 @@ impl<R: Read> Source<R> {
         Ok(self.file.fill_buf()?.first().copied())
     }
 
-    fn header(&mut self, mark: u8, max: u64) -> Result<u64, Stop> {
+    fn header(&mut self, type_byte: u8, max: u64) -> Result<u64, Stop> {
         let line = self.line()?;
         let Some((first, digits)) = line.split_first() else {
-            return Err(Stop::Bad("an empty line"));
+            return Err(Stop::Corrupt("empty line"));
         };
         match *first {
             0 => return Err(Stop::Torn),
-            first if first != mark => return Err(Stop::Bad("not the header that must stand here")),
+            first if first != type_byte => return Err(Stop::Corrupt("unexpected RESP type byte")),
             _ => {}
         }
         let digits = std::str::from_utf8(digits).ok();
         let number = digits.and_then(|digits| digits.parse::<u64>().ok());
         number
             .filter(|number| *number <= max)
-            .ok_or(Stop::Bad("a length that is no number in its range"))
+            .ok_or(Stop::Corrupt("invalid or out-of-range length"))
     }
 
     /// Reads a line and strips the CRLF.
@@ -264,10 +269,10 @@ impl<R: Read> Source<R> {
         self.at += read as u64;
         match line.strip_suffix(b"\r\n") {
             Some(line) => Ok(line.to_vec()),
-            None if line.ends_with(b"\n") => Err(Stop::Bad("a line that does not end with CR LF")),
+            None if line.ends_with(b"\n") => Err(Stop::Corrupt("line does not end with CRLF")),
             None if line.contains(&0) => Err(Stop::Torn),
             None if (read as u64) < LINE_MAX => Err(Stop::Torn),
-            None => Err(Stop::Bad("a header without an end")),
+            None => Err(Stop::Corrupt("header line is too long")),
         }
     }
 
@@ -287,7 +292,7 @@ impl<R: Read> Source<R> {
         match &end {
             b"\r\n" => Ok(()),
             [0, _] | [_, 0] => Err(Stop::Torn),
-            _ => Err(Stop::Bad("an argument that is longer than its length says")),
+            _ => Err(Stop::Corrupt("argument is longer than its declared length")),
         }
     }
 }
@@ -297,7 +302,7 @@ mod tests {
     use super::*;
 
     fn read(bytes: &[u8]) -> (Vec<String>, Result<Tail, String>) {
-        let (mut seen, mut requests) = (Vec::new(), Requests::new(bytes, 0));
+        let (mut seen, mut requests) = (Vec::new(), RequestReader::new(bytes, 0));
         loop {
             let unit = match requests.next_unit() {
                 Ok(Ok(unit)) => unit,
@@ -305,9 +310,9 @@ mod tests {
                 Err(error) => return (seen, Err(error.to_string())),
             };
             for request in unit.requests() {
-                let words = request.iter().map(|word| &unit.bytes()[word.clone()]);
-                let words = words.map(String::from_utf8_lossy);
-                seen.push(words.collect::<Vec<_>>().join(" "));
+                let args = request.iter().map(|word| &unit.bytes()[word.clone()]);
+                let args = args.map(String::from_utf8_lossy);
+                seen.push(args.collect::<Vec<_>>().join(" "));
             }
         }
     }
@@ -317,66 +322,86 @@ mod tests {
     const EXEC: &str = "*1\r\n$4\r\nEXEC\r\n";
 
     #[test]
-    fn whole_files_are_read_to_their_end() {
+    fn reads_complete_files() {
         let text = format!("#TS:1\r\n{SET}{MULTI}{SET}{SET}{EXEC}{SET}");
         let (seen, tail) = read(text.as_bytes());
         assert_eq!(seen, ["SET k \r\n"; 4]);
-        assert_eq!(tail, Ok(Tail::Whole));
-        assert_eq!(read(b""), (vec![], Ok(Tail::Whole)));
+        assert_eq!(tail, Ok(Tail::Complete));
+        assert_eq!(read(b""), (vec![], Ok(Tail::Complete)));
     }
 
     #[test]
-    fn a_hole_between_two_annotations_is_no_annotation() {
+    fn detects_hole_between_annotations() {
         let text = format!("{SET}#TS:17\0\0\0\0TS:18\r\n{SET}");
         let (seen, tail) = read(text.as_bytes());
-        let good = SET.len() as u64;
+        let valid_len = SET.len() as u64;
         assert_eq!(seen.len(), 1);
-        assert_eq!(tail, Ok(Tail::Torn { good, at: good }));
-        assert!(holds_request(&text.as_bytes()[SET.len()..]));
+        assert_eq!(
+            tail,
+            Ok(Tail::Torn {
+                valid_len,
+                at: valid_len
+            })
+        );
+        assert!(contains_request(&text.as_bytes()[SET.len()..]));
     }
 
     #[test]
-    fn a_file_cut_anywhere_is_good_up_to_the_last_whole_request() {
+    fn truncated_file_is_valid_up_to_last_complete_request() {
         let text = format!("{SET}{SET}");
         for cut in 0..text.len() {
-            let whole = cut / SET.len();
+            let complete = cut / SET.len();
             let (seen, tail) = read(&text.as_bytes()[..cut]);
-            assert_eq!(seen.len(), whole, "cut at {cut}");
-            let good = (whole * SET.len()) as u64;
-            let expected = match cut as u64 == good {
-                true => Tail::Whole,
-                false => Tail::Torn { good, at: good },
+            assert_eq!(seen.len(), complete, "truncated at {cut}");
+            let valid_len = (complete * SET.len()) as u64;
+            let expected = match cut as u64 == valid_len {
+                true => Tail::Complete,
+                false => Tail::Torn {
+                    valid_len,
+                    at: valid_len,
+                },
             };
-            assert_eq!(tail, Ok(expected), "cut at {cut}");
+            assert_eq!(tail, Ok(expected), "truncated at {cut}");
         }
     }
 
     #[test]
-    fn an_open_transaction_is_not_carried_out() {
+    fn skips_incomplete_transaction() {
         let text = format!("{SET}{MULTI}{SET}");
         let (seen, tail) = read(text.as_bytes());
         assert_eq!(seen.len(), 1);
-        let (good, at) = (SET.len() as u64, text.len() as u64);
-        assert_eq!(tail, Ok(Tail::Torn { good, at }));
+        let (valid_len, at) = (SET.len() as u64, text.len() as u64);
+        assert_eq!(tail, Ok(Tail::Torn { valid_len, at }));
     }
 
     #[test]
-    fn a_hole_of_zeros_is_a_torn_tail() {
+    fn trailing_zeros_are_a_torn_tail() {
         for cut in SET.len()..2 * SET.len() {
             let mut bytes = format!("{SET}{SET}").into_bytes();
             bytes.truncate(cut);
             bytes.resize(600, 0);
             let (_, tail) = read(&bytes);
             // A hole inside an argument is detected at the trailing CRLF.
-            let good = SET.len() as u64;
-            assert_eq!(tail, Ok(Tail::Torn { good, at: good }), "cut at {cut}");
-            assert!(!holds_request(&bytes[SET.len()..]), "cut at {cut}");
+            let valid_len = SET.len() as u64;
+            assert_eq!(
+                tail,
+                Ok(Tail::Torn {
+                    valid_len,
+                    at: valid_len
+                }),
+                "truncated at {cut}"
+            );
+            assert!(!contains_request(&bytes[SET.len()..]), "truncated at {cut}");
         }
     }
 
     #[test]
-    fn requests_behind_a_break_are_found() {
-        let many = format!("*{}\r\n{}", 1 + ENOUGH, "$1\r\na\r\n".repeat(1 + ENOUGH));
+    fn finds_requests_after_damage() {
+        let many = format!(
+            "*{}\r\n{}",
+            1 + MAX_CHECKED_ARGS,
+            "$1\r\na\r\n".repeat(1 + MAX_CHECKED_ARGS)
+        );
         for request in [SET, "*1\r\n$4\r\nPING\r\n", &many] {
             for before in [
                 "\0".repeat(5000).as_str(),
@@ -385,15 +410,18 @@ mod tests {
                 "*",
             ] {
                 let tail = format!("{before}{request}\0\0");
-                assert!(holds_request(tail.as_bytes()), "{tail:?}");
+                assert!(contains_request(tail.as_bytes()), "{tail:?}");
             }
             for cut in 0..request.len() {
                 assert!(
-                    !holds_request(&request.as_bytes()[..cut]),
+                    !contains_request(&request.as_bytes()[..cut]),
                     "{request:?} {cut}"
                 );
             }
-            assert!(!holds_request(request.as_bytes()), "that is the first one");
+            assert!(
+                !contains_request(request.as_bytes()),
+                "a request at offset 0 is ignored"
+            );
         }
         for none in [
             "",
@@ -403,17 +431,17 @@ mod tests {
             "\0*1\r\n$-1\r\n",
             "\0*1\r\n$18446744073709551615\r\n",
         ] {
-            assert!(!holds_request(none.as_bytes()), "{none:?}");
+            assert!(!contains_request(none.as_bytes()), "{none:?}");
         }
     }
 
     #[test]
-    fn anything_else_is_refused_with_its_place() {
+    fn reports_corruption_with_offset() {
         let text = format!("{SET}+OK\r\n{SET}");
         let (seen, tail) = read(text.as_bytes());
         assert_eq!(seen.len(), 1);
         let error = format!(
-            "bad format at offset {}: not the header that must stand here",
+            "bad format at offset {}: unexpected RESP type byte",
             SET.len()
         );
         assert_eq!(tail, Err(error));

@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::io::Write;
 
-use crate::db::{Form, Position};
-use crate::{Stored, StrRef, ValueRef};
+use crate::db::{EncodeCursor, KeyEncoder};
+use crate::{StoredKey, StrRef, ValueRef};
 
 /// Encodes keys as RESP requests. A large collection is split into several requests; an element is never split.
 #[derive(Debug, Default)]
@@ -12,71 +12,71 @@ pub struct RequestEncoder {
     /// Concatenated arguments of the pending requests; `ends` holds their end offsets.
     bytes: Vec<u8>,
     ends: Vec<usize>,
-    begun: Vec<Begun>,
+    starts: Vec<RequestStart>,
 }
 
 /// The start of a pending request.
 #[derive(Debug, Clone, Copy)]
-struct Begun {
+struct RequestStart {
     /// Index of the first argument in `ends`.
-    word: usize,
+    first_arg: usize,
     /// Number of leading arguments that carry no data: the command name and the key.
-    idle: usize,
+    prefix_args: usize,
 }
 
 /// Elements per request, as in Redis.
-pub(crate) const ELEMENTS: usize = 64;
+pub(crate) const ELEMENTS_PER_REQUEST: usize = 64;
 /// Work budget charged per string, in addition to its length.
-const PER_STRING: usize = 16;
+const STRING_COST: usize = 16;
 
 /// Builds the requests that create or extend one key.
-pub(crate) struct Words<'a> {
+pub(crate) struct RequestBuilder<'a> {
     key: &'a [u8],
-    to: &'a mut RequestEncoder,
+    encoder: &'a mut RequestEncoder,
 }
 
-impl Words<'_> {
+impl RequestBuilder<'_> {
     /// Starts a request with this command (and subcommand) and the key. It is dropped if no argument follows.
     pub(crate) fn begin(&mut self, name: &[&[u8]]) {
-        self.to.begun.push(Begun {
-            word: self.to.ends.len(),
-            idle: name.len() + 1,
+        self.encoder.starts.push(RequestStart {
+            first_arg: self.encoder.ends.len(),
+            prefix_args: name.len() + 1,
         });
-        name.iter().for_each(|word| self.add(StrRef::Bytes(word)));
+        name.iter().for_each(|arg| self.add(StrRef::Bytes(arg)));
         self.add(StrRef::Bytes(self.key));
     }
 
     /// Appends an argument.
     pub(crate) fn add(&mut self, text: StrRef<'_>) {
-        let bytes = &mut self.to.bytes;
+        let bytes = &mut self.encoder.bytes;
         match text {
             StrRef::Bytes(text) => bytes.extend_from_slice(text),
             StrRef::Int(n) => bytes.extend_from_slice(itoa::Buffer::new().format(n).as_bytes()),
         }
-        self.to.ends.push(bytes.len());
+        self.encoder.ends.push(bytes.len());
     }
 
     /// Appends an argument formatted with `Display`.
-    pub(crate) fn print(&mut self, word: impl Display) {
+    pub(crate) fn add_display(&mut self, arg: impl Display) {
         // Writing to memory cannot fail.
-        let _ = write!(self.to.bytes, "{word}");
-        self.to.ends.push(self.to.bytes.len());
+        let _ = write!(self.encoder.bytes, "{arg}");
+        self.encoder.ends.push(self.encoder.bytes.len());
     }
 
     /// Returns the number of pending requests.
     pub(crate) fn requests(&self) -> usize {
-        self.to.begun.len()
+        self.encoder.starts.len()
     }
 
     /// Scans table buckets until the request is full; `bucket` returns the next cursor. Returns `true` when the scan is
     /// complete.
     pub(crate) fn buckets(
         &mut self,
-        at: &mut Position,
+        at: &mut EncodeCursor,
         bucket: impl Fn(u64, &mut Self) -> u64,
     ) -> bool {
-        let most = self.to.ends.len() + ELEMENTS;
-        while self.to.ends.len() < most {
+        let limit = self.encoder.ends.len() + ELEMENTS_PER_REQUEST;
+        while self.encoder.ends.len() < limit {
             at.unit = bucket(at.unit, self);
             if at.unit == 0 {
                 return true;
@@ -86,25 +86,31 @@ impl Words<'_> {
     }
 
     /// Writes the requests.
-    fn flush(self, work: &mut usize, out: &mut Vec<u8>) {
-        let RequestEncoder { bytes, ends, begun } = self.to;
-        *work = work.saturating_sub(bytes.len() + ends.len() * PER_STRING);
+    fn flush(self, budget: &mut usize, out: &mut Vec<u8>) {
+        let RequestEncoder {
+            bytes,
+            ends,
+            starts,
+        } = self.encoder;
+        *budget = budget.saturating_sub(bytes.len() + ends.len() * STRING_COST);
         let mut start = 0;
-        for (index, request) in begun.iter().enumerate() {
-            let end = begun.get(index + 1).map_or(ends.len(), |next| next.word);
-            let words = &ends[request.word..end];
-            if words.len() > request.idle {
-                header(out, b'*', words.len());
-                for end in words {
+        for (index, request) in starts.iter().enumerate() {
+            let end = starts
+                .get(index + 1)
+                .map_or(ends.len(), |next| next.first_arg);
+            let args = &ends[request.first_arg..end];
+            if args.len() > request.prefix_args {
+                header(out, b'*', args.len());
+                for end in args {
                     bulk(out, &bytes[start..*end]);
                     start = *end;
                 }
             }
-            start = words.last().copied().unwrap_or(start);
+            start = args.last().copied().unwrap_or(start);
         }
         bytes.clear();
         ends.clear();
-        begun.clear();
+        starts.clear();
     }
 }
 
@@ -119,20 +125,20 @@ impl RequestEncoder {
     /// Continues encoding a collection until the budget runs out. Returns `true` when done.
     fn collection(
         &mut self,
-        entry: Stored<'_>,
-        at: &mut Position,
-        work: &mut usize,
+        entry: StoredKey<'_>,
+        at: &mut EncodeCursor,
+        budget: &mut usize,
         out: &mut Vec<u8>,
     ) -> bool {
         loop {
-            let mut words = Words {
+            let mut builder = RequestBuilder {
                 key: entry.key,
-                to: self,
+                encoder: self,
             };
-            let is_over = entry.value.request(&mut words, at);
-            words.flush(work, out);
-            if is_over || *work == 0 {
-                return is_over;
+            let is_done = entry.value.aof_request(&mut builder, at);
+            builder.flush(budget, out);
+            if is_done || *budget == 0 {
+                return is_done;
             }
         }
     }
@@ -142,8 +148,8 @@ impl RequestEncoder {
         &mut self,
         key: &[u8],
         text: StrRef<'_>,
-        at: &mut Position,
-        work: &mut usize,
+        at: &mut EncodeCursor,
+        budget: &mut usize,
         out: &mut Vec<u8>,
     ) -> bool {
         let mut digits = itoa::Buffer::new();
@@ -151,50 +157,50 @@ impl RequestEncoder {
             StrRef::Bytes(bytes) => bytes,
             StrRef::Int(n) => digits.format(n).as_bytes(),
         };
-        if !at.is_begun {
-            at.is_begun = true;
+        if !at.header_written {
+            at.header_written = true;
             header(out, b'*', 3);
             bulk(out, b"SET");
             bulk(out, key);
             header(out, b'$', bytes.len());
-            *work = work.saturating_sub(key.len() + PER_STRING).max(1);
+            *budget = budget.saturating_sub(key.len() + STRING_COST).max(1);
         }
-        let part = (bytes.len() - at.offset).min(*work);
+        let part = (bytes.len() - at.offset).min(*budget);
         out.extend_from_slice(&bytes[at.offset..at.offset + part]);
         at.offset += part;
-        *work -= part;
-        let is_over = at.offset == bytes.len();
-        if is_over {
+        *budget -= part;
+        let is_done = at.offset == bytes.len();
+        if is_done {
             out.extend_from_slice(b"\r\n");
         }
-        is_over
+        is_done
     }
 }
 
-impl Form for RequestEncoder {
+impl KeyEncoder for RequestEncoder {
     fn write(
         &mut self,
-        entry: Stored<'_>,
-        at: &mut Position,
-        work: &mut usize,
+        entry: StoredKey<'_>,
+        at: &mut EncodeCursor,
+        budget: &mut usize,
         out: &mut Vec<u8>,
     ) -> bool {
-        let is_over = match entry.value {
-            ValueRef::String(text) => self.string(entry.key, text, at, work, out),
-            _ => self.collection(entry, at, work, out),
+        let is_done = match entry.value {
+            ValueRef::String(text) => self.string(entry.key, text, at, budget, out),
+            _ => self.collection(entry, at, budget, out),
         };
-        if let (true, Some(ms)) = (is_over, entry.expire_at) {
+        if let (true, Some(ms)) = (is_done, entry.expire_at) {
             header(out, b'*', 3);
             bulk(out, b"PEXPIREAT");
             bulk(out, entry.key);
             bulk(out, itoa::Buffer::new().format(ms).as_bytes());
         }
-        if is_over && entry.is_kept {
+        if is_done && entry.is_no_evict {
             header(out, b'*', 4);
-            let words: [&[u8]; 4] = [b"BLESS", b"SET", entry.key, b"NO-EVICT"];
-            words.iter().for_each(|word| bulk(out, word));
+            let args: [&[u8]; 4] = [b"BLESS", b"SET", entry.key, b"NO-EVICT"];
+            args.iter().for_each(|arg| bulk(out, arg));
         }
-        is_over
+        is_done
     }
 }
 
@@ -216,38 +222,38 @@ mod tests {
     use crate::stream::{Group, Id, Pending};
     use crate::{Hash, Rng, Stream, Thresholds, Usage, Zset};
 
-    fn written(value: ValueRef<'_>, most: usize) -> (String, usize) {
-        let stored = Stored {
+    fn encode(value: ValueRef<'_>, limit: usize) -> (String, usize) {
+        let stored = StoredKey {
             key: b"key",
             value,
             expire_at: Some(77),
             usage: Usage::Unknown,
-            is_kept: false,
+            is_no_evict: false,
         };
-        let (mut form, mut at) = (RequestEncoder::default(), Position::default());
+        let (mut encoder, mut at) = (RequestEncoder::default(), EncodeCursor::default());
         let (mut out, mut parts) = (Vec::new(), 1);
-        let mut work = most;
-        while !form.write(stored, &mut at, &mut work, &mut out) {
-            (work, parts) = (most, parts + 1);
+        let mut budget = limit;
+        while !encoder.write(stored, &mut at, &mut budget, &mut out) {
+            (budget, parts) = (limit, parts + 1);
         }
         (String::from_utf8_lossy(&out).replace("\r\n", " "), parts)
     }
 
     #[test]
-    fn a_string_is_one_request_however_many_parts_it_has() {
+    fn chunked_string_is_one_request() {
         let value = ValueRef::String(StrRef::Bytes(b"some text"));
         let expected = "*3 $3 SET $3 key $9 some text *3 $9 PEXPIREAT $3 key $2 77 ";
-        assert_eq!(written(value, usize::MAX), (expected.to_owned(), 1));
-        let (text, parts) = written(value, 1);
+        assert_eq!(encode(value, usize::MAX), (expected.to_owned(), 1));
+        let (text, parts) = encode(value, 1);
         assert_eq!((text.as_str(), parts), (expected, 9));
     }
 
     #[test]
-    fn a_stream_comes_with_its_groups_and_in_parts_as_it_does_whole() {
+    fn encodes_stream_and_groups_incrementally() {
         let id = |ms| Id { ms, seq: 0 };
         let (mut stream, limits) = (Stream::default(), Thresholds::default());
         let empty = "*7 $4 XADD $3 key $6 MAXLEN $1 0 $3 0-1 $1 x $1 y ";
-        let (text, _) = written(ValueRef::Stream(&stream), usize::MAX);
+        let (text, _) = encode(ValueRef::Stream(&stream), usize::MAX);
         assert!(text.starts_with(empty), "{text}");
         for ms in 1..=300 {
             let fields = [(b"n".as_slice(), b"1".as_slice())];
@@ -261,7 +267,7 @@ mod tests {
         }
         group.release(id(3), 4);
         stream.add_group(b"g", group);
-        let (whole, _) = written(ValueRef::Stream(&stream), usize::MAX);
+        let (expected_text, _) = encode(ValueRef::Stream(&stream), usize::MAX);
         for expected in [
             "*5 $4 XADD $3 key $3 1-0 $1 n $1 1 *5 $4 XADD $3 key $3 3-0 ",
             "*7 $6 XSETID $3 key $5 300-0 $12 ENTRIESADDED $3 300 $12 MAXDELETEDID $3 2-0 ",
@@ -270,39 +276,39 @@ mod tests {
             "$5 200-0 $4 TIME $1 7 $10 RETRYCOUNT $1 1 $6 JUSTID $5 FORCE ",
             "*10 $5 XNACK $3 key $1 g $4 FAIL $3 IDS $1 1 $3 3-0 $10 RETRYCOUNT $1 4 $5 FORCE ",
         ] {
-            assert_eq!(whole.matches(expected).count(), 1, "{expected}");
+            assert_eq!(expected_text.matches(expected).count(), 1, "{expected}");
         }
-        assert_eq!(whole.matches(" XADD ").count(), 299);
-        assert_eq!(whole.matches(" XCLAIM ").count(), 199);
-        let (text, parts) = written(ValueRef::Stream(&stream), 1);
-        assert!(parts > 5 && text == whole);
+        assert_eq!(expected_text.matches(" XADD ").count(), 299);
+        assert_eq!(expected_text.matches(" XCLAIM ").count(), 199);
+        let (text, parts) = encode(ValueRef::Stream(&stream), 1);
+        assert!(parts > 5 && text == expected_text);
     }
 
     #[test]
-    fn an_array_comes_with_the_place_that_is_next() {
+    fn encodes_array_insert_index() {
         let mut array = crate::Array::default();
         array.set(7, b"x");
         array.set(u64::MAX - 1, b"y");
         let expected = "*6 $6 ARMSET $3 key $1 7 $1 x $20 18446744073709551614 $1 y ";
         let ends = "*3 $9 PEXPIREAT $3 key $2 77 ";
-        let (text, _) = written(ValueRef::Array(&array), usize::MAX);
+        let (text, _) = encode(ValueRef::Array(&array), usize::MAX);
         assert_eq!(text, format!("{expected}{ends}"));
         array.seek(8);
-        let (text, _) = written(ValueRef::Array(&array), usize::MAX);
+        let (text, _) = encode(ValueRef::Array(&array), usize::MAX);
         let next = "*3 $6 ARSEEK $3 key $1 8 ";
         assert_eq!(text, format!("{expected}{next}{ends}"));
-        for place in 100..1000 {
-            array.set(place, b"x");
+        for index in 100..1000 {
+            array.set(index, b"x");
         }
-        let (text, parts) = written(ValueRef::Array(&array), 500);
+        let (text, parts) = encode(ValueRef::Array(&array), 500);
         assert!(parts > 5, "{parts}");
-        for place in 100..1000 {
-            assert_eq!(text.matches(&format!(" {place} ")).count(), 1, "{place}");
+        for index in 100..1000 {
+            assert_eq!(text.matches(&format!(" {index} ")).count(), 1, "{index}");
         }
     }
 
     #[test]
-    fn a_path_hash_comes_path_by_path() {
+    fn encodes_path_hash_per_path() {
         let (limits, mut rng) = (Thresholds::default(), Rng::new(1));
         let mut hash = crate::PathHash::default();
         for path in ["", "a"] {
@@ -311,14 +317,14 @@ mod tests {
         }
         let expected = "*7 $5 PHSET $3 key $0  $6 FIELDS $1 1 $1 f $1 v \
             *7 $5 PHSET $3 key $1 a $6 FIELDS $1 1 $1 f $1 v *3 $9 PEXPIREAT $3 key $2 77 ";
-        let (text, _) = written(ValueRef::PathHash(&hash), usize::MAX);
+        let (text, _) = encode(ValueRef::PathHash(&hash), usize::MAX);
         assert_eq!(text, expected);
         for n in 0..1000 {
             let name = format!("name{n}");
             let pair = [(name.as_bytes(), b"v".as_slice())].into_iter();
             hash.set(b"a", pair, &limits, &mut rng);
         }
-        let (text, parts) = written(ValueRef::PathHash(&hash), 500);
+        let (text, parts) = encode(ValueRef::PathHash(&hash), 500);
         assert!(parts > 5, "{parts}");
         for n in 0..1000 {
             assert_eq!(text.matches(&format!(" name{n} ")).count(), 1, "{n}");
@@ -326,33 +332,33 @@ mod tests {
     }
 
     #[test]
-    fn fields_come_before_their_times() {
+    fn encodes_fields_before_their_ttls() {
         let (limits, mut rng, mut hash) = (Thresholds::default(), Rng::new(1), Hash::default());
         for field in ["a", "b"] {
             hash.set(field.as_bytes(), b"v", &limits, &mut rng);
         }
-        hash.set_time(b"b", Some(9));
+        hash.set_expiry(b"b", Some(9));
         let expected = "*6 $5 HMSET $3 key $1 b $1 v $1 a $1 v *6 $10 HPEXPIREAT $3 key $1 9 $6 FIELDS $1 1 $1 b \
             *3 $9 PEXPIREAT $3 key $2 77 ";
-        assert_eq!(written(ValueRef::Hash(&hash), usize::MAX).0, expected);
+        assert_eq!(encode(ValueRef::Hash(&hash), usize::MAX).0, expected);
         for n in 0..1000 {
             let name = format!("name{n}");
             hash.set(name.as_bytes(), b"value", &limits, &mut rng);
-            hash.set_time(name.as_bytes(), (n % 2 == 0).then_some(n + 10));
+            hash.set_expiry(name.as_bytes(), (n % 2 == 0).then_some(n + 10));
         }
-        let (text, parts) = written(ValueRef::Hash(&hash), 500);
+        let (text, parts) = encode(ValueRef::Hash(&hash), 500);
         assert!(parts > 5, "{parts}");
         assert_eq!(text.matches(" HPEXPIREAT ").count(), 501);
         for n in 0..1000 {
-            let is_timed = usize::from(n % 2 == 0);
-            assert_eq!(text.matches(&format!(" name{n} ")).count(), 1 + is_timed);
+            let has_ttl = usize::from(n % 2 == 0);
+            assert_eq!(text.matches(&format!(" name{n} ")).count(), 1 + has_ttl);
             let time = format!(" {} $6 FIELDS $1 1 ", n + 10);
-            assert_eq!(text.matches(&time).count(), is_timed, "{time}");
+            assert_eq!(text.matches(&time).count(), has_ttl, "{time}");
         }
     }
 
     #[test]
-    fn elements_come_by_many_and_every_one_comes() {
+    fn batches_all_elements() {
         let (limits, mut rng) = (Thresholds::default(), Rng::new(1));
         let (mut hash, mut zset) = (Hash::default(), Zset::default());
         for n in 0..1000 {
@@ -361,13 +367,13 @@ mod tests {
             zset.set(name.as_bytes(), f64::from(n) / 4.0, &limits, &mut rng);
         }
         for value in [ValueRef::Hash(&hash), ValueRef::Zset(&zset)] {
-            let (text, parts) = written(value, 500);
+            let (text, parts) = encode(value, 500);
             assert!(parts > 5, "{parts}");
             for n in 0..1000 {
                 assert_eq!(text.matches(&format!(" name{n} ")).count(), 1, "name{n}");
             }
         }
-        let (text, _) = written(ValueRef::Zset(&zset), usize::MAX);
+        let (text, _) = encode(ValueRef::Zset(&zset), usize::MAX);
         assert!(text.starts_with("*130 $4 ZADD $3 key $1 0 $5 name0 $4 0.25 $5 name1 "));
     }
 }

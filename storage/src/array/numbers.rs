@@ -1,7 +1,7 @@
 //! Formats array elements that Redis stores as doubles, which it does only when they print back to the same text.
 
 /// Returns the string that Redis stored as this double.
-pub(crate) fn text_of(number: f64) -> String {
+pub(crate) fn format_double(number: f64) -> String {
     if !number.is_finite() {
         return number.to_string().to_lowercase();
     }
@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_read_as_redis_prints_them() {
+    fn formats_doubles_like_redis() {
         for (number, text) in [
             (0.0, "0.0"),
             (-0.0, "-0.0"),
@@ -47,7 +47,7 @@ mod tests {
             (f64::INFINITY, "inf"),
             (f64::NAN, "nan"),
         ] {
-            assert_eq!(text_of(number), text);
+            assert_eq!(format_double(number), text);
         }
     }
 }

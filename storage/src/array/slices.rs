@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use crate::Member;
 
 /// Maximum length in bytes of an element stored inline.
-const SHORT: usize = 12;
+const INLINE_MAX: usize = 12;
 
 /// Non-empty slices, keyed by slice number.
 #[derive(Debug, Default, Clone)]
@@ -15,7 +15,7 @@ pub(super) struct Slices {
     one: Option<(u64, Slice)>,
     #[expect(
         clippy::box_collection,
-        reason = "most arrays have one slice, and none of its bytes"
+        reason = "boxing keeps the common single-slice array small"
     )]
     many: Option<Box<BTreeMap<u64, Slice>>>,
 }
@@ -27,12 +27,12 @@ pub(super) struct Slice(Vec<Element>);
 /// A string and its offset in the slice, in 16 bytes.
 #[derive(Debug, Clone)]
 pub(super) enum Element {
-    Short {
+    Inline {
         offset: u16,
         len: u8,
-        bytes: [u8; SHORT],
+        bytes: [u8; INLINE_MAX],
     },
-    Long {
+    Heap {
         offset: u16,
         text: Member,
     },
@@ -103,8 +103,8 @@ impl Slices {
             return 0;
         };
         let (start, end) = (
-            elements.partition_point(|element| element.place() < *offsets.start()),
-            elements.partition_point(|element| element.place() <= *offsets.end()),
+            elements.partition_point(|element| element.raw_offset() < *offsets.start()),
+            elements.partition_point(|element| element.raw_offset() <= *offsets.end()),
         );
         let removed = elements.drain(start..end.max(start)).len();
         if elements.is_empty() {
@@ -155,8 +155,8 @@ impl Slice {
     /// Returns heap usage in bytes.
     pub(super) fn memory(&self) -> usize {
         let texts = self.0.iter().map(|element| match element {
-            Element::Short { .. } => 0,
-            Element::Long { text, .. } => text.memory(),
+            Element::Inline { .. } => 0,
+            Element::Heap { text, .. } => text.memory(),
         });
         self.0.capacity() * size_of::<Element>() + texts.sum::<usize>()
     }
@@ -166,48 +166,48 @@ impl Slice {
         let (Some(first), Some(last)) = (self.0.first(), self.0.last()) else {
             return Err(0);
         };
-        if last.place() < offset {
+        if last.raw_offset() < offset {
             return Err(self.0.len());
         }
         // Fast path: without gaps, the position is the distance from the first element.
-        let index = usize::from(offset.saturating_sub(first.place()));
+        let index = usize::from(offset.saturating_sub(first.raw_offset()));
         match self.0.get(index) {
-            Some(element) if element.place() == offset => Ok(index),
-            _ => self.0.binary_search_by_key(&offset, Element::place),
+            Some(element) if element.raw_offset() == offset => Ok(index),
+            _ => self.0.binary_search_by_key(&offset, Element::raw_offset),
         }
     }
 }
 
 impl Element {
     fn new(offset: u16, text: &[u8]) -> Self {
-        let mut bytes = [0; SHORT];
+        let mut bytes = [0; INLINE_MAX];
         match bytes.get_mut(..text.len()) {
             Some(start) => {
                 start.copy_from_slice(text);
                 let len = text.len() as u8;
-                Element::Short { offset, len, bytes }
+                Element::Inline { offset, len, bytes }
             }
-            None => Element::Long {
+            None => Element::Heap {
                 offset,
                 text: Member::new(text),
             },
         }
     }
 
-    fn place(&self) -> u16 {
+    fn raw_offset(&self) -> u16 {
         match self {
-            Element::Short { offset, .. } | Element::Long { offset, .. } => *offset,
+            Element::Inline { offset, .. } | Element::Heap { offset, .. } => *offset,
         }
     }
 
     pub(super) fn offset(&self) -> u64 {
-        u64::from(self.place())
+        u64::from(self.raw_offset())
     }
 
     pub(super) fn text(&self) -> &[u8] {
         match self {
-            Element::Short { len, bytes, .. } => &bytes[..usize::from(*len)],
-            Element::Long { text, .. } => text.bytes(),
+            Element::Inline { len, bytes, .. } => &bytes[..usize::from(*len)],
+            Element::Heap { text, .. } => text.bytes(),
         }
     }
 }

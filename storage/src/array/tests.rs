@@ -5,43 +5,43 @@ use crate::Rng;
 
 fn texts(array: &Array, range: RangeInclusive<u64>) -> Vec<String> {
     let elements = array.range(range);
-    let texts = elements.map(|(place, text)| format!("{place} {}", text.escape_ascii()));
+    let texts = elements.map(|(index, text)| format!("{index} {}", text.escape_ascii()));
     texts.collect()
 }
 
 /// Returns a random index near one of a few widely spaced slice boundaries.
-fn place(rng: &mut Rng) -> u64 {
-    let start = [0, SLICE, 1 << 40, LAST - 2 * SLICE][rng.below(4)];
-    let far = [3, 20, SLICE as usize + 20][rng.below(3)];
-    start + rng.below(far) as u64
+fn random_index(rng: &mut Rng) -> u64 {
+    let start = [0, SLICE_LEN, 1 << 40, MAX_INDEX - 2 * SLICE_LEN][rng.below(4)];
+    let span = [3, 20, SLICE_LEN as usize + 20][rng.below(3)];
+    start + rng.below(span) as u64
 }
 
 #[test]
-fn an_array_is_a_map_of_places() {
+fn matches_btree_map() {
     for seed in 0..20 {
         let mut rng = Rng::new(seed);
         let (mut array, mut model) = (Array::default(), BTreeMap::<u64, Vec<u8>>::new());
         for _ in 0..3_000 {
-            let (a, b) = (place(&mut rng), place(&mut rng));
+            let (a, b) = (random_index(&mut rng), random_index(&mut rng));
             let range = a.min(b)..=a.max(b);
             match rng.below(12) {
                 0 => assert_eq!(array.remove(a), model.remove(&a).is_some(), "seed {seed}"),
                 1 if rng.below(10) == 0 => {
                     let before = model.len();
-                    model.retain(|place, _| !range.contains(place));
+                    model.retain(|index, _| !range.contains(index));
                     let removed = array.remove_range(range);
                     assert_eq!(removed, before - model.len(), "seed {seed}");
                 }
                 2 => {
                     let expected = model.range(range.clone());
                     let expected: Vec<(u64, Vec<u8>)> = expected
-                        .map(|(place, text)| (*place, text.clone()))
+                        .map(|(index, text)| (*index, text.clone()))
                         .collect();
                     let found = array.range(range.clone());
-                    let found: Vec<_> = found.map(|(place, text)| (place, text.to_vec())).collect();
+                    let found: Vec<_> = found.map(|(index, text)| (index, text.to_vec())).collect();
                     assert_eq!(found, expected, "seed {seed}");
-                    let back = array.range(range).rev().map(|(place, _)| place);
-                    assert!(back.eq(expected.iter().rev().map(|(place, _)| *place)));
+                    let back = array.range(range).rev().map(|(index, _)| index);
+                    assert!(back.eq(expected.iter().rev().map(|(index, _)| *index)));
                 }
                 _ => {
                     let text = vec![b'x'; rng.below(16)];
@@ -60,17 +60,17 @@ fn an_array_is_a_map_of_places() {
                 "seed {seed}"
             );
         }
-        array.remove_range(0..=LAST);
+        array.remove_range(0..=MAX_INDEX);
         assert_eq!((array.len(), array.slices(), array.end()), (0, 0, 0));
     }
 }
 
 #[test]
-fn what_lies_between_two_elements_costs_nothing() {
+fn gaps_use_no_memory() {
     let mut array = Array::default();
     array.set(0, b"first");
     let one = array.memory(0);
-    array.set(LAST, b"last");
+    array.set(MAX_INDEX, b"last");
     assert!(
         one <= 64 && array.memory(0) < 200,
         "{one}, {}",
@@ -80,15 +80,15 @@ fn what_lies_between_two_elements_costs_nothing() {
 }
 
 #[test]
-fn a_ring_keeps_what_was_written_last() {
+fn ring_keeps_newest_elements() {
     let mut ring = Array::default();
     let push = |ring: &mut Array, size, text| {
-        ring.become_ring(size);
+        ring.resize_ring(size);
         ring.push_in_ring(size, &[text])
     };
-    let places: Vec<u64> = (b'a'..=b'g').map(|text| push(&mut ring, 5, text)).collect();
-    assert_eq!(places, [0, 1, 2, 3, 4, 0, 1]);
-    let newest = |ring: &Array, most| ring.newest(most).flatten().flatten().copied().collect();
+    let indexes: Vec<u64> = (b'a'..=b'g').map(|text| push(&mut ring, 5, text)).collect();
+    assert_eq!(indexes, [0, 1, 2, 3, 4, 0, 1]);
+    let newest = |ring: &Array, limit| ring.newest(limit).flatten().flatten().copied().collect();
     let found: Vec<u8> = newest(&ring, 9);
     assert_eq!(found, b"gfedc");
     // Shrinking drops the oldest elements; growing keeps all and moves them to the front.
@@ -99,15 +99,15 @@ fn a_ring_keeps_what_was_written_last() {
 }
 
 #[test]
-fn no_element_comes_behind_the_last_place() {
+fn push_fails_after_max_index() {
     let mut array = Array::default();
-    array.seek(LAST);
-    assert_eq!(array.push(b"x"), Some(LAST));
+    array.seek(MAX_INDEX);
+    assert_eq!(array.push(b"x"), Some(MAX_INDEX));
     assert_eq!((array.push(b"y"), array.next()), (None, None));
-    array.become_ring(5);
+    array.resize_ring(5);
     assert_eq!(
         array.push_in_ring(5, b"z"),
         1,
-        "behind the one that is kept"
+        "inserts after the retained element"
     );
 }

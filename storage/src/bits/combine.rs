@@ -31,7 +31,7 @@ const BLOCK: usize = 64 << 10;
 /// Applies `operation` to `sources`. The result is as long as the longest source.
 #[multiversion(targets("x86_64+avx2"))]
 pub fn combine(operation: Operation, sources: &[Cow<'_, [u8]>]) -> Vec<u8> {
-    let Some((first, others)) = sources.split_first() else {
+    let Some((first, rest)) = sources.split_first() else {
         return Vec::new();
     };
     let len = sources.iter().map(|source| source.len()).max();
@@ -44,9 +44,9 @@ pub fn combine(operation: Operation, sources: &[Cow<'_, [u8]>]) -> Vec<u8> {
             let end = end.min(source.len());
             start.min(end)..end
         };
-        let others = others.iter().map(|other| &other[part(other)]);
+        let rest = rest.iter().map(|other| &other[part(other)]);
         let first = &first[part(first)];
-        append(&mut result, end - start, operation, first, others);
+        append(&mut result, end - start, operation, first, rest);
     }
     result
 }
@@ -56,24 +56,24 @@ pub fn combine(operation: Operation, sources: &[Cow<'_, [u8]>]) -> Vec<u8> {
 fn fold<'a>(
     result: &mut Vec<u8>,
     first: &[u8],
-    mut others: impl Iterator<Item = &'a [u8]>,
+    mut rest: impl Iterator<Item = &'a [u8]>,
     operation: impl Fn(u8, u8) -> u8,
 ) {
     let start = result.len();
-    let Some(second) = others.next() else {
+    let Some(second) = rest.next() else {
         return result.extend_from_slice(first);
     };
-    let both = first.len().min(second.len());
+    let common_len = first.len().min(second.len());
     let pairs = first.iter().zip(second);
     result.extend(pairs.map(|(a, b)| operation(*a, *b)));
-    result.extend(first[both..].iter().map(|a| operation(*a, 0)));
-    result.extend(second[both..].iter().map(|b| operation(0, *b)));
-    for other in others {
-        let long = result.len().max(start + other.len());
-        result.resize(long, 0);
-        let (with, without) = result[start..].split_at_mut(other.len());
-        each(with, other, &operation);
-        without.iter_mut().for_each(|a| *a = operation(*a, 0));
+    result.extend(first[common_len..].iter().map(|a| operation(*a, 0)));
+    result.extend(second[common_len..].iter().map(|b| operation(0, *b)));
+    for other in rest {
+        let new_len = result.len().max(start + other.len());
+        result.resize(new_len, 0);
+        let (overlap, tail) = result[start..].split_at_mut(other.len());
+        apply_bytewise(overlap, other, &operation);
+        tail.iter_mut().for_each(|a| *a = operation(*a, 0));
     }
 }
 
@@ -84,14 +84,14 @@ fn append<'a>(
     len: usize,
     operation: Operation,
     first: &[u8],
-    others: impl Iterator<Item = &'a [u8]>,
+    rest: impl Iterator<Item = &'a [u8]>,
 ) {
     let start = result.len();
     match operation {
-        Operation::And => fold(result, first, others, |a, b| a & b),
-        Operation::Or => fold(result, first, others, |a, b| a | b),
-        Operation::Xor => fold(result, first, others, |a, b| a ^ b),
-        Operation::Diff => fold(result, first, others, |a, b| a & !b),
+        Operation::And => fold(result, first, rest, |a, b| a & b),
+        Operation::Or => fold(result, first, rest, |a, b| a | b),
+        Operation::Xor => fold(result, first, rest, |a, b| a ^ b),
+        Operation::Diff => fold(result, first, rest, |a, b| a & !b),
         Operation::Not => {
             result.extend(first.iter().map(|byte| !byte));
             result.resize(start + len, !0);
@@ -99,26 +99,26 @@ fn append<'a>(
         Operation::Diff1 | Operation::AndOr => {
             result.resize(start + len, 0);
             let block = &mut result[start..];
-            others.for_each(|other| each(block, other, |a, b| a | b));
+            rest.for_each(|other| apply_bytewise(block, other, |a, b| a | b));
             match operation {
                 Operation::AndOr => {
-                    each(block, first, |a, b| a & b);
+                    apply_bytewise(block, first, |a, b| a & b);
                     block[first.len()..].fill(0);
                 }
-                _ => each(block, first, |a, b| a & !b),
+                _ => apply_bytewise(block, first, |a, b| a & !b),
             }
         }
         Operation::One => {
             result.extend_from_slice(first);
             result.resize(start + len, 0);
-            let (block, mut several) = (&mut result[start..], vec![0; len]);
-            for other in others {
-                for ((several, a), b) in several.iter_mut().zip(&mut *block).zip(other) {
-                    *several |= *a & b;
+            let (block, mut repeated) = (&mut result[start..], vec![0; len]);
+            for other in rest {
+                for ((repeated, a), b) in repeated.iter_mut().zip(&mut *block).zip(other) {
+                    *repeated |= *a & b;
                     *a |= b;
                 }
             }
-            each(block, &several, |a, b| a & !b);
+            apply_bytewise(block, &repeated, |a, b| a & !b);
         }
     }
     result.resize(start + len, 0);
@@ -126,7 +126,7 @@ fn append<'a>(
 
 /// Applies `operation` bytewise, in a form that the compiler can vectorise.
 #[inline(always)]
-fn each(block: &mut [u8], other: &[u8], operation: impl Fn(u8, u8) -> u8) {
+fn apply_bytewise(block: &mut [u8], other: &[u8], operation: impl Fn(u8, u8) -> u8) {
     for (a, b) in block.iter_mut().zip(other) {
         *a = operation(*a, *b);
     }

@@ -9,19 +9,19 @@
 use std::borrow::Cow;
 
 use super::Collection;
-use crate::aof::{ELEMENTS, Words};
-use crate::array::LAST;
-use crate::array::numbers::text_of;
-use crate::db::Position;
-use crate::rdb::decoder::{Decoder, Read};
-use crate::rdb::error::Flaw;
+use crate::aof::{ELEMENTS_PER_REQUEST, RequestBuilder};
+use crate::array::MAX_INDEX;
+use crate::array::numbers::format_double;
+use crate::db::EncodeCursor;
+use crate::rdb::decoder::{Decoder, ReadFn};
+use crate::rdb::error::DecodeError;
+use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
-use crate::rdb::parts::PartWriter;
 use crate::rdb::version::{Family, Version};
 use crate::rdb::{VERSION_WITH_ARRAYS, length};
 use crate::{Array, StrRef, Value};
 
-const NUMBER: u8 = 28;
+const TYPE_ARRAY: u8 = 28;
 
 /// Element tags.
 const TEXT: u64 = 0;
@@ -29,7 +29,7 @@ const INTEGER: u64 = 1;
 const DOUBLE: u64 = 2;
 const SHORT_TEXT: u64 = 3;
 
-const DAMAGED: Flaw = Flaw::Damaged("an array that is damaged");
+const CORRUPT: DecodeError = DecodeError::Corrupt("corrupt array");
 
 impl Collection for Array {
     fn size(&self) -> usize {
@@ -44,101 +44,101 @@ impl Collection for Array {
         self.memory(samples)
     }
 
-    fn reader<I: Input>(number: u8, version: Version) -> Option<Read<I>> {
-        match (version.family, number) {
-            (Family::Redis, NUMBER) => Some(Decoder::array),
+    fn rdb_reader<I: Input>(rdb_type: u8, version: Version) -> Option<ReadFn<I>> {
+        match (version.family, rdb_type) {
+            (Family::Redis, TYPE_ARRAY) => Some(Decoder::array),
             _ => None,
         }
     }
 
-    fn number(&self) -> u8 {
-        NUMBER
+    fn rdb_type(&self) -> u8 {
+        TYPE_ARRAY
     }
 
-    fn version(&self) -> u32 {
+    fn rdb_version(&self) -> u32 {
         VERSION_WITH_ARRAYS
     }
 
-    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
+    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(self.len())
     }
 
-    fn write(&self, part_writer: &mut PartWriter<'_>) -> bool {
+    fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
         // `skip` is the state: 0 before the header, 1 before an element's index, 2 before its value.
         if part_writer.at.skip == 0 {
-            let next = self.next().unwrap_or(LAST + 1);
+            let next = self.next().unwrap_or(MAX_INDEX + 1);
             part_writer.length(u64::from(next > 0));
-            if let Some(given) = next.checked_sub(1) {
-                part_writer.length(given);
+            if let Some(last_index) = next.checked_sub(1) {
+                part_writer.length(last_index);
             }
             part_writer.at.skip = 1;
         }
-        for (place, text) in self.range(part_writer.at.unit..=LAST) {
+        for (index, text) in self.range(part_writer.at.unit..=MAX_INDEX) {
             if part_writer.at.skip == 1 {
-                if part_writer.is_tired() {
+                if part_writer.is_out_of_budget() {
                     return false;
                 }
-                part_writer.length(place);
+                part_writer.length(index);
                 part_writer.length(TEXT);
                 part_writer.at.skip = 2;
             }
             if !part_writer.text(StrRef::Bytes(text)) {
                 return false;
             }
-            (part_writer.at.unit, part_writer.at.skip) = (place + 1, 1);
+            (part_writer.at.unit, part_writer.at.skip) = (index + 1, 1);
         }
         true
     }
 
-    fn request(&self, words: &mut Words<'_>, at: &mut Position) -> bool {
-        words.begin(&[b"ARMSET"]);
-        let mut rest = self.range(at.unit..=LAST);
-        for (place, text) in rest.by_ref().take(ELEMENTS) {
-            words.print(place);
-            words.add(StrRef::Bytes(text));
-            at.unit = place + 1;
+    fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
+        builder.begin(&[b"ARMSET"]);
+        let mut rest = self.range(at.unit..=MAX_INDEX);
+        for (index, text) in rest.by_ref().take(ELEMENTS_PER_REQUEST) {
+            builder.add_display(index);
+            builder.add(StrRef::Bytes(text));
+            at.unit = index + 1;
         }
-        let is_over = rest.next().is_none();
-        let next = self.next().unwrap_or(LAST + 1);
-        if is_over && next > 0 {
-            words.begin(&[b"ARSEEK"]);
-            words.print(next);
+        let is_done = rest.next().is_none();
+        let next = self.next().unwrap_or(MAX_INDEX + 1);
+        if is_done && next > 0 {
+            builder.begin(&[b"ARSEEK"]);
+            builder.add_display(next);
         }
-        is_over
+        is_done
     }
 }
 
 impl<I: Input> Decoder<I> {
-    fn array(&mut self) -> Result<Value, Flaw> {
+    fn array(&mut self) -> Result<Value, DecodeError> {
         let (mut array, count) = (Array::default(), self.count()?);
         match length::read_plain(&mut self.input)? {
             0 => {}
-            1 => array.seek(self.place()? + 1),
-            _ => return Err(DAMAGED),
+            1 => array.seek(self.index()? + 1),
+            _ => return Err(CORRUPT),
         }
         for _ in 0..count {
-            let place = self.place()?;
+            let index = self.index()?;
             let is_new = match length::read_plain(&mut self.input)? {
-                TEXT | SHORT_TEXT => array.set(place, self.text()?),
+                TEXT | SHORT_TEXT => array.set(index, self.text()?),
                 INTEGER => {
                     let number = i64::from_le_bytes(self.input.array()?);
-                    array.set(place, itoa::Buffer::new().format(number).as_bytes())
+                    array.set(index, itoa::Buffer::new().format(number).as_bytes())
                 }
                 DOUBLE => {
                     let number = f64::from_le_bytes(self.input.array()?);
-                    array.set(place, text_of(number).as_bytes())
+                    array.set(index, format_double(number).as_bytes())
                 }
-                _ => return Err(DAMAGED),
+                _ => return Err(CORRUPT),
             };
             if !is_new {
-                return Err(DAMAGED);
+                return Err(CORRUPT);
             }
         }
         Ok(Value::Array(array))
     }
 
-    fn place(&mut self) -> Result<u64, Flaw> {
-        let place = length::read_plain(&mut self.input)?;
-        (place <= LAST).then_some(place).ok_or(DAMAGED)
+    fn index(&mut self) -> Result<u64, DecodeError> {
+        let index = length::read_plain(&mut self.input)?;
+        (index <= MAX_INDEX).then_some(index).ok_or(CORRUPT)
     }
 }

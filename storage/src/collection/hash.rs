@@ -5,22 +5,22 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use super::Collection;
-use crate::aof::Words;
-use crate::db::Position;
-use crate::rdb::decoder::{Decoder, Read};
-use crate::rdb::error::Flaw;
-use crate::rdb::expiring::WITH_TIMES_LAST;
+use crate::aof::RequestBuilder;
+use crate::db::EncodeCursor;
+use crate::rdb::decoder::{Decoder, ReadFn};
+use crate::rdb::error::DecodeError;
+use crate::rdb::field_ttl::TYPE_VALKEY_TTL_HASH;
+use crate::rdb::incremental::{EncodedExpiry, PartWriter};
 use crate::rdb::input::Input;
-use crate::rdb::parts::{PartWriter, Time};
 use crate::rdb::version::{Family, Version};
 use crate::rdb::{self, zipmap};
-use crate::{Hash, Listpack, Rng, Spread, StrRef, Thresholds, Value};
+use crate::{Hash, Listpack, Rng, StrRef, TableStats, Thresholds, Value};
 
-const ONE_BY_ONE: u8 = 4;
-const IN_LISTPACK: u8 = 16;
+const TYPE_HASH: u8 = 4;
+const TYPE_HASH_LISTPACK: u8 = 16;
 /// Plain pairs, each preceded by its expiry relative to the earliest one.
-const WITH_TIMES: u8 = 24;
-const IN_LISTPACK_WITH_TIMES: u8 = 25;
+const TYPE_HASH_TTL: u8 = 24;
+const TYPE_HASH_LISTPACK_TTL: u8 = 25;
 
 impl Collection for Hash {
     fn size(&self) -> usize {
@@ -35,8 +35,8 @@ impl Collection for Hash {
         self.memory(samples)
     }
 
-    fn spread(&self, counted: bool) -> Option<Spread> {
-        self.spread(counted)
+    fn table_stats(&self, full: bool) -> Option<TableStats> {
+        self.table_stats(full)
     }
 
     fn listpack(&self) -> Option<Cow<'_, [u8]>> {
@@ -45,101 +45,101 @@ impl Collection for Hash {
             .or_else(|| self.triples().map(Cow::from))
     }
 
-    fn reader<I: Input>(number: u8, version: Version) -> Option<Read<I>> {
-        Some(match (version.family, number) {
-            (_, ONE_BY_ONE) => Decoder::hash_of_pairs,
+    fn rdb_reader<I: Input>(rdb_type: u8, version: Version) -> Option<ReadFn<I>> {
+        Some(match (version.family, rdb_type) {
+            (_, TYPE_HASH) => Decoder::hash_of_pairs,
             (_, 9) => Decoder::hash_in_zipmap,
             (_, 13) => Decoder::hash_in_ziplist,
-            (_, IN_LISTPACK) => Decoder::hash_in_listpack,
+            (_, TYPE_HASH_LISTPACK) => Decoder::hash_in_listpack,
             // Redis 7.4 release candidates wrote types 22 and 23; 7.4 and later write 24 and 25.
-            (Family::Redis, 22) => Decoder::hash_with_times_first,
+            (Family::Redis, 22) => Decoder::ttl_hash_pre_ga,
             (Family::Redis, 23) if version.number < rdb::VERSION_WITH_PATH_HASHES => {
-                Decoder::hash_listpack_with_times
+                Decoder::ttl_hash_listpack_pre_ga
             }
-            (Family::Redis, WITH_TIMES) => Decoder::hash_with_least_time,
-            (Family::Redis, IN_LISTPACK_WITH_TIMES) => Decoder::hash_listpack_with_least_time,
+            (Family::Redis, TYPE_HASH_TTL) => Decoder::ttl_hash,
+            (Family::Redis, TYPE_HASH_LISTPACK_TTL) => Decoder::ttl_hash_listpack,
             (Family::Redis, 29) => Decoder::compact_hash_listpack,
             (Family::Redis, 30) => Decoder::compact_hash_listpack_of_template,
             (Family::Redis, 31) => Decoder::compact_hash,
             (Family::Redis, 32) => Decoder::compact_hash_of_template,
-            (Family::Valkey, WITH_TIMES_LAST) => Decoder::hash_with_times_last,
+            (Family::Valkey, TYPE_VALKEY_TTL_HASH) => Decoder::valkey_ttl_hash,
             _ => return None,
         })
     }
 
-    fn number(&self) -> u8 {
-        match self.nearest_time() {
-            None if self.packed().is_some() => IN_LISTPACK,
-            None => ONE_BY_ONE,
-            Some(_) if self.has_triples() => IN_LISTPACK_WITH_TIMES,
-            Some(_) => WITH_TIMES,
+    fn rdb_type(&self) -> u8 {
+        match self.min_expiry() {
+            None if self.packed().is_some() => TYPE_HASH_LISTPACK,
+            None => TYPE_HASH,
+            Some(_) if self.has_triples() => TYPE_HASH_LISTPACK_TTL,
+            Some(_) => TYPE_HASH_TTL,
         }
     }
 
-    fn version(&self) -> u32 {
-        match self.nearest_time() {
+    fn rdb_version(&self) -> u32 {
+        match self.min_expiry() {
             None => rdb::VERSION,
-            Some(_) => rdb::VERSION_WITH_TIMES,
+            Some(_) => rdb::VERSION_WITH_FIELD_TTL,
         }
     }
 
-    fn least_time(&self) -> Option<i64> {
-        self.nearest_time()
+    fn rdb_min_expiry(&self) -> Option<i64> {
+        self.min_expiry()
     }
 
-    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
+    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         // A hash with no remaining field TTLs uses the plain encoding, so that older servers can load it.
         self.listpack().ok_or(self.len())
     }
 
-    fn write(&self, part_writer: &mut PartWriter<'_>) -> bool {
-        let least = self.nearest_time();
-        let number = |time: Option<i64>| Some(from_least(time, least?));
+    fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
+        let min_expiry = self.min_expiry();
+        let encode_expiry = |expiry: Option<i64>| Some(relative_expiry(expiry, min_expiry?));
         part_writer.buckets(|cursor, visit| {
-            self.scan_all(cursor, &mut |(field, value, time)| {
-                visit(number(time), field);
+            self.scan_all(cursor, &mut |(field, value, expiry)| {
+                visit(encode_expiry(expiry), field);
                 visit(None, value);
             })
         })
     }
 
-    fn request(&self, words: &mut Words<'_>, at: &mut Position) -> bool {
-        let begins = at.unit;
-        words.begin(&[b"HMSET"]);
-        let is_over = words.buckets(at, |cursor, words| {
+    fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
+        let start = at.unit;
+        builder.begin(&[b"HMSET"]);
+        let is_done = builder.buckets(at, |cursor, builder| {
             self.scan_all(cursor, &mut |(field, value, _)| {
-                words.add(field);
-                words.add(value);
+                builder.add(field);
+                builder.add(value);
             })
         });
-        if self.nearest_time().is_some() {
-            request_times(self, words, begins..at.unit, [b"HPEXPIREAT", b"FIELDS"]);
+        if self.min_expiry().is_some() {
+            add_expiry_requests(self, builder, start..at.unit, [b"HPEXPIREAT", b"FIELDS"]);
         }
-        is_over
+        is_done
     }
 }
 
 /// Encodes an expiry relative to `min_expiry`; 0 means no TTL.
-pub(super) fn from_least(time: Option<i64>, least: i64) -> Time {
-    Time::Before(time.map_or(0, |time| time.abs_diff(least) + 1))
+pub(super) fn relative_expiry(expiry: Option<i64>, min_expiry: i64) -> EncodedExpiry {
+    EncodedExpiry::Before(expiry.map_or(0, |expiry| expiry.abs_diff(min_expiry) + 1))
 }
 
 /// Adds `name KEY expiry keyword 1 field` for each field with a TTL in the scan cursor range.
-pub(super) fn request_times(
+pub(super) fn add_expiry_requests(
     hash: &Hash,
-    words: &mut Words<'_>,
+    builder: &mut RequestBuilder<'_>,
     cursors: Range<u64>,
-    [name, word]: [&[u8]; 2],
+    [name, keyword]: [&[u8]; 2],
 ) {
     let mut cursor = cursors.start;
     loop {
-        cursor = hash.scan_all(cursor, &mut |(field, _, time)| {
-            if let Some(ms) = time {
-                words.begin(&[name]);
-                words.print(ms);
-                words.add(StrRef::Bytes(word));
-                words.print(1);
-                words.add(field);
+        cursor = hash.scan_all(cursor, &mut |(field, _, expiry)| {
+            if let Some(ms) = expiry {
+                builder.begin(&[name]);
+                builder.add_display(ms);
+                builder.add(StrRef::Bytes(keyword));
+                builder.add_display(1);
+                builder.add(field);
             }
         });
         if cursor == cursors.end {
@@ -150,47 +150,47 @@ pub(super) fn request_times(
 
 impl<I: Input> Decoder<I> {
     /// Reads a listpack of alternating fields and values.
-    pub(crate) fn hash_in_listpack(&mut self) -> Result<Value, Flaw> {
+    pub(crate) fn hash_in_listpack(&mut self) -> Result<Value, DecodeError> {
         let pack = self.listpack()?;
         self.hash_of(pack)
     }
 
     /// Reads a ziplist hash (before RDB 10).
-    pub(crate) fn hash_in_ziplist(&mut self) -> Result<Value, Flaw> {
+    pub(crate) fn hash_in_ziplist(&mut self) -> Result<Value, DecodeError> {
         let pack = self.ziplist()?;
         self.hash_of(pack)
     }
 
     /// Reads a zipmap hash (before RDB 4).
-    pub(crate) fn hash_in_zipmap(&mut self) -> Result<Value, Flaw> {
+    pub(crate) fn hash_in_zipmap(&mut self) -> Result<Value, DecodeError> {
         let pack = zipmap::to_listpack(self.text()?);
-        self.hash_of(pack.ok_or(Flaw::Damaged("a zipmap that is damaged"))?)
+        self.hash_of(pack.ok_or(DecodeError::Corrupt("corrupt zipmap"))?)
     }
 
     /// Builds a hash from alternating fields and values.
-    pub(crate) fn hash_of(&mut self, pack: Listpack) -> Result<Value, Flaw> {
+    pub(crate) fn hash_of(&mut self, pack: Listpack) -> Result<Value, DecodeError> {
         if pack.is_empty() {
-            return Err(Flaw::Empty);
+            return Err(DecodeError::Empty);
         }
         let hash = Hash::from_listpack(pack, &self.limits, &mut self.rng);
-        hash.map(Value::Hash).ok_or(TWICE)
+        hash.map(Value::Hash).ok_or(DUPLICATE)
     }
 
     /// Builds a hash from (field, value, expiry) triples.
-    pub(crate) fn hash_of_triples(&mut self, pack: Listpack) -> Result<Value, Flaw> {
+    pub(crate) fn hash_of_triples(&mut self, pack: Listpack) -> Result<Value, DecodeError> {
         let hash = Hash::from_triples(pack, &self.limits, &mut self.rng);
-        hash.map(Value::Hash).ok_or(TWICE)
+        hash.map(Value::Hash).ok_or(DUPLICATE)
     }
 
     /// Reads a hash stored as plain pairs.
-    pub(crate) fn hash_of_pairs(&mut self) -> Result<Value, Flaw> {
+    pub(crate) fn hash_of_pairs(&mut self) -> Result<Value, DecodeError> {
         self.pairs().map(Value::Hash)
     }
 
     /// Reads a count followed by that many field-value pairs.
-    pub(crate) fn pairs(&mut self) -> Result<Hash, Flaw> {
+    pub(crate) fn pairs(&mut self) -> Result<Hash, DecodeError> {
         let count = self.count()?;
-        let mut pairs = Pairs::new(self, count);
+        let mut pairs = HashBuilder::new(self, count);
         for _ in 0..count {
             self.read_pair(&mut pairs)?;
         }
@@ -198,7 +198,7 @@ impl<I: Input> Decoder<I> {
     }
 
     /// Reads a field and its value.
-    pub(crate) fn read_pair(&mut self, pairs: &mut Pairs) -> Result<(), Flaw> {
+    pub(crate) fn read_pair(&mut self, pairs: &mut HashBuilder) -> Result<(), DecodeError> {
         self.read_first()?;
         let field = std::mem::take(&mut self.first);
         let added = pairs.add(&field, self.text()?);
@@ -208,31 +208,31 @@ impl<I: Input> Decoder<I> {
 }
 
 /// Builds a hash one pair at a time.
-pub(crate) struct Pairs {
+pub(crate) struct HashBuilder {
     hash: Hash,
     limits: Thresholds,
     rng: Rng,
 }
 
-impl Pairs {
+impl HashBuilder {
     /// Creates a builder; `count` is a size hint.
     pub(crate) fn new<I: Input>(decoder: &mut Decoder<I>, count: u64) -> Self {
         let (limits, mut rng) = (decoder.limits, Rng::new(decoder.rng.bits()));
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         let mut hash = Hash::default();
-        hash.expect(count, 0, &limits, &mut rng);
-        Pairs { hash, limits, rng }
+        hash.prepare_insert(count, 0, &limits, &mut rng);
+        HashBuilder { hash, limits, rng }
     }
 
     /// Adds a pair. Fails on a duplicate field.
-    pub(crate) fn add(&mut self, field: &[u8], value: &[u8]) -> Result<(), Flaw> {
+    pub(crate) fn add(&mut self, field: &[u8], value: &[u8]) -> Result<(), DecodeError> {
         let is_new = self.hash.set(field, value, &self.limits, &mut self.rng);
-        is_new.then_some(()).ok_or(TWICE)
+        is_new.then_some(()).ok_or(DUPLICATE)
     }
 
     /// Sets the expiry of a field that was already added.
-    pub(crate) fn set_time(&mut self, field: &[u8], time: Option<i64>) {
-        self.hash.set_time(field, time);
+    pub(crate) fn set_expiry(&mut self, field: &[u8], expiry: Option<i64>) {
+        self.hash.set_expiry(field, expiry);
     }
 
     pub(crate) fn finish(self) -> Value {
@@ -240,4 +240,5 @@ impl Pairs {
     }
 }
 
-const TWICE: Flaw = Flaw::Damaged("a hash that holds a field twice or without a value");
+const DUPLICATE: DecodeError =
+    DecodeError::Corrupt("hash has a duplicate field or a field without a value");

@@ -4,18 +4,18 @@
 use std::borrow::Cow;
 
 use super::Collection;
-use crate::aof::{ELEMENTS, Words};
-use crate::db::Position;
+use crate::aof::{ELEMENTS_PER_REQUEST, RequestBuilder};
+use crate::db::EncodeCursor;
 use crate::list::End;
-use crate::rdb::decoder::{Decoder, Read};
-use crate::rdb::error::Flaw;
+use crate::rdb::decoder::{Decoder, ReadFn};
+use crate::rdb::error::DecodeError;
+use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
 use crate::rdb::length;
-use crate::rdb::parts::PartWriter;
 use crate::rdb::version::Version;
 use crate::{List, Listpack, StrRef, Value};
 
-const IN_NODES: u8 = 18;
+const TYPE_QUICKLIST_2: u8 = 18;
 
 /// Node kind: a single raw element.
 const PLAIN: u64 = 1;
@@ -41,35 +41,35 @@ impl Collection for List {
     fn listpack(&self) -> Option<Cow<'_, [u8]>> {
         match self {
             List::Packed(pack) => Some(pack.as_bytes().into()),
-            List::Chain(_) => None,
+            List::Quicklist(_) => None,
         }
     }
 
-    fn reader<I: Input>(number: u8, _: Version) -> Option<Read<I>> {
-        Some(match number {
+    fn rdb_reader<I: Input>(rdb_type: u8, _: Version) -> Option<ReadFn<I>> {
+        Some(match rdb_type {
             1 => Decoder::list_of_elements,
             10 => Decoder::list_in_ziplist,
             14 => Decoder::list_in_ziplists,
-            IN_NODES => Decoder::list_in_nodes,
+            TYPE_QUICKLIST_2 => Decoder::list_in_nodes,
             _ => return None,
         })
     }
 
-    fn number(&self) -> u8 {
-        IN_NODES
+    fn rdb_type(&self) -> u8 {
+        TYPE_QUICKLIST_2
     }
 
-    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
+    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(self.nodes().len())
     }
 
-    fn write(&self, part_writer: &mut PartWriter<'_>) -> bool {
+    fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
         let first = usize::try_from(part_writer.at.unit).unwrap_or(usize::MAX);
         for pack in self.nodes().skip(first) {
-            if part_writer.is_tired() {
+            if part_writer.is_out_of_budget() {
                 return false;
             }
-            let (kind, bytes) = match alone(pack) {
+            let (kind, bytes) = match plain_element(pack) {
                 Some(element) => (PLAIN, element),
                 None => (PACKED, pack.as_bytes()),
             };
@@ -84,20 +84,20 @@ impl Collection for List {
         true
     }
 
-    fn request(&self, words: &mut Words<'_>, at: &mut Position) -> bool {
-        words.begin(&[b"RPUSH"]);
+    fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
+        builder.begin(&[b"RPUSH"]);
         let first = usize::try_from(at.unit).unwrap_or(usize::MAX);
-        for element in self.iter_from(first).take(ELEMENTS) {
-            words.add(element);
+        for element in self.iter_from(first).take(ELEMENTS_PER_REQUEST) {
+            builder.add(element);
         }
-        at.unit += ELEMENTS as u64;
+        at.unit += ELEMENTS_PER_REQUEST as u64;
         at.unit >= self.len() as u64
     }
 }
 
 impl<I: Input> Decoder<I> {
     /// Reads a plain sequence of elements.
-    pub(crate) fn list_of_elements(&mut self) -> Result<Value, Flaw> {
+    pub(crate) fn list_of_elements(&mut self) -> Result<Value, DecodeError> {
         let (mut list, limits) = (List::default(), self.limits);
         for _ in 0..self.count()? {
             list.push(End::Right, self.text()?, &limits);
@@ -106,18 +106,18 @@ impl<I: Input> Decoder<I> {
     }
 
     /// Reads a single ziplist.
-    pub(crate) fn list_in_ziplist(&mut self) -> Result<Value, Flaw> {
+    pub(crate) fn list_in_ziplist(&mut self) -> Result<Value, DecodeError> {
         self.list_of_nodes(1, Self::ziplist)
     }
 
     /// Reads a quicklist of ziplists.
-    pub(crate) fn list_in_ziplists(&mut self) -> Result<Value, Flaw> {
+    pub(crate) fn list_in_ziplists(&mut self) -> Result<Value, DecodeError> {
         let count = self.count()?;
         self.list_of_nodes(count, Self::ziplist)
     }
 
     /// Reads a quicklist of plain and listpack nodes.
-    pub(crate) fn list_in_nodes(&mut self) -> Result<Value, Flaw> {
+    pub(crate) fn list_in_nodes(&mut self) -> Result<Value, DecodeError> {
         let count = self.count()?;
         self.list_of_nodes(count, Self::list_node)
     }
@@ -125,30 +125,30 @@ impl<I: Input> Decoder<I> {
     fn list_of_nodes(
         &mut self,
         count: u64,
-        read: fn(&mut Self) -> Result<Listpack, Flaw>,
-    ) -> Result<Value, Flaw> {
+        read: fn(&mut Self) -> Result<Listpack, DecodeError>,
+    ) -> Result<Value, DecodeError> {
         let mut nodes = Vec::new();
         for _ in 0..count {
             nodes.push(read(self)?);
         }
         let list = List::from_nodes(nodes, &self.limits);
-        list.map(Value::List).ok_or(Flaw::Empty)
+        list.map(Value::List).ok_or(DecodeError::Empty)
     }
 
-    fn list_node(&mut self) -> Result<Listpack, Flaw> {
+    fn list_node(&mut self) -> Result<Listpack, DecodeError> {
         match length::read_plain(&mut self.input)? {
             PACKED => self.listpack(),
             PLAIN => match self.text()? {
-                [] => Err(Flaw::Damaged("an empty node of a list")),
+                [] => Err(DecodeError::Corrupt("empty list node")),
                 element => Ok([element].into_iter().collect()),
             },
-            _ => Err(Flaw::Damaged("a node of a list of an unknown kind")),
+            _ => Err(DecodeError::Corrupt("unknown list node type")),
         }
     }
 }
 
 /// Returns the node's only element if it should be written as a plain node.
-fn alone(pack: &Listpack) -> Option<&[u8]> {
+fn plain_element(pack: &Listpack) -> Option<&[u8]> {
     let (StrRef::Bytes(element), 1) = (pack.get(pack.first()?), pack.len()) else {
         return None;
     };

@@ -5,17 +5,17 @@ use std::borrow::Cow;
 use std::ops::Bound::Included;
 
 use super::Collection;
-use crate::aof::{ELEMENTS, Words};
-use crate::db::Position;
+use crate::aof::{ELEMENTS_PER_REQUEST, RequestBuilder};
+use crate::db::EncodeCursor;
 use crate::rdb::VERSION_WITH_PATH_HASHES;
-use crate::rdb::decoder::{Decoder, Read};
-use crate::rdb::error::Flaw;
+use crate::rdb::decoder::{Decoder, ReadFn};
+use crate::rdb::error::DecodeError;
+use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
-use crate::rdb::parts::PartWriter;
 use crate::rdb::version::{Family, Version};
 use crate::{PathHash, StrRef, Value};
 
-const NUMBER: u8 = 23;
+const TYPE_PATH_HASH: u8 = 23;
 
 impl Collection for PathHash {
     fn size(&self) -> usize {
@@ -30,34 +30,34 @@ impl Collection for PathHash {
         self.memory(samples)
     }
 
-    fn reader<I: Input>(number: u8, version: Version) -> Option<Read<I>> {
+    fn rdb_reader<I: Input>(rdb_type: u8, version: Version) -> Option<ReadFn<I>> {
         let is_known =
             version.family == Family::Valkey || version.number == VERSION_WITH_PATH_HASHES;
-        (number == NUMBER && is_known).then_some(Decoder::path_hash)
+        (rdb_type == TYPE_PATH_HASH && is_known).then_some(Decoder::path_hash)
     }
 
-    fn number(&self) -> u8 {
-        NUMBER
+    fn rdb_type(&self) -> u8 {
+        TYPE_PATH_HASH
     }
 
-    fn version(&self) -> u32 {
+    fn rdb_version(&self) -> u32 {
         VERSION_WITH_PATH_HASHES
     }
 
-    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
+    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(self.len())
     }
 
-    fn write(&self, part_writer: &mut PartWriter<'_>) -> bool {
+    fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
         let from = std::mem::take(&mut part_writer.at.path);
         for (path, fields) in self.iter_from(Included(&from)) {
-            if !part_writer.at.is_inside {
+            if !part_writer.at.in_fields {
                 if !part_writer.text(StrRef::Bytes(path)) {
                     part_writer.at.path = path.to_vec();
                     return false;
                 }
                 part_writer.length(fields.len() as u64);
-                part_writer.at.is_inside = true;
+                part_writer.at.in_fields = true;
             }
             let is_written = part_writer.buckets(|cursor, visit| {
                 fields.scan(cursor, &mut |field, value| {
@@ -69,12 +69,12 @@ impl Collection for PathHash {
                 part_writer.at.path = path.to_vec();
                 return false;
             }
-            part_writer.at.is_inside = false;
+            part_writer.at.in_fields = false;
         }
         true
     }
 
-    fn request(&self, words: &mut Words<'_>, at: &mut Position) -> bool {
+    fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
         let Some((path, fields)) = self.iter_from(Included(&at.path)).next() else {
             return true;
         };
@@ -82,20 +82,20 @@ impl Collection for PathHash {
         let (mut end, mut count) = (at.unit, 0);
         loop {
             end = fields.scan(end, &mut |_, _| count += 1);
-            if end == 0 || count >= ELEMENTS {
+            if end == 0 || count >= ELEMENTS_PER_REQUEST {
                 break;
             }
         }
         if count > 0 {
-            words.begin(&[b"PHSET"]);
-            words.add(StrRef::Bytes(path));
-            words.add(StrRef::Bytes(b"FIELDS"));
-            words.print(count);
+            builder.begin(&[b"PHSET"]);
+            builder.add(StrRef::Bytes(path));
+            builder.add(StrRef::Bytes(b"FIELDS"));
+            builder.add_display(count);
             let mut cursor = at.unit;
             loop {
                 cursor = fields.scan(cursor, &mut |field, value| {
-                    words.add(field);
-                    words.add(value);
+                    builder.add(field);
+                    builder.add(value);
                 });
                 if cursor == end {
                     break;
@@ -114,12 +114,12 @@ impl Collection for PathHash {
 }
 
 impl<I: Input> Decoder<I> {
-    fn path_hash(&mut self) -> Result<Value, Flaw> {
+    fn path_hash(&mut self) -> Result<Value, DecodeError> {
         let mut hash = PathHash::default();
         for _ in 0..self.count()? {
             let path = self.owned()?;
             if !hash.insert(&path, self.pairs()?) {
-                return Err(Flaw::Damaged("a path hash that holds a path twice"));
+                return Err(DecodeError::Corrupt("duplicate path in path hash"));
             }
         }
         Ok(Value::PathHash(hash))

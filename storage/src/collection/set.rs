@@ -3,22 +3,22 @@
 
 use std::borrow::Cow;
 
-use super::hash::{from_least, request_times};
+use super::hash::{add_expiry_requests, relative_expiry};
 use super::{Collection, rdb};
-use crate::aof::Words;
-use crate::db::Position;
-use crate::rdb::decoder::{Decoder, Read};
-use crate::rdb::error::Flaw;
+use crate::aof::RequestBuilder;
+use crate::db::EncodeCursor;
+use crate::rdb::decoder::{Decoder, ReadFn};
+use crate::rdb::error::DecodeError;
+use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
-use crate::rdb::parts::PartWriter;
 use crate::rdb::version::{Family, Version};
 use crate::set::Packed;
-use crate::{Intset, Listpack, Set, Spread, Value};
+use crate::{Intset, Listpack, Set, TableStats, Value};
 
-const ONE_BY_ONE: u8 = 2;
-const IN_INTSET: u8 = 11;
+const TYPE_SET: u8 = 2;
+const TYPE_SET_INTSET: u8 = 11;
 /// Plain members, each preceded by its expiry relative to the earliest one.
-const WITH_TIMES: u8 = 35;
+const TYPE_SET_TTL: u8 = 35;
 
 impl Collection for Set {
     fn size(&self) -> usize {
@@ -33,8 +33,8 @@ impl Collection for Set {
         self.memory(samples)
     }
 
-    fn spread(&self, counted: bool) -> Option<Spread> {
-        self.spread(counted)
+    fn table_stats(&self, full: bool) -> Option<TableStats> {
+        self.table_stats(full)
     }
 
     fn listpack(&self) -> Option<Cow<'_, [u8]>> {
@@ -44,72 +44,80 @@ impl Collection for Set {
         }
     }
 
-    fn reader<I: Input>(number: u8, version: Version) -> Option<Read<I>> {
-        Some(match (version.family, number) {
-            (_, ONE_BY_ONE) => Decoder::set_of_members,
-            (_, IN_INTSET) => Decoder::set_in_intset,
+    fn rdb_reader<I: Input>(rdb_type: u8, version: Version) -> Option<ReadFn<I>> {
+        Some(match (version.family, rdb_type) {
+            (_, TYPE_SET) => Decoder::set_of_members,
+            (_, TYPE_SET_INTSET) => Decoder::set_in_intset,
             (_, 20) => Decoder::set_in_listpack,
-            (Family::Redis, 34) => Decoder::set_listpack_with_least_time,
-            (Family::Redis, WITH_TIMES) => Decoder::set_with_least_time,
-            (Family::Valkey, 24) => Decoder::set_with_times_last,
+            (Family::Redis, 34) => Decoder::ttl_set_listpack,
+            (Family::Redis, TYPE_SET_TTL) => Decoder::ttl_set,
+            (Family::Valkey, 24) => Decoder::valkey_ttl_set,
             _ => return None,
         })
     }
 
-    fn number(&self) -> u8 {
+    fn rdb_type(&self) -> u8 {
         match self.packed() {
-            Some(Packed::Intset(_)) => IN_INTSET,
-            None if self.nearest_time().is_some() => WITH_TIMES,
-            Some(Packed::Listpack(_)) | None => ONE_BY_ONE,
+            Some(Packed::Intset(_)) => TYPE_SET_INTSET,
+            None if self.min_expiry().is_some() => TYPE_SET_TTL,
+            Some(Packed::Listpack(_)) | None => TYPE_SET,
         }
     }
 
-    fn version(&self) -> u32 {
-        match self.nearest_time() {
+    fn rdb_version(&self) -> u32 {
+        match self.min_expiry() {
             None => rdb::VERSION,
-            Some(_) => rdb::VERSION_WITH_TIMED_MEMBERS,
+            Some(_) => rdb::VERSION_WITH_MEMBER_TTL,
         }
     }
 
-    fn least_time(&self) -> Option<i64> {
-        self.nearest_time()
+    fn rdb_min_expiry(&self) -> Option<i64> {
+        self.min_expiry()
     }
 
-    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
+    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         match self.packed() {
             Some(Packed::Intset(bytes)) => Ok(bytes.into()),
             Some(Packed::Listpack(_)) | None => Err(self.len()),
         }
     }
 
-    fn write(&self, part_writer: &mut PartWriter<'_>) -> bool {
-        let least = self.nearest_time();
+    fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
+        let min_expiry = self.min_expiry();
         part_writer.buckets(|cursor, visit| {
-            self.scan_all(cursor, &mut |member, time| {
-                visit(least.map(|least| from_least(time, least)), member);
+            self.scan_all(cursor, &mut |member, expiry| {
+                visit(
+                    min_expiry.map(|min_expiry| relative_expiry(expiry, min_expiry)),
+                    member,
+                );
             })
         })
     }
 
-    fn request(&self, words: &mut Words<'_>, at: &mut Position) -> bool {
-        let begins = at.unit;
-        words.begin(&[b"SADD"]);
-        let is_over = words.buckets(at, |cursor, words| {
-            self.scan_all(cursor, &mut |member, _| words.add(member))
+    fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
+        let start = at.unit;
+        builder.begin(&[b"SADD"]);
+        let is_done = builder.buckets(at, |cursor, builder| {
+            self.scan_all(cursor, &mut |member, _| builder.add(member))
         });
-        if let Some(members) = self.timed().filter(|_| self.nearest_time().is_some()) {
-            request_times(members, words, begins..at.unit, [b"SPEXPIREAT", b"MEMBERS"]);
+        if let Some(members) = self.backing_hash().filter(|_| self.min_expiry().is_some()) {
+            add_expiry_requests(
+                members,
+                builder,
+                start..at.unit,
+                [b"SPEXPIREAT", b"MEMBERS"],
+            );
         }
-        is_over
+        is_done
     }
 }
 
 impl<I: Input> Decoder<I> {
-    pub(crate) fn set_in_intset(&mut self) -> Result<Value, Flaw> {
+    pub(crate) fn set_in_intset(&mut self) -> Result<Value, DecodeError> {
         let ints = Intset::from_bytes(self.text()?);
-        let ints = ints.ok_or(Flaw::Damaged("an intset that is damaged"))?;
+        let ints = ints.ok_or(DecodeError::Corrupt("corrupt intset"))?;
         match ints.is_empty() {
-            true => Err(Flaw::Empty),
+            true => Err(DecodeError::Empty),
             false => {
                 let set = Set::from_intset(ints, &self.limits, &mut self.rng);
                 Ok(Value::Set(set))
@@ -117,22 +125,22 @@ impl<I: Input> Decoder<I> {
         }
     }
 
-    pub(crate) fn set_in_listpack(&mut self) -> Result<Value, Flaw> {
+    pub(crate) fn set_in_listpack(&mut self) -> Result<Value, DecodeError> {
         let pack = self.listpack()?;
         self.set_of(pack)
     }
 
     /// Builds a set from a listpack of members.
-    pub(crate) fn set_of(&mut self, pack: Listpack) -> Result<Value, Flaw> {
+    pub(crate) fn set_of(&mut self, pack: Listpack) -> Result<Value, DecodeError> {
         if pack.is_empty() {
-            return Err(Flaw::Empty);
+            return Err(DecodeError::Empty);
         }
         let set = Set::from_listpack(pack, &self.limits, &mut self.rng);
-        set.map(Value::Set).ok_or(TWICE)
+        set.map(Value::Set).ok_or(DUPLICATE)
     }
 
     /// Reads a plain sequence of members.
-    pub(crate) fn set_of_members(&mut self) -> Result<Value, Flaw> {
+    pub(crate) fn set_of_members(&mut self) -> Result<Value, DecodeError> {
         let (mut set, count) = (Set::default(), self.count()?);
         for _ in 0..count {
             self.add_member(&mut set, count)?;
@@ -141,15 +149,15 @@ impl<I: Input> Decoder<I> {
     }
 
     /// Reads one member into `set`; `count` is a size hint.
-    pub(crate) fn add_member(&mut self, set: &mut Set, count: u64) -> Result<(), Flaw> {
+    pub(crate) fn add_member(&mut self, set: &mut Set, count: u64) -> Result<(), DecodeError> {
         self.read_first()?;
         if set.is_empty() {
             let count = usize::try_from(count).unwrap_or(usize::MAX);
-            set.expect(&self.first, count, &self.limits, &mut self.rng);
+            set.prepare_insert(&self.first, count, &self.limits, &mut self.rng);
         }
         let is_new = set.add(&self.first, &self.limits, &mut self.rng);
-        is_new.then_some(()).ok_or(TWICE)
+        is_new.then_some(()).ok_or(DUPLICATE)
     }
 }
 
-const TWICE: Flaw = Flaw::Damaged("a set that holds a member twice");
+const DUPLICATE: DecodeError = DecodeError::Corrupt("duplicate set member");

@@ -9,17 +9,17 @@
 use std::borrow::Cow;
 
 use super::Collection;
-use crate::aof::Words;
-use crate::db::Position;
-use crate::rdb::decoder::{Decoder, Read};
-use crate::rdb::error::Flaw;
+use crate::aof::RequestBuilder;
+use crate::db::EncodeCursor;
+use crate::rdb::decoder::{Decoder, ReadFn};
+use crate::rdb::error::DecodeError;
+use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
-use crate::rdb::module::piece;
-use crate::rdb::parts::PartWriter;
+use crate::rdb::module::module_opcode;
 use crate::rdb::version::Version;
 use crate::rdb::{self, Compression, module};
 use crate::vector::{
-    DIMENSIONS_MAX, LINKS, LoadedElement, Loading, MATRIX_MAX, Projection, Quantization, Shape,
+    DIMENSIONS_MAX, LINKS, LoadedElement, Loader, MATRIX_MAX, Projection, Quantization, Shape,
 };
 use crate::{StrRef, Value, ValueRef, VectorSet};
 
@@ -32,13 +32,13 @@ const LINKS_SHIFT: u32 = 8;
 const LINKS_DEFAULT: u64 = 16;
 /// Position of the format byte in the level word. Format 1 records each level's worst link; we write 0, so the loader
 /// computes it.
-const LONGEST_SHIFT: u32 = 24;
-const BITS: u64 = 0xff;
+const FORMAT_SHIFT: u32 = 24;
+const BYTE_MASK: u64 = 0xff;
 
 /// Matrix entries written per step.
-const ENTRIES: usize = 4096;
+const MATRIX_CHUNK: usize = 4096;
 
-const DAMAGED: Flaw = Flaw::Damaged("a vector set that is damaged");
+const CORRUPT: DecodeError = DecodeError::Corrupt("corrupt vector set");
 
 impl Collection for VectorSet {
     fn size(&self) -> usize {
@@ -54,23 +54,23 @@ impl Collection for VectorSet {
     }
 
     /// Module values are dispatched by module ID in `rdb/module.rs`.
-    fn reader<I: Input>(_: u8, _: Version) -> Option<Read<I>> {
+    fn rdb_reader<I: Input>(_: u8, _: Version) -> Option<ReadFn<I>> {
         None
     }
 
-    fn number(&self) -> u8 {
+    fn rdb_type(&self) -> u8 {
         module::VALUE
     }
 
     /// The encoding starts with the module ID.
-    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
+    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(module::VECTOR_SET as usize)
     }
 
-    fn write(&self, part_writer: &mut PartWriter<'_>) -> bool {
+    fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
         // Unit 0 is the header, unit 1 the matrix, and the rest are the elements.
         if part_writer.at.unit == 0 {
-            self.write_head(part_writer);
+            self.write_header(part_writer);
             part_writer.at.unit = 1;
         }
         if part_writer.at.unit == 1 {
@@ -80,30 +80,30 @@ impl Collection for VectorSet {
             part_writer.at.unit = 2;
         }
         while part_writer.at.unit - 2 < self.len() as u64 {
-            let number = (part_writer.at.unit - 2) as u32;
-            if !self.write_texts(part_writer, number) {
+            let id = (part_writer.at.unit - 2) as u32;
+            if !self.write_strings(part_writer, id) {
                 return false;
             }
-            self.write_links(part_writer, number);
+            self.write_links(part_writer, id);
             (part_writer.at.unit, part_writer.at.skip) = (part_writer.at.unit + 1, 0);
         }
-        part_writer.length(piece::END);
+        part_writer.length(module_opcode::END);
         true
     }
 
     /// Emits a single RESTORE, the only way to reproduce the vectors bit for bit, including reduced ones.
-    fn request(&self, words: &mut Words<'_>, _: &mut Position) -> bool {
+    fn aof_request(&self, builder: &mut RequestBuilder<'_>, _: &mut EncodeCursor) -> bool {
         let mut payload = Vec::new();
         rdb::dump(ValueRef::VectorSet(self), Compression::Lzf, &mut payload);
-        words.begin(&[b"RESTORE"]);
-        words.print(0);
-        words.add(StrRef::Bytes(&payload));
+        builder.begin(&[b"RESTORE"]);
+        builder.add_display(0);
+        builder.add(StrRef::Bytes(&payload));
         true
     }
 }
 
 impl VectorSet {
-    fn write_head(&self, part_writer: &mut PartWriter<'_>) {
+    fn write_header(&self, part_writer: &mut PartWriter<'_>) {
         let shape = self.shape();
         let quantization = match shape.quantization {
             Quantization::None => 0,
@@ -129,7 +129,7 @@ impl VectorSet {
         write_number(part_writer, projection | attributes);
         if let Some(projection) = self.projection() {
             write_number(part_writer, projection.input() as u64);
-            part_writer.length(piece::TEXT);
+            part_writer.length(module_opcode::TEXT);
             part_writer.length((projection.entries() * size_of::<f32>()) as u64);
         }
     }
@@ -139,12 +139,14 @@ impl VectorSet {
             return true;
         };
         while part_writer.at.offset < projection.entries() {
-            if part_writer.is_tired() {
+            if part_writer.is_out_of_budget() {
                 return false;
             }
-            let end = projection.entries().min(part_writer.at.offset + ENTRIES);
+            let end = projection
+                .entries()
+                .min(part_writer.at.offset + MATRIX_CHUNK);
             let entries =
-                (part_writer.at.offset..end).map(|place| projection.entry(place).to_le_bytes());
+                (part_writer.at.offset..end).map(|index| projection.entry(index).to_le_bytes());
             let bytes: Vec<u8> = entries.flatten().collect();
             part_writer.raw(&bytes);
             part_writer.at.offset = end;
@@ -154,26 +156,26 @@ impl VectorSet {
     }
 
     /// Writes an element's name, attributes and vector. Returns `false` if unfinished.
-    fn write_texts(&self, part_writer: &mut PartWriter<'_>, number: u32) -> bool {
-        let (name, attributes) = self.texts(number);
+    fn write_strings(&self, part_writer: &mut PartWriter<'_>, id: u32) -> bool {
+        let (name, attributes) = self.name_and_attributes(id);
         // Each takes two steps: the opcode, then the string.
         while part_writer.at.skip < 6 {
-            let is_left_out = part_writer.at.skip / 2 == 1 && self.with_attributes() == 0;
-            if is_left_out {
+            let is_omitted = part_writer.at.skip / 2 == 1 && self.with_attributes() == 0;
+            if is_omitted {
                 part_writer.at.skip += 2;
                 continue;
             }
             if part_writer.at.skip.is_multiple_of(2) {
-                if part_writer.is_tired() {
+                if part_writer.is_out_of_budget() {
                     return false;
                 }
-                part_writer.length(piece::TEXT);
+                part_writer.length(module_opcode::TEXT);
                 part_writer.at.skip += 1;
             }
             let is_written = match part_writer.at.skip / 2 {
                 0 => part_writer.text(StrRef::Bytes(name)),
                 1 => part_writer.text(StrRef::Bytes(attributes.unwrap_or_default())),
-                _ => part_writer.text(StrRef::Bytes(&self.raw_of(number).0)),
+                _ => part_writer.text(StrRef::Bytes(&self.raw_of(id).0)),
             };
             if !is_written {
                 return false;
@@ -185,38 +187,38 @@ impl VectorSet {
 
     /// Writes an element's integer parameters. Element IDs start at 1.
     fn write_links(&self, part_writer: &mut PartWriter<'_>, number: u32) {
-        let mut numbers = vec![u64::from(number) + 1, 0];
+        let mut params = vec![u64::from(number) + 1, 0];
         for (level, links) in self.neighbours(number).enumerate() {
-            numbers[1] = level as u64;
-            let room = self.room(level).max(links.len());
-            numbers.extend([links.len() as u64, room as u64]);
-            numbers.extend(links.iter().map(|link| u64::from(*link) + 1));
+            params[1] = level as u64;
+            let capacity = self.max_links(level).max(links.len());
+            params.extend([links.len() as u64, capacity as u64]);
+            params.extend(links.iter().map(|link| u64::from(*link) + 1));
         }
-        let (_, length, range) = self.raw_of(number);
-        let [length, range] = [length, range.unwrap_or(0.0)].map(|it| u64::from(it.to_bits()));
-        numbers.push(range << 32 | length);
-        write_number(part_writer, numbers.len() as u64);
-        numbers
+        let (_, norm, range) = self.raw_of(number);
+        let [norm, range] = [norm, range.unwrap_or(0.0)].map(|it| u64::from(it.to_bits()));
+        params.push(range << 32 | norm);
+        write_number(part_writer, params.len() as u64);
+        params
             .iter()
             .for_each(|number| write_number(part_writer, *number));
     }
 }
 
 fn write_number(part_writer: &mut PartWriter<'_>, number: u64) {
-    part_writer.length(piece::UNSIGNED);
+    part_writer.length(module_opcode::UNSIGNED);
     part_writer.length(number);
 }
 
 impl<I: Input> Decoder<I> {
     /// Reads a vector set, starting after the module ID.
-    pub(crate) fn vector_set(&mut self) -> Result<Value, Flaw> {
-        let (dimensions, count) = (self.size(DIMENSIONS_MAX)?, self.number()?);
-        let config = self.number()?;
-        let quantization = match config & BITS {
+    pub(crate) fn vector_set(&mut self) -> Result<Value, DecodeError> {
+        let (dimensions, count) = (self.size(DIMENSIONS_MAX)?, self.module_uint()?);
+        let config = self.module_uint()?;
+        let quantization = match config & BYTE_MASK {
             0 => Quantization::None,
             1 => Quantization::Int8,
             2 => Quantization::Binary,
-            _ => return Err(DAMAGED),
+            _ => return Err(CORRUPT),
         };
         let links = match config >> LINKS_SHIFT & 0xffff {
             0 => LINKS_DEFAULT,
@@ -227,78 +229,84 @@ impl<I: Input> Decoder<I> {
             quantization,
             links: (links as usize).clamp(*LINKS.start(), *LINKS.end()),
         };
-        let flags = self.number()?;
+        let flags = self.module_uint()?;
         let projection = match flags & PROJECTION {
             0 => None,
             _ => Some(self.projection(dimensions)?),
         };
-        let mut loading = Loading::new(shape, projection, self.rng.bits());
+        let mut loader = Loader::new(shape, projection, self.rng.bits());
         let mut element = LoadedElement::default();
         for _ in 0..count {
-            self.piece_text(&mut element.name)?;
+            self.module_string(&mut element.name)?;
             if flags & ATTRIBUTES != 0 {
-                self.piece_text(&mut element.attributes)?;
+                self.module_string(&mut element.attributes)?;
             }
-            self.piece_text(&mut element.vector)?;
-            self.links(&mut element, &mut loading)?;
-            if !loading.add(&element) {
-                return Err(DAMAGED);
+            self.module_string(&mut element.vector)?;
+            self.links(&mut element, &mut loader)?;
+            if !loader.add(&element) {
+                return Err(CORRUPT);
             }
         }
-        self.piece(piece::END)?;
+        self.expect_opcode(module_opcode::END)?;
         if count == 0 {
-            return Err(Flaw::Empty);
+            return Err(DecodeError::Empty);
         }
-        let set = loading.finish(&mut self.rng);
-        set.map(Value::VectorSet).ok_or(DAMAGED)
+        let set = loader.finish(&mut self.rng);
+        set.map(Value::VectorSet).ok_or(CORRUPT)
     }
 
-    fn projection(&mut self, output: usize) -> Result<Projection, Flaw> {
+    fn projection(&mut self, output: usize) -> Result<Projection, DecodeError> {
         let input = self.size(DIMENSIONS_MAX)?;
         if output > input || input * output > MATRIX_MAX {
-            return Err(Flaw::foreign("a vector set with too large a matrix"));
+            return Err(DecodeError::unsupported(
+                "a vector set with an oversized projection matrix",
+            ));
         }
-        self.piece(piece::TEXT)?;
-        Projection::with_matrix(input, output, self.text()?).ok_or(DAMAGED)
+        self.expect_opcode(module_opcode::TEXT)?;
+        Projection::with_matrix(input, output, self.text()?).ok_or(CORRUPT)
     }
 
     /// Reads an element's integer parameters.
-    fn links(&mut self, element: &mut LoadedElement, loading: &mut Loading) -> Result<(), Flaw> {
-        let mut rest = self.number()?;
+    fn links(
+        &mut self,
+        element: &mut LoadedElement,
+        loader: &mut Loader,
+    ) -> Result<(), DecodeError> {
+        let mut rest = self.module_uint()?;
         let mut next = |decoder: &mut Self| {
-            rest = rest.checked_sub(1).ok_or(DAMAGED)?;
-            decoder.number()
+            rest = rest.checked_sub(1).ok_or(CORRUPT)?;
+            decoder.module_uint()
         };
         element.id = next(self)?;
         let levels = next(self)?;
-        let (level, form) = (levels & BITS, levels >> LONGEST_SHIFT & BITS);
-        if element.id == 0 || form > 1 {
-            return Err(DAMAGED);
+        let (level, format) = (levels & BYTE_MASK, levels >> FORMAT_SHIFT & BYTE_MASK);
+        if element.id == 0 || format > 1 {
+            return Err(CORRUPT);
         }
         for _ in 0..=level {
-            if !loading.level() {
-                return Err(DAMAGED);
+            if !loader.start_level() {
+                return Err(CORRUPT);
             }
             let count = next(self)?;
             next(self)?;
             for _ in 0..count {
-                if !loading.link(next(self)?) {
-                    return Err(DAMAGED);
+                if !loader.add_link(next(self)?) {
+                    return Err(CORRUPT);
                 }
             }
-            if form == 1 {
+            if format == 1 {
                 next(self)?;
             }
         }
         let floats = next(self)?;
-        element.length = f32::from_bits(floats as u32);
+        element.norm = f32::from_bits(floats as u32);
         element.range = f32::from_bits((floats >> 32) as u32);
-        if rest == 0 { Ok(()) } else { Err(DAMAGED) }
+        if rest == 0 { Ok(()) } else { Err(CORRUPT) }
     }
 
     /// Reads an integer in `1..=max`.
-    fn size(&mut self, most: usize) -> Result<usize, Flaw> {
-        let size = usize::try_from(self.number()?).unwrap_or(usize::MAX);
-        (1..=most).contains(&size).then_some(size).ok_or(DAMAGED)
+    fn size(&mut self, max: usize) -> Result<usize, DecodeError> {
+        let size = usize::try_from(self.module_uint()?).unwrap_or(usize::MAX);
+        (1..=max).contains(&size).then_some(size).ok_or(CORRUPT)
     }
 }

@@ -4,18 +4,18 @@
 use std::borrow::Cow;
 
 use super::Collection;
-use crate::aof::{ELEMENTS, Words};
-use crate::db::Position;
-use crate::rdb::decoder::{Decoder, Read};
-use crate::rdb::error::Flaw;
+use crate::aof::{ELEMENTS_PER_REQUEST, RequestBuilder};
+use crate::db::EncodeCursor;
+use crate::rdb::decoder::{Decoder, ReadFn};
+use crate::rdb::error::DecodeError;
+use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
-use crate::rdb::parts::PartWriter;
 use crate::rdb::version::Version;
-use crate::zset::Gathered;
-use crate::{Listpack, Spread, StrRef, Value, Zset};
+use crate::zset::ZsetBuilder;
+use crate::{Listpack, StrRef, TableStats, Value, Zset};
 
-const WITH_DOUBLES: u8 = 5;
-const IN_LISTPACK: u8 = 17;
+const TYPE_ZSET_2: u8 = 5;
+const TYPE_ZSET_LISTPACK: u8 = 17;
 
 impl Collection for Zset {
     fn size(&self) -> usize {
@@ -30,37 +30,37 @@ impl Collection for Zset {
         self.memory(samples)
     }
 
-    fn spread(&self, counted: bool) -> Option<Spread> {
-        self.spread(counted)
+    fn table_stats(&self, full: bool) -> Option<TableStats> {
+        self.table_stats(full)
     }
 
     fn listpack(&self) -> Option<Cow<'_, [u8]>> {
         self.packed().map(Cow::from)
     }
 
-    fn reader<I: Input>(number: u8, _: Version) -> Option<Read<I>> {
-        Some(match number {
-            3 => Decoder::zset_with_texts,
-            WITH_DOUBLES => Decoder::zset_with_doubles,
+    fn rdb_reader<I: Input>(rdb_type: u8, _: Version) -> Option<ReadFn<I>> {
+        Some(match rdb_type {
+            3 => Decoder::zset_with_string_scores,
+            TYPE_ZSET_2 => Decoder::zset_with_doubles,
             12 => Decoder::zset_in_ziplist,
-            IN_LISTPACK => Decoder::zset_in_listpack,
+            TYPE_ZSET_LISTPACK => Decoder::zset_in_listpack,
             _ => return None,
         })
     }
 
-    fn number(&self) -> u8 {
+    fn rdb_type(&self) -> u8 {
         match self.packed() {
-            Some(_) => IN_LISTPACK,
-            None => WITH_DOUBLES,
+            Some(_) => TYPE_ZSET_LISTPACK,
+            None => TYPE_ZSET_2,
         }
     }
 
-    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
+    fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         self.listpack().ok_or(self.len())
     }
 
     /// Writes members in descending order, which Redis loads faster.
-    fn write(&self, part_writer: &mut PartWriter<'_>) -> bool {
+    fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
         let done = usize::try_from(part_writer.at.unit).unwrap_or(usize::MAX);
         let Some(next) = self.len().saturating_sub(1).checked_sub(done) else {
             return true;
@@ -75,20 +75,20 @@ impl Collection for Zset {
         true
     }
 
-    fn request(&self, words: &mut Words<'_>, at: &mut Position) -> bool {
-        words.begin(&[b"ZADD"]);
+    fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
+        builder.begin(&[b"ZADD"]);
         let first = usize::try_from(at.unit).unwrap_or(usize::MAX);
-        for (member, score) in self.iter_from(first).take(ELEMENTS) {
-            words.add(StrRef::Bytes(text_of(score).as_bytes()));
-            words.add(member);
+        for (member, score) in self.iter_from(first).take(ELEMENTS_PER_REQUEST) {
+            builder.add(StrRef::Bytes(format_score(score).as_bytes()));
+            builder.add(member);
         }
-        at.unit += ELEMENTS as u64;
+        at.unit += ELEMENTS_PER_REQUEST as u64;
         at.unit >= self.len() as u64
     }
 }
 
 /// Returns the shortest representation that round-trips.
-fn text_of(score: f64) -> String {
+fn format_score(score: f64) -> String {
     match score {
         f64::INFINITY => "inf".to_owned(),
         f64::NEG_INFINITY => "-inf".to_owned(),
@@ -98,53 +98,56 @@ fn text_of(score: f64) -> String {
 
 impl<I: Input> Decoder<I> {
     /// Reads a listpack of alternating members and scores.
-    pub(crate) fn zset_in_listpack(&mut self) -> Result<Value, Flaw> {
+    pub(crate) fn zset_in_listpack(&mut self) -> Result<Value, DecodeError> {
         let pack = self.listpack()?;
         self.zset_of(pack)
     }
 
     /// Reads a ziplist sorted set (before RDB 10).
-    pub(crate) fn zset_in_ziplist(&mut self) -> Result<Value, Flaw> {
+    pub(crate) fn zset_in_ziplist(&mut self) -> Result<Value, DecodeError> {
         let pack = self.ziplist()?;
         self.zset_of(pack)
     }
 
-    fn zset_of(&mut self, pack: Listpack) -> Result<Value, Flaw> {
+    fn zset_of(&mut self, pack: Listpack) -> Result<Value, DecodeError> {
         if pack.is_empty() {
-            return Err(Flaw::Empty);
+            return Err(DecodeError::Empty);
         }
         let zset = Zset::from_listpack(pack, &self.limits, &mut self.rng);
-        zset.map(Value::Zset).ok_or(Flaw::Damaged(
-            "a sorted set that holds a member twice or without a score",
+        zset.map(Value::Zset).ok_or(DecodeError::Corrupt(
+            "sorted set has a duplicate member or a member without a score",
         ))
     }
 
     /// Reads plain pairs with binary scores.
-    pub(crate) fn zset_with_doubles(&mut self) -> Result<Value, Flaw> {
-        self.zset_with(|me| Ok(f64::from_le_bytes(me.input.array()?)))
+    pub(crate) fn zset_with_doubles(&mut self) -> Result<Value, DecodeError> {
+        self.zset_with(|decoder| Ok(f64::from_le_bytes(decoder.input.array()?)))
     }
 
     /// Reads plain pairs with string scores (before RDB 8).
-    pub(crate) fn zset_with_texts(&mut self) -> Result<Value, Flaw> {
+    pub(crate) fn zset_with_string_scores(&mut self) -> Result<Value, DecodeError> {
         self.zset_with(Self::score_text)
     }
 
-    fn zset_with(&mut self, score: impl Fn(&mut Self) -> Result<f64, Flaw>) -> Result<Value, Flaw> {
-        let mut gathered = Gathered::new(&mut self.rng);
+    fn zset_with(
+        &mut self,
+        score: impl Fn(&mut Self) -> Result<f64, DecodeError>,
+    ) -> Result<Value, DecodeError> {
+        let mut builder = ZsetBuilder::new(&mut self.rng);
         for _ in 0..self.count()? {
             self.read_first()?;
             let score = score(self)?;
             if score.is_nan() {
-                return Err(Flaw::Damaged("a score that is no number"));
+                return Err(DecodeError::Corrupt("score is not a number"));
             }
-            if !gathered.add(&self.first, score) {
-                return Err(Flaw::Damaged("a sorted set that holds a member twice"));
+            if !builder.add(&self.first, score) {
+                return Err(DecodeError::Corrupt("duplicate sorted set member"));
             }
         }
-        Ok(Value::Zset(gathered.finish(&self.limits)))
+        Ok(Value::Zset(builder.finish(&self.limits)))
     }
 
-    fn score_text(&mut self) -> Result<f64, Flaw> {
+    fn score_text(&mut self) -> Result<f64, DecodeError> {
         match self.input.byte()? {
             255 => Ok(f64::NEG_INFINITY),
             254 => Ok(f64::INFINITY),
@@ -152,7 +155,7 @@ impl<I: Input> Decoder<I> {
             len => std::str::from_utf8(self.input.bytes(usize::from(len))?)
                 .ok()
                 .and_then(|text| text.parse().ok())
-                .ok_or(Flaw::Damaged("a score that is no number")),
+                .ok_or(DecodeError::Corrupt("score is not a number")),
         }
     }
 }

@@ -15,10 +15,10 @@ pub struct Databases {
     access: Access,
     touches: bool,
     keeps_expired: bool,
-    tells_made: bool,
+    tracks_created: bool,
     /// Bitmap of the databases borrowed mutably since [`Databases::take_borrowed`]. Bit 63 covers all databases from 63
     /// up.
-    lent: u64,
+    borrowed: u64,
 }
 
 impl Databases {
@@ -33,8 +33,8 @@ impl Databases {
             access: Access::default(),
             touches: true,
             keeps_expired: false,
-            tells_made: false,
-            lent: 0,
+            tracks_created: false,
+            borrowed: 0,
         }
     }
 
@@ -55,12 +55,12 @@ impl Databases {
     /// Returns whether a borrowed database may have events to drain. Has a fast path for the common case of one
     /// borrowed database with none.
     #[inline]
-    pub fn may_have_expired(&mut self) -> bool {
-        let db = self.lent.trailing_zeros() as usize;
-        if db < 63 && self.lent == 1 << db && !self.dbs[db].has_expired() {
-            self.lent = 0;
+    pub fn may_have_events(&mut self) -> bool {
+        let db = self.borrowed.trailing_zeros() as usize;
+        if db < 63 && self.borrowed == 1 << db && !self.dbs[db].has_events() {
+            self.borrowed = 0;
         }
-        self.lent != 0
+        self.borrowed != 0
     }
 
     /// Sets whether expired keys are hidden instead of removed.
@@ -69,37 +69,37 @@ impl Databases {
     }
 
     /// Sets whether newly created keys are collected for [`Db::drain_created`].
-    pub fn set_tells_made(&mut self, tells_made: bool) {
-        if self.tells_made != tells_made {
-            self.tells_made = tells_made;
+    pub fn set_tracks_created(&mut self, tracks_created: bool) {
+        if self.tracks_created != tracks_created {
+            self.tracks_created = tracks_created;
             self.dbs
                 .iter_mut()
-                .for_each(|db| db.tells_made = tells_made);
+                .for_each(|db| db.tracks_created = tracks_created);
         }
     }
 
     /// Replaces the contents with those of `copy` and returns the old data. Waiters stay registered and are signalled
     /// for keys that now exist. `copy` must have the same layout, and any extra databases in it must be empty.
-    pub fn adopt(&mut self, copy: Databases) -> Vec<Removed> {
+    pub fn replace_with(&mut self, copy: Databases) -> Vec<Removed> {
         let old: Vec<Removed> = self.iter_mut().map(Db::take_all).collect();
         for (db, other) in self.iter_mut().zip(copy.dbs) {
-            db.adopt(other);
+            db.replace_with(other);
         }
         old
     }
 
     /// Returns the indexes of the databases borrowed mutably since the last call.
     #[inline]
-    pub fn take_lent(&mut self) -> impl Iterator<Item = usize> + use<> {
-        let (mut lent, count, mut next) = (mem::take(&mut self.lent), self.dbs.len(), 0);
+    pub fn take_borrowed(&mut self) -> impl Iterator<Item = usize> + use<> {
+        let (mut borrowed, count, mut next) = (mem::take(&mut self.borrowed), self.dbs.len(), 0);
         std::iter::from_fn(move || {
-            if lent == 0 {
+            if borrowed == 0 {
                 return None;
             }
             // Bit 63 is never cleared: it covers all remaining databases.
-            let lowest = lent.trailing_zeros() as usize;
+            let lowest = borrowed.trailing_zeros() as usize;
             if lowest < 63 {
-                lent &= lent - 1;
+                borrowed &= borrowed - 1;
                 next = lowest;
             } else {
                 next = lowest.max(next + 1);
@@ -111,14 +111,14 @@ impl Databases {
     /// Caches the hash of a key that will be looked up repeatedly. The cache is keyed by address, so clear it before
     /// the key's memory is reused.
     #[inline]
-    pub fn remember_hash(&mut self, db: usize, key: &[u8], hash: u64) {
-        self.dbs[db].remember_hash(key, hash);
+    pub fn cache_hash(&mut self, db: usize, key: &[u8], hash: u64) {
+        self.dbs[db].cache_hash(key, hash);
     }
 
     /// Clears the hash stored by [`Databases::cache_hash`].
     #[inline]
-    pub fn forget_hash(&mut self, db: usize) {
-        self.dbs[db].forget_hash();
+    pub fn clear_cached_hash(&mut self, db: usize) {
+        self.dbs[db].clear_cached_hash();
     }
 
     /// Swaps the contents of two databases. Waiters stay with their database index and are signalled for keys that now
@@ -131,21 +131,21 @@ impl Databases {
         let [left, right] = self
             .dbs
             .get_disjoint_mut([a, b])
-            .expect("two databases that were just exchanged");
+            .expect("indexes are distinct and in range");
         mem::swap(&mut left.waiting, &mut right.waiting);
         mem::swap(&mut left.ready, &mut right.ready);
-        left.announce_all();
-        right.announce_all();
+        left.signal_all();
+        right.signal_all();
     }
 
     /// Returns the lowest RDB version that can hold the dataset, for compatibility with older servers. A deleted value
     /// may still count until its database is empty.
     pub fn rdb_version(&self) -> u32 {
         let needed = self.dbs.iter().filter(|db| !db.is_empty()).map(|db| {
-            let is_timed = !db.timed.is_empty();
-            let timed = is_timed.then_some(rdb::VERSION_WITH_TIMES);
-            let kept = (db.kept != 0).then_some(rdb::VERSION_WITH_KEPT_KEYS);
-            let needed = [Some(db.rdb_version), timed, kept];
+            let has_field_ttls = !db.field_expiry.is_empty();
+            let for_field_ttls = has_field_ttls.then_some(rdb::VERSION_WITH_FIELD_TTL);
+            let for_no_evict = (db.no_evict_count != 0).then_some(rdb::VERSION_WITH_NO_EVICT);
+            let needed = [Some(db.rdb_version), for_field_ttls, for_no_evict];
             needed.into_iter().flatten().max().unwrap_or(rdb::VERSION)
         });
         needed.max().unwrap_or(rdb::VERSION)
@@ -157,7 +157,7 @@ impl Databases {
 
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Db> {
         let (now_ms, access, touches) = (self.now_ms, self.access, self.touches);
-        self.lent = u64::MAX;
+        self.borrowed = u64::MAX;
         for db in &mut self.dbs {
             (db.now_ms, db.access, db.touches) = (now_ms, access, touches);
             db.keeps_expired = self.keeps_expired;
@@ -176,11 +176,12 @@ impl std::ops::Index<usize> for Databases {
 impl std::ops::IndexMut<usize> for Databases {
     #[inline]
     fn index_mut(&mut self, db: usize) -> &mut Db {
-        self.lent |= 1 << db.min(63);
-        let lent = &mut self.dbs[db];
-        (lent.now_ms, lent.access, lent.touches) = (self.now_ms, self.access, self.touches);
-        lent.keeps_expired = self.keeps_expired;
-        lent
+        self.borrowed |= 1 << db.min(63);
+        let borrowed = &mut self.dbs[db];
+        (borrowed.now_ms, borrowed.access, borrowed.touches) =
+            (self.now_ms, self.access, self.touches);
+        borrowed.keeps_expired = self.keeps_expired;
+        borrowed
     }
 }
 
@@ -190,24 +191,24 @@ mod tests {
     use crate::Ttl;
 
     #[test]
-    fn only_databases_that_were_lent_are_named_and_those_above_62_together() {
-        let mut dbs = Databases::new(66, Layout::Whole, 1);
-        let lent = |dbs: &mut Databases| dbs.take_lent().collect::<Vec<_>>();
-        assert_eq!(lent(&mut dbs), []);
+    fn tracks_borrowed_databases() {
+        let mut dbs = Databases::new(66, Layout::Single, 1);
+        let borrowed = |dbs: &mut Databases| dbs.take_borrowed().collect::<Vec<_>>();
+        assert_eq!(borrowed(&mut dbs), []);
         for db in [7, 0, 62] {
             dbs[db].set_string(b"k", b"v", Ttl::Clear);
         }
-        assert_eq!(lent(&mut dbs), [0, 7, 62]);
-        assert_eq!(lent(&mut dbs), [], "they are named once");
+        assert_eq!(borrowed(&mut dbs), [0, 7, 62]);
+        assert_eq!(borrowed(&mut dbs), [], "each database is reported once");
         dbs[64].set_string(b"k", b"v", Ttl::Clear);
-        assert_eq!(lent(&mut dbs), [63, 64, 65]);
+        assert_eq!(borrowed(&mut dbs), [63, 64, 65]);
         dbs[62].set_string(b"k", b"v", Ttl::Clear);
         dbs[65].set_string(b"k", b"v", Ttl::Clear);
-        assert_eq!(lent(&mut dbs), [62, 63, 64, 65]);
+        assert_eq!(borrowed(&mut dbs), [62, 63, 64, 65]);
         assert!(dbs.iter_mut().all(|db| db.len() <= 1));
-        assert_eq!(lent(&mut dbs), (0..66).collect::<Vec<_>>());
-        let mut few = Databases::new(2, Layout::Whole, 1);
+        assert_eq!(borrowed(&mut dbs), (0..66).collect::<Vec<_>>());
+        let mut few = Databases::new(2, Layout::Single, 1);
         assert_eq!(few.iter_mut().count(), 2);
-        assert_eq!(lent(&mut few), [0, 1]);
+        assert_eq!(borrowed(&mut few), [0, 1]);
     }
 }

@@ -2,17 +2,17 @@
 
 use std::mem;
 
-use super::timed::TimedHashes;
+use super::field_expiry::FieldExpiryIndex;
 use super::{Db, Removed};
 use crate::entry::Entry;
-use crate::{Rng, Spread, Table, ValueRef, rdb};
+use crate::{Rng, Table, TableStats, ValueRef, rdb};
 
 /// Maximum attempts to draw an eligible random key.
 const DRAWS_MAX: usize = 100;
 /// Entries sampled, starting from one random bucket.
-const NEIGHBOURS: usize = 16;
+const SAMPLE_SIZE: usize = 16;
 /// Maximum entries examined per sample when some keys are exempt from eviction.
-const NEIGHBOURS_MAX: usize = 1000;
+const SAMPLE_SCAN_MAX: usize = 1000;
 
 /// A key that might be evicted.
 #[derive(Debug)]
@@ -51,8 +51,8 @@ impl Db {
     pub fn scan(&mut self, cursor: u64, visit: &mut dyn FnMut(&[u8], ValueRef<'_>)) -> u64 {
         let now_ms = self.now_ms;
         self.tables.scan(cursor, &mut |entry| {
-            if !entry.is_over(now_ms) {
-                visit(entry.key(), entry.lend());
+            if !entry.is_expired(now_ms) {
+                visit(entry.key(), entry.value());
             }
         })
     }
@@ -62,9 +62,9 @@ impl Db {
         for entry in self
             .tables
             .records()
-            .filter(|entry| !entry.is_over(self.now_ms))
+            .filter(|entry| !entry.is_expired(self.now_ms))
         {
-            visit(entry.key(), entry.lend());
+            visit(entry.key(), entry.value());
         }
     }
 
@@ -73,59 +73,59 @@ impl Db {
         for entry in self
             .tables
             .records()
-            .filter(|entry| !entry.is_over(self.now_ms))
+            .filter(|entry| !entry.is_expired(self.now_ms))
         {
-            visit(entry.key(), entry.lend(), entry.expire_at());
+            visit(entry.key(), entry.value(), entry.expire_at());
         }
     }
 
     /// Returns hash table statistics; see [`Table::stats`].
-    pub fn spread(&self, counted: bool) -> Spread {
-        self.tables.spread(counted)
+    pub fn table_stats(&self, full: bool) -> TableStats {
+        self.tables.stats(full)
     }
 
     /// Empties the database and returns its contents, which may be freed on another thread.
     pub fn take_all(&mut self) -> Removed {
-        self.cycle_at = 0;
-        self.timed = TimedHashes::default();
-        self.kept = 0;
+        self.expire_cursor = 0;
+        self.field_expiry = FieldExpiryIndex::default();
+        self.no_evict_count = 0;
         self.rdb_version = rdb::VERSION;
-        let tables = self.tables.fresh();
+        let tables = self.tables.empty_like();
         let tables = mem::replace(&mut self.tables, tables);
-        self.announce_losses();
-        self.let_all_go(tables)
+        self.signal_flushed();
+        self.release_tables(tables)
     }
 
     /// Runs active expiry over the next `buckets` buckets. Returns the number of keys removed.
     pub fn expire_some(&mut self, buckets: usize) -> usize {
-        let (now_ms, mut over) = (self.now_ms, Vec::new());
-        self.cycle_at = self.tables.drain_marked(
-            self.cycle_at,
+        let (now_ms, mut expired) = (self.now_ms, Vec::new());
+        self.expire_cursor = self.tables.drain_marked(
+            self.expire_cursor,
             buckets,
-            &mut |entry| entry.is_over(now_ms),
-            &mut over,
+            &mut |entry| entry.is_expired(now_ms),
+            &mut expired,
         );
         self.expired
-            .extend(over.iter().map(|entry| entry.key().to_vec()));
-        let count = over.len();
-        for entry in over {
-            self.forget_entry(&entry);
-            self.announce_loss(entry.key());
-            self.let_go(Some(entry));
+            .extend(expired.iter().map(|entry| entry.key().to_vec()));
+        let count = expired.len();
+        for entry in expired {
+            self.untrack_entry(&entry);
+            self.signal_deleted(entry.key());
+            self.release_entry(Some(entry));
         }
         count
     }
 
     /// Returns a random eviction candidate. With `volatile_only`, considers only keys with a TTL.
-    pub fn candidate(&self, rng: &mut Rng, only_timed: bool) -> Option<Candidate<'_>> {
+    pub fn candidate(&self, rng: &mut Rng, volatile_only: bool) -> Option<Candidate<'_>> {
         for _ in 0..DRAWS_MAX {
-            let entry = if only_timed {
+            let entry = if volatile_only {
                 self.tables.random_marked(rng)
             } else {
                 self.tables.random(rng)
             }?;
-            if !entry.is_kept() {
-                return Some(self.judge(entry));
+            if !entry.is_no_evict() {
+                return Some(self.to_candidate(entry));
             }
         }
         None
@@ -136,22 +136,22 @@ impl Db {
     pub fn candidates(
         &self,
         rng: &mut Rng,
-        only_timed: bool,
+        volatile_only: bool,
     ) -> impl Iterator<Item = Candidate<'_>> {
-        let entries = self.tables.iter_from_random(rng, only_timed);
-        let most = if self.kept == 0 {
-            NEIGHBOURS
+        let entries = self.tables.iter_from_random(rng, volatile_only);
+        let limit = if self.no_evict_count == 0 {
+            SAMPLE_SIZE
         } else {
-            NEIGHBOURS_MAX
+            SAMPLE_SCAN_MAX
         };
-        let entries = entries.into_iter().flatten().take(most);
-        let entries = entries.filter(|entry| !entry.is_kept());
-        let entries = entries.take(NEIGHBOURS);
-        let entries = entries.filter(move |entry| !only_timed || entry.expire_at().is_some());
-        entries.map(|entry| self.judge(entry))
+        let entries = entries.into_iter().flatten().take(limit);
+        let entries = entries.filter(|entry| !entry.is_no_evict());
+        let entries = entries.take(SAMPLE_SIZE);
+        let entries = entries.filter(move |entry| !volatile_only || entry.expire_at().is_some());
+        entries.map(|entry| self.to_candidate(entry))
     }
 
-    fn judge<'a>(&self, entry: &'a Entry) -> Candidate<'a> {
+    fn to_candidate<'a>(&self, entry: &'a Entry) -> Candidate<'a> {
         let idleness = self.access.idleness(entry.access());
         Candidate { entry, idleness }
     }
@@ -181,8 +181,8 @@ impl Db {
             return 0;
         };
         table.scan(cursor, &mut |entry| {
-            if !entry.is_over(self.now_ms) {
-                visit(entry.key(), entry.lend());
+            if !entry.is_expired(self.now_ms) {
+                visit(entry.key(), entry.value());
             }
         })
     }
@@ -192,13 +192,13 @@ impl Db {
         match self.tables.take_slot(slot) {
             None => Removed::default(),
             Some(table) => {
-                drop(self.timed.take(slot..slot + 1));
-                if self.kept != 0 {
-                    let kept = table.iter().filter(|entry| entry.is_kept());
-                    self.kept -= kept.count().cast_signed();
+                drop(self.field_expiry.take(slot..slot + 1));
+                if self.no_evict_count != 0 {
+                    let no_evict = table.iter().filter(|entry| entry.is_no_evict());
+                    self.no_evict_count -= no_evict.count().cast_signed();
                 }
-                self.announce_losses();
-                self.let_slot_go(slot, table)
+                self.signal_flushed();
+                self.release_slot(slot, table)
             }
         }
     }

@@ -5,12 +5,12 @@ use crate::entry::Entry;
 
 impl Db {
     /// Number of keys prefetched together. Each needs two or three cache lines, and all must fit in L1.
-    pub const TOGETHER: usize = 16;
+    pub const PREFETCH_BATCH: usize = 16;
 
     /// Prefetches the first [`Db::PREFETCH_BATCH`] keys and returns their hashes. Overlapping cache misses take little
     /// longer than one.
-    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> [u64; Db::TOGETHER] {
-        let mut hashes = [0; Db::TOGETHER];
+    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> [u64; Db::PREFETCH_BATCH] {
+        let mut hashes = [0; Db::PREFETCH_BATCH];
         let mut count = 0;
         for (hash, key) in hashes.iter_mut().zip(keys) {
             *hash = self.hash_of(key);
@@ -20,7 +20,7 @@ impl Db {
         for hash in &hashes[..count] {
             self.prefetch_bucket(*hash);
         }
-        let mut is_chained = [false; Db::TOGETHER];
+        let mut is_chained = [false; Db::PREFETCH_BATCH];
         for (hash, is_chained) in hashes[..count].iter().zip(&mut is_chained) {
             *is_chained = self.prefetch_entry(*hash);
         }
@@ -40,13 +40,13 @@ impl Db {
 
     /// See [`Databases::cache_hash`].
     #[inline]
-    pub(super) fn remember_hash(&mut self, key: &[u8], hash: u64) {
-        self.tables.remember_hash(key, hash);
+    pub(super) fn cache_hash(&mut self, key: &[u8], hash: u64) {
+        self.tables.cache_hash(key, hash);
     }
 
     #[inline]
-    pub(super) fn forget_hash(&mut self) {
-        self.tables.forget_hash();
+    pub(super) fn clear_cached_hash(&mut self) {
+        self.tables.clear_cached_hash();
     }
 
     /// Stage 1: prefetches the table header, about 200 ns before the lookup.

@@ -1,12 +1,12 @@
 //! Key access for saving and loading snapshots. Includes metadata and expired keys.
 
-use super::{Db, Entry, timed};
+use super::{Db, Entry, field_expiry};
 use crate::access::Usage;
 use crate::{Value, ValueRef};
 
 /// A key with its value and metadata.
 #[derive(Debug, Clone, Copy)]
-pub struct Stored<'a> {
+pub struct StoredKey<'a> {
     pub key: &'a [u8],
     pub value: ValueRef<'a>,
     /// Unix time in milliseconds, or `None` without a TTL.
@@ -14,19 +14,19 @@ pub struct Stored<'a> {
     /// LRU or LFU information, depending on the current policy.
     pub usage: Usage,
     /// Whether the key is exempt from eviction.
-    pub is_kept: bool,
+    pub is_no_evict: bool,
 }
 
 impl Db {
     /// Like [`Db::scan`], but includes metadata and expired keys.
-    pub fn scan_stored(&self, cursor: u64, visit: &mut dyn FnMut(Stored<'_>)) -> u64 {
+    pub fn scan_stored(&self, cursor: u64, visit: &mut dyn FnMut(StoredKey<'_>)) -> u64 {
         self.tables.scan(cursor, &mut |entry| {
-            visit(Stored {
+            visit(StoredKey {
                 key: entry.key(),
-                value: entry.lend(),
+                value: entry.value(),
                 expire_at: entry.expire_at(),
                 usage: self.access.usage(entry.access()),
-                is_kept: entry.is_kept(),
+                is_no_evict: entry.is_no_evict(),
             });
         })
     }
@@ -48,23 +48,23 @@ impl Db {
         if self.tables.get_hashed(hash, key).is_some() {
             return false;
         }
-        self.note_version(value.lend());
-        let recalled = self.access.recall(usage);
-        let access = recalled.map_or_else(|| self.stamp(), |access| access | self.generation);
-        let has_times = timed::arrives(&mut value);
+        self.raise_rdb_version(value.as_value_ref());
+        let encoded = self.access.encode_usage(usage);
+        let access = encoded.map_or_else(|| self.initial_meta(), |access| access | self.generation);
+        let has_field_ttls = field_expiry::reset_index_state(&mut value);
         let entry = Entry::new(key, value, expire_at, access);
         self.tables.insert_new(hash, entry);
-        self.mark(hash, key, false, expire_at.is_some());
-        if has_times {
-            self.note_times(key);
+        self.update_ttl_mark(hash, key, false, expire_at.is_some());
+        if has_field_ttls {
+            self.update_field_expiry(key);
         }
         true
     }
 
     /// Sets a key's idle time or frequency. Does nothing if the key is missing or the policy does not track it.
     pub fn set_usage(&mut self, key: &[u8], usage: Usage) {
-        let recalled = self.access.recall(usage);
-        if let (Some(bits), Some(entry)) = (recalled, self.live(key)) {
+        let encoded = self.access.encode_usage(usage);
+        if let (Some(bits), Some(entry)) = (encoded, self.live_entry(key)) {
             entry.set_access(bits);
         }
     }
@@ -77,11 +77,11 @@ mod tests {
     use crate::{Access, Databases, Layout};
 
     #[test]
-    fn loaded_keys_are_scanned_with_all_that_is_known_of_them() {
-        LAYOUTS.into_iter().for_each(loaded_keys_are_scanned);
+    fn loaded_keys_keep_metadata() {
+        LAYOUTS.into_iter().for_each(check_loaded_keys);
     }
 
-    fn loaded_keys_are_scanned(layout: Layout) {
+    fn check_loaded_keys(layout: Layout) {
         let mut dbs = Databases::new(1, layout, 7);
         dbs.set_now(5_000_000, Access::Lru { now_s: 5_000 });
         let db = &mut dbs[0];

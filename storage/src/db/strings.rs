@@ -2,7 +2,7 @@
 
 use super::{Db, Ttl, touch};
 use crate::entry::Entry;
-use crate::{Shared, StrRef, StringEncoding, Value, ValueRef, WrongType};
+use crate::{SharedBytes, StrRef, StringEncoding, Value, ValueRef, WrongType};
 
 impl Db {
     /// Looks up a string for reading.
@@ -17,21 +17,21 @@ impl Db {
 
     /// Returns a shared handle to a long string that stays valid if the key changes. Returns `None` for short strings
     /// and other types.
-    pub fn share_string(&mut self, key: &[u8]) -> Option<Shared> {
+    pub fn share_string(&mut self, key: &[u8]) -> Option<SharedBytes> {
         let long = self.tables.get_mut(key)?.long_mut()?;
         Some(long.share())
     }
 
     /// Returns a string's encoding, for OBJECT ENCODING.
     pub fn string_encoding(&mut self, key: &[u8]) -> Option<StringEncoding> {
-        self.live(key)?.string_encoding()
+        self.live_entry(key)?.string_encoding()
     }
 
     /// Stores a string, replacing any existing value.
     #[inline]
     pub fn set_string(&mut self, key: &[u8], bytes: &[u8], ttl: Ttl) {
-        let hash = self.settle_for_write(key);
-        self.forget_times(hash, key);
+        let hash = self.prepare_write(key);
+        self.unindex_key(hash, key);
         let (access, touches, generation) = (self.access, self.touches, self.generation);
         let Some(entry) = self.tables.get_mut_hashed(hash, key) else {
             let expire_at = if let Ttl::At(ms) = ttl {
@@ -39,11 +39,11 @@ impl Db {
             } else {
                 None
             };
-            let initial = self.stamp();
+            let initial = self.initial_meta();
             return self.add(hash, key, Entry::string(key, bytes, expire_at, initial));
         };
         // Writes count as accesses, so the new value inherits the old one's access bits.
-        let used = touch(access, touches, entry.access()) | entry.kept();
+        let meta = touch(access, touches, entry.access()) | entry.no_evict_bit();
         let old = entry.expire_at();
         let new = match ttl {
             Ttl::Clear => None,
@@ -51,17 +51,17 @@ impl Db {
             Ttl::At(ms) => Some(ms),
         };
         if old.is_some() == new.is_some() && entry.overwrite(bytes) {
-            entry.set_access(used);
+            entry.set_access(meta);
             entry.set_expire_at(new);
         } else {
-            *entry = Entry::string(key, bytes, new, used | generation);
-            self.mark(hash, key, old.is_some(), new.is_some());
+            *entry = Entry::string(key, bytes, new, meta | generation);
+            self.update_ttl_mark(hash, key, old.is_some(), new.is_some());
         }
-        self.announce(key);
+        self.signal_ready(key);
     }
 
     /// Like [`Db::set_string`], but does not copy the bytes.
-    pub fn set_shared(&mut self, key: &[u8], bytes: Shared, ttl: Ttl) {
+    pub fn set_shared(&mut self, key: &[u8], bytes: SharedBytes, ttl: Ttl) {
         let expire_at = match ttl {
             Ttl::Clear => None,
             Ttl::Keep => self.expire_at(key).flatten(),
@@ -73,12 +73,12 @@ impl Db {
     /// Stores an integer and keeps the TTL. The key must be missing or hold a string.
     #[inline]
     pub fn set_int(&mut self, key: &[u8], n: i64) {
-        let hash = self.settle_for_write(key);
-        let initial = self.stamp();
+        let hash = self.prepare_write(key);
+        let initial = self.initial_meta();
         match self.tables.get_mut_hashed(hash, key) {
             Some(entry) => {
                 if !entry.overwrite_int(n) {
-                    *entry = Entry::int(key, n, entry.expire_at(), entry.stamp());
+                    *entry = Entry::int(key, n, entry.expire_at(), entry.inherited_bits());
                 }
             }
             None => self.add(hash, key, Entry::int(key, n, None, initial)),
@@ -87,10 +87,12 @@ impl Db {
 
     /// Stores a formatted float, never integer-encoded, and keeps the TTL. The key must be missing or hold a string.
     pub fn set_float(&mut self, key: &[u8], text: &[u8]) {
-        let hash = self.settle_for_write(key);
-        let initial = self.stamp();
+        let hash = self.prepare_write(key);
+        let initial = self.initial_meta();
         match self.tables.get_mut_hashed(hash, key) {
-            Some(entry) => *entry = Entry::text(key, text, entry.expire_at(), entry.stamp()),
+            Some(entry) => {
+                *entry = Entry::text(key, text, entry.expire_at(), entry.inherited_bits())
+            }
             None => self.add(hash, key, Entry::text(key, text, None, initial)),
         }
     }
@@ -101,23 +103,23 @@ impl Db {
         key: &[u8],
         edit: impl FnOnce(&mut Vec<u8>) -> T,
     ) -> Result<T, WrongType> {
-        let hash = self.settle_for_write(key);
-        let initial = self.stamp();
+        let hash = self.prepare_write(key);
+        let initial = self.initial_meta();
         let Some(entry) = self.tables.get_mut_hashed(hash, key) else {
             let mut bytes = Vec::new();
-            let outcome = edit(&mut bytes);
+            let result = edit(&mut bytes);
             self.add(hash, key, Entry::raw(key, bytes, None, initial));
-            return Ok(outcome);
+            return Ok(result);
         };
         if let Some(long) = entry.long_mut() {
             return Ok(long.edit(edit));
         }
-        let ValueRef::String(value) = entry.lend() else {
+        let ValueRef::String(value) = entry.value() else {
             return Err(WrongType);
         };
         let mut bytes = value.to_vec();
-        let outcome = edit(&mut bytes);
-        *entry = Entry::raw(key, bytes, entry.expire_at(), entry.stamp());
-        Ok(outcome)
+        let result = edit(&mut bytes);
+        *entry = Entry::raw(key, bytes, entry.expire_at(), entry.inherited_bits());
+        Ok(result)
     }
 }

@@ -7,7 +7,7 @@ use crate::{Databases, Rng};
 /// The expected value and expiry of each key.
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<i64>)>;
 
-struct Twin {
+struct Fixture {
     rng: Rng,
     layout: Layout,
     dbs: Databases,
@@ -15,9 +15,9 @@ struct Twin {
     now: i64,
 }
 
-impl Twin {
+impl Fixture {
     fn new(layout: Layout, seed: u64) -> Self {
-        Twin {
+        Fixture {
             rng: Rng::new(seed),
             layout,
             dbs: Databases::new(1, layout, seed),
@@ -31,17 +31,17 @@ impl Twin {
     }
 
     fn slot_of(&self, key: &[u8]) -> u16 {
-        self.layout.slot_of(key).expect("kept by slot")
+        self.layout.slot_of(key).expect("per-slot layout")
     }
 
-    fn of_slot(&self, slot: u16) -> Vec<Vec<u8>> {
+    fn keys_in_slot(&self, slot: u16) -> Vec<Vec<u8>> {
         let keys = self.model.keys();
         let keys = keys.filter(|key| self.slot_of(key) == slot);
         keys.cloned().collect()
     }
 
     /// Advances the clock. The model drops expired keys at once; the database does so lazily.
-    fn pass_time(&mut self) {
+    fn advance_clock(&mut self) {
         self.now += self.rng.below(30) as i64;
         let now = self.now;
         self.dbs.set_now(now, Access::default());
@@ -50,7 +50,7 @@ impl Twin {
     }
 
     fn step(&mut self, is_growing: bool) {
-        self.pass_time();
+        self.advance_clock();
         let (key, at) = (self.key(), self.now + 1 + self.rng.below(3_000) as i64);
         let value = self.rng.bits().to_string().into_bytes();
         let db = &mut self.dbs[0];
@@ -65,21 +65,21 @@ impl Twin {
                 self.model.insert(key, (value, Some(at)));
             }
             4 => {
-                let held = self.model.get_mut(&key);
-                assert_eq!(db.set_expire_at(&key, Some(at)), held.is_some());
-                if let Some((_, expire_at)) = held {
+                let expected = self.model.get_mut(&key);
+                assert_eq!(db.set_expire_at(&key, Some(at)), expected.is_some());
+                if let Some((_, expire_at)) = expected {
                     *expire_at = Some(at);
                 }
             }
             5 => {
-                let held = self.model.get(&key).map(|(value, _)| value.clone());
+                let expected = self.model.get(&key).map(|(value, _)| value.clone());
                 let found = db.string(&key).expect("a string");
-                assert_eq!(found.map(|value| value.to_vec()), held);
+                assert_eq!(found.map(|value| value.to_vec()), expected);
             }
             6 => {
                 let taken = db.take(&key).map(|(_, expire_at)| expire_at);
-                let held = self.model.remove(&key).map(|(_, expire_at)| expire_at);
-                assert_eq!(taken, held);
+                let expected = self.model.remove(&key).map(|(_, expire_at)| expire_at);
+                assert_eq!(taken, expected);
             }
             7 => {
                 let found = db.random_key(&mut self.rng);
@@ -93,14 +93,14 @@ impl Twin {
         }
     }
 
-    fn empty_something(&mut self) {
+    fn flush_slot_or_db(&mut self) {
         let key = self.key();
         let Some(slot) = self.layout.slot_of(&key).filter(|_| self.rng.below(4) > 0) else {
             drop(self.dbs[0].take_all());
             self.model.clear();
             return;
         };
-        let keys = self.of_slot(slot);
+        let keys = self.keys_in_slot(slot);
         drop(self.dbs[0].take_slot(slot));
         keys.iter().for_each(|key| drop(self.model.remove(key)));
         assert_eq!(self.dbs[0].count_in_slot(slot), 0);
@@ -108,22 +108,22 @@ impl Twin {
 
     /// Removes all expired keys and compares the database with the model.
     fn compare(&mut self) {
-        self.pass_time();
+        self.advance_clock();
         let db = &mut self.dbs[0];
-        let timed = |(_, expire_at): &&(Vec<u8>, Option<i64>)| expire_at.is_some();
-        let timed = self.model.values().filter(timed).count();
+        let volatile = |(_, expire_at): &&(Vec<u8>, Option<i64>)| expire_at.is_some();
+        let volatile = self.model.values().filter(volatile).count();
         // Each expiry cycle visits every bucket once.
         for _ in 0..100_000 {
-            if db.expires() == timed {
+            if db.expires() == volatile {
                 break;
             }
             db.expire_some(16);
         }
-        assert_eq!((db.len(), db.expires()), (self.model.len(), timed));
+        assert_eq!((db.len(), db.expires()), (self.model.len(), volatile));
         let mut all = Model::new();
         db.for_each_entry(|key, value, expire_at| {
             let ValueRef::String(value) = value else {
-                panic!("nothing but strings")
+                panic!("expected a string")
             };
             assert!(
                 all.insert(key.to_vec(), (value.to_vec(), expire_at))
@@ -141,7 +141,7 @@ impl Twin {
         seen.sort_unstable();
         assert!(
             seen.iter().eq(self.model.keys()),
-            "nothing changed: once each"
+            "an unchanged table yields each key once"
         );
         if let Layout::BySlot(_) = self.layout {
             self.compare_slots();
@@ -169,26 +169,26 @@ impl Twin {
 }
 
 #[test]
-fn a_database_behaves_like_a_map_in_which_keys_expire() {
+fn matches_map_with_expiry() {
     for (seed, layout) in (0..3).flat_map(|seed| LAYOUTS.map(|layout| (seed, layout))) {
-        let mut twin = Twin::new(layout, seed);
+        let mut fixture = Fixture::new(layout, seed);
         for round in 0..6 {
-            (0..1_500).for_each(|_| twin.step(round % 3 != 2));
-            twin.compare();
+            (0..1_500).for_each(|_| fixture.step(round % 3 != 2));
+            fixture.compare();
             if round % 2 == 1 {
-                twin.empty_something();
-                twin.compare();
+                fixture.flush_slot_or_db();
+                fixture.compare();
             }
         }
     }
 }
 
 #[test]
-fn candidates_for_eviction_are_found_to_the_last_one() {
+fn eviction_finds_every_key() {
     let cases = LAYOUTS
         .into_iter()
         .flat_map(|layout| [(layout, false), (layout, true)]);
-    for ((layout, only_timed), alone) in cases.flat_map(|case| [(case, false), (case, true)]) {
+    for ((layout, volatile_only), single) in cases.flat_map(|case| [(case, false), (case, true)]) {
         let (mut db, mut rng) = (Db::new(layout, 1), Rng::new(2));
         for n in 0..600 {
             let ttl = if n % 3 == 0 {
@@ -200,25 +200,25 @@ fn candidates_for_eviction_are_found_to_the_last_one() {
         }
         let mut evicted = 0;
         loop {
-            let found: Vec<Candidate<'_>> = match alone {
-                true => db.candidate(&mut rng, only_timed).into_iter().collect(),
-                false => db.candidates(&mut rng, only_timed).collect(),
+            let found: Vec<Candidate<'_>> = match single {
+                true => db.candidate(&mut rng, volatile_only).into_iter().collect(),
+                false => db.candidates(&mut rng, volatile_only).collect(),
             };
-            assert!(!only_timed || found.iter().all(|found| found.expire_at().is_some()));
+            assert!(!volatile_only || found.iter().all(|found| found.expire_at().is_some()));
             let Some(key) = found.last().map(|found| found.key().to_vec()) else {
                 break;
             };
             assert!(db.delete(&key));
             evicted += 1;
         }
-        let left = if only_timed { 400 } else { 0 };
+        let left = if volatile_only { 400 } else { 0 };
         assert_eq!((evicted, db.len(), db.expires()), (600 - left, left, 0));
     }
 }
 
 #[test]
-fn keys_that_are_not_kept_by_slot_are_in_none() {
-    let mut db = Db::new(Layout::Whole, 1);
+fn single_table_layout_has_empty_slots() {
+    let mut db = Db::new(Layout::Single, 1);
     db.set_string(b"k", b"v", Ttl::Clear);
     let found = (0..crate::SLOTS as u16).find(|slot| db.count_in_slot(*slot) > 0);
     assert_eq!((found, db.keys_in_slot(0, 9).len()), (None, 0));

@@ -9,35 +9,35 @@
 //! A large value is saved incrementally, with commands running in between. Writes to it wait until it is fully saved
 //! ([`Db::must_wait`]). If it is deleted or the database is flushed, the walk takes ownership of it.
 
-mod leaving;
+mod hooks;
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::mem;
 
-use super::{Db, Removed, Stored};
+use super::{Db, Removed, StoredKey};
 use crate::access::Access;
-use crate::entry::{Entry, SAVED};
+use crate::entry::{Entry, GENERATION};
 use crate::tables::Tables;
 
 /// Serializes keys for a snapshot.
-pub trait Form: Debug + Send {
+pub trait KeyEncoder: Debug + Send {
     /// Starts or resumes writing a key, subtracting the bytes processed from `budget` until it runs out. Always makes
     /// progress. Returns `true` once the key is complete.
     fn write(
         &mut self,
-        entry: Stored<'_>,
-        at: &mut Position,
-        work: &mut usize,
+        entry: StoredKey<'_>,
+        at: &mut EncodeCursor,
+        budget: &mut usize,
         out: &mut Vec<u8>,
     ) -> bool;
 }
 
 /// Resume point within a partially written key.
 #[derive(Debug, Clone, Default)]
-pub struct Position {
+pub struct EncodeCursor {
     /// Whether everything before the value has been written.
-    pub(crate) is_begun: bool,
+    pub(crate) header_written: bool,
     /// The node, bucket or rank being written.
     pub(crate) unit: u64,
     /// Strings of the current unit already written.
@@ -45,24 +45,24 @@ pub struct Position {
     /// Bytes of the current string already written.
     pub(crate) offset: usize,
     /// The current string, if it is a listpack built only for serialization.
-    pub(crate) made: Option<crate::Listpack>,
+    pub(crate) scratch: Option<crate::Listpack>,
     /// The stream ID after which a list of entries resumes.
     pub(crate) after: Option<crate::stream::Id>,
     /// The current path of a path hash.
     pub(crate) path: Vec<u8>,
     /// Whether the current path's header has been written.
-    pub(crate) is_inside: bool,
+    pub(crate) in_fields: bool,
 }
 
 /// Budget in bytes for saving one value at once; larger values are saved incrementally.
-const ONE_GO: usize = 64 << 10;
+const VALUE_BUDGET: usize = 64 << 10;
 /// Budget in bytes for saves triggered by writes between two steps of the walk.
-const EFFORT_MAX: usize = 512 << 10;
+const WRITER_BUDGET: usize = 512 << 10;
 
 /// The state of a running snapshot of one database.
 #[derive(Debug)]
 pub(super) struct Walk {
-    form: Box<dyn Form>,
+    encoder: Box<dyn KeyEncoder>,
     pass: Pass,
     cursor: u64,
     /// The snapshot was cancelled. The walk continues only to make the generation bits equal.
@@ -70,29 +70,29 @@ pub(super) struct Walk {
     /// Serialized output. Ends inside the `current` value, if there is one.
     saved: Vec<u8>,
     /// Output for other keys, held back until the `current` value is complete.
-    behind: Vec<u8>,
-    current: Option<Current>,
+    deferred: Vec<u8>,
+    current: Option<PartialValue>,
     /// Keys of large values to save next; writers may be waiting for them.
-    wanted: VecDeque<Vec<u8>>,
+    queued: VecDeque<Vec<u8>>,
     /// Large values that were removed before they were saved.
-    aside: VecDeque<Entry>,
+    removed: VecDeque<Entry>,
     /// Tables flushed during the walk. If a slot has a table here, all its unsaved entries are in it.
     detached: Option<Tables<Entry>>,
     /// Removed large values that have been saved and can be freed.
-    done: Vec<Entry>,
+    to_free: Vec<Entry>,
     /// Bytes processed on behalf of writers since the last step of the walk.
-    effort: usize,
+    writer_work: usize,
     /// Buffered output size in bytes above which writes to unsaved keys wait.
     limit: usize,
     /// The database's index when the walk started.
-    number: usize,
+    db_index: usize,
 }
 
 /// A large value that is being saved incrementally.
 #[derive(Debug)]
-struct Current {
+struct PartialValue {
     key: Vec<u8>,
-    at: Position,
+    at: EncodeCursor,
     /// The entry, if it has since been removed from the table.
     entry: Option<Entry>,
 }
@@ -102,14 +102,14 @@ struct Current {
 enum Pass {
     Database,
     Detached,
-    Over,
+    Done,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Visit {
     Saved,
     /// The value is large and is now being saved incrementally.
-    Begun,
+    Started,
     /// The value is large, and another large value is in progress.
     Postponed,
 }
@@ -122,43 +122,43 @@ struct WalkContext {
 }
 
 impl WalkContext {
-    fn stored<'a>(&self, entry: &'a Entry) -> Stored<'a> {
-        Stored {
+    fn stored<'a>(&self, entry: &'a Entry) -> StoredKey<'a> {
+        StoredKey {
             key: entry.key(),
-            value: entry.lend(),
+            value: entry.value(),
             expire_at: entry.expire_at(),
             usage: self.access.usage(entry.access()),
-            is_kept: entry.is_kept(),
+            is_no_evict: entry.is_no_evict(),
         }
     }
 }
 
 impl Walk {
-    fn new(form: Box<dyn Form>, number: usize, limit: usize, pass: Pass) -> Self {
+    fn new(encoder: Box<dyn KeyEncoder>, db_index: usize, limit: usize, pass: Pass) -> Self {
         Walk {
-            form,
+            encoder,
             pass,
             cursor: 0,
             is_discarding: false,
             saved: Vec::new(),
-            behind: Vec::new(),
+            deferred: Vec::new(),
             current: None,
-            wanted: VecDeque::new(),
-            aside: VecDeque::new(),
+            queued: VecDeque::new(),
+            removed: VecDeque::new(),
             detached: None,
-            done: Vec::new(),
-            effort: 0,
+            to_free: Vec::new(),
+            writer_work: 0,
             limit,
-            number,
+            db_index,
         }
     }
 
-    fn is_whole(&self) -> bool {
-        self.pass == Pass::Over && !self.is_urgent()
+    fn is_complete(&self) -> bool {
+        self.pass == Pass::Done && !self.is_urgent()
     }
 
     fn is_urgent(&self) -> bool {
-        self.current.is_some() || !self.wanted.is_empty() || !self.aside.is_empty()
+        self.current.is_some() || !self.queued.is_empty() || !self.removed.is_empty()
     }
 
     fn is_current(&self, key: &[u8]) -> bool {
@@ -167,7 +167,7 @@ impl Walk {
     }
 
     /// Saves an unsaved entry, or as much as the budget allows. Must not be called for the `current` value.
-    fn visit(&mut self, entry: &mut Entry, context: WalkContext, work: &mut usize) -> Visit {
+    fn visit(&mut self, entry: &mut Entry, context: WalkContext, budget: &mut usize) -> Visit {
         if entry.generation() == context.generation {
             return Visit::Saved;
         }
@@ -177,77 +177,83 @@ impl Walk {
         }
         let out = match &self.current {
             None => &mut self.saved,
-            Some(_) => &mut self.behind,
+            Some(_) => &mut self.deferred,
         };
-        let (start, mut at) = (out.len(), Position::default());
-        if self.form.write(context.stored(entry), &mut at, work, out) {
+        let (start, mut at) = (out.len(), EncodeCursor::default());
+        if self
+            .encoder
+            .write(context.stored(entry), &mut at, budget, out)
+        {
             entry.set_generation(context.generation);
             return Visit::Saved;
         }
         if self.current.is_some() {
-            self.behind.truncate(start);
+            self.deferred.truncate(start);
             return Visit::Postponed;
         }
-        self.current = Some(Current {
+        self.current = Some(PartialValue {
             key: entry.key().to_vec(),
             at,
             entry: None,
         });
-        Visit::Begun
+        Visit::Started
     }
 
     /// Visits an entry found by the bucket scan, and queues it if it is postponed.
-    fn pass(&mut self, entry: &mut Entry, context: WalkContext, work: &mut usize) {
-        let mut most = ONE_GO;
+    fn visit_scanned(&mut self, entry: &mut Entry, context: WalkContext, budget: &mut usize) {
+        let mut remaining = VALUE_BUDGET;
         if entry.generation() != context.generation
             && !self.is_current(entry.key())
-            && self.visit(entry, context, &mut most) == Visit::Postponed
+            && self.visit(entry, context, &mut remaining) == Visit::Postponed
         {
-            self.want(entry.key());
+            self.enqueue(entry.key());
         }
-        *work = work.saturating_sub(ONE_GO - most);
+        *budget = budget.saturating_sub(VALUE_BUDGET - remaining);
     }
 
-    fn want(&mut self, key: &[u8]) {
-        if !self.wanted.iter().any(|wanted| wanted == key) {
-            self.wanted.push_back(key.to_vec());
+    fn enqueue(&mut self, key: &[u8]) {
+        if !self.queued.iter().any(|queued| queued == key) {
+            self.queued.push_back(key.to_vec());
         }
     }
 
     /// Saves an entry immediately, regardless of its size.
-    fn save_whole(&mut self, entry: &mut Entry, context: WalkContext) {
-        let mut work = usize::MAX;
+    fn save_now(&mut self, entry: &mut Entry, context: WalkContext) {
+        let mut budget = usize::MAX;
         if !self.is_current(entry.key()) {
-            self.visit(entry, context, &mut work);
+            self.visit(entry, context, &mut budget);
         } else if let Some(mut current) = self.current.take() {
             let (stored, out) = (context.stored(entry), &mut self.saved);
-            while !self.form.write(stored, &mut current.at, &mut work, out) {
-                work = usize::MAX;
+            while !self
+                .encoder
+                .write(stored, &mut current.at, &mut budget, out)
+            {
+                budget = usize::MAX;
             }
             entry.set_generation(context.generation);
-            self.saved.append(&mut self.behind);
+            self.saved.append(&mut self.deferred);
         }
-        self.effort = self.effort.saturating_add(usize::MAX - work);
+        self.writer_work = self.writer_work.saturating_add(usize::MAX - budget);
     }
 
     /// Tries to save an entry before a write. Returns whether the writer must wait.
-    fn holds(&mut self, entry: &mut Entry, context: WalkContext) -> bool {
+    fn blocks_write(&mut self, entry: &mut Entry, context: WalkContext) -> bool {
         if entry.generation() == context.generation || self.is_discarding {
             return false;
         }
         let key = entry.key();
-        let is_full = self.saved.len() + self.behind.len() > self.limit;
-        if is_full || self.effort > EFFORT_MAX || self.is_current(key) {
+        let is_full = self.saved.len() + self.deferred.len() > self.limit;
+        if is_full || self.writer_work > WRITER_BUDGET || self.is_current(key) {
             return true;
         }
-        if self.wanted.iter().any(|wanted| wanted == key) {
+        if self.queued.iter().any(|queued| queued == key) {
             return true;
         }
-        let mut work = ONE_GO;
-        let visit = self.visit(entry, context, &mut work);
-        self.effort += ONE_GO - work;
+        let mut budget = VALUE_BUDGET;
+        let visit = self.visit(entry, context, &mut budget);
+        self.writer_work += VALUE_BUDGET - budget;
         if visit == Visit::Postponed {
-            self.want(entry.key());
+            self.enqueue(entry.key());
         }
         visit != Visit::Saved
     }
@@ -257,15 +263,15 @@ impl Walk {
         if entry.generation() == context.generation || self.is_discarding {
             return;
         }
-        let mut work = ONE_GO;
+        let mut budget = VALUE_BUDGET;
         let visit = match self.is_current(entry.key()) {
-            true => Visit::Begun,
-            false => self.visit(&mut entry, context, &mut work),
+            true => Visit::Started,
+            false => self.visit(&mut entry, context, &mut budget),
         };
-        self.effort += ONE_GO - work;
+        self.writer_work += VALUE_BUDGET - budget;
         match (visit, &mut self.current) {
-            (Visit::Begun, Some(current)) => current.entry = Some(entry),
-            (Visit::Postponed, _) => self.aside.push_back(entry),
+            (Visit::Started, Some(current)) => current.entry = Some(entry),
+            (Visit::Postponed, _) => self.removed.push_back(entry),
             _ => {}
         }
     }
@@ -273,14 +279,14 @@ impl Walk {
     /// Takes ownership of the tables of a flushed database. Returns those that the snapshot does not need.
     fn detach(&mut self, tables: Tables<Entry>) -> Option<Tables<Entry>> {
         if self.is_discarding {
-            self.pass = Pass::Over;
+            self.pass = Pass::Done;
             return Some(tables);
         }
         if self.pass == Pass::Database {
             (self.pass, self.cursor) = (Pass::Detached, 0);
         }
         match &mut self.detached {
-            Some(detached) => Some(detached.absorb(tables)),
+            Some(detached) => Some(detached.merge_missing(tables)),
             None => {
                 self.detached = Some(tables);
                 None
@@ -289,76 +295,88 @@ impl Walk {
     }
 
     /// Performs one step of the walk.
-    fn advance(&mut self, tables: &mut Tables<Entry>, context: WalkContext, work: &mut usize) {
+    fn advance(&mut self, tables: &mut Tables<Entry>, context: WalkContext, budget: &mut usize) {
         if self.current.is_some() {
-            self.go_on(tables, context, work);
-        } else if let Some(entry) = self.aside.pop_front() {
-            self.current = Some(Current {
+            self.resume_current(tables, context, budget);
+        } else if let Some(entry) = self.removed.pop_front() {
+            self.current = Some(PartialValue {
                 key: entry.key().to_vec(),
-                at: Position::default(),
+                at: EncodeCursor::default(),
                 entry: Some(entry),
             });
-        } else if let Some(key) = self.wanted.pop_front() {
-            let entry = holder(tables, &mut self.detached, &key);
+        } else if let Some(key) = self.queued.pop_front() {
+            let entry = find_entry(tables, &mut self.detached, &key);
             if entry.is_some_and(|entry| entry.generation() != context.generation) {
-                self.current = Some(Current {
+                self.current = Some(PartialValue {
                     key,
-                    at: Position::default(),
+                    at: EncodeCursor::default(),
                     entry: None,
                 });
             }
         } else {
-            self.look_around(tables, context, work);
+            self.scan_bucket(tables, context, budget);
         }
     }
 
     /// Visits one bucket.
-    fn look_around(&mut self, tables: &mut Tables<Entry>, context: WalkContext, work: &mut usize) {
+    fn scan_bucket(
+        &mut self,
+        tables: &mut Tables<Entry>,
+        context: WalkContext,
+        budget: &mut usize,
+    ) {
         let mut detached = self.detached.take();
         let (tables, next) = match (self.pass, &mut detached) {
             (Pass::Database, Some(_)) if !self.is_discarding => (Some(tables), Pass::Detached),
-            (Pass::Database, _) => (Some(tables), Pass::Over),
-            (Pass::Detached, detached) => (detached.as_mut(), Pass::Over),
-            (Pass::Over, _) => (None, Pass::Over),
+            (Pass::Database, _) => (Some(tables), Pass::Done),
+            (Pass::Detached, detached) => (detached.as_mut(), Pass::Done),
+            (Pass::Done, _) => (None, Pass::Done),
         };
         self.cursor = tables.map_or(0, |tables| {
-            tables.scan_mut(self.cursor, &mut |entry| self.pass(entry, context, work))
+            tables.scan_mut(self.cursor, &mut |entry| {
+                self.visit_scanned(entry, context, budget)
+            })
         });
         self.detached = detached;
-        *work = work.saturating_sub(size_of::<usize>());
+        *budget = budget.saturating_sub(size_of::<usize>());
         if self.cursor == 0 {
             self.pass = next;
         }
     }
 
     /// Continues saving the `current` value.
-    fn go_on(&mut self, tables: &mut Tables<Entry>, context: WalkContext, work: &mut usize) {
+    fn resume_current(
+        &mut self,
+        tables: &mut Tables<Entry>,
+        context: WalkContext,
+        budget: &mut usize,
+    ) {
         let Some(mut current) = self.current.take() else {
             return;
         };
         let entry = match &mut current.entry {
             Some(entry) => Some(entry),
-            None => holder(tables, &mut self.detached, &current.key),
+            None => find_entry(tables, &mut self.detached, &current.key),
         };
         let Some(entry) = entry else {
-            unreachable!("whoever removes the current value hands it over");
+            unreachable!("a partially saved value must be handed to the walk when removed");
         };
         let stored = context.stored(entry);
         if !self
-            .form
-            .write(stored, &mut current.at, work, &mut self.saved)
+            .encoder
+            .write(stored, &mut current.at, budget, &mut self.saved)
         {
             self.current = Some(current);
             return;
         }
         entry.set_generation(context.generation);
-        self.done.extend(current.entry);
-        self.saved.append(&mut self.behind);
+        self.to_free.extend(current.entry);
+        self.saved.append(&mut self.deferred);
     }
 }
 
 /// Finds the possibly unsaved entry for `key`, preferring the detached tables.
-fn holder<'a>(
+fn find_entry<'a>(
     tables: &'a mut Tables<Entry>,
     detached: &'a mut Option<Tables<Entry>>,
     key: &[u8],
@@ -376,37 +394,37 @@ impl Db {
     ///
     /// # Panics
     /// If a snapshot is already running.
-    pub fn begin_walk(&mut self, number: usize, form: Box<dyn Form>, limit: usize) {
-        assert!(self.walk.is_none(), "one walk at a time");
-        self.generation ^= SAVED;
+    pub fn start_snapshot(&mut self, db_index: usize, encoder: Box<dyn KeyEncoder>, limit: usize) {
+        assert!(self.walk.is_none(), "a snapshot is already running");
+        self.generation ^= GENERATION;
         let pass = match self.is_empty() {
-            true => Pass::Over,
+            true => Pass::Done,
             false => Pass::Database,
         };
-        let walk = Walk::new(form, number, limit, pass);
+        let walk = Walk::new(encoder, db_index, limit, pass);
         self.walk = Some(Box::new(walk));
     }
 
     /// Returns the database index recorded by the running snapshot, if any.
-    pub fn walk_number(&self) -> Option<usize> {
-        self.walk.as_ref().map(|walk| walk.number)
+    pub fn snapshot_db_index(&self) -> Option<usize> {
+        self.walk.as_ref().map(|walk| walk.db_index)
     }
 
     /// Advances the snapshot by about `budget` bytes, or until a large value is finished. Returns `true` if everything
     /// is saved or no snapshot is running.
-    pub fn walk_some(&mut self, mut work: usize) -> bool {
+    pub fn advance_snapshot(&mut self, mut budget: usize) -> bool {
         let context = self.context();
         let Some(walk) = &mut self.walk else {
             return true;
         };
-        while work > 0 && !walk.is_whole() {
+        while budget > 0 && !walk.is_complete() {
             let was_inside = walk.current.is_some();
-            walk.advance(&mut self.tables, context, &mut work);
+            walk.advance(&mut self.tables, context, &mut budget);
             if was_inside && walk.current.is_none() {
                 break;
             }
         }
-        walk.is_whole()
+        walk.is_complete()
     }
 
     /// Takes the buffered output. It may end inside a value; see [`Db::is_inside_value`].
@@ -414,7 +432,7 @@ impl Db {
         let Some(walk) = &mut self.walk else {
             return Vec::new();
         };
-        walk.effort = 0;
+        walk.writer_work = 0;
         mem::take(&mut walk.saved)
     }
 
@@ -432,20 +450,20 @@ impl Db {
     }
 
     /// Returns `true` if everything is saved or no snapshot is running.
-    pub fn walk_is_over(&self) -> bool {
-        self.walk.as_ref().is_none_or(|walk| walk.is_whole())
+    pub fn snapshot_is_done(&self) -> bool {
+        self.walk.as_ref().is_none_or(|walk| walk.is_complete())
     }
 
     /// Returns whether a large value is in progress or queued, so writers may be waiting.
-    pub fn walk_is_urgent(&self) -> bool {
+    pub fn snapshot_is_urgent(&self) -> bool {
         self.walk.as_ref().is_some_and(|walk| walk.is_urgent())
     }
 
     /// Returns whether writers are halfway to a backpressure limit, or may be waiting for a large value.
-    pub fn walk_is_overdue(&self) -> bool {
+    pub fn snapshot_is_overdue(&self) -> bool {
         self.walk.as_ref().is_some_and(|walk| {
-            let saved = walk.saved.len() + walk.behind.len();
-            walk.is_urgent() || walk.effort > EFFORT_MAX / 2 || saved > walk.limit / 2
+            let saved = walk.saved.len() + walk.deferred.len();
+            walk.is_urgent() || walk.writer_work > WRITER_BUDGET / 2 || saved > walk.limit / 2
         })
     }
 
@@ -457,20 +475,20 @@ impl Db {
             return false;
         };
         let entry = self.tables.get_mut(key);
-        entry.is_some_and(|entry| walk.holds(entry, context))
+        entry.is_some_and(|entry| walk.blocks_write(entry, context))
     }
 
     /// Cancels the snapshot. The walk must still run to completion, but produces no output.
-    pub fn discard_walk(&mut self) {
+    pub fn cancel_snapshot(&mut self) {
         let Some(walk) = &mut self.walk else { return };
         walk.is_discarding = true;
         walk.saved = Vec::new();
-        walk.behind = Vec::new();
-        walk.wanted.clear();
+        walk.deferred = Vec::new();
+        walk.queued.clear();
         let current = walk.current.take();
         let entries = current.and_then(|current| current.entry);
-        walk.done
-            .extend(entries.into_iter().chain(walk.aside.drain(..)));
+        walk.to_free
+            .extend(entries.into_iter().chain(walk.removed.drain(..)));
         // Restart the scan, because the cursor has already passed postponed large values. Detached tables need no scan.
         (walk.pass, walk.cursor) = (Pass::Database, 0);
     }
@@ -479,15 +497,15 @@ impl Db {
     ///
     /// # Panics
     /// If the walk is incomplete, which would leave mixed generation bits.
-    pub fn end_walk(&mut self) -> Removed {
+    pub fn finish_snapshot(&mut self) -> Removed {
         let Some(walk) = self.walk.take() else {
             return Removed::default();
         };
-        assert!(walk.is_whole(), "the walk has been everywhere");
+        assert!(walk.is_complete(), "snapshot walk is incomplete");
         Removed {
             tables: walk.detached,
             slot: None,
-            entries: walk.done,
+            entries: walk.to_free,
         }
     }
 

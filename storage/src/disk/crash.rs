@@ -23,7 +23,7 @@ struct State {
     /// Directory entries that survive a crash.
     durable_names: BTreeMap<PathBuf, usize>,
     /// Bytes left until the disk is full; `None` means unlimited.
-    room: Option<u64>,
+    free_space: Option<u64>,
     /// Whether syncing fails.
     sync_fails: bool,
 }
@@ -63,7 +63,10 @@ impl CrashDisk {
                 names.remove(path);
             }
         }
-        let files = state.files.iter().map(|content| content.survivor(rng));
+        let files = state
+            .files
+            .iter()
+            .map(|content| content.after_power_loss(rng));
         let files: Vec<Content> = files.collect();
         CrashDisk(Arc::new(Mutex::new(State {
             files,
@@ -74,8 +77,8 @@ impl CrashDisk {
     }
 
     /// Limits the bytes that can still be written; `None` means unlimited.
-    pub fn set_room(&self, bytes: Option<u64>) {
-        self.lock().room = bytes;
+    pub fn set_free_space(&self, bytes: Option<u64>) {
+        self.lock().free_space = bytes;
     }
 
     /// Sets whether fsync fails.
@@ -89,7 +92,7 @@ impl CrashDisk {
 }
 
 impl Content {
-    fn survivor(&self, rng: &mut Rng) -> Content {
+    fn after_power_loss(&self, rng: &mut Rng) -> Content {
         let mut bytes = self.durable.clone();
         if self.live.len() < bytes.len() && rng.below(2) == 0 {
             bytes.truncate(self.live.len());
@@ -121,7 +124,7 @@ impl State {
 
     fn check_sync(&self) -> io::Result<()> {
         match self.sync_fails {
-            true => Err(io::Error::other("the disk does not sync")),
+            true => Err(io::Error::other("injected fsync failure")),
             false => Ok(()),
         }
     }
@@ -163,7 +166,7 @@ impl Disk for CrashDisk {
 
     fn truncate(&self, path: &Path, length: u64) -> io::Result<()> {
         let file = self.append(path)?;
-        file.cut(length)?;
+        file.set_len(length)?;
         file.sync()
     }
 
@@ -186,7 +189,7 @@ impl Disk for CrashDisk {
         self.lock().names.contains_key(path)
     }
 
-    fn make_dir(&self, _: &Path) -> io::Result<()> {
+    fn create_dir(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }
 
@@ -199,7 +202,7 @@ impl Disk for CrashDisk {
 }
 
 impl DiskDir for CrashDir {
-    fn sync_names(&self) -> io::Result<()> {
+    fn sync_entries(&self) -> io::Result<()> {
         let path = self.path.as_path();
         let mut state = self.disk.lock();
         state.check_sync()?;
@@ -219,20 +222,20 @@ impl DiskDir for CrashDir {
 impl DiskFile for CrashFile {
     fn write_all(&self, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.disk.lock();
-        let taken = match &mut state.room {
-            Some(room) => {
-                let taken = bytes
+        let written = match &mut state.free_space {
+            Some(free_space) => {
+                let written = bytes
                     .len()
-                    .min(usize::try_from(*room).unwrap_or(usize::MAX));
-                *room -= taken as u64;
-                taken
+                    .min(usize::try_from(*free_space).unwrap_or(usize::MAX));
+                *free_space -= written as u64;
+                written
             }
             None => bytes.len(),
         };
         state.files[self.file]
             .live
-            .extend_from_slice(&bytes[..taken]);
-        match taken == bytes.len() {
+            .extend_from_slice(&bytes[..written]);
+        match written == bytes.len() {
             true => Ok(()),
             false => Err(ErrorKind::StorageFull.into()),
         }
@@ -246,7 +249,7 @@ impl DiskFile for CrashFile {
         Ok(())
     }
 
-    fn cut(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> io::Result<()> {
         let mut state = self.disk.lock();
         let length = usize::try_from(length).map_err(io::Error::other)?;
         state.files[self.file].live.resize(length, 0);

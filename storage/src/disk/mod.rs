@@ -19,7 +19,7 @@ pub use real::RealDisk;
 /// # Errors
 /// On an I/O error, or if the directory no longer exists.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
-    RealDisk.open_dir(parent(path))?.sync_names()
+    RealDisk.open_dir(parent(path))?.sync_entries()
 }
 
 /// Returns the directory that contains `path`.
@@ -51,7 +51,7 @@ pub trait Disk: Debug + Clone {
     fn remove(&self, path: &Path) -> io::Result<()>;
     fn exists(&self, path: &Path) -> bool;
     /// Creates a directory unless it exists.
-    fn make_dir(&self, path: &Path) -> io::Result<()>;
+    fn create_dir(&self, path: &Path) -> io::Result<()>;
     /// Opens a directory for fsync. Call before changing it, so that only a disk failure can keep the change from
     /// becoming durable.
     fn open_dir(&self, path: &Path) -> io::Result<Self::Dir>;
@@ -60,7 +60,7 @@ pub trait Disk: Debug + Clone {
 /// An open directory.
 pub trait DiskDir: Debug {
     /// Fsyncs the directory.
-    fn sync_names(&self) -> io::Result<()>;
+    fn sync_entries(&self) -> io::Result<()>;
 }
 
 /// A file that is being written. One thread may write while another syncs.
@@ -70,5 +70,5 @@ pub trait DiskFile: Debug + Send + Sync {
     /// Makes everything written so far durable.
     fn sync(&self) -> io::Result<()>;
     /// Truncates the file to `length` bytes, to undo a partial write.
-    fn cut(&self, length: u64) -> io::Result<()>;
+    fn set_len(&self, length: u64) -> io::Result<()>;
 }

@@ -56,7 +56,7 @@ impl Disk for RealDisk {
         path.exists()
     }
 
-    fn make_dir(&self, path: &Path) -> io::Result<()> {
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
         match fs::create_dir(path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             Err(error) => Err(error),
@@ -75,7 +75,7 @@ fn open_to_write(path: &Path) -> io::Result<File> {
 }
 
 impl DiskDir for File {
-    fn sync_names(&self) -> io::Result<()> {
+    fn sync_entries(&self) -> io::Result<()> {
         self.sync_all()
     }
 }
@@ -89,7 +89,7 @@ impl DiskFile for File {
         self.sync_data()
     }
 
-    fn cut(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> io::Result<()> {
         self.set_len(length)?;
         (&*self).seek(SeekFrom::Start(length)).map(|_| ())
     }

@@ -13,7 +13,7 @@ pub const SPARE: usize = 16;
 /// EMFILE and ENFILE on Linux, the BSDs and macOS.
 const OUT_OF_FILES: [i32; 2] = [24, 23];
 
-static KEPT: Mutex<Vec<File>> = Mutex::new(Vec::new());
+static RESERVE: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// Returns whether the error means that file descriptors are exhausted, which is not a disk failure.
 pub fn is_out_of_files(error: &io::Error) -> bool {
@@ -28,23 +28,23 @@ pub fn is_out_of_files(error: &io::Error) -> bool {
 pub fn open<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     loop {
         match open() {
-            Err(error) if is_out_of_files(&error) && give_one_up() => {}
+            Err(error) if is_out_of_files(&error) && release_one() => {}
             opened => return opened,
         }
     }
 }
 
 /// Closes one spare descriptor. Returns `false` if none is left.
-pub fn give_one_up() -> bool {
-    kept().pop().is_some()
+pub fn release_one() -> bool {
+    reserve().pop().is_some()
 }
 
 /// Refills the reserve. Returns `false` if descriptors ran out, in which case none may be given to a client.
-pub fn keep() -> bool {
-    let mut kept = kept();
-    while kept.len() < SPARE {
+pub fn refill() -> bool {
+    let mut reserve = reserve();
+    while reserve.len() < SPARE {
         match File::open("/dev/null") {
-            Ok(file) => kept.push(file),
+            Ok(file) => reserve.push(file),
             // Without `/dev/null`, run without a reserve.
             Err(error) => return !is_out_of_files(&error),
         }
@@ -52,8 +52,8 @@ pub fn keep() -> bool {
     true
 }
 
-fn kept() -> MutexGuard<'static, Vec<File>> {
-    KEPT.lock().unwrap_or_else(PoisonError::into_inner)
+fn reserve() -> MutexGuard<'static, Vec<File>> {
+    RESERVE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -63,10 +63,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_opened_in_place_of_those_that_were_kept() {
-        assert!(keep());
+    fn open_falls_back_to_spare_descriptors() {
+        assert!(refill());
         let calls = Cell::new(0);
-        let needs = |descriptors: usize| {
+        let open_needing = |descriptors: usize| {
             calls.set(0);
             open(|| {
                 calls.set(calls.get() + 1);
@@ -76,13 +76,13 @@ mod tests {
                 }
             })
         };
-        assert!(needs(3).is_ok());
-        assert_eq!(kept().len(), SPARE - 3);
-        let error = needs(SPARE).expect_err("there are not so many");
-        assert!(is_out_of_files(&error) && kept().is_empty());
-        assert!(keep());
-        assert_eq!(kept().len(), SPARE);
-        let error = open(|| File::open("/nowhere")).expect_err("another error");
-        assert!(!is_out_of_files(&error) && kept().len() == SPARE);
+        assert!(open_needing(3).is_ok());
+        assert_eq!(reserve().len(), SPARE - 3);
+        let error = open_needing(SPARE).expect_err("reserve is exhausted");
+        assert!(is_out_of_files(&error) && reserve().is_empty());
+        assert!(refill());
+        assert_eq!(reserve().len(), SPARE);
+        let error = open(|| File::open("/nowhere")).expect_err("file does not exist");
+        assert!(!is_out_of_files(&error) && reserve().len() == SPARE);
     }
 }

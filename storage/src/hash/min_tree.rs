@@ -1,7 +1,7 @@
 //! An 8-ary min segment tree over timestamps: each level holds the minima of groups of eight in the level below.
 
 /// Children per node; eight timestamps fill a cache line.
-const FAN: usize = 8;
+const FANOUT: usize = 8;
 
 /// Sentinel for "no expiry".
 pub(super) const NEVER: i64 = i64::MAX;
@@ -18,43 +18,43 @@ impl MinTree {
         self.levels.last().map_or(NEVER, |top| top[0])
     }
 
-    pub(super) fn get(&self, place: usize) -> i64 {
-        let time = self.levels.first().and_then(|row| row.get(place));
+    pub(super) fn get(&self, index: usize) -> i64 {
+        let time = self.levels.first().and_then(|leaves| leaves.get(index));
         time.copied().unwrap_or(NEVER)
     }
 
-    pub(super) fn set(&mut self, mut place: usize, mut time: i64) {
-        if self.get(place) == time {
+    pub(super) fn set(&mut self, mut index: usize, mut time: i64) {
+        if self.get(index) == time {
             return;
         }
-        if place >= self.len() {
-            self.resize(place + 1 + place / 8);
+        if index >= self.len() {
+            self.resize(index + 1 + index / 8);
         }
         for level in &mut self.levels {
-            if std::mem::replace(&mut level[place], time) == time {
+            if std::mem::replace(&mut level[index], time) == time {
                 return;
             }
-            place /= FAN;
-            time = level[place * FAN..]
+            index /= FANOUT;
+            time = level[index * FANOUT..]
                 .iter()
-                .take(FAN)
+                .take(FANOUT)
                 .fold(NEVER, |a, b| a.min(*b));
         }
     }
 
     /// Returns the first index from `from` whose time is at most `limit`, which must not be [`NEVER`].
     pub(super) fn find(&self, from: usize, limit: i64) -> Option<usize> {
-        let (mut depth, mut place) = (0, from);
+        let (mut depth, mut index) = (0, from);
         loop {
-            if *self.levels.get(depth)?.get(place)? > limit {
-                place += 1;
-                if place.is_multiple_of(FAN) {
-                    (depth, place) = (depth + 1, place / FAN);
+            if *self.levels.get(depth)?.get(index)? > limit {
+                index += 1;
+                if index.is_multiple_of(FANOUT) {
+                    (depth, index) = (depth + 1, index / FANOUT);
                 }
             } else if depth > 0 {
-                (depth, place) = (depth - 1, place * FAN);
+                (depth, index) = (depth - 1, index * FANOUT);
             } else {
-                return Some(place);
+                return Some(index);
             }
         }
     }
@@ -90,7 +90,7 @@ impl MinTree {
             if len == 1 {
                 return self.levels.truncate(depth + 1);
             }
-            len = len.div_ceil(FAN);
+            len = len.div_ceil(FANOUT);
         }
     }
 }
@@ -101,23 +101,23 @@ mod tests {
     use crate::Rng;
 
     #[test]
-    fn it_finds_what_a_look_at_every_place_finds() {
+    fn matches_linear_search() {
         for seed in 0..40 {
             let mut rng = Rng::new(seed);
-            let (mut tree, mut row) = (MinTree::default(), vec![NEVER; 1 + rng.below(700)]);
+            let (mut tree, mut leaves) = (MinTree::default(), vec![NEVER; 1 + rng.below(700)]);
             for _ in 0..500 {
-                let place = rng.below(row.len());
-                row[place] = [NEVER, rng.below(1000) as i64][rng.below(2)];
-                tree.set(place, row[place]);
+                let index = rng.below(leaves.len());
+                leaves[index] = [NEVER, rng.below(1000) as i64][rng.below(2)];
+                tree.set(index, leaves[index]);
                 if rng.below(50) == 0 {
-                    row[place..].fill(NEVER);
-                    (place..row.len()).for_each(|place| tree.set(place, NEVER));
-                    tree.shrink_to(place);
+                    leaves[index..].fill(NEVER);
+                    (index..leaves.len()).for_each(|index| tree.set(index, NEVER));
+                    tree.shrink_to(index);
                 }
-                let (from, limit) = (rng.below(row.len()), rng.below(300) as i64);
-                let expected = (from..row.len()).find(|place| row[*place] <= limit);
+                let (from, limit) = (rng.below(leaves.len()), rng.below(300) as i64);
+                let expected = (from..leaves.len()).find(|index| leaves[*index] <= limit);
                 assert_eq!(tree.find(from, limit), expected, "seed {seed}");
-                assert_eq!(Some(&tree.min()), row.iter().min(), "seed {seed}");
+                assert_eq!(Some(&tree.min()), leaves.iter().min(), "seed {seed}");
             }
         }
     }

@@ -4,7 +4,7 @@ use super::*;
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
-fn of(fields: impl IntoIterator<Item = (String, String)>) -> Hash {
+fn hash_of(fields: impl IntoIterator<Item = (String, String)>) -> Hash {
     let (mut hash, mut rng) = (Hash::default(), Rng::new(1));
     for (field, value) in fields {
         hash.set(
@@ -18,17 +18,17 @@ fn of(fields: impl IntoIterator<Item = (String, String)>) -> Hash {
 }
 
 fn numbered(count: usize) -> Hash {
-    of((0..count).map(|n| (format!("field:{n}"), n.to_string())))
+    hash_of((0..count).map(|n| (format!("field:{n}"), n.to_string())))
 }
 
-fn all(hash: &Hash) -> Model {
+fn contents(hash: &Hash) -> Model {
     hash.iter()
         .map(|(field, value)| (field.to_vec(), value.to_vec()))
         .collect()
 }
 
 /// Returns a random integer or a string of up to `longest` bytes.
-fn dice(rng: &mut Rng, longest: usize) -> Vec<u8> {
+fn random_string(rng: &mut Rng, longest: usize) -> Vec<u8> {
     match rng.below(3) {
         0 => rng.below(200).to_string().into_bytes(),
         1 => format!("-{}", rng.below(100_000) + 1).into_bytes(),
@@ -37,7 +37,7 @@ fn dice(rng: &mut Rng, longest: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_hash_behaves_like_a_map_through_both_forms() {
+fn matches_map_in_both_encodings() {
     let mut encodings = BTreeSet::new();
     for seed in 0..60 {
         let (mut rng, mut hash, mut model) = (Rng::new(seed), Hash::default(), Model::new());
@@ -47,10 +47,10 @@ fn a_hash_behaves_like_a_map_through_both_forms() {
         };
         let longest = [20, 64, 70][rng.below(3)];
         for step in 0..1_500 {
-            let field = dice(&mut rng, 30);
+            let field = random_string(&mut rng, 30);
             match rng.below(8) {
                 0..4 => {
-                    let value = dice(&mut rng, longest);
+                    let value = random_string(&mut rng, longest);
                     let is_new = model.insert(field.clone(), value.clone()).is_none();
                     assert_eq!(hash.set(&field, &value, &limits, &mut rng), is_new);
                 }
@@ -80,50 +80,55 @@ fn a_hash_behaves_like_a_map_through_both_forms() {
                 (model.len(), model.is_empty()),
                 "seed {seed} step {step}"
             );
-            let probe = dice(&mut rng, 30);
+            let probe = random_string(&mut rng, 30);
             assert_eq!(
                 hash.get(&probe).map(StrRef::to_vec).as_ref(),
                 model.get(&probe)
             );
             assert_eq!(hash.contains(&probe), model.contains_key(&probe));
         }
-        assert_eq!(all(&hash), model, "seed {seed}");
-        assert_eq!(all(&hash.clone()), model, "seed {seed}");
+        assert_eq!(contents(&hash), model, "seed {seed}");
+        assert_eq!(contents(&hash.clone()), model, "seed {seed}");
     }
     assert_eq!(encodings.len(), 2);
 }
 
 #[test]
-fn forms_change_where_those_of_redis_do() {
+fn encoding_thresholds_match_redis() {
     assert_eq!(numbered(512).encoding(), "listpack");
     assert_eq!(numbered(513).encoding(), "hashtable");
-    let one = |field: usize, value: usize| of([("f".repeat(field), "v".repeat(value))]).encoding();
+    let one =
+        |field: usize, value: usize| hash_of([("f".repeat(field), "v".repeat(value))]).encoding();
     assert_eq!(
         (one(64, 64), one(65, 1), one(1, 65)),
         ("listpack", "hashtable", "hashtable")
     );
-    let expecting = |count, longest| {
+    let encoding_after = |count, longest| {
         let mut hash = numbered(3);
-        hash.expect(count, longest, &Thresholds::default(), &mut Rng::new(1));
+        hash.prepare_insert(count, longest, &Thresholds::default(), &mut Rng::new(1));
         hash.encoding()
     };
     assert_eq!(
-        (expecting(512, 64), expecting(513, 1), expecting(1, 65)),
+        (
+            encoding_after(512, 64),
+            encoding_after(513, 1),
+            encoding_after(1, 65)
+        ),
         ("listpack", "hashtable", "hashtable")
     );
 }
 
 #[test]
 fn a_value_is_not_mistaken_for_a_field() {
-    let mut hash = of([("a".into(), "b".into()), ("c".into(), "a".into())]);
+    let mut hash = hash_of([("a".into(), "b".into()), ("c".into(), "a".into())]);
     assert!(!hash.contains(b"b") && !hash.remove(b"b"));
     assert!(hash.remove(b"a") && !hash.contains(b"a"));
     assert_eq!(hash.get(b"c"), Some(StrRef::Bytes(b"a")));
 }
 
 #[test]
-fn every_choice_of_fields_has_the_same_chance() {
-    let long = of((0..6).map(|n| (n.to_string(), "v".repeat(100))));
+fn sampling_is_uniform() {
+    let long = hash_of((0..6).map(|n| (n.to_string(), "v".repeat(100))));
     for hash in [numbered(6), long] {
         let (mut rng, mut pairs, mut singles) = (
             Rng::new(4),
@@ -151,7 +156,7 @@ fn every_choice_of_fields_has_the_same_chance() {
 }
 
 #[test]
-fn a_scan_returns_every_field_that_stays_while_others_come_and_go() {
+fn scan_returns_stable_fields_during_resize() {
     for seed in 0..10 {
         let (mut rng, mut hash) = (Rng::new(seed), numbered(600));
         let limits = Thresholds::default();
@@ -178,7 +183,7 @@ fn a_scan_returns_every_field_that_stays_while_others_come_and_go() {
             }
         }
         assert!(
-            all(&numbered(600))
+            contents(&numbered(600))
                 .iter()
                 .all(|(field, value)| seen.get(field) == Some(value)),
             "seed {seed}"
@@ -188,7 +193,7 @@ fn a_scan_returns_every_field_that_stays_while_others_come_and_go() {
 }
 
 #[test]
-fn packed_bytes_of_others_are_checked_and_limited() {
+fn from_listpack_validates_and_applies_limits() {
     let (mut rng, limits, mut pack) = (Rng::new(1), Thresholds::default(), Listpack::new());
     assert!(Hash::from_listpack(pack.clone(), &limits, &mut rng).is_none());
     pack.push_pair(b"a", b"1");
@@ -205,10 +210,10 @@ fn packed_bytes_of_others_are_checked_and_limited() {
 }
 
 #[test]
-fn fields_are_cheap() {
+fn memory_overhead_is_small() {
     assert!(size_of::<Hash>() <= 16);
     assert!(numbered(5).memory(0) <= 80, "{}", numbered(5).memory(0));
-    let one_long = of([("name".into(), "x".repeat(100))]);
+    let one_long = hash_of([("name".into(), "x".repeat(100))]);
     assert!(one_long.memory(0) <= 300, "{}", one_long.memory(0));
     let (all, sampled) = (numbered(10_000).memory(0), numbered(10_000).memory(5));
     assert!(all.abs_diff(sampled) < all / 4, "{all} {sampled}");

@@ -10,18 +10,18 @@
 //! usually close, so most take one to three bytes instead of ten. The first `expired` fields had expired at the last
 //! lookup.
 
-use super::timed::Entry;
+use super::ttl_hash::Entry;
 use crate::{Blob, Listpack, StrRef, varint};
 
 /// Listpack elements per field in Redis's format.
 const WIDTH: usize = 3;
 const COUNT: usize = 0;
-const DUE: usize = 4;
+const EXPIRED: usize = 4;
 const FIRST: usize = 8;
 
 /// Layout of the head byte.
 const HAS_REST: u8 = 0x80;
-const STEP_BITS: u32 = 6;
+const DELTA_BITS: u32 = 6;
 const REPEATS_LENGTHS: u8 = 1;
 /// Maximum size of an entry header in bytes.
 const HEAD_MAX: usize = 3 * varint::MAX;
@@ -33,16 +33,16 @@ pub(crate) struct Triples(Blob);
 
 /// A decoded entry header. Each is encoded relative to the previous one.
 #[derive(Debug, Clone, Copy)]
-struct Head {
-    time: Option<i64>,
+struct Header {
+    expiry: Option<i64>,
     /// Lengths of the field and the value.
     lengths: (usize, usize),
 }
 
 /// The position and header of one entry.
 #[derive(Debug, Clone, Copy)]
-struct Place {
-    head: Head,
+struct Cursor {
+    head: Header,
     /// 1-based position of the entry.
     number: usize,
     /// Offset of the end of the value.
@@ -53,7 +53,7 @@ struct Place {
 #[derive(Debug, Clone)]
 pub struct Iter<'a> {
     triples: &'a Triples,
-    last: Place,
+    last: Cursor,
 }
 
 impl<'a> Iterator for Iter<'a> {
@@ -68,12 +68,12 @@ impl<'a> Iterator for Iter<'a> {
 
 impl Triples {
     /// Encodes entries that are already distinct and sorted.
-    fn of<'a>(entries: impl Iterator<Item = Entry<'a>>) -> Self {
-        let (mut bytes, mut count, mut before) = (vec![0; FIRST], 0, Place::START.head);
-        let (mut digits, mut more_digits) = (itoa::Buffer::new(), itoa::Buffer::new());
-        for (field, value, time) in entries {
-            let (field, value) = (field.bytes(&mut digits), value.bytes(&mut more_digits));
-            before = encode(&mut bytes, before, (field, value, time));
+    fn from_sorted<'a>(entries: impl Iterator<Item = Entry<'a>>) -> Self {
+        let (mut bytes, mut count, mut before) = (vec![0; FIRST], 0, Cursor::START.head);
+        let (mut digits, mut value_digits) = (itoa::Buffer::new(), itoa::Buffer::new());
+        for (field, value, expiry) in entries {
+            let (field, value) = (field.bytes(&mut digits), value.bytes(&mut value_digits));
+            before = encode(&mut bytes, before, (field, value, expiry));
             count += 1;
         }
         let mut triples = Triples(Blob::from_slice(&bytes));
@@ -82,35 +82,36 @@ impl Triples {
     }
 
     /// Converts a listpack of alternating fields and values.
-    pub(super) fn of_pairs(pairs: &Listpack) -> Self {
+    pub(super) fn from_pairs(pairs: &Listpack) -> Self {
         let mut elements = pairs.iter();
-        Triples::of(std::iter::from_fn(|| {
+        Triples::from_sorted(std::iter::from_fn(|| {
             Some((elements.next()?, elements.next()?, None))
         }))
     }
 
     /// Converts Redis's `listpackex`. Returns `None` if a field is duplicated or incomplete.
-    pub(super) fn of_listpack(pack: &Listpack) -> Option<Self> {
-        if !pack.len().is_multiple_of(WIDTH) || !pack.all_differ(WIDTH) {
+    pub(super) fn from_listpack(pack: &Listpack) -> Option<Self> {
+        if !pack.len().is_multiple_of(WIDTH) || !pack.all_distinct(WIDTH) {
             return None;
         }
         let (mut elements, mut entries) = (pack.iter(), Vec::with_capacity(pack.len() / WIDTH));
         while let (Some(field), Some(value)) = (elements.next(), elements.next()) {
-            let Some(StrRef::Int(time @ 0..)) = elements.next() else {
+            let Some(StrRef::Int(expiry @ 0..)) = elements.next() else {
                 return None;
             };
-            entries.push((field, value, (time != 0).then_some(time)));
+            entries.push((field, value, (expiry != 0).then_some(expiry)));
         }
-        entries.sort_by_key(|(_, _, time)| (time.is_none(), *time));
-        Some(Triples::of(entries.into_iter()))
+        entries.sort_by_key(|(_, _, expiry)| (expiry.is_none(), *expiry));
+        Some(Triples::from_sorted(entries.into_iter()))
     }
 
     /// Converts to Redis's `listpackex`, as stored in RDB files.
     pub(super) fn to_listpack(&self) -> Listpack {
         let mut pack = Listpack::new();
         pack.push_all(
-            self.iter()
-                .flat_map(|(field, value, time)| [field, value, StrRef::Int(time.unwrap_or(0))]),
+            self.iter().flat_map(|(field, value, expiry)| {
+                [field, value, StrRef::Int(expiry.unwrap_or(0))]
+            }),
         );
         pack
     }
@@ -120,22 +121,22 @@ impl Triples {
     }
 
     /// Returns the number of fields that had expired at the last lookup.
-    pub(super) fn due(&self) -> usize {
-        self.0.count(DUE)
+    pub(super) fn expired_count(&self) -> usize {
+        self.0.count(EXPIRED)
     }
 
     /// Recomputes which fields have expired at `now_ms`.
     pub(super) fn set_clock(&mut self, now_ms: i64) {
-        let last = self.last_while(Place::START, |next| {
-            next.head.time.is_some_and(|time| time <= now_ms)
+        let last = self.last_while(Cursor::START, |next| {
+            next.head.expiry.is_some_and(|expiry| expiry <= now_ms)
         });
-        self.0.set_count(DUE, last.number);
+        self.0.set_count(EXPIRED, last.number);
     }
 
     /// Returns a time at which the same fields are expired as at the last lookup.
     pub(super) fn clock(&self) -> i64 {
-        let last = self.iter().take(self.due()).last();
-        last.and_then(|(_, _, time)| time).unwrap_or(i64::MIN)
+        let last = self.iter().take(self.expired_count()).last();
+        last.and_then(|(_, _, expiry)| expiry).unwrap_or(i64::MIN)
     }
 
     /// Returns heap usage in bytes.
@@ -146,104 +147,111 @@ impl Triples {
     pub(super) fn iter(&self) -> Iter<'_> {
         Iter {
             triples: self,
-            last: Place::START,
+            last: Cursor::START,
         }
     }
 
     /// Returns a field and whether it has expired.
     pub(super) fn get(&self, field: &[u8]) -> Option<(Entry<'_>, bool)> {
-        let (_, own) = self.find(field);
-        own.map(|own| (self.entry(own), own.number <= self.due()))
+        let (_, found) = self.find(field);
+        found.map(|found| (self.entry(found), found.number <= self.expired_count()))
     }
 
     /// Sets a field and clears its TTL. Returns whether it is new.
     pub(super) fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
-        let (before, own) = self.find(field);
-        match own {
-            Some(own) if own.head.time.is_some() => {
-                self.take_out(before, own);
+        let (before, found) = self.find(field);
+        match found {
+            Some(found) if found.head.expiry.is_some() => {
+                self.remove_range(before, found);
                 self.insert(self.last(before), (field, value, None));
             }
-            _ => self.put(before, own, field, value),
+            _ => self.put(before, found, field, value),
         }
-        own.is_none()
+        found.is_none()
     }
 
     /// Sets a field and keeps its TTL. Returns whether it is new.
     pub(super) fn set_value(&mut self, field: &[u8], value: &[u8]) -> bool {
-        let (before, own) = self.find(field);
-        self.put(before, own, field, value);
-        own.is_none()
+        let (before, found) = self.find(field);
+        self.put(before, found, field, value);
+        found.is_none()
     }
 
     /// Sets a field's expiry, if the field exists. As in Redis, it moves before fields with the same expiry, or to the
     /// end if the TTL is cleared.
-    pub(super) fn set_time(&mut self, field: &[u8], time: Option<i64>) {
-        let (before, Some(own)) = self.find(field) else {
+    pub(super) fn set_expiry(&mut self, field: &[u8], expiry: Option<i64>) {
+        let (before, Some(found)) = self.find(field) else {
             return;
         };
-        if own.head.time == time {
+        if found.head.expiry == expiry {
             return;
         }
-        let value = self.strings(own).1.to_vec();
-        let stays_due = own.number <= self.due() && time.is_some() && time < own.head.time;
-        self.take_out(before, own);
-        let before = match time {
+        let value = self.strings(found).1.to_vec();
+        let stays_expired =
+            found.number <= self.expired_count() && expiry.is_some() && expiry < found.head.expiry;
+        self.remove_range(before, found);
+        let before = match expiry {
             None => self.last(before),
-            Some(time) => {
-                let is_earlier = |place: Place| place.head.time.is_some_and(|other| other < time);
+            Some(expiry) => {
+                let is_earlier =
+                    |cursor: Cursor| cursor.head.expiry.is_some_and(|other| other < expiry);
                 let from = if is_earlier(before) {
                     before
                 } else {
-                    Place::START
+                    Cursor::START
                 };
                 self.last_while(from, is_earlier)
             }
         };
-        let is_due = stays_due || before.number < self.due();
-        self.insert(before, (field, &value, time));
-        self.0.set_count(DUE, self.due() + usize::from(is_due));
+        let is_expired = stays_expired || before.number < self.expired_count();
+        self.insert(before, (field, &value, expiry));
+        self.0
+            .set_count(EXPIRED, self.expired_count() + usize::from(is_expired));
     }
 
     /// Removes a field. Returns whether it existed.
     pub(super) fn remove(&mut self, field: &[u8]) -> bool {
-        let (before, own) = self.find(field);
-        own.inspect(|own| self.take_out(before, *own)).is_some()
+        let (before, found) = self.find(field);
+        found
+            .inspect(|found| self.remove_range(before, *found))
+            .is_some()
     }
 
     /// Removes up to `limit` expired fields and appends their names to `out`.
-    pub(super) fn take_due(&mut self, most: usize, out: &mut Vec<Vec<u8>>) {
-        let count = most.min(self.due());
+    pub(super) fn remove_expired(&mut self, limit: usize, out: &mut Vec<Vec<u8>>) {
+        let count = limit.min(self.expired_count());
         out.extend(self.iter().take(count).map(|(field, _, _)| field.to_vec()));
-        let last = self.last_while(Place::START, |next| next.number <= count);
-        self.take_out(Place::START, last);
+        let last = self.last_while(Cursor::START, |next| next.number <= count);
+        self.remove_range(Cursor::START, last);
     }
 
     /// Replaces the value of `found`, or appends a field without a TTL if it is `None`.
-    fn put(&mut self, before: Place, own: Option<Place>, field: &[u8], value: &[u8]) {
-        match own {
-            Some(own) => self.replace(before, own, Some((field, value, own.head.time))),
+    fn put(&mut self, before: Cursor, found: Option<Cursor>, field: &[u8], value: &[u8]) {
+        match found {
+            Some(found) => self.replace(before, found, Some((field, value, found.head.expiry))),
             None => self.insert(before, (field, value, None)),
         }
     }
 
-    fn insert(&mut self, before: Place, triple: Triple<'_>) {
+    fn insert(&mut self, before: Cursor, triple: Triple<'_>) {
         self.replace(before, before, Some(triple));
         self.0.set_count(COUNT, self.len() + 1);
     }
 
     /// Removes the entries in `(before, last]`.
-    fn take_out(&mut self, before: Place, last: Place) {
+    fn remove_range(&mut self, before: Cursor, last: Cursor) {
         self.replace(before, last, None);
-        let due = self.due();
+        let expired_count = self.expired_count();
         self.0
             .set_count(COUNT, self.len() - (last.number - before.number));
-        self.0
-            .set_count(DUE, due - (last.number.min(due) - before.number.min(due)));
+        self.0.set_count(
+            EXPIRED,
+            expired_count - (last.number.min(expired_count) - before.number.min(expired_count)),
+        );
     }
 
     /// Replaces the entries in `(before, last]` with `triple` and re-encodes the next entry's header.
-    fn replace(&mut self, before: Place, last: Place, triple: Option<Triple<'_>>) {
+    fn replace(&mut self, before: Cursor, last: Cursor, triple: Option<Triple<'_>>) {
         let strings = triple.map_or(0, |(field, value, _)| field.len() + value.len());
         let mut bytes = Vec::with_capacity(strings + 2 * HEAD_MAX);
         let head = triple.map_or(before.head, |new| encode(&mut bytes, before.head, new));
@@ -255,10 +263,10 @@ impl Triples {
     }
 
     #[inline(always)]
-    fn after(&self, before: Place) -> Option<Place> {
+    fn after(&self, before: Cursor) -> Option<Cursor> {
         let (bytes, mut at) = (self.0.as_slice(), before.end);
-        let head = Head::read(before.head, bytes, &mut at)?;
-        Some(Place {
+        let head = Header::read(before.head, bytes, &mut at)?;
+        Some(Cursor {
             head,
             number: before.number + 1,
             end: at + head.lengths.0 + head.lengths.1,
@@ -266,15 +274,15 @@ impl Triples {
     }
 
     /// Returns the last entry, scanning from `from`.
-    fn last(&self, from: Place) -> Place {
+    fn last(&self, from: Cursor) -> Cursor {
         self.last_while(from, |_| true)
     }
 
     /// Advances while the next entry satisfies `predicate`.
     #[inline(always)]
-    fn last_while(&self, mut last: Place, wanted: impl Fn(Place) -> bool) -> Place {
+    fn last_while(&self, mut last: Cursor, predicate: impl Fn(Cursor) -> bool) -> Cursor {
         while let Some(next) = self.after(last)
-            && wanted(next)
+            && predicate(next)
         {
             last = next;
         }
@@ -282,37 +290,41 @@ impl Triples {
     }
 
     /// Returns the entry before `field` and the field's entry, or the last entry and `None` if it is missing.
-    fn find(&self, field: &[u8]) -> (Place, Option<Place>) {
-        let mut before = Place::START;
-        while let Some(place) = self.after(before) {
+    fn find(&self, field: &[u8]) -> (Cursor, Option<Cursor>) {
+        let mut before = Cursor::START;
+        while let Some(cursor) = self.after(before) {
             // Field names often share a prefix; comparing the last byte first avoids most `memcmp` calls.
-            let (name, _) = self.strings(place);
+            let (name, _) = self.strings(cursor);
             if name.last() == field.last() && name == field {
-                return (before, Some(place));
+                return (before, Some(cursor));
             }
-            before = place;
+            before = cursor;
         }
         (before, None)
     }
 
     /// Returns an entry's field and value.
     #[inline]
-    fn strings(&self, place: Place) -> (&[u8], &[u8]) {
-        self.0.as_slice()[place.field()..place.end].split_at(place.head.lengths.0)
+    fn strings(&self, cursor: Cursor) -> (&[u8], &[u8]) {
+        self.0.as_slice()[cursor.field()..cursor.end].split_at(cursor.head.lengths.0)
     }
 
     #[inline]
-    fn entry(&self, place: Place) -> Entry<'_> {
-        let (field, value) = self.strings(place);
-        (StrRef::Bytes(field), StrRef::Bytes(value), place.head.time)
+    fn entry(&self, cursor: Cursor) -> Entry<'_> {
+        let (field, value) = self.strings(cursor);
+        (
+            StrRef::Bytes(field),
+            StrRef::Bytes(value),
+            cursor.head.expiry,
+        )
     }
 }
 
-impl Place {
+impl Cursor {
     /// Before the first field.
-    const START: Place = Place {
-        head: Head {
-            time: Some(0),
+    const START: Cursor = Cursor {
+        head: Header {
+            expiry: Some(0),
             lengths: (0, 0),
         },
         number: 0,
@@ -326,16 +338,16 @@ impl Place {
     }
 }
 
-impl Head {
+impl Header {
     /// Encodes the header. Expiries are never negative, so a field with a TTL has a nonzero delta.
-    fn write(self, before: Head, out: &mut Vec<u8>) {
-        let from = before.time.unwrap_or(0);
-        let step = self.time.map_or(0, |time| {
-            time.wrapping_sub(from).wrapping_add(1).cast_unsigned()
+    fn write(self, before: Header, out: &mut Vec<u8>) {
+        let from = before.expiry.unwrap_or(0);
+        let delta = self.expiry.map_or(0, |expiry| {
+            expiry.wrapping_sub(from).wrapping_add(1).cast_unsigned()
         });
-        let (rest, repeats) = (step >> STEP_BITS, self.lengths == before.lengths);
+        let (rest, repeats) = (delta >> DELTA_BITS, self.lengths == before.lengths);
         let has_rest = if rest > 0 { HAS_REST } else { 0 };
-        out.push(has_rest | (step << 1) as u8 & !HAS_REST | u8::from(repeats));
+        out.push(has_rest | (delta << 1) as u8 & !HAS_REST | u8::from(repeats));
         if rest > 0 {
             varint::write(out, rest);
         }
@@ -347,17 +359,17 @@ impl Head {
 
     /// Decodes a header. Returns `None` at the end of the block.
     #[inline(always)]
-    fn read(before: Head, bytes: &[u8], at: &mut usize) -> Option<Head> {
+    fn read(before: Header, bytes: &[u8], at: &mut usize) -> Option<Header> {
         let head = *bytes.get(*at)?;
         *at += 1;
-        let mut step = u64::from((head & !HAS_REST) >> 1);
+        let mut delta = u64::from((head & !HAS_REST) >> 1);
         if head & HAS_REST != 0 {
-            step |= varint::read(bytes, at) << STEP_BITS;
+            delta |= varint::read(bytes, at) << DELTA_BITS;
         }
         let mut length = || varint::read(bytes, at) as usize;
-        let from = before.time.unwrap_or(0);
-        Some(Head {
-            time: (step.checked_sub(1)).map(|distance| from.wrapping_add_unsigned(distance)),
+        let from = before.expiry.unwrap_or(0);
+        Some(Header {
+            expiry: (delta.checked_sub(1)).map(|distance| from.wrapping_add_unsigned(distance)),
             lengths: match head & REPEATS_LENGTHS {
                 0 => (length(), length()),
                 _ => before.lengths,
@@ -370,9 +382,9 @@ impl Head {
 type Triple<'a> = (&'a [u8], &'a [u8], Option<i64>);
 
 /// Appends an entry after the one with header `before`, and returns the new header.
-fn encode(out: &mut Vec<u8>, before: Head, (field, value, time): Triple<'_>) -> Head {
+fn encode(out: &mut Vec<u8>, before: Header, (field, value, expiry): Triple<'_>) -> Header {
     let lengths = (field.len(), value.len());
-    let head = Head { time, lengths };
+    let head = Header { expiry, lengths };
     head.write(before, out);
     out.extend_from_slice(field);
     out.extend_from_slice(value);
@@ -386,10 +398,10 @@ mod tests {
 
     /// The order is visible to clients.
     #[test]
-    fn a_field_stands_where_it_would_if_it_came_anew() {
+    fn set_expiry_orders_like_reinsertion() {
         for seed in 0..200 {
             let mut rng = Rng::new(seed);
-            let mut triples = Triples::of(std::iter::empty());
+            let mut triples = Triples::from_sorted(std::iter::empty());
             for _ in 0..300 {
                 // Cover single-byte and multi-byte lengths and deltas.
                 let field = vec![b'a' + rng.below(3) as u8; [0, 1, 200][rng.below(3)]];
@@ -400,33 +412,33 @@ mod tests {
                     2 => drop(triples.remove(&field)),
                     _ => {}
                 }
-                let time = (rng.below(5) > 0).then(|| i64::MAX >> (rng.below(8) * 8));
+                let expiry = (rng.below(5) > 0).then(|| i64::MAX >> (rng.below(8) * 8));
                 let now_ms = (i64::MAX >> (rng.below(8) * 8)) - 1;
                 triples.set_clock(now_ms);
                 let before = triples.clone();
                 let mut expected: Vec<Entry<'_>> = before.iter().collect();
                 let is_changed =
-                    |entry: &Entry<'_>| entry.0 == StrRef::Bytes(&field) && entry.2 != time;
+                    |entry: &Entry<'_>| entry.0 == StrRef::Bytes(&field) && entry.2 != expiry;
                 if let Some(index) = expected.iter().position(is_changed) {
                     let (field, value, _) = expected.remove(index);
-                    let place = expected.partition_point(|(_, _, other)| {
-                        time.is_none_or(|time| other.is_some_and(|other| other < time))
+                    let position = expected.partition_point(|(_, _, other)| {
+                        expiry.is_none_or(|expiry| other.is_some_and(|other| other < expiry))
                     });
-                    expected.insert(place, (field, value, time));
+                    expected.insert(position, (field, value, expiry));
                 }
-                triples.set_time(&field, time);
+                triples.set_expiry(&field, expiry);
                 assert_eq!(triples.iter().collect::<Vec<_>>(), expected, "seed {seed}");
                 assert_eq!(triples.len(), expected.len(), "seed {seed}");
                 // An expiry set in the past may not be counted until the next lookup.
-                let is_due = |entry: &&Entry<'_>| entry.2.is_some_and(|at| at <= now_ms);
-                let unseen = expected.iter().filter(is_due).count() - triples.due();
+                let is_expired = |entry: &&Entry<'_>| entry.2.is_some_and(|at| at <= now_ms);
+                let unseen = expected.iter().filter(is_expired).count() - triples.expired_count();
                 assert!(
-                    unseen <= usize::from(time.is_some_and(|at| at <= now_ms)),
+                    unseen <= usize::from(expiry.is_some_and(|at| at <= now_ms)),
                     "seed {seed}"
                 );
             }
-            let again = Triples::of_listpack(&triples.to_listpack()).expect("sound");
-            assert!(again.iter().eq(triples.iter()), "seed {seed}");
+            let reloaded = Triples::from_listpack(&triples.to_listpack()).expect("sound");
+            assert!(reloaded.iter().eq(triples.iter()), "seed {seed}");
         }
     }
 }

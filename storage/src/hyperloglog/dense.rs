@@ -26,24 +26,24 @@ pub(super) fn raise(packed: &mut [u8], register: usize, value: u8) -> bool {
 }
 
 /// Merges `packed` into `to`, keeping the maximum of each register.
-pub(super) fn unite(packed: &[u8], to: &mut [u8; REGISTERS]) {
+pub(super) fn merge(packed: &[u8], to: &mut [u8; REGISTERS]) {
     #[cfg(target_arch = "x86_64")]
     if let Some(avx2) = crate::avx2::Avx2::detect() {
-        return avx2.max_of_sixes(packed, to);
+        return avx2.max_6bit(packed, to);
     }
-    unite_by_words(packed, to);
+    merge_portable(packed, to);
 }
 
 /// The portable version of [`merge`].
-pub(super) fn unite_by_words(packed: &[u8], to: &mut [u8; REGISTERS]) {
+pub(super) fn merge_portable(packed: &[u8], to: &mut [u8; REGISTERS]) {
     let (blocks, _) = packed.as_chunks::<{ BLOCK / 8 * 6 }>();
     let (to, _) = to.as_chunks_mut::<BLOCK>();
     for (block, to) in blocks.iter().zip(to) {
         let mut values = [0; BLOCK];
-        let (eights, _) = values.as_chunks_mut::<8>();
+        let (chunks, _) = values.as_chunks_mut::<8>();
         let (groups, _) = block.as_chunks::<6>();
-        for (eight, group) in eights.iter_mut().zip(groups) {
-            *eight = spread(group);
+        for (chunk, group) in chunks.iter_mut().zip(groups) {
+            *chunk = unpack(group);
         }
         for (to, value) in to.iter_mut().zip(values) {
             *to = value.max(*to);
@@ -58,13 +58,13 @@ pub(super) fn replace(bytes: &mut Vec<u8>, registers: &[u8; REGISTERS]) {
     bytes.reserve_exact(SIZE);
     let (groups, _) = registers.as_chunks::<8>();
     for group in groups {
-        bytes.extend_from_slice(&gather(*group));
+        bytes.extend_from_slice(&pack(*group));
     }
 }
 
 /// Unpacks eight 6-bit registers into bytes by separating halves, quarters and eighths.
 #[inline]
-fn spread(group: &[u8; 6]) -> [u8; 8] {
+fn unpack(group: &[u8; 6]) -> [u8; 8] {
     let [a, b, c, d, e, f] = *group;
     let bits = u64::from_le_bytes([a, b, c, 0, d, e, f, 0]);
     let bits = bits & 0x0000_0fff_0000_0fff | (bits & 0x00ff_f000_00ff_f000) << 4;
@@ -74,7 +74,7 @@ fn spread(group: &[u8; 6]) -> [u8; 8] {
 
 /// The inverse of [`unpack`].
 #[inline]
-fn gather(registers: [u8; 8]) -> [u8; 6] {
+fn pack(registers: [u8; 8]) -> [u8; 6] {
     let bits = u64::from_le_bytes(registers);
     let bits = bits & 0x003f_003f_003f_003f | (bits & 0x3f00_3f00_3f00_3f00) >> 2;
     let bits = bits & 0x0000_0fff_0000_0fff | (bits & 0x0fff_0000_0fff_0000) >> 4;

@@ -14,11 +14,11 @@ pub(super) fn histogram(registers: &[u8; REGISTERS]) -> Histogram {
     if let Some(avx2) = crate::avx2::Avx2::detect() {
         return avx2.histogram(registers.as_chunks().0);
     }
-    histogram_by_tables(registers)
+    histogram_portable(registers)
 }
 
 /// The portable version of [`histogram`]. Most registers share a few values, so four tables avoid dependent increments.
-pub(super) fn histogram_by_tables(registers: &[u8; REGISTERS]) -> Histogram {
+pub(super) fn histogram_portable(registers: &[u8; REGISTERS]) -> Histogram {
     let mut tables = [[0; REGISTER_MAX as usize + 1]; 4];
     let (groups, _) = registers.as_chunks::<4>();
     for group in groups {
@@ -32,17 +32,17 @@ pub(super) fn histogram_by_tables(registers: &[u8; REGISTERS]) -> Histogram {
 /// Estimates the cardinality. Impossible register values can overflow the estimate, which then returns 2^63.
 pub(super) fn cardinality(histogram: &Histogram) -> u64 {
     let registers = REGISTERS as f64;
-    let with = |value: u32| f64::from(histogram[value as usize]);
-    let mut z = registers * tau((registers - with(COUNTED_BITS + 1)) / registers);
+    let count_of = |value: u32| f64::from(histogram[value as usize]);
+    let mut z = registers * tau((registers - count_of(COUNTED_BITS + 1)) / registers);
     for value in (1..=COUNTED_BITS).rev() {
-        z = (z + with(value)) * 0.5;
+        z = (z + count_of(value)) * 0.5;
     }
-    z += registers * sigma(with(0) / registers);
+    z += registers * sigma(count_of(0) / registers);
     let estimate = ALPHA * registers * registers / z;
-    let beyond = 1_u64 << 63;
-    match estimate < beyond as f64 {
+    let overflow = 1_u64 << 63;
+    match estimate < overflow as f64 {
         true => estimate.round() as u64,
-        false => beyond,
+        false => overflow,
     }
 }
 

@@ -73,20 +73,20 @@ pub fn encoding(bytes: &[u8]) -> Option<Encoding> {
 }
 
 /// Returns the cached cardinality unless it is stale.
-pub fn remembered(bytes: &[u8]) -> Option<u64> {
+pub fn cached_cardinality(bytes: &[u8]) -> Option<u64> {
     let cardinality = bytes.get(CARDINALITY..)?.first_chunk()?;
     (cardinality[7] & STALE == 0).then_some(u64::from_le_bytes(*cardinality))
 }
 
 /// Writes the cardinality into the header.
-pub fn remember(bytes: &mut [u8], cardinality: u64) {
-    if let Some(place) = bytes.get_mut(CARDINALITY..HEADER) {
-        place.copy_from_slice(&cardinality.to_le_bytes());
+pub fn cache_cardinality(bytes: &mut [u8], cardinality: u64) {
+    if let Some(field) = bytes.get_mut(CARDINALITY..HEADER) {
+        field.copy_from_slice(&cardinality.to_le_bytes());
     }
 }
 
 /// Marks the cached cardinality as stale. Call after changing registers.
-pub fn forget(bytes: &mut [u8]) {
+pub fn invalidate_cache(bytes: &mut [u8]) {
     if let Some(last) = bytes.get_mut(HEADER - 1) {
         *last |= STALE;
     }
@@ -101,7 +101,7 @@ pub fn count(bytes: &[u8]) -> Result<u64, Corrupt> {
         return Ok(estimate::cardinality(&sparse::histogram(bytes)?));
     }
     let mut registers = Registers::default();
-    registers.unite(bytes)?;
+    registers.merge(bytes)?;
     Ok(registers.count())
 }
 
@@ -119,14 +119,14 @@ pub fn add<'a>(
     let is_safe = elements.len() < 2
         || encoding(bytes) != Some(Encoding::Sparse)
         || sparse::histogram(bytes).is_ok();
-    let before = (!is_safe).then(|| bytes.clone());
+    let backup = (!is_safe).then(|| bytes.clone());
     let mut changed = 0;
     for element in elements {
         match add_one(bytes, element, sparse_max) {
             Ok(is_changed) => changed += usize::from(is_changed),
             Err(Corrupt) => {
-                if let Some(before) = before {
-                    *bytes = before;
+                if let Some(backup) = backup {
+                    *bytes = backup;
                 }
                 return Err(Corrupt);
             }
@@ -136,7 +136,7 @@ pub fn add<'a>(
 }
 
 fn add_one(bytes: &mut Vec<u8>, element: &[u8], sparse_max: usize) -> Result<bool, Corrupt> {
-    let (register, value) = place(element);
+    let (register, value) = register_of(element);
     if encoding(bytes).ok_or(Corrupt)? == Encoding::Sparse {
         match sparse::set(bytes, register, value, sparse_max)? {
             sparse::Outcome::Unchanged => return Ok(false),
@@ -148,7 +148,7 @@ fn add_one(bytes: &mut Vec<u8>, element: &[u8], sparse_max: usize) -> Result<boo
 }
 
 /// Returns an element's register and its value: the trailing zeros of the remaining hash bits, plus one.
-fn place(element: &[u8]) -> (usize, u8) {
+fn register_of(element: &[u8]) -> (usize, u8) {
     let hash = murmur::hash(element);
     let register = hash as usize % REGISTERS;
     let counted = (hash >> REGISTER_BITS) | 1 << COUNTED_BITS;
@@ -163,7 +163,7 @@ pub fn make_dense(bytes: &mut Vec<u8>) -> Result<bool, Corrupt> {
     let is_sparse = encoding(bytes).ok_or(Corrupt)? == Encoding::Sparse;
     if is_sparse {
         let mut registers = Registers::default();
-        registers.unite(bytes)?;
+        registers.merge(bytes)?;
         dense::replace(bytes, registers.values());
     }
     Ok(is_sparse)

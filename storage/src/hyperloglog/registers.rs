@@ -28,13 +28,13 @@ impl Registers {
     ///
     /// # Errors
     /// It is corrupt; some registers may already have been raised.
-    pub fn unite(&mut self, bytes: &[u8]) -> Result<(), Corrupt> {
+    pub fn merge(&mut self, bytes: &[u8]) -> Result<(), Corrupt> {
         match encoding(bytes).ok_or(Corrupt)? {
             Encoding::Dense => {
                 self.is_dense = true;
-                dense::unite(&bytes[HEADER..], &mut self.values);
+                dense::merge(&bytes[HEADER..], &mut self.values);
             }
-            Encoding::Sparse => sparse::unite(bytes, &mut self.values)?,
+            Encoding::Sparse => sparse::merge(bytes, &mut self.values)?,
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ const ZEROS_MAX: usize = 64;
 const VALUE_MAX: u8 = 32;
 const VALUES_MAX: usize = 4;
 /// Number of runs checked for joining after an update.
-const JOINED: usize = 5;
+const JOIN_SCAN: usize = 5;
 
 /// A run of equal registers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,12 +95,12 @@ impl Split {
 
 /// A run's byte offset and first register.
 #[derive(Clone, Copy)]
-struct Place {
+struct Cursor {
     at: usize,
     register: usize,
 }
 
-const START: Place = Place {
+const START: Cursor = Cursor {
     at: HEADER,
     register: 0,
 };
@@ -125,7 +125,7 @@ pub(super) fn runs(bytes: &[u8]) -> impl Iterator<Item = Run> {
 }
 
 /// Visits each run with its first register.
-fn each(bytes: &[u8], mut visit: impl FnMut(Run, usize)) -> Result<(), Corrupt> {
+fn for_each_run(bytes: &[u8], mut visit: impl FnMut(Run, usize)) -> Result<(), Corrupt> {
     let mut register = 0;
     for run in runs(bytes) {
         if register + run.len() > REGISTERS {
@@ -143,15 +143,15 @@ fn each(bytes: &[u8], mut visit: impl FnMut(Run, usize)) -> Result<(), Corrupt> 
 /// Counts the registers with each value.
 pub(super) fn histogram(bytes: &[u8]) -> Result<Histogram, Corrupt> {
     let mut histogram = [0; _];
-    each(bytes, |run, _| {
+    for_each_run(bytes, |run, _| {
         histogram[usize::from(run.value())] += run.len() as u32;
     })?;
     Ok(histogram)
 }
 
 /// Merges `bytes` into `to`, keeping the maximum of each register.
-pub(super) fn unite(bytes: &[u8], to: &mut [u8; REGISTERS]) -> Result<(), Corrupt> {
-    each(bytes, |run, first| {
+pub(super) fn merge(bytes: &[u8], to: &mut [u8; REGISTERS]) -> Result<(), Corrupt> {
+    for_each_run(bytes, |run, first| {
         if run.value() > 0 {
             for register in &mut to[first..first + run.len()] {
                 *register = run.value().max(*register);
@@ -206,12 +206,12 @@ pub(super) fn raise_all(
 
 /// Returns the run after `here`.
 #[inline]
-fn next(bytes: &[u8], here: Place) -> Result<Place, Corrupt> {
+fn next(bytes: &[u8], here: Cursor) -> Result<Cursor, Corrupt> {
     if here.at >= bytes.len() {
         return Err(Corrupt);
     }
     let run = Run::read(bytes, here.at);
-    Ok(Place {
+    Ok(Cursor {
         at: here.at + run.size(),
         register: here.register + run.len(),
     })
@@ -220,8 +220,8 @@ fn next(bytes: &[u8], here: Place) -> Result<Place, Corrupt> {
 /// Raises a register in the run at `here`. `before` is the previous run, or `here` for the first.
 fn raise(
     bytes: &mut Vec<u8>,
-    before: Place,
-    here: Place,
+    before: Cursor,
+    here: Cursor,
     register: usize,
     value: u8,
     max: usize,
@@ -252,7 +252,7 @@ fn raise(
 
 /// Joins adjacent runs of the same value, starting at `at`, where they fit in one opcode.
 fn join(bytes: &mut Vec<u8>, mut at: usize) {
-    for _ in 0..JOINED {
+    for _ in 0..JOIN_SCAN {
         if at >= bytes.len() {
             return;
         }

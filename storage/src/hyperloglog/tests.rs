@@ -2,24 +2,24 @@ use super::*;
 use crate::Rng;
 
 /// Builds a HyperLogLog from a range of numbers.
-fn of(numbers: std::ops::Range<u64>, sparse_max: usize) -> Vec<u8> {
+fn hll_of(numbers: std::ops::Range<u64>, sparse_max: usize) -> Vec<u8> {
     let mut bytes = empty();
     for number in numbers {
         let element = number.to_le_bytes();
-        add(&mut bytes, [element.as_slice()].into_iter(), sparse_max).expect("a sound value");
+        add(&mut bytes, [element.as_slice()].into_iter(), sparse_max).expect("valid HLL");
     }
     bytes
 }
 
 fn registers(bytes: &[u8]) -> Result<Registers, Corrupt> {
     let mut registers = Registers::default();
-    registers.unite(bytes)?;
+    registers.merge(bytes)?;
     Ok(registers)
 }
 
 /// The expected bytes come from redis-server 7.0.
 #[test]
-fn values_are_those_of_redis() {
+fn bytes_match_redis() {
     let mut bytes = empty();
     let elements: [&[u8]; 3] = [b"a", b"b", b"c"];
     assert_eq!(add(&mut bytes, elements.into_iter(), 3000), Ok(3));
@@ -31,52 +31,52 @@ fn values_are_those_of_redis() {
 }
 
 #[test]
-fn the_header_remembers_a_cardinality_until_it_is_told_to_forget() {
+fn caches_cardinality_until_invalidated() {
     let mut bytes = empty();
-    assert_eq!(remembered(&bytes), Some(0));
-    remember(&mut bytes, 7);
-    assert_eq!(remembered(&bytes), Some(7));
-    forget(&mut bytes);
-    assert_eq!(remembered(&bytes), None);
+    assert_eq!(cached_cardinality(&bytes), Some(0));
+    cache_cardinality(&mut bytes, 7);
+    assert_eq!(cached_cardinality(&bytes), Some(7));
+    invalidate_cache(&mut bytes);
+    assert_eq!(cached_cardinality(&bytes), None);
 }
 
 #[test]
-fn estimates_are_near_the_truth() {
+fn estimates_are_within_three_percent() {
     for exact in [10, 1000, 20_000, 300_000] {
-        let bytes = of(0..exact, 3000);
-        let counted = count(&bytes).expect("a sound value");
+        let bytes = hll_of(0..exact, 3000);
+        let counted = count(&bytes).expect("valid HLL");
         let error = counted.abs_diff(exact) as f64 / exact as f64;
         assert!(error < 0.03, "{exact} counted as {counted}");
     }
 }
 
 #[test]
-fn registers_follow_the_elements_in_either_encoding() {
+fn registers_match_model_in_both_encodings() {
     for seed in 0..60 {
         let mut rng = Rng::new(seed);
         let sparse_max = [0, 60, 500, 3000, 1 << 20][rng.below(5)];
         let (mut bytes, mut model) = (empty(), [0; REGISTERS]);
         for step in 0..rng.below(3000) {
             let element = rng.bits().to_le_bytes();
-            let (register, value) = place(&element);
+            let (register, value) = register_of(&element);
             let is_higher = value > model[register];
             model[register] = value.max(model[register]);
             let added = add(&mut bytes, [element.as_slice()].into_iter(), sparse_max);
             assert_eq!(added, Ok(usize::from(is_higher)), "seed {seed} step {step}");
         }
-        let found = registers(&bytes).expect("a sound value");
+        let found = registers(&bytes).expect("valid HLL");
         assert!(*found.values() == model, "seed {seed}");
         assert_eq!(count(&bytes), Ok(found.count()));
         let is_sparse = encoding(&bytes) == Some(Encoding::Sparse);
         assert!(!is_sparse || bytes.len() <= sparse_max.max(empty().len()));
         assert_eq!(make_dense(&mut bytes), Ok(is_sparse));
-        assert!(*registers(&bytes).expect("a sound value").values() == model);
+        assert!(*registers(&bytes).expect("valid HLL").values() == model);
     }
 }
 
 /// Dense registers may hold any 6-bit value.
 #[test]
-fn a_union_has_the_highest_of_each_register() {
+fn merge_keeps_register_maxima() {
     for seed in 0..200 {
         let (mut rng, mut union, mut model) =
             (Rng::new(seed), Registers::default(), [0; REGISTERS]);
@@ -84,7 +84,7 @@ fn a_union_has_the_highest_of_each_register() {
             let registers: [u8; REGISTERS] = std::array::from_fn(|_| rng.below(64) as u8);
             let mut value = empty();
             dense::replace(&mut value, &registers);
-            assert_eq!(union.unite(&value), Ok(()));
+            assert_eq!(union.merge(&value), Ok(()));
             for (highest, register) in model.iter_mut().zip(registers) {
                 *highest = register.max(*highest);
             }
@@ -95,17 +95,17 @@ fn a_union_has_the_highest_of_each_register() {
 
 /// A merge is written in one pass but must yield the same runs as per-register updates.
 #[test]
-fn a_union_has_the_runs_that_single_changes_leave() {
+fn sparse_merge_matches_single_updates() {
     for seed in 0..300 {
         let mut rng = Rng::new(seed);
         let mut part = || {
             let (first, more) = (rng.below(2000) as u64, rng.below(1200) as u64);
-            of(first..first + more, 1 << 20)
+            hll_of(first..first + more, 1 << 20)
         };
         let (mut bytes, other) = (part(), part());
         let sparse_max = [200, 3000, 1 << 20][rng.below(3)];
-        let mut union = registers(&bytes).expect("a sound value");
-        union.unite(&other).expect("a sound value");
+        let mut union = registers(&bytes).expect("valid HLL");
+        union.merge(&other).expect("valid HLL");
         let mut expected = bytes.clone();
         for (register, value) in union.values().iter().enumerate() {
             if *value == 0 {
@@ -123,13 +123,13 @@ fn a_union_has_the_runs_that_single_changes_leave() {
 }
 
 #[test]
-fn damaged_values_are_refused_or_read_and_never_grow_much() {
-    let other = registers(&of(0..50, 3000)).expect("a sound value");
+fn handles_corrupt_values_with_bounded_growth() {
+    let other = registers(&hll_of(0..50, 3000)).expect("valid HLL");
     let mut refused = 0;
     for seed in 0..4000 {
         let mut rng = Rng::new(seed);
-        let most = [3, 40, 400][rng.below(3)];
-        let mut bytes = of(0..rng.below(most) as u64, 3000);
+        let max_count = [3, 40, 400][rng.below(3)];
+        let mut bytes = hll_of(0..rng.below(max_count) as u64, 3000);
         for _ in 0..1 + rng.below(4) {
             let at = ENCODING + rng.below(bytes.len() - ENCODING);
             match rng.below(4) {
@@ -151,18 +151,18 @@ fn damaged_values_are_refused_or_read_and_never_grow_much() {
             assert!(bytes == before, "seed {seed}");
         }
         assert!(bytes.len() <= before.len().max(HEADER + dense::SIZE));
-        let is_sound = registers(&bytes).is_ok();
-        assert_eq!(count(&bytes).is_ok(), is_sound, "seed {seed}");
+        let is_valid = registers(&bytes).is_ok();
+        assert_eq!(count(&bytes).is_ok(), is_valid, "seed {seed}");
         let written = other.write(&mut bytes.clone(), 100);
-        assert!(written.is_ok() || !is_sound, "seed {seed}");
-        assert_eq!(make_dense(&mut bytes).is_ok(), is_sound, "seed {seed}");
+        assert!(written.is_ok() || !is_valid, "seed {seed}");
+        assert_eq!(make_dense(&mut bytes).is_ok(), is_valid, "seed {seed}");
     }
     assert!(refused > 400, "{refused} of 4000 values were refused");
 }
 
 /// Matches the result of an overflowing conversion in C.
 #[test]
-fn registers_beyond_all_hashes_set_the_highest_bit() {
+fn overflowing_estimate_sets_highest_bit() {
     let mut bytes = Vec::new();
     bytes.extend_from_slice(&empty()[..HEADER]);
     dense::replace(&mut bytes, &[REGISTER_MAX; REGISTERS]);
@@ -170,7 +170,7 @@ fn registers_beyond_all_hashes_set_the_highest_bit() {
 }
 
 #[test]
-fn unions_and_histograms_are_the_same_on_every_processor() {
+fn simd_matches_portable() {
     for seed in 0..20 {
         let mut rng = crate::Rng::new(seed);
         let packed: Vec<u8> = (0..dense::SIZE).map(|_| rng.bits() as u8).collect();
@@ -178,12 +178,12 @@ fn unions_and_histograms_are_the_same_on_every_processor() {
         let mut fast: [u8; REGISTERS] =
             std::array::from_fn(|_| (lowest + rng.below(64 - lowest)) as u8);
         let mut portable = fast;
-        dense::unite(&packed, &mut fast);
-        dense::unite_by_words(&packed, &mut portable);
+        dense::merge(&packed, &mut fast);
+        dense::merge_portable(&packed, &mut portable);
         assert!(fast == portable, "seed {seed}");
         assert_eq!(
             estimate::histogram(&fast),
-            estimate::histogram_by_tables(&fast),
+            estimate::histogram_portable(&fast),
             "seed {seed}"
         );
     }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Bound, Chain, List, NODE_BYTES};
+use super::{List, NODE_BYTES, Quicklist, SizeLimit};
 use crate::Thresholds;
 use crate::listpack::Listpack;
 
@@ -10,7 +10,7 @@ impl List {
     /// Iterates over the listpacks from head to tail.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = &Listpack> {
         let count = self.node_count();
-        (0..count).map(|node| self.nodes_get(node).expect("below the number of nodes"))
+        (0..count).map(|node| self.node(node).expect("node index is in range"))
     }
 
     /// Builds a list from listpacks, or returns `None` if all are empty. As in Redis, a single listpack within the
@@ -18,7 +18,7 @@ impl List {
     pub fn from_nodes(nodes: Vec<Listpack>, limits: &Thresholds) -> Option<Self> {
         let mut nodes: VecDeque<Listpack> = nodes.into();
         nodes.retain(|node| !node.is_empty());
-        let bound = Bound::of(limits);
+        let bound = SizeLimit::from_config(limits);
         if let [only] = nodes.make_contiguous()
             && only.size() <= bound.bytes
             && (bound.elements == usize::MAX || only.len() <= bound.elements)
@@ -28,11 +28,11 @@ impl List {
         if nodes.iter().any(|node| node.size() > NODE_BYTES) {
             nodes = nodes
                 .into_iter()
-                .flat_map(|node| node.divided(NODE_BYTES).collect::<Vec<_>>())
+                .flat_map(|node| node.split(NODE_BYTES).collect::<Vec<_>>())
                 .collect();
         }
         let len = nodes.iter().map(Listpack::len).sum();
-        (len > 0).then(|| List::Chain(Box::new(Chain { nodes, len })))
+        (len > 0).then(|| List::Quicklist(Box::new(Quicklist { nodes, len })))
     }
 }
 
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_listpacks_and_the_limits_decide_the_encoding() {
+    fn encoding_depends_on_node_count_and_limits() {
         let mut limits = Thresholds::default();
         check(vec![pack(0..300)], &limits, "listpack");
         check(vec![Listpack::new(), pack(0..3)], &limits, "listpack");

@@ -20,7 +20,7 @@ fn check(hash: &PathHash, model: &Model) {
 }
 
 #[test]
-fn a_path_hash_is_a_map_of_maps() {
+fn matches_nested_map() {
     let limits = Thresholds::default();
     for seed in 0..20 {
         let mut rng = Rng::new(seed);
@@ -32,7 +32,7 @@ fn a_path_hash_is_a_map_of_maps() {
                 1 if rng.below(8) == 0 => {
                     let before = model.len();
                     model.retain(|other, _| !other.starts_with(&path));
-                    assert_eq!(hash.remove_below(&path), before - model.len());
+                    assert_eq!(hash.remove_prefix(&path), before - model.len());
                 }
                 2..=4 => {
                     let removed = model
@@ -54,7 +54,7 @@ fn a_path_hash_is_a_map_of_maps() {
             let expected = model.keys().rev().filter(|known| path.starts_with(known));
             assert!(found.into_iter().eq(expected), "seed {seed} step {step}");
             let below = model.keys().filter(|known| known.starts_with(&path));
-            assert_eq!(hash.count_below(&path), below.count(), "seed {seed}");
+            assert_eq!(hash.count_prefix(&path), below.count(), "seed {seed}");
         }
         check(&hash, &model);
         check(&hash.clone(), &model);
@@ -63,7 +63,7 @@ fn a_path_hash_is_a_map_of_maps() {
 
 /// Worst case: each near miss costs another tree lookup.
 #[test]
-fn paths_that_nearly_match_are_passed_over() {
+fn prefixes_skips_near_misses() {
     let (limits, mut rng, mut hash) = (Thresholds::default(), Rng::new(1), PathHash::default());
     let text = vec![b'b'; 3_000];
     for len in 0..text.len() {

@@ -8,10 +8,10 @@ use std::{io, thread};
 use super::{Entry, Error, Item, Reader};
 
 /// A batch ends after this many items, or this many bytes of the file.
-const ITEMS: usize = 1024;
-const BYTES: u64 = 1 << 20;
+const MAX_ITEMS: usize = 1024;
+const MAX_BYTES: u64 = 1 << 20;
 /// Maximum number of batches that the decoding thread runs ahead.
-const AHEAD: usize = 8;
+const READ_AHEAD: usize = 8;
 
 /// Consecutive items of a file.
 #[derive(Debug, Default)]
@@ -27,24 +27,29 @@ pub struct Batch {
 
 impl Batch {
     fn push(&mut self, offset: u64, item: Item<'_>) {
-        let (item, borrowed) = exchange(item, [&[], &[]]);
-        let places = borrowed.map(|bytes| {
+        let (item, borrowed) = swap_borrowed(item, [&[], &[]]);
+        let ranges = borrowed.map(|bytes| {
             self.bytes.extend_from_slice(bytes);
             self.bytes.len() - bytes.len()..self.bytes.len()
         });
-        self.items.push((offset, item, places));
+        self.items.push((offset, item, ranges));
     }
 
     /// Removes the items, each with its offset in the file.
     pub fn drain(&mut self) -> impl Iterator<Item = (u64, Item<'_>)> {
         let bytes = &self.bytes;
         let items = self.items.drain(..);
-        items.map(|(offset, item, places)| (offset, exchange(item, places.map(|it| &bytes[it])).0))
+        items.map(|(offset, item, ranges)| {
+            (offset, swap_borrowed(item, ranges.map(|it| &bytes[it])).0)
+        })
     }
 }
 
 /// Replaces the bytes that `item` borrows, and returns the previous ones.
-fn exchange<'a, 'b>(item: Item<'a>, [first, second]: [&'b [u8]; 2]) -> (Item<'b>, [&'a [u8]; 2]) {
+fn swap_borrowed<'a, 'b>(
+    item: Item<'a>,
+    [first, second]: [&'b [u8]; 2],
+) -> (Item<'b>, [&'a [u8]; 2]) {
     match item {
         Item::Aux { name, value } => (
             Item::Aux {
@@ -60,7 +65,7 @@ fn exchange<'a, 'b>(item: Item<'a>, [first, second]: [&'b [u8]; 2]) -> (Item<'b>
             value,
             expire_at,
             usage,
-            is_kept,
+            is_no_evict,
         }) => (
             Item::Entry(Entry {
                 db,
@@ -68,7 +73,7 @@ fn exchange<'a, 'b>(item: Item<'a>, [first, second]: [&'b [u8]; 2]) -> (Item<'b>
                 value,
                 expire_at,
                 usage,
-                is_kept,
+                is_no_evict,
             }),
             [key, &[]],
         ),
@@ -93,8 +98,8 @@ impl<R: Read> Reader<R> {
     /// Reads the next batch. Returns `None` at the end of the file.
     pub fn next_batch(&mut self) -> Result<Option<Batch>, Error> {
         let (mut batch, start) = (Batch::default(), self.offset());
-        batch.items.reserve(ITEMS);
-        while batch.items.len() < ITEMS && self.offset() - start < BYTES {
+        batch.items.reserve(MAX_ITEMS);
+        while batch.items.len() < MAX_ITEMS && self.offset() - start < MAX_BYTES {
             let offset = self.offset();
             let Some(item) = self.next_item()? else { break };
             batch.push(offset, item);
@@ -107,7 +112,7 @@ impl<R: Read> Reader<R> {
 impl<R: Read + Send + 'static> Reader<R> {
     /// Reads, checks and decodes the file on a new thread, which stops when the receiver is dropped.
     pub fn read_ahead(mut self) -> io::Result<Receiver<Decoded<R>>> {
-        let (sender, receiver) = sync_channel(AHEAD);
+        let (sender, receiver) = sync_channel(READ_AHEAD);
         let decode = move || loop {
             match self.next_batch() {
                 Ok(Some(batch)) => sender.send(Decoded::Batch(batch)).ok()?,

@@ -7,7 +7,7 @@
 use super::crc64::checksum;
 use super::decoder::Decoder;
 use super::encoder::{Compression, Encoder};
-use super::error::{Error, Flaw};
+use super::error::{DecodeError, Error};
 use super::input::{Input, Slice};
 use super::tag::opcode;
 use super::version::{Family, Version};
@@ -21,16 +21,16 @@ pub fn dump(value: ValueRef<'_>, compression: Compression, out: &mut Vec<u8>) {
 
 /// Like [`dump`], in the encoding that servers of `family` read.
 pub fn dump_for(family: Family, value: ValueRef<'_>, compression: Compression, out: &mut Vec<u8>) {
-    let (start, version) = (out.len(), family.version_for(value.version()));
-    Encoder::of_version(version, compression).typed_value(value, out);
-    close(start, version, out);
+    let (start, version) = (out.len(), family.version_for(value.rdb_version()));
+    Encoder::with_version(version, compression).typed_value(value, out);
+    write_footer(start, version, out);
 }
 
 /// Appends the payload of FUNCTION DUMP: the code of each library.
 pub fn dump_functions<'a>(codes: impl Iterator<Item = &'a [u8]>, out: &mut Vec<u8>) {
     let (start, mut encoder) = (out.len(), Encoder::new(Compression::Lzf));
     codes.for_each(|code| encoder.function(code, out));
-    close(start, VERSION, out);
+    write_footer(start, VERSION, out);
 }
 
 /// Returns the code of each library in a FUNCTION DUMP payload.
@@ -54,7 +54,7 @@ pub fn restore_functions(payload: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
 }
 
 /// Appends the version and the checksum of `out[start..]`.
-fn close(start: usize, version: u32, out: &mut Vec<u8>) {
+fn write_footer(start: usize, version: u32, out: &mut Vec<u8>) {
     out.extend_from_slice(&(version as u16).to_le_bytes());
     let sum = checksum(&out[start..]);
     out.extend_from_slice(&sum.to_le_bytes());
@@ -69,18 +69,18 @@ pub fn restore(
 ) -> Result<Value, DumpError> {
     let (body, version) = check_footer(payload, verify).map_err(DumpError::Footer)?;
     let mut decoder = Decoder::new(Slice::new(body), version, limits, rng);
-    read(&mut decoder).map_err(|flaw| {
+    read(&mut decoder).map_err(|cause| {
         DumpError::Value(Error {
             offset: decoder.input.offset(),
             key: None,
             writer: None,
-            flaw,
+            cause,
         })
     })
 }
 
 /// Decodes the value, skipping any module metadata before it.
-fn read(decoder: &mut Decoder<Slice<'_>>) -> Result<Value, Flaw> {
+fn read(decoder: &mut Decoder<Slice<'_>>) -> Result<Value, DecodeError> {
     loop {
         match (decoder.version.family, decoder.input.byte()?) {
             (Family::Redis, opcode::METADATA) => drop(decoder.skip_metadata()?),
@@ -93,7 +93,7 @@ fn read(decoder: &mut Decoder<Slice<'_>>) -> Result<Value, Flaw> {
 #[derive(Debug)]
 pub enum DumpError {
     /// The payload is too short, or has an unknown version or a wrong checksum.
-    Footer(Flaw),
+    Footer(DecodeError),
     /// The footer is valid, but the value is corrupt or unsupported.
     Value(Error),
 }
@@ -101,7 +101,7 @@ pub enum DumpError {
 impl std::fmt::Display for DumpError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            DumpError::Footer(flaw) => flaw.fmt(f),
+            DumpError::Footer(cause) => cause.fmt(f),
             DumpError::Value(error) => error.fmt(f),
         }
     }
@@ -118,18 +118,22 @@ pub fn payload_version(payload: &[u8]) -> Option<u32> {
 
 /// Verifies and strips the footer. A zero checksum means that none was computed, as in RDB files; Redis 8.10 writes
 /// such payloads to its replication stream and AOF.
-fn check_footer(payload: &[u8], verify: Verify) -> Result<(&[u8], Version), Flaw> {
-    let number = payload_version(payload).ok_or(Flaw::Ended)?;
-    let (summed, sum) = payload.split_last_chunk().ok_or(Flaw::Ended)?;
-    let (body, _) = summed.split_last_chunk::<2>().ok_or(Flaw::Ended)?;
-    let version = Version::of_payload(number).ok_or(Flaw::Version(number.to_string()))?;
-    let stated = u64::from_le_bytes(*sum);
-    if verify == Verify::No || stated == 0 {
+fn check_footer(payload: &[u8], verify: Verify) -> Result<(&[u8], Version), DecodeError> {
+    let number = payload_version(payload).ok_or(DecodeError::UnexpectedEof)?;
+    let (summed, sum) = payload
+        .split_last_chunk()
+        .ok_or(DecodeError::UnexpectedEof)?;
+    let (body, _) = summed
+        .split_last_chunk::<2>()
+        .ok_or(DecodeError::UnexpectedEof)?;
+    let version = Version::from_payload(number).ok_or(DecodeError::Version(number.to_string()))?;
+    let stored = u64::from_le_bytes(*sum);
+    if verify == Verify::No || stored == 0 {
         return Ok((body, version));
     }
     match checksum(summed) {
-        computed if computed == stated => Ok((body, version)),
-        computed => Err(Flaw::Checksum { stated, computed }),
+        computed if computed == stored => Ok((body, version)),
+        computed => Err(DecodeError::Checksum { stored, computed }),
     }
 }
 
@@ -153,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_those_of_redis() {
+    fn bytes_match_redis() {
         let ten = b"\x00\xc0\n\n\x00n\x9fWE\x0e\xaec\xbb";
         assert_eq!(payload(b"10"), ten);
         let set = b"\x02\x03\x01a\x01c\x01b\n\x00\r~\x8a\x01L\xfe2l";
@@ -185,7 +189,7 @@ mod tests {
         let mut other_sum = good.clone();
         *other_sum.last_mut().unwrap() ^= 1;
         assert!(read(&other_sum, Verify::No).is_ok());
-        for (version, is_read) in [
+        for (version, is_accepted) in [
             (1, true),
             (17, true),
             (18, false),
@@ -198,7 +202,7 @@ mod tests {
             other[good.len() - 10] = version;
             assert_eq!(
                 read(&other, Verify::No).is_ok(),
-                is_read,
+                is_accepted,
                 "version {version}"
             );
         }
@@ -208,6 +212,6 @@ mod tests {
         let mut other_value = good.clone();
         other_value[1] = 7;
         let error = read(&other_value, Verify::No).expect_err("too short");
-        assert_eq!(error.to_string(), "the input ends too early, at byte 2");
+        assert_eq!(error.to_string(), "unexpected end of input, at byte 2");
     }
 }

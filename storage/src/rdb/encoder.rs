@@ -4,13 +4,13 @@
 //! Each call appends one complete record to the caller's buffer, so records can be produced between other work, by
 //! several encoders, and combined in any order. The per-type encodings are in `collection`.
 
+use super::incremental::PartWriter;
 use super::lzf::Compressor;
-use super::parts::PartWriter;
 use super::tag::opcode;
-use super::{Usage, VALKEY_VERSION_WITH_TIMES, VERSION, expiring, length};
-use crate::db::Position;
+use super::{Usage, VALKEY_VERSION_WITH_FIELD_TTL, VERSION, field_ttl, length};
+use crate::db::EncodeCursor;
 use crate::entry::canonical_int;
-use crate::{Hash, Stored, StrRef, ValueRef};
+use crate::{Hash, StoredKey, StrRef, ValueRef};
 
 /// Whether strings are compressed where that makes them shorter (`rdbcompression`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,7 +26,7 @@ const COMPRESSED_ABOVE: usize = 20;
 /// Bytes that compression must save.
 const SAVED_MIN: usize = 4;
 /// Chunk size in bytes for measuring a value's encoded length.
-const PART: usize = 64 << 10;
+const MEASURE_CHUNK: usize = 64 << 10;
 /// Maximum decimal length of an integer-encodable string.
 const SHORT_DIGITS: usize = 11;
 
@@ -44,10 +44,10 @@ pub struct Encoder {
 impl Encoder {
     /// Creates an encoder for the default RDB version.
     pub fn new(compression: Compression) -> Self {
-        Encoder::of_version(VERSION, compression)
+        Encoder::with_version(VERSION, compression)
     }
 
-    pub(super) fn of_version(version: u32, compression: Compression) -> Self {
+    pub(super) fn with_version(version: u32, compression: Compression) -> Self {
         Encoder {
             version,
             compression,
@@ -58,11 +58,11 @@ impl Encoder {
 
     /// Writes the magic string and the version.
     pub fn header(&mut self, out: &mut Vec<u8>) {
-        let line = match self.version {
-            VALKEY_VERSION_WITH_TIMES => format!("VALKEY{:03}", self.version),
+        let header = match self.version {
+            VALKEY_VERSION_WITH_FIELD_TTL => format!("VALKEY{:03}", self.version),
             version => format!("REDIS{version:04}"),
         };
-        out.extend_from_slice(line.as_bytes());
+        out.extend_from_slice(header.as_bytes());
     }
 
     /// Writes an AUX field such as `redis-ver`, `ctime` or `repl-id`.
@@ -92,13 +92,13 @@ impl Encoder {
     }
 
     /// Writes a key with its metadata and value.
-    pub fn entry(&mut self, entry: Stored<'_>, out: &mut Vec<u8>) {
-        self.before_value(entry, out);
+    pub fn entry(&mut self, entry: StoredKey<'_>, out: &mut Vec<u8>) {
+        self.key_header(entry, out);
         self.value(entry.value, out);
     }
 
     /// Writes a key's metadata, type byte and name.
-    pub(super) fn before_value(&mut self, entry: Stored<'_>, out: &mut Vec<u8>) {
+    pub(super) fn key_header(&mut self, entry: StoredKey<'_>, out: &mut Vec<u8>) {
         if let Some(at) = entry.expire_at {
             out.push(opcode::EXPIRE_MS);
             out.extend_from_slice(&at.to_le_bytes());
@@ -111,50 +111,53 @@ impl Encoder {
             }
             Usage::Frequency(counter) => out.extend([opcode::FREQUENCY, counter]),
         }
-        if entry.is_kept {
+        if entry.is_no_evict {
             out.push(opcode::NO_EVICTION);
         }
-        out.push(self.number_of(entry.value));
+        out.push(self.rdb_type(entry.value));
         self.bytes(entry.key, out);
     }
 
     /// Writes a type byte and a value, as in DUMP payloads.
     pub(super) fn typed_value(&mut self, value: ValueRef<'_>, out: &mut Vec<u8>) {
-        out.push(self.number_of(value));
+        out.push(self.rdb_type(value));
         self.value(value, out);
     }
 
     /// Returns the hash if `value` needs Valkey's field TTL encoding.
-    pub(super) fn in_form_of_valkey<'a>(&self, value: ValueRef<'a>) -> Option<&'a Hash> {
+    pub(super) fn as_valkey_ttl_hash<'a>(&self, value: ValueRef<'a>) -> Option<&'a Hash> {
         match (self.version, value) {
-            (VALKEY_VERSION_WITH_TIMES, ValueRef::Hash(hash)) => hash.nearest_time().map(|_| hash),
+            (VALKEY_VERSION_WITH_FIELD_TTL, ValueRef::Hash(hash)) => {
+                hash.min_expiry().map(|_| hash)
+            }
             _ => None,
         }
     }
 
-    fn number_of(&self, value: ValueRef<'_>) -> u8 {
-        match self.in_form_of_valkey(value) {
-            Some(_) => expiring::WITH_TIMES_LAST,
-            None => value.number(),
+    fn rdb_type(&self, value: ValueRef<'_>) -> u8 {
+        match self.as_valkey_ttl_hash(value) {
+            Some(_) => field_ttl::TYPE_VALKEY_TTL_HASH,
+            None => value.rdb_type(),
         }
     }
 
     fn value(&mut self, value: ValueRef<'_>, out: &mut Vec<u8>) {
-        let (mut at, mut work) = (Position::default(), usize::MAX);
-        while !PartWriter::new(self, usize::MAX, &mut at, &mut work, out).value(value) {
-            work = usize::MAX;
+        let (mut at, mut budget) = (EncodeCursor::default(), usize::MAX);
+        while !PartWriter::new(self, usize::MAX, &mut at, &mut budget, out).value(value) {
+            budget = usize::MAX;
         }
     }
 
     /// Returns a value's encoded length without the type byte. Encodes in chunks and discards them.
-    pub(crate) fn len_of(&mut self, value: ValueRef<'_>) -> usize {
-        let (mut at, mut part, mut len) = (Position::default(), Vec::new(), 0);
+    pub(crate) fn encoded_len(&mut self, value: ValueRef<'_>) -> usize {
+        let (mut at, mut part, mut len) = (EncodeCursor::default(), Vec::new(), 0);
         loop {
-            let mut work = PART;
-            let is_over = PartWriter::new(self, PART, &mut at, &mut work, &mut part).value(value);
+            let mut budget = MEASURE_CHUNK;
+            let is_done =
+                PartWriter::new(self, MEASURE_CHUNK, &mut at, &mut budget, &mut part).value(value);
             len += part.len();
             part.clear();
-            if is_over {
+            if is_done {
                 return len;
             }
         }
@@ -209,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_take_their_shortest_form() {
+    fn strings_use_shortest_encoding() {
         for (text, expected) in [
             (&b""[..], &b"\0"[..]),
             (b"-1", b"\xc0\xff"),

@@ -12,46 +12,46 @@ pub struct Error {
     pub key: Option<Vec<u8>>,
     /// The server that wrote the input, if recorded, such as `Redis 8.10.2`.
     pub writer: Option<String>,
-    pub flaw: Flaw,
+    pub cause: DecodeError,
 }
 
 /// The reason why input could not be decoded.
 #[derive(Debug)]
-pub enum Flaw {
-    Source(io::Error),
-    Ended,
+pub enum DecodeError {
+    Io(io::Error),
+    UnexpectedEof,
     /// The input lacks the RDB magic string.
     NotRdb,
     /// The RDB version is unsupported.
     Version(String),
     /// The checksum does not match.
     Checksum {
-        stated: u64,
+        stored: u64,
         computed: u64,
     },
     /// The data is malformed.
-    Damaged(&'static str),
+    Corrupt(&'static str),
     /// A collection without elements, which no key can hold.
     Empty,
     /// The entire file is compressed with the named algorithm.
     Compressed(&'static str),
     /// Valid data that this server does not support, such as `a Bloom filter`.
-    Foreign(Cow<'static, str>),
+    Unsupported(Cow<'static, str>),
     /// The type byte is not used by any known server.
     UnknownType(u8),
 }
 
-impl Flaw {
-    pub(crate) fn foreign(what: impl Into<Cow<'static, str>>) -> Self {
-        Flaw::Foreign(what.into())
+impl DecodeError {
+    pub(crate) fn unsupported(description: impl Into<Cow<'static, str>>) -> Self {
+        DecodeError::Unsupported(description.into())
     }
 
     /// Describes the unsupported data, if that is the cause.
-    fn foreign_value(&self) -> Option<Cow<'_, str>> {
+    fn unsupported_value(&self) -> Option<Cow<'_, str>> {
         match self {
-            Flaw::Foreign(what) => Some(Cow::Borrowed(what)),
-            Flaw::UnknownType(number) => {
-                Some(format!("a value of the unknown type {number}").into())
+            DecodeError::Unsupported(description) => Some(Cow::Borrowed(description)),
+            DecodeError::UnknownType(number) => {
+                Some(format!("a value of unknown type {number}").into())
             }
             _ => None,
         }
@@ -60,53 +60,57 @@ impl Flaw {
 
 impl Error {
     /// Returns the message without the offset, so that repeated failures on one key compare equal.
-    pub fn what(&self) -> String {
+    pub fn description(&self) -> String {
         let key = self.key.as_ref().map(|key| key.escape_ascii());
-        let Some(what) = self.flaw.foreign_value() else {
+        let Some(description) = self.cause.unsupported_value() else {
             return match key {
-                Some(key) => format!("{} in key \"{key}\"", self.flaw),
-                None => self.flaw.to_string(),
+                Some(key) => format!("{} in key \"{key}\"", self.cause),
+                None => self.cause.to_string(),
             };
         };
         let subject = match key {
             Some(key) => format!("key \"{key}\" is"),
-            None => "it holds".to_owned(),
+            None => "the input contains".to_owned(),
         };
         match &self.writer {
             Some(writer) => {
-                format!("{subject} {what}, which {writer} wrote and Almandine does not have")
+                format!(
+                    "{subject} {description}, which Almandine does not support (written by {writer})"
+                )
             }
-            None => format!("{subject} {what}, which Almandine does not have"),
+            None => format!("{subject} {description}, which Almandine does not support"),
         }
     }
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, at byte {}", self.what(), self.offset)
+        write!(f, "{}, at byte {}", self.description(), self.offset)
     }
 }
 
-impl fmt::Display for Flaw {
+impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Flaw::Source(_) => f.write_str("the input cannot be read"),
-            Flaw::Ended => f.write_str("the input ends too early"),
-            Flaw::NotRdb => f.write_str("the input is no RDB file"),
-            Flaw::Version(version) => write!(f, "unknown RDB version {version}"),
-            Flaw::Checksum { stated, computed } => {
-                write!(f, "checksum {stated:016x} instead of {computed:016x}")
+            DecodeError::Io(_) => f.write_str("the input cannot be read"),
+            DecodeError::UnexpectedEof => f.write_str("unexpected end of input"),
+            DecodeError::NotRdb => f.write_str("not an RDB file"),
+            DecodeError::Version(version) => write!(f, "unknown RDB version {version}"),
+            DecodeError::Checksum { stored, computed } => {
+                write!(
+                    f,
+                    "checksum mismatch: stored {stored:016x}, computed {computed:016x}"
+                )
             }
-            Flaw::Damaged(what) => f.write_str(what),
-            Flaw::Empty => f.write_str("a collection without elements"),
-            Flaw::Compressed(how) => write!(
+            DecodeError::Corrupt(description) => f.write_str(description),
+            DecodeError::Empty => f.write_str("empty collection"),
+            DecodeError::Compressed(algorithm) => write!(
                 f,
-                "the input is compressed as a whole ({how}), which only Valkey reads: have it written with \
-                 `rdbcompression yes`"
+                "whole-file compression ({algorithm}) is only supported by Valkey; save the file again with `rdbcompression yes`"
             ),
-            Flaw::Foreign(_) | Flaw::UnknownType(_) => {
-                let what = self.foreign_value().unwrap_or_default();
-                write!(f, "{what}, which Almandine does not have")
+            DecodeError::Unsupported(_) | DecodeError::UnknownType(_) => {
+                let description = self.unsupported_value().unwrap_or_default();
+                write!(f, "{description}, which Almandine does not support")
             }
         }
     }
@@ -114,18 +118,18 @@ impl fmt::Display for Flaw {
 
 impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match &self.flaw {
-            Flaw::Source(error) => Some(error),
+        match &self.cause {
+            DecodeError::Io(error) => Some(error),
             _ => None,
         }
     }
 }
 
-impl From<io::Error> for Flaw {
+impl From<io::Error> for DecodeError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            io::ErrorKind::UnexpectedEof => Flaw::Ended,
-            _ => Flaw::Source(error),
+            io::ErrorKind::UnexpectedEof => DecodeError::UnexpectedEof,
+            _ => DecodeError::Io(error),
         }
     }
 }

@@ -5,7 +5,7 @@
 use std::io::{self, Read};
 
 use super::crc64::Checksum;
-use super::error::Flaw;
+use super::error::DecodeError;
 
 /// Read buffer size in bytes.
 const BUFFER: usize = 64 << 10;
@@ -20,59 +20,64 @@ pub(crate) trait Input {
     fn offset(&self) -> u64;
 
     /// Reads `count` bytes, which stay valid until the next call.
-    fn bytes(&mut self, count: usize) -> Result<&[u8], Flaw>;
+    fn bytes(&mut self, count: usize) -> Result<&[u8], DecodeError>;
 
     /// Reads `count` bytes into a new vector.
-    fn owned(&mut self, count: usize) -> Result<Vec<u8>, Flaw> {
+    fn owned(&mut self, count: usize) -> Result<Vec<u8>, DecodeError> {
         self.bytes(count).map(<[u8]>::to_vec)
     }
 
     #[inline]
-    fn byte(&mut self) -> Result<u8, Flaw> {
+    fn byte(&mut self) -> Result<u8, DecodeError> {
         self.array().map(|[byte]| byte)
     }
 
     #[inline]
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Flaw> {
-        self.bytes(N)?.try_into().map_err(|_| Flaw::Ended)
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+        self.bytes(N)?
+            .try_into()
+            .map_err(|_| DecodeError::UnexpectedEof)
     }
 }
 
 /// Checks a declared string length and converts it to `usize`.
 #[inline]
-pub(crate) fn string_len(length: u64) -> Result<usize, Flaw> {
+pub(crate) fn string_len(length: u64) -> Result<usize, DecodeError> {
     if length > STRING_MAX {
-        return Err(Flaw::Damaged("a string of more than 4 GiB"));
+        return Err(DecodeError::Corrupt("string exceeds 4 GiB"));
     }
-    usize::try_from(length).map_err(|_| Flaw::Damaged("a string beyond the address space"))
+    usize::try_from(length).map_err(|_| DecodeError::Corrupt("string exceeds the address space"))
 }
 
 /// An in-memory input.
 #[derive(Debug)]
 pub(crate) struct Slice<'a> {
     rest: &'a [u8],
-    taken: u64,
+    consumed: u64,
 }
 
 impl<'a> Slice<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Slice {
             rest: bytes,
-            taken: 0,
+            consumed: 0,
         }
     }
 }
 
 impl Input for Slice<'_> {
     fn offset(&self) -> u64 {
-        self.taken
+        self.consumed
     }
 
     #[inline]
-    fn bytes(&mut self, count: usize) -> Result<&[u8], Flaw> {
-        let (bytes, rest) = self.rest.split_at_checked(count).ok_or(Flaw::Ended)?;
+    fn bytes(&mut self, count: usize) -> Result<&[u8], DecodeError> {
+        let (bytes, rest) = self
+            .rest
+            .split_at_checked(count)
+            .ok_or(DecodeError::UnexpectedEof)?;
         self.rest = rest;
-        self.taken += count as u64;
+        self.consumed += count as u64;
         Ok(bytes)
     }
 }
@@ -86,9 +91,9 @@ pub(crate) struct Stream<R> {
     start: usize,
     end: usize,
     /// Input offset of `buffer[0]`.
-    before: u64,
+    buffer_offset: u64,
     /// The checksum covers the input up to `buffer[checksummed]`; `checksummed <= start`.
-    counted: usize,
+    checksummed: usize,
     checksum: Option<Checksum>,
     /// Backs the result of [`Input::bytes`] when it exceeds the buffer.
     long: Vec<u8>,
@@ -101,20 +106,20 @@ impl<R: Read> Stream<R> {
             buffer: vec![0; BUFFER].into(),
             start: 0,
             end: 0,
-            before: 0,
-            counted: 0,
+            buffer_offset: 0,
+            checksummed: 0,
             checksum: Some(Checksum::new()),
             long: Vec::new(),
         }
     }
 
-    pub(crate) fn leave_unchecked(&mut self) {
+    pub(crate) fn disable_checksum(&mut self) {
         self.checksum = None;
     }
 
     /// Returns the checksum of the consumed bytes, unless disabled.
     pub(crate) fn checksum(&mut self) -> Option<u64> {
-        self.count();
+        self.update_checksum();
         self.checksum.as_ref().map(Checksum::value)
     }
 
@@ -124,24 +129,24 @@ impl<R: Read> Stream<R> {
     }
 
     /// Adds all consumed bytes to the checksum.
-    fn count(&mut self) {
+    fn update_checksum(&mut self) {
         if let Some(checksum) = &mut self.checksum {
-            checksum.add(&self.buffer[self.counted..self.start]);
+            checksum.add(&self.buffer[self.checksummed..self.start]);
         }
-        self.counted = self.start;
+        self.checksummed = self.start;
     }
 
     /// Reads until `count` unconsumed bytes are buffered. `count` must fit in the buffer.
     #[cold]
-    fn fill(&mut self, count: usize) -> Result<(), Flaw> {
-        self.count();
+    fn fill(&mut self, count: usize) -> Result<(), DecodeError> {
+        self.update_checksum();
         self.long = Vec::new();
         self.buffer.copy_within(self.start..self.end, 0);
-        self.before += self.start as u64;
-        (self.end, self.start, self.counted) = (self.end - self.start, 0, 0);
+        self.buffer_offset += self.start as u64;
+        (self.end, self.start, self.checksummed) = (self.end - self.start, 0, 0);
         while self.end < count {
             match self.source.read(&mut self.buffer[self.end..]) {
-                Ok(0) => return Err(Flaw::Ended),
+                Ok(0) => return Err(DecodeError::UnexpectedEof),
                 Ok(read) => self.end += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error.into()),
@@ -151,10 +156,10 @@ impl<R: Read> Stream<R> {
     }
 
     /// Takes `count` bytes into `long`, which grows only as they arrive.
-    fn take_long(&mut self, count: usize, long: &mut Vec<u8>) -> Result<(), Flaw> {
-        self.count();
+    fn take_long(&mut self, count: usize, long: &mut Vec<u8>) -> Result<(), DecodeError> {
+        self.update_checksum();
         let buffered = count.min(self.end - self.start);
-        self.extend_counted(long, buffered);
+        self.take_buffered(long, buffered);
         while long.len() < count {
             let step = (count - long.len()).min(STEP.max(long.len()));
             let from = long.len();
@@ -163,28 +168,28 @@ impl<R: Read> Stream<R> {
             if let Some(checksum) = &mut self.checksum {
                 checksum.add(&long[from..]);
             }
-            self.before += read as u64;
+            self.buffer_offset += read as u64;
             if read < step {
-                return Err(Flaw::Ended);
+                return Err(DecodeError::UnexpectedEof);
             }
         }
         Ok(())
     }
 
-    fn extend_counted(&mut self, long: &mut Vec<u8>, buffered: usize) {
+    fn take_buffered(&mut self, long: &mut Vec<u8>, buffered: usize) {
         long.extend_from_slice(&self.buffer[self.start..self.start + buffered]);
         self.start += buffered;
-        self.count();
+        self.update_checksum();
     }
 }
 
 impl<R: Read> Input for Stream<R> {
     fn offset(&self) -> u64 {
-        self.before + self.start as u64
+        self.buffer_offset + self.start as u64
     }
 
     #[inline]
-    fn bytes(&mut self, count: usize) -> Result<&[u8], Flaw> {
+    fn bytes(&mut self, count: usize) -> Result<&[u8], DecodeError> {
         if count > self.end - self.start {
             if count > BUFFER {
                 let mut long = Vec::new();
@@ -199,7 +204,7 @@ impl<R: Read> Input for Stream<R> {
         Ok(&self.buffer[start..self.start])
     }
 
-    fn owned(&mut self, count: usize) -> Result<Vec<u8>, Flaw> {
+    fn owned(&mut self, count: usize) -> Result<Vec<u8>, DecodeError> {
         if count <= BUFFER {
             return self.bytes(count).map(<[u8]>::to_vec);
         }

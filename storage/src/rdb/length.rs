@@ -7,7 +7,7 @@
 //! 10000001 length u64         big endian                         11000011 compressed: two lengths and the bytes
 //! ```
 
-use super::error::Flaw;
+use super::error::DecodeError;
 use super::input::Input;
 
 /// Prefix bytes of the special string encodings.
@@ -19,7 +19,7 @@ const COMPRESSED: u8 = 0xc3;
 /// A decoded length prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Length {
-    Of(u64),
+    Plain(u64),
     /// An integer-encoded string.
     Int(i64),
     /// A compressed string.
@@ -28,26 +28,28 @@ pub(crate) enum Length {
 
 /// Reads a length or the beginning of a special string.
 #[inline]
-pub(crate) fn read(input: &mut impl Input) -> Result<Length, Flaw> {
+pub(crate) fn read(input: &mut impl Input) -> Result<Length, DecodeError> {
     let first = input.byte()?;
     Ok(match (first >> 6, first) {
-        (0, _) => Length::Of(u64::from(first)),
-        (1, _) => Length::Of(u64::from(first & 0x3f) << 8 | u64::from(input.byte()?)),
-        (2, 0x80) => Length::Of(u64::from(u32::from_be_bytes(input.array()?))),
-        (2, 0x81) => Length::Of(u64::from_be_bytes(input.array()?)),
+        (0, _) => Length::Plain(u64::from(first)),
+        (1, _) => Length::Plain(u64::from(first & 0x3f) << 8 | u64::from(input.byte()?)),
+        (2, 0x80) => Length::Plain(u64::from(u32::from_be_bytes(input.array()?))),
+        (2, 0x81) => Length::Plain(u64::from_be_bytes(input.array()?)),
         (_, INT8) => Length::Int(i64::from(i8::from_le_bytes(input.array()?))),
         (_, INT16) => Length::Int(i64::from(i16::from_le_bytes(input.array()?))),
         (_, INT32) => Length::Int(i64::from(i32::from_le_bytes(input.array()?))),
         (_, COMPRESSED) => Length::Compressed,
-        _ => return Err(Flaw::Damaged("a length of an unknown form")),
+        _ => return Err(DecodeError::Corrupt("unknown length encoding")),
     })
 }
 
 /// Reads a length, rejecting the special string encodings.
-pub(crate) fn read_plain(input: &mut impl Input) -> Result<u64, Flaw> {
+pub(crate) fn read_plain(input: &mut impl Input) -> Result<u64, DecodeError> {
     match read(input)? {
-        Length::Of(length) => Ok(length),
-        Length::Int(_) | Length::Compressed => Err(Flaw::Damaged("a string instead of a length")),
+        Length::Plain(length) => Ok(length),
+        Length::Int(_) | Length::Compressed => Err(DecodeError::Corrupt(
+            "expected a length, found an encoded string",
+        )),
     }
 }
 
@@ -96,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lengths_come_back_and_take_as_few_bytes_as_in_redis() {
+    fn lengths_round_trip_with_redis_sizes() {
         for (length, bytes) in [
             (0, 1),
             (63, 1),
@@ -110,10 +112,10 @@ mod tests {
             let mut out = Vec::new();
             write(length, &mut out);
             assert_eq!(out.len(), bytes);
-            assert_eq!(read(&mut Slice::new(&out)).unwrap(), Length::Of(length));
+            assert_eq!(read(&mut Slice::new(&out)).unwrap(), Length::Plain(length));
             for end in 0..out.len() {
-                let cut = read(&mut Slice::new(&out[..end]));
-                assert!(matches!(cut, Err(Flaw::Ended)));
+                let truncated = read(&mut Slice::new(&out[..end]));
+                assert!(matches!(truncated, Err(DecodeError::UnexpectedEof)));
             }
         }
         let mut out = Vec::new();
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_come_back_in_their_width() {
+    fn integers_round_trip_at_minimal_width() {
         for (n, bytes) in [
             (0, 2),
             (-128, 2),
@@ -142,7 +144,7 @@ mod tests {
         for unknown in [0x82, 0xbf, 0xc4, 0xff] {
             assert!(matches!(
                 read(&mut Slice::new(&[unknown, 0, 0, 0, 0, 0, 0, 0, 0])),
-                Err(Flaw::Damaged(_))
+                Err(DecodeError::Corrupt(_))
             ));
         }
     }

@@ -14,7 +14,7 @@ const COPY_MAX: usize = 264;
 /// Matches of at least this length need an extra length byte.
 const COPY_LONG: usize = 9;
 /// Maximum match distance in bytes.
-const REACH: usize = 1 << 13;
+const WINDOW: usize = 1 << 13;
 const SLOTS_LOG: u32 = 13;
 /// Maximum expansion ratio: three input bytes yield at most one longest match.
 const EXPANSION_MAX: usize = COPY_MAX / 3;
@@ -40,12 +40,12 @@ impl Default for Compressor {
 impl Compressor {
     /// Appends the compressed `input` to `out`. Returns `false` and leaves `out` unchanged if the result would exceed
     /// `max_len` bytes.
-    pub(super) fn compress(&mut self, input: &[u8], most: usize, out: &mut Vec<u8>) -> bool {
+    pub(super) fn compress(&mut self, input: &[u8], max_len: usize, out: &mut Vec<u8>) -> bool {
         let start = out.len();
-        let Some(next_base) = self.room_for(input.len()) else {
+        let Some(next_base) = self.reserve_positions(input.len()) else {
             return false;
         };
-        let fits = self.squeeze(input, start + most, out);
+        let fits = self.encode(input, start + max_len, out);
         self.base = next_base;
         if !fits {
             out.truncate(start);
@@ -54,14 +54,14 @@ impl Compressor {
     }
 
     /// Returns `false` as soon as `out` would exceed `max_len`.
-    fn squeeze(&mut self, input: &[u8], most: usize, out: &mut Vec<u8>) -> bool {
+    fn encode(&mut self, input: &[u8], max_len: usize, out: &mut Vec<u8>) -> bool {
         let (mut at, mut literals) = (0, 0);
         while at + COPY_MIN <= input.len() {
             let Some((from, len)) = self.find(input, at) else {
                 at += 1;
                 continue;
             };
-            if out.len() + at - literals > most {
+            if out.len() + at - literals > max_len {
                 return false;
             }
             put_literals(&input[literals..at], out);
@@ -70,20 +70,20 @@ impl Compressor {
             let end = at + len;
             for inside in end - 2..end {
                 if inside + COPY_MIN <= input.len() {
-                    self.remember(input, inside);
+                    self.index_position(input, inside);
                 }
             }
             (at, literals) = (end, end);
         }
-        if out.len() + input.len() - literals > most {
+        if out.len() + input.len() - literals > max_len {
             return false;
         }
         put_literals(&input[literals..], out);
-        out.len() <= most
+        out.len() <= max_len
     }
 
     /// Reserves `len` positions, resetting the table on overflow. Returns the next base.
-    fn room_for(&mut self, len: usize) -> Option<u32> {
+    fn reserve_positions(&mut self, len: usize) -> Option<u32> {
         let len = u32::try_from(len).ok()?;
         if self.base.checked_add(len).is_none() {
             self.seen.fill(0);
@@ -94,19 +94,19 @@ impl Compressor {
 
     /// Returns the position and length of an earlier match for the bytes at `at`.
     fn find(&mut self, input: &[u8], at: usize) -> Option<(usize, usize)> {
-        let before = self.remember(input, at).checked_sub(self.base)? as usize;
-        if at - before > REACH || input[before..before + COPY_MIN] != input[at..at + COPY_MIN] {
+        let before = self.index_position(input, at).checked_sub(self.base)? as usize;
+        if at - before > WINDOW || input[before..before + COPY_MIN] != input[at..at + COPY_MIN] {
             return None;
         }
-        let most = COPY_MAX.min(input.len() - at);
-        let pairs = input[before..].iter().zip(&input[at..at + most]);
+        let max_len = COPY_MAX.min(input.len() - at);
+        let pairs = input[before..].iter().zip(&input[at..at + max_len]);
         Some((before, pairs.take_while(|(a, b)| a == b).count()))
     }
 
     /// Indexes the three bytes at `at` and returns the slot's previous position.
-    fn remember(&mut self, input: &[u8], at: usize) -> u32 {
-        let three = u32::from_le_bytes([input[at], input[at + 1], input[at + 2], 0]);
-        let slot = three.wrapping_mul(0x9e37_79b1) >> (32 - SLOTS_LOG);
+    fn index_position(&mut self, input: &[u8], at: usize) -> u32 {
+        let trigram = u32::from_le_bytes([input[at], input[at + 1], input[at + 2], 0]);
+        let slot = trigram.wrapping_mul(0x9e37_79b1) >> (32 - SLOTS_LOG);
         std::mem::replace(&mut self.seen[slot as usize], self.base + at as u32)
     }
 }
@@ -151,9 +151,9 @@ pub(super) fn decompress(input: &[u8], len: usize, out: &mut Vec<u8>) -> bool {
 }
 
 /// Copies a literal run. Returns `None` if it is truncated or the output would exceed `max_len`.
-fn literals<'a>(run: usize, tail: &'a [u8], most: usize, out: &mut Vec<u8>) -> Option<&'a [u8]> {
+fn literals<'a>(run: usize, tail: &'a [u8], max_len: usize, out: &mut Vec<u8>) -> Option<&'a [u8]> {
     let (bytes, tail) = tail.split_at_checked(run)?;
-    if out.len() + run > most {
+    if out.len() + run > max_len {
         return None;
     }
     out.extend_from_slice(bytes);
@@ -165,7 +165,7 @@ fn copy<'a>(
     short: usize,
     high: usize,
     tail: &'a [u8],
-    most: usize,
+    max_len: usize,
     out: &mut Vec<u8>,
 ) -> Option<&'a [u8]> {
     let (long, tail) = match short {
@@ -177,7 +177,7 @@ fn copy<'a>(
     let (low, tail) = tail.split_first()?;
     let (distance, len) = ((high << 8 | usize::from(*low)) + 1, short + long + 2);
     let from = out.len().checked_sub(distance)?;
-    if out.len() + len > most {
+    if out.len() + len > max_len {
         return None;
     }
     if len <= distance {
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_compressed_comes_back() {
+    fn round_trips() {
         let (mut rng, mut compressor, mut back) = (Rng::new(1), Compressor::default(), Vec::new());
         let mut smaller = 0;
         for round in 0..600 {
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_become_three_bytes_and_noise_is_left_alone() {
+    fn compresses_runs_but_not_noise() {
         let (mut compressor, mut out) = (Compressor::default(), Vec::new());
         assert!(compressor.compress(&[b'a'; 100], 96, &mut out));
         assert_eq!(out, [0, b'a', 0xe0, 90, 0]);
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_that_of_liblzf() {
+    fn format_matches_liblzf() {
         let mut out = Vec::new();
         assert!(decompress(b"\x02abc\x20\x02\x40\x00\x00!", 11, &mut out));
         assert_eq!(out, b"abcabccccc!");
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_input_is_refused_or_makes_the_stated_number_of_bytes() {
+    fn corrupt_input_fails_or_yields_declared_length() {
         let (mut rng, mut compressor, mut back) = (Rng::new(2), Compressor::default(), Vec::new());
         for round in 0..20_000 {
             let bytes = sample(&mut rng);

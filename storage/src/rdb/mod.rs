@@ -19,19 +19,19 @@
 //! Architecture invariant: this module does not use clocks, actors or files. Corrupt input causes an error, never a
 //! panic.
 
-mod assembly;
 mod batch;
+mod builder;
 mod crc64;
 pub(crate) mod decoder;
 mod dump;
 mod encoder;
 pub(crate) mod error;
-pub(crate) mod expiring;
+pub(crate) mod field_ttl;
+pub(crate) mod incremental;
 pub(crate) mod input;
 pub(crate) mod length;
 mod lzf;
 pub(crate) mod module;
-pub(crate) mod parts;
 mod reader;
 mod tag;
 mod template;
@@ -42,17 +42,17 @@ mod ziplist;
 pub(crate) mod zipmap;
 
 pub use crate::access::Usage;
-pub use assembly::Assembly;
 pub use batch::{Batch, Decoded};
+pub use builder::RdbBuilder;
 pub use dump::{
     DumpError, dump, dump_for, dump_functions, payload_version, restore, restore_functions,
 };
 pub use encoder::{Compression, Encoder};
-pub use error::{Error, Flaw};
-pub use parts::{Entries, UsageKept};
+pub use error::{DecodeError, Error};
+pub use incremental::{RdbKeyEncoder, SaveUsage};
 pub use reader::{Dropped, Entry, Item, Reader};
-pub use version::{Family, begins_file};
-pub use writer::{Sum, Writer};
+pub use version::{Family, has_magic};
+pub use writer::{ChecksumMode, Writer};
 
 /// The RDB type byte for strings.
 pub(crate) const STRING: u8 = 0;
@@ -60,15 +60,15 @@ pub(crate) const STRING: u8 = 0;
 /// The version written unless the data requires a later one.
 pub const VERSION: u32 = 10;
 /// The first version with hash field TTLs.
-pub const VERSION_WITH_TIMES: u32 = 12;
+pub const VERSION_WITH_FIELD_TTL: u32 = 12;
 /// The first Valkey version with hash field TTLs, which it encodes differently.
-pub const VALKEY_VERSION_WITH_TIMES: u32 = 80;
+pub const VALKEY_VERSION_WITH_FIELD_TTL: u32 = 80;
 /// The first version with arrays.
 pub const VERSION_WITH_ARRAYS: u32 = 14;
 /// The first version with set member TTLs.
-pub const VERSION_WITH_TIMED_MEMBERS: u32 = 17;
+pub const VERSION_WITH_MEMBER_TTL: u32 = 17;
 /// The first version with the no-evict flag.
-pub const VERSION_WITH_KEPT_KEYS: u32 = 17;
+pub const VERSION_WITH_NO_EVICT: u32 = 17;
 
 /// The version with path hashes, from Valkey 9.2. Under a `REDIS` header it also allows Redis's types; both Redis and
 /// Valkey reject such a file.
@@ -92,16 +92,16 @@ pub enum Versions {
 
 /// The checks to apply when loading a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Trust {
+pub struct LoadChecks {
     pub verify: Verify,
     pub versions: Versions,
 }
 
-impl From<Verify> for Trust {
+impl From<Verify> for LoadChecks {
     /// Accepts only known versions.
     fn from(verify: Verify) -> Self {
         let versions = Versions::Known;
-        Trust { verify, versions }
+        LoadChecks { verify, versions }
     }
 }
 

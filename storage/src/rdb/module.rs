@@ -1,7 +1,7 @@
 //! Module data in RDB files: identifies module types and skips optional key metadata.
 
 use super::decoder::Decoder;
-use super::error::Flaw;
+use super::error::DecodeError;
 use super::input::Input;
 use super::length;
 use crate::Value;
@@ -24,7 +24,7 @@ pub(crate) const VALUE: u8 = 7;
 pub(crate) const VECTOR_SET: u64 = 0xbde7_2da2_bb1e_b400;
 
 /// Opcodes of the items in module data.
-pub(crate) mod piece {
+pub(crate) mod module_opcode {
     pub(crate) const END: u64 = 0;
     pub(crate) const SIGNED: u64 = 1;
     pub(crate) const UNSIGNED: u64 = 2;
@@ -35,7 +35,7 @@ pub(crate) mod piece {
 
 impl<I: Input> Decoder<I> {
     /// Reads a module value. Only vector sets are supported.
-    pub(super) fn module_value(&mut self) -> Result<Value, Flaw> {
+    pub(super) fn module_value(&mut self) -> Result<Value, DecodeError> {
         let id = length::read_plain(&mut self.input)?;
         if id == VECTOR_SET {
             return self.vector_set();
@@ -43,61 +43,65 @@ impl<I: Input> Decoder<I> {
         let name = module_name(id);
         let known = KNOWN.into_iter().find(|(module, _)| *module == name);
         Err(match known {
-            Some((_, what)) => Flaw::foreign(what),
-            None => Flaw::foreign(format!("a value of the module type \"{name}\"")),
+            Some((_, description)) => DecodeError::unsupported(description),
+            None => DecodeError::unsupported(format!("a value of the module type \"{name}\"")),
         })
     }
 
     /// Returns the error for unsupported module AUX data.
-    pub(super) fn module_data(&mut self) -> Flaw {
+    pub(super) fn module_data(&mut self) -> DecodeError {
         match length::read_plain(&mut self.input) {
-            Ok(id) => Flaw::foreign(format!("data of the module type \"{}\"", module_name(id))),
-            Err(flaw) => flaw,
+            Ok(id) => {
+                DecodeError::unsupported(format!("data of the module type \"{}\"", module_name(id)))
+            }
+            Err(error) => error,
         }
     }
 
     /// Skips a key's module metadata. Returns whether there was any.
-    pub(super) fn skip_metadata(&mut self) -> Result<bool, Flaw> {
+    pub(super) fn skip_metadata(&mut self) -> Result<bool, DecodeError> {
         let count = length::read_plain(&mut self.input)?;
         for _ in 0..count {
             // Skip the ID of the metadata's owner.
             self.input.array::<4>()?;
-            self.skip_pieces()?;
+            self.skip_module_data()?;
         }
         Ok(count > 0)
     }
 
     /// Reads a module opcode and checks that it equals `kind`.
-    pub(crate) fn piece(&mut self, kind: u64) -> Result<(), Flaw> {
+    pub(crate) fn expect_opcode(&mut self, kind: u64) -> Result<(), DecodeError> {
         match length::read_plain(&mut self.input)? == kind {
             true => Ok(()),
-            false => Err(Flaw::Damaged("data of a module in an unknown form")),
+            false => Err(DecodeError::Corrupt("unexpected module opcode")),
         }
     }
 
     /// Reads a module unsigned integer.
-    pub(crate) fn number(&mut self) -> Result<u64, Flaw> {
-        self.piece(piece::UNSIGNED)?;
+    pub(crate) fn module_uint(&mut self) -> Result<u64, DecodeError> {
+        self.expect_opcode(module_opcode::UNSIGNED)?;
         length::read_plain(&mut self.input)
     }
 
     /// Reads a module string, replacing `text`.
-    pub(crate) fn piece_text(&mut self, text: &mut Vec<u8>) -> Result<(), Flaw> {
-        self.piece(piece::TEXT)?;
+    pub(crate) fn module_string(&mut self, text: &mut Vec<u8>) -> Result<(), DecodeError> {
+        self.expect_opcode(module_opcode::TEXT)?;
         text.clear();
         text.extend_from_slice(self.text()?);
         Ok(())
     }
 
-    fn skip_pieces(&mut self) -> Result<(), Flaw> {
+    fn skip_module_data(&mut self) -> Result<(), DecodeError> {
         loop {
             match length::read_plain(&mut self.input)? {
-                piece::END => return Ok(()),
-                piece::SIGNED | piece::UNSIGNED => drop(length::read_plain(&mut self.input)?),
-                piece::FLOAT => drop(self.input.array::<4>()?),
-                piece::DOUBLE => drop(self.input.array::<8>()?),
-                piece::TEXT => drop(self.text()?),
-                _ => return Err(Flaw::Damaged("data of a module in an unknown form")),
+                module_opcode::END => return Ok(()),
+                module_opcode::SIGNED | module_opcode::UNSIGNED => {
+                    length::read_plain(&mut self.input)?;
+                }
+                module_opcode::FLOAT => drop(self.input.array::<4>()?),
+                module_opcode::DOUBLE => drop(self.input.array::<8>()?),
+                module_opcode::TEXT => drop(self.text()?),
+                _ => return Err(DecodeError::Corrupt("unknown module opcode")),
             }
         }
     }
@@ -107,6 +111,6 @@ impl<I: Input> Decoder<I> {
 fn module_name(id: u64) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     (0..9)
-        .map(|place| char::from(LETTERS[(id >> (58 - 6 * place) & 0x3f) as usize]))
+        .map(|index| char::from(LETTERS[(id >> (58 - 6 * index) & 0x3f) as usize]))
         .collect()
 }

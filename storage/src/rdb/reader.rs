@@ -3,12 +3,12 @@
 use std::io::Read;
 
 use super::decoder::Decoder;
-use super::error::{Error, Flaw};
+use super::error::{DecodeError, Error};
 use super::input::{Input, Stream};
 use super::length;
 use super::tag::opcode;
-use super::version::{Family, LINE, Version};
-use super::{Trust, Usage, Verify, Versions};
+use super::version::{Family, HEADER_LEN, Version};
+use super::{LoadChecks, Usage, Verify, Versions};
 use crate::{Rng, Thresholds, Value};
 
 /// The first version with a checksum at its end.
@@ -17,10 +17,10 @@ const CHECKSUM_SINCE: u32 = 5;
 const RANGES_MAX: u64 = 16_384;
 
 /// Maximum bytes of the writer's version to include in errors.
-const VERSION_SHOWN: usize = 32;
+const WRITER_VERSION_MAX: usize = 32;
 
-const OLD_FUNCTION: &str = "functions of a release candidate of Redis 7.0";
-const COMMAND: &str = "a command between its keys";
+const OLD_FUNCTION: &str = "functions from a Redis 7.0 release candidate";
+const COMMAND: &str = "an embedded command";
 
 /// Reads an RDB file item by item. Bytes read past its end are available from [`Reader::into_rest`].
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub struct Reader<R> {
     key: Vec<u8>,
     /// Whether a value is being read, so that an error can name the key.
     in_value: bool,
-    is_over: bool,
+    is_done: bool,
     /// The server that wrote the file, from its AUX fields.
     writer: Option<String>,
     dropped: Dropped,
@@ -84,7 +84,7 @@ pub struct Entry<'a> {
     /// LRU or LFU information.
     pub usage: Usage,
     /// Whether the key is exempt from eviction.
-    pub is_kept: bool,
+    pub is_no_evict: bool,
 }
 
 /// Metadata from the opcodes that precede a key.
@@ -92,11 +92,11 @@ pub struct Entry<'a> {
 struct Attributes {
     expire_at: Option<i64>,
     usage: Usage,
-    is_kept: bool,
+    is_no_evict: bool,
 }
 
 /// A parsed record whose strings are still in the reader's buffers.
-enum Piece {
+enum Record {
     Aux,
     Function,
     Sizes {
@@ -117,25 +117,25 @@ impl<R: Read> Reader<R> {
         source: R,
         limits: &Thresholds,
         rng: &mut Rng,
-        trust: impl Into<Trust>,
+        checks: impl Into<LoadChecks>,
     ) -> Result<Self, Error> {
-        let trust = trust.into();
+        let checks = checks.into();
         let mut input = Stream::new(source);
-        let version = first_line(&mut input, trust.versions).map_err(|flaw| Error {
+        let version = read_header(&mut input, checks.versions).map_err(|cause| Error {
             offset: input.offset(),
             key: None,
             writer: None,
-            flaw,
+            cause,
         })?;
-        if version.number < CHECKSUM_SINCE || trust.verify == Verify::No {
-            input.leave_unchecked();
+        if version.number < CHECKSUM_SINCE || checks.verify == Verify::No {
+            input.disable_checksum();
         }
         Ok(Reader {
             decoder: Decoder::new(input, version, limits, rng),
             db: 0,
             key: Vec::new(),
             in_value: false,
-            is_over: false,
+            is_done: false,
             writer: None,
             dropped: Dropped::default(),
         })
@@ -153,34 +153,34 @@ impl<R: Read> Reader<R> {
     /// Returns the next item, or `None` at the end of the file. Skips empty collections, which old Redis versions could
     /// write. The reader must not be used after an error.
     pub fn next_item(&mut self) -> Result<Option<Item<'_>>, Error> {
-        if self.is_over {
+        if self.is_done {
             return Ok(None);
         }
-        let piece = match self.piece() {
-            Ok(piece) => piece,
-            Err(flaw) => return Err(self.error(flaw)),
+        let record = match self.record() {
+            Ok(record) => record,
+            Err(cause) => return Err(self.error(cause)),
         };
         let (db, key) = (self.db, self.key.as_slice());
-        Ok(match piece {
-            Piece::End => {
-                self.is_over = true;
+        Ok(match record {
+            Record::End => {
+                self.is_done = true;
                 let dropped = std::mem::take(&mut self.dropped);
                 (dropped != Dropped::default()).then_some(Item::Dropped(dropped))
             }
-            Piece::Aux => Some(Item::Aux {
+            Record::Aux => Some(Item::Aux {
                 name: key,
                 value: &self.decoder.first,
             }),
-            Piece::Function => Some(Item::Function(&self.decoder.first)),
-            Piece::Sizes { keys, expiring } => Some(Item::Sizes { db, keys, expiring }),
-            Piece::SlotImport { job, ranges } => Some(Item::SlotImport { job, ranges }),
-            Piece::Entry(value, attributes) => Some(Item::Entry(Entry {
+            Record::Function => Some(Item::Function(&self.decoder.first)),
+            Record::Sizes { keys, expiring } => Some(Item::Sizes { db, keys, expiring }),
+            Record::SlotImport { job, ranges } => Some(Item::SlotImport { job, ranges }),
+            Record::Entry(value, attributes) => Some(Item::Entry(Entry {
                 db,
                 key,
                 value,
                 expire_at: attributes.expire_at,
                 usage: attributes.usage,
-                is_kept: attributes.is_kept,
+                is_no_evict: attributes.is_no_evict,
             })),
         })
     }
@@ -190,23 +190,23 @@ impl<R: Read> Reader<R> {
         self.decoder.input.into_rest()
     }
 
-    fn error(&self, flaw: Flaw) -> Error {
+    fn error(&self, cause: DecodeError) -> Error {
         Error {
             offset: self.offset(),
             key: self.in_value.then(|| self.key.clone()),
             writer: self.writer.clone(),
-            flaw,
+            cause,
         }
     }
 
-    fn piece(&mut self) -> Result<Piece, Flaw> {
+    fn record(&mut self) -> Result<Record, DecodeError> {
         let mut attributes = Attributes::default();
         loop {
-            let mark = self.decoder.input.byte()?;
-            if self.attribute(mark, &mut attributes)? {
+            let tag = self.decoder.input.byte()?;
+            if self.attribute(tag, &mut attributes)? {
                 continue;
             }
-            match (self.decoder.version.family, mark) {
+            match (self.decoder.version.family, tag) {
                 (_, opcode::SELECT) => self.db = length::read_plain(&mut self.decoder.input)?,
                 (_, opcode::SIZES) => return self.sizes(),
                 (_, opcode::SLOT_INFO) => {
@@ -217,18 +217,18 @@ impl<R: Read> Reader<R> {
                 (_, opcode::AUX) => return self.aux(),
                 (_, opcode::FUNCTION) => {
                     self.decoder.first = self.decoder.owned()?;
-                    return Ok(Piece::Function);
+                    return Ok(Record::Function);
                 }
-                (_, opcode::OLD_FUNCTION) => return Err(Flaw::foreign(OLD_FUNCTION)),
+                (_, opcode::OLD_FUNCTION) => return Err(DecodeError::unsupported(OLD_FUNCTION)),
                 (_, opcode::MODULE) => return Err(self.decoder.module_data()),
                 (_, opcode::END) => return self.end(),
                 (Family::Redis, opcode::TEMPLATE) => self.decoder.read_template()?,
-                (Family::Valkey, opcode::COMMAND) => return Err(Flaw::foreign(COMMAND)),
+                (Family::Valkey, opcode::COMMAND) => return Err(DecodeError::unsupported(COMMAND)),
                 (Family::Valkey, opcode::SLOT_IMPORT) => return self.slot_import(),
                 (_, kind) => {
                     let attributes = std::mem::take(&mut attributes);
                     if let Some(value) = self.value(kind)? {
-                        return Ok(Piece::Entry(value, attributes));
+                        return Ok(Record::Entry(value, attributes));
                     }
                 }
             }
@@ -236,9 +236,9 @@ impl<R: Read> Reader<R> {
     }
 
     /// Reads an attribute of the next key if `tag` introduces one. Returns whether it did.
-    fn attribute(&mut self, mark: u8, attributes: &mut Attributes) -> Result<bool, Flaw> {
+    fn attribute(&mut self, tag: u8, attributes: &mut Attributes) -> Result<bool, DecodeError> {
         let input = &mut self.decoder.input;
-        match (self.decoder.version.family, mark) {
+        match (self.decoder.version.family, tag) {
             (_, opcode::EXPIRE_MS) => {
                 attributes.expire_at = Some(i64::from_le_bytes(input.array()?));
             }
@@ -248,7 +248,7 @@ impl<R: Read> Reader<R> {
             }
             (_, opcode::IDLE) => attributes.usage = Usage::Idle(length::read_plain(input)?),
             (_, opcode::FREQUENCY) => attributes.usage = Usage::Frequency(input.byte()?),
-            (Family::Redis, opcode::NO_EVICTION) => attributes.is_kept = true,
+            (Family::Redis, opcode::NO_EVICTION) => attributes.is_no_evict = true,
             (Family::Redis, opcode::METADATA) => {
                 self.dropped.metadata += u64::from(self.decoder.skip_metadata()?);
             }
@@ -258,74 +258,74 @@ impl<R: Read> Reader<R> {
     }
 
     /// Reads a key and its value. Returns `None` for an empty collection.
-    fn value(&mut self, kind: u8) -> Result<Option<Value>, Flaw> {
+    fn value(&mut self, kind: u8) -> Result<Option<Value>, DecodeError> {
         self.read_key()?;
         self.in_value = true;
         let value = match self.decoder.value(kind) {
-            Err(Flaw::Empty) => None,
+            Err(DecodeError::Empty) => None,
             value => Some(value?),
         };
         self.in_value = false;
         Ok(value)
     }
 
-    fn aux(&mut self) -> Result<Piece, Flaw> {
+    fn aux(&mut self) -> Result<Record, DecodeError> {
         self.read_key()?;
         self.decoder.read_first()?;
         let server = match self.key.as_slice() {
             b"redis-ver" => "Redis",
             b"valkey-ver" => "Valkey",
-            _ => return Ok(Piece::Aux),
+            _ => return Ok(Record::Aux),
         };
         let version = &self.decoder.first;
-        let version = version[..version.len().min(VERSION_SHOWN)].escape_ascii();
+        let version = version[..version.len().min(WRITER_VERSION_MAX)].escape_ascii();
         self.writer = Some(format!("{server} {version}"));
-        Ok(Piece::Aux)
+        Ok(Record::Aux)
     }
 
-    fn read_key(&mut self) -> Result<(), Flaw> {
+    fn read_key(&mut self) -> Result<(), DecodeError> {
         self.key.clear();
         self.key.extend_from_slice(self.decoder.text()?);
         Ok(())
     }
 
-    fn sizes(&mut self) -> Result<Piece, Flaw> {
+    fn sizes(&mut self) -> Result<Record, DecodeError> {
         let input = &mut self.decoder.input;
         let (keys, expiring) = (length::read_plain(input)?, length::read_plain(input)?);
-        Ok(Piece::Sizes { keys, expiring })
+        Ok(Record::Sizes { keys, expiring })
     }
 
-    fn slot_import(&mut self) -> Result<Piece, Flaw> {
+    fn slot_import(&mut self) -> Result<Record, DecodeError> {
         let job = self.decoder.owned()?;
         let count = length::read_plain(&mut self.decoder.input)?;
         if count > RANGES_MAX {
-            return Err(Flaw::Damaged(
-                "an import of more ranges than there are slots",
+            return Err(DecodeError::Corrupt(
+                "slot import has more ranges than there are slots",
             ));
         }
         let input = &mut self.decoder.input;
         let ranges = (0..count)
             .map(|_| Ok((length::read_plain(input)?, length::read_plain(input)?)))
-            .collect::<Result<_, Flaw>>()?;
-        Ok(Piece::SlotImport { job, ranges })
+            .collect::<Result<_, DecodeError>>()?;
+        Ok(Record::SlotImport { job, ranges })
     }
 
-    fn end(&mut self) -> Result<Piece, Flaw> {
+    fn end(&mut self) -> Result<Record, DecodeError> {
         if self.decoder.version.number < CHECKSUM_SINCE {
-            return Ok(Piece::End);
+            return Ok(Record::End);
         }
         let computed = self.decoder.input.checksum();
-        let stated = u64::from_le_bytes(self.decoder.input.array()?);
+        let stored = u64::from_le_bytes(self.decoder.input.array()?);
         match computed {
             // The file was written with checksums disabled.
-            _ if stated == 0 => Ok(Piece::End),
-            Some(computed) if computed != stated => Err(Flaw::Checksum { stated, computed }),
-            _ => Ok(Piece::End),
+            _ if stored == 0 => Ok(Record::End),
+            Some(computed) if computed != stored => Err(DecodeError::Checksum { stored, computed }),
+            _ => Ok(Record::End),
         }
     }
 }
 
-fn first_line(input: &mut impl Input, accepted: Versions) -> Result<Version, Flaw> {
-    let line: [u8; LINE] = input.array()?;
-    Version::of_line(&line, accepted)
+fn read_header(input: &mut impl Input, accepted: Versions) -> Result<Version, DecodeError> {
+    let header: [u8; HEADER_LEN] = input.array()?;
+    Version::from_header(&header, accepted)
 }

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 
 use super::*;
-use crate::array::{Array, LAST};
+use crate::array::{Array, MAX_INDEX};
 use crate::list::End;
 use crate::{
-    Access, Databases, Db, Layout, List, Rng, Set, Stored, Thresholds, Value, ValueRef, Zset,
+    Access, Databases, Db, Layout, List, Rng, Set, StoredKey, Thresholds, Value, ValueRef, Zset,
 };
 
-mod foreign;
+mod compatibility;
+mod field_ttl;
 mod path_hashes;
-mod timed;
 mod vectors;
 
 /// A value's contents in comparable form.
@@ -49,15 +49,15 @@ fn model(value: ValueRef<'_>) -> (Model, &'static str) {
             (Model::Zset(members.collect()), value.encoding())
         }
         ValueRef::Array(value) => {
-            let elements = value.range(0..=LAST);
-            let elements = elements.map(|(place, text)| (place, text.to_vec()));
+            let elements = value.range(0..=MAX_INDEX);
+            let elements = elements.map(|(index, text)| (index, text.to_vec()));
             (
                 Model::Array(elements.collect(), value.next()),
                 "sliced-array",
             )
         }
         ValueRef::Stream(_) | ValueRef::PathHash(_) | ValueRef::VectorSet(_) => {
-            panic!("compared in tests of their own")
+            panic!("this type has separate tests")
         }
     }
 }
@@ -67,14 +67,14 @@ type Contents = BTreeMap<Vec<u8>, ((Model, &'static str), Option<i64>, Usage)>;
 
 fn contents(db: &Db) -> Contents {
     let mut all = BTreeMap::new();
-    each(db, &mut |stored| {
+    for_each_key(db, &mut |stored| {
         let rest = (model(stored.value), stored.expire_at, stored.usage);
         all.insert(stored.key.to_vec(), rest);
     });
     all
 }
 
-fn each(db: &Db, visit: &mut dyn FnMut(Stored<'_>)) {
+fn for_each_key(db: &Db, visit: &mut dyn FnMut(StoredKey<'_>)) {
     let mut cursor = 0;
     loop {
         cursor = db.scan_stored(cursor, visit);
@@ -105,7 +105,7 @@ fn collections(kind: usize, count: usize, rng: &mut Rng) -> Vec<Value> {
     for n in 0..count {
         let element = element(kind, n);
         // Mix adjacent, nearby and distant indexes.
-        array.set([1, 3, LAST / count as u64][n % 3] * n as u64, &element);
+        array.set([1, 3, MAX_INDEX / count as u64][n % 3] * n as u64, &element);
         array.seek(n as u64);
         list.push(End::Right, &element, &limits);
         set.add(&element, &limits, rng);
@@ -129,7 +129,7 @@ fn collections(kind: usize, count: usize, rng: &mut Rng) -> Vec<Value> {
 
 /// Builds databases with values of many sizes and encodings.
 fn database() -> Databases {
-    let mut dbs = Databases::new(3, Layout::Whole, 9);
+    let mut dbs = Databases::new(3, Layout::Single, 9);
     dbs.set_now(
         1_700_000_000_000,
         Access::Lru {
@@ -195,14 +195,14 @@ fn strings() -> Vec<Vec<u8>> {
 }
 
 /// Writes all databases to a file, with AUX fields and a function.
-fn file(dbs: &Databases, compression: Compression, sum: Sum) -> Vec<u8> {
+fn file(dbs: &Databases, compression: Compression, sum: ChecksumMode) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), compression, sum);
     writer.aux(b"redis-ver", b"7.4.0").unwrap();
     writer.aux(b"ctime", b"1700000000").unwrap();
     writer.function(b"#!lua name=lib\n -- code").unwrap();
     for (number, db) in dbs.iter().enumerate() {
         writer.select(number, db.len(), db.expires()).unwrap();
-        each(db, &mut |stored| writer.entry(stored).unwrap());
+        for_each_key(db, &mut |stored| writer.entry(stored).unwrap());
     }
     writer.finish().unwrap()
 }
@@ -210,30 +210,30 @@ fn file(dbs: &Databases, compression: Compression, sum: Sum) -> Vec<u8> {
 /// Loads a file. Returns the databases and the non-key items.
 fn load(source: impl Read, verify: Verify) -> Result<(Databases, Vec<String>), Error> {
     let (limits, mut rng) = (Thresholds::default(), Rng::new(2));
-    let mut dbs = Databases::new(16, Layout::Whole, 3);
+    let mut dbs = Databases::new(16, Layout::Single, 3);
     dbs.set_now(
         1_700_000_000_000,
         Access::Lru {
             now_s: 1_700_000_000,
         },
     );
-    let (mut said, mut reader) = (Vec::new(), Reader::new(source, &limits, &mut rng, verify)?);
+    let (mut items, mut reader) = (Vec::new(), Reader::new(source, &limits, &mut rng, verify)?);
     while let Some(item) = reader.next_item()? {
         match item {
             Item::Entry(entry) => {
                 let db = &mut dbs[entry.db as usize % 16];
                 db.load(entry.key, entry.value, entry.expire_at, entry.usage);
             }
-            other => said.push(format!("{other:?}")),
+            other => items.push(format!("{other:?}")),
         }
     }
-    Ok((dbs, said))
+    Ok((dbs, items))
 }
 
 /// A reader that limits the bytes returned per call.
-struct Drops<'a>(&'a [u8], usize);
+struct ShortReads<'a>(&'a [u8], usize);
 
-impl Read for Drops<'_> {
+impl Read for ShortReads<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let count = self.1.min(self.0.len()).min(out.len());
         out[..count].copy_from_slice(&self.0[..count]);
@@ -243,17 +243,18 @@ impl Read for Drops<'_> {
 }
 
 #[test]
-fn files_come_back_with_every_value_in_its_encoding() {
+fn files_round_trip_with_encodings() {
     let dbs = database();
     for (compression, sum) in [
-        (Compression::Lzf, Sum::Crc64),
-        (Compression::None, Sum::Crc64),
-        (Compression::Lzf, Sum::Zeros),
+        (Compression::Lzf, ChecksumMode::Crc64),
+        (Compression::None, ChecksumMode::Crc64),
+        (Compression::Lzf, ChecksumMode::Zeros),
     ] {
         let bytes = file(&dbs, compression, sum);
         assert!(bytes.starts_with(b"REDIS0010"));
-        for drop in [usize::MAX, 4_099] {
-            let (loaded, said) = load(Drops(&bytes, drop), Verify::Yes).expect("a good file");
+        for read_size in [usize::MAX, 4_099] {
+            let (loaded, items) =
+                load(ShortReads(&bytes, read_size), Verify::Yes).expect("a good file");
             for number in 0..3 {
                 let (before, after) = (contents(&dbs[number]), contents(&loaded[number]));
                 assert!(before.keys().eq(after.keys()));
@@ -263,33 +264,36 @@ fn files_come_back_with_every_value_in_its_encoding() {
                 }
             }
             assert!(
-                said[0].contains("Aux") && said[2].contains("Function"),
-                "{said:?}"
+                items[0].contains("Aux") && items[2].contains("Function"),
+                "{items:?}"
             );
-            assert_eq!(said.iter().filter(|item| item.contains("Sizes")).count(), 3);
+            assert_eq!(
+                items.iter().filter(|item| item.contains("Sizes")).count(),
+                3
+            );
         }
     }
 }
 
 #[test]
-fn compression_is_worth_it() {
+fn compression_shrinks_files() {
     let dbs = database();
     let [small, large] = [Compression::Lzf, Compression::None]
-        .map(|compression| file(&dbs, compression, Sum::Crc64).len());
+        .map(|compression| file(&dbs, compression, ChecksumMode::Crc64).len());
     assert!(small * 2 < large, "{small} {large}");
 }
 
 #[test]
-fn payloads_come_back_with_every_value_in_its_encoding() {
+fn payloads_round_trip_with_encodings() {
     for number in 0..3 {
         let dbs = database();
-        each(&dbs[number], &mut |stored| {
+        for_each_key(&dbs[number], &mut |stored| {
             let mut payload = b"kept".to_vec();
             dump(stored.value, Compression::Lzf, &mut payload);
             let limits = Thresholds::default();
             let value = restore(&payload[4..], &limits, &mut Rng::new(1), Verify::Yes);
             assert_eq!(
-                model(value.expect("our own payload").lend()),
+                model(value.expect("our own payload").as_value_ref()),
                 model(stored.value)
             );
         });
@@ -297,17 +301,22 @@ fn payloads_come_back_with_every_value_in_its_encoding() {
 }
 
 #[test]
-fn what_follows_a_file_is_left_to_the_caller() {
-    let mut bytes = Writer::new(Vec::new(), Compression::Lzf, Sum::Crc64)
+fn returns_bytes_after_eof() {
+    let mut bytes = Writer::new(Vec::new(), Compression::Lzf, ChecksumMode::Crc64)
         .finish()
         .unwrap();
     let len = bytes.len() as u64;
     bytes.extend_from_slice(b"*1\r\n$4\r\nPING\r\n");
     let limits = Thresholds::default();
-    let mut reader =
-        Reader::new(Drops(&bytes, 20), &limits, &mut Rng::new(1), Verify::Yes).expect("a file");
+    let mut reader = Reader::new(
+        ShortReads(&bytes, 20),
+        &limits,
+        &mut Rng::new(1),
+        Verify::Yes,
+    )
+    .expect("a file");
     assert!(reader.next_item().expect("sound").is_none());
-    assert!(reader.next_item().expect("still over").is_none());
+    assert!(reader.next_item().expect("still at EOF").is_none());
     assert_eq!((reader.offset(), reader.version()), (len, 10));
     let (mut rest, mut source) = reader.into_rest();
     source.read_to_end(&mut rest).unwrap();
@@ -315,20 +324,20 @@ fn what_follows_a_file_is_left_to_the_caller() {
 }
 
 #[test]
-fn pieces_of_other_encoders_are_part_of_the_file() {
-    let (mut encoder, mut pieces) = (Encoder::new(Compression::None), Vec::new());
-    encoder.select(3, &mut pieces);
-    let stored = Stored {
+fn writer_accepts_encoded_records() {
+    let (mut encoder, mut records) = (Encoder::new(Compression::None), Vec::new());
+    encoder.select(3, &mut records);
+    let stored = StoredKey {
         key: b"k",
         value: ValueRef::String(crate::StrRef::Int(5)),
         expire_at: None,
         usage: Usage::Frequency(200),
-        is_kept: false,
+        is_no_evict: false,
     };
-    encoder.entry(stored, &mut pieces);
-    let mut writer = Writer::new(Vec::new(), Compression::None, Sum::Crc64);
+    encoder.entry(stored, &mut records);
+    let mut writer = Writer::new(Vec::new(), Compression::None, ChecksumMode::Crc64);
     writer.aux(b"a", b"b").unwrap();
-    writer.pieces(&pieces).unwrap();
+    writer.write_encoded(&records).unwrap();
     let len = writer.len();
     let bytes = writer.finish().unwrap();
     assert_eq!(bytes.len() as u64, len + 9);
@@ -349,7 +358,7 @@ fn pieces_of_other_encoders_are_part_of_the_file() {
 }
 
 #[test]
-fn collections_that_do_not_end_cost_no_memory() {
+fn huge_counts_do_not_preallocate() {
     for body in [
         &b"\x01\x01k\x81\xff\xff\xff\xff\xff\xff\xff\xff\x01a"[..],
         b"\x02\x01k\x81\xff\xff\xff\xff\xff\xff\xff\xff\x01a",
@@ -361,15 +370,17 @@ fn collections_that_do_not_end_cost_no_memory() {
         let bytes = [&b"REDIS0010"[..], body].concat();
         let error = load(&bytes[..], Verify::Yes).expect_err("cut");
         assert!(
-            error.to_string().contains("ends too early in key \"k\""),
+            error
+                .to_string()
+                .contains("unexpected end of input in key \"k\""),
             "{error}"
         );
     }
 }
 
 #[test]
-fn damaged_files_are_errors_or_values() {
-    let mut dbs = Databases::new(3, Layout::Whole, 9);
+fn corrupt_files_never_panic() {
+    let mut dbs = Databases::new(3, Layout::Single, 9);
     let mut rng = Rng::new(12);
     for kind in 0..5 {
         for (n, value) in collections(kind, 7, &mut rng).into_iter().enumerate() {
@@ -381,17 +392,20 @@ fn damaged_files_are_errors_or_values() {
     }
     dbs[2].insert(b"text", Value::String(vec![b'x'; 300]), None);
     for compression in [Compression::Lzf, Compression::None] {
-        let good = file(&dbs, compression, Sum::Crc64);
+        let good = file(&dbs, compression, ChecksumMode::Crc64);
         assert!(load(&good[..], Verify::Yes).is_ok());
         for end in 0..good.len().min(3_000) {
-            assert!(load(&good[..end], Verify::No).is_err(), "cut at {end}");
+            assert!(
+                load(&good[..end], Verify::No).is_err(),
+                "truncated at {end}"
+            );
         }
         for round in 0..3_000 {
             let mut bad = good.clone();
             for _ in 0..=rng.below(3) {
                 // Most of the structure is in the first part.
-                let most = if round % 4 == 0 { bad.len() } else { 2_500 };
-                let at = 9 + rng.below(most - 9);
+                let limit = if round % 4 == 0 { bad.len() } else { 2_500 };
+                let at = 9 + rng.below(limit - 9);
                 bad[at] ^= 1 << rng.below(8);
             }
             if let Ok((loaded, _)) = load(&bad[..], Verify::No) {

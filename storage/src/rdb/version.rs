@@ -3,8 +3,10 @@
 
 use std::ops::RangeInclusive;
 
-use super::error::Flaw;
-use super::{VALKEY_VERSION_WITH_TIMES, VERSION_WITH_PATH_HASHES, VERSION_WITH_TIMES, Versions};
+use super::error::DecodeError;
+use super::{
+    VALKEY_VERSION_WITH_FIELD_TTL, VERSION_WITH_FIELD_TTL, VERSION_WITH_PATH_HASHES, Versions,
+};
 
 /// The server family that defines the type bytes and opcodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,14 +25,14 @@ pub(crate) struct Version {
 }
 
 /// Length of the file header in bytes.
-pub(crate) const LINE: usize = 9;
+pub(crate) const HEADER_LEN: usize = 9;
 /// Magic of Valkey 9.2's whole-file compression, followed by a version and an algorithm ID.
 const COMPRESSED: &[u8] = b"VCS";
 
 /// Returns whether `start` is the start of an RDB file rather than RESP requests.
-pub fn begins_file(start: &[u8]) -> bool {
-    let lines = [b"REDIS".as_slice(), b"VALKEY", COMPRESSED];
-    lines.iter().any(|line| start.starts_with(line))
+pub fn has_magic(start: &[u8]) -> bool {
+    let magics = [b"REDIS".as_slice(), b"VALKEY", COMPRESSED];
+    magics.iter().any(|header| start.starts_with(header))
 }
 
 impl Family {
@@ -38,12 +40,12 @@ impl Family {
     /// TTL encoding; Valkey cannot load data that needs a later version.
     pub fn version_for(self, needed: u32) -> u32 {
         match (self, needed) {
-            (Family::Valkey, VERSION_WITH_TIMES) => VALKEY_VERSION_WITH_TIMES,
+            (Family::Valkey, VERSION_WITH_FIELD_TTL) => VALKEY_VERSION_WITH_FIELD_TTL,
             _ => needed,
         }
     }
 
-    fn read(self) -> RangeInclusive<u32> {
+    fn supported_versions(self) -> RangeInclusive<u32> {
         match self {
             Family::Redis => 1..=17,
             Family::Valkey => 80..=82,
@@ -53,37 +55,43 @@ impl Family {
 
 impl Version {
     /// Parses a file header.
-    pub(crate) fn of_line(line: &[u8; LINE], accepted: Versions) -> Result<Self, Flaw> {
-        if line.starts_with(COMPRESSED) {
-            return Err(Flaw::Compressed(match line[COMPRESSED.len() + 1] {
-                1 => "LZ4",
-                2 => "Zstandard",
-                _ => "an unknown compression",
-            }));
+    pub(crate) fn from_header(
+        header: &[u8; HEADER_LEN],
+        accepted: Versions,
+    ) -> Result<Self, DecodeError> {
+        if header.starts_with(COMPRESSED) {
+            return Err(DecodeError::Compressed(
+                match header[COMPRESSED.len() + 1] {
+                    1 => "LZ4",
+                    2 => "Zstandard",
+                    _ => "unknown algorithm",
+                },
+            ));
         }
-        let text = std::str::from_utf8(line).map_err(|_| Flaw::NotRdb)?;
+        let text = std::str::from_utf8(header).map_err(|_| DecodeError::NotRdb)?;
         let (digits, family) = if let Some(digits) = text.strip_prefix("REDIS") {
             (digits, Family::Redis)
         } else if let Some(digits) = text.strip_prefix("VALKEY") {
             (digits, Family::Valkey)
         } else {
-            return Err(Flaw::NotRdb);
+            return Err(DecodeError::NotRdb);
         };
         let is_number = digits.bytes().all(|digit| digit.is_ascii_digit());
         let number = digits.parse().ok().filter(|_| is_number);
-        let read = family.read();
+        let supported_versions = family.supported_versions();
         let is_ours = family == Family::Redis && number == Some(VERSION_WITH_PATH_HASHES);
-        let is_later = |number: &u32| accepted == Versions::Any && number > read.end();
+        let is_later =
+            |number: &u32| accepted == Versions::Any && number > supported_versions.end();
         number
-            .filter(|number| is_ours || read.contains(number) || is_later(number))
+            .filter(|number| is_ours || supported_versions.contains(number) || is_later(number))
             .map(|number| Version { family, number })
-            .ok_or_else(|| Flaw::Version(text.escape_default().to_string()))
+            .ok_or_else(|| DecodeError::Version(text.escape_default().to_string()))
     }
 
     /// Infers the family from a DUMP payload's version. Returns `None` if the version is unsupported.
-    pub(crate) fn of_payload(number: u32) -> Option<Self> {
+    pub(crate) fn from_payload(number: u32) -> Option<Self> {
         let families = [Family::Redis, Family::Valkey].into_iter();
         let mut versions = families.map(|family| Version { family, number });
-        versions.find(|version| version.family.read().contains(&number))
+        versions.find(|version| version.family.supported_versions().contains(&number))
     }
 }

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use super::crc64::Checksum;
 use super::encoder::{Compression, Encoder};
-use crate::Stored;
+use crate::StoredKey;
 
 /// Write buffer size in bytes.
 const BUFFER: usize = 64 << 10;
@@ -21,7 +21,7 @@ pub struct Writer<W> {
 
 /// Whether to compute the trailing checksum (`rdbchecksum`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sum {
+pub enum ChecksumMode {
     Crc64,
     /// Writes zeros instead of a checksum.
     Zeros,
@@ -29,17 +29,17 @@ pub enum Sum {
 
 impl<W: Write> Writer<W> {
     /// Starts a file in the default version, which cannot hold field TTLs.
-    pub fn new(out: W, compression: Compression, sum: Sum) -> Self {
-        Writer::of_version(super::VERSION, out, compression, sum)
+    pub fn new(out: W, compression: Compression, sum: ChecksumMode) -> Self {
+        Writer::with_version(super::VERSION, out, compression, sum)
     }
 
     /// Starts a file. `version` comes from [`crate::Databases::rdb_version`].
-    pub fn of_version(version: u32, out: W, compression: Compression, sum: Sum) -> Self {
+    pub fn with_version(version: u32, out: W, compression: Compression, sum: ChecksumMode) -> Self {
         let mut writer = Writer {
             out,
-            encoder: Encoder::of_version(version, compression),
+            encoder: Encoder::with_version(version, compression),
             buffer: Vec::with_capacity(BUFFER),
-            checksum: (sum == Sum::Crc64).then(Checksum::new),
+            checksum: (sum == ChecksumMode::Crc64).then(Checksum::new),
             written: 0,
         };
         writer.encoder.header(&mut writer.buffer);
@@ -66,13 +66,13 @@ impl<W: Write> Writer<W> {
     }
 
     /// Writes a key of the selected database.
-    pub fn entry(&mut self, entry: Stored<'_>) -> io::Result<()> {
+    pub fn entry(&mut self, entry: StoredKey<'_>) -> io::Result<()> {
         self.encoder.entry(entry, &mut self.buffer);
         self.write_if_full()
     }
 
     /// Writes records produced by another [`Encoder`]. They may change the selected database.
-    pub fn pieces(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub fn write_encoded(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.write_buffer()?;
         self.write(bytes)
     }
@@ -106,12 +106,12 @@ impl<W: Write> Writer<W> {
 
     fn write_buffer(&mut self) -> io::Result<()> {
         let mut buffer = std::mem::take(&mut self.buffer);
-        let outcome = self.write(&buffer);
+        let result = self.write(&buffer);
         // Release the memory that a large value may have added to the buffer.
         buffer.clear();
         buffer.shrink_to(BUFFER * 2);
         self.buffer = buffer;
-        outcome
+        result
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {

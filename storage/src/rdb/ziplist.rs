@@ -15,26 +15,26 @@ use crate::Listpack;
 const HEADER: usize = 10;
 const END: u8 = 0xff;
 /// Marker of a five-byte prevlen.
-const LONG_BEFORE: u8 = 254;
-const MANY: u16 = u16::MAX;
+const BIG_PREVLEN: u8 = 254;
+const COUNT_UNKNOWN: u16 = u16::MAX;
 
 /// Converts a ziplist to a listpack. Returns `None` if it is malformed.
 pub(crate) fn to_listpack(bytes: &[u8]) -> Option<Listpack> {
     let total = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
     let tail = u32::from_le_bytes(*bytes.get(4..)?.first_chunk()?) as usize;
-    let stated = u16::from_le_bytes(*bytes.get(8..)?.first_chunk()?);
+    let declared = u16::from_le_bytes(*bytes.get(8..)?.first_chunk()?);
     if total != bytes.len() {
         return None;
     }
-    let (mut at, mut before, mut last) = (HEADER, 0, HEADER);
+    let (mut at, mut prev_len, mut last) = (HEADER, 0, HEADER);
     let mut elements = Vec::new();
     while *bytes.get(at)? != END {
-        let (element, len) = element(&bytes[at..], before)?;
+        let (element, len) = element(&bytes[at..], prev_len)?;
         elements.push(element);
-        (last, before, at) = (at, len, at + len);
+        (last, prev_len, at) = (at, len, at + len);
     }
-    let is_stated = stated == MANY || usize::from(stated) == elements.len();
-    (at + 1 == total && tail == last && is_stated).then(|| elements.into_iter().collect())
+    let count_matches = declared == COUNT_UNKNOWN || usize::from(declared) == elements.len();
+    (at + 1 == total && tail == last && count_matches).then(|| elements.into_iter().collect())
 }
 
 /// A decoded element; integers are formatted as strings.
@@ -53,12 +53,12 @@ impl AsRef<[u8]> for Element<'_> {
 }
 
 /// Decodes the first element of `bytes` and checks its prevlen. Returns it with its encoded size.
-fn element(bytes: &[u8], before: usize) -> Option<(Element<'_>, usize)> {
-    let (stated, head) = match bytes.split_first()? {
-        (&LONG_BEFORE, rest) => (u32::from_le_bytes(*rest.first_chunk()?) as usize, 5),
+fn element(bytes: &[u8], prev_len: usize) -> Option<(Element<'_>, usize)> {
+    let (declared, head) = match bytes.split_first()? {
+        (&BIG_PREVLEN, rest) => (u32::from_le_bytes(*rest.first_chunk()?) as usize, 5),
         (&short, _) => (usize::from(short), 1),
     };
-    if stated != before {
+    if declared != prev_len {
         return None;
     }
     let (&kind, rest) = bytes.get(head..)?.split_first()?;
@@ -103,27 +103,27 @@ pub(crate) mod tests {
 
     /// Encodes a ziplist as Redis does.
     pub(in crate::rdb) fn ziplist(elements: &[&[u8]]) -> Vec<u8> {
-        let (mut bytes, mut before, mut last) = (vec![0; HEADER], 0, HEADER);
+        let (mut bytes, mut prev_len, mut last) = (vec![0; HEADER], 0, HEADER);
         for element in elements {
             last = bytes.len();
-            match u8::try_from(before) {
-                Ok(short) if short < LONG_BEFORE => bytes.push(short),
+            match u8::try_from(prev_len) {
+                Ok(short) if short < BIG_PREVLEN => bytes.push(short),
                 _ => {
-                    bytes.push(LONG_BEFORE);
-                    bytes.extend_from_slice(&(before as u32).to_le_bytes());
+                    bytes.push(BIG_PREVLEN);
+                    bytes.extend_from_slice(&(prev_len as u32).to_le_bytes());
                 }
             }
             match canonical_int(element) {
                 Some(n) => push_int(n, &mut bytes),
                 None => push_string(element, &mut bytes),
             }
-            before = bytes.len() - last;
+            prev_len = bytes.len() - last;
         }
         bytes.push(END);
         let total = bytes.len() as u32;
         bytes[..4].copy_from_slice(&total.to_le_bytes());
         bytes[4..8].copy_from_slice(&(last as u32).to_le_bytes());
-        let count = u16::try_from(elements.len()).unwrap_or(MANY);
+        let count = u16::try_from(elements.len()).unwrap_or(COUNT_UNKNOWN);
         bytes[8..10].copy_from_slice(&count.to_le_bytes());
         bytes
     }
@@ -177,7 +177,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn elements_of_every_form_are_read() {
+    fn reads_every_element_encoding() {
         let samples = samples();
         let elements: Vec<&[u8]> = samples.iter().map(Vec::as_slice).collect();
         let bytes = ziplist(&elements);
@@ -190,12 +190,12 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn damaged_ziplists_are_refused_or_still_elements() {
+    fn corrupt_ziplists_are_rejected_or_bounded() {
         let samples = samples();
         let elements: Vec<&[u8]> = samples.iter().map(Vec::as_slice).collect();
         let good = ziplist(&elements);
         for end in (0..good.len()).filter(|end| *end < 400 || end % 97 == 0) {
-            assert!(to_listpack(&good[..end]).is_none(), "cut at {end}");
+            assert!(to_listpack(&good[..end]).is_none(), "truncated at {end}");
         }
         let mut rng = Rng::new(4);
         for _ in 0..5_000 {

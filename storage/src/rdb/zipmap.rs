@@ -15,7 +15,7 @@ const LONG: u8 = 254;
 
 /// Converts a zipmap to a listpack of alternating fields and values. Returns `None` if it is malformed.
 pub(crate) fn to_listpack(bytes: &[u8]) -> Option<Listpack> {
-    let (&stated, mut rest) = bytes.split_first()?;
+    let (&declared, mut rest) = bytes.split_first()?;
     let mut elements = Vec::new();
     while *rest.first()? != END {
         let (field_len, after) = length(rest)?;
@@ -26,8 +26,8 @@ pub(crate) fn to_listpack(bytes: &[u8]) -> Option<Listpack> {
         rest = after.get(usize::from(unused)..)?;
         elements.extend([field, value]);
     }
-    let is_stated = stated >= LONG || usize::from(stated) == elements.len() / 2;
-    (rest.len() == 1 && is_stated).then(|| elements.into_iter().collect())
+    let count_matches = declared >= LONG || usize::from(declared) == elements.len() / 2;
+    (rest.len() == 1 && count_matches).then(|| elements.into_iter().collect())
 }
 
 fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
@@ -58,7 +58,7 @@ mod tests {
         let expected: [&[u8]; 6] = [b"foo", b"bar", b"hello", b"world", b"k", &long];
         assert!(pack.iter().map(StrRef::to_vec).eq(expected));
         for end in 0..bytes.len() {
-            assert!(to_listpack(&bytes[..end]).is_none(), "cut at {end}");
+            assert!(to_listpack(&bytes[..end]).is_none(), "truncated at {end}");
         }
         bytes[0] = 2;
         assert!(to_listpack(&bytes).is_none());

@@ -15,7 +15,7 @@ const LIMITS: Thresholds = Thresholds {
     stream_node_max_entries: 100,
 };
 
-fn of<T: ToString>(members: impl IntoIterator<Item = T>) -> Set {
+fn set_of<T: ToString>(members: impl IntoIterator<Item = T>) -> Set {
     let (mut set, mut rng) = (Set::default(), Rng::new(1));
     for member in members {
         set.add(member.to_string().as_bytes(), &LIMITS, &mut rng);
@@ -23,12 +23,12 @@ fn of<T: ToString>(members: impl IntoIterator<Item = T>) -> Set {
     set
 }
 
-fn all(set: &Set) -> BTreeSet<Vec<u8>> {
+fn contents(set: &Set) -> BTreeSet<Vec<u8>> {
     set.iter().map(StrRef::to_vec).collect()
 }
 
 /// Returns a random member. `kind` selects small integers, any integers, short strings, long strings, or a mix.
-fn dice(rng: &mut Rng, kind: usize) -> Vec<u8> {
+fn random_member(rng: &mut Rng, kind: usize) -> Vec<u8> {
     let n = rng.bits();
     match if kind < 4 { kind } else { rng.below(4) } {
         0 => (n as i64 % 300).to_string(),
@@ -40,7 +40,7 @@ fn dice(rng: &mut Rng, kind: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_set_behaves_like_a_set_through_all_its_forms() {
+fn matches_btree_set_in_all_encodings() {
     let mut encodings = BTreeSet::new();
     for seed in 0..60 {
         let (mut rng, mut set, mut model) = (Rng::new(seed), Set::default(), BTreeSet::new());
@@ -49,7 +49,7 @@ fn a_set_behaves_like_a_set_through_all_its_forms() {
             if rng.below(500) == 0 {
                 kind = rng.below(5);
             }
-            let member = dice(&mut rng, kind);
+            let member = random_member(&mut rng, kind);
             match rng.below(12) {
                 0..6 => assert_eq!(set.add(&member, &LIMITS, &mut rng), model.insert(member)),
                 6..9 => assert_eq!(set.remove(&member), model.remove(&member)),
@@ -73,7 +73,7 @@ fn a_set_behaves_like_a_set_through_all_its_forms() {
                     set.sample(count, &mut rng, &mut |member| {
                         assert!(
                             chosen.insert(member.to_vec()),
-                            "seed {seed} step {step}: twice"
+                            "seed {seed} step {step}: duplicate sample"
                         );
                     });
                     assert_eq!(chosen.len(), count.min(model.len()));
@@ -86,66 +86,69 @@ fn a_set_behaves_like_a_set_through_all_its_forms() {
                 (model.len(), model.is_empty()),
                 "seed {seed} step {step}"
             );
-            let probe = dice(&mut rng, 4);
+            let probe = random_member(&mut rng, 4);
             assert_eq!(set.contains(&probe), model.contains(&probe));
         }
-        assert_eq!(all(&set), model, "seed {seed}");
-        assert_eq!(all(&set.clone()), model, "seed {seed}");
+        assert_eq!(contents(&set), model, "seed {seed}");
+        assert_eq!(contents(&set.clone()), model, "seed {seed}");
     }
     assert_eq!(encodings.len(), 3, "{encodings:?}");
 }
 
 #[test]
-fn forms_change_where_those_of_redis_do() {
-    assert_eq!(of(0..512).encoding(), "intset");
-    assert_eq!(of(0..513).encoding(), "hashtable");
+fn encoding_thresholds_match_redis() {
+    assert_eq!(set_of(0..512).encoding(), "intset");
+    assert_eq!(set_of(0..513).encoding(), "hashtable");
     assert_eq!(
-        of((0..127).map(|n| n.to_string()).chain(["x".into()])).encoding(),
+        set_of((0..127).map(|n| n.to_string()).chain(["x".into()])).encoding(),
         "listpack"
     );
     assert_eq!(
-        of((0..128).map(|n| n.to_string()).chain(["x".into()])).encoding(),
+        set_of((0..128).map(|n| n.to_string()).chain(["x".into()])).encoding(),
         "hashtable"
     );
-    assert_eq!(of((0..128).map(|n| format!("m{n}"))).encoding(), "listpack");
     assert_eq!(
-        of((0..129).map(|n| format!("m{n}"))).encoding(),
+        set_of((0..128).map(|n| format!("m{n}"))).encoding(),
+        "listpack"
+    );
+    assert_eq!(
+        set_of((0..129).map(|n| format!("m{n}"))).encoding(),
         "hashtable"
     );
     for first in ["1", "word"] {
         assert_eq!(
-            of([first.to_string(), "x".repeat(64)]).encoding(),
+            set_of([first.to_string(), "x".repeat(64)]).encoding(),
             "listpack"
         );
         assert_eq!(
-            of([first.to_string(), "x".repeat(65)]).encoding(),
+            set_of([first.to_string(), "x".repeat(65)]).encoding(),
             "hashtable"
         );
     }
-    assert_eq!(of(["01", "1"]).encoding(), "listpack");
+    assert_eq!(set_of(["01", "1"]).encoding(), "listpack");
 }
 
 #[test]
-fn what_is_to_come_decides_the_first_form() {
-    let expecting = |there: &[&str], first: &str, count| {
-        let (mut set, mut rng) = (of(there), Rng::new(1));
-        set.expect(first.as_bytes(), count, &LIMITS, &mut rng);
+fn size_hint_selects_encoding() {
+    let encoding_after = |existing: &[&str], first: &str, count| {
+        let (mut set, mut rng) = (set_of(existing), Rng::new(1));
+        set.prepare_insert(first.as_bytes(), count, &LIMITS, &mut rng);
         set.encoding()
     };
-    assert_eq!(expecting(&[], "1", 512), "intset");
-    assert_eq!(expecting(&[], "1", 513), "hashtable");
-    assert_eq!(expecting(&[], "x", 128), "listpack");
-    assert_eq!(expecting(&[], "x", 129), "hashtable");
-    assert_eq!(expecting(&["1"], "x", 512), "intset");
-    assert_eq!(expecting(&["1"], "x", 513), "hashtable");
-    assert_eq!(expecting(&["x"], "1", 128), "listpack");
-    assert_eq!(expecting(&["x"], "1", 129), "hashtable");
+    assert_eq!(encoding_after(&[], "1", 512), "intset");
+    assert_eq!(encoding_after(&[], "1", 513), "hashtable");
+    assert_eq!(encoding_after(&[], "x", 128), "listpack");
+    assert_eq!(encoding_after(&[], "x", 129), "hashtable");
+    assert_eq!(encoding_after(&["1"], "x", 512), "intset");
+    assert_eq!(encoding_after(&["1"], "x", 513), "hashtable");
+    assert_eq!(encoding_after(&["x"], "1", 128), "listpack");
+    assert_eq!(encoding_after(&["x"], "1", 129), "hashtable");
     let small = Thresholds {
         set_max_intset_entries: 5,
         ..LIMITS
     };
     let mut set = Set::default();
-    set.expect(b"1", 6, &small, &mut Rng::new(1));
+    set.prepare_insert(b"1", 6, &small, &mut Rng::new(1));
     assert_eq!(set.encoding(), "listpack");
 }
 
@@ -155,21 +158,21 @@ fn popping_most_of_a_table_leaves_a_packed_set() {
         set.pop_many(count, &LIMITS, &mut Rng::new(3), &mut |_| {});
         (set.len(), set.encoding())
     };
-    assert_eq!(left_after(of(0..1_000), 990), (10, "listpack"));
-    assert_eq!(left_after(of(0..1_000), 834), (166, "hashtable"));
-    assert_eq!(left_after(of(0..1_000), 100), (900, "hashtable"));
-    assert_eq!(left_after(of(0..100), 90), (10, "intset"));
-    assert_eq!(left_after(of(["a", "b", "1"]), 2), (1, "listpack"));
+    assert_eq!(left_after(set_of(0..1_000), 990), (10, "listpack"));
+    assert_eq!(left_after(set_of(0..1_000), 834), (166, "hashtable"));
+    assert_eq!(left_after(set_of(0..1_000), 100), (900, "hashtable"));
+    assert_eq!(left_after(set_of(0..100), 90), (10, "intset"));
+    assert_eq!(left_after(set_of(["a", "b", "1"]), 2), (1, "listpack"));
 }
 
 #[test]
-fn every_choice_of_members_has_the_same_chance() {
-    let forms = [
-        of(0..6),
-        of(["a", "b", "c", "d", "e", "f"]),
-        of((0..6).map(|n| format!("{n:80}"))),
+fn sampling_is_uniform() {
+    let sets = [
+        set_of(0..6),
+        set_of(["a", "b", "c", "d", "e", "f"]),
+        set_of((0..6).map(|n| format!("{n:80}"))),
     ];
-    for set in forms {
+    for set in sets {
         let (mut rng, mut pairs) = (Rng::new(11), BTreeMap::<Vec<_>, u32>::new());
         let mut singles = BTreeMap::<_, u32>::new();
         for _ in 0..15_000 {
@@ -193,33 +196,33 @@ fn every_choice_of_members_has_the_same_chance() {
 }
 
 #[test]
-fn every_member_is_popped_with_the_same_chance() {
+fn pop_is_uniform() {
     for width in [1, 80] {
         for count in [1, 3, 9] {
-            let mut times = [0_u32; 10];
+            let mut counts = [0_u32; 10];
             let mut rng = Rng::new(count as u64);
             for _ in 0..5_000 {
-                let mut set = of((0..10).map(|n| format!("{n:width$}")));
+                let mut set = set_of((0..10).map(|n| format!("{n:width$}")));
                 set.pop_many(count, &LIMITS, &mut rng, &mut |member| {
                     let text = String::from_utf8(member.to_vec()).unwrap();
-                    times[text.trim().parse::<usize>().unwrap()] += 1;
+                    counts[text.trim().parse::<usize>().unwrap()] += 1;
                 });
             }
             let expected = 500 * count as u32;
             let slack = 5 * (f64::from(expected).sqrt() as u32);
             assert!(
-                times.iter().all(|n| n.abs_diff(expected) < slack),
-                "{width} {count} {times:?}"
+                counts.iter().all(|n| n.abs_diff(expected) < slack),
+                "{width} {count} {counts:?}"
             );
         }
     }
 }
 
 #[test]
-fn a_scan_returns_every_member_that_stays_while_others_come_and_go() {
+fn scan_returns_stable_members_during_resize() {
     for seed in 0..20 {
         let mut rng = Rng::new(seed);
-        let mut set = of((0..400).map(|n| format!("stays:{n}")));
+        let mut set = set_of((0..400).map(|n| format!("stays:{n}")));
         let (mut seen, mut cursor, mut calls) = (BTreeSet::new(), 0, 0);
         let growing = seed % 2 == 0;
         if !growing {
@@ -252,7 +255,7 @@ fn a_scan_returns_every_member_that_stays_while_others_come_and_go() {
     }
     let mut seen = BTreeSet::new();
     assert_eq!(
-        of(["a", "b"]).scan(77, &mut |member| {
+        set_of(["a", "b"]).scan(77, &mut |member| {
             seen.insert(member.to_vec());
         }),
         0
@@ -261,7 +264,7 @@ fn a_scan_returns_every_member_that_stays_while_others_come_and_go() {
 }
 
 #[test]
-fn packed_bytes_of_others_are_checked_and_limited() {
+fn loading_validates_and_applies_limits() {
     let (mut rng, mut pack) = (Rng::new(1), Listpack::new());
     pack.push_pair(b"a", b"b");
     let set = Set::from_listpack(pack.clone(), &LIMITS, &mut rng).unwrap();
@@ -284,15 +287,15 @@ fn packed_bytes_of_others_are_checked_and_limited() {
 }
 
 #[test]
-fn members_are_cheap() {
+fn memory_overhead_is_small() {
     assert!(size_of::<Set>() <= 16);
-    assert!(of(0..10).memory(0) <= 32, "{}", of(0..10).memory(0));
+    assert!(set_of(0..10).memory(0) <= 32, "{}", set_of(0..10).memory(0));
     // This count nearly fills the table's last segment.
     const MANY: usize = 86_000;
     let members = || (0..MANY).map(|n| format!("member:{n:05}"));
-    let per_member = of(members()).memory(0) / MANY;
+    let per_member = set_of(members()).memory(0) / MANY;
     // The number of overflow buckets, and with it the last byte, depends on the hash seed.
     assert!(per_member <= 16 + 15, "{per_member}");
-    let sampled = of(members()).memory(5) / MANY;
+    let sampled = set_of(members()).memory(5) / MANY;
     assert_eq!(per_member, sampled);
 }

@@ -49,21 +49,21 @@ pub struct Pending {
     /// The delivery count.
     pub deliveries: u64,
     /// Orders deliveries within the same millisecond.
-    turn: u64,
+    seq: u64,
 }
 
 /// Pending entries ordered by last delivery.
 #[derive(Debug, Clone, Default)]
 struct ByAge {
     order: BTreeMap<(i64, u64), Id>,
-    next_turn: u64,
+    next_seq: u64,
 }
 
 impl ByAge {
     fn add(&mut self, id: Id, pending: &mut Pending) {
-        pending.turn = self.next_turn;
-        self.next_turn += 1;
-        self.order.insert((pending.delivered_ms, pending.turn), id);
+        pending.seq = self.next_seq;
+        self.next_seq += 1;
+        self.order.insert((pending.delivered_ms, pending.seq), id);
     }
 }
 
@@ -80,7 +80,7 @@ impl Pending {
             owner,
             delivered_ms,
             deliveries,
-            turn: 0,
+            seq: 0,
         }
     }
 }
@@ -111,7 +111,7 @@ impl Group {
     }
 
     /// Returns the lowest and highest pending IDs.
-    pub fn pending_ends(&self) -> Option<(Id, Id)> {
+    pub fn pending_bounds(&self) -> Option<(Id, Id)> {
         let (first, _) = self.pending.first_key_value()?;
         let (last, _) = self.pending.last_key_value()?;
         Some((*first, *last))
@@ -121,10 +121,10 @@ impl Group {
     pub fn pending_in(
         &self,
         ids: RangeInclusive<Id>,
-        of: Option<ConsumerId>,
+        owned_by: Option<ConsumerId>,
     ) -> impl Iterator<Item = (Id, Pending)> {
         // One of the two is empty.
-        let (all, own) = match of {
+        let (all, own) = match owned_by {
             _ if ids.is_empty() => (None, None),
             None => (Some(self.pending.range(ids)), None),
             Some(owner) => {
@@ -144,7 +144,7 @@ impl Group {
     pub fn deliver(&mut self, id: Id, mut pending: Pending) {
         let old = self.pending.get(&id).copied();
         if let (Some(by_age), Some(old)) = (&mut self.by_age, old) {
-            by_age.order.remove(&(old.delivered_ms, old.turn));
+            by_age.order.remove(&(old.delivered_ms, old.seq));
         }
         if let Some(by_age) = &mut self.by_age {
             by_age.add(id, &mut pending);
@@ -166,7 +166,7 @@ impl Group {
     pub fn acknowledge(&mut self, id: Id) -> Option<Pending> {
         let pending = self.pending.remove(&id)?;
         if let Some(by_age) = &mut self.by_age {
-            by_age.order.remove(&(pending.delivered_ms, pending.turn));
+            by_age.order.remove(&(pending.delivered_ms, pending.seq));
         }
         if let Some(consumer) = pending.owner.and_then(|owner| self.consumer_mut(owner)) {
             consumer.pending.remove(&id);
@@ -214,11 +214,11 @@ impl Group {
 
     /// Adds a consumer. Returns `None` if the name exists.
     pub fn add_consumer(&mut self, name: &[u8], seen_ms: i64) -> Option<ConsumerId> {
-        let btree_map::Entry::Vacant(place) = self.names.entry(name.into()) else {
+        let btree_map::Entry::Vacant(vacant) = self.names.entry(name.into()) else {
             return None;
         };
         let consumer = Consumer {
-            name: place.key().clone(),
+            name: vacant.key().clone(),
             seen_ms,
             active_ms: None,
             pending: BTreeSet::new(),
@@ -228,7 +228,7 @@ impl Group {
             ConsumerId(self.consumers.len() as u32 - 1)
         });
         self.consumers[id.0 as usize] = Some(consumer);
-        Some(*place.insert(id))
+        Some(*vacant.insert(id))
     }
 
     /// Deletes a consumer and its pending entries. Returns the number of those entries.
@@ -256,7 +256,7 @@ impl Group {
     }
 
     /// Iterates over the consumers and their IDs in name order.
-    pub(super) fn numbered(&self) -> impl Iterator<Item = (ConsumerId, &Consumer)> {
+    pub(super) fn consumers_with_ids(&self) -> impl Iterator<Item = (ConsumerId, &Consumer)> {
         let names = self.names.values();
         names.filter_map(|id| Some((*id, self.consumer(*id)?)))
     }
@@ -270,17 +270,17 @@ impl Group {
         const PENDING: usize = size_of::<(Id, Pending)>() + size_of::<Id>();
         const AGED: usize = size_of::<((i64, u64), Id)>();
         let aged = self.by_age.as_ref().map_or(0, |by_age| by_age.order.len());
-        let names = self.names.keys().map(|name| name.len() + NAME);
+        let names = self.names.keys().map(|name| name.len() + NAME_OVERHEAD);
         let consumers = self.consumers.capacity() * size_of::<Option<Consumer>>();
-        filled(self.pending.len() * PENDING + aged * AGED) + consumers + names.sum::<usize>()
+        btree_memory(self.pending.len() * PENDING + aged * AGED) + consumers + names.sum::<usize>()
     }
 }
 
 /// Overhead per consumer name: the `Arc` counters and the map entry.
-const NAME: usize = 16 + size_of::<(Arc<[u8]>, ConsumerId)>();
+const NAME_OVERHEAD: usize = 16 + size_of::<(Arc<[u8]>, ConsumerId)>();
 
 /// Estimates the memory of a B-tree with `bytes` of data, assuming that its nodes are three quarters full.
-pub(super) fn filled(bytes: usize) -> usize {
+pub(super) fn btree_memory(bytes: usize) -> usize {
     bytes * 4 / 3
 }
 
@@ -298,7 +298,7 @@ mod tests {
         (group, a, b)
     }
 
-    fn of(group: &Group, consumer: ConsumerId) -> Vec<u64> {
+    fn pending_of(group: &Group, consumer: ConsumerId) -> Vec<u64> {
         let pending = group.pending_in(Id::MIN..=Id::MAX, Some(consumer));
         pending.map(|(id, _)| id.ms).collect()
     }
@@ -310,7 +310,10 @@ mod tests {
             group.deliver(id(ms), Pending::new(Some(a), 10, 1));
         }
         group.deliver(id(2), Pending::new(Some(b), 20, 2));
-        assert_eq!((of(&group, a), of(&group, b)), (vec![1, 3, 4], vec![2]));
+        assert_eq!(
+            (pending_of(&group, a), pending_of(&group, b)),
+            (vec![1, 3, 4], vec![2])
+        );
         assert_eq!(group.acknowledge(id(2)).map(|old| old.deliveries), Some(2));
         assert_eq!(group.acknowledge(id(2)), None);
         assert_eq!(
@@ -319,11 +322,11 @@ mod tests {
         );
         assert_eq!(group.add_consumer(b"b", 1), None);
         let c = group.add_consumer(b"c", 1).expect("new");
-        assert_eq!((c, group.consumer_count()), (a, 2), "its number is free");
+        assert_eq!((c, group.consumer_count()), (a, 2), "the ID is reused");
     }
 
     #[test]
-    fn idle_entries_come_longest_idle_first_and_those_given_back_before_all() {
+    fn idle_returns_released_then_oldest() {
         let (mut group, a, b) = group();
         for (ms, delivered) in [(1, 30), (2, 10), (3, 20), (4, 20), (5, 40)] {
             group.deliver(id(ms), Pending::new(Some(a), delivered, 1));

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neighbours_carry_from_one_half_to_the_other() {
+    fn next_and_previous_carry() {
         let id = |ms, seq| Id { ms, seq };
         for (one, next) in [
             (id(0, 0), id(0, 1)),

@@ -7,7 +7,7 @@ use super::{Group, Id, Stream};
 
 impl Stream {
     /// Returns the number of entries ever added up to `id`, or `None` if unknown.
-    pub fn number_of(&self, id: Id) -> Option<u64> {
+    pub fn entries_added_until(&self, id: Id) -> Option<u64> {
         let body = &*self.0;
         if body.added == 0 {
             return Some(0);
@@ -23,10 +23,10 @@ impl Stream {
             std::cmp::Ordering::Greater => return None,
             std::cmp::Ordering::Less => {}
         }
-        let is_whole = body.max_deleted_id == Id::MIN || body.max_deleted_id < body.first_id;
+        let has_no_gaps = body.max_deleted_id == Id::MIN || body.max_deleted_id < body.first_id;
         let before = body.added.wrapping_sub(body.len);
         match id.cmp(&body.first_id) {
-            _ if !is_whole => None,
+            _ if !has_no_gaps => None,
             std::cmp::Ordering::Less => Some(before),
             std::cmp::Ordering::Equal => Some(before.wrapping_add(1)),
             std::cmp::Ordering::Greater => None,
@@ -40,13 +40,13 @@ impl Stream {
         if body.len == 0 {
             return Some(0);
         }
-        let is_whole = body.max_deleted_id < body.first_id;
-        if group.last_id < body.first_id && is_whole {
+        let has_no_gaps = body.max_deleted_id < body.first_id;
+        if group.last_id < body.first_id && has_no_gaps {
             return Some(body.len as i64);
         }
         let read = match group.entries_read {
             Some(read) if !self.has_gap_from(group.last_id) => Some(read),
-            _ => self.number_of(group.last_id),
+            _ => self.entries_added_until(group.last_id),
         };
         Some(body.added.wrapping_sub(read?) as i64)
     }
@@ -58,7 +58,7 @@ impl Stream {
         };
         let (mut last_id, mut read) = (found.last_id, found.entries_read);
         for id in ids.iter().filter(|id| **id > found.last_id) {
-            read = self.read_with(last_id, read, *id);
+            read = self.entries_read_after(last_id, read, *id);
             last_id = *id;
         }
         if let Some(group) = self.group_mut(group) {
@@ -67,14 +67,14 @@ impl Stream {
     }
 
     /// Returns `entries_read` after reading `id`, given its value `read` at the previous entry `last_id`.
-    fn read_with(&self, last_id: Id, read: Option<u64>, id: Id) -> Option<u64> {
+    fn entries_read_after(&self, last_id: Id, read: Option<u64>, id: Id) -> Option<u64> {
         let body = &*self.0;
         match read {
             Some(read) if last_id >= body.first_id && !self.has_gap_from(last_id) => {
                 Some(read.wrapping_add(1))
             }
             read if body.added == 0 => read,
-            _ => self.number_of(id),
+            _ => self.entries_added_until(id),
         }
     }
 

@@ -10,7 +10,6 @@
 //! ```
 //! Unlike other collections, an empty stream keeps its key.
 
-mod file;
 mod group;
 mod id;
 mod lag;
@@ -18,6 +17,7 @@ mod node;
 mod producers;
 mod range;
 mod requests;
+mod serialization;
 #[cfg(test)]
 mod tests;
 mod trim;
@@ -31,7 +31,7 @@ pub use group::{Consumer, ConsumerId, Group, Pending};
 pub use id::Id;
 pub use node::{Entry, Fields};
 pub use producers::Producers;
-pub use range::{Back, Range};
+pub use range::{Range, RevRange};
 pub use trim::{Bound, References, Trim};
 
 /// A stream value, one pointer wide.
@@ -92,7 +92,7 @@ impl Stream {
     }
 
     /// Sets the stream's metadata, for XSETID and loading. `last_id` must not be below any entry's ID.
-    pub fn set_numbers(&mut self, last_id: Id, added: Option<u64>, max_deleted_id: Option<Id>) {
+    pub fn set_metadata(&mut self, last_id: Id, added: Option<u64>, max_deleted_id: Option<Id>) {
         let body = &mut *self.0;
         body.last_id = last_id;
         body.added = added.unwrap_or(body.added);
@@ -122,7 +122,7 @@ impl Stream {
     }
 
     /// Checks that an entry with these strings fits in a node.
-    pub fn admits<'f>(strings: impl Iterator<Item = &'f [u8]>) -> Result<(), TooLarge> {
+    pub fn check_entry_size<'f>(strings: impl Iterator<Item = &'f [u8]>) -> Result<(), TooLarge> {
         match strings.map(<[u8]>::len).sum::<usize>() <= NODE_BYTES_MAX {
             true => Ok(()),
             false => Err(TooLarge),
@@ -140,11 +140,11 @@ impl Stream {
         limits: &Thresholds,
     ) {
         let body = &mut *self.0;
-        assert!(id > body.last_id, "IDs rise");
+        assert!(id > body.last_id, "stream IDs must increase");
         let strings = fields.clone().map(|(name, value)| name.len() + value.len());
         let bytes = strings.sum::<usize>();
         let last = body.nodes.back_mut();
-        match last.filter(|node| has_room(node, bytes, limits)) {
+        match last.filter(|node| fits(node, bytes, limits)) {
             Some(node) => node.push(id, fields, bytes),
             None => {
                 let mut node = Node::new(id, fields.clone());
@@ -162,19 +162,19 @@ impl Stream {
 
     /// Deletes an entry. Returns whether it existed.
     pub fn remove(&mut self, id: Id) -> bool {
-        if !self.take_out(id) {
+        if !self.delete_entry(id) {
             return false;
         }
         let body = &mut *self.0;
         body.max_deleted_id = body.max_deleted_id.max(id);
         if id == body.first_id {
-            self.find_first();
+            self.update_first_id();
         }
         true
     }
 
     /// Deletes an entry, updating no metadata except the length.
-    fn take_out(&mut self, id: Id) -> bool {
+    fn delete_entry(&mut self, id: Id) -> bool {
         let Some(index) = self.node_of(id) else {
             return false;
         };
@@ -191,21 +191,21 @@ impl Stream {
     }
 
     /// Deletes live entries of one node.
-    fn delete_at(&mut self, node: usize, places: &[usize]) {
+    fn delete_at(&mut self, node: usize, offsets: &[usize]) {
         let body = &mut *self.0;
-        if !body.nodes[node].delete(places) {
+        if !body.nodes[node].delete(offsets) {
             body.nodes.remove(node);
         }
-        body.len -= places.len() as u64;
+        body.len -= offsets.len() as u64;
     }
 
     /// Returns the index of the node that would hold `id`.
     fn node_of(&self, id: Id) -> Option<usize> {
-        let behind = self.0.nodes.partition_point(|node| node.id <= id);
-        behind.checked_sub(1)
+        let end = self.0.nodes.partition_point(|node| node.id <= id);
+        end.checked_sub(1)
     }
 
-    fn find_first(&mut self) {
+    fn update_first_id(&mut self) {
         let first = self.range(Id::MIN..=Id::MAX).next();
         self.0.first_id = first.map_or(Id::MIN, |entry| entry.id);
     }
@@ -249,7 +249,7 @@ impl Stream {
     }
 
     /// Returns whether any group has yet to read or acknowledge the entry.
-    pub fn is_needed(&self, id: Id) -> bool {
+    pub fn is_referenced(&self, id: Id) -> bool {
         let mut groups = self.0.groups.values();
         groups.any(|group| group.last_id < id || group.pending(id).is_some())
     }
@@ -265,27 +265,30 @@ impl Stream {
     pub fn memory(&self, samples: usize) -> usize {
         let body = &*self.0;
         let nodes: usize = body.nodes.iter().map(Node::memory).sum();
-        let places = body.nodes.capacity() * size_of::<Node>();
-        let counted = match samples {
+        let node_array = body.nodes.capacity() * size_of::<Node>();
+        let sampled = match samples {
             0 => body.groups.len(),
-            most => most.min(body.groups.len()),
+            max => max.min(body.groups.len()),
         };
-        let groups = body.groups.iter().take(counted);
+        let groups = body.groups.iter().take(sampled);
         let groups: usize = groups
             .map(|(name, group)| name.len() + size_of::<(Box<[u8]>, Group)>() + group.memory())
             .sum();
-        let groups = (groups * body.groups.len()).checked_div(counted);
-        let producers = body.producers.as_ref().map_or(0, |known| known.memory());
-        size_of::<Body>() + places + nodes + groups.unwrap_or(0) + producers
+        let groups = (groups * body.groups.len()).checked_div(sampled);
+        let producers = body
+            .producers
+            .as_ref()
+            .map_or(0, |producers| producers.memory());
+        size_of::<Body>() + node_array + nodes + groups.unwrap_or(0) + producers
     }
 }
 
 /// Returns whether an entry of `bytes` bytes fits in `node`. Uses Redis's rule, so node boundaries match.
-fn has_room(node: &Node, bytes: usize, limits: &Thresholds) -> bool {
-    let most = match limits.stream_node_max_bytes {
+fn fits(node: &Node, bytes: usize, limits: &Thresholds) -> bool {
+    let max = match limits.stream_node_max_bytes {
         0 => NODE_BYTES_MAX,
-        most => most.min(NODE_BYTES_MAX),
+        max => max.min(NODE_BYTES_MAX),
     };
     let entries = limits.stream_node_max_entries;
-    node.listpack_size() + bytes < most && (entries == 0 || node.len() < entries)
+    node.listpack_size() + bytes < max && (entries == 0 || node.len() < entries)
 }

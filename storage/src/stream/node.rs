@@ -95,15 +95,15 @@ impl Node {
                 .all(|(known, (name, _))| known.bytes(&mut digits) == name);
         let flags = if same { SAME_NAMES } else { 0 };
         let mut entry = Vec::with_capacity(bytes + (2 * count + 5) * varint::MAX / 2);
-        write_start(&mut entry, self.id, (flags, id, count));
-        let mut redis_bytes = listpack::numbers_size(self.id, (flags, id, count));
+        write_header(&mut entry, self.id, (flags, id, count));
+        let mut redis_bytes = listpack::framing_size(self.id, (flags, id, count));
         for (name, value) in fields {
             if !same {
                 redis_bytes += write_string(&mut entry, string(name));
             }
             redis_bytes += write_string(&mut entry, string(value));
         }
-        write_end(&mut entry, 0);
+        write_trailer(&mut entry, 0);
         let end = self.block.len();
         self.block.splice(end..end, &entry);
         self.block.set_count(LIVE_COUNT, self.live() + 1);
@@ -112,14 +112,15 @@ impl Node {
     }
 
     /// Marks the live entries at `offsets` as deleted. Returns whether any live entry remains.
-    pub(super) fn delete(&mut self, places: &[usize]) -> bool {
-        for at in places {
+    pub(super) fn delete(&mut self, offsets: &[usize]) -> bool {
+        for at in offsets {
             self.block.as_mut_slice()[*at] |= DELETED;
         }
-        self.block.set_count(LIVE_COUNT, self.live() - places.len());
+        self.block
+            .set_count(LIVE_COUNT, self.live() - offsets.len());
         self.block.set_count(
             DELETED_COUNT,
-            self.block.count(DELETED_COUNT) + places.len(),
+            self.block.count(DELETED_COUNT) + offsets.len(),
         );
         self.live() > 0
     }
@@ -147,7 +148,7 @@ impl Node {
             id: self.id,
             block,
             names: (first, count),
-            front: behind_strings(block, first, count),
+            front: skip_strings(block, first, count),
             back: block.len(),
         }
     }
@@ -181,7 +182,7 @@ impl<'a> Entry<'a> {
     #[inline]
     fn end(&self) -> usize {
         let Fields { block, next, .. } = self.fields;
-        let end = behind_strings(block, next, string_count(self.flags(), self.fields.left));
+        let end = skip_strings(block, next, string_count(self.flags(), self.fields.left));
         end + varint::size((end - self.at) as u64)
     }
 }
@@ -234,7 +235,7 @@ impl<'a> Entries<'a> {
         let (block, mut next) = (self.block, at + 1);
         let mut number = || varint::read(block, &mut next);
         let ms = self.id.ms.wrapping_add(number());
-        let seq = first_seq(self.id, ms).wrapping_add(number());
+        let seq = base_seq(self.id, ms).wrapping_add(number());
         let (name, left) = match block[at] & SAME_NAMES {
             0 => (None, number() as usize),
             _ => (Some(self.names.0), self.names.1),
@@ -270,14 +271,14 @@ impl DoubleEndedIterator for Entries<'_> {
 }
 
 /// Flags, ID and number of fields of an entry.
-type Start = (u8, Id, usize);
+type EntryHeader = (u8, Id, usize);
 
 /// Appends an entry header; `node` is the node's base ID.
 #[inline]
-fn write_start(out: &mut Vec<u8>, node: Id, (flags, id, count): Start) {
+fn write_header(out: &mut Vec<u8>, node: Id, (flags, id, count): EntryHeader) {
     out.push(flags);
     varint::write(out, id.ms.wrapping_sub(node.ms));
-    varint::write(out, id.seq.wrapping_sub(first_seq(node, id.ms)));
+    varint::write(out, id.seq.wrapping_sub(base_seq(node, id.ms)));
     if flags & SAME_NAMES == 0 {
         varint::write(out, count as u64);
     }
@@ -285,13 +286,13 @@ fn write_start(out: &mut Vec<u8>, node: Id, (flags, id, count): Start) {
 
 /// Appends the trailing length of the entry that starts at `start`.
 #[inline]
-fn write_end(out: &mut Vec<u8>, start: usize) {
+fn write_trailer(out: &mut Vec<u8>, start: usize) {
     varint::write_back(out, (out.len() - start) as u64);
 }
 
 /// Returns the base for sequence numbers in millisecond `ms`.
 #[inline]
-fn first_seq(node: Id, ms: u64) -> u64 {
+fn base_seq(node: Id, ms: u64) -> u64 {
     if ms == node.ms { node.seq } else { 0 }
 }
 
@@ -339,7 +340,7 @@ fn read_string<'a>(block: &'a [u8], at: &mut usize) -> StrRef<'a> {
 
 /// Returns the offset after `count` strings starting at `at`.
 #[inline]
-fn behind_strings(block: &[u8], mut at: usize, count: usize) -> usize {
+fn skip_strings(block: &[u8], mut at: usize, count: usize) -> usize {
     for _ in 0..count {
         let code = varint::read(block, &mut at);
         at += if code & 1 == 0 { code as usize >> 1 } else { 0 };

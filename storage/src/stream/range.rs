@@ -17,7 +17,7 @@ pub struct Range<'a> {
 
 /// See [`Stream::range_back`].
 #[derive(Debug, Clone)]
-pub struct Back<'a> {
+pub struct RevRange<'a> {
     stream: &'a Stream,
     /// Nodes before the one that is being read.
     left: usize,
@@ -37,8 +37,8 @@ impl Stream {
     }
 
     /// Iterates over the entries in `ids` in descending order.
-    pub fn range_back(&self, ids: RangeInclusive<Id>) -> Back<'_> {
-        Back {
+    pub fn range_back(&self, ids: RangeInclusive<Id>) -> RevRange<'_> {
+        RevRange {
             left: self.node_of(*ids.end()).map_or(0, |node| node + 1),
             stream: self,
             entries: None,
@@ -78,7 +78,7 @@ impl<'a> Iterator for Range<'a> {
     }
 }
 
-impl<'a> Iterator for Back<'a> {
+impl<'a> Iterator for RevRange<'a> {
     type Item = Entry<'a>;
 
     fn next(&mut self) -> Option<Entry<'a>> {

@@ -5,44 +5,48 @@
 use super::node::Entries;
 use super::{ConsumerId, Group, Id, Pending, Producers, Stream};
 use crate::StrRef;
-use crate::aof::{ELEMENTS, Words};
-use crate::db::Position;
+use crate::aof::{ELEMENTS_PER_REQUEST, RequestBuilder};
+use crate::db::EncodeCursor;
 
 /// Producers written per step.
-const PRODUCERS: usize = 1000;
+const PRODUCER_BATCH: usize = 1000;
 
 /// The steps that follow the entries.
-const NUMBERS: u64 = 0;
+const METADATA: u64 = 0;
 const GROUPS: u64 = 1;
 
 impl Stream {
     /// Builds the next batch of requests. Returns `true` for the last one.
-    pub(super) fn next_requests(&self, words: &mut Words<'_>, at: &mut Position) -> bool {
+    pub(super) fn next_requests(
+        &self,
+        builder: &mut RequestBuilder<'_>,
+        at: &mut EncodeCursor,
+    ) -> bool {
         let nodes = self.node_count() as u64;
         if at.unit < nodes {
-            self.add_entries(words, at);
+            self.add_entries(builder, at);
             return false;
         }
         let groups = self.groups().len() as u64;
         match at.unit - nodes {
-            NUMBERS => self.add_numbers(words),
-            piece if piece - GROUPS < groups => {
-                let index = usize::try_from(piece - GROUPS).unwrap_or(usize::MAX);
-                let is_whole = self
+            METADATA => self.add_metadata(builder),
+            step if step - GROUPS < groups => {
+                let index = usize::try_from(step - GROUPS).unwrap_or(usize::MAX);
+                let is_done = self
                     .groups()
                     .nth(index)
-                    .is_none_or(|(name, group)| add_group(name, group, words, at));
-                if !is_whole {
+                    .is_none_or(|(name, group)| add_group(name, group, builder, at));
+                if !is_done {
                     return false;
                 }
             }
-            _ => return self.add_producers(words, at),
+            _ => return self.add_producers(builder, at),
         }
         at.unit += 1;
         at.unit - nodes - GROUPS >= groups && self.producers().is_none()
     }
 
-    fn add_entries(&self, words: &mut Words<'_>, at: &mut Position) {
+    fn add_entries(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) {
         let index = usize::try_from(at.unit).unwrap_or(usize::MAX);
         let Some(node) = self.0.nodes.get(index) else {
             return;
@@ -51,15 +55,15 @@ impl Stream {
             0 => node.entries(),
             offset => Entries::from(node, offset),
         };
-        for entry in entries.by_ref().take(ELEMENTS) {
+        for entry in entries.by_ref().take(ELEMENTS_PER_REQUEST) {
             if entry.is_deleted() {
                 continue;
             }
-            words.begin(&[b"XADD"]);
-            words.print(entry.id);
+            builder.begin(&[b"XADD"]);
+            builder.add_display(entry.id);
             for (name, value) in entry.fields() {
-                words.add(name);
-                words.add(value);
+                builder.add(name);
+                builder.add(value);
             }
         }
         at.offset = entries.front();
@@ -68,67 +72,78 @@ impl Stream {
         }
     }
 
-    fn add_numbers(&self, words: &mut Words<'_>) {
+    fn add_metadata(&self, builder: &mut RequestBuilder<'_>) {
         if self.is_empty() {
             // Create an empty stream by adding an entry and trimming it.
-            words.begin(&[b"XADD"]);
-            for word in [b"MAXLEN".as_slice(), b"0", b"0-1", b"x", b"y"] {
-                words.add(StrRef::Bytes(word));
+            builder.begin(&[b"XADD"]);
+            for arg in [b"MAXLEN".as_slice(), b"0", b"0-1", b"x", b"y"] {
+                builder.add(StrRef::Bytes(arg));
             }
         }
-        words.begin(&[b"XSETID"]);
-        words.print(self.last_id());
-        words.add(StrRef::Bytes(b"ENTRIESADDED"));
-        words.print(self.added());
-        words.add(StrRef::Bytes(b"MAXDELETEDID"));
-        words.print(self.max_deleted_id());
+        builder.begin(&[b"XSETID"]);
+        builder.add_display(self.last_id());
+        builder.add(StrRef::Bytes(b"ENTRIESADDED"));
+        builder.add_display(self.added());
+        builder.add(StrRef::Bytes(b"MAXDELETEDID"));
+        builder.add_display(self.max_deleted_id());
     }
 
     /// Adds the idempotency limits and the next batch of producers. Returns `true` when done.
-    fn add_producers(&self, words: &mut Words<'_>, at: &mut Position) -> bool {
-        let Some(known) = self.producers() else {
+    fn add_producers(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
+        let Some(producers) = self.producers() else {
             return true;
         };
         let default = Producers::default();
-        if at.skip == 0 && (known.duration_s, known.most) != (default.duration_s, default.most) {
-            words.begin(&[b"XCFGSET"]);
-            words.add(StrRef::Bytes(b"IDMP-DURATION"));
-            words.print(known.duration_s);
-            words.add(StrRef::Bytes(b"IDMP-MAXSIZE"));
-            words.print(known.most);
+        if at.skip == 0
+            && (producers.duration_s, producers.max_size) != (default.duration_s, default.max_size)
+        {
+            builder.begin(&[b"XCFGSET"]);
+            builder.add(StrRef::Bytes(b"IDMP-DURATION"));
+            builder.add_display(producers.duration_s);
+            builder.add(StrRef::Bytes(b"IDMP-MAXSIZE"));
+            builder.add_display(producers.max_size);
         }
-        for (producer, names) in known.iter().skip(at.skip).take(PRODUCERS) {
+        for (producer, iids) in producers.iter().skip(at.skip).take(PRODUCER_BATCH) {
             // XIDMPRECORD requires the entry to exist.
-            for (name, id) in names.iter().filter(|(_, id)| self.get(*id).is_some()) {
-                words.begin(&[b"XIDMPRECORD"]);
-                words.add(StrRef::Bytes(producer));
-                words.add(StrRef::Bytes(name));
-                words.print(id);
+            for (name, id) in iids.iter().filter(|(_, id)| self.get(*id).is_some()) {
+                builder.begin(&[b"XIDMPRECORD"]);
+                builder.add(StrRef::Bytes(producer));
+                builder.add(StrRef::Bytes(name));
+                builder.add_display(id);
             }
         }
-        at.skip += PRODUCERS;
-        at.skip >= known.iter().len()
+        at.skip += PRODUCER_BATCH;
+        at.skip >= producers.iter().len()
     }
 }
 
 /// Continues encoding a group, its consumers and its PEL. Returns `true` when done.
-fn add_group(name: &[u8], group: &Group, words: &mut Words<'_>, at: &mut Position) -> bool {
+fn add_group(
+    name: &[u8],
+    group: &Group,
+    builder: &mut RequestBuilder<'_>,
+    at: &mut EncodeCursor,
+) -> bool {
     let name = StrRef::Bytes(name);
     if at.skip == 0 {
-        words.begin(&[b"XGROUP", b"CREATE"]);
-        words.add(name);
-        words.print(group.last_id);
-        words.add(StrRef::Bytes(b"ENTRIESREAD"));
+        builder.begin(&[b"XGROUP", b"CREATE"]);
+        builder.add(name);
+        builder.add_display(group.last_id);
+        builder.add(StrRef::Bytes(b"ENTRIESREAD"));
         match group.entries_read {
-            Some(read) => words.print(read),
-            None => words.add(StrRef::Int(-1)),
+            Some(read) => builder.add_display(read),
+            None => builder.add(StrRef::Int(-1)),
         }
         at.skip = 1;
     }
-    for consumer in group.consumers().skip(at.skip - 1).take(ELEMENTS) {
-        words.begin(&[b"XGROUP", b"CREATECONSUMER"]);
-        words.add(name);
-        words.add(StrRef::Bytes(&consumer.name));
+    for consumer in group
+        .consumers()
+        .skip(at.skip - 1)
+        .take(ELEMENTS_PER_REQUEST)
+    {
+        builder.begin(&[b"XGROUP", b"CREATECONSUMER"]);
+        builder.add(name);
+        builder.add(StrRef::Bytes(&consumer.name));
         at.skip += 1;
     }
     if at.skip <= group.consumer_count() {
@@ -136,12 +151,12 @@ fn add_group(name: &[u8], group: &Group, words: &mut Words<'_>, at: &mut Positio
     }
     let first = at.after.map_or(Id::MIN, |id| id.next().unwrap_or(Id::MAX));
     for (id, pending) in group.pending_in(first..=Id::MAX, None) {
-        if words.requests() > ELEMENTS {
+        if builder.requests() > ELEMENTS_PER_REQUEST {
             return false;
         }
         match pending.owner {
-            Some(owner) => add_claim(group, name, (id, pending), owner, words),
-            None => add_release(name, (id, pending), words),
+            Some(owner) => add_claim(group, name, (id, pending), owner, builder),
+            None => add_release(name, (id, pending), builder),
         }
         at.after = Some(id);
     }
@@ -154,32 +169,32 @@ fn add_claim(
     name: StrRef<'_>,
     (id, pending): (Id, Pending),
     owner: ConsumerId,
-    words: &mut Words<'_>,
+    builder: &mut RequestBuilder<'_>,
 ) {
     let Some(consumer) = group.consumer(owner) else {
         return;
     };
-    words.begin(&[b"XCLAIM"]);
-    words.add(name);
-    words.add(StrRef::Bytes(&consumer.name));
-    words.add(StrRef::Int(0));
-    words.print(id);
-    words.add(StrRef::Bytes(b"TIME"));
-    words.print(pending.delivered_ms);
-    words.add(StrRef::Bytes(b"RETRYCOUNT"));
-    words.print(pending.deliveries);
-    words.add(StrRef::Bytes(b"JUSTID"));
-    words.add(StrRef::Bytes(b"FORCE"));
+    builder.begin(&[b"XCLAIM"]);
+    builder.add(name);
+    builder.add(StrRef::Bytes(&consumer.name));
+    builder.add(StrRef::Int(0));
+    builder.add_display(id);
+    builder.add(StrRef::Bytes(b"TIME"));
+    builder.add_display(pending.delivered_ms);
+    builder.add(StrRef::Bytes(b"RETRYCOUNT"));
+    builder.add_display(pending.deliveries);
+    builder.add(StrRef::Bytes(b"JUSTID"));
+    builder.add(StrRef::Bytes(b"FORCE"));
 }
 
-fn add_release(name: StrRef<'_>, (id, pending): (Id, Pending), words: &mut Words<'_>) {
-    words.begin(&[b"XNACK"]);
-    words.add(name);
-    for word in [b"FAIL".as_slice(), b"IDS", b"1"] {
-        words.add(StrRef::Bytes(word));
+fn add_release(name: StrRef<'_>, (id, pending): (Id, Pending), builder: &mut RequestBuilder<'_>) {
+    builder.begin(&[b"XNACK"]);
+    builder.add(name);
+    for arg in [b"FAIL".as_slice(), b"IDS", b"1"] {
+        builder.add(StrRef::Bytes(arg));
     }
-    words.print(id);
-    words.add(StrRef::Bytes(b"RETRYCOUNT"));
-    words.print(pending.deliveries);
-    words.add(StrRef::Bytes(b"FORCE"));
+    builder.add_display(id);
+    builder.add(StrRef::Bytes(b"RETRYCOUNT"));
+    builder.add_display(pending.deliveries);
+    builder.add(StrRef::Bytes(b"FORCE"));
 }

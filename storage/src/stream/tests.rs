@@ -11,13 +11,13 @@ use crate::{Rng, Value, ValueRef};
 type Fields = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Borrows fields in the form that [`Stream::push`] takes.
-fn lend(fields: &Fields) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> + Clone {
+fn as_pairs(fields: &Fields) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> + Clone {
     fields
         .iter()
         .map(|(name, value)| (name.as_slice(), value.as_slice()))
 }
 
-fn of(entry: &Entry<'_>) -> (Id, Fields) {
+fn to_owned_entry(entry: &Entry<'_>) -> (Id, Fields) {
     let fields = entry.fields();
     let fields = fields.map(|(name, value)| (name.to_vec(), value.to_vec()));
     (entry.id, fields.collect())
@@ -26,7 +26,7 @@ fn of(entry: &Entry<'_>) -> (Id, Fields) {
 fn all(stream: &Stream) -> Vec<(Id, Fields)> {
     stream
         .range(Id::MIN..=Id::MAX)
-        .map(|entry| of(&entry))
+        .map(|entry| to_owned_entry(&entry))
         .collect()
 }
 
@@ -73,10 +73,10 @@ fn fields(rng: &mut Rng) -> Fields {
 }
 
 impl Model {
-    fn some_id(&self, rng: &mut Rng) -> Id {
+    fn random_id(&self, rng: &mut Rng) -> Id {
         let count = self.entries.len();
-        let known = self.entries.keys().nth(rng.below(count + 1));
-        match known {
+        let existing = self.entries.keys().nth(rng.below(count + 1));
+        match existing {
             Some(id) if rng.below(4) > 0 => *id,
             _ => Id {
                 ms: rng.below(self.last_id.ms as usize + 2) as u64,
@@ -88,7 +88,7 @@ impl Model {
     fn step(&mut self, stream: &mut Stream, limits: &Thresholds, rng: &mut Rng) {
         match rng.below(10) {
             0 => {
-                let id = self.some_id(rng);
+                let id = self.random_id(rng);
                 assert_eq!(stream.remove(id), self.entries.remove(&id).is_some());
             }
             1 => self.trim(stream, rng),
@@ -98,8 +98,8 @@ impl Model {
                     ms: self.last_id.ms + rng.below(3) as u64,
                     seq: rng.below(1000) as u64,
                 };
-                let id = id.max(self.last_id.next().expect("a higher one"));
-                stream.push(id, lend(&fields), limits);
+                let id = id.max(self.last_id.next().expect("next ID"));
+                stream.push(id, as_pairs(&fields), limits);
                 self.entries.insert(id, fields);
                 self.last_id = id;
             }
@@ -108,34 +108,34 @@ impl Model {
 
     fn trim(&mut self, stream: &mut Stream, rng: &mut Rng) {
         let to = match rng.below(2) {
-            0 => Bound::Length(rng.below(self.entries.len() + 3) as u64),
-            _ => Bound::From(self.some_id(rng)),
+            0 => Bound::MaxLen(rng.below(self.entries.len() + 3) as u64),
+            _ => Bound::MinId(self.random_id(rng)),
         };
         let stays = |index: usize, id: &Id, len: usize| match to {
-            Bound::Length(most) => len - index <= most as usize,
-            Bound::From(first) => *id >= first,
+            Bound::MaxLen(max_len) => len - index <= max_len as usize,
+            Bound::MinId(first) => *id >= first,
         };
         let (before, len) = (stream.len(), self.entries.len());
-        let whole_nodes = rng.below(2) == 0;
+        let approximate = rng.below(2) == 0;
         let deleted = stream.trim(&Trim {
             to,
-            whole_nodes,
-            most: None,
+            approximate,
+            limit: None,
             references: References::Keep,
         });
         assert_eq!(stream.len(), before - deleted);
         let ids = self.entries.keys().enumerate();
-        let goes = ids
+        let trimmed = ids
             .take_while(|(index, id)| !stays(*index, id, len))
             .count();
-        let goes = match whole_nodes {
+        let trimmed = match approximate {
             true => {
-                assert!(deleted as usize <= goes);
+                assert!(deleted as usize <= trimmed);
                 deleted as usize
             }
-            false => goes,
+            false => trimmed,
         };
-        for _ in 0..goes {
+        for _ in 0..trimmed {
             self.entries.pop_first();
         }
     }
@@ -145,15 +145,21 @@ impl Model {
         assert_eq!(stream.last_id(), self.last_id);
         let first = self.entries.keys().next().copied();
         assert_eq!(stream.first_id(), first.unwrap_or_default());
-        let (a, b) = (self.some_id(rng), self.some_id(rng));
+        let (a, b) = (self.random_id(rng), self.random_id(rng));
         let ids = a..=b;
         let expected: Vec<_> = match ids.is_empty() {
             true => Vec::new(),
             false => self.entries.range(ids.clone()).collect(),
         };
-        let found: Vec<_> = stream.range(ids.clone()).map(|entry| of(&entry)).collect();
+        let found: Vec<_> = stream
+            .range(ids.clone())
+            .map(|entry| to_owned_entry(&entry))
+            .collect();
         assert!(found.iter().map(|(id, fields)| (id, fields)).eq(expected));
-        let back: Vec<_> = stream.range_back(ids).map(|entry| of(&entry)).collect();
+        let back: Vec<_> = stream
+            .range_back(ids)
+            .map(|entry| to_owned_entry(&entry))
+            .collect();
         assert!(back.iter().rev().eq(&found));
         assert_eq!(stream.get(a).is_some(), self.entries.contains_key(&a));
         assert!(stream.0.nodes.iter().all(|node| node.live() > 0));
@@ -161,7 +167,7 @@ impl Model {
 }
 
 #[test]
-fn a_stream_behaves_like_a_map() {
+fn matches_btree_map() {
     for seed in 0..24 {
         let mut rng = Rng::new(seed);
         let limits = Thresholds {
@@ -245,7 +251,7 @@ fn groups(stream: &Stream) -> String {
     text
 }
 
-fn bytes_of(hex: &str) -> Vec<u8> {
+fn from_hex(hex: &str) -> Vec<u8> {
     let digits = hex.as_bytes().chunks_exact(2);
     let text = digits.map(|pair| std::str::from_utf8(pair).expect("digits"));
     text.map(|pair| u8::from_str_radix(pair, 16).expect("digits"))
@@ -253,10 +259,10 @@ fn bytes_of(hex: &str) -> Vec<u8> {
 }
 
 #[test]
-fn payloads_of_real_servers_are_read() {
+fn loads_golden_payloads() {
     let ours = golden_stream();
     for (server, payload) in golden::PAYLOADS {
-        let payload = bytes_of(payload);
+        let payload = from_hex(payload);
         let stream = restore(&payload).unwrap_or_else(|error| panic!("{server}: {error}"));
         assert_eq!(all(&stream), all(&ours), "{server}");
         assert_eq!(stream.node_count(), ours.node_count(), "{server}");
@@ -269,31 +275,34 @@ fn payloads_of_real_servers_are_read() {
         if *server == "redis-8.10" {
             let readers = expected.group_mut(b"readers").expect("the group");
             readers.release(Id { ms: 5, seq: 7 }, 1);
-            let known = stream.producers().expect("a producer");
-            assert_eq!((known.duration_s, known.most, known.added), (100, 100, 1));
+            let producers = stream.producers().expect("a producer");
+            assert_eq!(
+                (producers.duration_s, producers.max_size, producers.added),
+                (100, 100, 1)
+            );
         }
         assert_eq!(groups(&stream), groups(&expected), "{server}");
-        let again = restore(&dump(&stream)).unwrap_or_else(|error| panic!("{server}: {error}"));
-        assert_eq!(groups(&again), groups(&stream), "{server}");
+        let reloaded = restore(&dump(&stream)).unwrap_or_else(|error| panic!("{server}: {error}"));
+        assert_eq!(groups(&reloaded), groups(&stream), "{server}");
     }
 }
 
 #[test]
-fn what_a_producer_has_sent_is_known_after_a_journey() {
-    let (payload, ms) = golden::SENT;
-    let theirs = restore(&bytes_of(payload)).expect("a payload of Redis");
+fn idempotency_records_round_trip() {
+    let (payload, ms) = golden::IDEMPOTENT;
+    let theirs = restore(&from_hex(payload)).expect("a payload of Redis");
     for stream in [restore(&dump(&theirs)).expect("our own payload"), theirs] {
-        let known = stream.producers().expect("a producer");
-        assert_eq!(known.recall(b"p", b"first"), Some(Id { ms, seq: 0 }));
-        assert_eq!((known.added, known.duplicates), (1, 0));
+        let producers = stream.producers().expect("a producer");
+        assert_eq!(producers.get(b"p", b"first"), Some(Id { ms, seq: 0 }));
+        assert_eq!((producers.added, producers.duplicates), (1, 0));
     }
 }
 
 /// Redis 7.0 writes the type that we write.
 #[test]
-fn the_bytes_are_those_of_redis() {
+fn bytes_match_redis() {
     let (_, payload) = golden::PAYLOADS[0];
-    let theirs = bytes_of(payload);
+    let theirs = from_hex(payload);
     let mut ours = Vec::new();
     let mut stream = golden_stream();
     // Consumer seen times are the only nondeterministic part, so copy them.
@@ -302,7 +311,7 @@ fn the_bytes_are_those_of_redis() {
         let own = stream.group_mut(name).expect("the same groups");
         for consumer in group.consumers() {
             let id = own.find(&consumer.name).expect("the same consumers");
-            own.consumer_mut(id).expect("it is there").seen_ms = consumer.seen_ms;
+            own.consumer_mut(id).expect("consumer exists").seen_ms = consumer.seen_ms;
         }
     }
     rdb::dump(ValueRef::Stream(&stream), Compression::None, &mut ours);
@@ -313,9 +322,9 @@ fn the_bytes_are_those_of_redis() {
 }
 
 #[test]
-fn damaged_payloads_are_refused_or_still_safe_to_read() {
+fn corrupt_payloads_are_rejected_or_safe_to_read() {
     let (_, payload) = golden::PAYLOADS[2];
-    let good = bytes_of(payload);
+    let good = from_hex(payload);
     let mut rng = Rng::new(11);
     let mut read = 0;
     for _ in 0..30_000 {
@@ -349,18 +358,18 @@ fn damaged_payloads_are_refused_or_still_safe_to_read() {
 }
 
 #[test]
-fn entries_that_groups_need_stay_or_go_with_what_waits_for_them() {
+fn trim_honours_reference_policy() {
     let id = |ms| Id { ms, seq: 0 };
     let limits = Thresholds::default();
     for (references, left, pending) in [
         (References::Keep, vec![5], 2),
         (References::Drop, vec![5], 0),
-        (References::Respect, vec![2, 3, 4, 5], 2),
+        (References::Acked, vec![2, 3, 4, 5], 2),
     ] {
         let mut stream = Stream::default();
         for ms in 1..=5 {
             let fields: Fields = vec![(b"n".to_vec(), b"1".to_vec())];
-            stream.push(id(ms), lend(&fields), &limits);
+            stream.push(id(ms), as_pairs(&fields), &limits);
         }
         let mut group = Group::new(id(3), Some(3));
         let reader = group.add_consumer(b"r", 0);
@@ -369,9 +378,9 @@ fn entries_that_groups_need_stay_or_go_with_what_waits_for_them() {
         }
         stream.add_group(b"g", group);
         let trim = Trim {
-            to: Bound::Length(1),
-            whole_nodes: false,
-            most: None,
+            to: Bound::MaxLen(1),
+            approximate: false,
+            limit: None,
             references,
         };
         assert_eq!(stream.trim(&trim), 5 - left.len() as u64);
@@ -383,7 +392,7 @@ fn entries_that_groups_need_stay_or_go_with_what_waits_for_them() {
 }
 
 #[test]
-fn lag_is_told_where_nothing_is_missing_in_between() {
+fn lag_is_known_without_gaps() {
     let id = |ms| Id { ms, seq: 0 };
     let mut stream = Stream::default();
     let fields: Fields = vec![(b"n".to_vec(), b"1".to_vec())];
@@ -391,13 +400,13 @@ fn lag_is_told_where_nothing_is_missing_in_between() {
     let lag = |stream: &Stream| stream.lag(stream.group(b"g").expect("the group"));
     assert_eq!(lag(&stream), Some(0));
     for ms in 1..=5 {
-        stream.push(id(ms), lend(&fields), &Thresholds::default());
+        stream.push(id(ms), as_pairs(&fields), &Thresholds::default());
     }
     assert_eq!(lag(&stream), Some(5));
     stream.advance(b"g", &[id(1), id(2)]);
     assert_eq!(lag(&stream), Some(3));
     stream.remove(id(4));
-    assert_eq!(lag(&stream), None, "one of those to come is missing");
+    assert_eq!(lag(&stream), None, "an unread entry was deleted");
     stream.advance(b"g", &[id(3), id(5)]);
     assert_eq!(lag(&stream), Some(0));
     let group = stream.group(b"g").expect("the group");
@@ -405,19 +414,19 @@ fn lag_is_told_where_nothing_is_missing_in_between() {
 }
 
 #[test]
-fn names_of_producers_are_read_again_however_old_they_are() {
+fn loads_expired_idempotency_records() {
     let id = |seq| Id { ms: 0, seq };
     let mut stream = Stream::default();
-    let known = stream.producers_mut();
-    known.configure(0, 10);
+    let producers = stream.producers_mut();
+    producers.configure(0, 10);
     let names: [&[u8]; 3] = [b"a", b"b", b"c"];
     for (seq, name) in (1..).zip(names) {
-        known.keep(b"one", name, id(seq));
-        known.keep(name, b"", id(seq));
+        producers.insert(b"one", name, id(seq));
+        producers.insert(name, b"", id(seq));
     }
     let copy = restore(&dump(&stream)).expect("our own payload");
     assert_eq!(dump(&copy), dump(&stream));
-    let known = copy.producers().expect("there are some");
-    let found = names.map(|name| known.recall(b"one", name));
+    let producers = copy.producers().expect("producers exist");
+    let found = names.map(|name| producers.get(b"one", name));
     assert_eq!(found, [1, 2, 3].map(|seq| Some(id(seq))));
 }

@@ -6,9 +6,9 @@ use super::{Id, Stream};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bound {
     /// MAXLEN: keep at most this many entries.
-    Length(u64),
+    MaxLen(u64),
     /// MINID: keep the entries at or above this ID.
-    From(Id),
+    MinId(Id),
 }
 
 /// How deletion treats entries that consumer groups still reference.
@@ -20,7 +20,7 @@ pub enum References {
     /// DELREF: delete the entry and its PEL records.
     Drop,
     /// ACKED: keep the entry until every group has read and acknowledged it.
-    Respect,
+    Acked,
 }
 
 /// Options for [`Stream::trim`].
@@ -28,9 +28,9 @@ pub enum References {
 pub struct Trim {
     pub to: Bound,
     /// Removes only entire nodes (`~`), which is cheaper but may keep extra entries.
-    pub whole_nodes: bool,
+    pub approximate: bool,
     /// Maximum number of entries to delete; `None` means unlimited.
-    pub most: Option<u64>,
+    pub limit: Option<u64>,
     pub references: References,
 }
 
@@ -40,44 +40,44 @@ impl Stream {
         let (mut deleted, mut index) = (0, 0);
         while !self.is_within(trim.to) && index < self.0.nodes.len() {
             let live = self.0.nodes[index].live() as u64;
-            if trim.most.is_some_and(|most| deleted + live > most) {
+            if trim.limit.is_some_and(|limit| deleted + live > limit) {
                 break;
             }
-            let goes_whole = self.goes_whole(index, trim.to);
-            if goes_whole && trim.references == References::Keep {
+            let covers_node = self.covers_node(index, trim.to);
+            if covers_node && trim.references == References::Keep {
                 self.0.nodes.remove(index);
                 self.0.len -= live;
                 deleted += live;
                 continue;
             }
-            if trim.whole_nodes && !goes_whole {
+            if trim.approximate && !covers_node {
                 break;
             }
             let nodes = self.0.nodes.len();
             deleted += self.trim_within(index, trim);
             // Advance only if the node still exists.
             index += usize::from(self.0.nodes.len() == nodes);
-            if !goes_whole {
+            if !covers_node {
                 break;
             }
         }
         if deleted > 0 {
-            self.find_first();
+            self.update_first_id();
         }
         deleted
     }
 
     /// Returns whether a MAXLEN bound is already met.
     fn is_within(&self, to: Bound) -> bool {
-        matches!(to, Bound::Length(most) if self.0.len <= most)
+        matches!(to, Bound::MaxLen(limit) if self.0.len <= limit)
     }
 
     /// Returns whether all entries of a node fall outside the bound.
-    fn goes_whole(&self, index: usize, to: Bound) -> bool {
+    fn covers_node(&self, index: usize, to: Bound) -> bool {
         let node = &self.0.nodes[index];
         match to {
-            Bound::Length(most) => self.0.len - node.live() as u64 >= most,
-            Bound::From(first) => {
+            Bound::MaxLen(limit) => self.0.len - node.live() as u64 >= limit,
+            Bound::MinId(first) => {
                 let last = node.entries().next_back();
                 last.is_some_and(|entry| entry.id < first)
             }
@@ -86,24 +86,24 @@ impl Stream {
 
     /// Trims entries within one node and returns their count.
     fn trim_within(&mut self, index: usize, trim: &Trim) -> u64 {
-        let most = match trim.to {
-            Bound::Length(most) => self.0.len - most,
-            Bound::From(_) => u64::MAX,
+        let limit = match trim.to {
+            Bound::MaxLen(limit) => self.0.len - limit,
+            Bound::MinId(_) => u64::MAX,
         };
         let entries = self.0.nodes[index].entries();
         let entries = entries.filter(|entry| !entry.is_deleted());
         let entries = entries
-            .take_while(|entry| !matches!(trim.to, Bound::From(first) if entry.id >= first))
-            .filter(|entry| trim.references != References::Respect || !self.is_needed(entry.id));
-        let most = usize::try_from(most).unwrap_or(usize::MAX);
-        let chosen = entries.take(most).map(|entry| (entry.id, entry.at()));
-        let (ids, places): (Vec<Id>, Vec<usize>) = chosen.unzip();
+            .take_while(|entry| !matches!(trim.to, Bound::MinId(first) if entry.id >= first))
+            .filter(|entry| trim.references != References::Acked || !self.is_referenced(entry.id));
+        let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+        let chosen = entries.take(limit).map(|entry| (entry.id, entry.at()));
+        let (ids, offsets): (Vec<Id>, Vec<usize>) = chosen.unzip();
         if trim.references == References::Drop {
             for id in ids {
                 self.drop_references(id);
             }
         }
-        self.delete_at(index, &places);
-        places.len() as u64
+        self.delete_at(index, &offsets);
+        offsets.len() as u64
     }
 }

@@ -6,7 +6,7 @@ use std::ptr::NonNull;
 use super::segments::allocate;
 
 /// Cells per bucket. The last one holds the child pointer when the bucket is chained.
-pub(super) const PLACES: usize = 7;
+pub(super) const CELLS: usize = 7;
 
 pub(super) const TAGS: u64 = 0x00ff_ffff_ffff_ffff;
 pub(super) const LOW_BITS: u64 = 0x0001_0101_0101_0101;
@@ -18,27 +18,27 @@ pub(super) const MARKS_SHIFT: u32 = 56;
 pub(super) struct Bucket<R> {
     /// Seven tag bytes, then one mark bit per cell and the chained bit.
     pub(super) meta: u64,
-    pub(super) places: [Place<R>; PLACES],
+    pub(super) cells: [BucketCell<R>; CELLS],
 }
 
-pub(super) union Place<R> {
+pub(super) union BucketCell<R> {
     pub(super) record: ManuallyDrop<R>,
     pub(super) child: *mut Bucket<R>,
 }
 
 /// The location of a record.
-pub(super) struct Spot<R> {
+pub(super) struct Location<R> {
     pub(super) bucket: NonNull<Bucket<R>>,
-    pub(super) place: usize,
+    pub(super) cell: usize,
 }
 
 impl<R> Bucket<R> {
-    pub(super) fn tag(&self, place: usize) -> u8 {
-        (self.meta >> (place * 8)) as u8
+    pub(super) fn tag(&self, cell: usize) -> u8 {
+        (self.meta >> (cell * 8)) as u8
     }
 
-    pub(super) fn is_marked(&self, place: usize) -> bool {
-        self.meta >> (MARKS_SHIFT as usize + place) & 1 == 1
+    pub(super) fn is_marked(&self, cell: usize) -> bool {
+        self.meta >> (MARKS_SHIFT as usize + cell) & 1 == 1
     }
 
     #[inline]
@@ -47,64 +47,64 @@ impl<R> Bucket<R> {
             return None;
         }
         // SAFETY: with the chained bit set, the last cell holds the child pointer.
-        NonNull::new(unsafe { self.places[PLACES - 1].child })
+        NonNull::new(unsafe { self.cells[CELLS - 1].child })
     }
 
-    pub(super) fn free_place(&self) -> Option<usize> {
-        let places = if self.meta & CHAINED == 0 {
-            PLACES
+    pub(super) fn free_cell(&self) -> Option<usize> {
+        let cells = if self.meta & CHAINED == 0 {
+            CELLS
         } else {
-            PLACES - 1
+            CELLS - 1
         };
-        (0..places).find(|place| self.tag(*place) == 0)
+        (0..cells).find(|cell| self.tag(*cell) == 0)
     }
 
-    pub(super) fn fill(&mut self, place: usize, tag: u8, is_marked: bool, record: R) {
-        debug_assert!(tag != 0 && self.tag(place) == 0);
-        self.places[place].record = ManuallyDrop::new(record);
+    pub(super) fn fill(&mut self, cell: usize, tag: u8, is_marked: bool, record: R) {
+        debug_assert!(tag != 0 && self.tag(cell) == 0);
+        self.cells[cell].record = ManuallyDrop::new(record);
         self.meta |=
-            u64::from(tag) << (place * 8) | u64::from(is_marked) << (MARKS_SHIFT as usize + place);
+            u64::from(tag) << (cell * 8) | u64::from(is_marked) << (MARKS_SHIFT as usize + cell);
     }
 
     /// # Safety
     /// The cell must hold a record.
-    pub(super) unsafe fn clear(&mut self, place: usize) -> (R, bool) {
-        let was_marked = self.is_marked(place);
-        self.meta &= !(0xff << (place * 8) | 1 << (MARKS_SHIFT as usize + place));
+    pub(super) unsafe fn clear(&mut self, cell: usize) -> (R, bool) {
+        let was_marked = self.is_marked(cell);
+        self.meta &= !(0xff << (cell * 8) | 1 << (MARKS_SHIFT as usize + cell));
         // SAFETY: the caller guarantees a record, and the cleared tag prevents a second take.
         (
-            unsafe { ManuallyDrop::take(&mut self.places[place].record) },
+            unsafe { ManuallyDrop::take(&mut self.cells[cell].record) },
             was_marked,
         )
     }
 
     /// Chains a new child bucket from the last cell and moves that cell's record into it.
     pub(super) fn chain(&mut self) -> NonNull<Bucket<R>> {
-        let last = PLACES - 1;
+        let last = CELLS - 1;
         let tag = self.tag(last);
         let child = allocate::<R>(1);
         // SAFETY: only full buckets are chained, so the last cell holds a record; the child is new and empty.
         unsafe {
             let (record, was_marked) = self.clear(last);
             (*child.as_ptr()).fill(0, tag, was_marked, record);
-            self.places[last].child = child.as_ptr();
+            self.cells[last].child = child.as_ptr();
             self.meta |= CHAINED;
         }
         child
     }
 }
 
-impl<R> Spot<R> {
+impl<R> Location<R> {
     /// # Safety
     /// The cell must hold a record, and the table must not change during `'a`.
     pub(super) unsafe fn record<'a>(self) -> &'a R {
-        unsafe { &(*self.bucket.as_ptr()).places[self.place].record }
+        unsafe { &(*self.bucket.as_ptr()).cells[self.cell].record }
     }
 
     /// # Safety
     /// As for [`Location::record`], and the record must have no other borrows during `'a`.
     pub(super) unsafe fn record_mut<'a>(&mut self) -> &'a mut R {
-        unsafe { &mut *(&raw mut (*self.bucket.as_ptr()).places[self.place].record).cast::<R>() }
+        unsafe { &mut *(&raw mut (*self.bucket.as_ptr()).cells[self.cell].record).cast::<R>() }
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::ptr::{self, NonNull};
 
-use super::bucket::{Bucket, CHAINED, PLACES};
-use super::segments::{BLOCK_MAX, allocate, block_of, place_of, release, size_of_segment};
+use super::bucket::{Bucket, CELLS, CHAINED};
+use super::segments::{BLOCK_MAX, allocate, block_capacity, locate, release, size_of_segment};
 use super::{MERGE_BELOW_QUARTERS, Record, SPLIT_ABOVE_QUARTERS, Table, prefetch};
 
 /// More would take 256 GiB.
@@ -12,17 +12,20 @@ const BUCKETS_MAX: u32 = u32::MAX;
 impl<R: Record> Table<R> {
     /// Adds one bucket and rehashes its parent bucket.
     pub(super) fn split(&mut self) {
-        assert!(self.buckets < BUCKETS_MAX, "memory is not so large");
+        assert!(
+            self.buckets < BUCKETS_MAX,
+            "hash table bucket count overflow"
+        );
         let new = self.buckets();
         let half = self.mask as usize + 1;
         let old = new - half;
-        self.make_room(new);
+        self.grow_storage(new);
         self.buckets += 1;
         let wide = u64::from(self.mask) << 1 | 1;
         if self.buckets() == half * 2 {
             self.mask = self.mask << 1 | 1;
         }
-        let chain = self.unload(old);
+        let chain = self.drain_bucket(old);
         for (record, tag, is_marked) in chain {
             let home = (self.hash(record.key()) & wide) as usize;
             debug_assert!(home == old || home == new);
@@ -38,17 +41,17 @@ impl<R: Record> Table<R> {
     }
 
     /// Ensures that memory is allocated for the next bucket, `new`.
-    fn make_room(&mut self, new: usize) {
+    fn grow_storage(&mut self, new: usize) {
         if new < BLOCK_MAX {
-            if block_of(new) == new {
-                self.move_block(new, block_of(new + 1));
+            if block_capacity(new) == new {
+                self.resize_block(new, block_capacity(new + 1));
             }
             return;
         }
-        let (segment, _) = place_of(new);
+        let (segment, _) = locate(new);
         if segment == self.segments.len() {
-            let known = self.segments.iter().copied();
-            self.segments = known.chain([ptr::null_mut()]).collect();
+            let existing = self.segments.iter().copied();
+            self.segments = existing.chain([ptr::null_mut()]).collect();
         }
         if self.segments[segment].is_null() {
             self.segments[segment] = allocate(size_of_segment(segment)).as_ptr();
@@ -56,14 +59,14 @@ impl<R: Record> Table<R> {
     }
 
     /// Frees unused memory after the last bucket, `last`, was emptied and removed.
-    fn give_room_back(&mut self, last: usize) {
+    fn shrink_storage(&mut self, last: usize) {
         if last < BLOCK_MAX {
-            if block_of(last) == last {
-                self.move_block(block_of(last + 1), last);
+            if block_capacity(last) == last {
+                self.resize_block(block_capacity(last + 1), last);
             }
             return;
         }
-        let (segment, offset) = place_of(last);
+        let (segment, offset) = locate(last);
         if offset == 0
             && let Some(empty) = NonNull::new(self.segments[segment])
         {
@@ -74,7 +77,7 @@ impl<R: Record> Table<R> {
     }
 
     /// Reallocates the block. Buckets beyond the smaller size must be empty.
-    fn move_block(&mut self, old_size: usize, new_size: usize) {
+    fn resize_block(&mut self, old_size: usize, new_size: usize) {
         let block = allocate(new_size);
         // SAFETY: both blocks hold `count` buckets. Ownership moves to the new block, and the old one is freed without
         // drops.
@@ -92,9 +95,9 @@ impl<R: Record> Table<R> {
             return;
         }
         let last = self.buckets() - 1;
-        let chain = self.unload(last);
+        let chain = self.drain_bucket(last);
         self.buckets -= 1;
-        self.give_room_back(last);
+        self.shrink_storage(last);
         if self.buckets <= self.mask {
             self.mask >>= 1;
         }
@@ -105,24 +108,24 @@ impl<R: Record> Table<R> {
     }
 
     /// Removes all records from a bucket and frees its children. Does not update `len`.
-    pub(super) fn unload(&mut self, index: usize) -> Vec<(R, u8, bool)> {
+    pub(super) fn drain_bucket(&mut self, index: usize) -> Vec<(R, u8, bool)> {
         let head = self.bucket(index);
-        let mut chain = Vec::with_capacity(PLACES * 2);
+        let mut chain = Vec::with_capacity(CELLS * 2);
         let mut bucket = Some(head);
         while let Some(mut this) = bucket {
             // SAFETY: the chain belongs to the table, which is borrowed exclusively.
             let this = unsafe { this.as_mut() };
-            for place in 0..PLACES {
-                if this.tag(place) != 0 {
+            for cell in 0..CELLS {
+                if this.tag(cell) != 0 {
                     // SAFETY: a cell with a nonzero tag holds a record.
-                    prefetch(unsafe { *(&raw const this.places[place]).cast::<*const u8>() });
+                    prefetch(unsafe { *(&raw const this.cells[cell]).cast::<*const u8>() });
                 }
             }
-            for place in 0..PLACES {
-                let tag = this.tag(place);
+            for cell in 0..CELLS {
+                let tag = this.tag(cell);
                 if tag != 0 {
                     // SAFETY: as above.
-                    let (record, was_marked) = unsafe { this.clear(place) };
+                    let (record, was_marked) = unsafe { this.clear(cell) };
                     self.marked -= usize::from(was_marked);
                     chain.push((record, tag, was_marked));
                 }

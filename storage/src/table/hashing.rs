@@ -31,7 +31,7 @@ impl Secret {
     }
 
     /// Returns a fixed secret for tests and tools, whose runs must be reproducible.
-    fn published() -> Self {
+    fn fixed() -> Self {
         Secret {
             shared: SharedSeed::global_fixed().clone(),
             mask: Rng::new(0).bits(),
@@ -59,7 +59,7 @@ pub fn seed_hashing(random: [u64; 2]) {
 /// Returns the hash of `key` in a table that was created with `seed`.
 #[inline]
 pub(super) fn hash(seed: u64, key: &[u8]) -> u64 {
-    SECRET.get_or_init(Secret::published).hash(seed, key)
+    SECRET.get_or_init(Secret::fixed).hash(seed, key)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::ptr::NonNull;
 
-use super::bucket::{Bucket, PLACES};
+use super::bucket::{Bucket, CELLS};
 use super::{Record, Table};
 
 /// See [`Table::iter`].
@@ -11,17 +11,17 @@ pub struct Iter<'a, R: Record> {
     pub(super) table: &'a Table<R>,
     pub(super) index: usize,
     pub(super) bucket: Option<NonNull<Bucket<R>>>,
-    pub(super) place: usize,
+    pub(super) cell: usize,
 }
 
 impl<R: Record> Iter<'_, R> {
     /// Returns whether the most recently yielded record is marked.
     pub fn was_marked(&self) -> bool {
-        let place = self.place.checked_sub(1);
+        let cell = self.cell.checked_sub(1);
         // SAFETY: the table is borrowed, and `next` leaves the cursor in the yielded record's bucket, one cell past it.
         self.bucket
-            .zip(place)
-            .is_some_and(|(bucket, place)| unsafe { bucket.as_ref() }.is_marked(place))
+            .zip(cell)
+            .is_some_and(|(bucket, cell)| unsafe { bucket.as_ref() }.is_marked(cell))
     }
 }
 
@@ -32,14 +32,14 @@ impl<'a, R: Record> Iterator for Iter<'a, R> {
         loop {
             // SAFETY: the table is borrowed for 'a, and cells with a nonzero tag hold a record.
             let this: &'a Bucket<R> = unsafe { &*self.bucket?.as_ptr() };
-            while self.place < PLACES {
-                let place = self.place;
-                self.place += 1;
-                if this.tag(place) != 0 {
-                    return Some(unsafe { &this.places[place].record });
+            while self.cell < CELLS {
+                let cell = self.cell;
+                self.cell += 1;
+                if this.tag(cell) != 0 {
+                    return Some(unsafe { &this.cells[cell].record });
                 }
             }
-            self.place = 0;
+            self.cell = 0;
             self.bucket = this.child().or_else(|| {
                 self.index += 1;
                 (self.index < self.table.buckets()).then(|| self.table.bucket(self.index))

@@ -2,37 +2,37 @@
 
 use std::ptr::NonNull;
 
-use super::bucket::{Bucket, MARKS_SHIFT, PLACES, Spot};
+use super::bucket::{Bucket, CELLS, Location, MARKS_SHIFT};
 use super::{Record, Table};
 
 impl<R: Record> Table<R> {
     pub fn is_marked(&self, hash: u64, key: &[u8]) -> bool {
         // SAFETY: `find` returns buckets of the table.
         self.find(hash, key)
-            .is_some_and(|spot| unsafe { spot.bucket.as_ref() }.is_marked(spot.place))
+            .is_some_and(|found| unsafe { found.bucket.as_ref() }.is_marked(found.cell))
     }
 
     /// Returns the record for `key` and whether it is marked.
     pub fn get_marked(&self, hash: u64, key: &[u8]) -> Option<(&R, bool)> {
-        let spot = self.find(hash, key)?;
+        let found = self.find(hash, key)?;
         // SAFETY: `find` returns occupied cells, and the borrow of `self` keeps the record alive.
         unsafe {
-            let is_marked = spot.bucket.as_ref().is_marked(spot.place);
-            Some((spot.record(), is_marked))
+            let is_marked = found.bucket.as_ref().is_marked(found.cell);
+            Some((found.record(), is_marked))
         }
     }
 
     /// Sets or clears the mark of `key`.
     pub fn mark(&mut self, hash: u64, key: &[u8], on: bool) {
-        if let Some(mut spot) = self.find(hash, key) {
+        if let Some(mut found) = self.find(hash, key) {
             // SAFETY: `find` returns buckets of the table, which is borrowed exclusively.
-            let bucket = unsafe { spot.bucket.as_mut() };
-            match (bucket.is_marked(spot.place), on) {
+            let bucket = unsafe { found.bucket.as_mut() };
+            match (bucket.is_marked(found.cell), on) {
                 (false, true) => self.marked += 1,
                 (true, false) => self.marked -= 1,
                 _ => return,
             }
-            bucket.meta ^= 1 << (MARKS_SHIFT + spot.place as u32);
+            bucket.meta ^= 1 << (MARKS_SHIFT + found.cell as u32);
         }
     }
 
@@ -42,7 +42,7 @@ impl<R: Record> Table<R> {
         &mut self,
         start: usize,
         count: usize,
-        is_over: &mut dyn FnMut(&R) -> bool,
+        should_remove: &mut dyn FnMut(&R) -> bool,
         out: &mut Vec<R>,
     ) -> usize {
         let start = if start < self.buckets() { start } else { 0 };
@@ -50,8 +50,8 @@ impl<R: Record> Table<R> {
         let end = (start + count).min(self.buckets());
         for index in start..end {
             let head = self.bucket(index);
-            while let Some(spot) = self.find_marked(head, is_over) {
-                out.push(self.take(head, spot));
+            while let Some(found) = self.find_marked(head, should_remove) {
+                out.push(self.take(head, found));
             }
         }
         for _ in before..out.len() {
@@ -63,15 +63,15 @@ impl<R: Record> Table<R> {
     fn find_marked(
         &self,
         head: NonNull<Bucket<R>>,
-        is_over: &mut dyn FnMut(&R) -> bool,
-    ) -> Option<Spot<R>> {
+        should_remove: &mut dyn FnMut(&R) -> bool,
+    ) -> Option<Location<R>> {
         let mut bucket = head;
         loop {
             // SAFETY: as in `find`.
             let this = unsafe { bucket.as_ref() };
-            for place in 0..PLACES {
-                if this.is_marked(place) && is_over(unsafe { &this.places[place].record }) {
-                    return Some(Spot { bucket, place });
+            for cell in 0..CELLS {
+                if this.is_marked(cell) && should_remove(unsafe { &this.cells[cell].record }) {
+                    return Some(Location { bucket, cell });
                 }
             }
             bucket = this.child()?;

@@ -2,7 +2,7 @@
 
 use std::ptr::NonNull;
 
-use super::bucket::{Bucket, PLACES, Spot};
+use super::bucket::{Bucket, CELLS, Location};
 use super::{Iter, Record, Table};
 use crate::Rng;
 
@@ -11,13 +11,13 @@ impl<R: Record> Table<R> {
     pub fn random(&self, rng: &mut Rng) -> Option<&R> {
         // SAFETY: `choose` returns occupied cells, and the borrow of `self` keeps the record alive.
         self.choose(rng, false)
-            .map(|(_, spot)| unsafe { spot.record() })
+            .map(|(_, found)| unsafe { found.record() })
     }
 
     /// Removes a uniformly random record.
     pub fn take_random(&mut self, rng: &mut Rng) -> Option<R> {
-        let (head, spot) = self.choose(rng, false)?;
-        let record = self.take(head, spot);
+        let (head, found) = self.choose(rng, false)?;
+        let record = self.take(head, found);
         self.merge_if_sparse();
         Some(record)
     }
@@ -26,59 +26,63 @@ impl<R: Record> Table<R> {
     pub fn random_marked(&self, rng: &mut Rng) -> Option<&R> {
         // SAFETY: as in `random`.
         self.choose(rng, true)
-            .map(|(_, spot)| unsafe { spot.record() })
+            .map(|(_, found)| unsafe { found.record() })
     }
 
     /// Iterates from a random bucket or, if `marked`, from the next marked record. Biased, but much cheaper than
     /// uniform draws. Returns `None` only if no record qualifies.
     pub fn iter_from_random(&self, rng: &mut Rng, marked: bool) -> Option<Iter<'_, R>> {
-        let (index, spot) = self.first_from(rng.below(self.buckets()), marked)?;
+        let (index, found) = self.first_from(rng.below(self.buckets()), marked)?;
         Some(Iter {
             table: self,
             index,
-            bucket: Some(spot.bucket),
-            place: spot.place,
+            bucket: Some(found.bucket),
+            cell: found.cell,
         })
     }
 
     /// Rejection sampling: draws a bucket and a position in the longest possible chain. Falls back to a scan after 64
     /// misses.
-    fn choose(&self, rng: &mut Rng, marked: bool) -> Option<(NonNull<Bucket<R>>, Spot<R>)> {
+    fn choose(&self, rng: &mut Rng, marked: bool) -> Option<(NonNull<Bucket<R>>, Location<R>)> {
         let population = if marked { self.marked } else { self.len };
         if population == 0 {
             return None;
         }
         for _ in 0..64 {
             let head = self.bucket(rng.below(self.buckets()));
-            let wanted = rng.below(PLACES * self.depth as usize);
-            if let Some(spot) = self.spots(head, marked).nth(wanted) {
-                return Some((head, spot));
+            let wanted = rng.below(CELLS * self.depth as usize);
+            if let Some(found) = self.occupied(head, marked).nth(wanted) {
+                return Some((head, found));
             }
         }
-        let (index, spot) = self.first_from(rng.below(self.buckets()), marked)?;
-        Some((self.bucket(index), spot))
+        let (index, found) = self.first_from(rng.below(self.buckets()), marked)?;
+        Some((self.bucket(index), found))
     }
 
     /// Returns the first record at or after bucket `start`, wrapping around, with its bucket index.
-    fn first_from(&self, start: usize, marked: bool) -> Option<(usize, Spot<R>)> {
+    fn first_from(&self, start: usize, marked: bool) -> Option<(usize, Location<R>)> {
         if marked && self.marked == 0 {
             return None;
         }
         (0..self.buckets()).find_map(|step| {
             let index = (start + step) % self.buckets();
-            Some((index, self.spots(self.bucket(index), marked).next()?))
+            Some((index, self.occupied(self.bucket(index), marked).next()?))
         })
     }
 
     /// Iterates over a chain's occupied cells, or only the marked ones.
-    fn spots(&self, head: NonNull<Bucket<R>>, marked: bool) -> impl Iterator<Item = Spot<R>> {
+    fn occupied(
+        &self,
+        head: NonNull<Bucket<R>>,
+        marked: bool,
+    ) -> impl Iterator<Item = Location<R>> {
         // SAFETY: the chain belongs to the table, which is borrowed.
         let chain = std::iter::successors(Some(head), |bucket| unsafe { bucket.as_ref() }.child());
         chain.flat_map(move |bucket| {
             let this = unsafe { bucket.as_ref() };
-            (0..PLACES)
-                .filter(move |place| this.tag(*place) != 0 && (!marked || this.is_marked(*place)))
-                .map(move |place| Spot { bucket, place })
+            (0..CELLS)
+                .filter(move |cell| this.tag(*cell) != 0 && (!marked || this.is_marked(*cell)))
+                .map(move |cell| Location { bucket, cell })
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Cursor-based scans that tolerate resizing.
 
-use super::{PLACES, Record, Table};
+use super::{CELLS, Record, Table};
 
 impl<R: Record> Table<R> {
     /// Visits one bucket and returns the next cursor, or 0 at the end. A record that exists throughout the scan is
@@ -31,9 +31,9 @@ impl<R: Record> Table<R> {
         while let Some(mut this) = bucket {
             // SAFETY: the table is borrowed exclusively, and cells with a nonzero tag hold a record.
             let this = unsafe { this.as_mut() };
-            for place in 0..PLACES {
-                if this.tag(place) != 0 {
-                    visit(unsafe { &mut this.places[place].record });
+            for cell in 0..CELLS {
+                if this.tag(cell) != 0 {
+                    visit(unsafe { &mut this.cells[cell].record });
                 }
             }
             bucket = this.child();
@@ -47,10 +47,10 @@ impl<R: Record> Table<R> {
         while let Some(this) = bucket {
             // SAFETY: the table is borrowed, and cells with a nonzero tag hold a record.
             let this = unsafe { this.as_ref() };
-            for place in 0..PLACES {
-                if this.tag(place) != 0 {
-                    let is_marked = this.is_marked(place);
-                    visit(unsafe { &this.places[place].record }, is_marked);
+            for cell in 0..CELLS {
+                if this.tag(cell) != 0 {
+                    let is_marked = this.is_marked(cell);
+                    visit(unsafe { &this.cells[cell].record }, is_marked);
                 }
             }
             bucket = this.child();

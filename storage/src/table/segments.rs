@@ -19,13 +19,13 @@ const PAGE: usize = 4096;
 
 /// Returns the block's capacity for a table with `buckets` buckets.
 #[inline]
-pub(super) fn block_of(buckets: usize) -> usize {
+pub(super) fn block_capacity(buckets: usize) -> usize {
     buckets.next_power_of_two().min(BLOCK_MAX)
 }
 
 /// Returns the segment and offset of bucket `index`, which must lie beyond the block.
 #[inline]
-pub(super) fn place_of(index: usize) -> (usize, usize) {
+pub(super) fn locate(index: usize) -> (usize, usize) {
     if index < LARGE {
         return ((index >> BLOCK_SHIFT) - 1, index & (BLOCK_MAX - 1));
     }

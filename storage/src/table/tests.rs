@@ -10,20 +10,20 @@ fn key(n: u64) -> Vec<u8> {
 }
 
 #[test]
-fn segments_follow_each_other_without_gap() {
+fn segments_are_contiguous() {
     let mut expected = (0, 0);
     for index in BLOCK_MAX..1 << 18 {
-        assert_eq!(place_of(index), expected, "bucket {index}");
+        assert_eq!(locate(index), expected, "bucket {index}");
         expected.1 += 1;
         if expected.1 == size_of_segment(expected.0) {
             expected = (expected.0 + 1, 0);
         }
     }
-    assert_eq!(place_of(LARGE), (SMALL_SEGMENTS, 0));
+    assert_eq!(locate(LARGE), (SMALL_SEGMENTS, 0));
 }
 
 #[test]
-fn a_table_behaves_like_a_map_through_growth_and_shrinking() {
+fn matches_map_while_resizing() {
     for seed in 0..4 {
         let (mut rng, mut table, mut model) =
             (Rng::new(seed), Table::<Pair>::new(seed), BTreeMap::new());
@@ -51,14 +51,14 @@ fn a_table_behaves_like_a_map_through_growth_and_shrinking() {
 }
 
 #[test]
-fn a_scan_returns_every_key_that_stays_while_others_come_and_go() {
+fn scan_returns_stable_keys_during_resize() {
     for seed in 0..20 {
         let (mut rng, mut table) = (Rng::new(seed), Table::<Pair>::new(seed));
-        let staying = 500;
-        for n in 0..staying {
+        let stable = 500;
+        for n in 0..stable {
             table.insert(Pair::new(&key(n), b""));
         }
-        let (mut seen, mut cursor, mut fresh) = (BTreeSet::new(), 0, staying);
+        let (mut seen, mut cursor, mut fresh) = (BTreeSet::new(), 0, stable);
         loop {
             cursor = table.scan(cursor, &mut |pair| {
                 seen.insert(pair.key().to_vec());
@@ -68,22 +68,22 @@ fn a_scan_returns_every_key_that_stays_while_others_come_and_go() {
                     fresh += 1;
                     table.insert(Pair::new(&key(fresh), b""));
                 } else {
-                    table.remove(&key(staying + 1 + rng.bits() % (fresh - staying + 1)));
+                    table.remove(&key(stable + 1 + rng.bits() % (fresh - stable + 1)));
                 }
             }
             if cursor == 0 {
                 break;
             }
             if table.len() > 8_000 {
-                (staying + 1..=fresh).for_each(|n| drop(table.remove(&key(n))));
+                (stable + 1..=fresh).for_each(|n| drop(table.remove(&key(n))));
             }
         }
-        assert!((0..staying).all(|n| seen.contains(&key(n))), "seed {seed}");
+        assert!((0..stable).all(|n| seen.contains(&key(n))), "seed {seed}");
     }
 }
 
 #[test]
-fn marks_follow_their_records_and_are_drained() {
+fn marks_survive_resize_and_drain() {
     let mut table = Table::<Pair>::new(7);
     for n in 0..5_000 {
         table.insert(Pair::new(&key(n), b""));
@@ -116,7 +116,7 @@ fn marks_follow_their_records_and_are_drained() {
 }
 
 #[test]
-fn random_records_have_equal_chances_in_long_chains_too() {
+fn random_is_uniform_with_long_chains() {
     for count in [1, 3, 100, 997, 3_000] {
         let mut table = Table::<Pair>::new(3);
         (0..count).for_each(|n| drop(table.insert(Pair::new(&key(n), b""))));
@@ -151,7 +151,7 @@ fn taking_random_records_empties_the_table() {
 }
 
 #[test]
-fn a_clone_holds_the_same_and_lives_on_its_own() {
+fn clone_is_independent() {
     let mut table = Table::<Pair>::new(5);
     (0..5_000).for_each(|n| drop(table.insert(Pair::new(&key(n), &key(n + 1)))));
     let copy = table.clone();

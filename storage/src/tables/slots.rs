@@ -3,8 +3,8 @@
 use std::fmt;
 use std::ops::Range;
 
-use super::sums::Sums;
-use super::{SLOT_BITS, SLOTS, SlotOf, Stretch};
+use super::sums::PrefixSums;
+use super::{SLOT_BITS, SLOTS, SlotOf, SlotRangeTables};
 use crate::table::{Iter, Record, prefetch};
 use crate::{Rng, Table};
 
@@ -13,36 +13,36 @@ const SHIFT: u32 = 56 - SLOT_BITS;
 
 /// Per-slot hash tables with their record counts.
 pub(crate) struct Slots<R: Record> {
-    places: Box<[Place<R>; SLOTS]>,
+    headers: Box<[SlotHeader<R>; SLOTS]>,
     /// An always empty placeholder for slots without a table. All tables share its hash seed.
     blank: Table<R>,
     slot_of: SlotOf,
     /// The hash of the current request's key.
-    known_hash: KnownHash,
+    cached_hash: CachedHash,
     /// Record count per slot.
-    records: Sums,
+    records: PrefixSums,
     /// Marked record count per slot.
-    marks: Sums,
+    marks: PrefixSums,
 }
 
 /// A key's hash, cached by the key's address and length. That memory must not change while it is cached.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct KnownHash {
+struct CachedHash {
     address: usize,
     len: usize,
     hash: u64,
 }
 
-impl KnownHash {
+impl CachedHash {
     #[inline]
-    fn is(&self, key: &[u8]) -> bool {
+    fn matches(&self, key: &[u8]) -> bool {
         (self.address, self.len) == (key.as_ptr().addr(), key.len())
     }
 }
 
 /// A slot's table header, aligned to occupy exactly one cache line.
 #[repr(align(64))]
-struct Place<R: Record>(Option<Table<R>>);
+struct SlotHeader<R: Record>(Option<Table<R>>);
 
 impl<R: Record> fmt::Debug for Slots<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -55,7 +55,7 @@ impl<R: Record> fmt::Debug for Slots<R> {
 
 /// Extracts the slot from a hash.
 #[inline]
-pub(super) fn slot_in(hash: u64) -> usize {
+pub(super) fn slot_of_hash(hash: u64) -> usize {
     (hash >> SHIFT) as usize % SLOTS
 }
 
@@ -63,22 +63,25 @@ impl<R: Record> Slots<R> {
     /// Creates the slots without tables. `blank` must be empty.
     pub(super) fn new(blank: Table<R>, slot_of: SlotOf) -> Self {
         const {
-            assert!(size_of::<Place<R>>() == 64, "a place is one cache line");
+            assert!(
+                size_of::<SlotHeader<R>>() == 64,
+                "a slot header must be one cache line"
+            );
         }
-        let places: Box<[Place<R>]> = (0..SLOTS).map(|_| Place(None)).collect();
-        let places = places.try_into();
+        let headers: Box<[SlotHeader<R>]> = (0..SLOTS).map(|_| SlotHeader(None)).collect();
+        let headers = headers.try_into();
         Slots {
-            places: places.unwrap_or_else(|_| unreachable!("as many as there are slots")),
+            headers: headers.unwrap_or_else(|_| unreachable!("one header per slot")),
             blank,
             slot_of,
-            known_hash: KnownHash::default(),
-            records: Sums::new(),
-            marks: Sums::new(),
+            cached_hash: CachedHash::default(),
+            records: PrefixSums::new(),
+            marks: PrefixSums::new(),
         }
     }
 
-    pub(super) fn fresh(&self) -> Self {
-        Slots::new(self.blank.fresh(), self.slot_of)
+    pub(super) fn empty_like(&self) -> Self {
+        Slots::new(self.blank.empty_like(), self.slot_of)
     }
 
     #[inline]
@@ -94,29 +97,29 @@ impl<R: Record> Slots<R> {
     /// Returns the fixed overhead in bytes, excluding the per-slot tables.
     pub(super) fn memory(&self) -> usize {
         size_of::<Self>()
-            + size_of_val(&*self.places)
+            + size_of_val(&*self.headers)
             + self.blank.memory()
             + self.records.memory()
             + self.marks.memory()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Table<R>> {
-        self.places.iter().filter_map(|place| place.0.as_ref())
+        self.headers.iter().filter_map(|header| header.0.as_ref())
     }
 
     #[inline]
     pub(super) fn hash(&self, key: &[u8]) -> u64 {
-        if self.known_hash.is(key) {
-            debug_assert_eq!(self.known_hash.hash, self.compute(key));
-            return self.known_hash.hash;
+        if self.cached_hash.matches(key) {
+            debug_assert_eq!(self.cached_hash.hash, self.compute(key));
+            return self.cached_hash.hash;
         }
         self.compute(key)
     }
 
     /// See [`Tables::cache_hash`](super::Tables::cache_hash).
     #[inline]
-    pub(super) fn remember_hash(&mut self, key: &[u8], hash: u64) {
-        self.known_hash = KnownHash {
+    pub(super) fn cache_hash(&mut self, key: &[u8], hash: u64) {
+        self.cached_hash = CachedHash {
             address: key.as_ptr().addr(),
             len: key.len(),
             hash,
@@ -124,47 +127,47 @@ impl<R: Record> Slots<R> {
     }
 
     #[inline]
-    pub(super) fn forget_hash(&mut self) {
-        self.known_hash = KnownHash::default();
+    pub(super) fn clear_cached_hash(&mut self) {
+        self.cached_hash = CachedHash::default();
     }
 
     #[inline]
     fn compute(&self, key: &[u8]) -> u64 {
         let slot = u64::from((self.slot_of)(key));
         debug_assert!(slot < SLOTS as u64);
-        const OTHERS: u64 = !((SLOTS as u64 - 1) << SHIFT);
-        self.blank.hash(key) & OTHERS | slot << SHIFT
+        const NON_SLOT_BITS: u64 = !((SLOTS as u64 - 1) << SHIFT);
+        self.blank.hash(key) & NON_SLOT_BITS | slot << SHIFT
     }
 
     #[inline]
     pub(super) fn table(&self, hash: u64) -> &Table<R> {
-        let place = &self.places[slot_in(hash)];
-        place.0.as_ref().unwrap_or(&self.blank)
+        let header = &self.headers[slot_of_hash(hash)];
+        header.0.as_ref().unwrap_or(&self.blank)
     }
 
     #[inline]
     pub(super) fn table_mut(&mut self, hash: u64) -> Option<&mut Table<R>> {
-        self.places[slot_in(hash)].0.as_mut()
+        self.headers[slot_of_hash(hash)].0.as_mut()
     }
 
     #[inline]
     pub(super) fn prefetch_table(&self, hash: u64) {
-        prefetch((&raw const self.places[slot_in(hash)]).cast());
+        prefetch((&raw const self.headers[slot_of_hash(hash)]).cast());
     }
 
     pub(super) fn has_table(&self, hash: u64) -> bool {
-        self.places[slot_in(hash)].0.is_some()
+        self.headers[slot_of_hash(hash)].0.is_some()
     }
 
     pub(super) fn slot(&self, slot: u16) -> Option<&Table<R>> {
-        self.places.get(usize::from(slot))?.0.as_ref()
+        self.headers.get(usize::from(slot))?.0.as_ref()
     }
 
     pub(super) fn insert_new(&mut self, hash: u64, record: R) -> &mut R {
-        let slot = slot_in(hash);
+        let slot = slot_of_hash(hash);
         self.records.add(slot, 1);
-        let table = &mut self.places[slot].0;
-        let table = table.get_or_insert_with(|| self.blank.fresh());
+        let table = &mut self.headers[slot].0;
+        let table = table.get_or_insert_with(|| self.blank.empty_like());
         table.insert_new(hash, record)
     }
 
@@ -175,7 +178,7 @@ impl<R: Record> Slots<R> {
         hash: u64,
         change: impl FnOnce(&mut Table<R>) -> T,
     ) -> Option<T> {
-        self.change_slot(slot_in(hash), change)
+        self.change_slot(slot_of_hash(hash), change)
     }
 
     fn change_slot<T>(
@@ -183,22 +186,23 @@ impl<R: Record> Slots<R> {
         slot: usize,
         change: impl FnOnce(&mut Table<R>) -> T,
     ) -> Option<T> {
-        let place = &mut self.places[slot].0;
-        let table = place.as_mut()?;
+        let header = &mut self.headers[slot].0;
+        let table = header.as_mut()?;
         let (records, marks) = (table.len(), table.marked());
-        let outcome = change(table);
-        let more = |now: usize, before: usize| now as isize - before as isize;
-        let (more_records, more_marks) = (more(table.len(), records), more(table.marked(), marks));
+        let result = change(table);
+        let delta = |now: usize, before: usize| now as isize - before as isize;
+        let (record_delta, mark_delta) =
+            (delta(table.len(), records), delta(table.marked(), marks));
         if table.is_empty() {
-            *place = None;
+            *header = None;
         }
-        if more_records != 0 {
-            self.records.add(slot, more_records);
+        if record_delta != 0 {
+            self.records.add(slot, record_delta);
         }
-        if more_marks != 0 {
-            self.marks.add(slot, more_marks);
+        if mark_delta != 0 {
+            self.marks.add(slot, mark_delta);
         }
-        Some(outcome)
+        Some(result)
     }
 
     /// Like [`Table::drain_marked`]. The cursor holds the slot in its low bits and the bucket above them.
@@ -206,7 +210,7 @@ impl<R: Record> Slots<R> {
         &mut self,
         start: usize,
         count: usize,
-        is_over: &mut dyn FnMut(&R) -> bool,
+        should_remove: &mut dyn FnMut(&R) -> bool,
         out: &mut Vec<R>,
     ) -> usize {
         let (mut slot, mut bucket, mut left) = (start % SLOTS, start / SLOTS, count);
@@ -219,7 +223,7 @@ impl<R: Record> Slots<R> {
             }
             let passed = self.change_slot(slot, |table| {
                 let ahead = table.buckets().saturating_sub(bucket).max(1);
-                bucket = table.drain_marked(bucket, left, is_over, out);
+                bucket = table.drain_marked(bucket, left, should_remove, out);
                 ahead
             });
             left = left.saturating_sub(passed.unwrap_or(left));
@@ -237,7 +241,7 @@ impl<R: Record> Slots<R> {
         let Some((slot, within)) = self.position(cursor) else {
             return 0;
         };
-        let table = self.places[slot].0.as_ref();
+        let table = self.headers[slot].0.as_ref();
         let next = table.map_or(0, |table| table.scan(within, visit));
         self.cursor(slot, next)
     }
@@ -246,7 +250,7 @@ impl<R: Record> Slots<R> {
         let Some((slot, within)) = self.position(cursor) else {
             return 0;
         };
-        let table = self.places[slot].0.as_mut();
+        let table = self.headers[slot].0.as_mut();
         let next = table.map_or(0, |table| table.scan_mut(within, visit));
         self.cursor(slot, next)
     }
@@ -268,92 +272,93 @@ impl<R: Record> Slots<R> {
     }
 
     pub(super) fn random(&self, rng: &mut Rng) -> Option<&R> {
-        self.weighed(&self.records, rng)?.random(rng)
+        self.weighted_random(&self.records, rng)?.random(rng)
     }
 
     pub(super) fn random_marked(&self, rng: &mut Rng) -> Option<&R> {
-        self.weighed(&self.marks, rng)?.random_marked(rng)
+        self.weighted_random(&self.marks, rng)?.random_marked(rng)
     }
 
     pub(super) fn iter_from_random(&self, rng: &mut Rng, marked: bool) -> Option<Iter<'_, R>> {
         let sums = if marked { &self.marks } else { &self.records };
-        self.weighed(sums, rng)?.iter_from_random(rng, marked)
+        self.weighted_random(sums, rng)?
+            .iter_from_random(rng, marked)
     }
 
     /// Returns a random slot's table, weighted by `sums`.
-    fn weighed(&self, sums: &Sums, rng: &mut Rng) -> Option<&Table<R>> {
+    fn weighted_random(&self, sums: &PrefixSums, rng: &mut Rng) -> Option<&Table<R>> {
         if sums.total() == 0 {
             return None;
         }
-        self.places[sums.slot_of(rng.below(sums.total()))]
+        self.headers[sums.slot_of(rng.below(sums.total()))]
             .0
             .as_ref()
     }
 
     pub(super) fn take_slot(&mut self, slot: usize) -> Option<Table<R>> {
-        let table = self.places.get_mut(slot)?.0.take()?;
+        let table = self.headers.get_mut(slot)?.0.take()?;
         self.records.add(slot, -(table.len() as isize));
         self.marks.add(slot, -(table.marked() as isize));
         Some(table)
     }
 
-    pub(super) fn absorb(&mut self, others: &mut Slots<R>) {
-        let mut next = others.records.next(0);
+    pub(super) fn merge_missing(&mut self, other: &mut Slots<R>) {
+        let mut next = other.records.next(0);
         while let Some(slot) = next {
-            if self.places[slot].0.is_none()
-                && let Some(table) = others.take_slot(slot)
+            if self.headers[slot].0.is_none()
+                && let Some(table) = other.take_slot(slot)
             {
-                self.absorb_slot(slot, table);
+                self.try_insert_slot(slot, table);
             }
-            next = others.records.next(slot + 1);
+            next = other.records.next(slot + 1);
         }
     }
 
     /// Inserts a slot's table, or returns it if the slot already has one.
-    pub(super) fn absorb_slot(&mut self, slot: usize, table: Table<R>) -> Option<Table<R>> {
-        let place = &mut self.places[slot].0;
-        if place.is_some() {
+    pub(super) fn try_insert_slot(&mut self, slot: usize, table: Table<R>) -> Option<Table<R>> {
+        let header = &mut self.headers[slot].0;
+        if header.is_some() {
             return Some(table);
         }
         self.records.add(slot, table.len() as isize);
         self.marks.add(slot, table.marked() as isize);
-        *place = Some(table);
+        *header = Some(table);
         None
     }
 
     /// See [`Tables::split_points`](super::Tables::split_points).
-    pub(super) fn divide(&self, count: usize) -> Option<Vec<usize>> {
-        self.records.divide(count)
+    pub(super) fn split_points(&self, count: usize) -> Option<Vec<usize>> {
+        self.records.split_points(count)
     }
 
     /// See [`Tables::take_range`](super::Tables::take_range).
-    pub(super) fn take_stretch(&mut self, slots: Range<usize>) -> Stretch<R> {
-        let places = self.places[slots.clone()].iter_mut();
-        let tables = slots.zip(places);
-        let tables = tables.filter_map(|(slot, place)| Some((slot, place.0.take()?)));
-        let stretch = Stretch {
+    pub(super) fn take_range(&mut self, slots: Range<usize>) -> SlotRangeTables<R> {
+        let headers = self.headers[slots.clone()].iter_mut();
+        let tables = slots.zip(headers);
+        let tables = tables.filter_map(|(slot, header)| Some((slot, header.0.take()?)));
+        let range = SlotRangeTables {
             tables: tables.collect(),
-            blank: self.blank.fresh(),
+            blank: self.blank.empty_like(),
         };
         self.recount();
-        stretch
+        range
     }
 
     /// See [`Tables::put_range`](super::Tables::put_range).
-    pub(super) fn put_stretch(&mut self, stretch: Stretch<R>) {
+    pub(super) fn put_range(&mut self, range: SlotRangeTables<R>) {
         if self.len() == 0 {
-            self.blank = stretch.blank;
+            self.blank = range.blank;
         }
-        for (slot, table) in stretch.tables {
-            let before = self.places[slot].0.replace(table);
-            assert!(before.is_none(), "slot {slot} has been in two places");
+        for (slot, table) in range.tables {
+            let before = self.headers[slot].0.replace(table);
+            assert!(before.is_none(), "slot {slot} already has a table");
         }
         self.recount();
     }
 
     fn recount(&mut self) {
-        let (places, blank) = (&self.places, &self.blank);
-        let table = |slot: usize| places[slot].0.as_ref().unwrap_or(blank);
+        let (headers, blank) = (&self.headers, &self.blank);
+        let table = |slot: usize| headers[slot].0.as_ref().unwrap_or(blank);
         self.records.recount(|slot| table(slot).len());
         self.marks.recount(|slot| table(slot).marked());
     }

@@ -6,11 +6,11 @@
 use super::SLOTS;
 
 /// A Fenwick tree with one count per slot.
-pub(super) struct Sums(Box<[u64]>);
+pub(super) struct PrefixSums(Box<[u64]>);
 
-impl Sums {
+impl PrefixSums {
     pub(super) fn new() -> Self {
-        Sums(vec![0; SLOTS + 1].into_boxed_slice())
+        PrefixSums(vec![0; SLOTS + 1].into_boxed_slice())
     }
 
     #[inline]
@@ -20,10 +20,10 @@ impl Sums {
 
     /// Adds `delta` to a slot's count.
     #[inline]
-    pub(super) fn add(&mut self, slot: usize, more: isize) {
+    pub(super) fn add(&mut self, slot: usize, delta: isize) {
         let mut node = slot + 1;
         while node <= SLOTS {
-            self.0[node] = self.0[node].wrapping_add_signed(more as i64);
+            self.0[node] = self.0[node].wrapping_add_signed(delta as i64);
             node += node & node.wrapping_neg();
         }
     }
@@ -34,9 +34,9 @@ impl Sums {
         for slot in 0..SLOTS {
             let node = slot + 1;
             self.0[node] += count(slot) as u64;
-            let above = node + (node & node.wrapping_neg());
-            if above <= SLOTS {
-                self.0[above] += self.0[node];
+            let parent = node + (node & node.wrapping_neg());
+            if parent <= SLOTS {
+                self.0[parent] += self.0[node];
             }
         }
     }
@@ -74,18 +74,18 @@ impl Sums {
 
     /// Splits the slots into `count` ranges with similar record counts. Returns the start of every range but the first,
     /// or `None` if one would be empty.
-    pub(super) fn divide(&self, count: usize) -> Option<Vec<usize>> {
+    pub(super) fn split_points(&self, count: usize) -> Option<Vec<usize>> {
         let mut last = self.next(0)?;
-        let mut begins = Vec::with_capacity(count);
-        for stretch in 1..count {
-            let begin = self.slot_of(self.total() * stretch / count);
-            if begin <= last {
+        let mut starts = Vec::with_capacity(count);
+        for range in 1..count {
+            let start = self.slot_of(self.total() * range / count);
+            if start <= last {
                 return None;
             }
-            begins.push(begin);
-            last = begin;
+            starts.push(start);
+            last = start;
         }
-        Some(begins)
+        Some(starts)
     }
 
     /// Returns heap usage in bytes.
@@ -102,64 +102,71 @@ mod tests {
     use crate::Rng;
 
     #[test]
-    fn sums_answer_as_a_walk_over_all_slots_would() {
-        let (mut rng, mut sums) = (Rng::new(1), Sums::new());
+    fn matches_linear_scan() {
+        let (mut rng, mut sums) = (Rng::new(1), PrefixSums::new());
         let mut model = BTreeMap::<usize, usize>::new();
         for step in 0..3_000 {
             let slot = match rng.below(4) {
                 0 => [0, 1, SLOTS - 2, SLOTS - 1][rng.below(4)],
                 _ => rng.below(SLOTS),
             };
-            let held = model.entry(slot).or_default();
-            let more = rng.below(5) as isize - (*held).min(2) as isize;
-            *held = held.checked_add_signed(more).expect("never below 0");
-            sums.add(slot, more);
-            model.retain(|_, held| *held > 0);
+            let count = model.entry(slot).or_default();
+            let delta = rng.below(5) as isize - (*count).min(2) as isize;
+            *count = count.checked_add_signed(delta).expect("never below 0");
+            sums.add(slot, delta);
+            model.retain(|_, count| *count > 0);
             assert_eq!(sums.total(), model.values().sum::<usize>(), "step {step}");
             let from = rng.below(SLOTS + 1);
             let next = model.range(from..).next().map(|(slot, _)| *slot);
             assert_eq!(sums.next(from), next, "step {step}");
-            let mut counted = Sums::new();
+            let mut counted = PrefixSums::new();
             counted.recount(|slot| model.get(&slot).copied().unwrap_or_default());
             assert_eq!(counted.0, sums.0, "step {step}");
             if sums.total() > 0 {
                 let n = rng.below(sums.total());
                 let mut before = 0;
-                let mut held = model.iter();
-                let found = held.find(|(_, held)| {
-                    before += **held;
+                let mut count = model.iter();
+                let found = count.find(|(_, count)| {
+                    before += **count;
                     n < before
                 });
                 assert_eq!(Some(sums.slot_of(n)), found.map(|(slot, _)| *slot));
             }
         }
-        for (slot, held) in model {
-            sums.add(slot, -(held as isize));
+        for (slot, count) in model {
+            sums.add(slot, -(count as isize));
         }
         assert_eq!((sums.total(), sums.next(0)), (0, None));
     }
 
     #[test]
-    fn the_slots_are_cut_into_stretches_of_about_as_many_records() {
+    fn splits_slots_evenly() {
         let with = |records: &[(usize, isize)]| {
-            let mut sums = Sums::new();
+            let mut sums = PrefixSums::new();
             records
                 .iter()
-                .for_each(|(slot, more)| sums.add(*slot, *more));
+                .for_each(|(slot, delta)| sums.add(*slot, *delta));
             sums
         };
-        assert_eq!(with(&[]).divide(2), None);
-        assert_eq!(with(&[(7, 100)]).divide(2), None, "all are in one slot");
-        assert_eq!(with(&[(7, 100)]).divide(1), Some(vec![]));
-        let even = with(&[(0, 10), (5, 10), (9, 10), (SLOTS - 1, 10)]);
-        assert_eq!(even.divide(2), Some(vec![9]));
-        assert_eq!(even.divide(4), Some(vec![5, 9, SLOTS - 1]));
-        assert_eq!(even.divide(5), None);
-        assert_eq!(with(&[(3, 1), (4, 90), (8, 9)]).divide(2), Some(vec![4]));
+        assert_eq!(with(&[]).split_points(2), None);
         assert_eq!(
-            with(&[(3, 90), (8, 10)]).divide(2),
+            with(&[(7, 100)]).split_points(2),
             None,
-            "the first would have none"
+            "all are in one slot"
+        );
+        assert_eq!(with(&[(7, 100)]).split_points(1), Some(vec![]));
+        let even = with(&[(0, 10), (5, 10), (9, 10), (SLOTS - 1, 10)]);
+        assert_eq!(even.split_points(2), Some(vec![9]));
+        assert_eq!(even.split_points(4), Some(vec![5, 9, SLOTS - 1]));
+        assert_eq!(even.split_points(5), None);
+        assert_eq!(
+            with(&[(3, 1), (4, 90), (8, 9)]).split_points(2),
+            Some(vec![4])
+        );
+        assert_eq!(
+            with(&[(3, 90), (8, 10)]).split_points(2),
+            None,
+            "the first range would be empty"
         );
     }
 }

@@ -5,7 +5,7 @@ use crate::pair::Pair;
 
 /// The layouts to test: a single table, a few dense slots, and many sparse slots.
 pub(crate) const LAYOUTS: [Layout; 3] = [
-    Layout::Whole,
+    Layout::Single,
     Layout::BySlot(few_slots),
     Layout::BySlot(any_slot),
 ];
@@ -26,7 +26,7 @@ impl Layout {
     /// Returns a key's slot, or `None` for the single-table layout.
     pub(crate) fn slot_of(self, key: &[u8]) -> Option<u16> {
         match self {
-            Layout::Whole => None,
+            Layout::Single => None,
             Layout::BySlot(slot_of) => Some(slot_of(key)),
         }
     }
@@ -39,8 +39,8 @@ fn key(n: u64) -> Vec<u8> {
 fn insert(tables: &mut Tables<Pair>, key: &[u8]) {
     let hash = tables.hash(key);
     if tables.get_hashed(hash, key).is_none() {
-        let place = tables.insert_new(hash, Pair::new(key, key));
-        assert_eq!(place.key(), key);
+        let inserted = tables.insert_new(hash, Pair::new(key, key));
+        assert_eq!(inserted.key(), key);
     }
 }
 
@@ -49,17 +49,17 @@ fn remove(tables: &mut Tables<Pair>, key: &[u8]) -> bool {
 }
 
 #[test]
-fn tables_cost_what_one_costs() {
+fn enum_adds_no_size() {
     assert_eq!(size_of::<Tables<Pair>>(), size_of::<Table<Pair>>());
 }
 
 #[test]
-fn a_scan_returns_every_key_that_stays_while_others_come_and_go() {
+fn scan_returns_stable_keys_during_resize() {
     for (seed, layout) in (0..12).flat_map(|seed| LAYOUTS.map(|layout| (seed, layout))) {
         let (mut rng, mut tables) = (Rng::new(seed), Tables::new(layout, seed));
-        let staying = 400;
-        (0..staying).for_each(|n| insert(&mut tables, &key(n)));
-        let (mut seen, mut cursor, mut fresh) = (BTreeSet::new(), 0, staying);
+        let stable = 400;
+        (0..stable).for_each(|n| insert(&mut tables, &key(n)));
+        let (mut seen, mut cursor, mut fresh) = (BTreeSet::new(), 0, stable);
         for step in 0.. {
             // As for a client, the cursor is the only state kept between calls.
             let mut visit = |pair: &Pair| {
@@ -76,7 +76,7 @@ fn a_scan_returns_every_key_that_stays_while_others_come_and_go() {
                 } else {
                     remove(
                         &mut tables,
-                        &key(staying + 1 + rng.bits() % (fresh - staying + 1)),
+                        &key(stable + 1 + rng.bits() % (fresh - stable + 1)),
                     );
                 }
             }
@@ -84,17 +84,17 @@ fn a_scan_returns_every_key_that_stays_while_others_come_and_go() {
                 break;
             }
             if tables.len() > 6_000 {
-                for n in staying + 1..=fresh {
+                for n in stable + 1..=fresh {
                     remove(&mut tables, &key(n));
                 }
             }
         }
-        assert!((0..staying).all(|n| seen.contains(&key(n))), "seed {seed}");
+        assert!((0..stable).all(|n| seen.contains(&key(n))), "seed {seed}");
     }
 }
 
 #[test]
-fn any_cursor_leads_to_an_end() {
+fn scan_terminates_from_any_cursor() {
     for layout in LAYOUTS {
         let mut tables = Tables::new(layout, 1);
         (0..300).for_each(|n| insert(&mut tables, &key(n)));
@@ -112,7 +112,7 @@ fn any_cursor_leads_to_an_end() {
 }
 
 #[test]
-fn random_records_have_equal_chances_in_full_and_in_sparse_slots() {
+fn random_is_uniform_across_skewed_slots() {
     // One slot holds half of the keys.
     let crowded: SlotOf = |key| match key.len() {
         ..7 => 5,
@@ -135,15 +135,18 @@ fn random_records_have_equal_chances_in_full_and_in_sparse_slots() {
             *counts.entry(record.unwrap().key().to_vec()).or_default() += 1;
         }
         assert_eq!(counts.len() as u64, count);
-        let off = |n: &u64| (*n as f64 - 200.0).powi(2) / 200.0;
-        let (squares, freedom) = (counts.values().map(off).sum::<f64>(), (count - 1) as f64);
+        let deviation = |n: &u64| (*n as f64 - 200.0).powi(2) / 200.0;
+        let (squares, freedom) = (
+            counts.values().map(deviation).sum::<f64>(),
+            (count - 1) as f64,
+        );
         let limit = freedom + 5.0 * (2.0 * freedom).sqrt();
         assert!(squares <= limit, "chi square {squares} of {freedom}");
     }
 }
 
 #[test]
-fn marked_records_of_all_slots_are_drained_in_turn() {
+fn drains_marked_records_from_all_slots() {
     for layout in LAYOUTS {
         let mut tables = Tables::new(layout, 3);
         (0..3_000).for_each(|n| insert(&mut tables, &key(n)));
@@ -153,13 +156,13 @@ fn marked_records_of_all_slots_are_drained_in_turn() {
         }
         assert_eq!(tables.marked(), 300);
         // If nothing is removed, one cycle checks each marked record exactly once.
-        let (mut at, mut asked, mut out, mut steps) = (0, BTreeMap::new(), Vec::new(), 0);
+        let (mut at, mut checked, mut out, mut steps) = (0, BTreeMap::new(), Vec::new(), 0);
         loop {
             at = tables.drain_marked(
                 at,
                 7,
                 &mut |pair| {
-                    *asked.entry(pair.key().to_vec()).or_insert(0) += 1;
+                    *checked.entry(pair.key().to_vec()).or_insert(0) += 1;
                     false
                 },
                 &mut out,
@@ -169,7 +172,7 @@ fn marked_records_of_all_slots_are_drained_in_turn() {
                 break;
             }
         }
-        assert!(asked.len() == 300 && asked.values().all(|times| *times == 1));
+        assert!(checked.len() == 300 && checked.values().all(|times| *times == 1));
         assert!(steps > 40 && out.is_empty(), "{steps} steps");
         while tables.marked() > 0 {
             at = tables.drain_marked(at, 7, &mut |_| true, &mut out);
@@ -182,22 +185,22 @@ fn marked_records_of_all_slots_are_drained_in_turn() {
 #[test]
 fn a_slot_has_a_table_while_it_has_keys() {
     let mut tables = Tables::new(Layout::BySlot(any_slot), 1);
-    let (empty, seed_of_hash) = (tables.memory(), tables.hash(b"x"));
-    assert_eq!(tables.fresh().hash(b"x"), seed_of_hash);
+    let (empty, hash) = (tables.memory(), tables.hash(b"x"));
+    assert_eq!(tables.empty_like().hash(b"x"), hash);
     (0..20_000).for_each(|n| insert(&mut tables, &key(n)));
     let slots = (0..SLOTS as u16).filter_map(|slot| tables.slot(slot));
     assert_eq!(slots.map(Table::len).sum::<usize>(), 20_000);
-    assert_eq!(tables.spread(true).records, 20_000);
-    let buckets: usize = tables.spread(true).buckets_of.iter().sum();
+    assert_eq!(tables.stats(true).records, 20_000);
+    let buckets: usize = tables.stats(true).histogram.iter().sum();
     assert_eq!(buckets, tables.buckets());
     (0..20_000).for_each(|n| assert!(remove(&mut tables, &key(n))));
     assert_eq!((tables.iter().count(), tables.memory()), (0, empty));
-    assert!(tables.spread(true).records == 0 && tables.random(&mut Rng::new(1)).is_none());
+    assert!(tables.stats(true).records == 0 && tables.random(&mut Rng::new(1)).is_none());
     assert!(tables.slot(SLOTS as u16).is_none() && tables.take_slot(u16::MAX).is_none());
 }
 
 #[test]
-fn slots_are_absorbed_where_there_is_none() {
+fn merge_missing_fills_only_empty_slots() {
     let layout = Layout::BySlot(few_slots);
     let (mut ours, mut theirs) = (Tables::new(layout, 1), Tables::new(layout, 1));
     for n in 0..500 {
@@ -209,7 +212,7 @@ fn slots_are_absorbed_where_there_is_none() {
         }
     }
     let count = ours.len();
-    let rest = ours.absorb(theirs);
+    let rest = ours.merge_missing(theirs);
     assert_eq!((rest.len(), rest.iter().count()), (count, 1));
     assert_eq!((ours.len(), ours.marked()), (500, 500 - count));
     assert!((0..500).all(|n| ours.get(&key(n)).is_some()));

@@ -8,8 +8,8 @@
 //! All links are bidirectional, as Redis requires in RDB files, so a removal can find every incoming link.
 
 use super::rows::Rows;
-use super::vectors::{Direction, Vectors};
-use super::walk::{Neighbour, Walk, anyone};
+use super::search::{GraphSearch, Neighbour, accept_all};
+use super::vectors::{UnitVector, Vectors};
 use crate::Rng;
 
 /// The highest level that a node can have.
@@ -19,17 +19,17 @@ const LINKS_MAX: usize = 256;
 /// Caps the client's EF for insertion, for the same reason.
 const EFFORT_MAX: usize = 4096;
 /// The diversity check compares a candidate with at most this many chosen neighbours, in batches of `BATCH`.
-const COMPARED: usize = 64;
-const TOGETHER: usize = 4;
+const DIVERSITY_CHECKS: usize = 64;
+const BATCH: usize = 4;
 /// Budget of pairs compared when repairing links after a removal, and the minimum per node.
-const PAIRS: usize = 1 << 14;
+const REPAIR_PAIRS: usize = 1 << 14;
 const PARTNERS_MIN: usize = 8;
 
 /// The links of a vector.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Node {
     /// Links on level 0.
-    ground: Vec<u32>,
+    base: Vec<u32>,
     /// Links on the higher levels.
     upper: Vec<Vec<u32>>,
 }
@@ -37,13 +37,13 @@ pub(super) struct Node {
 impl Node {
     pub(super) fn new(level: usize) -> Self {
         Node {
-            ground: Vec::new(),
+            base: Vec::new(),
             upper: vec![Vec::new(); level],
         }
     }
 
-    pub(super) fn with_links(ground: Vec<u32>, upper: Vec<Vec<u32>>) -> Self {
-        Node { ground, upper }
+    pub(super) fn with_links(base: Vec<u32>, upper: Vec<Vec<u32>>) -> Self {
+        Node { base, upper }
     }
 
     /// Returns the node's highest level.
@@ -53,14 +53,14 @@ impl Node {
 
     pub(super) fn links(&self, level: usize) -> &[u32] {
         match level {
-            0 => &self.ground,
+            0 => &self.base,
             _ => self.upper.get(level - 1).map_or(&[], Vec::as_slice),
         }
     }
 
     pub(super) fn links_mut(&mut self, level: usize) -> &mut Vec<u32> {
         match level {
-            0 => &mut self.ground,
+            0 => &mut self.base,
             _ => &mut self.upper[level - 1],
         }
     }
@@ -71,7 +71,7 @@ impl Node {
             .upper
             .iter()
             .map(|links| links.capacity() * 4 + size_of::<Vec<u32>>());
-        self.ground.capacity() * 4 + upper.sum::<usize>()
+        self.base.capacity() * 4 + upper.sum::<usize>()
     }
 }
 
@@ -98,12 +98,12 @@ impl Graph {
         self.nodes.len()
     }
 
-    pub(super) fn node(&self, number: u32) -> &Node {
-        &self.nodes.get(number)[0]
+    pub(super) fn node(&self, index: u32) -> &Node {
+        &self.nodes.get(index)[0]
     }
 
-    pub(super) fn links_mut(&mut self, number: u32, level: usize) -> &mut Vec<u32> {
-        self.nodes.get_mut(number)[0].links_mut(level)
+    pub(super) fn links_mut(&mut self, index: u32, level: usize) -> &mut Vec<u32> {
+        self.nodes.get_mut(index)[0].links_mut(level)
     }
 
     /// Returns the level of the entry point.
@@ -115,7 +115,7 @@ impl Graph {
     }
 
     /// Returns the link limit for a level. It may be exceeded to keep a node reachable.
-    pub(super) fn room(&self, level: usize) -> usize {
+    pub(super) fn max_links(&self, level: usize) -> usize {
         if level == 0 {
             self.links * 2
         } else {
@@ -129,26 +129,26 @@ impl Graph {
     }
 
     /// Starts a level 0 search for the `limit` nearest vectors. Returns `None` if the graph is empty.
-    pub(super) fn walk(
+    pub(super) fn start_search(
         &self,
         vectors: &Vectors,
-        from: Direction<'_>,
-        most: usize,
+        from: UnitVector<'_>,
+        limit: usize,
         effort: usize,
-    ) -> Option<Walk> {
+    ) -> Option<GraphSearch> {
         let count = self.nodes.len();
-        (count > 0).then(|| Walk::new(self.descend(vectors, from, 0), count, most, effort))
+        (count > 0).then(|| GraphSearch::new(self.descend(vectors, from, 0), count, limit, effort))
     }
 
     /// Descends greedily from the entry point through the levels above `level`, and returns the nearest node found.
-    fn descend(&self, vectors: &Vectors, from: Direction<'_>, level: usize) -> Neighbour {
+    fn descend(&self, vectors: &Vectors, from: UnitVector<'_>, level: usize) -> Neighbour {
         let mut found = Vec::new();
         vectors.distances(from, &[self.entry], &mut found);
         let mut nearest = found[0];
         for level in (level + 1..=self.level()).rev() {
             loop {
                 found.clear();
-                vectors.distances(from, self.node(nearest.number()).links(level), &mut found);
+                vectors.distances(from, self.node(nearest.index()).links(level), &mut found);
                 match found.iter().min() {
                     Some(nearer) if *nearer < nearest => nearest = *nearer,
                     _ => break,
@@ -161,202 +161,202 @@ impl Graph {
     fn search(
         &self,
         vectors: &Vectors,
-        from: Direction<'_>,
+        from: UnitVector<'_>,
         start: Neighbour,
         level: usize,
-        most: usize,
+        limit: usize,
     ) -> Vec<Neighbour> {
-        let mut walk = Walk::new(start, self.nodes.len(), most, usize::MAX);
-        let mut work = usize::MAX;
-        while !walk.go_on(self, vectors, from, level, &mut work, &mut anyone) {
-            work = usize::MAX;
+        let mut walk = GraphSearch::new(start, self.nodes.len(), limit, usize::MAX);
+        let mut budget = usize::MAX;
+        while !walk.resume(self, vectors, from, level, &mut budget, &mut accept_all) {
+            budget = usize::MAX;
         }
-        walk.end()
+        walk.finish()
     }
 
     /// Links the most recently added vector, considering `effort` candidates per level.
     pub(super) fn insert(&mut self, vectors: &Vectors, effort: usize, rng: &mut Rng) {
-        let (number, top) = (self.nodes.len(), self.level());
+        let (index, top) = (self.nodes.len(), self.level());
         let effort = effort.min(EFFORT_MAX);
         let mut level = 0;
         while level < LEVEL_MAX && rng.below(self.links) == 0 {
             level += 1;
         }
         self.nodes.push([Node::new(level)]);
-        if number == 0 {
+        if index == 0 {
             return;
         }
-        let from = vectors.get(number);
+        let from = vectors.get(index);
         let mut start = self.descend(vectors, from, level);
         for level in (0..=level.min(top)).rev() {
             let found = self.search(vectors, from, start, level, effort);
             start = found.first().copied().unwrap_or(start);
-            self.connect(vectors, number, &found, level);
+            self.connect(vectors, index, &found, level);
         }
         if level > top {
-            self.entry = number;
+            self.entry = index;
         }
     }
 
     /// Links a node to a diverse subset of its nearest candidates.
-    fn connect(&mut self, vectors: &Vectors, number: u32, found: &[Neighbour], level: usize) {
-        let (mut chosen, mut numbers, mut others) = (Vec::new(), Vec::new(), Vec::new());
+    fn connect(&mut self, vectors: &Vectors, index: u32, found: &[Neighbour], level: usize) {
+        let (mut chosen, mut indexes, mut rest) = (Vec::new(), Vec::new(), Vec::new());
         let mut distances = Vec::new();
-        for near in found {
+        for candidate in found {
             if chosen.len() == self.links {
                 break;
             }
-            let from = vectors.get(near.number());
+            let from = vectors.get(candidate.index());
             // A candidate that is closer to an already chosen neighbour is reachable through it.
-            let is_apart = numbers
-                .chunks(TOGETHER)
-                .take(COMPARED / TOGETHER)
-                .all(|some| {
+            let is_diverse = indexes
+                .chunks(BATCH)
+                .take(DIVERSITY_CHECKS / BATCH)
+                .all(|batch| {
                     distances.clear();
-                    vectors.distances(from, some, &mut distances);
+                    vectors.distances(from, batch, &mut distances);
                     let mut distances = distances.iter().map(|other| other.distance());
-                    distances.all(|distance| distance >= near.distance())
+                    distances.all(|distance| distance >= candidate.distance())
                 });
-            if is_apart {
-                numbers.push(near.number());
-                chosen.push(*near);
+            if is_diverse {
+                indexes.push(candidate.index());
+                chosen.push(*candidate);
             } else {
-                others.push(*near);
+                rest.push(*candidate);
             }
         }
         let missing = self.links - chosen.len();
-        chosen.extend(others.iter().take(missing));
+        chosen.extend(rest.iter().take(missing));
         let mut is_linked = false;
-        for near in chosen {
-            is_linked |= self.link(vectors, number, near, level);
+        for candidate in chosen {
+            is_linked |= self.link(vectors, index, candidate, level);
         }
         if !is_linked {
-            self.take_in(number, found, level);
+            self.force_link(index, found, level);
         }
     }
 
     /// Links an isolated node to the candidate with the fewest links, ignoring the limit, so that it is reachable.
-    fn take_in(&mut self, number: u32, found: &[Neighbour], level: usize) {
-        let others = found.iter().map(|near| near.number());
-        let others = others.filter(|other| *other != number);
-        if let Some(other) = others.min_by_key(|other| self.node(*other).links(level).len()) {
-            self.join(number, other, level);
+    fn force_link(&mut self, index: u32, found: &[Neighbour], level: usize) {
+        let rest = found.iter().map(|candidate| candidate.index());
+        let rest = rest.filter(|other| *other != index);
+        if let Some(other) = rest.min_by_key(|other| self.node(*other).links(level).len()) {
+            self.add_link(index, other, level);
         }
     }
 
     /// Links a new node to `candidate`, which may drop its farthest link to stay within the limit. Returns whether a
     /// link was made.
-    fn link(&mut self, vectors: &Vectors, number: u32, near: Neighbour, level: usize) -> bool {
-        let other = near.number();
+    fn link(&mut self, vectors: &Vectors, index: u32, candidate: Neighbour, level: usize) -> bool {
+        let other = candidate.index();
         let links = self.node(other).links(level);
-        if links.len() >= self.room(level) {
+        if links.len() >= self.max_links(level) {
             let mut distances = Vec::new();
             vectors.distances(vectors.get(other), links, &mut distances);
-            let can_go = |link: &&Neighbour| {
-                let links = self.node(link.number()).links(level).len();
-                link.distance() > near.distance() && links > self.links / 2
+            let is_droppable = |link: &&Neighbour| {
+                let links = self.node(link.index()).links(level).len();
+                link.distance() > candidate.distance() && links > self.links / 2
             };
-            let Some(farthest) = distances.iter().filter(can_go).max().copied() else {
+            let Some(farthest) = distances.iter().filter(is_droppable).max().copied() else {
                 return false;
             };
-            self.part(other, farthest.number(), level);
+            self.remove_link(other, farthest.index(), level);
         }
-        self.join(number, other, level);
+        self.add_link(index, other, level);
         true
     }
 
-    fn join(&mut self, one: u32, other: u32, level: usize) {
+    fn add_link(&mut self, one: u32, other: u32, level: usize) {
         self.links_mut(one, level).push(other);
         self.links_mut(other, level).push(one);
     }
 
-    fn part(&mut self, one: u32, other: u32, level: usize) {
+    fn remove_link(&mut self, one: u32, other: u32, level: usize) {
         self.links_mut(one, level).retain(|link| *link != other);
         self.links_mut(other, level).retain(|link| *link != one);
     }
 
     /// Removes a node and reconnects its neighbours. The last node takes its index. Call before removing the vector.
-    pub(super) fn swap_remove(&mut self, vectors: &Vectors, number: u32) {
-        let node = std::mem::take(&mut self.nodes.get_mut(number)[0]);
+    pub(super) fn swap_remove(&mut self, vectors: &Vectors, index: u32) {
+        let node = std::mem::take(&mut self.nodes.get_mut(index)[0]);
         for level in 0..=node.level() {
             for neighbour in node.links(level) {
                 self.links_mut(*neighbour, level)
-                    .retain(|link| *link != number);
+                    .retain(|link| *link != index);
             }
         }
         let last = self.nodes.len() - 1;
-        if self.entry == number {
-            self.entry = self.successor(&node, number);
+        if self.entry == index {
+            self.entry = self.next_entry_point(&node, index);
         }
         for level in 0..=node.level() {
             self.repair(vectors, node.links(level), level);
         }
-        self.nodes.swap_remove(number);
-        if number == last {
+        self.nodes.swap_remove(index);
+        if index == last {
             return;
         }
         if self.entry == last {
-            self.entry = number;
+            self.entry = index;
         }
-        for level in 0..=self.node(number).level() {
-            for neighbour in self.node(number).links(level).to_vec() {
+        for level in 0..=self.node(index).level() {
+            for neighbour in self.node(index).links(level).to_vec() {
                 let links = self.links_mut(neighbour, level).iter_mut();
                 links
                     .filter(|link| **link == last)
-                    .for_each(|link| *link = number);
+                    .for_each(|link| *link = index);
             }
         }
     }
 
     /// Picks the entry point that replaces a removed one.
-    fn successor(&self, entry: &Node, number: u32) -> u32 {
+    fn next_entry_point(&self, entry: &Node, index: u32) -> u32 {
         let levels = (0..=entry.level()).rev();
         let neighbours = levels.flat_map(|level| entry.links(level));
         let highest = neighbours.copied().next();
         // Only an isolated node has no neighbours.
-        highest.unwrap_or_else(|| u32::from(number == 0 && self.nodes.len() > 1))
+        highest.unwrap_or_else(|| u32::from(index == 0 && self.nodes.len() > 1))
     }
 
     /// Links the former neighbours of a removed node to each other, nearest pairs first.
     fn repair(&mut self, vectors: &Vectors, nodes: &[u32], level: usize) {
-        let partners = (PAIRS / nodes.len().max(1)).max(PARTNERS_MIN);
+        let partners = (REPAIR_PAIRS / nodes.len().max(1)).max(PARTNERS_MIN);
         let (mut pairs, mut distances) = (Vec::new(), Vec::new());
         for (one, node) in nodes.iter().enumerate() {
-            let others = &nodes[one + 1..];
-            let others = &others[..others.len().min(partners)];
+            let rest = &nodes[one + 1..];
+            let rest = &rest[..rest.len().min(partners)];
             distances.clear();
-            vectors.distances(vectors.get(*node), others, &mut distances);
-            let places = (one + 1..).zip(&distances);
-            pairs.extend(places.map(|(other, near)| (*near, one, other)));
+            vectors.distances(vectors.get(*node), rest, &mut distances);
+            let positions = (one + 1..).zip(&distances);
+            pairs.extend(positions.map(|(other, candidate)| (*candidate, one, other)));
         }
         pairs.sort_unstable();
-        let mut is_mended = vec![false; nodes.len()];
+        let mut is_repaired = vec![false; nodes.len()];
         for (_, one, other) in pairs {
-            let [a, b] = [one, other].map(|place| nodes[place]);
-            let is_full = |node| self.node(node).links(level).len() >= self.room(level);
-            let is_done = is_mended[one] && is_mended[other];
+            let [a, b] = [one, other].map(|position| nodes[position]);
+            let is_full = |node| self.node(node).links(level).len() >= self.max_links(level);
+            let is_done = is_repaired[one] && is_repaired[other];
             if !is_done && !is_full(a) && !is_full(b) && !self.node(a).links(level).contains(&b) {
-                self.join(a, b, level);
-                (is_mended[one], is_mended[other]) = (true, true);
+                self.add_link(a, b, level);
+                (is_repaired[one], is_repaired[other]) = (true, true);
             }
         }
         for node in nodes {
             if level == 0 && self.node(*node).links(0).is_empty() {
-                self.bring_back(vectors, *node);
+                self.reconnect(vectors, *node);
             }
         }
     }
 
     /// Links an isolated node to a reachable one.
-    fn bring_back(&mut self, vectors: &Vectors, number: u32) {
-        if self.entry == number {
+    fn reconnect(&mut self, vectors: &Vectors, index: u32) {
+        if self.entry == index {
             // An isolated entry point reaches nothing, so pick another.
             let is_linked = |other: &u32| !self.node(*other).links(0).is_empty();
-            self.entry = (0..self.nodes.len()).find(is_linked).unwrap_or(number);
+            self.entry = (0..self.nodes.len()).find(is_linked).unwrap_or(index);
         }
-        let from = vectors.get(number);
+        let from = vectors.get(index);
         let start = self.descend(vectors, from, 0);
         let found = self.search(vectors, from, start, 0, self.links);
-        self.take_in(number, &found, 0);
+        self.force_link(index, &found, 0);
     }
 }

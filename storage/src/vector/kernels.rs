@@ -8,7 +8,7 @@ use super::rows::Rows;
 use crate::table::prefetch;
 
 /// Prefetch distance in vectors.
-const AHEAD: usize = 4;
+const PREFETCH_DISTANCE: usize = 4;
 const CACHE_LINE: usize = 64;
 
 /// Accumulator lanes for float sums, as many as Redis uses with AVX2.
@@ -16,27 +16,35 @@ const LANES: usize = 16;
 
 /// Calls `sum` with each row, and appends what it returns.
 #[inline(always)]
-fn each<T>(rows: &Rows<T>, numbers: &[u32], sums: &mut Vec<f32>, sum: impl Fn(&[T]) -> f32) {
-    let fetch = |number: u32| {
-        let row = rows.get(number).as_ptr_range();
+fn for_each_row<T>(
+    rows: &Rows<T>,
+    row_ids: &[u32],
+    sums: &mut Vec<f32>,
+    sum: impl Fn(&[T]) -> f32,
+) {
+    let fetch = |row_id: u32| {
+        let row = rows.get(row_id).as_ptr_range();
         let bytes = row.end.addr() - row.start.addr();
         for offset in (0..bytes).step_by(CACHE_LINE) {
             prefetch(row.start.cast::<u8>().wrapping_add(offset));
         }
     };
-    numbers.iter().take(AHEAD).for_each(|number| fetch(*number));
-    for (index, number) in numbers.iter().enumerate() {
-        if let Some(next) = numbers.get(index + AHEAD) {
+    row_ids
+        .iter()
+        .take(PREFETCH_DISTANCE)
+        .for_each(|row_id| fetch(*row_id));
+    for (index, row_id) in row_ids.iter().enumerate() {
+        if let Some(next) = row_ids.get(index + PREFETCH_DISTANCE) {
             fetch(*next);
         }
-        sums.push(sum(rows.get(*number)));
+        sums.push(sum(rows.get(*row_id)));
     }
 }
 
 /// Computes `f32` dot products.
 #[multiversion(targets("x86_64+avx2+fma"))]
-pub(super) fn of_floats(from: &[f32], rows: &Rows<f32>, numbers: &[u32], sums: &mut Vec<f32>) {
-    each(rows, numbers, sums, |to| {
+pub(super) fn dot_f32(from: &[f32], rows: &Rows<f32>, row_ids: &[u32], sums: &mut Vec<f32>) {
+    for_each_row(rows, row_ids, sums, |to| {
         let (from, from_rest) = from.as_chunks::<LANES>();
         let (to, to_rest) = to.as_chunks::<LANES>();
         let mut lanes = [0.0_f32; LANES];
@@ -53,8 +61,8 @@ pub(super) fn of_floats(from: &[f32], rows: &Rows<f32>, numbers: &[u32], sums: &
 
 /// Computes `i8` dot products, which fit in 32 bits even at the maximum dimension.
 #[multiversion(targets("x86_64+avx2"))]
-pub(super) fn of_bytes(from: &[i8], rows: &Rows<i8>, numbers: &[u32], sums: &mut Vec<f32>) {
-    each(rows, numbers, sums, |to| {
+pub(super) fn dot_i8(from: &[i8], rows: &Rows<i8>, row_ids: &[u32], sums: &mut Vec<f32>) {
+    for_each_row(rows, row_ids, sums, |to| {
         let products = from.iter().zip(to);
         let products = products.map(|(from, to)| i32::from(*from).wrapping_mul(i32::from(*to)));
         products.fold(0_i32, |sum, product| sum.wrapping_add(product)) as f32
@@ -63,8 +71,8 @@ pub(super) fn of_bytes(from: &[i8], rows: &Rows<i8>, numbers: &[u32], sums: &mut
 
 /// Computes Hamming distances.
 #[multiversion(targets("x86_64+avx2+popcnt"))]
-pub(super) fn of_bits(from: &[u64], rows: &Rows<u64>, numbers: &[u32], sums: &mut Vec<f32>) {
-    each(rows, numbers, sums, |to| {
+pub(super) fn hamming(from: &[u64], rows: &Rows<u64>, row_ids: &[u32], sums: &mut Vec<f32>) {
+    for_each_row(rows, row_ids, sums, |to| {
         let different = from.iter().zip(to).map(|(from, to)| from ^ to);
         different.fold(0_u32, |sum, bits| sum.wrapping_add(bits.count_ones())) as f32
     });

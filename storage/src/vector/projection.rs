@@ -35,7 +35,7 @@ impl Projection {
         let given = entries.iter().map(|entry| f32::from_le_bytes(*entry));
         if !given
             .clone()
-            .eq((0..entries.len()).map(|place| projection.entry(place)))
+            .eq((0..entries.len()).map(|index| projection.entry(index)))
         {
             projection.matrix = Some(given.collect());
         }
@@ -52,11 +52,11 @@ impl Projection {
     }
 
     /// Returns a matrix entry by row-major index.
-    pub(crate) fn entry(&self, place: usize) -> f32 {
+    pub(crate) fn entry(&self, index: usize) -> f32 {
         match &self.matrix {
-            Some(matrix) => matrix[place],
+            Some(matrix) => matrix[index],
             None => {
-                let common = (place / self.input) & (place % self.input);
+                let common = (index / self.input) & (index % self.input);
                 let sign = if common.count_ones().is_multiple_of(2) {
                     1.0
                 } else {

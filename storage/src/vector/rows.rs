@@ -36,30 +36,30 @@ impl<T> Rows<T> {
 
     /// Returns a row's chunk and its offset within the chunk.
     #[inline(always)]
-    fn place(&self, row: u32) -> (usize, usize) {
-        let below = (1 << self.shift) - 1;
+    fn locate(&self, row: u32) -> (usize, usize) {
+        let mask = (1 << self.shift) - 1;
         (
             (row >> self.shift) as usize,
-            (row & below) as usize * self.width,
+            (row & mask) as usize * self.width,
         )
     }
 
     /// Returns a row, which must exist.
     #[inline(always)]
     pub(super) fn get(&self, row: u32) -> &[T] {
-        let (chunk, start) = self.place(row);
+        let (chunk, start) = self.locate(row);
         &self.chunks[chunk][start..start + self.width]
     }
 
     #[inline]
     pub(super) fn get_mut(&mut self, row: u32) -> &mut [T] {
-        let (chunk, start) = self.place(row);
+        let (chunk, start) = self.locate(row);
         &mut self.chunks[chunk][start..start + self.width]
     }
 
     /// Appends a row of exactly `width` items.
     pub(super) fn push(&mut self, items: impl IntoIterator<Item = T>) {
-        let (chunk, start) = self.place(self.len);
+        let (chunk, start) = self.locate(self.len);
         if chunk == self.chunks.len() {
             let capacity = if chunk == 0 {
                 0
@@ -76,7 +76,7 @@ impl<T> Rows<T> {
     /// Removes a row and moves the last one to its index.
     pub(super) fn swap_remove(&mut self, row: u32) -> Vec<T> {
         self.len -= 1;
-        let (chunk, start) = self.place(self.len);
+        let (chunk, start) = self.locate(self.len);
         let mut last: Vec<T> = self.chunks[chunk].drain(start..).collect();
         if start == 0 {
             self.chunks.pop();

@@ -12,25 +12,27 @@ fn shape(dimensions: usize, quantization: Quantization) -> Shape {
 
 /// Returns a vector from one of ten clusters, resembling text embeddings.
 fn vector(dimensions: usize, rng: &mut Rng) -> Vec<f32> {
-    let mut subject = Rng::new(rng.below(10) as u64);
+    let mut cluster = Rng::new(rng.below(10) as u64);
     let one = |rng: &mut Rng| rng.below(2001) as f32 / 1000.0 - 1.0;
-    let components = (0..dimensions).map(|_| one(&mut subject) + 0.7 * one(rng));
+    let components = (0..dimensions).map(|_| one(&mut cluster) + 0.7 * one(rng));
     components.collect()
 }
 
-fn nearest(set: &VectorSet, wanted: &[f32], most: usize, effort: Option<usize>) -> Vec<Vec<u8>> {
-    let mut search = set.search(wanted, most, effort);
-    assert!(set.go_on(&mut search, &mut { usize::MAX }, |_| (true, 0)));
-    set.found(search).map(|found| found.name.to_vec()).collect()
+fn nearest(set: &VectorSet, query: &[f32], limit: usize, effort: Option<usize>) -> Vec<Vec<u8>> {
+    let mut search = set.search(query, limit, effort);
+    assert!(set.resume_search(&mut search, &mut { usize::MAX }, |_| (true, 0)));
+    set.results(search)
+        .map(|found| found.name.to_vec())
+        .collect()
 }
 
 /// Measures recall@10 of graph search against a linear scan.
 fn recall(set: &VectorSet, rng: &mut Rng) -> f64 {
     const QUERIES: usize = 20;
     let found = (0..QUERIES).map(|_| {
-        let wanted = vector(set.shape().dimensions, rng);
-        let all = nearest(set, &wanted, 10, None);
-        let found = nearest(set, &wanted, 40, Some(usize::MAX));
+        let query = vector(set.shape().dimensions, rng);
+        let all = nearest(set, &query, 10, None);
+        let found = nearest(set, &query, 40, Some(usize::MAX));
         all.iter().filter(|name| found[..10].contains(name)).count()
     });
     found.sum::<usize>() as f64 / (QUERIES * 10) as f64
@@ -58,7 +60,7 @@ fn check(set: &VectorSet) {
 }
 
 #[test]
-fn the_graph_finds_the_nearest_after_deletions_too() {
+fn recall_stays_high_after_deletions() {
     for (seed, quantization) in (1..).zip([Quantization::None, Quantization::Int8]) {
         let mut rng = Rng::new(seed);
         let mut set = VectorSet::new(shape(16, quantization), None, 1);
@@ -86,7 +88,7 @@ fn the_graph_finds_the_nearest_after_deletions_too() {
 }
 
 #[test]
-fn names_attributes_and_vectors_stay_together() {
+fn matches_map_model() {
     let (mut rng, mut model) = (Rng::new(7), BTreeMap::new());
     let mut set = VectorSet::new(shape(3, Quantization::None), None, 1);
     for _ in 0..1500 {
@@ -95,9 +97,9 @@ fn names_attributes_and_vectors_stay_together() {
             0 | 1 => assert_eq!(set.remove(&name), model.remove(&name).is_some()),
             2 => {
                 let text = Some(b"{}".to_vec()).filter(|_| rng.below(2) == 0);
-                let is_there = set.set_attributes(&name, text.as_deref());
+                let exists = set.set_attributes(&name, text.as_deref());
                 let known: Option<&mut (Vec<f32>, Option<Vec<u8>>)> = model.get_mut(&name);
-                assert_eq!(is_there, known.is_some());
+                assert_eq!(exists, known.is_some());
                 known.into_iter().for_each(|known| known.1 = text.clone());
             }
             _ => {
@@ -125,7 +127,7 @@ fn names_attributes_and_vectors_stay_together() {
 }
 
 #[test]
-fn a_search_can_rest_while_elements_come_and_go() {
+fn search_resumes_across_modifications() {
     let mut rng = Rng::new(3);
     let mut set = VectorSet::new(shape(4, Quantization::Int8), None, 1);
     for number in 0..400 {
@@ -136,28 +138,28 @@ fn a_search_can_rest_while_elements_come_and_go() {
             &mut rng,
         );
     }
-    let wanted = vector(4, &mut rng);
+    let query = vector(4, &mut rng);
     for effort in [None, Some(usize::MAX)] {
-        let expected = nearest(&set, &wanted, 30, effort);
-        let (mut search, mut turns) = (set.search(&wanted, 30, effort), 1);
-        while !set.go_on(&mut search, &mut { 50 }, |_| (true, 1)) {
-            turns += 1;
+        let expected = nearest(&set, &query, 30, effort);
+        let (mut search, mut steps) = (set.search(&query, 30, effort), 1);
+        while !set.resume_search(&mut search, &mut { 50 }, |_| (true, 1)) {
+            steps += 1;
         }
-        let found = set.found(search).map(|found| found.name.to_vec());
+        let found = set.results(search).map(|found| found.name.to_vec());
         assert_eq!(found.collect::<Vec<_>>(), expected);
-        assert!(turns > 3, "{turns}");
+        assert!(steps > 3, "{steps}");
     }
     for effort in [None, Some(usize::MAX)] {
-        let mut search = set.search(&wanted, 30, effort);
-        while !set.go_on(&mut search, &mut { 200 }, |_| (true, 1)) {
-            let gone = set.name(rng.below(set.len())).map(<[u8]>::to_vec);
-            assert!(set.remove(&gone.expect("an element")));
+        let mut search = set.search(&query, 30, effort);
+        while !set.resume_search(&mut search, &mut { 200 }, |_| (true, 1)) {
+            let removed = set.name(rng.below(set.len())).map(<[u8]>::to_vec);
+            assert!(set.remove(&removed.expect("an element")));
             if rng.below(2) == 0 {
                 let name = format!("new {}", set.len());
                 set.add(name.as_bytes(), &vector(4, &mut rng), 20, &mut rng);
             }
         }
-        let found: Vec<Found<'_>> = set.found(search).collect();
+        let found: Vec<Hit<'_>> = set.results(search).collect();
         assert!(found.is_sorted_by(|one, other| one.distance <= other.distance));
         let names: std::collections::HashSet<_> = found.iter().map(|found| found.name).collect();
         assert!(names.len() == found.len() && found.len() <= 30);
@@ -165,7 +167,7 @@ fn a_search_can_rest_while_elements_come_and_go() {
 }
 
 #[test]
-fn equal_vectors_and_those_without_a_direction_are_all_reached() {
+fn degenerate_vectors_stay_reachable() {
     for odd in [1.0, 0.0, f32::NAN, f32::INFINITY] {
         let (mut rng, mut set) = (
             Rng::new(5),
@@ -184,23 +186,23 @@ fn equal_vectors_and_those_without_a_direction_are_all_reached() {
 }
 
 #[test]
-fn reducing_is_the_product_with_the_matrix_that_files_hold() {
+fn projection_matches_stored_matrix() {
     let mut rng = Rng::new(9);
     for (input, output) in [(1, 1), (3, 2), (17, 16), (64, 64), (100, 7)] {
         let projection = Projection::new(input, output);
         let given = vector(input, &mut rng);
         let matrix: Vec<f32> = (0..input * output)
-            .map(|place| projection.entry(place))
+            .map(|index| projection.entry(index))
             .collect();
         let bytes: Vec<u8> = matrix
             .iter()
             .flat_map(|entry| entry.to_le_bytes())
             .collect();
-        let same = Projection::with_matrix(input, output, &bytes).expect("its size");
+        let same = Projection::with_matrix(input, output, &bytes).expect("matrix size matches");
         assert_eq!(same.memory(), 0);
         let doubled = matrix.iter().flat_map(|entry| (entry * 2.0).to_le_bytes());
         let doubled: Vec<u8> = doubled.collect();
-        let other = Projection::with_matrix(input, output, &doubled).expect("its size");
+        let other = Projection::with_matrix(input, output, &doubled).expect("matrix size matches");
         for (row, sum) in matrix.chunks(input).zip(projection.apply(&given)) {
             let products = row.iter().zip(&given).map(|(entry, given)| entry * given);
             assert!((products.sum::<f32>() - sum).abs() < 1e-5);

@@ -2,7 +2,7 @@
 
 use super::kernels;
 use super::rows::Rows;
-use super::walk::Neighbour;
+use super::search::Neighbour;
 use super::{Quantization, Shape};
 
 /// The largest number that a component is quantised to.
@@ -23,7 +23,7 @@ pub(super) enum Vectors {
 
 /// A borrowed unit vector.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Direction<'a> {
+pub(super) enum UnitVector<'a> {
     Floats(&'a [f32]),
     Bytes(&'a [i8], f32),
     Bits(&'a [u64]),
@@ -56,28 +56,28 @@ impl Vectors {
         }
     }
 
-    pub(super) fn get(&self, number: u32) -> Direction<'_> {
+    pub(super) fn get(&self, index: u32) -> UnitVector<'_> {
         match self {
-            Vectors::Floats(rows) => Direction::Floats(rows.get(number)),
+            Vectors::Floats(rows) => UnitVector::Floats(rows.get(index)),
             Vectors::Bytes(rows, ranges) => {
-                Direction::Bytes(rows.get(number), ranges.get(number)[0])
+                UnitVector::Bytes(rows.get(index), ranges.get(index)[0])
             }
-            Vectors::Bits(rows, _) => Direction::Bits(rows.get(number)),
+            Vectors::Bits(rows, _) => UnitVector::Bits(rows.get(index)),
         }
     }
 
     /// Normalizes and appends a vector. Returns its norm, or 1 for the zero vector.
     pub(super) fn push(&mut self, vector: &[f32]) -> f32 {
-        let length = length_of(vector);
-        let unit = vector.iter().map(|component| component / length);
+        let norm = l2_norm(vector);
+        let unit = vector.iter().map(|component| component / norm);
         match self {
             Vectors::Floats(rows) => rows.push(unit),
             Vectors::Bytes(rows, ranges) => {
-                let larger = |most: f32, component: f32| {
-                    if component.abs() > most {
+                let larger = |max: f32, component: f32| {
+                    if component.abs() > max {
                         component.abs()
                     } else {
-                        most
+                        max
                     }
                 };
                 let range = unit.clone().fold(0.0, larger);
@@ -94,61 +94,61 @@ impl Vectors {
                 rows.push(vector.chunks(WORD).map(word));
             }
         }
-        length
+        norm
     }
 
     /// Removes a vector and moves the last one to its index.
-    pub(super) fn swap_remove(&mut self, number: u32) {
+    pub(super) fn swap_remove(&mut self, index: u32) {
         match self {
-            Vectors::Floats(rows) => drop(rows.swap_remove(number)),
+            Vectors::Floats(rows) => drop(rows.swap_remove(index)),
             Vectors::Bytes(rows, ranges) => {
-                rows.swap_remove(number);
-                ranges.swap_remove(number);
+                rows.swap_remove(index);
+                ranges.swap_remove(index);
             }
-            Vectors::Bits(rows, _) => drop(rows.swap_remove(number)),
+            Vectors::Bits(rows, _) => drop(rows.swap_remove(index)),
         }
     }
 
     /// Appends the distance from `from` to each listed vector, from 0 (same direction) to 2 (opposite).
     pub(super) fn distances(
         &self,
-        from: Direction<'_>,
-        numbers: &[u32],
+        from: UnitVector<'_>,
+        indexes: &[u32],
         found: &mut Vec<Neighbour>,
     ) {
-        let mut sums = Vec::with_capacity(numbers.len());
+        let mut sums = Vec::with_capacity(indexes.len());
         match (self, from) {
-            (Vectors::Floats(rows), Direction::Floats(from)) => {
-                kernels::of_floats(from, rows, numbers, &mut sums);
-                note(numbers, &sums, found, |sum, _| unless_unrelated(1.0 - sum));
+            (Vectors::Floats(rows), UnitVector::Floats(from)) => {
+                kernels::dot_f32(from, rows, indexes, &mut sums);
+                push_distances(indexes, &sums, found, |sum, _| nan_as_orthogonal(1.0 - sum));
             }
-            (Vectors::Bytes(rows, ranges), Direction::Bytes(from, range)) => {
-                kernels::of_bytes(from, rows, numbers, &mut sums);
-                note(numbers, &sums, found, |sum, number| {
-                    let other = ranges.get(number)[0];
+            (Vectors::Bytes(rows, ranges), UnitVector::Bytes(from, range)) => {
+                kernels::dot_i8(from, rows, indexes, &mut sums);
+                push_distances(indexes, &sums, found, |sum, index| {
+                    let other = ranges.get(index)[0];
                     let scale = (range / BYTE_MAX) * (other / BYTE_MAX);
-                    unless_unrelated(1.0 - sum * scale).clamp(0.0, 2.0)
+                    nan_as_orthogonal(1.0 - sum * scale).clamp(0.0, 2.0)
                 });
             }
-            (Vectors::Bits(rows, count), Direction::Bits(from)) => {
-                kernels::of_bits(from, rows, numbers, &mut sums);
-                note(numbers, &sums, found, |sum, _| sum * 2.0 / *count as f32);
+            (Vectors::Bits(rows, count), UnitVector::Bits(from)) => {
+                kernels::hamming(from, rows, indexes, &mut sums);
+                push_distances(indexes, &sums, found, |sum, _| sum * 2.0 / *count as f32);
             }
-            _ => unreachable!("vectors of one set are kept alike"),
+            _ => unreachable!("vectors of one set share a quantization"),
         }
     }
 
     /// Reconstructs the approximate original vector from its norm.
-    pub(super) fn components(&self, number: u32, length: f32) -> Vec<f32> {
+    pub(super) fn components(&self, index: u32, norm: f32) -> Vec<f32> {
         match self {
-            Vectors::Floats(rows) => rows.get(number).iter().map(|unit| unit * length).collect(),
+            Vectors::Floats(rows) => rows.get(index).iter().map(|unit| unit * norm).collect(),
             Vectors::Bytes(rows, ranges) => {
-                let (bytes, range) = (rows.get(number).iter(), ranges.get(number)[0]);
+                let (bytes, range) = (rows.get(index).iter(), ranges.get(index)[0]);
                 let unit = bytes.map(|byte| f32::from(*byte) * range / BYTE_MAX);
-                unit.map(|unit| unit * length).collect()
+                unit.map(|unit| unit * norm).collect()
             }
             Vectors::Bits(rows, count) => {
-                let bit = |at: usize| rows.get(number)[at / WORD] >> (at % WORD) & 1;
+                let bit = |at: usize| rows.get(index)[at / WORD] >> (at % WORD) & 1;
                 let sign = |at| if bit(at) == 1 { 1.0 } else { -1.0 };
                 (0..*count).map(sign).collect()
             }
@@ -156,18 +156,18 @@ impl Vectors {
     }
 
     /// Returns a vector's RDB bytes and, for int8, its range.
-    pub(super) fn raw(&self, number: u32) -> (Vec<u8>, Option<f32>) {
+    pub(super) fn raw(&self, index: u32) -> (Vec<u8>, Option<f32>) {
         match self {
             Vectors::Floats(rows) => {
-                let floats = rows.get(number).iter();
+                let floats = rows.get(index).iter();
                 (floats.flat_map(|float| float.to_le_bytes()).collect(), None)
             }
             Vectors::Bytes(rows, ranges) => {
-                let bytes = rows.get(number).iter().map(|byte| *byte as u8);
-                (bytes.collect(), Some(ranges.get(number)[0]))
+                let bytes = rows.get(index).iter().map(|byte| *byte as u8);
+                (bytes.collect(), Some(ranges.get(index)[0]))
             }
             Vectors::Bits(rows, _) => {
-                let words = rows.get(number).iter();
+                let words = rows.get(index).iter();
                 (words.flat_map(|word| word.to_le_bytes()).collect(), None)
             }
         }
@@ -184,23 +184,23 @@ impl Vectors {
 }
 
 /// Converts each kernel result to a distance and appends it.
-fn note(
-    numbers: &[u32],
+fn push_distances(
+    indexes: &[u32],
     sums: &[f32],
     found: &mut Vec<Neighbour>,
     distance: impl Fn(f32, u32) -> f32,
 ) {
-    let all = numbers.iter().zip(sums);
-    found.extend(all.map(|(number, sum)| Neighbour::new(distance(*sum, *number), *number)));
+    let all = indexes.iter().zip(sums);
+    found.extend(all.map(|(index, sum)| Neighbour::new(distance(*sum, *index), *index)));
 }
 
 /// Treats vectors with infinite or NaN components as orthogonal to every vector, like the zero vector.
-fn unless_unrelated(distance: f32) -> f32 {
+fn nan_as_orthogonal(distance: f32) -> f32 {
     if distance.is_nan() { 1.0 } else { distance }
 }
 
 /// Returns the L2 norm, summed in Redis's order, or 1 for the zero vector.
-fn length_of(vector: &[f32]) -> f32 {
+fn l2_norm(vector: &[f32]) -> f32 {
     let (blocks, rest) = vector.as_chunks::<4>();
     let sum = blocks.iter().fold(0.0, |sum, [a, b, c, d]| {
         sum + (a * a + b * b + c * c + d * d)

@@ -12,14 +12,14 @@ use crate::{Rng, StrRef, Thresholds};
 /// Collects members in any order and sorts them once. RDB files store them ascending or descending, which needs no
 /// sort.
 #[derive(Debug)]
-pub struct Gathered {
+pub struct ZsetBuilder {
     scores: Table<Pair>,
     items: Vec<Item>,
 }
 
-impl Gathered {
+impl ZsetBuilder {
     pub fn new(rng: &mut Rng) -> Self {
-        Gathered {
+        ZsetBuilder {
             scores: Table::new(rng.bits()),
             items: Vec::new(),
         }
@@ -64,7 +64,7 @@ impl Zset {
     /// score.
     pub fn from_listpack(pack: Listpack, limits: &Thresholds, rng: &mut Rng) -> Option<Self> {
         let len = pack.len();
-        if len == 0 || len % 2 == 1 || !pack.all_differ(2) {
+        if len == 0 || len % 2 == 1 || !pack.all_distinct(2) {
             return None;
         }
         let (mut elements, mut longest, mut is_sorted) = (pack.iter(), 0, true);
@@ -75,24 +75,24 @@ impl Zset {
                 StrRef::Bytes(text) => parse(text).filter(|score| !score.is_nan())?,
             };
             longest = longest.max(member.len());
-            is_sorted &= before.is_none_or(|before| stand_in_order(before, (score, member)));
+            is_sorted &= before.is_none_or(|before| is_ordered(before, (score, member)));
             before = Some((score, member));
         }
         let mut zset = Zset::Packed(pack);
         if !is_sorted {
             zset = zset.sorted(limits, rng);
         }
-        zset.expect(len / 2, longest, limits, rng);
+        zset.prepare_insert(len / 2, longest, limits, rng);
         Some(zset)
     }
 
     /// Returns a copy with the members sorted.
     fn sorted(&self, limits: &Thresholds, rng: &mut Rng) -> Self {
-        let (mut gathered, mut digits) = (Gathered::new(rng), itoa::Buffer::new());
+        let (mut builder, mut digits) = (ZsetBuilder::new(rng), itoa::Buffer::new());
         for (member, score) in self.iter() {
-            gathered.add(member.bytes(&mut digits), score);
+            builder.add(member.bytes(&mut digits), score);
         }
-        gathered.finish(limits)
+        builder.finish(limits)
     }
 }
 
@@ -100,7 +100,7 @@ fn compare(a: &Item, b: &Item) -> Ordering {
     a.compare(b.score, b.name())
 }
 
-fn stand_in_order(a: (f64, StrRef<'_>), b: (f64, StrRef<'_>)) -> bool {
+fn is_ordered(a: (f64, StrRef<'_>), b: (f64, StrRef<'_>)) -> bool {
     let (mut digits, mut more_digits) = (itoa::Buffer::new(), itoa::Buffer::new());
     a.0 < b.0 || (a.0 == b.0 && a.1.bytes(&mut digits) < b.1.bytes(&mut more_digits))
 }
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn members_in_any_order_make_the_set_that_adding_them_makes() {
+    fn builder_matches_incremental_inserts() {
         let limits = Thresholds::default();
         for count in [1, 2, 127, 128, 129, 3_000] {
             let mut rng = Rng::new(count as u64);
@@ -134,14 +134,14 @@ mod tests {
             let mut orders = vec![members(count), contents(&expected), contents(&expected)];
             orders[2].reverse();
             for order in orders {
-                let mut gathered = Gathered::new(&mut rng);
+                let mut builder = ZsetBuilder::new(&mut rng);
                 assert!(
                     order
                         .iter()
-                        .all(|(member, score)| gathered.add(member, *score))
+                        .all(|(member, score)| builder.add(member, *score))
                 );
-                assert!(!gathered.add(b"0", 77.0));
-                let zset = gathered.finish(&limits);
+                assert!(!builder.add(b"0", 77.0));
+                let zset = builder.finish(&limits);
                 assert_eq!(contents(&zset), contents(&expected));
                 assert_eq!(zset.encoding(), expected.encoding());
                 assert!(
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listpack_is_put_in_order_and_moved_to_where_it_belongs() {
+    fn from_listpack_sorts_and_applies_limits() {
         let (limits, mut rng) = (Thresholds::default(), Rng::new(1));
         let mut load =
             |elements: &[&str]| Zset::from_listpack(elements.iter().collect(), &limits, &mut rng);
@@ -172,8 +172,8 @@ mod tests {
         let long = "x".repeat(65);
         let zeros = load(&[&long, "-0", "y", "0", "z", "-0"]).unwrap();
         assert_eq!(names(&zeros), [&format!("{long}=-0"), "y=0", "z=-0"]);
-        let tidy = load(&["a", "1", "10", "2", "9", "2"]).unwrap();
-        assert_eq!(names(&tidy), ["a=1", "10=2", "9=2"]);
+        let sorted = load(&["a", "1", "10", "2", "9", "2"]).unwrap();
+        assert_eq!(names(&sorted), ["a=1", "10=2", "9=2"]);
         for bad in [
             &[][..],
             &["a"],

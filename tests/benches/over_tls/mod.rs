@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use almandine_probe::free_port;
 use almandine_tests::authority::{Authority, CLASSIC, Groups, POST_QUANTUM};
 use almandine_tests::bench::Pinning;
-use almandine_tests::process::{Running, Server, Start, Tool};
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, Tool};
 use almandine_tests::sys;
 
 /// Each result is the median of this many interleaved rounds.
@@ -20,31 +20,33 @@ const ROUNDS: usize = 5;
 const RATE: u32 = 1000;
 const DIALLERS: u32 = 4;
 /// How long latency is sampled.
-const WATCHED: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_micros(500);
+const SAMPLE_TIME: Duration = Duration::from_secs(2);
+const PING_INTERVAL: Duration = Duration::from_micros(500);
 
-struct Runner {
+struct TlsServer {
     name: String,
-    server: Running,
+    server: ServerProcess,
     tls: SocketAddr,
 }
 
-fn start(authority: &Authority, cpu: Option<usize>) -> Vec<Runner> {
+fn start(authority: &Authority, cpu: Option<usize>) -> Vec<TlsServer> {
     let start = |server: Server| {
         let port = free_port().ok()?;
-        let start = Start::new(server.clone()).keeps_together().cpu(cpu);
+        let start = ServerBuilder::new(server.clone())
+            .default_placement()
+            .cpu(cpu);
         let start = start.args(authority.args("server"));
         let running = start
             .args(["--tls-port".to_owned(), port.to_string()])
             .run();
         match running {
-            Ok(running) => Some(Runner {
+            Ok(running) => Some(TlsServer {
                 name: running.identity().to_string(),
                 tls: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
                 server: running,
             }),
             Err(error) => {
-                eprintln!("{server:?} speaks no TLS: {error}");
+                eprintln!("{server:?} does not support TLS: {error}");
                 None
             }
         }
@@ -54,10 +56,10 @@ fn start(authority: &Authority, cpu: Option<usize>) -> Vec<Runner> {
 }
 
 /// Returns the server's CPU time per request, in microseconds.
-fn cost(runner: &Runner, load: &Tool, test: &str, pipeline: &str, requests: u32) -> f64 {
-    let used = || sys::cpu_time(runner.server.pid()).expect("it runs");
+fn cpu_cost(server: &TlsServer, load: &Tool, test: &str, pipeline: &str, requests: u32) -> f64 {
+    let used = || sys::cpu_time(server.server.pid()).expect("the server is running");
     let before = used();
-    let port = runner.tls.port().to_string();
+    let port = server.tls.port().to_string();
     let count = requests.to_string();
     let args = ["-p", &port, "-t", test, "-P", pipeline, "-n", &count];
     let run = load.clone().args(args).run(b"");
@@ -66,18 +68,23 @@ fn cost(runner: &Runner, load: &Tool, test: &str, pipeline: &str, requests: u32)
 }
 
 /// Returns one client's p99 latency while other clients attempt `rate` handshakes per second, and the rate achieved.
-fn wait(authority: &Authority, runner: &Runner, rate: u32, groups: Groups) -> (Duration, usize) {
-    let (is_over, done) = (AtomicBool::new(false), AtomicUsize::new(0));
-    let mut client = authority.client(runner.tls, Some("client"));
+fn ping_latency(
+    authority: &Authority,
+    server: &TlsServer,
+    rate: u32,
+    groups: Groups,
+) -> (Duration, usize) {
+    let (stop, done) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let mut client = authority.client(server.tls, Some("client"));
     client.ping();
-    let waits = scope(|scope| {
+    let latencies = scope(|scope| {
         for _ in 0..if rate > 0 { DIALLERS } else { 0 } {
             scope.spawn(|| {
                 // These threads simulate remote hosts, so their side of a handshake must not delay the measured client.
-                sys::run_when_idle().expect("a thread may lower itself");
+                sys::run_when_idle().expect("a thread can lower its own priority");
                 let mut next = Instant::now();
-                while !is_over.load(Ordering::Relaxed) {
-                    let mut client = authority.client_with(groups, runner.tls, Some("client"));
+                while !stop.load(Ordering::Relaxed) {
+                    let mut client = authority.client_with(groups, server.tls, Some("client"));
                     client.ping();
                     done.fetch_add(1, Ordering::Relaxed);
                     next += Duration::from_secs(1) * DIALLERS / rate;
@@ -85,20 +92,20 @@ fn wait(authority: &Authority, runner: &Runner, rate: u32, groups: Groups) -> (D
                 }
             });
         }
-        let (begun, mut waits) = (Instant::now(), Vec::new());
-        while begun.elapsed() < WATCHED {
-            thread::park_timeout(PAUSE);
-            let asked = Instant::now();
+        let (started, mut latencies) = (Instant::now(), Vec::new());
+        while started.elapsed() < SAMPLE_TIME {
+            thread::park_timeout(PING_INTERVAL);
+            let sent_at = Instant::now();
             client.ping();
-            waits.push(asked.elapsed());
+            latencies.push(sent_at.elapsed());
         }
-        is_over.store(true, Ordering::Relaxed);
-        waits
+        stop.store(true, Ordering::Relaxed);
+        latencies
     });
-    let mut waits = waits;
-    waits.sort_unstable();
-    let per_second = done.into_inner() / WATCHED.as_secs() as usize;
-    (waits[waits.len() * 99 / 100], per_second)
+    let mut latencies = latencies;
+    latencies.sort_unstable();
+    let per_second = done.into_inner() / SAMPLE_TIME.as_secs() as usize;
+    (latencies[latencies.len() * 99 / 100], per_second)
 }
 
 /// Returns the median of `measure` for each case, interleaving the cases.
@@ -113,7 +120,7 @@ fn medians<C, T: PartialOrd>(
         }
     }
     cases.iter().zip(samples).map(|(case, mut samples)| {
-        samples.sort_by(|a, b| a.partial_cmp(b).expect("figures are numbers"));
+        samples.sort_by(|a, b| a.partial_cmp(b).expect("samples are not NaN"));
         (case, samples.swap_remove(ROUNDS / 2))
     })
 }
@@ -122,25 +129,25 @@ fn medians<C, T: PartialOrd>(
 pub(crate) fn run(pinning: Pinning) -> String {
     let mut text = String::new();
     let authority = Authority::new();
-    let situations = [
+    let scenarios = [
         (0, CLASSIC, ""),
         (RATE, CLASSIC, "classic "),
         (RATE, POST_QUANTUM, "post-quantum "),
     ];
     // Alternate idle and loaded runs, because the host's background latency drifts.
-    for runner in start(&authority, None) {
-        let measure = |&(rate, groups, _): &_| wait(&authority, &runner, rate, groups);
-        for ((_, _, kind), (p99, had)) in medians(&situations, measure) {
+    for server in start(&authority, None) {
+        let measure = |&(rate, groups, _): &_| ping_latency(&authority, &server, rate, groups);
+        for ((_, _, kind), (p99, rate)) in medians(&scenarios, measure) {
             text += &format!(
-                "{had:4} {kind}handshakes a second: p99 {p99:?}, {}
+                "{rate:4} {kind}handshakes a second: p99 {p99:?}, {}
 ",
-                runner.name
+                server.name
             );
         }
     }
-    let runners = start(&authority, pinning.server);
+    let servers = start(&authority, pinning.server);
     if let Some(cpu) = pinning.client {
-        sys::set_affinity(cpu).expect("the processor is there");
+        sys::set_affinity(cpu).expect("the CPU exists");
     }
     let load = Tool::find("redis-benchmark").expect("redis-benchmark is installed");
     let files = ["client.crt", "client.key", "ca.crt"].map(|file| authority.path(file));
@@ -154,10 +161,10 @@ pub(crate) fn run(pinning: Pinning) -> String {
         ("set", "1", 100_000),
         ("set", "16", 500_000),
     ] {
-        let measure = |runner: &Runner| cost(runner, &load, test, pipeline, requests);
-        for (Runner { name, .. }, cost) in medians(&runners, measure) {
+        let measure = |server: &TlsServer| cpu_cost(server, &load, test, pipeline, requests);
+        for (TlsServer { name, .. }, cpu_cost) in medians(&servers, measure) {
             text += &format!(
-                "{test}, pipeline {pipeline:2}: {cost:6.2} us of processor time a request, {name}\n"
+                "{test}, pipeline {pipeline:2}: {cpu_cost:6.2} us of CPU time per request, {name}\n"
             );
         }
     }

@@ -131,7 +131,7 @@ fn kind_of(body: &[u8]) -> String {
     };
     match &frame.body {
         Body::Failover(message) => variant(format!("{message:?}")),
-        Body::Ask(request) => variant(format!("{:?}", request.order)),
+        Body::Propose(request) => variant(format!("{:?}", request.proposal)),
         // The first field of the protobuf is the type of the message.
         Body::Raft(message) => format!("{name}-{}", message[1]),
         _ => name.to_owned(),

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use almandine_tests::process::{Directory, Running, Server, Start, wait_until};
+use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_until};
 use almandine_tests::resp::{Value, info_field};
 
 use crate::bus::{self, SECRET};
@@ -41,7 +41,7 @@ pub(crate) struct Nodes {
 }
 
 struct Node {
-    running: Running,
+    running: ServerProcess,
     dir: Directory,
     /// The hash tags of the data that it holds.
     tags: Vec<&'static str>,
@@ -61,7 +61,7 @@ impl Nodes {
     pub(crate) fn start(binary: &Path, count: usize, args: &'static str) -> Nodes {
         let start = |number| {
             let dir = Directory::new();
-            let start = Start::new(Server::AlmandineAt(binary.to_owned()))
+            let start = ServerBuilder::new(Server::AlmandineAt(binary.to_owned()))
                 .port(u16::try_from(port(number)).expect("a port"))
                 .dir(&dir)
                 .args(args.split(' '))
@@ -92,9 +92,9 @@ impl Nodes {
     }
 
     pub(crate) fn wait_for(&self, number: usize, line: &str, text: &str) {
-        let is_there = wait_until(TIMEOUT, || self.run(number, line).contains(text));
+        let found = wait_until(TIMEOUT, || self.run(number, line).contains(text));
         let log = self.nodes[number].running.log();
-        assert!(is_there, "{line} does not show {text}\n{log}");
+        assert!(found, "{line} does not show {text}\n{log}");
     }
 
     pub(crate) fn wait_for_link(&self, replica: usize, primary: usize) {
@@ -166,7 +166,9 @@ impl Nodes {
         let mut order: Vec<usize> = (0..self.nodes.len()).collect();
         order.sort_by_cached_key(|number| self.primary_of(*number).is_none());
         if self.nodes.len() > 1 {
-            order.iter().for_each(|number| self.wait_for_copy(*number));
+            order
+                .iter()
+                .for_each(|number| self.wait_for_nodes_conf(*number));
         }
         match stop {
             Stop::Kill => {
@@ -177,7 +179,7 @@ impl Nodes {
                 for number in order {
                     let node = &mut self.nodes[number].running;
                     node.client().send(&["SHUTDOWN", "SAVE"]).expect("sent");
-                    let status = node.wait_for_end();
+                    let status = node.wait_for_exit();
                     assert!(status.is_some_and(|it| it.success()), "{}", node.log());
                 }
             }
@@ -189,7 +191,7 @@ impl Nodes {
     }
 
     /// Waits until `nodes.conf`, which is written with a delay, shows the current epoch.
-    fn wait_for_copy(&self, number: usize) {
+    fn wait_for_nodes_conf(&self, number: usize) {
         let epoch = self.field(number, "group_epoch").unwrap_or_else(|| {
             let info = self.run(number, "CLUSTER INFO");
             let epoch = info_field(&info, "cluster_current_epoch");

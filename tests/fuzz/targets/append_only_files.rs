@@ -15,7 +15,10 @@ fuzz_target!(|file: &[u8]| {
         holds_request(file);
         if let Ok(manifest) = Manifest::parse(file) {
             let again = Manifest::parse(manifest.print().as_bytes());
-            assert_eq!(again.expect("what we print we can read").print(), manifest.print());
+            assert_eq!(
+                again.expect("a printed manifest parses").print(),
+                manifest.print()
+            );
         }
     });
 });

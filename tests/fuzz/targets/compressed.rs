@@ -9,12 +9,12 @@ const EXPANSION_MAX: usize = 88;
 /// Returns an upper bound in bytes: anything that resembles a compressed string is counted as one.
 pub fn unpacked_len(rdb: &[u8]) -> usize {
     let starts = (0..rdb.len()).filter(|&at| rdb[at] == COMPRESSED);
-    let strings = starts.filter_map(|at| stated_len(&rdb[at + 1..]));
+    let strings = starts.filter_map(|at| declared_len(&rdb[at + 1..]));
     rdb.len() + strings.sum::<usize>()
 }
 
 /// Returns the declared decompressed length of a string, or `None` if the remaining bytes cannot expand to it.
-fn stated_len(string: &[u8]) -> Option<usize> {
+fn declared_len(string: &[u8]) -> Option<usize> {
     let (packed, rest) = length(string)?;
     let (unpacked, rest) = length(rest)?;
     (packed <= rest.len() && unpacked <= packed * EXPANSION_MAX).then_some(unpacked)
@@ -31,6 +31,8 @@ fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
         _ => return None,
     };
     let (low, rest) = rest.split_at_checked(more)?;
-    let length = low.iter().fold(usize::from(high), |length, &byte| length << 8 | usize::from(byte));
+    let length = low.iter().fold(usize::from(high), |length, &byte| {
+        length << 8 | usize::from(byte)
+    });
     Some((length, rest))
 }

@@ -11,13 +11,18 @@ use libfuzzer_sys::fuzz_target;
 
 /// Commands that `rename-command` may name.
 fn command(name: &[u8]) -> Option<&'static str> {
-    ["get", "config"].into_iter().find(|known| known.as_bytes() == name)
+    ["get", "config"]
+        .into_iter()
+        .find(|known| known.as_bytes() == name)
 }
 
 fn read(text: &[u8]) -> Option<Params> {
     let directives = conf::directives(text).ok()?;
     // An include could read any file on the host.
-    if directives.iter().any(|directive| directive.name.eq_ignore_ascii_case(b"include")) {
+    if directives
+        .iter()
+        .any(|directive| directive.name.eq_ignore_ascii_case(b"include"))
+    {
         return None;
     }
     let mut layers = Layers::new(command);
@@ -26,10 +31,18 @@ fn read(text: &[u8]) -> Option<Params> {
 }
 
 fuzz_target!(|text: &[u8]| {
-    let Some(params) = memory::bounded(text.len(), || read(text)) else { return };
-    let text = decoded(text).expect("it was read");
-    let again = read(&rewritten(&text, &params, &Accounts::NONE, Extent::Changed)).expect("what we write we can read");
+    let Some(params) = memory::bounded(text.len(), || read(text)) else {
+        return;
+    };
+    let text = decoded(text).expect("the text has already been parsed");
+    let again = read(&rewritten(&text, &params, &Accounts::NONE, Extent::Changed))
+        .expect("a rewritten file parses");
     for param in TABLE.iter().filter(|param| param.effect == Effect::Works) {
-        assert_eq!(params.get(param.name), again.get(param.name), "{}", param.name);
+        assert_eq!(
+            params.get(param.name),
+            again.get(param.name),
+            "{}",
+            param.name
+        );
     }
 });

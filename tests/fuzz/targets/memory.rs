@@ -3,40 +3,43 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-struct Counting;
+struct CountingAllocator;
 
-static HELD: AtomicUsize = AtomicUsize::new(0);
+static ALLOCATED: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// Bytes that a parser may allocate for buffers, regardless of its input.
-const ALWAYS: usize = 1 << 20;
+const BASE_ALLOWANCE: usize = 1 << 20;
 /// Additional bytes allowed per input byte.
 const FACTOR: usize = 10;
 
 /// Runs `read` and asserts that its peak memory is within the limit for an input of `len` bytes.
 pub fn bounded<T>(len: usize, read: impl FnOnce() -> T) -> T {
-    let before = HELD.load(Relaxed);
+    let before = ALLOCATED.load(Relaxed);
     PEAK.store(before, Relaxed);
     let result = read();
-    let held = PEAK.load(Relaxed).saturating_sub(before);
-    let most = ALWAYS + FACTOR * len;
-    assert!(held <= most, "{held} bytes were held for an input of {len}");
+    let allocated = PEAK.load(Relaxed).saturating_sub(before);
+    let limit = BASE_ALLOWANCE + FACTOR * len;
+    assert!(
+        allocated <= limit,
+        "{allocated} bytes allocated for an input of {len} bytes"
+    );
     result
 }
 
 // SAFETY: every call goes to the system's allocator unchanged.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        let held = HELD.fetch_add(layout.size(), Relaxed) + layout.size();
-        PEAK.fetch_max(held, Relaxed);
+        let allocated = ALLOCATED.fetch_add(layout.size(), Relaxed) + layout.size();
+        PEAK.fetch_max(allocated, Relaxed);
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        HELD.fetch_sub(layout.size(), Relaxed);
+        ALLOCATED.fetch_sub(layout.size(), Relaxed);
         unsafe { System.dealloc(block, layout) }
     }
 }

@@ -7,7 +7,9 @@ use almandine_cluster::nodes_conf::{Found, read};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|file: &[u8]| {
-    let Ok(text) = std::str::from_utf8(file) else { return };
+    let Ok(text) = std::str::from_utf8(file) else {
+        return;
+    };
     let read = memory::bounded(file.len(), || read(text));
     if let Ok(Found::Foreign(known)) = read {
         assert!(known.nodes.contains_key(&known.myself));

@@ -10,18 +10,22 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|payload: &[u8]| {
     let (limits, mut rng) = (Thresholds::default(), Rng::new(1));
-    let read = memory::bounded(compressed::unpacked_len(payload), || restore(payload, &limits, &mut rng, Verify::No));
+    let read = memory::bounded(compressed::unpacked_len(payload), || {
+        restore(payload, &limits, &mut rng, Verify::No)
+    });
     let Ok(value) = read else { return };
     let written = |value: &Value| {
         let mut bytes = Vec::new();
-        dump(value.lend(), Compression::None, &mut bytes);
+        dump(value.as_value_ref(), Compression::None, &mut bytes);
         bytes
     };
     let first = written(&value);
-    let again = restore(&first, &limits, &mut rng, Verify::Yes).expect("what we write we can read");
+    let again =
+        restore(&first, &limits, &mut rng, Verify::Yes).expect("a dumped value can be restored");
     assert_eq!(again.kind(), value.kind());
     // Loading may choose another encoding, once. Only lengths are compared, since tables have no order.
     let second = written(&again);
-    let last = restore(&second, &limits, &mut rng, Verify::Yes).expect("what we write we can read");
+    let last =
+        restore(&second, &limits, &mut rng, Verify::Yes).expect("a dumped value can be restored");
     assert_eq!(written(&last).len(), second.len());
 });

@@ -16,11 +16,16 @@ fn read(pieces: [&[u8]; 2]) -> (Vec<Vec<Vec<u8>>>, bool) {
             let parsed = parser.parse(&unread, &limits, &mut batch);
             for i in 0..batch.requests.len() {
                 let (bytes, spans) = batch.slices(&unread, i);
-                requests.push(spans.iter().map(|span| bytes[span.range()].to_vec()).collect());
+                requests.push(
+                    spans
+                        .iter()
+                        .map(|span| bytes[span.range()].to_vec())
+                        .collect(),
+                );
             }
             match parsed {
                 Ok(0) => break,
-                Ok(taken) => drop(unread.drain(..taken)),
+                Ok(consumed) => drop(unread.drain(..consumed)),
                 Err(_) => return (requests, true),
             }
             if unread.is_empty() {
@@ -32,10 +37,10 @@ fn read(pieces: [&[u8]; 2]) -> (Vec<Vec<Vec<u8>>>, bool) {
 }
 
 fuzz_target!(|input: &[u8]| {
-    let Some((&cut, stream)) = input.split_first() else {
+    let Some((&split, stream)) = input.split_first() else {
         return;
     };
-    let whole = memory::bounded(stream.len(), || read([stream, b""]));
-    let (head, tail) = stream.split_at(usize::from(cut).min(stream.len()));
-    assert_eq!(read([head, tail]), whole);
+    let unsplit = memory::bounded(stream.len(), || read([stream, b""]));
+    let (head, tail) = stream.split_at(usize::from(split).min(stream.len()));
+    assert_eq!(read([head, tail]), unsplit);
 });

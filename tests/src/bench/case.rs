@@ -5,8 +5,8 @@ use std::str::FromStr;
 use almandine_storage::Rng;
 
 use super::Failure;
-use super::cases::{BASIC, OTHERS};
-use super::load::{ReplyForm, Requests};
+use super::cases::{BASIC, OPTIONAL};
+use super::load::{ReplyShape, Requests};
 use crate::resp::{Client, encode_request};
 
 /// A benchmarked command.
@@ -14,29 +14,29 @@ use crate::resp::{Client, encode_request};
 pub struct Case {
     /// The name used in tables and flags.
     pub name: &'static str,
-    pub(super) data: Data,
+    pub(super) data: Dataset,
     /// All requests have the same length.
     pub(super) request: Template,
-    pub(super) reply: ReplyForm,
+    pub(super) reply: ReplyShape,
     /// Whether the size of values makes a difference.
     pub(super) has_value: bool,
-    pub(super) wear: Wear,
+    pub(super) effect: DataEffect,
 }
 
 /// How a case's requests affect its dataset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Wear {
+pub(super) enum DataEffect {
     /// The dataset keeps its size.
     None,
     /// The dataset grows, so it is reloaded for each sample.
     Grows,
     /// Each request can be sent only once, and the dataset is reloaded for each sample.
-    UsesUp,
+    Consumes,
 }
 
 /// The data loaded into a server before it is measured.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Data {
+pub(super) struct Dataset {
     /// Consecutive cases with the same dataset name share one load.
     pub(super) name: &'static str,
     /// Maps [`Size::keys`] to the number of requests that load the dataset.
@@ -45,10 +45,10 @@ pub(super) struct Data {
 }
 
 /// Generates commands, one per line, with arguments separated by spaces.
-pub(super) type Template = fn(&mut Draw) -> String;
+pub(super) type Template = fn(&mut Context) -> String;
 
 /// The inputs of a [`Template`].
-pub(super) struct Draw {
+pub(super) struct Context {
     /// The request index: per client when measuring, global when loading.
     pub(super) number: usize,
     /// The index of the sending client.
@@ -76,9 +76,9 @@ const ENCODED_MIN: usize = 128;
 /// Pipeline depth for loading a dataset.
 const FILL_PIPELINE: usize = 512;
 
-impl Draw {
+impl Context {
     fn new(size: Size, seed: u64) -> Self {
-        Draw {
+        Context {
             number: 0,
             client: 0,
             size,
@@ -88,7 +88,7 @@ impl Draw {
     }
 
     /// Returns a random key index.
-    pub(super) fn any(&mut self) -> usize {
+    pub(super) fn random_key(&mut self) -> usize {
         self.rng.below(self.size.keys)
     }
 }
@@ -101,25 +101,25 @@ impl Case {
 
     /// Encodes requests with random keys.
     pub(super) fn requests(self, size: Size, seed: u64) -> Requests {
-        let mut draw = Draw::new(size, seed);
-        let mut one = Vec::new();
-        encode_lines(&(self.request)(&mut draw), &mut one);
-        let count = (ENCODED_MAX / one.len()).clamp(ENCODED_MIN, size.keys.max(ENCODED_MIN));
-        let share = (count / size.clients).max(1);
-        let may_repeat = self.wear != Wear::UsesUp;
+        let mut ctx = Context::new(size, seed);
+        let mut sample = Vec::new();
+        encode_lines(&(self.request)(&mut ctx), &mut sample);
+        let count = (ENCODED_MAX / sample.len()).clamp(ENCODED_MIN, size.keys.max(ENCODED_MIN));
+        let per_client = (count / size.clients).max(1);
+        let may_repeat = self.effect != DataEffect::Consumes;
         Requests::encode(count, self.reply, may_repeat, |out, number| {
-            (draw.client, draw.number) = (number / share, number % share);
-            encode_lines(&(self.request)(&mut draw), out);
+            (ctx.client, ctx.number) = (number / per_client, number % per_client);
+            encode_lines(&(self.request)(&mut ctx), out);
         })
     }
 
     /// Flushes the server and loads the case's dataset.
     pub(super) fn prepare(self, client: &mut Client, size: Size) -> Result<(), Failure> {
         client.call(&["FLUSHALL", "SYNC"])?;
-        let mut draw = Draw::new(size, size.keys as u64);
+        let mut ctx = Context::new(size, size.keys as u64);
         fill(client, (self.data.count)(size.keys), |out, number| {
-            draw.number = number;
-            encode_lines(&(self.data.request)(&mut draw), out);
+            ctx.number = number;
+            encode_lines(&(self.data.request)(&mut ctx), out);
         })
     }
 }
@@ -128,7 +128,7 @@ impl FromStr for Case {
     type Err = ();
 
     fn from_str(name: &str) -> Result<Case, ()> {
-        let mut all = BASIC.iter().chain(OTHERS);
+        let mut all = BASIC.iter().chain(OPTIONAL);
         all.find(|case| case.name == name).copied().ok_or(())
     }
 }
@@ -158,7 +158,7 @@ pub(super) fn fill(
             let reply = client.receive()?;
             if reply.is_error() {
                 let text = reply.text().unwrap_or_default();
-                return Err(format!("cannot fill in data: {text}").into());
+                return Err(format!("cannot load the dataset: {text}").into());
             }
         }
     }

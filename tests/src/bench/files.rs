@@ -4,106 +4,109 @@ use std::time::{Duration, Instant};
 
 use super::Failure;
 use super::case::{fill, value};
-use super::field::{Contender, Pinning};
 use super::latency::{self, probe};
+use super::servers::{Pinning, ServerSpec};
 use super::table::{Table, median};
-use crate::process::{Directory, Running, wait_until};
+use crate::process::{Directory, ServerProcess, wait_until};
 use crate::resp::{Client, encode_request, info_field};
 use crate::sys;
 
 /// Time allowed for a snapshot, a startup or a full resync.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// How often a saving server is polled.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Measures BGSAVE of `plan.keys + plan.extra_keys` keys under load (medians over the rounds), startup from that RDB
 /// file, and startup from an AOF with `plan.extra_keys` keys.
 pub fn run(
-    contenders: &[Contender],
+    specs: &[ServerSpec],
     pinning: Pinning,
     plan: &latency::Plan,
-    mut tell: impl FnMut(&str),
+    mut progress: impl FnMut(&str),
 ) -> Result<String, Failure> {
     pin(pinning)?;
-    let heads = [
+    let headers = [
         "server",
-        "p99 us at rest",
-        "p99 while it saves",
+        "p99 us idle",
+        "p99 during save",
         "longest",
-        "saved in s",
+        "save time, s",
         "extra memory",
         "start from RDB, s",
         "start from AOF, s",
     ];
-    let mut table = Table::new(heads);
-    for contender in contenders {
-        tell(&format!("{}: saves", contender.name));
+    let mut table = Table::new(headers);
+    for spec in specs {
+        progress(&format!("{}: saves", spec.name));
         let dir = Directory::new();
-        let start = contender.start.clone().cpu(pinning.server).dir(&dir);
+        let start = spec.start.clone().cpu(pinning.server).dir(&dir);
         let server = start.clone().run()?;
-        let rounds = saves(&server, plan)?;
+        let rounds = measure_saves(&server, plan)?;
         drop(server);
-        tell(&format!("{}: starts", contender.name));
-        let from_snapshot = time_of_start(|| start.run(), plan.keys + plan.others)?;
+        progress(&format!("{}: starts", spec.name));
+        let from_snapshot = startup_time(|| start.run(), plan.keys + plan.extra_keys)?;
         let dir = Directory::new();
-        let start = contender.start.clone().cpu(pinning.server).dir(&dir);
+        let start = spec.start.clone().cpu(pinning.server).dir(&dir);
         let start = start.args(["--appendonly", "yes"]);
         let mut server = start.clone().run()?;
-        fill_in(&mut server.client(), "other", plan.others, 16)?;
+        populate(&mut server.client(), "other", plan.extra_keys, 16)?;
         server.kill();
         drop(server);
-        let from_log = time_of_start(|| start.run(), plan.others)?;
+        let from_aof = startup_time(|| start.run(), plan.extra_keys)?;
         // Use the maximum, because later rounds reuse memory allocated by earlier ones.
-        let extra = rounds.iter().map(|round| round.extra).fold(0.0, f64::max);
-        let middle = |figure: fn(&Saving) -> f64| median(rounds.iter().map(figure));
-        let micros = |figure: fn(&Saving) -> f64| format!("{:.0}", middle(figure) / 1e3);
+        let extra_memory = rounds
+            .iter()
+            .map(|round| round.extra_memory)
+            .fold(0.0, f64::max);
+        let median_of = |metric: fn(&SaveSample) -> f64| median(rounds.iter().map(metric));
+        let micros = |metric: fn(&SaveSample) -> f64| format!("{:.0}", median_of(metric) / 1e3);
         table.row([
-            contender.name.clone(),
-            micros(|round| round.at_rest as f64),
-            micros(|round| round.meanwhile as f64),
+            spec.name.clone(),
+            micros(|round| round.idle as f64),
+            micros(|round| round.during_save as f64),
             micros(|round| round.longest as f64),
-            seconds(Duration::from_secs_f64(middle(|round| {
-                round.took.as_secs_f64()
+            seconds(Duration::from_secs_f64(median_of(|round| {
+                round.elapsed.as_secs_f64()
             }))),
-            format!("{:.1} %", extra * 100.0),
+            format!("{:.1} %", extra_memory * 100.0),
             seconds(from_snapshot),
-            seconds(from_log),
+            seconds(from_aof),
         ]);
     }
     Ok(table.text())
 }
 
 /// Measures a full resync of `keys` values of `value_bytes` bytes between two servers of the same kind.
-pub fn copy(
-    contenders: &[Contender],
+pub fn full_resync(
+    specs: &[ServerSpec],
     pinning: Pinning,
     keys: usize,
     value_bytes: usize,
-    mut tell: impl FnMut(&str),
+    mut progress: impl FnMut(&str),
 ) -> Result<String, Failure> {
     pin(pinning)?;
-    let mut table = Table::new(["server", "MiB", "full copy, s"]);
-    for contender in contenders {
-        tell(&contender.name);
-        let primary = contender.start.clone().cpu(pinning.server).run()?;
-        let replica = contender.start.clone().cpu(pinning.client).run()?;
-        fill_in(&mut primary.client(), "key", keys, value_bytes)?;
+    let mut table = Table::new(["server", "MiB", "full resync, s"]);
+    for spec in specs {
+        progress(&spec.name);
+        let primary = spec.start.clone().cpu(pinning.server).run()?;
+        let replica = spec.start.clone().cpu(pinning.client).run()?;
+        populate(&mut primary.client(), "key", keys, value_bytes)?;
         let mut client = replica.client();
-        client.timeout(PATIENCE);
+        client.timeout(TIMEOUT);
         let start = Instant::now();
         let port = primary.address().port().to_string();
         client.call(&["REPLICAOF", "127.0.0.1", &port])?;
-        let is_up = wait_until(PATIENCE, || {
+        let is_up = wait_until(TIMEOUT, || {
             let info = client.call(&["INFO", "replication"]).ok();
             let info = info.and_then(|info| info.text()).unwrap_or_default();
             info.contains("master_link_status:up")
         });
-        let took = start.elapsed();
+        let elapsed = start.elapsed();
         if !is_up || client.call(&["DBSIZE"])?.integer() != Some(keys as i64) {
-            return Err(format!("{}: no copy was made", contender.name).into());
+            return Err(format!("{}: the full resync did not complete", spec.name).into());
         }
         let size = (keys * (value_bytes + 16)) >> 20;
-        table.row([contender.name.clone(), size.to_string(), seconds(took)]);
+        table.row([spec.name.clone(), size.to_string(), seconds(elapsed)]);
     }
     Ok(table.text())
 }
@@ -119,13 +122,13 @@ fn seconds(time: Duration) -> String {
     format!("{:.2}", time.as_secs_f64())
 }
 
-fn fill_in(
+fn populate(
     client: &mut Client,
     prefix: &str,
     keys: usize,
     value_bytes: usize,
 ) -> Result<(), Failure> {
-    client.timeout(PATIENCE);
+    client.timeout(TIMEOUT);
     let value = value(value_bytes);
     fill(client, keys, |out, number| {
         let key = format!("{prefix}:{number:012}");
@@ -133,26 +136,28 @@ fn fill_in(
     })
 }
 
-struct Saving {
+struct SaveSample {
     /// The p99 latency before the save, in nanoseconds.
-    at_rest: u64,
-    meanwhile: u64,
+    idle: u64,
+    during_save: u64,
     longest: u64,
-    took: Duration,
+    elapsed: Duration,
     /// As a fraction of the RSS before the save.
-    extra: f64,
+    extra_memory: f64,
 }
 
 /// Loads the keys once and measures one save per round.
-fn saves(server: &Running, plan: &latency::Plan) -> Result<Vec<Saving>, Failure> {
+fn measure_saves(server: &ServerProcess, plan: &latency::Plan) -> Result<Vec<SaveSample>, Failure> {
     let mut client = server.client();
-    fill_in(&mut client, "key", plan.keys, 16)?;
-    fill_in(&mut client, "other", plan.others, 16)?;
-    (0..plan.rounds).map(|_| save(server, plan)).collect()
+    populate(&mut client, "key", plan.keys, 16)?;
+    populate(&mut client, "other", plan.extra_keys, 16)?;
+    (0..plan.rounds)
+        .map(|_| measure_save(server, plan))
+        .collect()
 }
 
-fn save(server: &Running, plan: &latency::Plan) -> Result<Saving, Failure> {
-    let at_rest = probe(server, plan, || Ok(false))?.all;
+fn measure_save(server: &ServerProcess, plan: &latency::Plan) -> Result<SaveSample, Failure> {
+    let idle = probe(server, plan, || Ok(false))?.all;
     let before = server.resident_bytes();
     let mut client = server.client();
     client.call(&["BGSAVE"])?;
@@ -160,64 +165,66 @@ fn save(server: &Running, plan: &latency::Plan) -> Result<Saving, Failure> {
         time: Duration::ZERO,
         ..plan.clone()
     };
-    let mut look = Look::new(server, client);
-    let meanwhile = probe(server, &brief, || look.goes_on())?.all;
-    let took = look.took.ok_or("the snapshot does not end")?;
+    let mut monitor = SaveMonitor::new(server, client);
+    let during_save = probe(server, &brief, || monitor.poll())?.all;
+    let elapsed = monitor
+        .elapsed
+        .ok_or("timed out waiting for the snapshot")?;
     // Copy-on-write pages of a forked child do not show in the parent's RSS.
-    let info = look.client.call(&["INFO", "persistence"])?.text();
+    let info = monitor.client.call(&["INFO", "persistence"])?.text();
     let copied = info.and_then(|info| field(&info, "rdb_last_cow_size"));
-    let extra = look.peak.saturating_sub(before).max(copied.unwrap_or(0));
-    Ok(Saving {
-        at_rest: at_rest.value_at_quantile(0.99),
-        meanwhile: meanwhile.value_at_quantile(0.99),
-        longest: meanwhile.max(),
-        took,
-        extra: extra as f64 / before as f64,
+    let extra_memory = monitor.peak.saturating_sub(before).max(copied.unwrap_or(0));
+    Ok(SaveSample {
+        idle: idle.value_at_quantile(0.99),
+        during_save: during_save.value_at_quantile(0.99),
+        longest: during_save.max(),
+        elapsed,
+        extra_memory: extra_memory as f64 / before as f64,
     })
 }
 
 /// Polls a saving server without blocking, which would delay the measured requests.
-struct Look<'a> {
-    server: &'a Running,
+struct SaveMonitor<'a> {
+    server: &'a ServerProcess,
     client: Client,
-    began: Instant,
-    asked: Instant,
-    is_awaited: bool,
+    started: Instant,
+    last_poll: Instant,
+    reply_pending: bool,
     /// Peak RSS in bytes.
     peak: u64,
-    took: Option<Duration>,
+    elapsed: Option<Duration>,
 }
 
-impl<'a> Look<'a> {
-    fn new(server: &'a Running, client: Client) -> Self {
+impl<'a> SaveMonitor<'a> {
+    fn new(server: &'a ServerProcess, client: Client) -> Self {
         let now = Instant::now();
-        Look {
+        SaveMonitor {
             server,
             client,
-            began: now,
-            asked: now,
-            is_awaited: false,
+            started: now,
+            last_poll: now,
+            reply_pending: false,
             peak: 0,
-            took: None,
+            elapsed: None,
         }
     }
 
     /// Returns `false` once the snapshot has completed or timed out.
-    fn goes_on(&mut self) -> Result<bool, Failure> {
-        if self.is_awaited {
-            if let Some(answer) = self.client.receive_now()? {
-                self.is_awaited = false;
-                let info = answer.text().unwrap_or_default();
+    fn poll(&mut self) -> Result<bool, Failure> {
+        if self.reply_pending {
+            if let Some(reply) = self.client.receive_now()? {
+                self.reply_pending = false;
+                let info = reply.text().unwrap_or_default();
                 if field(&info, "rdb_bgsave_in_progress") == Some(0) {
-                    self.took = Some(self.began.elapsed());
+                    self.elapsed = Some(self.started.elapsed());
                 }
             }
-        } else if self.asked.elapsed() >= LOOK {
-            (self.asked, self.is_awaited) = (Instant::now(), true);
+        } else if self.last_poll.elapsed() >= POLL_INTERVAL {
+            (self.last_poll, self.reply_pending) = (Instant::now(), true);
             self.peak = self.peak.max(self.server.resident_bytes());
             self.client.send(&["INFO", "persistence"])?;
         }
-        Ok(self.took.is_none() && self.began.elapsed() < PATIENCE)
+        Ok(self.elapsed.is_none() && self.started.elapsed() < TIMEOUT)
     }
 }
 
@@ -226,15 +233,15 @@ fn field(info: &str, name: &str) -> Option<u64> {
 }
 
 /// Measures the time from process start to the first PONG, and checks the key count.
-fn time_of_start<E: Into<Failure>>(
-    run: impl FnOnce() -> Result<Running, E>,
+fn startup_time<E: Into<Failure>>(
+    run: impl FnOnce() -> Result<ServerProcess, E>,
     keys: usize,
 ) -> Result<Duration, Failure> {
     let start = Instant::now();
     let server = run().map_err(Into::into)?;
-    let took = start.elapsed();
+    let elapsed = start.elapsed();
     match server.client().call(&["DBSIZE"])?.integer() {
-        Some(count) if count == keys as i64 => Ok(took),
+        Some(count) if count == keys as i64 => Ok(elapsed),
         other => Err(format!("{other:?} keys instead of {keys}").into()),
     }
 }

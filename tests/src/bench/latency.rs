@@ -16,10 +16,10 @@ use hdrhistogram::Histogram;
 
 use super::Failure;
 use super::case::{encode_lines, fill, value};
-use super::field::{Field, Runner};
+use super::noise::NoiseDetector;
+use super::servers::{Instance, ServerSet};
 use super::table::{Table, median};
-use super::witness::Witness;
-use crate::process::Running;
+use crate::process::ServerProcess;
 use crate::resp::{Client, encode_request};
 use crate::sys::{Interest, Poll};
 
@@ -35,7 +35,7 @@ pub struct Plan {
     /// Keys that the measured requests read and write.
     pub keys: usize,
     /// Keys that expire or are inserted during the measurement.
-    pub others: usize,
+    pub extra_keys: usize,
     /// Measurements per scenario and server.
     pub rounds: usize,
     /// Seed for the random keys.
@@ -44,53 +44,53 @@ pub struct Plan {
 
 /// The background activity during a measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Situation {
+pub enum Scenario {
     /// Nothing else happens.
-    Rest,
+    Idle,
     /// All extra keys expire in the first half of the run.
     Expiry,
     /// Like `Expiry`, but for hash fields, with 1000 per hash.
-    Fields,
+    FieldExpiry,
     /// Another connection adds keys.
     Growth,
 }
 
-impl Situation {
-    const ALL: [Situation; 4] = [
-        Situation::Rest,
-        Situation::Expiry,
-        Situation::Fields,
-        Situation::Growth,
+impl Scenario {
+    const ALL: [Scenario; 4] = [
+        Scenario::Idle,
+        Scenario::Expiry,
+        Scenario::FieldExpiry,
+        Scenario::Growth,
     ];
 
     /// Returns the name used in tables and flags.
     pub fn name(self) -> &'static str {
         match self {
-            Situation::Rest => "rest",
-            Situation::Expiry => "expiry",
-            Situation::Fields => "fields",
-            Situation::Growth => "growth",
+            Scenario::Idle => "rest",
+            Scenario::Expiry => "expiry",
+            Scenario::FieldExpiry => "fields",
+            Scenario::Growth => "growth",
         }
     }
 }
 
-impl FromStr for Situation {
+impl FromStr for Scenario {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Situation, String> {
-        let found = Situation::ALL.into_iter().find(|it| it.name() == text);
-        found.ok_or_else(|| format!("{text}: rest, expiry, fields or growth"))
+    fn from_str(text: &str) -> Result<Scenario, String> {
+        let found = Scenario::ALL.into_iter().find(|it| it.name() == text);
+        found.ok_or_else(|| format!("{text}: expected rest, expiry, fields or growth"))
     }
 }
 
 /// Runs the scenarios on each server. Returns a table of medians over the rounds, in microseconds.
 pub fn run(
-    field: &Field,
+    servers: &ServerSet,
     plan: &Plan,
-    situations: &[Situation],
-    mut tell: impl FnMut(&str),
+    scenarios: &[Scenario],
+    mut progress: impl FnMut(&str),
 ) -> Result<String, Failure> {
-    let heads = [
+    let headers = [
         "situation",
         "server",
         "requests",
@@ -100,39 +100,41 @@ pub fn run(
         "p99.9",
         "max",
         "undisturbed",
-        "p99.9 of them",
+        "undisturbed p99.9",
         "max",
         "note",
     ];
-    let mut table = Table::new(heads);
-    for &situation in situations {
-        let mut rounds: Vec<Vec<Measured>> = field.runners.iter().map(|_| Vec::new()).collect();
+    let mut table = Table::new(headers);
+    for &scenario in scenarios {
+        let mut rounds: Vec<Vec<Measurement>> =
+            servers.instances.iter().map(|_| Vec::new()).collect();
         for round in 1..=plan.rounds {
-            for (runner, measured) in field.runners.iter().zip(&mut rounds) {
-                let what = format!("{}, {}, round {round}", situation.name(), runner.name);
-                tell(&what);
-                let one = measure(situation, runner, plan);
-                let one = one.map_err(|error| format!("{what}: {error}"))?;
-                tell(&format!("{what}: {}", one.times.spelled()));
-                measured.push(one);
+            for (instance, measured) in servers.instances.iter().zip(&mut rounds) {
+                let label = format!("{}, {}, round {round}", scenario.name(), instance.name);
+                progress(&label);
+                let sample = measure(scenario, instance, plan);
+                let sample = sample.map_err(|error| format!("{label}: {error}"))?;
+                progress(&format!("{label}: {}", sample.times.summary()));
+                measured.push(sample);
             }
         }
-        for (runner, measured) in field.runners.iter().zip(&rounds) {
-            let middle = |figure: &dyn Fn(&Times) -> u64| {
-                median(measured.iter().map(|one| figure(&one.times) as f64))
+        for (instance, measured) in servers.instances.iter().zip(&rounds) {
+            let median_of = |metric: &dyn Fn(&Latencies) -> u64| {
+                median(measured.iter().map(|sample| metric(&sample.times) as f64))
             };
-            let micros = |figure: &dyn Fn(&Times) -> u64| format!("{:.0}", middle(figure) / 1e3);
-            let note = measured.last().map(|one| one.note.clone());
+            let micros =
+                |metric: &dyn Fn(&Latencies) -> u64| format!("{:.0}", median_of(metric) / 1e3);
+            let note = measured.last().map(|sample| sample.note.clone());
             table.row([
-                situation.name().to_owned(),
-                runner.name.clone(),
-                format!("{:.0}", middle(&|times| times.all.len())),
+                scenario.name().to_owned(),
+                instance.name.clone(),
+                format!("{:.0}", median_of(&|times| times.all.len())),
                 micros(&|times| times.all.value_at_quantile(0.5)),
                 micros(&|times| times.all.value_at_quantile(0.99)),
-                micros(&Times::typical_p99),
+                micros(&Latencies::typical_p99),
                 micros(&|times| times.all.value_at_quantile(0.999)),
                 micros(&|times| times.all.max()),
-                format!("{:.0}", middle(&|times| times.undisturbed.len())),
+                format!("{:.0}", median_of(&|times| times.undisturbed.len())),
                 micros(&|times| times.undisturbed.value_at_quantile(0.999)),
                 micros(&|times| times.undisturbed.max()),
                 note.unwrap_or_default(),
@@ -143,26 +145,28 @@ pub fn run(
 }
 
 /// Measures one round on a fresh keyspace.
-fn measure(situation: Situation, runner: &Runner, plan: &Plan) -> Result<Measured, Failure> {
-    let mut client = runner.server.client();
+fn measure(scenario: Scenario, instance: &Instance, plan: &Plan) -> Result<Measurement, Failure> {
+    let mut client = instance.server.client();
     client.call(&["FLUSHALL"])?;
     fill(&mut client, plan.keys, |out, number| {
         set(out, "key", number)
     })?;
-    match situation {
-        Situation::Rest => at_rest(runner, plan),
-        Situation::Expiry | Situation::Fields => expiring(situation, runner, plan, &mut client),
-        Situation::Growth => growing(runner, plan),
+    match scenario {
+        Scenario::Idle => measure_idle(instance, plan),
+        Scenario::Expiry | Scenario::FieldExpiry => {
+            measure_expiry(scenario, instance, plan, &mut client)
+        }
+        Scenario::Growth => measure_growth(instance, plan),
     }
 }
 
-struct Measured {
-    times: Times,
+struct Measurement {
+    times: Latencies,
     note: String,
 }
 
 /// Request latencies in nanoseconds.
-pub(super) struct Times {
+pub(super) struct Latencies {
     pub(super) all: Histogram<u64>,
     /// Only requests that no other process delayed.
     pub(super) undisturbed: Histogram<u64>,
@@ -173,9 +177,9 @@ pub(super) struct Times {
 /// Requests per window in [`Latencies::typical_p99`].
 const WINDOW: usize = 500;
 
-impl Times {
-    fn new() -> Result<Times, Failure> {
-        Ok(Times {
+impl Latencies {
+    fn new() -> Result<Latencies, Failure> {
+        Ok(Latencies {
             all: Histogram::new(3)?,
             undisturbed: Histogram::new(3)?,
             in_order: Vec::new(),
@@ -190,121 +194,129 @@ impl Times {
         median(windows.map(p99)) as u64
     }
 
-    fn spelled(&self) -> String {
+    fn summary(&self) -> String {
         let micros = |times: &Histogram<u64>| times.value_at_quantile(0.999) / 1000;
         let (all, undisturbed) = (micros(&self.all), micros(&self.undisturbed));
         format!("p99.9 {all} us, {undisturbed} undisturbed")
     }
 }
 
-fn at_rest(runner: &Runner, plan: &Plan) -> Result<Measured, Failure> {
-    let times = probe(&runner.server, plan, || Ok(false))?;
+fn measure_idle(instance: &Instance, plan: &Plan) -> Result<Measurement, Failure> {
+    let times = probe(&instance.server, plan, || Ok(false))?;
     let note = String::new();
-    Ok(Measured { times, note })
+    Ok(Measurement { times, note })
 }
 
 /// Measures while all extra keys or fields expire in the first half of the run.
-fn expiring(
-    situation: Situation,
-    runner: &Runner,
+fn measure_expiry(
+    scenario: Scenario,
+    instance: &Instance,
     plan: &Plan,
     client: &mut Client,
-) -> Result<Measured, Failure> {
+) -> Result<Measurement, Failure> {
     let start = Instant::now();
-    fill(client, plan.others, |out, number| match situation {
-        Situation::Fields => encode_lines(&format!("HSET h{} f{number} value", number / 1000), out),
+    fill(client, plan.extra_keys, |out, number| match scenario {
+        Scenario::FieldExpiry => {
+            encode_lines(&format!("HSET h{} f{number} value", number / 1000), out)
+        }
         _ => set(out, "other", number),
     })?;
     // Setting the TTLs takes up to twice as long as creating the keys.
-    let begin = SystemTime::now() + start.elapsed().mul_f64(2.5) + Duration::from_secs(1);
-    let begin_ms = begin.duration_since(UNIX_EPOCH)?.as_millis() as u64;
-    let spread_ms = (plan.time / 2).as_millis() as usize;
+    let expiry_start = SystemTime::now() + start.elapsed().mul_f64(2.5) + Duration::from_secs(1);
+    let expiry_start_ms = expiry_start.duration_since(UNIX_EPOCH)?.as_millis() as u64;
+    let window_ms = (plan.time / 2).as_millis() as usize;
     let mut rng = Rng::new(plan.seed);
-    fill(client, plan.others, |out, number| {
-        let at = (begin_ms + rng.below(spread_ms.max(1)) as u64).to_string();
-        let line = match situation {
-            Situation::Fields => format!("HPEXPIREAT h{} {at} FIELDS 1 f{number}", number / 1000),
+    fill(client, plan.extra_keys, |out, number| {
+        let at = (expiry_start_ms + rng.below(window_ms.max(1)) as u64).to_string();
+        let line = match scenario {
+            Scenario::FieldExpiry => {
+                format!("HPEXPIREAT h{} {at} FIELDS 1 f{number}", number / 1000)
+            }
             _ => format!("PEXPIREAT other:{number:012} {at}"),
         };
         encode_lines(&line, out);
     })?;
-    let early = begin.duration_since(SystemTime::now());
+    let early = expiry_start.duration_since(SystemTime::now());
     std::thread::sleep(early.unwrap_or_default());
-    let times = probe(&runner.server, plan, || Ok(false))?;
+    let times = probe(&instance.server, plan, || Ok(false))?;
     let left = client.call(&["DBSIZE"])?.integer().unwrap_or(-1);
     let note = format!("{} keys not yet removed", left - plan.keys as i64);
-    Ok(Measured { times, note })
+    Ok(Measurement { times, note })
 }
 
 /// Measures while a separate connection inserts keys, [`BATCH`] at a time. The measuring thread drives it, because a
 /// second thread would compete for the CPU and penalize faster servers.
-fn growing(runner: &Runner, plan: &Plan) -> Result<Measured, Failure> {
+fn measure_growth(instance: &Instance, plan: &Plan) -> Result<Measurement, Failure> {
     let start = Instant::now();
-    let mut grower = Grower::connect(runner.server.address(), plan)?;
-    let times = probe(&runner.server, plan, || grower.go_on())?;
+    let mut inserter = Inserter::connect(instance.server.address(), plan)?;
+    let times = probe(&instance.server, plan, || inserter.step())?;
     let note = format!(
         "{} keys in {:.1} s",
-        plan.others,
+        plan.extra_keys,
         start.elapsed().as_secs_f64()
     );
-    Ok(Measured { times, note })
+    Ok(Measurement { times, note })
 }
 
 /// Keys inserted per batch.
 const BATCH: usize = 16;
-const GROWTH: usize = 150_000;
+const KEYS_PER_SECOND: usize = 150_000;
 /// The reply to each SET.
 const OK: &[u8] = b"+OK\r\n";
 
 /// The background writer of [`measure_growth`].
-struct Grower {
+struct Inserter {
     stream: TcpStream,
-    begun: Instant,
+    started: Instant,
     added: usize,
-    all: usize,
+    total: usize,
     /// Reply bytes not yet received.
-    missing: usize,
+    pending_bytes: usize,
     requests: Vec<u8>,
 }
 
-impl Grower {
-    fn connect(address: SocketAddr, plan: &Plan) -> Result<Grower, Failure> {
+impl Inserter {
+    fn connect(address: SocketAddr, plan: &Plan) -> Result<Inserter, Failure> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
-        Ok(Grower {
+        Ok(Inserter {
             stream,
-            begun: Instant::now(),
+            started: Instant::now(),
             added: 0,
-            all: plan.others,
-            missing: 0,
+            total: plan.extra_keys,
+            pending_bytes: 0,
             requests: Vec::new(),
         })
     }
 
     /// Sends the next batch if it is due. Returns `false` once all keys are inserted.
-    fn go_on(&mut self) -> Result<bool, Failure> {
-        if self.missing > 0 {
-            let mut answers = [0; BATCH * OK.len()];
-            match self.stream.read(&mut answers) {
+    fn step(&mut self) -> Result<bool, Failure> {
+        if self.pending_bytes > 0 {
+            let mut replies = [0; BATCH * OK.len()];
+            match self.stream.read(&mut replies) {
                 Ok(0) => return Err("the server closed a connection".into()),
-                Ok(_) if answers.contains(&b'-') => return Err("an error reply".into()),
-                Ok(count) => self.missing = self.missing.saturating_sub(count),
+                Ok(_) if replies.contains(&b'-') => return Err("unexpected error reply".into()),
+                Ok(count) => self.pending_bytes = self.pending_bytes.saturating_sub(count),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error.into()),
             }
             return Ok(true);
         }
-        let due = self.begun.elapsed().mul_f64(GROWTH as f64).as_secs() as usize;
-        if self.added >= self.all || self.added > due {
-            return Ok(self.added < self.all);
+        let due = self
+            .started
+            .elapsed()
+            .mul_f64(KEYS_PER_SECOND as f64)
+            .as_secs() as usize;
+        if self.added >= self.total || self.added > due {
+            return Ok(self.added < self.total);
         }
         self.requests.clear();
-        let next = (self.added + BATCH).min(self.all);
+        let next = (self.added + BATCH).min(self.total);
         for number in self.added..next {
             set(&mut self.requests, "other", number);
         }
-        self.missing = (next - self.added) * OK.len();
+        self.pending_bytes = (next - self.added) * OK.len();
         self.added = next;
         // So few small requests always fit into an idle socket.
         self.stream.write_all(&self.requests)?;
@@ -320,10 +332,10 @@ fn set(out: &mut Vec<u8>, prefix: &str, number: usize) {
 /// Sends half GETs and half SETs at `plan.rate`, for at least `plan.time` and until `keep_running` returns `false`. The
 /// callback runs on every iteration.
 pub(super) fn probe(
-    server: &Running,
+    server: &ServerProcess,
     plan: &Plan,
-    mut goes_on: impl FnMut() -> Result<bool, Failure>,
-) -> Result<Times, Failure> {
+    mut keep_running: impl FnMut() -> Result<bool, Failure>,
+) -> Result<Latencies, Failure> {
     let mut prober = Prober::connect(server, plan)?;
     let interval = Duration::from_secs_f64(1.0 / plan.rate as f64);
     let start = Instant::now();
@@ -336,7 +348,7 @@ pub(super) fn probe(
         }
         prober.send_waiting()?;
         prober.receive()?;
-        if !goes_on()? && now - start > plan.time {
+        if !keep_running()? && now - start > plan.time {
             return Ok(prober.times);
         }
     }
@@ -355,16 +367,16 @@ struct Prober {
     request: Vec<u8>,
     rng: Rng,
     keys: usize,
-    times: Times,
-    witness: Witness,
+    times: Latencies,
+    noise: NoiseDetector,
     /// System calls since the last noise check.
-    calls: u32,
+    syscalls: u32,
     /// Requests scheduled before this time count as disturbed.
-    disturbed: Instant,
+    disturbed_at: Instant,
 }
 
 impl Prober {
-    fn connect(server: &Running, plan: &Plan) -> Result<Prober, Failure> {
+    fn connect(server: &ServerProcess, plan: &Plan) -> Result<Prober, Failure> {
         let address = server.address();
         let poll = Poll::new()?;
         let mut connections = Vec::new();
@@ -384,10 +396,10 @@ impl Prober {
             request: Vec::new(),
             rng: Rng::new(plan.seed),
             keys: plan.keys,
-            times: Times::new()?,
-            witness: Witness::new(server.pid())?,
-            calls: 0,
-            disturbed: Instant::now(),
+            times: Latencies::new()?,
+            noise: NoiseDetector::new(server.pid())?,
+            syscalls: 0,
+            disturbed_at: Instant::now(),
         })
     }
 
@@ -407,7 +419,7 @@ impl Prober {
             *since = Some(due);
             // One small request always fits into an idle socket.
             stream.write_all(&self.request)?;
-            self.calls += 1;
+            self.syscalls += 1;
         }
         Ok(())
     }
@@ -416,45 +428,45 @@ impl Prober {
         let mut ready = mem::take(&mut self.ready);
         self.poll.wait(Duration::ZERO, &mut ready)?;
         let mut buffer = [0; 512];
-        self.look(&ready)?;
+        self.check_noise(&ready)?;
         for number in &ready {
             let (stream, since) = &mut self.connections[*number];
             match stream.read(&mut buffer) {
                 Ok(0) => return Err("the server closed a connection".into()),
-                Ok(_) if buffer[0] == b'-' => return Err("an error reply".into()),
+                Ok(_) if buffer[0] == b'-' => return Err("unexpected error reply".into()),
                 // Replies are short enough to arrive in one read.
                 Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => continue,
                 Err(error) => return Err(error.into()),
             }
-            let since = since.take().ok_or("a reply to no request")?;
+            let since = since.take().ok_or("unsolicited reply")?;
             let time = since.elapsed().as_nanos() as u64;
             self.times.all.record(time)?;
             self.times.in_order.push(time);
-            if since > self.disturbed {
+            if since > self.disturbed_at {
                 self.times.undisturbed.record(time)?;
             }
             self.idle.push(*number);
-            self.calls += 1;
+            self.syscalls += 1;
         }
         self.ready = ready;
         Ok(())
     }
 
     /// Checks for interference before the replies on `ready` are read.
-    fn look(&mut self, ready: &[usize]) -> Result<(), Failure> {
+    fn check_noise(&mut self, ready: &[usize]) -> Result<(), Failure> {
         let mut due = ready.iter().filter_map(|at| self.connections[*at].1);
         let is_late = due.any(|since| since.elapsed() > LATE);
         // One call for the poll and one for the `keep_running` callback.
-        let calls = mem::take(&mut self.calls) + 2;
-        if self.witness.was_disturbed(is_late, calls)? {
-            self.disturbed = Instant::now();
+        let syscalls = mem::take(&mut self.syscalls) + 2;
+        if self.noise.was_disturbed(is_late, syscalls)? {
+            self.disturbed_at = Instant::now();
         }
         // The disturbance lasts until the queue drains, because later requests wait behind the delayed ones.
         let sent = self.connections.iter().filter_map(|(_, since)| *since);
         let mut waiting = sent.chain(self.waiting.front().copied());
-        if waiting.any(|since| since <= self.disturbed) {
-            self.disturbed = Instant::now();
+        if waiting.any(|since| since <= self.disturbed_at) {
+            self.disturbed_at = Instant::now();
         }
         Ok(())
     }

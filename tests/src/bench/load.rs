@@ -10,21 +10,21 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 
 use super::Failure;
-use crate::process::Running;
+use crate::process::ServerProcess;
 use crate::sys::{self, Interest, Poll};
 
 /// Concatenated requests of equal length, and the shape of their replies.
 pub(super) struct Requests {
     bytes: Vec<u8>,
     count: usize,
-    reply: ReplyForm,
+    reply: ReplyShape,
     /// If false, there is no warm-up and the run stops when a connection has sent its share.
     may_repeat: bool,
 }
 
 /// The shape shared by all replies to a [`Requests`].
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ReplyForm {
+pub(super) struct ReplyShape {
     /// The RESP type byte.
     pub(super) first: u8,
     /// How many lines a reply has.
@@ -38,17 +38,14 @@ impl Requests {
     /// If they are not of equal length.
     pub(super) fn encode(
         count: usize,
-        reply: ReplyForm,
+        reply: ReplyShape,
         may_repeat: bool,
         mut encode: impl FnMut(&mut Vec<u8>, usize),
     ) -> Requests {
         let mut bytes = Vec::new();
         for number in 1..=count {
             encode(&mut bytes, number - 1);
-            assert!(
-                bytes.len() % number == 0,
-                "requests of equal length have known places"
-            );
+            assert!(bytes.len() % number == 0, "requests must have equal length");
         }
         Requests {
             bytes,
@@ -79,7 +76,7 @@ pub struct Load {
 
 /// How the server is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum Transport {
     /// TCP over loopback.
     Tcp,
     /// A Unix socket in the server's directory.
@@ -89,15 +86,15 @@ pub enum Way {
 /// The socket file name for [`Transport::Unix`].
 pub(super) const UNIX_SOCKET: &str = "bench.sock";
 
-impl Way {
-    fn connect(self, server: &Running) -> io::Result<TcpStream> {
+impl Transport {
+    fn connect(self, server: &ServerProcess) -> io::Result<TcpStream> {
         let stream = match self {
-            Way::Tcp => {
+            Transport::Tcp => {
                 let stream = TcpStream::connect(server.address())?;
                 stream.set_nodelay(true)?;
                 stream
             }
-            Way::Unix => {
+            Transport::Unix => {
                 // The real directory path may exceed the length limit of a socket address.
                 let path = format!("/proc/{}/cwd/{UNIX_SOCKET}", server.pid());
                 // `TcpStream` can read and write any stream socket.
@@ -117,7 +114,7 @@ pub(super) struct Sample {
     /// CPU time of the server.
     pub(super) server_cpu: Duration,
     /// Time from sending each batch to its last reply, in nanoseconds.
-    pub(super) waits: Histogram<u64>,
+    pub(super) latencies: Histogram<u64>,
 }
 
 impl Sample {
@@ -133,7 +130,7 @@ impl Sample {
 
     /// Returns a percentile of batch latency, in microseconds.
     pub(super) fn percentile(&self, percent: f64) -> f64 {
-        self.waits.value_at_percentile(percent) as f64 / 1e3
+        self.latencies.value_at_percentile(percent) as f64 / 1e3
     }
 }
 
@@ -141,35 +138,35 @@ impl Sample {
 pub(super) fn apply(
     load: Load,
     requests: &Requests,
-    server: &Running,
-    way: Way,
+    server: &ServerProcess,
+    transport: Transport,
 ) -> Result<Sample, Failure> {
-    let mut generator = Generator::connect(load, requests, server, way)?;
+    let mut generator = Generator::connect(load, requests, server, transport)?;
     if requests.may_repeat {
         generator.run_for(load.warm_up)?;
     }
-    generator.waits.clear();
-    let mark = |done: u64| -> Result<Mark, Failure> {
-        Ok(Mark {
+    generator.latencies.clear();
+    let checkpoint = |done: u64| -> Result<Checkpoint, Failure> {
+        Ok(Checkpoint {
             done,
             at: Instant::now(),
             server_cpu: sys::cpu_time(server.pid())?,
         })
     };
-    let start = mark(generator.done)?;
+    let start = checkpoint(generator.done)?;
     generator.run_for(load.measured)?;
-    let end = mark(generator.done)?;
-    let waits = generator.waits.clone();
+    let end = checkpoint(generator.done)?;
+    let latencies = generator.latencies.clone();
     generator.drain()?;
     Ok(Sample {
         requests: end.done - start.done,
         elapsed: end.at - start.at,
         server_cpu: end.server_cpu - start.server_cpu,
-        waits,
+        latencies,
     })
 }
 
-struct Mark {
+struct Checkpoint {
     done: u64,
     at: Instant,
     server_cpu: Duration,
@@ -189,7 +186,7 @@ struct Generator<'a> {
     /// Replies received.
     done: u64,
     /// See [`Sample::latencies`].
-    waits: Histogram<u64>,
+    latencies: Histogram<u64>,
     draining: bool,
 }
 
@@ -200,35 +197,35 @@ struct Connection {
     /// The range of request bytes not yet written to the socket.
     unsent: (usize, usize),
     /// Reply lines still expected for the current batch.
-    lines_due: usize,
-    waits_for_room: bool,
-    begun: Instant,
+    pending_lines: usize,
+    write_blocked: bool,
+    batch_start: Instant,
 }
 
 impl<'a> Generator<'a> {
     fn connect(
         load: Load,
         requests: &'a Requests,
-        server: &Running,
-        way: Way,
+        server: &ServerProcess,
+        transport: Transport,
     ) -> Result<Generator<'a>, Failure> {
         assert!(
             requests.count >= load.pipeline,
-            "enough requests for a batch"
+            "too few requests for a batch"
         );
         let poll = Poll::new()?;
         let mut connections = Vec::new();
         for number in 0..load.clients {
-            let stream = way.connect(server)?;
+            let stream = transport.connect(server)?;
             poll.add(stream.as_fd(), number, Interest::Read)?;
             let share = requests.count / load.clients;
             connections.push(Connection {
                 stream,
                 next: (number * share).min(requests.count - load.pipeline),
                 unsent: (0, 0),
-                lines_due: 0,
-                waits_for_room: false,
-                begun: Instant::now(),
+                pending_lines: 0,
+                write_blocked: false,
+                batch_start: Instant::now(),
             });
         }
         let mut generator = Generator {
@@ -239,7 +236,7 @@ impl<'a> Generator<'a> {
             buffer: vec![0; READ_SIZE],
             ready: Vec::new(),
             done: 0,
-            waits: Histogram::new(3)?,
+            latencies: Histogram::new(3)?,
             draining: false,
         };
         for number in 0..load.clients {
@@ -251,7 +248,7 @@ impl<'a> Generator<'a> {
     fn run_for(&mut self, time: Duration) -> Result<(), Failure> {
         let end = Instant::now() + time;
         while Instant::now() < end && !self.draining {
-            self.turn()?;
+            self.poll_once()?;
         }
         Ok(())
     }
@@ -259,21 +256,21 @@ impl<'a> Generator<'a> {
     fn drain(&mut self) -> Result<(), Failure> {
         self.draining = true;
         let end = Instant::now() + DRAIN_TIMEOUT;
-        while self.connections.iter().any(|c| c.lines_due > 0) {
+        while self.connections.iter().any(|c| c.pending_lines > 0) {
             if Instant::now() > end {
-                return Err("the server owes replies".into());
+                return Err("timed out waiting for outstanding replies".into());
             }
-            self.turn()?;
+            self.poll_once()?;
         }
         Ok(())
     }
 
-    fn turn(&mut self) -> Result<(), Failure> {
+    fn poll_once(&mut self) -> Result<(), Failure> {
         let mut ready = std::mem::take(&mut self.ready);
         self.poll.wait(Duration::from_millis(100), &mut ready)?;
         for number in &ready {
             self.receive(*number)?;
-            if self.connections[*number].waits_for_room {
+            if self.connections[*number].write_blocked {
                 self.send(*number)?;
             }
         }
@@ -292,19 +289,19 @@ impl<'a> Generator<'a> {
                 Err(error) => return Err(error.into()),
             };
             let received = &self.buffer[..length];
-            if connection.lines_due == batch_lines && received[0] != self.requests.reply.first {
+            if connection.pending_lines == batch_lines && received[0] != self.requests.reply.first {
                 let reply = String::from_utf8_lossy(&received[..length.min(200)]);
-                return Err(format!("an unexpected reply: {reply}").into());
+                return Err(format!("unexpected reply: {reply}").into());
             }
             let lines = memchr::memchr_iter(b'\n', received).count();
-            let Some(due) = connection.lines_due.checked_sub(lines) else {
+            let Some(due) = connection.pending_lines.checked_sub(lines) else {
                 return Err("more replies than requests".into());
             };
-            connection.lines_due = due;
+            connection.pending_lines = due;
             if due == 0 {
                 self.done += self.pipeline as u64;
-                let waited = connection.begun.elapsed().as_nanos();
-                self.waits.record(u64::try_from(waited)?)?;
+                let waited = connection.batch_start.elapsed().as_nanos();
+                self.latencies.record(u64::try_from(waited)?)?;
                 if self.draining {
                     return Ok(());
                 }
@@ -328,8 +325,8 @@ impl<'a> Generator<'a> {
         }
         connection.unsent = self.requests.slice(connection.next, self.pipeline);
         connection.next += self.pipeline;
-        connection.begun = Instant::now();
-        connection.lines_due = self.pipeline * self.requests.reply.lines;
+        connection.batch_start = Instant::now();
+        connection.pending_lines = self.pipeline * self.requests.reply.lines;
         self.send(number)
     }
 
@@ -340,15 +337,15 @@ impl<'a> Generator<'a> {
             match connection.stream.write(unsent) {
                 Ok(length) => connection.unsent.0 += length,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    connection.waits_for_room = true;
+                    connection.write_blocked = true;
                     let socket = connection.stream.as_fd();
                     return Ok(self.poll.change(socket, number, Interest::ReadWrite)?);
                 }
                 Err(error) => return Err(error.into()),
             }
         }
-        if connection.waits_for_room {
-            connection.waits_for_room = false;
+        if connection.write_blocked {
+            connection.write_blocked = false;
             let socket = connection.stream.as_fd();
             self.poll.change(socket, number, Interest::Read)?;
         }

@@ -2,14 +2,14 @@
 
 use super::Failure;
 use super::case::{encode_lines, fill, value};
-use super::field::{Contender, Field, Pinning, Runner};
+use super::servers::{Instance, Pinning, ServerSet, ServerSpec};
 use super::table::Table;
 use crate::resp::{Client, encode_request};
 
 /// A dataset's name and a function that encodes its i-th request.
-type Data = (&'static str, fn(&mut Vec<u8>, usize));
+type Dataset = (&'static str, fn(&mut Vec<u8>, usize));
 
-const DATA: [Data; 8] = [
+const DATASETS: [Dataset; 8] = [
     ("string, key of 12 and value of 16 bytes", string),
     ("hash of 5 fields: names and values of 2 bytes", small_hash),
     ("hash of 5 fields: names and values of 6 bytes", hash),
@@ -19,11 +19,12 @@ const DATA: [Data; 8] = [
         "expiring field of one hash: 12 and 16 bytes",
         |out, number| expiring_field(out, 0, number),
     ),
-    ("the same, ten to a hash", |out, number| {
-        expiring_field(out, number / 10, number)
-    }),
     (
-        "expiring field, five to a hash: 6 and 6 bytes",
+        "expiring field, ten per hash: 12 and 16 bytes",
+        |out, number| expiring_field(out, number / 10, number),
+    ),
+    (
+        "expiring field, five per hash: 6 and 6 bytes",
         short_expiring_field,
     ),
 ];
@@ -31,23 +32,23 @@ const DATA: [Data; 8] = [
 /// Loads `count` items of each dataset into each server and returns a table of bytes per item. Servers are restarted
 /// each time, because memory retained after a flush would hide the growth.
 pub fn run(
-    contenders: &[Contender],
+    specs: &[ServerSpec],
     pinning: Pinning,
     count: usize,
-    mut tell: impl FnMut(&str),
+    mut progress: impl FnMut(&str),
 ) -> Result<String, Failure> {
-    let mut heads = vec![format!("bytes each, {count} of them")];
-    for contender in contenders {
-        heads.push(format!("{} RSS", contender.name));
-        heads.push("used_memory".to_owned());
+    let mut headers = vec![format!("bytes per item, {count} items")];
+    for spec in specs {
+        headers.push(format!("{} RSS", spec.name));
+        headers.push("used_memory".to_owned());
     }
-    let mut table = Table::new(heads);
-    for (name, encode) in DATA {
+    let mut table = Table::new(headers);
+    for (name, encode) in DATASETS {
         let mut cells = vec![name.to_owned()];
-        for contender in contenders {
-            tell(&format!("{name}: {}", contender.name));
-            let field = Field::start(std::slice::from_ref(contender), pinning)?;
-            let (resident, used) = match measure(&field.runners[0], count, encode) {
+        for spec in specs {
+            progress(&format!("{name}: {}", spec.name));
+            let servers = ServerSet::start(std::slice::from_ref(spec), pinning)?;
+            let (resident, used) = match measure(&servers.instances[0], count, encode) {
                 Err(error) if error.to_string().contains("unknown command") => {
                     cells.extend(["-", "-"].map(str::to_owned));
                     continue;
@@ -63,20 +64,20 @@ pub fn run(
 }
 
 fn measure(
-    runner: &Runner,
+    instance: &Instance,
     count: usize,
     encode: fn(&mut Vec<u8>, usize),
 ) -> Result<(f64, Option<f64>), Failure> {
-    let mut client = runner.server.client();
-    let resident = runner.server.resident_bytes();
+    let mut client = instance.server.client();
+    let resident = instance.server.resident_bytes();
     let used = used_memory(&mut client)?;
     fill(&mut client, count, encode)?;
-    let each = |before: u64, after: u64| (after as f64 - before as f64) / count as f64;
+    let per_item = |before: u64, after: u64| (after as f64 - before as f64) / count as f64;
     let used = match (used, used_memory(&mut client)?) {
-        (Some(before), Some(after)) => Some(each(before, after)),
+        (Some(before), Some(after)) => Some(per_item(before, after)),
         _ => None,
     };
-    Ok((each(resident, runner.server.resident_bytes()), used))
+    Ok((per_item(resident, instance.server.resident_bytes()), used))
 }
 
 fn used_memory(client: &mut Client) -> Result<Option<u64>, Failure> {

@@ -22,22 +22,22 @@
 
 mod case;
 mod cases;
-mod field;
 pub mod files;
 pub mod latency;
 mod load;
 pub mod memory;
+mod noise;
 pub mod replicated;
+mod servers;
 pub mod slow;
 mod table;
 pub mod throughput;
 pub mod vectors;
 pub mod wall;
-mod witness;
 
 pub use case::Case;
-pub use field::{Contender, Field, Pinning};
-pub use load::Way;
+pub use load::Transport;
+pub use servers::{Pinning, ServerSet, ServerSpec};
 
 /// An error that aborts a benchmark.
 pub type Failure = Box<dyn std::error::Error>;

@@ -5,11 +5,11 @@
 use std::time::Duration;
 
 use super::Failure;
-use super::field::Contender;
-use super::load::{Load, ReplyForm, Requests, Way, apply};
+use super::load::{Load, ReplyShape, Requests, Transport, apply};
+use super::servers::ServerSpec;
 use super::table::{Table, median, per_second};
-use crate::cluster::{Cluster, Formation, Plan};
-use crate::process::{Running, wait_until};
+use crate::cluster::{Cluster, ClusterMode, Plan};
+use crate::process::{ServerProcess, wait_until};
 use crate::resp::encode_request;
 use crate::sys;
 
@@ -24,7 +24,7 @@ const READS: usize = 2000;
 enum Servers {
     Group(Cluster),
     /// The primary is first.
-    Replicated(Vec<Running>),
+    Replicated(Vec<ServerProcess>),
 }
 
 struct Deployment {
@@ -34,9 +34,9 @@ struct Deployment {
 }
 
 impl Deployment {
-    fn start(contender: &Contender, ack_mode: &str) -> Result<Deployment, Failure> {
-        let servers = if contender.is_ours() {
-            let plan = Plan::new().formation(Formation::Group).args(&AOF);
+    fn start(spec: &ServerSpec, ack_mode: &str) -> Result<Deployment, Failure> {
+        let servers = if spec.is_ours() {
+            let plan = Plan::new().mode(ClusterMode::Group).args(&AOF);
             let group = plan
                 .args(&["--ack-mode", ack_mode, "--thread-busy-limit", "90"])
                 .start(3);
@@ -44,7 +44,7 @@ impl Deployment {
             group.meet(2, 0);
             Servers::Group(group)
         } else {
-            let start = contender
+            let start = spec
                 .start
                 .clone()
                 .args(AOF)
@@ -59,23 +59,23 @@ impl Deployment {
         };
         let is_durable = ack_mode == "durable";
         let deployment = Deployment {
-            name: format!("{} {ack_mode}", contender.name),
+            name: format!("{} {ack_mode}", spec.name),
             servers,
-            sends_wait: is_durable && !contender.is_ours(),
+            sends_wait: is_durable && !spec.is_ours(),
         };
         let is_ready = wait_until(TIMEOUT, || {
             let info = info(deployment.servers()[0]);
-            let waits = !(is_durable && contender.is_ours()) || info.contains("insync_replicas:2");
+            let waits = !(is_durable && spec.is_ours()) || info.contains("insync_replicas:2");
             waits && info.matches("state=online").count() == 2
         });
-        is_ready
-            .then_some(deployment)
-            .ok_or_else(|| format!("{}: the replicas do not sync", contender.name).into())
+        is_ready.then_some(deployment).ok_or_else(|| {
+            format!("{}: timed out waiting for the replicas to sync", spec.name).into()
+        })
     }
 
     /// Returns the servers, primary first.
-    fn servers(&self) -> Vec<&Running> {
-        let mut servers: Vec<&Running> = match &self.servers {
+    fn servers(&self) -> Vec<&ServerProcess> {
+        let mut servers: Vec<&ServerProcess> = match &self.servers {
             Servers::Group(group) => (0..3).map(|it| group.node(it)).collect(),
             Servers::Replicated(servers) => servers.iter().collect(),
         };
@@ -89,7 +89,7 @@ impl Deployment {
         (clients, pipeline): (usize, usize),
         time: Duration,
     ) -> Result<(f64, f64), Failure> {
-        let reply = ReplyForm {
+        let reply = ReplyShape {
             first: b'+',
             lines: pipeline + usize::from(self.sends_wait),
         };
@@ -120,7 +120,7 @@ impl Deployment {
             },
             cpu()?,
         );
-        let sample = apply(load, &requests, servers[0], Way::Tcp)?;
+        let sample = apply(load, &requests, servers[0], Transport::Tcp)?;
         let sets = sample.requests as f64 * pipeline as f64;
         Ok((
             sample.rate() * pipeline as f64,
@@ -140,7 +140,7 @@ impl Deployment {
     }
 }
 
-fn info(server: &Running) -> String {
+fn info(server: &ServerProcess) -> String {
     let reply = server.client().line("INFO replication");
     reply.ok().and_then(|it| it.text()).unwrap_or_default()
 }
@@ -149,9 +149,9 @@ fn info(server: &Running) -> String {
 ///
 /// # Errors
 /// Fails if a server fails.
-pub fn run(contenders: &[Contender], rounds: usize, time: Duration) -> Result<String, Failure> {
+pub fn run(specs: &[ServerSpec], rounds: usize, time: Duration) -> Result<String, Failure> {
     let modes = ["async", "durable"].into_iter();
-    let all = modes.flat_map(|mode| contenders.iter().map(move |it| Deployment::start(it, mode)));
+    let all = modes.flat_map(|mode| specs.iter().map(move |it| Deployment::start(it, mode)));
     let all = all.collect::<Result<Vec<_>, _>>()?;
     let mut table = Table::new(["clients, pipeline", "server", "SET/s", "us CPU/SET"]);
     for load in LOADS {

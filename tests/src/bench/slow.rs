@@ -5,41 +5,46 @@ use std::time::{Duration, Instant};
 
 use super::Failure;
 use super::case::{fill, value};
-use super::field::{Field, Runner};
+use super::servers::{Instance, ServerSet};
 use super::table::Table;
 use crate::resp::{Client, ClientError, encode_request};
 
 /// How long one command may take.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs slow commands on `keys` keys and a value of `value_bytes` bytes. Returns a table in milliseconds.
 pub fn run(
-    field: &Field,
+    servers: &ServerSet,
     keys: usize,
     value_bytes: usize,
-    mut tell: impl FnMut(&str),
+    mut progress: impl FnMut(&str),
 ) -> Result<String, Failure> {
-    let heads = ["command", "server", "ms", "longest PING meanwhile, ms"];
-    let mut table = Table::new(heads);
-    for runner in &field.runners {
-        tell(&runner.name);
-        for (name, (own, others)) in measure(runner, keys, value_bytes)? {
+    let headers = ["command", "server", "ms", "max concurrent PING, ms"];
+    let mut table = Table::new(headers);
+    for instance in &servers.instances {
+        progress(&instance.name);
+        for (name, (elapsed, max_ping)) in measure(instance, keys, value_bytes)? {
             let millis = |time: Duration| format!("{:.1}", time.as_secs_f64() * 1e3);
-            table.row([name, runner.name.clone(), millis(own), millis(others)]);
+            table.row([
+                name,
+                instance.name.clone(),
+                millis(elapsed),
+                millis(max_ping),
+            ]);
         }
     }
     Ok(table.text())
 }
 
-type Figure = (String, (Duration, Duration));
+type Timing = (String, (Duration, Duration));
 
-fn measure(runner: &Runner, keys: usize, value_bytes: usize) -> Result<Vec<Figure>, Failure> {
-    let mut client = runner.server.client();
-    client.timeout(PATIENCE);
+fn measure(instance: &Instance, keys: usize, value_bytes: usize) -> Result<Vec<Timing>, Failure> {
+    let mut client = instance.server.client();
+    client.timeout(TIMEOUT);
     client.call(&["FLUSHALL"])?;
-    let mut figures = Vec::new();
+    let mut timings = Vec::new();
     let mut time = |client: &mut Client, name: String, args: &[&[u8]]| -> Result<(), Failure> {
-        figures.push((name, watched(runner, client, args)?));
+        timings.push((name, time_command(instance, client, args)?));
         Ok(())
     };
     let big = value(value_bytes);
@@ -64,21 +69,21 @@ fn measure(runner: &Runner, keys: usize, value_bytes: usize) -> Result<Vec<Figur
         let args: Vec<&[u8]> = flush.split(' ').map(str::as_bytes).collect();
         time(&mut client, format!("{flush} of {keys}"), &args)?;
     }
-    Ok(figures)
+    Ok(timings)
 }
 
 /// Returns the command's duration and another client's maximum PING latency during and just after it.
-fn watched(
-    runner: &Runner,
+fn time_command(
+    instance: &Instance,
     client: &mut Client,
     args: &[&[u8]],
 ) -> Result<(Duration, Duration), Failure> {
-    const AFTERMATH: Duration = Duration::from_millis(200);
+    const COOLDOWN: Duration = Duration::from_millis(200);
     let finished = AtomicBool::new(false);
     let mut request = Vec::new();
     encode_request(args, &mut request);
-    let mut other = runner.server.client();
-    other.timeout(PATIENCE);
+    let mut other = instance.server.client();
+    other.timeout(TIMEOUT);
     std::thread::scope(|scope| {
         let watcher = scope.spawn(|| -> Result<Duration, String> {
             let mut longest = Duration::ZERO;
@@ -90,9 +95,9 @@ fn watched(
             Ok(longest)
         });
         let start = Instant::now();
-        let reply = send_in_pieces(client, &request).and_then(|()| client.receive());
+        let reply = send_chunked(client, &request).and_then(|()| client.receive());
         let elapsed = start.elapsed();
-        std::thread::sleep(AFTERMATH);
+        std::thread::sleep(COOLDOWN);
         finished.store(true, Ordering::Relaxed);
         let longest = watcher.join().map_err(|_| "the watcher panicked")??;
         match reply? {
@@ -104,8 +109,8 @@ fn watched(
 
 /// Sends `request` in chunks. The watcher may share a CPU with the sender, so a single huge write could starve it for
 /// as long as the server keeps reading.
-fn send_in_pieces(client: &mut Client, request: &[u8]) -> Result<(), ClientError> {
-    const PIECE: usize = 64 * 1024;
-    let mut pieces = request.chunks(PIECE);
-    pieces.try_for_each(|piece| client.send_raw(piece))
+fn send_chunked(client: &mut Client, request: &[u8]) -> Result<(), ClientError> {
+    const CHUNK_SIZE: usize = 64 * 1024;
+    let mut chunks = request.chunks(CHUNK_SIZE);
+    chunks.try_for_each(|chunk| client.send_raw(chunk))
 }

@@ -69,14 +69,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_is_the_middle() {
+    fn computes_median() {
         assert_eq!(median([3.0, 1.0, 2.0]).to_bits(), 2.0f64.to_bits());
         assert_eq!(median([4.0, 1.0, 2.0, 3.0]).to_bits(), 2.5f64.to_bits());
         assert!(median([]).is_nan());
     }
 
     #[test]
-    fn columns_stand_below_each_other() {
+    fn aligns_columns() {
         let mut table = Table::new(["a", "bb"]);
         table.row(["ccc", "d"]);
         assert_eq!(

@@ -1,10 +1,10 @@
 //! Requests per second and CPU time per request.
 
 use super::Failure;
-use super::case::{Case, Size, Wear};
-use super::field::{Field, Runner};
+use super::case::{Case, DataEffect, Size};
 pub use super::load::Load;
-use super::load::{Requests, Sample, Way, apply};
+use super::load::{Requests, Sample, Transport, apply};
+use super::servers::{Instance, ServerSet};
 use super::table::{Table, median, per_second, ratio};
 
 /// Benchmark settings.
@@ -27,9 +27,13 @@ pub struct Plan {
 }
 
 /// Runs `plan` and returns the result table.
-pub fn run(field: &Field, plan: &Plan, mut tell: impl FnMut(&str)) -> Result<String, Failure> {
-    let mut table = Table::new(heads(field));
-    for (turn, value) in plan.value_sizes.iter().enumerate() {
+pub fn run(
+    servers: &ServerSet,
+    plan: &Plan,
+    mut progress: impl FnMut(&str),
+) -> Result<String, Failure> {
+    let mut table = Table::new(headers(servers));
+    for (index, value) in plan.value_sizes.iter().enumerate() {
         let size = Size {
             keys: plan.keys,
             value: *value,
@@ -37,12 +41,12 @@ pub fn run(field: &Field, plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Str
         };
         let mut filled = "";
         for case in &plan.cases {
-            if turn > 0 && !case.has_value {
+            if index > 0 && !case.has_value {
                 continue;
             }
             if case.data.name != filled {
                 filled = case.data.name;
-                prepare(field, *case, size)?;
+                prepare(servers, *case, size)?;
             }
             let requests = case.requests(size, plan.seed);
             for pipeline in &plan.pipelines {
@@ -51,27 +55,27 @@ pub fn run(field: &Field, plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Str
                     ..plan.load
                 };
                 let label = format!("{} of {value} bytes, pipeline {pipeline}", case.name);
-                tell(&label);
-                let rounds = rounds(field, plan.rounds, *case, size, load, &requests)?;
-                table.row(row(field, *case, *value, *pipeline, &rounds));
+                progress(&label);
+                let rounds = rounds(servers, plan.rounds, *case, size, load, &requests)?;
+                table.row(row(servers, *case, *value, *pipeline, &rounds));
             }
         }
     }
     Ok(table.text())
 }
 
-fn prepare(field: &Field, case: Case, size: Size) -> Result<(), Failure> {
-    for runner in &field.runners {
-        let mut client = runner.server.client();
+fn prepare(servers: &ServerSet, case: Case, size: Size) -> Result<(), Failure> {
+    for instance in &servers.instances {
+        let mut client = instance.server.client();
         case.prepare(&mut client, size)
-            .map_err(|error| format!("{}: {error}", runner.name))?;
+            .map_err(|error| format!("{}: {error}", instance.name))?;
     }
     Ok(())
 }
 
 /// Returns the samples, indexed by round and then by server.
 fn rounds(
-    field: &Field,
+    servers: &ServerSet,
     count: usize,
     case: Case,
     size: Size,
@@ -79,40 +83,40 @@ fn rounds(
     requests: &Requests,
 ) -> Result<Vec<Vec<Sample>>, Failure> {
     let mut rounds = Vec::new();
-    let servers = field.runners.len();
+    let server_count = servers.instances.len();
     for round in 0..count {
         // Rotate the order, because each server inherits the cache state of the previous one.
         let mut samples = Vec::new();
-        for at in (0..servers).map(|place| (place + round) % servers) {
-            let runner = &field.runners[at];
-            if case.wear != Wear::None {
-                case.prepare(&mut runner.server.client(), size)?;
+        for at in (0..server_count).map(|position| (position + round) % server_count) {
+            let instance = &servers.instances[at];
+            if case.effect != DataEffect::None {
+                case.prepare(&mut instance.server.client(), size)?;
             }
-            let sample = apply(load, requests, &runner.server, Way::Tcp);
-            samples.push(sample.map_err(|error| format!("{}: {error}", runner.name))?);
+            let sample = apply(load, requests, &instance.server, Transport::Tcp);
+            samples.push(sample.map_err(|error| format!("{}: {error}", instance.name))?);
         }
-        samples.rotate_right(round % servers);
+        samples.rotate_right(round % server_count);
         rounds.push(samples);
     }
     Ok(rounds)
 }
 
-fn heads(field: &Field) -> Vec<String> {
-    let mut heads: Vec<String> = ["command", "value", "pipeline"].map(str::to_owned).to_vec();
-    for runner in &field.runners {
-        heads.push(format!("{} req/s", runner.name));
-        heads.push("us CPU/req".to_owned());
-        heads.push("busy".to_owned());
+fn headers(servers: &ServerSet) -> Vec<String> {
+    let mut headers: Vec<String> = ["command", "value", "pipeline"].map(str::to_owned).to_vec();
+    for instance in &servers.instances {
+        headers.push(format!("{} req/s", instance.name));
+        headers.push("us CPU/req".to_owned());
+        headers.push("busy".to_owned());
     }
-    for ours in field.runners.iter().filter(|runner| runner.is_ours) {
-        heads.push(format!("{} / valkey", ours.name));
-        heads.push("/ best peer".to_owned());
+    for ours in servers.instances.iter().filter(|instance| instance.is_ours) {
+        headers.push(format!("{} / valkey", ours.name));
+        headers.push("/ best peer".to_owned());
     }
-    heads
+    headers
 }
 
 fn row(
-    field: &Field,
+    servers: &ServerSet,
     case: Case,
     value: usize,
     pipeline: usize,
@@ -124,16 +128,17 @@ fn row(
         false => "-".to_owned(),
     });
     cells.push(pipeline.to_string());
-    for at in 0..field.runners.len() {
-        let of = |figure: fn(&Sample) -> f64| median(rounds.iter().map(|round| figure(&round[at])));
-        cells.push(per_second(of(Sample::rate)));
-        cells.push(format!("{:.3}", of(Sample::cpu_per_request)));
-        cells.push(format!("{:.0} %", of(busy)));
+    for at in 0..servers.instances.len() {
+        let median_of =
+            |metric: fn(&Sample) -> f64| median(rounds.iter().map(|round| metric(&round[at])));
+        cells.push(per_second(median_of(Sample::rate)));
+        cells.push(format!("{:.3}", median_of(Sample::cpu_per_request)));
+        cells.push(format!("{:.0} %", median_of(busy)));
     }
-    for ours in places(field, |runner| runner.is_ours) {
-        let valkey = places(field, |runner| runner.name.starts_with("valkey"));
-        let newest = places(field, |runner| {
-            runner.name.starts_with("valkey") || runner.name.starts_with("redis-8")
+    for ours in indexes_of(servers, |instance| instance.is_ours) {
+        let valkey = indexes_of(servers, |instance| instance.name.starts_with("valkey"));
+        let newest = indexes_of(servers, |instance| {
+            instance.name.starts_with("valkey") || instance.name.starts_with("redis-8")
         });
         cells.push(ratio(ratio_to(ours, &valkey, rounds)));
         cells.push(ratio(ratio_to(ours, &newest, rounds)));
@@ -142,18 +147,18 @@ fn row(
 }
 
 /// Returns the median over the rounds of the CPU time of `ours` divided by the lowest among `peers`.
-fn ratio_to(ours: usize, others: &[usize], rounds: &[Vec<Sample>]) -> f64 {
+fn ratio_to(ours: usize, peers: &[usize], rounds: &[Vec<Sample>]) -> f64 {
     median(rounds.iter().filter_map(|round| {
-        let best = others.iter().map(|at| round[*at].cpu_per_request());
+        let best = peers.iter().map(|at| round[*at].cpu_per_request());
         let best = best.min_by(f64::total_cmp)?;
         Some(round[ours].cpu_per_request() / best)
     }))
 }
 
-fn places(field: &Field, wanted: impl Fn(&Runner) -> bool) -> Vec<usize> {
-    let runners = field.runners.iter().enumerate();
-    runners
-        .filter(|(_, runner)| wanted(runner))
+fn indexes_of(servers: &ServerSet, wanted: impl Fn(&Instance) -> bool) -> Vec<usize> {
+    let instances = servers.instances.iter().enumerate();
+    instances
+        .filter(|(_, instance)| wanted(instance))
         .map(|(at, _)| at)
         .collect()
 }

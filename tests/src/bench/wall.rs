@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::Failure;
 use super::case::{Case, Size};
-use super::field::{Field, Runner};
-use super::load::{Load, Sample, Way, apply};
+use super::load::{Load, Sample, Transport, apply};
+use super::servers::{Instance, ServerSet};
 use super::table::{Table, median, per_second, ratio};
 
 /// Benchmark settings.
@@ -17,7 +17,7 @@ pub struct Plan {
     /// The connection counts to measure.
     pub clients: Vec<usize>,
     /// How the servers are reached.
-    pub way: Way,
+    pub transport: Transport,
     /// Number of keys.
     pub keys: usize,
     /// Value size in bytes.
@@ -39,8 +39,12 @@ const TOLERANCE: f64 = 0.95;
 ///
 /// # Errors
 /// Fails if a server fails, or if Almandine is slower than `redis-server`; the message then includes the table.
-pub fn run(field: &Field, plan: &Plan, mut tell: impl FnMut(&str)) -> Result<String, Failure> {
-    let heads = [
+pub fn run(
+    servers: &ServerSet,
+    plan: &Plan,
+    mut progress: impl FnMut(&str),
+) -> Result<String, Failure> {
+    let headers = [
         "command",
         "clients",
         "server",
@@ -50,15 +54,15 @@ pub fn run(field: &Field, plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Str
         "us CPU/req",
         "ours / it",
     ];
-    let (mut table, mut slower) = (Table::new(heads), Vec::new());
+    let (mut table, mut slower) = (Table::new(headers), Vec::new());
     let size = Size {
         keys: plan.keys,
         value: plan.value,
         clients: plan.clients.iter().copied().max().unwrap_or(1),
     };
     for case in &plan.cases {
-        for runner in &field.runners {
-            let mut client = runner.server.client();
+        for instance in &servers.instances {
+            let mut client = instance.server.client();
             case.prepare(&mut client, size)?;
         }
         let requests = case.requests(size, plan.seed);
@@ -69,21 +73,27 @@ pub fn run(field: &Field, plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Str
                 warm_up: plan.warm_up,
                 measured: plan.time,
             };
-            let what = format!("{} by {clients} clients", case.name);
-            tell(&what);
-            let mut samples: Vec<Vec<Sample>> = field.runners.iter().map(|_| Vec::new()).collect();
+            let label = format!("{} with {clients} clients", case.name);
+            progress(&label);
+            let mut samples: Vec<Vec<Sample>> =
+                servers.instances.iter().map(|_| Vec::new()).collect();
             for round in 0..plan.rounds {
-                for place in 0..samples.len() {
+                for position in 0..samples.len() {
                     // Rotate which server runs first.
-                    let at = (place + round) % samples.len();
-                    let sample = apply(load, &requests, &field.runners[at].server, plan.way);
-                    let name = &field.runners[at].name;
-                    samples[at].push(sample.map_err(|error| format!("{what}, {name}: {error}"))?);
+                    let at = (position + round) % samples.len();
+                    let sample = apply(
+                        load,
+                        &requests,
+                        &servers.instances[at].server,
+                        plan.transport,
+                    );
+                    let name = &servers.instances[at].name;
+                    samples[at].push(sample.map_err(|error| format!("{label}, {name}: {error}"))?);
                 }
             }
-            for row in rows(field, &samples) {
+            for row in rows(servers, &samples) {
                 if row.is_too_slow {
-                    slower.push(format!("{what} {}", row.cells[0]));
+                    slower.push(format!("{label} {}", row.cells[0]));
                 }
                 let head = [case.name.to_owned(), clients.to_string()];
                 table.row(head.into_iter().chain(row.cells));
@@ -107,27 +117,32 @@ struct Row {
     is_too_slow: bool,
 }
 
-fn rows(field: &Field, samples: &[Vec<Sample>]) -> Vec<Row> {
-    let of = |at: usize, figure: &dyn Fn(&Sample) -> f64| median(samples[at].iter().map(figure));
-    let ours = field.runners.iter().position(|runner| runner.is_ours);
-    let row = |(at, runner): (usize, &Runner)| {
-        let rate = of(at, &Sample::rate);
+fn rows(servers: &ServerSet, samples: &[Vec<Sample>]) -> Vec<Row> {
+    let median_of =
+        |at: usize, metric: &dyn Fn(&Sample) -> f64| median(samples[at].iter().map(metric));
+    let ours = servers
+        .instances
+        .iter()
+        .position(|instance| instance.is_ours);
+    let row = |(at, instance): (usize, &Instance)| {
+        let rate = median_of(at, &Sample::rate);
         // Compare within each round: a shared host's speed varies more than the servers differ.
-        let lead = ours.map(|ours| {
+        let speedup = ours.map(|ours| {
             let rounds = samples[ours].iter().zip(&samples[at]);
             median(rounds.map(|(ours, other)| ours.rate() / other.rate()))
         });
         Row {
             cells: vec![
-                runner.name.clone(),
+                instance.name.clone(),
                 per_second(rate),
-                format!("{:.0}", of(at, &|sample| sample.percentile(50.0))),
-                format!("{:.0}", of(at, &|sample| sample.percentile(99.0))),
-                format!("{:.2}", of(at, &Sample::cpu_per_request)),
-                lead.map_or("-".to_owned(), ratio),
+                format!("{:.0}", median_of(at, &|sample| sample.percentile(50.0))),
+                format!("{:.0}", median_of(at, &|sample| sample.percentile(99.0))),
+                format!("{:.2}", median_of(at, &Sample::cpu_per_request)),
+                speedup.map_or("-".to_owned(), ratio),
             ],
-            is_too_slow: runner.name == "redis-7.0" && lead.is_some_and(|lead| lead < TOLERANCE),
+            is_too_slow: instance.name == "redis-7.0"
+                && speedup.is_some_and(|speedup| speedup < TOLERANCE),
         }
     };
-    field.runners.iter().enumerate().map(row).collect()
+    servers.instances.iter().enumerate().map(row).collect()
 }

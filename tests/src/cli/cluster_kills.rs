@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use almandine_tests::cluster::kills::{Plan, run as play};
+use almandine_tests::cluster::kills::{Plan, run as run_plan};
 
 use super::Failure;
 use almandine_tests::flags::Flags;
@@ -25,7 +25,7 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
     };
     flags.finish()?;
     eprintln!("seed {}", plan.seed);
-    let report = play(&plan, |line| eprintln!("{line}"))?;
+    let report = run_plan(&plan, |line| eprintln!("{line}"))?;
     eprintln!("{report}");
     Ok(ExitCode::SUCCESS)
 }

@@ -1,11 +1,11 @@
-//! `crash-images` and `vault-kills`: test the metadata store against power loss and `kill -9`.
+//! `crash-images` and `meta-store-kills`: test the metadata store against power loss and `kill -9`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use almandine_tests::crash_images::{
-    DiskKind, Kills, Plan, kill_again_and_again, run as play, write,
+    DiskKind, KillsPlan, Plan, kill_repeatedly, run as run_plan, write,
 };
 
 use super::Failure;
@@ -15,9 +15,9 @@ pub(super) const HELP: &str = "\
 crash-images [--count 10000] [--seed N] [--keep DIR]
     Records the system calls of a process that commits to a vault, makes as many images of what the disk may hold if the
     machine dies, and looks whether each opens and holds what was acknowledged. Needs strace. What fails is put into DIR.
-vault-kills [--times 1000] [--seed N]
+meta-store-kills [--times 1000] [--seed N]
     Kills a process that commits to a vault at random moments, and looks whether it finds again what it acknowledged.
-vault-writer DIR --seed N --commits N
+meta-store-writer DIR --seed N --commits N
     The process that both of them start.
 ";
 
@@ -35,12 +35,12 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
     let plan = Plan {
         count: flags.value("count", 10_000)?,
         seed: flags.value("seed", time())?,
-        disk: DiskKind::Honest,
+        disk: DiskKind::Reliable,
         keep: flags.optional("keep")?,
     };
     flags.finish()?;
     eprintln!("seed {}", plan.seed);
-    let report = play(&plan, &program()?, |line| eprintln!("{line}"))?;
+    let report = run_plan(&plan, &program()?, |line| eprintln!("{line}"))?;
     eprintln!("{report}");
     Ok(match report.failures.is_empty() {
         true => ExitCode::SUCCESS,
@@ -50,20 +50,20 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
 
 pub(super) fn run_kills(args: &[String]) -> Result<ExitCode, Failure> {
     let mut flags = Flags::parse(args, &[])?;
-    let plan = Kills {
+    let plan = KillsPlan {
         times: flags.value("times", 1_000)?,
         seed: flags.value("seed", time())?,
     };
     flags.finish()?;
     eprintln!("seed {}", plan.seed);
-    eprintln!("{}", kill_again_and_again(&plan, &program()?)?);
+    eprintln!("{}", kill_repeatedly(&plan, &program()?)?);
     Ok(ExitCode::SUCCESS)
 }
 
 pub(super) fn run_writer(args: &[String]) -> Result<ExitCode, Failure> {
     let mut flags = Flags::parse(args, &[])?;
     let (seed, commits) = (flags.value("seed", 0)?, flags.value("commits", 0)?);
-    let dir = PathBuf::from(flags.rest_word("cluster.db"));
+    let dir = PathBuf::from(flags.positional("cluster.db"));
     flags.finish()?;
     write(&dir, seed, commits)?;
     Ok(ExitCode::SUCCESS)

@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use almandine_tests::cuts::{Plan, run as play};
 use almandine_tests::flags::Flags;
 use almandine_tests::process::Server;
+use almandine_tests::resync_faults::{Plan, run as run_plan};
 
 use super::Failure;
 
@@ -22,13 +22,13 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
     let plan = Plan {
         peer: peer
             .or_else(Server::redis)
-            .ok_or("no redis-server is installed")?,
+            .ok_or("redis-server is not installed; pass --peer")?,
         times: flags.value("times", 100)?,
         seed: flags.value("seed", time.map_or(0, |time| time.as_secs()))?,
     };
     flags.finish()?;
     eprintln!("seed {}", plan.seed);
-    let report = play(&plan, |line| eprintln!("{line}"))?;
+    let report = run_plan(&plan, |line| eprintln!("{line}"))?;
     eprintln!("{report}");
     Ok(ExitCode::SUCCESS)
 }

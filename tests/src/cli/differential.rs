@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use almandine_tests::differential::{Place, Plan, access, forbidden, run as play};
+use almandine_tests::differential::{Mode, Plan, access, forbidden, run as run_plan};
 use almandine_tests::process::Server;
 
 use super::Failure;
@@ -20,44 +20,44 @@ differential [--seed N] [--commands 200000] [--findings 10] [--peer PATH]... [--
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
     let mut flags = Flags::parse(args, &["access", "forbidden", "group"])?;
     let time = SystemTime::now().duration_since(UNIX_EPOCH);
-    let place = match flags.switch("group") {
-        true => Place::Group,
-        false => Place::Alone,
+    let mode = match flags.switch("group") {
+        true => Mode::Group,
+        false => Mode::Standalone,
     };
     let plan = Plan {
-        place,
+        mode,
         seed: flags.value("seed", time.map_or(0, |time| time.as_secs()))?,
         commands: flags.value("commands", 200_000)?,
         findings_max: flags.value("findings", 10)?,
     };
     let mut peers: Vec<Server> = flags.all("peer").into_iter().map(Server::at).collect();
-    let is_about_access = flags.switch("access");
-    let is_about_forbidden_keys = flags.switch("forbidden");
+    let test_acl = flags.switch("access");
+    let test_forbidden_keys = flags.switch("forbidden");
     flags.finish()?;
-    if is_about_forbidden_keys {
+    if test_forbidden_keys {
         eprintln!("seed {}", plan.seed);
         let probe =
             forbidden::probe(plan.seed, plan.commands).map_err(|error| error.to_string())?;
         eprintln!("{probe}");
-        return Ok(match probe.faults.is_empty() {
+        return Ok(match probe.violations.is_empty() {
             true => ExitCode::SUCCESS,
             false => ExitCode::FAILURE,
         });
     }
     if peers.is_empty() {
-        peers.push(Server::redis().ok_or("redis-server is not installed; name a --peer")?);
+        peers.push(Server::redis().ok_or("redis-server is not installed; pass --peer")?);
     }
     eprintln!("seed {}", plan.seed);
     let mut differences = 0;
     for peer in peers {
-        if is_about_access {
+        if test_acl {
             let decisions = access::compare(&plan, peer);
             let decisions = decisions.map_err(|error| error.to_string())?;
             eprintln!("{decisions}");
             differences += decisions.differences.len();
             continue;
         }
-        let report = play(&plan, peer).map_err(|error| error.to_string())?;
+        let report = run_plan(&plan, peer).map_err(|error| error.to_string())?;
         eprintln!("{report}");
         differences += report.findings.len();
     }

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use almandine_tests::failovers::Formation;
+use almandine_tests::failovers::ClusterMode;
 use almandine_tests::failovers::history::{self, Action, CHECKER_VARIABLE, Checker, Plan};
 use almandine_tests::flags::Flags;
 
@@ -20,14 +20,14 @@ history [--group | --shards 3] [--ack-mode durable|async] [--minutes 30] [--seed
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
     let mut flags = Flags::parse(args, &["group"])?;
-    let (formation, shards) = match flags.switch("group") {
-        true => (Formation::Group, 1),
-        false => (Formation::Cluster, 3),
+    let (mode, shards) = match flags.switch("group") {
+        true => (ClusterMode::Group, 1),
+        false => (ClusterMode::Cluster, 3),
     };
     let minutes: f64 = flags.value("minutes", 30.0)?;
     let named: Vec<Action> = flags.list("actions", "")?;
     let plan = Plan {
-        formation,
+        mode,
         shards: flags.value("shards", shards)?,
         ack_mode: ack_mode(&mut flags, "durable")?,
         time: Duration::try_from_secs_f64(60.0 * minutes)

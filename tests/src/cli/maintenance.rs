@@ -32,7 +32,7 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
             },
             |line| eprintln!("{line}"),
         );
-        failures.extend(report.faults.into_iter().chain(report.overruns));
+        failures.extend(report.violations.into_iter().chain(report.overruns));
     }
     match failures.is_empty() {
         true => Ok(ExitCode::SUCCESS),

@@ -1,7 +1,6 @@
 //! The command line of the tools.
 
 mod cluster_kills;
-mod converse;
 mod corpus;
 mod crash_images;
 mod cuts;
@@ -17,6 +16,7 @@ mod scrapes;
 mod sentinel;
 mod simulate;
 mod soak;
+mod transcripts;
 
 use std::process::ExitCode;
 
@@ -27,7 +27,7 @@ const HELP: &str = "\
 Tools of the test crate: cargo run -p almandine-tests -- TOOL ... (help: this text)
 Benches: cargo bench -p almandine-tests -- help
 
-converse FILE-OR-DIR... [--server PATH] [--resp 2|3] [--update]
+transcripts FILE-OR-DIR... [--server PATH] [--resp 2|3] [--update]
     Plays conversations against the server at PATH (our node if absent), in RESP2 and RESP3 unless one is named.
     --update writes that server's answers into the files.
 ";
@@ -35,7 +35,7 @@ converse FILE-OR-DIR... [--server PATH] [--resp 2|3] [--update]
 /// Runs the tool that `args` name.
 pub(crate) fn run(args: &[String]) -> Result<ExitCode, Failure> {
     match args.split_first() {
-        Some((tool, args)) if tool == "converse" => converse::run(args),
+        Some((tool, args)) if tool == "transcripts" => transcripts::run(args),
         Some((tool, args)) if tool == "differential" => differential::run(args),
         Some((tool, args)) if tool == "corpus" => corpus::run(args),
         Some((tool, args)) if tool == "kills" => kills::run(args),
@@ -53,8 +53,8 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         Some((tool, args)) if tool == "soak" => soak::run(args),
         Some((tool, args)) if tool == "simulate" => simulate::run(args),
         Some((tool, args)) if tool == "crash-images" => crash_images::run(args),
-        Some((tool, args)) if tool == "vault-kills" => crash_images::run_kills(args),
-        Some((tool, args)) if tool == "vault-writer" => crash_images::run_writer(args),
+        Some((tool, args)) if tool == "meta-store-kills" => crash_images::run_kills(args),
+        Some((tool, args)) if tool == "meta-store-writer" => crash_images::run_writer(args),
         Some((tool, _)) if tool == "help" => {
             eprint!("{}", help());
             Ok(ExitCode::SUCCESS)

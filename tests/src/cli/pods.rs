@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use almandine_tests::flags::Flags;
-use almandine_tests::pods::{Plan, play};
+use almandine_tests::pods::{Plan, run_plan};
 
 use super::Failure;
 
@@ -20,8 +20,8 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         rounds: flags.value("rounds", 10)?,
     };
     flags.finish()?;
-    let report = play(&plan, &|line| eprintln!("{line}"))?;
-    let report = report.ok_or("nothing was played")?;
+    let report = run_plan(&plan, &|line| eprintln!("{line}"))?;
+    let report = report.ok_or("the scenario was skipped")?;
     eprintln!("{report}");
     Ok(ExitCode::SUCCESS)
 }

@@ -4,15 +4,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use almandine_tests::flags::Flags;
-use almandine_tests::pressure::{Plan, play};
+use almandine_tests::pressure::{Plan, run_plan};
 
 use super::Failure;
 use super::failovers::now;
 
 pub(super) const HELP: &str = "\
-pressure [--minutes 10] [--disk-s 10] [--limit-s 5] [--life-s 60] [--patience-s 1] [--seed N] [--writers 4]
+pressure [--minutes 10] [--disk-s 10] [--limit-s 5] [--life-s 60] [--timeout-s 1] [--seed N] [--writers 4]
     Writes on a disk that fills and is freed every --disk-s seconds, while maxmemory changes every --limit-s seconds, and the
-    node is killed every --life-s seconds: no acknowledged write may be missing, every answer must come within --patience-s
+    node is killed every --life-s seconds: no acknowledged write may be missing, every answer must come within --timeout-s
     seconds, and memory may never be more than 5 % above its limit.
 ";
 
@@ -24,14 +24,14 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         disk: Duration::from_secs(flags.value("disk-s", 10)?),
         limit: Duration::from_secs(flags.value("limit-s", 5)?),
         grace: Duration::from_secs(1),
-        life: Duration::from_secs(flags.value("life-s", 60)?),
+        lifetime: Duration::from_secs(flags.value("life-s", 60)?),
         seed: flags.value("seed", now())?,
         writers: flags.value("writers", 4)?,
-        patience: Duration::from_secs(flags.value("patience-s", 1)?),
+        max_latency: Duration::from_secs(flags.value("timeout-s", 1)?),
     };
     flags.finish()?;
     eprintln!("seed {}", plan.seed);
-    let report = play(&plan, |line| eprintln!("{line}"))?;
+    let report = run_plan(&plan, |line| eprintln!("{line}"))?;
     eprintln!("{report}");
     Ok(ExitCode::SUCCESS)
 }

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use almandine_tests::cluster::Formation;
+use almandine_tests::cluster::ClusterMode;
 use almandine_tests::flags::Flags;
 use almandine_tests::maintenance::replacement;
 
@@ -18,8 +18,8 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
     let mut flags = Flags::parse(args, &[])?;
     let (rounds, seed) = (flags.value("rounds", 10)?, flags.value("seed", 1)?);
     flags.finish()?;
-    for formation in [Formation::Group, Formation::Cluster] {
-        replacement::run(formation, rounds, seed, |line| eprintln!("{line}"));
+    for mode in [ClusterMode::Group, ClusterMode::Cluster] {
+        replacement::run(mode, rounds, seed, |line| eprintln!("{line}"));
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use almandine_tests::flags::Flags;
 use almandine_tests::process::Server;
-use almandine_tests::sentinel::{Fault, Library, Plan, Servers, play};
+use almandine_tests::sentinel::{Fault, Library, Plan, Servers, run_plan};
 
 use super::Failure;
 
@@ -27,8 +27,8 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         libraries = Library::installed();
     }
     let ours = Servers::Ours(vec!["--ack-mode".into(), "durable".into()]);
-    let others = peers.into_iter().map(Servers::Sentinel);
-    for servers in others.into_iter().chain([ours]) {
+    let references = peers.into_iter().map(Servers::Sentinel);
+    for servers in references.into_iter().chain([ours]) {
         eprintln!("{servers:?}");
         let plan = Plan {
             servers,
@@ -36,7 +36,7 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
             faults: faults.clone(),
             times,
         };
-        let report = play(&plan, |line| eprintln!("{line}"))?;
+        let report = run_plan(&plan, |line| eprintln!("{line}"))?;
         eprintln!("{report}");
     }
     Ok(ExitCode::SUCCESS)

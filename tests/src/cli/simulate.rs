@@ -5,7 +5,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use almandine_cluster::switches::RULES;
 use almandine_tests::flags::Flags;
-use almandine_tests::simulation::{Many, idle, play_many};
+use almandine_tests::simulation::{Summary, idle, run_many};
 
 use super::Failure;
 
@@ -24,35 +24,38 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
     let nodes: usize = flags.value("nodes", 0)?;
     let without: String = flags.value("without", String::new())?;
     flags.finish()?;
-    let off = RULES
+    let disabled = RULES
         .into_iter()
         .find(|rule| format!("{rule:?}") == without);
-    if off.is_none() && !without.is_empty() {
-        return Err(format!("a rule is one of {RULES:?}"));
+    if disabled.is_none() && !without.is_empty() {
+        return Err(format!("unknown rule: expected one of {RULES:?}"));
     }
     eprintln!("seed {seed}");
     if nodes > 0 {
         let idle = idle(nodes, seed)?;
         eprintln!(
-            "{} nodes, by node and second: {:.1} frames, {:.0} bytes; the busiest {:.1} frames",
-            idle.members, idle.frames, idle.bytes, idle.most
+            "{} nodes, per node and second: {:.1} frames, {:.0} bytes; busiest node {:.1} frames",
+            idle.members, idle.frames, idle.bytes, idle.max_frames
         );
         return Ok(ExitCode::SUCCESS);
     }
-    let began = Instant::now();
-    let Many { seen, broken } = play_many(seed..seed.saturating_add(schedules), off);
+    let started = Instant::now();
+    let Summary {
+        stats: seen,
+        failures: broken,
+    } = run_many(seed..seed.saturating_add(schedules), disabled);
     for (seed, reason) in &broken {
         eprintln!("seed {seed}: {reason}");
     }
-    let seconds = began.elapsed().as_secs_f64();
+    let seconds = started.elapsed().as_secs_f64();
     eprintln!(
-        "{schedules} schedules in {seconds:.1} s, {} broken: {} events, {} frames, {} crashes, {} requests done, {} lines by force; {} failovers, {} writes acknowledged, {} lost; {} operator actions",
+        "{schedules} schedules in {seconds:.1} s, {} failed: {} events, {} frames, {} crashes, {} requests done, {} forced generations; {} failovers, {} writes acknowledged, {} lost; {} operator actions",
         broken.len(),
         seen.events,
         seen.frames,
         seen.crashes,
         seen.done,
-        seen.lines,
+        seen.generations,
         seen.failovers,
         seen.acknowledged,
         seen.lost,

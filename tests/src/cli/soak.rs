@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use almandine_tests::failovers::soak::{Plan, play};
+use almandine_tests::failovers::soak::{Plan, run_plan};
 use almandine_tests::flags::Flags;
 
 use super::Failure;
@@ -28,9 +28,9 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
     };
     flags.finish()?;
     eprintln!("seed {}", plan.seed);
-    let report = play(&plan, |line| eprintln!("{line}"));
+    let report = run_plan(&plan, |line| eprintln!("{line}"));
     eprintln!("{report}");
-    match report.fault {
+    match report.violation {
         None => Ok(ExitCode::SUCCESS),
         Some(fault) => Err(fault),
     }

@@ -20,9 +20,9 @@ impl Cluster {
             let request =
                 |n: &usize| vec!["SET".to_owned(), format!("{prefix}:{n}"), n.to_string()];
             let requests: Vec<Vec<String>> = numbers.iter().map(request).collect();
-            let answers = self.client(owner).pipeline(&requests);
-            for answer in answers.expect("answers") {
-                assert_eq!(answer, Value::ok(), "node {owner}\n{}", self.logs());
+            let replies = self.client(owner).pipeline(&requests);
+            for reply in replies.expect("answers") {
+                assert_eq!(reply, Value::ok(), "node {owner}\n{}", self.logs());
             }
         }
     }
@@ -36,11 +36,11 @@ impl Cluster {
         for (owner, numbers) in self.by_owner(prefix, numbers) {
             let request = |n: &usize| vec!["GET".to_owned(), format!("{prefix}:{n}")];
             let requests: Vec<Vec<String>> = numbers.iter().map(request).collect();
-            let answers = self.client(owner).pipeline(&requests).expect("answers");
-            for (n, answer) in numbers.iter().zip(answers) {
+            let replies = self.client(owner).pipeline(&requests).expect("answers");
+            for (n, reply) in numbers.iter().zip(replies) {
                 let expected = Value::bulk(n.to_string());
                 assert_eq!(
-                    answer,
+                    reply,
                     expected,
                     "{prefix}:{n} at node {owner}\n{}",
                     self.logs()
@@ -51,7 +51,7 @@ impl Cluster {
 
     #[track_caller]
     fn by_owner(&self, prefix: &str, numbers: Range<usize>) -> BTreeMap<usize, Vec<usize>> {
-        let topology = self.agreed();
+        let topology = self.converged();
         let owners = self.owners(&topology);
         let mut by_owner: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for n in numbers {
@@ -66,10 +66,10 @@ impl Cluster {
     fn owners(&self, topology: &Topology) -> Vec<Option<usize>> {
         let mut owners = vec![None; almandine_cluster::slot::SLOTS];
         for number in self.running() {
-            let Some(place) = topology.nodes.get(&self.id(number)) else {
+            let Some(node) = topology.nodes.get(&self.id(number)) else {
                 continue;
             };
-            for slot in place.slot_numbers() {
+            for slot in node.slot_numbers() {
                 owners[slot] = Some(number);
             }
         }

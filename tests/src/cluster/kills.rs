@@ -12,7 +12,7 @@
 //! ```
 
 mod changer;
-mod vaults;
+mod persisted;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,8 +23,8 @@ use std::time::Duration;
 use almandine_cluster::slot::SLOTS;
 use almandine_storage::Rng;
 
-use self::changer::{Changer, Place};
-use self::vaults::Kept;
+use self::changer::{Changer, Target};
+use self::persisted::PersistedState;
 use super::nodes::{Cluster, Plan as Nodes};
 use super::topology::{self, Topology};
 use crate::process::wait_until;
@@ -53,13 +53,13 @@ pub struct Report {
     /// Number of kill rounds.
     pub kills: usize,
     /// Rounds that killed all nodes at once.
-    pub of_all: usize,
+    pub full_outages: usize,
     /// Nodes that were killed and came back.
     pub restarts: usize,
     /// Changes that were acknowledged.
     pub acknowledged: u64,
     /// Changes that took effect without an acknowledgement.
-    pub unheard: u64,
+    pub unacknowledged: u64,
     /// The epoch at the end.
     pub epoch: u64,
 }
@@ -68,72 +68,78 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} kills ({} of all nodes at once), {} restarts, {} acknowledged changes of the topology, none lost; {} that \
-             nobody had heard of; epoch {}",
-            self.kills, self.of_all, self.restarts, self.acknowledged, self.unheard, self.epoch
+            "{} kills ({} of all nodes at once), {} restarts, {} acknowledged topology changes, none lost; {} \
+             unacknowledged; epoch {}",
+            self.kills,
+            self.full_outages,
+            self.restarts,
+            self.acknowledged,
+            self.unacknowledged,
+            self.epoch
         )
     }
 }
 
 /// Values that must never decrease.
 #[derive(Debug, Default)]
-struct Heights {
+struct HighWaterMarks {
     /// The highest epoch that a node has acknowledged or shown.
     epoch: u64,
     /// The state last read from each node's metadata store.
-    kept: BTreeMap<usize, Kept>,
+    persisted: BTreeMap<usize, PersistedState>,
 }
 
 /// Runs `plan`.
 ///
 /// # Errors
 /// Fails if state is lost or regresses, or if a node does not start.
-pub fn run(plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Report, String> {
+pub fn run(plan: &Plan, mut progress: impl FnMut(&str)) -> Result<Report, String> {
     let mut rng = Rng::new(plan.seed);
     let mut cluster = set_up();
-    let names: Vec<String> = (0..cluster.count())
+    let ids: Vec<String> = (0..cluster.count())
         .map(|number| cluster.id(number))
         .collect();
     let mut changers: Vec<Changer> = (0..CHANGERS)
         .map(|number| Changer::new(number, CHANGERS))
         .collect();
-    let (mut report, mut heights) = (Report::default(), Heights::default());
-    let mut topology = cluster.agreed();
+    let (mut report, mut marks) = (Report::default(), HighWaterMarks::default());
+    let mut topology = cluster.converged();
     for kill in 0..plan.times {
         let changes = 1 + rng.below(plan.changes_max as usize) as u64;
         let victims: Vec<usize> = match rng.below(3) {
-            0 => (0..names.len()).collect(),
-            _ => vec![rng.below(names.len())],
+            0 => (0..ids.len()).collect(),
+            _ => vec![rng.below(ids.len())],
         };
-        let what = format!("kill {kill} of {victims:?}");
-        let places = places(&cluster, &topology, &names);
+        let label = format!("kill {kill} of {victims:?}");
+        let targets = targets(&cluster, &topology, &ids);
         let mut round = || -> Result<(), String> {
             report.acknowledged += load(
                 &mut cluster,
-                &places,
+                &targets,
                 &mut changers,
                 changes,
                 &victims,
                 &mut rng,
             )?;
             for victim in &victims {
-                heights.look_into_vault(&cluster, *victim)?;
+                marks.check_meta_store(&cluster, *victim)?;
             }
             for victim in &victims {
                 cluster.restart(*victim)?;
                 report.restarts += 1;
             }
-            cluster.settle()?;
-            topology = cluster
-                .try_agreed_on("all are there", |topology| is_whole(topology, names.len()))?;
-            report.unheard += compare(&topology, &names, &mut changers)?;
-            heights.compare(&cluster, &changers)
+            cluster.commit_barrier()?;
+            topology = cluster.try_wait_for_topology("all nodes are up", |topology| {
+                all_nodes_up(topology, ids.len())
+            })?;
+            report.unacknowledged += compare(&topology, &ids, &mut changers)?;
+            marks.compare(&cluster, &changers)
         };
-        round().map_err(|error| format!("{what}: {error}\n{}", cluster.logs()))?;
+        round().map_err(|error| format!("{label}: {error}\n{}", cluster.logs()))?;
         report.kills += 1;
-        report.of_all += usize::from(victims.len() > 1);
-        report.epoch = heights.epoch;
-        tell(&format!("{what}: {report}"));
+        report.full_outages += usize::from(victims.len() > 1);
+        report.epoch = marks.epoch;
+        progress(&format!("{label}: {report}"));
     }
     Ok(report)
 }
@@ -145,7 +151,7 @@ fn set_up() -> Cluster {
     for number in 1..PRIMARIES + REPLICAS {
         cluster.meet(number, 0);
     }
-    cluster.agreed_on("all know each other", |topology| {
+    cluster.wait_for_topology("all nodes have joined", |topology| {
         topology.nodes.len() == PRIMARIES + REPLICAS
     });
     let share = SLOTS / PRIMARIES;
@@ -155,50 +161,50 @@ fn set_up() -> Cluster {
             next => next * share - 1,
         };
         let first = number * share;
-        cluster.order(number, &format!("CLUSTER ADDSLOTSRANGE {first} {last}"));
+        cluster.call_ok(number, &format!("CLUSTER ADDSLOTSRANGE {first} {last}"));
     }
     for number in 0..REPLICAS {
         let primary = cluster.id(number);
-        cluster.order(PRIMARIES + number, &format!("CLUSTER REPLICATE {primary}"));
+        cluster.call_ok(PRIMARIES + number, &format!("CLUSTER REPLICATE {primary}"));
     }
-    cluster.agreed_on("replicas", |topology| {
+    cluster.wait_for_topology("replicas", |topology| {
         topology.replicas().count() == REPLICAS
     });
     cluster
 }
 
-fn is_whole(topology: &Topology, count: usize) -> bool {
-    let is_here = |place: &topology::Place| !place.is("fail") && !place.is("fail?");
-    topology.nodes.len() == count && topology.nodes.values().all(is_here)
+fn all_nodes_up(topology: &Topology, count: usize) -> bool {
+    let is_up = |node: &topology::NodeEntry| !node.has_flag("fail") && !node.has_flag("fail?");
+    topology.nodes.len() == count && topology.nodes.values().all(is_up)
 }
 
 /// Returns the nodes to send changes to.
-fn places(cluster: &Cluster, topology: &Topology, names: &[String]) -> Vec<Place> {
-    let place = |(number, name): (usize, &String)| Place {
+fn targets(cluster: &Cluster, topology: &Topology, ids: &[String]) -> Vec<Target> {
+    let node = |(number, id): (usize, &String)| Target {
         address: cluster.node(number).address(),
-        name: name.clone(),
-        is_primary: topology.nodes[name].is("master"),
+        id: id.clone(),
+        is_primary: topology.nodes[id].has_flag("master"),
     };
-    names.iter().enumerate().map(place).collect()
+    ids.iter().enumerate().map(node).collect()
 }
 
 /// Kills the victims under load, once `changes` changes are acknowledged. Returns the number acknowledged.
 fn load(
     cluster: &mut Cluster,
-    places: &[Place],
+    targets: &[Target],
     changers: &mut [Changer],
     changes: u64,
     victims: &[usize],
     rng: &mut Rng,
 ) -> Result<u64, String> {
-    let (acknowledged, is_over) = (AtomicU64::new(0), AtomicU64::new(0));
+    let (acknowledged, stop) = (AtomicU64::new(0), AtomicU64::new(0));
     thread::scope(|scope| {
         let threads: Vec<_> = changers
             .iter_mut()
             .map(|changer| {
-                let dice = Rng::new(rng.bits());
-                let (acknowledged, is_over) = (&acknowledged, &is_over);
-                scope.spawn(move || changer.change(places, dice, acknowledged, is_over))
+                let thread_rng = Rng::new(rng.bits());
+                let (acknowledged, stop) = (&acknowledged, &stop);
+                scope.spawn(move || changer.run(targets, thread_rng, acknowledged, stop))
             })
             .collect();
         // On a slow disk, kill at the timeout instead.
@@ -209,7 +215,7 @@ fn load(
         for victim in victims {
             cluster.kill(*victim);
         }
-        is_over.store(1, Ordering::Relaxed);
+        stop.store(1, Ordering::Relaxed);
         for thread in threads {
             thread.join().map_err(|_| "panicked".to_owned())??;
         }
@@ -219,14 +225,14 @@ fn load(
 }
 
 /// Checks the owner of every slot. Returns the number of unacknowledged changes that took effect.
-fn compare(topology: &Topology, names: &[String], changers: &mut [Changer]) -> Result<u64, String> {
+fn compare(topology: &Topology, ids: &[String], changers: &mut [Changer]) -> Result<u64, String> {
     let mut owners: BTreeMap<usize, &String> = BTreeMap::new();
-    for (name, place) in &topology.nodes {
-        if !names.contains(name) {
-            return Err(format!("{name} is new: {topology:?}"));
+    for (id, node) in &topology.nodes {
+        if !ids.contains(id) {
+            return Err(format!("unknown node {id}: {topology:?}"));
         }
-        for slot in place.slot_numbers() {
-            if owners.insert(slot, name).is_some() {
+        for slot in node.slot_numbers() {
+            if owners.insert(slot, id).is_some() {
                 return Err(format!("slot {slot} has two owners: {topology:?}"));
             }
         }
@@ -235,23 +241,24 @@ fn compare(topology: &Topology, names: &[String], changers: &mut [Changer]) -> R
         return Err(format!("slots have no owner: {topology:?}"));
     }
     if topology.primaries().count() != PRIMARIES {
-        return Err(format!("a shard is gone or new: {topology:?}"));
+        return Err(format!("the number of shards changed: {topology:?}"));
     }
-    let mut unheard = 0;
+    let mut unacknowledged = 0;
     for changer in changers {
-        unheard += changer.compare(topology, &owners)?;
+        unacknowledged += changer.compare(topology, &owners)?;
     }
-    Ok(unheard)
+    Ok(unacknowledged)
 }
 
-impl Heights {
+impl HighWaterMarks {
     /// Checks that a stopped node's metadata store opens and that its term and vote have not regressed.
-    fn look_into_vault(&mut self, cluster: &Cluster, number: usize) -> Result<(), String> {
-        let kept = vaults::look(&cluster.dir(number).path("nodes.db"))
-            .map_err(|error| format!("the vault of node {number}: {error}"))?;
-        if let Some(before) = self.kept.insert(number, kept.clone()) {
-            kept.follows(&before)
-                .map_err(|error| format!("the vault of node {number}: {error}"))?;
+    fn check_meta_store(&mut self, cluster: &Cluster, number: usize) -> Result<(), String> {
+        let persisted = persisted::read(&cluster.dir(number).path("nodes.db"))
+            .map_err(|error| format!("metadata store of node {number}: {error}"))?;
+        if let Some(before) = self.persisted.insert(number, persisted.clone()) {
+            persisted
+                .check_monotonic(&before)
+                .map_err(|error| format!("metadata store of node {number}: {error}"))?;
         }
         Ok(())
     }
@@ -273,7 +280,7 @@ impl Heights {
                 .ok_or_else(|| format!("node {number} shows no epoch: {info}"))?;
             if epoch < self.epoch {
                 return Err(format!(
-                    "node {number} shows epoch {epoch} after {} was there",
+                    "node {number} regressed to epoch {epoch} from {}",
                     self.epoch
                 ));
             }

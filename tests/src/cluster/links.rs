@@ -4,7 +4,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use crate::process::{Break, Proxy};
+use crate::process::{LinkFault, Proxy};
 
 /// The proxies in front of one node.
 pub(super) struct Links {
@@ -50,17 +50,17 @@ impl Links {
     }
 
     /// Blocks traffic from `sources` to this node.
-    pub(super) fn break_from(&self, sources: &[IpAddr], how: Break) {
-        self.clients.break_from(sources, how);
-        self.bus.break_from(sources, how);
+    pub(super) fn break_from(&self, sources: &[IpAddr], mode: LinkFault) {
+        self.clients.break_from(sources, mode);
+        self.bus.break_from(sources, mode);
     }
 
-    pub(super) fn break_data_from(&self, sources: &[IpAddr], how: Break) {
-        self.clients.break_from(sources, how);
+    pub(super) fn break_data_from(&self, sources: &[IpAddr], mode: LinkFault) {
+        self.clients.break_from(sources, mode);
     }
 
-    pub(super) fn mend(&self) {
-        self.clients.mend();
-        self.bus.mend();
+    pub(super) fn heal(&self) {
+        self.clients.heal();
+        self.bus.heal();
     }
 }

@@ -10,13 +10,13 @@
 //!   keys.rs         writes and verifies keys across all slots
 //! ```
 
-mod agree;
+mod barrier;
+mod convergence;
 mod keys;
 pub mod kills;
 mod links;
 mod nodes;
-mod settled;
 mod topology;
 
-pub use nodes::{Cluster, Formation, Plan};
-pub use topology::{Place, Topology};
+pub use nodes::{Cluster, ClusterMode, Plan};
+pub use topology::{NodeEntry, Topology};

@@ -9,7 +9,10 @@ use almandine_probe::free_port;
 
 use super::links::Links;
 use super::topology;
-use crate::process::{Break, Directory, Running, Server, Start, StartError, complaints, fail_for};
+use crate::process::{
+    Directory, LinkFault, Server, ServerBuilder, ServerProcess, StartError, assert_no_warnings,
+    unexpected_warnings,
+};
 use crate::resp::{Client, Value, info_field};
 use crate::sys;
 
@@ -20,13 +23,13 @@ const SHARDS_VARIABLE: &str = "CLUSTER_SHARDS";
 /// Another process may take a free port before the node does.
 const START_ATTEMPTS: u32 = 5;
 /// Warnings that are normal when peers stop or restart, or when tests share a slow disk.
-const ORDINARY: [&str; 10] = [
+const EXPECTED_WARNINGS: [&str; 10] = [
     "Dropping pub/sub messages for a node",
     "Cannot reach a seed",
     "Connection with master lost",
     "Connection with replica lost",
     "MASTER <-> REPLICA sync",
-    "the disk is slow",
+    "Slow disk",
     "Quarantined writes",
     "Quarantined a snapshot",
     "The shard waits for the node that has its data",
@@ -35,7 +38,7 @@ const ORDINARY: [&str; 10] = [
 
 /// The kind of deployment that the nodes form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Formation {
+pub enum ClusterMode {
     /// Shards with slots.
     #[default]
     Cluster,
@@ -43,11 +46,11 @@ pub enum Formation {
     Group,
 }
 
-impl Formation {
+impl ClusterMode {
     fn args(self) -> &'static [&'static str] {
         match self {
-            Formation::Cluster => &["--cluster-enabled", "yes"],
-            Formation::Group => &["--replication-group"],
+            ClusterMode::Cluster => &["--cluster-enabled", "yes"],
+            ClusterMode::Group => &["--replication-group"],
         }
     }
 }
@@ -55,7 +58,7 @@ impl Formation {
 /// How nodes are started.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    formation: Formation,
+    mode: ClusterMode,
     server: Server,
     args: Vec<String>,
     has_links: bool,
@@ -67,14 +70,14 @@ impl Default for Plan {
     fn default() -> Self {
         let server = std::env::var_os(SERVER_VARIABLE);
         let shards = std::env::var(SHARDS_VARIABLE).ok();
-        let several = |shards: String| {
+        let shard_args = |shards: String| {
             let args = ["--shards", shards.as_str(), "--threads", shards.as_str()];
             args.map(str::to_owned).to_vec()
         };
         Plan {
-            formation: Formation::default(),
+            mode: ClusterMode::default(),
             server: server.map_or(Server::Almandine, Server::at),
-            args: shards.map(several).unwrap_or_default(),
+            args: shards.map(shard_args).unwrap_or_default(),
             has_links: false,
             has_file_limits: false,
             has_tls_ports: false,
@@ -89,8 +92,8 @@ impl Plan {
     }
 
     /// Selects a cluster or a replication group.
-    pub fn formation(mut self, formation: Formation) -> Plan {
-        self.formation = formation;
+    pub fn mode(mut self, mode: ClusterMode) -> Plan {
+        self.mode = mode;
         self
     }
 
@@ -133,7 +136,7 @@ impl Plan {
         let mut cluster = Cluster {
             plan: self,
             nodes: Vec::new(),
-            announced: ORDINARY.map(str::to_owned).to_vec(),
+            allowed_warnings: EXPECTED_WARNINGS.map(str::to_owned).to_vec(),
         };
         for _ in 0..count {
             cluster.add(&[]);
@@ -147,19 +150,19 @@ impl Plan {
 pub struct Cluster {
     plan: Plan,
     nodes: Vec<Node>,
-    announced: Vec<String>,
+    allowed_warnings: Vec<String>,
 }
 
 /// A node's directory and ports, which persist across restarts.
 struct Node {
-    start: Start,
+    start: ServerBuilder,
     dir: Directory,
     port: u16,
     bus_port: u16,
     http_port: u16,
     /// Present if the plan enables proxies.
     links: Option<Links>,
-    running: Option<Running>,
+    running: Option<ServerProcess>,
     is_frozen: bool,
 }
 
@@ -175,9 +178,9 @@ impl Cluster {
             attempts += 1;
             match self.start_in(Directory::new(), args) {
                 Ok(node) => break node,
-                Err(StartError::Ended { log, .. })
+                Err(StartError::Exited { log, .. })
                     if attempts < START_ATTEMPTS && log.contains("in use") => {}
-                Err(error) => panic!("a node does not start: {error}"),
+                Err(error) => panic!("node failed to start: {error}"),
             }
         };
         self.nodes.push(node);
@@ -192,11 +195,11 @@ impl Cluster {
         let links = self.plan.has_links;
         let links = links.then(|| Links::to(self.nodes.len(), port, bus_port));
         let links = links.transpose()?;
-        let mut start = Start::new(self.plan.server.clone())
+        let mut start = ServerBuilder::new(self.plan.server.clone())
             .config_file(config_file)
             .dir(&dir)
             .port(port)
-            .args(self.plan.formation.args().iter().copied())
+            .args(self.plan.mode.args().iter().copied())
             .args(["--cluster-port", &bus_port.to_string()])
             .args(self.plan.args.iter().map(String::as_str))
             .args(links.iter().flat_map(Links::args))
@@ -237,9 +240,9 @@ impl Cluster {
     /// # Panics
     /// If the node is not running.
     #[track_caller]
-    pub fn node(&self, number: usize) -> &Running {
+    pub fn node(&self, number: usize) -> &ServerProcess {
         let running = self.nodes[number].running.as_ref();
-        running.unwrap_or_else(|| panic!("node {number} does not run"))
+        running.unwrap_or_else(|| panic!("node {number} is not running"))
     }
 
     /// Returns a node's client port, even if it is stopped.
@@ -264,7 +267,7 @@ impl Cluster {
     }
 
     /// Returns `127.0.0.1:port`, for redis-cli.
-    pub fn place(&self, number: usize) -> String {
+    pub fn host_port(&self, number: usize) -> String {
         format!("127.0.0.1:{}", self.port(number))
     }
 
@@ -281,7 +284,7 @@ impl Cluster {
     /// If the node does not run.
     #[track_caller]
     pub fn signal(&self, number: usize, signal: i32) {
-        sys::signal(self.node(number).pid(), signal).expect("the node runs");
+        sys::signal(self.node(number).pid(), signal).expect("node is running");
     }
 
     /// Waits for a node to exit. Returns its exit code, or `None` if a signal killed it.
@@ -289,11 +292,11 @@ impl Cluster {
     /// # Panics
     /// On timeout.
     #[track_caller]
-    pub fn wait_for_end(&mut self, number: usize) -> Option<i32> {
+    pub fn wait_for_exit(&mut self, number: usize) -> Option<i32> {
         let running = self.nodes[number].running.as_mut();
-        let status = running.and_then(Running::wait_for_end);
+        let status = running.and_then(ServerProcess::wait_for_exit);
         let Some(status) = status else {
-            panic!("node {number} does not end\n{}", self.logs());
+            panic!("node {number} did not exit\n{}", self.logs());
         };
         self.nodes[number].running = None;
         status.code()
@@ -314,23 +317,23 @@ impl Cluster {
     }
 
     /// Partitions a node from its peers. Clients can still reach every node.
-    pub fn isolate(&self, number: usize, how: Break) {
+    pub fn isolate(&self, number: usize, fault: LinkFault) {
         let links = self.nodes.iter().map(|node| node.links.as_ref());
-        let (mine, others): (Vec<_>, Vec<_>) = links
+        let (mine, peers): (Vec<_>, Vec<_>) = links
             .enumerate()
             .filter_map(|(other, links)| Some((other, links?)))
             .partition(|(other, _)| *other == number);
-        let sources: Vec<_> = others.iter().map(|(_, links)| links.source()).collect();
+        let sources: Vec<_> = peers.iter().map(|(_, links)| links.source()).collect();
         for (_, links) in mine {
-            links.break_from(&sources, how);
-            for (_, other) in &others {
-                other.break_from(&[links.source()], how);
+            links.break_from(&sources, fault);
+            for (_, other) in &peers {
+                other.break_from(&[links.source()], fault);
             }
         }
     }
 
     /// Blocks peers from a node's client port. The cluster bus still works.
-    pub fn cut_data_port(&self, number: usize, how: Break) {
+    pub fn block_data_port(&self, number: usize, fault: LinkFault) {
         let sources: Vec<_> = self
             .nodes
             .iter()
@@ -338,14 +341,14 @@ impl Cluster {
             .map(Links::source)
             .collect();
         if let Some(links) = &self.nodes[number].links {
-            links.break_data_from(&sources, how);
+            links.break_data_from(&sources, fault);
         }
     }
 
     /// Undoes [`Cluster::isolate`].
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         for links in self.nodes.iter().filter_map(|node| node.links.as_ref()) {
-            links.mend();
+            links.heal();
         }
     }
 
@@ -356,14 +359,14 @@ impl Cluster {
     #[track_caller]
     pub fn limit_files(&self, number: usize, bytes: u64) {
         let pid = self.node(number).pid();
-        sys::change_file_limit(pid, bytes).expect("a limit can be changed");
+        sys::change_file_limit(pid, bytes).expect("set the file size limit");
     }
 
     /// Returns the size of a node's largest AOF file.
     ///
     /// # Errors
     /// Fails if the node has no AOF.
-    pub fn log_size(&self, number: usize) -> std::io::Result<u64> {
+    pub fn aof_size(&self, number: usize) -> std::io::Result<u64> {
         let mut size = 0;
         for file in std::fs::read_dir(self.nodes[number].dir.path("appendonlydir"))? {
             size = size.max(file?.metadata()?.len());
@@ -372,9 +375,9 @@ impl Cluster {
     }
 
     /// Returns whether a node has exited without being killed.
-    pub fn has_ended(&mut self, number: usize) -> bool {
+    pub fn has_exited(&mut self, number: usize) -> bool {
         let running = self.nodes[number].running.as_mut();
-        running.is_some_and(|running| running.has_ended().is_some())
+        running.is_some_and(|running| running.exit_status().is_some())
     }
 
     /// Deletes a stopped node's dataset but keeps its identity and cluster metadata.
@@ -402,8 +405,8 @@ impl Cluster {
     pub fn restart(&mut self, number: usize) -> Result<(), String> {
         self.kill(number);
         let node = &mut self.nodes[number];
-        let again = node.start.clone().run();
-        node.running = Some(again.map_err(|error| format!("node {number}: {error}"))?);
+        let restarted = node.start.clone().run();
+        node.running = Some(restarted.map_err(|error| format!("node {number}: {error}"))?);
         Ok(())
     }
 
@@ -413,7 +416,7 @@ impl Cluster {
     /// Fails if the node does not start.
     pub fn restart_as(&mut self, number: usize, server: Server) -> Result<(), String> {
         let node = &mut self.nodes[number];
-        node.start = node.start.clone().with(server);
+        node.start = node.start.clone().server(server);
         self.restart(number)
     }
 
@@ -450,12 +453,12 @@ impl Cluster {
 
     /// Like `call`, but returns I/O failures as `Err`. Error replies are `Ok`.
     pub fn try_call(&self, number: usize, line: &str) -> Result<Value, String> {
-        let told = |error: &dyn std::fmt::Display| format!("node {number}: {line}: {error}");
+        let describe = |error: &dyn std::fmt::Display| format!("node {number}: {line}: {error}");
         let running = self.nodes[number].running.as_ref();
-        let running = running.ok_or_else(|| told(&"it does not run"))?;
+        let running = running.ok_or_else(|| describe(&"not running"))?;
         let client = Client::connect(running.address());
-        let answer = client.map_err(|error| told(&error))?.line(line);
-        answer.map_err(|error| told(&error))
+        let reply = client.map_err(|error| describe(&error))?.line(line);
+        reply.map_err(|error| describe(&error))
     }
 
     /// Runs a command that must succeed.
@@ -463,25 +466,25 @@ impl Cluster {
     /// # Panics
     /// On an error reply.
     #[track_caller]
-    pub fn order(&self, number: usize, line: &str) -> Value {
-        let answer = self.call(number, line);
+    pub fn call_ok(&self, number: usize, line: &str) -> Value {
+        let reply = self.call(number, line);
         assert!(
-            !answer.is_error(),
-            "node {number}: {line}: {answer:?}\n{}",
+            !reply.is_error(),
+            "node {number}: {line}: {reply:?}\n{}",
             self.logs()
         );
-        answer
+        reply
     }
 
     /// Returns a node's ID.
     #[track_caller]
     pub fn id(&self, number: usize) -> String {
-        match self.plan.formation {
-            Formation::Cluster => {
-                let id = self.order(number, "CLUSTER MYID").text();
-                id.expect("a name is text")
+        match self.plan.mode {
+            ClusterMode::Cluster => {
+                let id = self.call_ok(number, "CLUSTER MYID").text();
+                id.expect("node ID is a string")
             }
-            Formation::Group => self.group_field(number, "group_node_id"),
+            ClusterMode::Group => self.group_field(number, "group_node_id"),
         }
     }
 
@@ -491,7 +494,7 @@ impl Cluster {
     /// If CLUSTER NODES fails or cannot be parsed.
     #[track_caller]
     pub fn open_slots(&self, number: usize) -> Vec<String> {
-        let nodes = self.order(number, "CLUSTER NODES");
+        let nodes = self.call_ok(number, "CLUSTER NODES");
         let report = topology::parse(&nodes);
         report.unwrap_or_else(|error| panic!("{error}")).open_slots
     }
@@ -514,13 +517,13 @@ impl Cluster {
     #[track_caller]
     pub fn meet(&self, number: usize, other: usize) {
         let (port, bus_port) = self.announced_ports(other);
-        let line = match self.plan.formation {
-            Formation::Cluster => format!("CLUSTER MEET 127.0.0.1 {port} {bus_port}"),
-            Formation::Group => {
+        let line = match self.plan.mode {
+            ClusterMode::Cluster => format!("CLUSTER MEET 127.0.0.1 {port} {bus_port}"),
+            ClusterMode::Group => {
                 format!("CONFIG SET cluster-seeds 127.0.0.1:{port}@{bus_port}")
             }
         };
-        self.order(number, &line);
+        self.call_ok(number, &line);
     }
 
     /// Returns a field of a node's INFO replication, or an empty string if it is unavailable.
@@ -531,14 +534,14 @@ impl Cluster {
     }
 
     /// Permits ERROR and WARN lines that contain `text`.
-    pub fn announce(&mut self, text: &str) {
-        self.announced.push(text.to_owned());
+    pub fn allow_warning(&mut self, text: &str) {
+        self.allowed_warnings.push(text.to_owned());
     }
 
     /// Returns the logs of all nodes, for failure messages.
     pub fn logs(&self) -> String {
         let log = |(number, node): (usize, &Node)| {
-            let said = std::fs::read(node.dir.path("log")).unwrap_or_default();
+            let contents = std::fs::read(node.dir.path("log")).unwrap_or_default();
             let state = if node.running.is_some() {
                 "runs"
             } else {
@@ -547,25 +550,26 @@ impl Cluster {
             format!(
                 "--- node {number} (port {}, {state}):\n{}",
                 node.port,
-                String::from_utf8_lossy(&said)
+                String::from_utf8_lossy(&contents)
             )
         };
         self.nodes.iter().enumerate().map(log).collect()
     }
 
-    fn complaints(&self) -> Vec<String> {
-        let of = |(number, node): (usize, &Node)| {
-            let said = std::fs::read(node.dir.path("log")).unwrap_or_default();
-            let found = complaints(&String::from_utf8_lossy(&said), &self.announced);
+    fn unexpected_warnings(&self) -> Vec<String> {
+        let of_node = |(number, node): (usize, &Node)| {
+            let contents = std::fs::read(node.dir.path("log")).unwrap_or_default();
+            let found =
+                unexpected_warnings(&String::from_utf8_lossy(&contents), &self.allowed_warnings);
             let named = move |line: String| format!("node {number}: {line}");
             found.into_iter().map(named).collect::<Vec<_>>()
         };
-        self.nodes.iter().enumerate().flat_map(of).collect()
+        self.nodes.iter().enumerate().flat_map(of_node).collect()
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        fail_for(&self.complaints(), "logs say");
+        assert_no_warnings(&self.unexpected_warnings(), "the node logs");
     }
 }

@@ -9,12 +9,12 @@ use crate::resp::Value;
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Topology {
     /// Keyed by node ID.
-    pub nodes: BTreeMap<String, Place>,
+    pub nodes: BTreeMap<String, NodeEntry>,
 }
 
 /// A CLUSTER NODES line without the `myself` flag, the ping times and the link state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct NodeEntry {
     /// `ip:port@bus-port`
     pub address: String,
     /// All flags except `myself`.
@@ -35,11 +35,11 @@ pub(super) struct Report {
     /// The node's migration markers: `[slot->-id]`, `[slot-<-id]`.
     pub(super) open_slots: Vec<String>,
     /// IDs of the nodes that it has no link to.
-    pub(super) unlinked: Vec<String>,
+    pub(super) disconnected: Vec<String>,
 }
 
-impl Place {
-    pub fn is(&self, flag: &str) -> bool {
+impl NodeEntry {
+    pub fn has_flag(&self, flag: &str) -> bool {
         self.flags.iter().any(|known| known == flag)
     }
 
@@ -54,37 +54,39 @@ impl Place {
 
 impl Topology {
     /// Returns the primaries, including those without slots.
-    pub fn primaries(&self) -> impl Iterator<Item = (&String, &Place)> {
-        self.nodes.iter().filter(|(_, place)| place.is("master"))
+    pub fn primaries(&self) -> impl Iterator<Item = (&String, &NodeEntry)> {
+        self.nodes
+            .iter()
+            .filter(|(_, node)| node.has_flag("master"))
     }
 
-    pub fn replicas(&self) -> impl Iterator<Item = (&String, &Place)> {
-        self.nodes.iter().filter(|(_, place)| place.is("slave"))
+    pub fn replicas(&self) -> impl Iterator<Item = (&String, &NodeEntry)> {
+        self.nodes.iter().filter(|(_, node)| node.has_flag("slave"))
     }
 
     /// Returns the number of assigned slots.
     pub fn slot_count(&self) -> usize {
-        self.nodes.values().map(Place::slot_count).sum()
+        self.nodes.values().map(NodeEntry::slot_count).sum()
     }
 
     /// Returns the highest config epoch.
     pub fn epoch(&self) -> u64 {
-        let epochs = self.nodes.values().map(|place| place.epoch);
+        let epochs = self.nodes.values().map(|node| node.epoch);
         epochs.max().unwrap_or(0)
     }
 }
 
 impl fmt::Debug for Topology {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (id, place) in &self.nodes {
-            let primary = place.primary.as_deref().unwrap_or("-");
+        for (id, node) in &self.nodes {
+            let primary = node.primary.as_deref().unwrap_or("-");
             write!(
                 f,
                 "\n  {id} {} {} {primary} {} {}",
-                place.address,
-                place.flags.join(","),
-                place.epoch,
-                place.slots.join(" ")
+                node.address,
+                node.flags.join(","),
+                node.epoch,
+                node.slots.join(" ")
             )?;
         }
         Ok(())
@@ -101,25 +103,26 @@ fn numbers(range: &str) -> std::ops::Range<usize> {
 }
 
 /// Parses a CLUSTER NODES reply.
-pub(super) fn parse(answer: &Value) -> Result<Report, String> {
-    let text = match answer {
-        Value::Bulk(_) | Value::Verbatim(..) => answer.text().unwrap_or_default(),
-        other => return Err(format!("CLUSTER NODES says {other:?}")),
+pub(super) fn parse(reply: &Value) -> Result<Report, String> {
+    let text = match reply {
+        Value::Bulk(_) | Value::Verbatim(..) => reply.text().unwrap_or_default(),
+        other => return Err(format!("unexpected CLUSTER NODES reply: {other:?}")),
     };
     let mut report = Report {
         myself: String::new(),
         topology: Topology::default(),
         open_slots: Vec::new(),
-        unlinked: Vec::new(),
+        disconnected: Vec::new(),
     };
     if !text.ends_with('\n') {
-        return Err(format!("the last line has no end: {text:?}"));
+        return Err(format!("missing final newline: {text:?}"));
     }
     for line in text.lines() {
-        read_line(line, &mut report).ok_or_else(|| format!("not a line of nodes: {line:?}"))?;
+        read_line(line, &mut report)
+            .ok_or_else(|| format!("malformed CLUSTER NODES line: {line:?}"))?;
     }
     match report.myself.is_empty() {
-        true => Err(format!("a node does not show itself: {text}")),
+        true => Err(format!("no line has the myself flag: {text}")),
         false => Ok(report),
     }
 }
@@ -143,25 +146,25 @@ fn read_line(line: &str, report: &mut Report) -> Option<()> {
     report.open_slots.extend(owned(open));
     match *link {
         "connected" => {}
-        "disconnected" => report.unlinked.push((*id).to_owned()),
+        "disconnected" => report.disconnected.push((*id).to_owned()),
         _ => return None,
     }
-    let place = Place {
+    let node = NodeEntry {
         address: (*address).to_owned(),
         flags: owned(flags),
         primary: (*primary != "-").then(|| (*primary).to_owned()),
         epoch: epoch.parse().ok()?,
         slots: owned(slots),
     };
-    report.topology.nodes.insert((*id).to_owned(), place);
+    report.topology.nodes.insert((*id).to_owned(), node);
     Some(())
 }
 
 /// Sorts a CLUSTER SHARDS or CLUSTER SLOTS reply and blanks offsets and health, which reach peers with a delay.
-pub(super) fn settled(answer: Value) -> Value {
-    match answer {
+pub(super) fn normalize(reply: Value) -> Value {
+    match reply {
         Value::Array(elements) => {
-            let mut elements: Vec<Value> = elements.into_iter().map(settled).collect();
+            let mut elements: Vec<Value> = elements.into_iter().map(normalize).collect();
             blank_after(&mut elements, &["replication-offset", "health"]);
             // Lists of entries are unordered. An entry starts with a scalar and keeps its order.
             if elements.iter().all(|e| matches!(e, Value::Array(_))) {
@@ -190,7 +193,7 @@ mod tests {
     const B: &str = "67ed2db8d677e59ec4a4cefb06858cf2a1a89fa1";
 
     #[test]
-    fn a_topology_is_read_without_what_is_one_nodes_own() {
+    fn parsing_ignores_node_local_fields() {
         let of_a = format!(
             "{A} 127.0.0.1:21300@21800 myself,master - 0 0 7 connected 0-5460 9 [3300->-{B}]\n\
              {B} 127.0.0.1:21301@21801 slave {A} 0 1 7 disconnected\n"
@@ -206,7 +209,7 @@ mod tests {
         assert_eq!(of_a.topology, of_b.topology);
         assert_eq!((of_a.myself.as_str(), of_b.myself.as_str()), (A, B));
         assert_eq!(of_a.open_slots, [format!("[3300->-{B}]")]);
-        assert_eq!(of_a.unlinked, [B]);
+        assert_eq!(of_a.disconnected, [B]);
         assert_eq!(
             (of_a.topology.slot_count(), of_a.topology.epoch()),
             (5462, 7)
@@ -215,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_line_of_nodes_is_refused() {
+    fn rejects_malformed_lines() {
         for text in ["", "x\n", "a b c - 0 0 0 connected\n"] {
             assert!(parse(&Value::bulk(text)).is_err(), "{text}");
         }

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;
 
-use almandine_storage::array::LAST;
+use almandine_storage::array::MAX_INDEX;
 use almandine_storage::list::End;
-use almandine_storage::rdb::{Compression, Error, Item, Reader, Sum, Verify, Writer};
+use almandine_storage::rdb::{ChecksumMode, Compression, Error, Item, Reader, Verify, Writer};
 use almandine_storage::vector::{Quantization, Shape};
 use almandine_storage::{
-    Array, Hash, List, PathHash, Rng, Set, Stored, StrRef, Thresholds, Usage, Value, ValueRef,
+    Array, Hash, List, PathHash, Rng, Set, StoredKey, StrRef, Thresholds, Usage, Value, ValueRef,
     VectorSet, Zset,
 };
 
-use super::{Content, Contents, Held, StreamContent};
+use super::{Content, Contents, KeyState, StreamContent};
 
 /// A parsed RDB file.
 #[derive(Debug, Default)]
@@ -37,12 +37,12 @@ pub fn read_file(bytes: &[u8], verify: Verify) -> Result<File, Error> {
                     usize::try_from(entry.db).unwrap_or(usize::MAX),
                     entry.key.to_vec(),
                 );
-                let held = Held {
+                let state = KeyState {
                     content: content_of(&entry.value),
                     expire_at: entry.expire_at,
                 };
                 file.usage.insert(key.clone(), entry.usage);
-                file.contents.insert(key, held);
+                file.contents.insert(key, state);
             }
             Item::Function(code) => file.functions.push(code.to_vec()),
             Item::Aux { name, value } => file.aux.push((name.to_vec(), value.to_vec())),
@@ -57,46 +57,46 @@ pub fn read_file(bytes: &[u8], verify: Verify) -> Result<File, Error> {
 /// # Panics
 /// Never, because it writes to memory.
 pub fn write_file(contents: &Contents, functions: &[&str]) -> Vec<u8> {
-    let mut writer = Writer::new(Vec::new(), Compression::Lzf, Sum::Crc64);
+    let mut writer = Writer::new(Vec::new(), Compression::Lzf, ChecksumMode::Crc64);
     let mut write = || -> std::io::Result<()> {
         writer.aux(b"redis-ver", b"7.4.0")?;
         for code in functions {
             writer.function(code.as_bytes())?;
         }
         let mut selected = None;
-        for ((db, name), held) in contents {
+        for ((db, name), state) in contents {
             if selected.replace(*db) != Some(*db) {
                 let keys = contents.iter().filter(|(key, _)| key.0 == *db);
-                let expiring = keys.clone().filter(|(_, held)| held.expire_at.is_some());
+                let expiring = keys.clone().filter(|(_, state)| state.expire_at.is_some());
                 writer.select(*db, keys.clone().count(), expiring.count())?;
             }
-            let value = value_of(&held.content);
-            writer.entry(Stored {
+            let value = value_of(&state.content);
+            writer.entry(StoredKey {
                 key: name,
-                value: lend(&value),
-                expire_at: held.expire_at,
+                value: as_value_ref(&value),
+                expire_at: state.expire_at,
                 usage: Usage::Unknown,
-                is_kept: false,
+                is_no_evict: false,
             })?;
         }
         Ok(())
     };
     write()
         .and_then(|()| writer.finish())
-        .expect("memory can be written")
+        .expect("writing to memory cannot fail")
 }
 
 /// Returns the OBJECT ENCODING that Almandine would use for each collection.
 pub fn encodings(contents: &Contents) -> Vec<((usize, Vec<u8>), &'static str)> {
-    let encoding = |content: &Content| lend(&value_of(content)).encoding();
+    let encoding = |content: &Content| as_value_ref(&value_of(content)).encoding();
     contents
         .iter()
-        .filter_map(|(key, held)| Some((key.clone(), encoding(&held.content)?)))
+        .filter_map(|(key, state)| Some((key.clone(), encoding(&state.content)?)))
         .collect()
 }
 
 fn content_of(value: &Value) -> Content {
-    match lend(value) {
+    match as_value_ref(value) {
         ValueRef::String(text) => Content::String(text.to_vec()),
         ValueRef::List(list) => Content::List(list.iter().map(StrRef::to_vec).collect()),
         ValueRef::Set(set) => Content::Set(set.iter().map(StrRef::to_vec).collect()),
@@ -112,8 +112,8 @@ fn content_of(value: &Value) -> Content {
         ),
         ValueRef::Stream(stream) => Content::Stream(StreamContent::of(stream)),
         ValueRef::Array(array) => {
-            let elements = array.range(0..=LAST);
-            let elements = elements.map(|(place, text)| (place, text.to_vec()));
+            let elements = array.range(0..=MAX_INDEX);
+            let elements = elements.map(|(index, text)| (index, text.to_vec()));
             Content::Array(elements.collect(), array.next().unwrap_or(u64::MAX))
         }
         ValueRef::PathHash(hash) => {
@@ -124,7 +124,7 @@ fn content_of(value: &Value) -> Content {
             Content::PathHash(paths.collect())
         }
         ValueRef::VectorSet(set) => {
-            let kept = match set.shape().quantization {
+            let quantization = match set.shape().quantization {
                 Quantization::None => "NOQUANT",
                 Quantization::Int8 => "Q8",
                 Quantization::Binary => "BIN",
@@ -135,7 +135,7 @@ fn content_of(value: &Value) -> Content {
                 let vector = vector.map(|component| component.round() as i64).collect();
                 (name.to_vec(), (vector, attributes))
             });
-            Content::VectorSet(kept, elements.collect())
+            Content::VectorSet(quantization, elements.collect())
         }
     }
 }
@@ -175,8 +175,8 @@ fn value_of(content: &Content) -> Value {
         Content::Stream(content) => Value::Stream(content.value()),
         Content::Array(elements, next) => {
             let mut array = Array::default();
-            for (place, text) in elements {
-                array.set(*place, text);
+            for (index, text) in elements {
+                array.set(*index, text);
             }
             array.seek(*next);
             Value::Array(array)
@@ -189,17 +189,19 @@ fn value_of(content: &Content) -> Value {
             }
             Value::PathHash(hash)
         }
-        Content::VectorSet(kept, elements) => Value::VectorSet(vector_set(kept, elements)),
+        Content::VectorSet(quantization, elements) => {
+            Value::VectorSet(vector_set(quantization, elements))
+        }
     }
 }
 
-fn vector_set(kept: &str, elements: &BTreeMap<Vec<u8>, (Vec<i64>, Vec<u8>)>) -> VectorSet {
+fn vector_set(quantization: &str, elements: &BTreeMap<Vec<u8>, (Vec<i64>, Vec<u8>)>) -> VectorSet {
     let shape = Shape {
         dimensions: elements
             .values()
             .next()
             .map_or(1, |(vector, _)| vector.len()),
-        quantization: match kept {
+        quantization: match quantization {
             "NOQUANT" => Quantization::None,
             "Q8" => Quantization::Int8,
             _ => Quantization::Binary,
@@ -216,7 +218,7 @@ fn vector_set(kept: &str, elements: &BTreeMap<Vec<u8>, (Vec<i64>, Vec<u8>)>) -> 
     set
 }
 
-fn lend(value: &Value) -> ValueRef<'_> {
+fn as_value_ref(value: &Value) -> ValueRef<'_> {
     match value {
         Value::String(text) | Value::Text(text) | Value::Edited(text) => {
             ValueRef::String(StrRef::Bytes(text))

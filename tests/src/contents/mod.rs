@@ -17,17 +17,19 @@ mod stream;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use file::{File, encodings, read_file, write_file};
-pub use newer::{arrays, fill_newer, foreign_vector_set, newer_samples, path_hashes, vector_sets};
+pub use newer::{
+    arrays, fill_newer, newer_samples, path_hashes, unsupported_vector_set, vector_sets,
+};
 pub use samples::{LIBRARY, samples};
-pub use server::{fill, held_by};
+pub use server::{fill, read_contents};
 pub use stream::{GroupContent, StreamContent};
 
 /// All keys of a server, by database and name.
-pub type Contents = BTreeMap<(usize, Vec<u8>), Held>;
+pub type Contents = BTreeMap<(usize, Vec<u8>), KeyState>;
 
 /// A key's value and expiry.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Held {
+pub struct KeyState {
     pub content: Content,
     /// Unix time in milliseconds.
     pub expire_at: Option<i64>,
@@ -56,10 +58,10 @@ pub fn differences(expected: &Contents, found: &Contents) -> Vec<String> {
     keys.into_iter()
         .filter(|key| expected.get(*key) != found.get(*key))
         .map(|key| {
-            let [expected, found] = [expected, found].map(|all| all.get(key)).map(shown);
+            let [expected, found] = [expected, found].map(|all| all.get(key)).map(render);
             let same = expected.iter().zip(&found).take_while(|(a, b)| a == b);
-            let from = same.count().saturating_sub(BEFORE);
-            let [expected, found] = [expected, found].map(|text| part(&text, from));
+            let from = same.count().saturating_sub(CONTEXT_LEN);
+            let [expected, found] = [expected, found].map(|text| excerpt(&text, from));
             let name = key.1.escape_ascii();
             format!(
                 "db {} key {name}: expected {expected}, found {found}",
@@ -70,16 +72,16 @@ pub fn differences(expected: &Contents, found: &Contents) -> Vec<String> {
 }
 
 /// Characters shown of each differing value, of which `CONTEXT_LEN` precede the first difference.
-const SHOWN: usize = 200;
-const BEFORE: usize = 80;
+const EXCERPT_LEN: usize = 200;
+const CONTEXT_LEN: usize = 80;
 
-fn shown(held: Option<&Held>) -> Vec<char> {
-    let text = held.map_or("nothing".to_owned(), |held| format!("{held:?}"));
+fn render(state: Option<&KeyState>) -> Vec<char> {
+    let text = state.map_or("nothing".to_owned(), |state| format!("{state:?}"));
     text.chars().collect()
 }
 
-fn part(text: &[char], from: usize) -> String {
+fn excerpt(text: &[char], from: usize) -> String {
     let before = if from > 0 { "…" } else { "" };
-    let rest = text.iter().skip(from).take(SHOWN);
+    let rest = text.iter().skip(from).take(EXCERPT_LEN);
     before.chars().chain(rest.copied()).collect()
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::server::{fill, ok};
-use super::{Content, Contents, Held};
+use super::{Content, Contents, KeyState};
 use crate::process::Identity;
 use crate::resp::Client;
 
@@ -12,21 +12,21 @@ use crate::resp::Client;
 const COMPACT: [usize; 2] = [5, 600];
 const DIMENSIONS: i64 = 9;
 /// Field counts of the hashes whose fields had a TTL.
-const LASTING: [usize; 2] = [3, 520];
+const PERSISTED: [usize; 2] = [3, 520];
 
 /// Returns the contents that [`fill_newer`] creates on the given server.
 pub fn newer_samples(identity: &Identity) -> Contents {
     let compact = COMPACT.iter().filter(|_| has_compact_hashes(identity));
-    let lasting = LASTING.iter().filter(|_| has_field_expiry(identity));
+    let persisted = PERSISTED.iter().filter(|_| has_field_expiry(identity));
     let compact = compact.map(|count| (name("compact", *count), pairs(*count)));
-    let all = compact.chain(lasting.map(|count| (name("lasting", *count), pairs(*count))));
-    let held = all.map(|(name, pairs)| {
+    let all = compact.chain(persisted.map(|count| (name("lasting", *count), pairs(*count))));
+    let keys = all.map(|(name, pairs)| {
         let content = Content::Hash(pairs.into_iter().collect());
         let expire_at = None;
-        ((0, name), Held { content, expire_at })
+        ((0, name), KeyState { content, expire_at })
     });
-    let held = held.chain(arrays(identity));
-    held.chain(vector_sets(identity)).collect()
+    let keys = keys.chain(arrays(identity));
+    keys.chain(vector_sets(identity)).collect()
 }
 
 /// Returns dense and sparse arrays of strings and numbers, if the server supports arrays.
@@ -54,9 +54,9 @@ pub fn arrays(identity: &Identity) -> Contents {
         "a text of some length",
         &long,
     ];
-    let array = |distance: u64, count: u64, next: u64| {
+    let array = |stride: u64, count: u64, next: u64| {
         let texts = texts.iter().cycle().zip(0..count);
-        let elements = texts.map(|(text, n)| (n * distance, text.as_bytes().to_vec()));
+        let elements = texts.map(|(text, n)| (n * stride, text.as_bytes().to_vec()));
         Content::Array(elements.collect::<BTreeMap<_, _>>(), next)
     };
     let all = [
@@ -65,8 +65,8 @@ pub fn arrays(identity: &Identity) -> Contents {
         ("array:far", array(u64::MAX / 50, 50, u64::MAX)),
     ];
     let expire_at = None;
-    let held = all.map(|(name, content)| ((0, name.into()), Held { content, expire_at }));
-    held.into()
+    let keys = all.map(|(name, content)| ((0, name.into()), KeyState { content, expire_at }));
+    keys.into()
 }
 
 /// Returns one path hash with many paths and one with many fields per path.
@@ -89,9 +89,9 @@ pub fn path_hashes() -> Contents {
             Some(4_000_000_000_000),
         ),
     ];
-    let held =
-        all.map(|(name, content, expire_at)| ((0, name.into()), Held { content, expire_at }));
-    held.into()
+    let keys =
+        all.map(|(name, content, expire_at)| ((0, name.into()), KeyState { content, expire_at }));
+    keys.into()
 }
 
 /// Returns a vector set for each quantization, if the server can list vector set elements.
@@ -104,9 +104,9 @@ pub fn vector_sets(identity: &Identity) -> Contents {
         true => 127,
         false => (n * 7 + at * 31) % 253 - 126,
     };
-    let all = ["NOQUANT", "Q8", "BIN"].map(|kept| {
+    let all = ["NOQUANT", "Q8", "BIN"].map(|quantization| {
         let elements = (0..300).map(|n| {
-            let vector = (0..DIMENSIONS).map(|at| match (component(n, at), kept) {
+            let vector = (0..DIMENSIONS).map(|at| match (component(n, at), quantization) {
                 (component, "BIN") => {
                     if component > 0 {
                         1
@@ -123,18 +123,18 @@ pub fn vector_sets(identity: &Identity) -> Contents {
             let name = format!("element {n}").into_bytes();
             (name, (vector.collect(), attributes.into_bytes()))
         });
-        let content = Content::VectorSet(kept, elements.collect());
+        let content = Content::VectorSet(quantization, elements.collect());
         let expire_at = None;
         (
-            (0, format!("vectors:{kept}").into()),
-            Held { content, expire_at },
+            (0, format!("vectors:{quantization}").into()),
+            KeyState { content, expire_at },
         )
     });
     all.into()
 }
 
 /// Returns a command that creates a vector set whose projection matrix is too large for Almandine.
-pub fn foreign_vector_set(name: &str) -> String {
+pub fn unsupported_vector_set(name: &str) -> String {
     let vector = " 1".repeat(4097);
     format!("VADD {name} REDUCE 4097 VALUES 4097{vector} element")
 }
@@ -145,7 +145,7 @@ pub fn foreign_vector_set(name: &str) -> String {
 /// If a command fails.
 pub fn fill_newer(client: &mut Client, identity: &Identity) {
     fill_compact(client, identity);
-    fill_lasting(client, identity);
+    fill_persisted(client, identity);
     fill(client, &arrays(identity));
     fill(client, &vector_sets(identity));
 }
@@ -169,8 +169,8 @@ fn fill_compact(client: &mut Client, identity: &Identity) {
 }
 
 /// Creates hashes whose fields had a TTL, if the server supports field expiry.
-fn fill_lasting(client: &mut Client, identity: &Identity) {
-    for count in LASTING {
+fn fill_persisted(client: &mut Client, identity: &Identity) {
+    for count in PERSISTED {
         if !has_field_expiry(identity) {
             return;
         }

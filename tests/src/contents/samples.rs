@@ -2,21 +2,21 @@
 
 use almandine_storage::Rng;
 
-use super::{Content, Contents, Held, StreamContent};
+use super::{Content, Contents, KeyState, StreamContent};
 
 /// A library of functions.
 pub const LIBRARY: &str =
     "#!lua name=sample\nredis.register_function('one', function(keys, args) return 1 end)";
 
 /// The year 3021.
-const FAR: i64 = 33_177_117_420_000;
+const FAR_FUTURE: i64 = 33_177_117_420_000;
 
 /// Returns the sample keys, which are deterministic.
 pub fn samples() -> Contents {
     let mut all = Contents::new();
     let mut put = |db: usize, name: &[u8], content: Content, expire_at: Option<i64>| {
-        let held = Held { content, expire_at };
-        assert!(all.insert((db, name.to_vec()), held).is_none());
+        let state = KeyState { content, expire_at };
+        assert!(all.insert((db, name.to_vec()), state).is_none());
     };
     for (n, text) in strings().into_iter().enumerate() {
         put(
@@ -51,9 +51,9 @@ pub fn samples() -> Contents {
         let ints = [1, -1, n, -n].map(|n| n.to_string().into_bytes());
         Content::Set(ints.into())
     });
-    put(1, b"intset:32", wide, Some(FAR));
+    put(1, b"intset:32", wide, Some(FAR_FUTURE));
     put(1, b"intset:64", wider, None);
-    put(1, b"zset:scores", scores(), Some(FAR + 1));
+    put(1, b"zset:scores", scores(), Some(FAR_FUTURE + 1));
     for count in [0, 1, 5, 250] {
         let name = format!("stream:{count}");
         let content = Content::Stream(StreamContent::sample(count));
@@ -63,14 +63,14 @@ pub fn samples() -> Contents {
         9,
         b"expires",
         Content::String(b"late".to_vec()),
-        Some(FAR + 2),
+        Some(FAR_FUTURE + 2),
     );
     all
 }
 
-type Make = fn(&[Vec<u8>]) -> Content;
+type Constructor = fn(&[Vec<u8>]) -> Content;
 
-const KINDS: [(&str, Make); 4] = [
+const KINDS: [(&str, Constructor); 4] = [
     ("list", |elements| Content::List(elements.to_vec())),
     ("set", |elements| {
         Content::Set(elements.iter().cloned().collect())

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Content, Contents, Held, StreamContent};
+use super::{Content, Contents, KeyState, StreamContent};
 use crate::resp::{Client, Value};
 
 /// Maximum arguments per command when filling a collection.
@@ -13,12 +13,12 @@ const CHUNK: usize = 200;
 /// # Panics
 /// If a command fails.
 pub fn fill(client: &mut Client, contents: &Contents) {
-    for ((db, name), held) in contents {
+    for ((db, name), state) in contents {
         ok(client, &[b"SELECT", db.to_string().as_bytes()]);
-        for command in commands(name, &held.content) {
+        for command in commands(name, &state.content) {
             ok(client, &command);
         }
-        if let Some(at) = held.expire_at {
+        if let Some(at) = state.expire_at {
             ok(
                 client,
                 &[b"PEXPIREAT", name.as_slice(), at.to_string().as_bytes()],
@@ -28,7 +28,7 @@ pub fn fill(client: &mut Client, contents: &Contents) {
 }
 
 pub(super) fn ok<A: AsRef<[u8]>>(client: &mut Client, command: &[A]) -> Value {
-    let reply = client.call(command).expect("a server that answers");
+    let reply = client.call(command).expect("server replies");
     assert!(!matches!(reply, Value::Error(_)), "{reply:?}");
     reply
 }
@@ -36,14 +36,14 @@ pub(super) fn ok<A: AsRef<[u8]>>(client: &mut Client, command: &[A]) -> Value {
 /// Returns the commands that create key `name` with `content`.
 fn commands(name: &[u8], content: &Content) -> Vec<Vec<Vec<u8>>> {
     let (command, arguments): (&str, Vec<Vec<u8>>) = match content {
-        Content::VectorSet(kept, elements) => {
+        Content::VectorSet(quantization, elements) => {
             let elements = elements.iter().map(|(element, (vector, attributes))| {
                 let head = [b"VADD".to_vec(), name.to_vec(), b"VALUES".to_vec()];
                 let components = vector.iter().map(|component| component.to_string().into());
                 let count = vector.len().to_string().into();
                 let mut command: Vec<Vec<u8>> = head.into_iter().chain([count]).collect();
                 command.extend(components);
-                command.extend([element.clone(), kept.as_bytes().to_vec()]);
+                command.extend([element.clone(), quantization.as_bytes().to_vec()]);
                 if !attributes.is_empty() {
                     command.extend([b"SETATTR".to_vec(), attributes.clone()]);
                 }
@@ -69,7 +69,7 @@ fn commands(name: &[u8], content: &Content) -> Vec<Vec<Vec<u8>>> {
         Content::Stream(content) => return content.commands(name),
         Content::Array(elements, next) => {
             let elements = elements.iter();
-            let pairs = elements.flat_map(|(place, text)| [place.to_string().into(), text.clone()]);
+            let pairs = elements.flat_map(|(index, text)| [index.to_string().into(), text.clone()]);
             let pairs: Vec<Vec<u8>> = pairs.collect();
             let commands = pairs.chunks(CHUNK).map(|chunk| {
                 let head = [b"ARMSET".to_vec(), name.to_vec()];
@@ -102,7 +102,7 @@ fn commands(name: &[u8], content: &Content) -> Vec<Vec<Vec<u8>>> {
 ///
 /// # Panics
 /// On an unexpected reply.
-pub fn held_by(client: &mut Client) -> Contents {
+pub fn read_contents(client: &mut Client) -> Contents {
     let mut all = Contents::new();
     for db in 0..16 {
         ok(client, &[b"SELECT", db.to_string().as_bytes()]);
@@ -116,7 +116,7 @@ pub fn held_by(client: &mut Client) -> Contents {
                 Value::Integer(at) => Some(at),
                 other => panic!("{other:?}"),
             };
-            all.insert((db, name), Held { content, expire_at });
+            all.insert((db, name), KeyState { content, expire_at });
         }
     }
     all
@@ -156,18 +156,18 @@ fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
             });
             Content::Zset(scores.collect())
         }
-        "stream" => Content::Stream(StreamContent::told(client, name)),
+        "stream" => Content::Stream(StreamContent::from_server(client, name)),
         "array" => {
             let scan: [&[u8]; 4] = [b"ARSCAN", name, b"0", b"18446744073709551614"];
             let pairs = ok(client, &scan).elements().expect("elements");
             let pairs = pairs
                 .into_iter()
                 .map(|pair| match pair.elements().as_deref() {
-                    Some([place, Value::Bulk(text)]) => (unsigned(place), text.clone()),
+                    Some([index, Value::Bulk(text)]) => (array_index(index), text.clone()),
                     other => panic!("{other:?}"),
                 });
             let elements = pairs.collect();
-            Content::Array(elements, unsigned(&ok(client, &[b"ARNEXT", name])))
+            Content::Array(elements, array_index(&ok(client, &[b"ARNEXT", name])))
         }
         "pathhash" => {
             let scan: [&[u8]; 5] = [b"PHPATHSCAN", name, b"0", b"COUNT", b"1000000"];
@@ -180,19 +180,19 @@ fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
             Content::PathHash(paths.collect())
         }
         "vectorset" => vector_set(client, name),
-        other => panic!("a key of the type {other}"),
+        other => panic!("unknown key type {other}"),
     })
 }
 
 fn vector_set(client: &mut Client, name: &[u8]) -> Content {
-    let told = ok(client, &[b"VINFO", name]).elements().expect("facts");
-    let kept = match told[1].text().as_deref() {
+    let info = ok(client, &[b"VINFO", name]).elements().expect("facts");
+    let quantization = match info[1].text().as_deref() {
         Some("f32") => "NOQUANT",
         Some("int8") => "Q8",
         _ => "BIN",
     };
     let names = elements(ok(client, &[b"VRANGE", name, b"-", b"+"]));
-    let held = names.into_iter().map(|element| {
+    let entries = names.into_iter().map(|element| {
         let vector = elements(ok(client, &[b"VEMB", name, &element]));
         let rounded = vector.iter().map(|component| {
             let component: f64 = String::from_utf8_lossy(component)
@@ -206,14 +206,16 @@ fn vector_set(client: &mut Client, name: &[u8]) -> Content {
         };
         (element, (rounded.collect(), attributes))
     });
-    Content::VectorSet(kept, held.collect())
+    Content::VectorSet(quantization, entries.collect())
 }
 
 /// Parses an array index. Nil (past the last index) becomes `u64::MAX`.
-fn unsigned(place: &Value) -> u64 {
-    match place {
-        Value::Integer(place) => place.unsigned_abs(),
-        Value::Bulk(digits) => String::from_utf8_lossy(digits).parse().expect("a place"),
+fn array_index(index: &Value) -> u64 {
+    match index {
+        Value::Integer(index) => index.unsigned_abs(),
+        Value::Bulk(digits) => String::from_utf8_lossy(digits)
+            .parse()
+            .expect("an array index"),
         Value::NilBulk | Value::Null => u64::MAX,
         other => panic!("{other:?}"),
     }

@@ -120,8 +120,8 @@ impl StreamContent {
             let read = group.entries_read.map_or(-1, |read| read as i64);
             let start = format!("{} ENTRIESREAD {read}", group.last_id);
             let named = |rest: &str| [vec![name.clone()], words(rest)].concat();
-            let is_there = name == b"new";
-            let verb = if is_there {
+            let exists = name == b"new";
+            let verb = if exists {
                 "XGROUP SETID"
             } else {
                 "XGROUP CREATE"
@@ -140,13 +140,13 @@ impl StreamContent {
     }
 
     /// Reads a stream from a server with XINFO STREAM FULL.
-    pub(super) fn told(client: &mut Client, key: &[u8]) -> Self {
-        let told = ok(
+    pub(super) fn from_server(client: &mut Client, key: &[u8]) -> Self {
+        let from_server = ok(
             client,
             &[b"XINFO".as_slice(), b"STREAM", key, b"FULL", b"COUNT", b"0"],
         );
-        let told = Map::of(told);
-        let entries = told.list("entries").into_iter().map(|entry| {
+        let from_server = Map::of(from_server);
+        let entries = from_server.list("entries").into_iter().map(|entry| {
             let [id, fields] = pair(entry);
             let fields = fields.elements().expect("names and values");
             let fields = fields
@@ -154,7 +154,7 @@ impl StreamContent {
                 .map(|pair| (text(&pair[0]), text(&pair[1])));
             (parse(&id), fields.collect())
         });
-        let groups = told.list("groups").into_iter().map(|group| {
+        let groups = from_server.list("groups").into_iter().map(|group| {
             let group = Map::of(group);
             let consumers = group.list("consumers").into_iter().map(|consumer| {
                 let consumer = Map::of(consumer);
@@ -174,9 +174,12 @@ impl StreamContent {
         });
         StreamContent {
             entries: entries.collect(),
-            last_id: parse(told.get("last-generated-id")),
-            max_deleted_id: parse(told.get("max-deleted-entry-id")),
-            added: told.get("entries-added").integer().expect("a number") as u64,
+            last_id: parse(from_server.get("last-generated-id")),
+            max_deleted_id: parse(from_server.get("max-deleted-entry-id")),
+            added: from_server
+                .get("entries-added")
+                .integer()
+                .expect("a number") as u64,
             groups: groups.collect(),
         }
     }
@@ -190,9 +193,10 @@ impl StreamContent {
         });
         let groups = stream.groups().map(|(name, group)| {
             let consumers = group.consumers().map(|consumer| {
-                let own = group.pending_in(Id::MIN..=Id::MAX, group.find(&consumer.name));
-                let own = own.map(|(id, held)| (id, (held.delivered_ms, held.deliveries)));
-                (consumer.name.to_vec(), own.collect())
+                let pending = group.pending_in(Id::MIN..=Id::MAX, group.find(&consumer.name));
+                let pending =
+                    pending.map(|(id, entry)| (id, (entry.delivered_ms, entry.deliveries)));
+                (consumer.name.to_vec(), pending.collect())
             });
             let content = GroupContent {
                 last_id: group.last_id,
@@ -219,7 +223,7 @@ impl StreamContent {
                 .map(|(name, value)| (name.as_slice(), value.as_slice()));
             stream.push(*id, fields, &limits);
         }
-        stream.set_numbers(self.last_id, Some(self.added), Some(self.max_deleted_id));
+        stream.set_metadata(self.last_id, Some(self.added), Some(self.max_deleted_id));
         for (name, content) in &self.groups {
             let mut group = Group::new(content.last_id, content.entries_read);
             for (consumer, pending) in &content.consumers {
@@ -245,7 +249,7 @@ impl Map {
     fn get(&self, name: &str) -> &Value {
         let mut pairs = self.0.chunks(2);
         let found = pairs.find(|pair| text(&pair[0]) == name.as_bytes());
-        &found.unwrap_or_else(|| panic!("nothing is said of {name}"))[1]
+        &found.unwrap_or_else(|| panic!("missing field {name}"))[1]
     }
 
     fn list(&self, name: &str) -> Vec<Value> {
@@ -259,7 +263,7 @@ fn pair(value: Value) -> [Value; 2] {
 }
 
 fn text(value: &Value) -> Vec<u8> {
-    value.bytes().expect("a text").to_vec()
+    value.bytes().expect("a string").to_vec()
 }
 
 fn parse(value: &Value) -> Id {

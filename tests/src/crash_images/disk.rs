@@ -39,8 +39,8 @@ struct Node {
 
 #[derive(Debug)]
 struct Operation {
-    began: usize,
-    ended: usize,
+    start_line: usize,
+    end_line: usize,
     change: Change,
 }
 
@@ -55,8 +55,8 @@ enum Change {
 
 #[derive(Debug)]
 struct Sync {
-    began: usize,
-    ended: usize,
+    start_line: usize,
+    end_line: usize,
     is_data_only: bool,
 }
 
@@ -64,23 +64,23 @@ struct Sync {
 #[derive(Debug)]
 struct Mark {
     line: usize,
-    said: Said,
+    kind: MarkKind,
     number: u64,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Said {
+enum MarkKind {
     Begin,
     Done,
 }
 
 /// The range of commits that recovery may end at.
 #[derive(Debug)]
-pub(super) struct Promised {
+pub(super) struct CommitBounds {
     /// The last commit that was acknowledged.
     pub(super) acknowledged: u64,
     /// The last commit that was started.
-    pub(super) begun: u64,
+    pub(super) started: u64,
 }
 
 impl Recording {
@@ -98,76 +98,79 @@ impl Recording {
         for call in calls {
             reader.read(call)?;
         }
-        let done = reader.marks.iter().filter(|mark| mark.said == Said::Done);
+        let done = reader
+            .marks
+            .iter()
+            .filter(|mark| mark.kind == MarkKind::Done);
         if done.count() == 0 {
             return Err("the recording holds no commit".to_owned());
         }
         Ok(Recording {
             nodes: reader.nodes,
             marks: reader.marks,
-            end: calls.last().map_or(0, |call| call.ended + 1),
+            end: calls.last().map_or(0, |call| call.end_line + 1),
         })
     }
 
     /// Returns a random trace line. The crash happens before the call on that line completes.
-    pub(super) fn any_cut(&self, rng: &mut Rng) -> usize {
+    pub(super) fn random_crash_point(&self, rng: &mut Rng) -> usize {
         rng.below(self.end + 1)
     }
 
     /// Returns the last commits acknowledged and started before `crash_point`.
-    pub(super) fn promised(&self, cut: usize) -> Promised {
-        let last = |said: Said| {
-            let marks = self.marks.iter().take_while(|mark| mark.line < cut);
+    pub(super) fn commit_bounds(&self, crash_point: usize) -> CommitBounds {
+        let last = |kind: MarkKind| {
+            let marks = self.marks.iter().take_while(|mark| mark.line < crash_point);
             marks
-                .filter(|mark| mark.said == said)
+                .filter(|mark| mark.kind == kind)
                 .map(|mark| mark.number)
                 .last()
                 .unwrap_or(0)
         };
-        Promised {
-            acknowledged: last(Said::Done),
-            begun: last(Said::Begin),
+        CommitBounds {
+            acknowledged: last(MarkKind::Done),
+            started: last(MarkKind::Begin),
         }
     }
 
     /// Writes a possible post-crash state to the empty directory `into`. Returns the number of dropped writes.
     pub(super) fn image(
         &self,
-        cut: usize,
+        crash_point: usize,
         disk: DiskKind,
         rng: &mut Rng,
         into: &Path,
     ) -> io::Result<u64> {
         // A disk that was idle has written nearly everything, a busy one nearly nothing.
-        let eagerness = rng.below(5);
-        let mut forgotten = 0;
-        self.put(0, cut, disk, eagerness, rng, into, &mut forgotten)?;
-        Ok(forgotten)
+        let writeback = rng.below(5);
+        let mut dropped = 0;
+        self.write_node(0, crash_point, disk, writeback, rng, into, &mut dropped)?;
+        Ok(dropped)
     }
 
     #[expect(
         clippy::too_many_arguments,
-        reason = "it calls itself, and all but two arguments stay the same"
+        reason = "recursive, and only two arguments vary"
     )]
-    fn put(
+    fn write_node(
         &self,
         node: usize,
-        cut: usize,
+        crash_point: usize,
         disk: DiskKind,
-        eagerness: usize,
+        writeback: usize,
         rng: &mut Rng,
         path: &Path,
-        forgotten: &mut u64,
+        dropped: &mut u64,
     ) -> io::Result<()> {
         let node = &self.nodes[node];
-        let (sure, unsure) = node.split(cut, disk);
+        let (durable, volatile) = node.split(crash_point, disk);
         if !node.is_dir {
-            return fs::write(path, content(&sure, &unsure, eagerness, rng, forgotten));
+            return fs::write(path, content(&durable, &volatile, writeback, rng, dropped));
         }
-        let kept = kept(unsure.len(), eagerness, rng);
-        *forgotten += (unsure.len() - kept) as u64;
+        let surviving = surviving(volatile.len(), writeback, rng);
+        *dropped += (volatile.len() - surviving) as u64;
         let mut entries = BTreeMap::new();
-        for operation in sure.iter().chain(&unsure[..kept]) {
+        for operation in durable.iter().chain(&volatile[..surviving]) {
             match &operation.change {
                 Change::Link(name, node) => drop(entries.insert(name, *node)),
                 Change::Unlink(name) => drop(entries.remove(name)),
@@ -183,7 +186,7 @@ impl Recording {
             if self.nodes[node].is_dir {
                 fs::create_dir(&path)?;
             }
-            self.put(node, cut, disk, eagerness, rng, &path, forgotten)?;
+            self.write_node(node, crash_point, disk, writeback, rng, &path, dropped)?;
         }
         Ok(())
     }
@@ -191,18 +194,21 @@ impl Recording {
 
 impl Node {
     /// Splits the operations before `crash_point` into durable and volatile ones.
-    fn split(&self, cut: usize, disk: DiskKind) -> (Vec<&Operation>, Vec<&Operation>) {
-        let counts = |sync: &&Sync| disk == DiskKind::Honest || !sync.is_data_only;
-        let syncs = self.syncs.iter().filter(|sync| sync.ended < cut);
-        let synced = syncs.filter(counts).map(|sync| sync.began).max();
-        let begun = self.operations.iter().filter(|it| it.began < cut);
-        begun.partition(|it| synced.is_some_and(|synced| it.ended < synced))
+    fn split(&self, crash_point: usize, disk: DiskKind) -> (Vec<&Operation>, Vec<&Operation>) {
+        let counts = |sync: &&Sync| disk == DiskKind::Reliable || !sync.is_data_only;
+        let syncs = self.syncs.iter().filter(|sync| sync.end_line < crash_point);
+        let synced = syncs.filter(counts).map(|sync| sync.start_line).max();
+        let started = self
+            .operations
+            .iter()
+            .filter(|it| it.start_line < crash_point);
+        started.partition(|it| synced.is_some_and(|synced| it.end_line < synced))
     }
 }
 
 /// Chooses how many of `count` unsynced operations reached the disk.
-fn kept(count: usize, eagerness: usize, rng: &mut Rng) -> usize {
-    match eagerness {
+fn surviving(count: usize, writeback: usize, rng: &mut Rng) -> usize {
+    match writeback {
         0 => 0,
         4 => count,
         _ => rng.below(count + 1),
@@ -211,21 +217,21 @@ fn kept(count: usize, eagerness: usize, rng: &mut Rng) -> usize {
 
 /// Returns a file's possible contents. Length changes persist in order; sectors persist independently.
 fn content(
-    sure: &[&Operation],
-    unsure: &[&Operation],
-    eagerness: usize,
+    durable: &[&Operation],
+    volatile: &[&Operation],
+    writeback: usize,
     rng: &mut Rng,
-    forgotten: &mut u64,
+    dropped: &mut u64,
 ) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for operation in sure {
+    for operation in durable {
         write(&mut bytes, &operation.change);
     }
     // Contents of the sectors after each write to them.
     let mut live = bytes.clone();
     let mut versions: BTreeMap<usize, Vec<Vec<u8>>> = BTreeMap::new();
     let mut lengths = vec![bytes.len()];
-    for operation in unsure {
+    for operation in volatile {
         write(&mut live, &operation.change);
         lengths.push(live.len());
         if let Change::Write(at, written) = &operation.change
@@ -241,14 +247,14 @@ fn content(
             }
         }
     }
-    let mut length = lengths[kept(unsure.len(), eagerness, rng)];
-    let is_cut = unsure
+    let mut length = lengths[surviving(volatile.len(), writeback, rng)];
+    let is_truncated = volatile
         .iter()
         .any(|it| matches!(it.change, Change::Length(_)));
     for (sector, versions) in versions {
-        let kept = kept(versions.len(), eagerness, rng);
-        *forgotten += (versions.len() - kept) as u64;
-        let Some(version) = kept.checked_sub(1).map(|last| &versions[last]) else {
+        let surviving = surviving(versions.len(), writeback, rng);
+        *dropped += (versions.len() - surviving) as u64;
+        let Some(version) = surviving.checked_sub(1).map(|last| &versions[last]) else {
             continue;
         };
         let (start, end) = (sector * SECTOR, sector * SECTOR + version.len());
@@ -256,7 +262,7 @@ fn content(
             bytes.resize(end, 0);
         }
         bytes[start..end].copy_from_slice(version);
-        if !is_cut {
+        if !is_truncated {
             length = length.max(end);
         }
     }
@@ -290,13 +296,13 @@ struct Reader {
 impl Reader {
     fn read(&mut self, call: &Call) -> Result<(), String> {
         match (call.name.as_str(), call.args.as_slice()) {
-            ("openat", [dir, Arg::Bytes(name), Arg::Words(flags), ..]) => {
+            ("openat", [dir, Arg::Bytes(name), Arg::Flags(flags), ..]) => {
                 let path = resolve(dir, name);
                 self.offsets.insert(call.result, 0);
                 self.open(call, &path, flags)
             }
-            ("write", [Arg::File(STANDARD_OUTPUT, _), Arg::Bytes(said), ..]) => {
-                self.mark(call, &String::from_utf8_lossy(said))
+            ("write", [Arg::File(STANDARD_OUTPUT, _), Arg::Bytes(output), ..]) => {
+                self.mark(call, &String::from_utf8_lossy(output))
             }
             ("write", [Arg::File(fd, path), Arg::Bytes(bytes), ..]) => {
                 let offset = self.offsets.entry(*fd).or_default();
@@ -319,8 +325,8 @@ impl Reader {
                     return self.missing(path);
                 };
                 self.nodes[node].syncs.push(Sync {
-                    began: call.began,
-                    ended: call.ended,
+                    start_line: call.start_line,
+                    end_line: call.end_line,
                     is_data_only: call.name == "fdatasync",
                 });
                 Ok(())
@@ -337,20 +343,20 @@ impl Reader {
                 let here = &Arg::WorkingDirectory;
                 self.rename(call, &resolve(here, from), &resolve(here, to))
             }
-            _ => Err(format!("the model does not know this call: {call:?}")),
+            _ => Err(format!("unsupported system call: {call:?}")),
         }
     }
 
-    fn mark(&mut self, call: &Call, said: &str) -> Result<(), String> {
-        let (word, number) = said.trim_end().split_once(' ').ok_or(said)?;
-        let said = match word {
-            "begin" => Said::Begin,
-            "done" => Said::Done,
+    fn mark(&mut self, call: &Call, marker: &str) -> Result<(), String> {
+        let (word, number) = marker.trim_end().split_once(' ').ok_or(marker)?;
+        let marker = match word {
+            "begin" => MarkKind::Begin,
+            "done" => MarkKind::Done,
             _ => return Ok(()),
         };
         self.marks.push(Mark {
-            line: call.began,
-            said,
+            line: call.start_line,
+            kind: marker,
             number: number.parse().map_err(|_| number)?,
         });
         Ok(())
@@ -366,12 +372,12 @@ impl Reader {
 
     fn write(&mut self, call: &Call, path: &Path, at: usize, bytes: &[u8]) -> Result<(), String> {
         let written = bytes.get(..call.result as usize);
-        let written = written.ok_or("strace has cut what was written")?;
+        let written = written.ok_or("strace truncated the written data")?;
         self.change(call, path, Change::Write(at, written.to_vec()))
     }
 
     fn link(&mut self, call: &Call, path: &Path, is_dir: bool) -> Result<(), String> {
-        let Some((dir, name)) = self.place(path) else {
+        let Some((dir, name)) = self.parent_and_name(path) else {
             return self.missing(path);
         };
         let node = self.nodes.len();
@@ -380,30 +386,32 @@ impl Reader {
             ..Node::default()
         });
         self.nodes[dir].entries.insert(name.clone(), node);
-        self.note(call, dir, Change::Link(name, node));
+        self.record(call, dir, Change::Link(name, node));
         Ok(())
     }
 
     fn unlink(&mut self, call: &Call, path: &Path) -> Result<(), String> {
-        let Some((dir, name)) = self.place(path) else {
+        let Some((dir, name)) = self.parent_and_name(path) else {
             return self.missing(path);
         };
         self.nodes[dir].entries.remove(&name);
-        self.note(call, dir, Change::Unlink(name));
+        self.record(call, dir, Change::Unlink(name));
         Ok(())
     }
 
     fn rename(&mut self, call: &Call, from: &Path, to: &Path) -> Result<(), String> {
-        let (Some((dir, from)), Some((other, to))) = (self.place(from), self.place(to)) else {
+        let (Some((dir, from)), Some((other, to))) =
+            (self.parent_and_name(from), self.parent_and_name(to))
+        else {
             return self.missing(from);
         };
         let node = self.nodes[dir].entries.remove(&from);
-        let node = node.ok_or("what is renamed is not there")?;
+        let node = node.ok_or("rename source does not exist")?;
         if dir != other {
-            return Err("the model does not know renames between directories".to_owned());
+            return Err("renames between directories are not supported".to_owned());
         }
         self.nodes[dir].entries.insert(to.clone(), node);
-        self.note(call, dir, Change::Rename(from, to, node));
+        self.record(call, dir, Change::Rename(from, to, node));
         Ok(())
     }
 
@@ -411,14 +419,14 @@ impl Reader {
         let Some(node) = self.find(path) else {
             return self.missing(path);
         };
-        self.note(call, node, change);
+        self.record(call, node, change);
         Ok(())
     }
 
-    fn note(&mut self, call: &Call, node: usize, change: Change) {
+    fn record(&mut self, call: &Call, node: usize, change: Change) {
         self.nodes[node].operations.push(Operation {
-            began: call.began,
-            ended: call.ended,
+            start_line: call.start_line,
+            end_line: call.end_line,
             change,
         });
     }
@@ -438,7 +446,7 @@ impl Reader {
             .try_fold(0, |node, name| self.nodes[node].entries.get(name).copied())
     }
 
-    fn place(&self, path: &Path) -> Option<(usize, OsString)> {
+    fn parent_and_name(&self, path: &Path) -> Option<(usize, OsString)> {
         let dir = self.find(path.parent()?)?;
         Some((dir, path.file_name()?.to_owned()))
     }

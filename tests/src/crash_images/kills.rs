@@ -8,12 +8,12 @@ use std::process::{Command, Stdio};
 
 use almandine_storage::Rng;
 
-use super::Place;
+use super::TempDir;
 use super::writer::WRITER;
 
 /// Test settings.
 #[derive(Debug, Clone)]
-pub struct Kills {
+pub struct KillsPlan {
     /// How often the process is killed.
     pub times: usize,
     /// Seed for the commits and the kill times.
@@ -46,15 +46,16 @@ impl fmt::Display for KillsReport {
 ///
 /// # Errors
 /// Fails if the store does not open or has lost an acknowledged commit.
-pub fn kill_again_and_again(plan: &Kills, program: &Path) -> Result<KillsReport, String> {
-    let place = Place::new().map_err(|error| format!("no directory: {error}"))?;
+pub fn kill_repeatedly(plan: &KillsPlan, program: &Path) -> Result<KillsReport, String> {
+    let temp =
+        TempDir::new().map_err(|error| format!("cannot create a temporary directory: {error}"))?;
     let mut rng = Rng::new(plan.seed);
     let mut report = KillsReport::default();
-    let mut begun = 0;
+    let mut started = 0;
     for _ in 0..plan.times {
         let mut child = Command::new(program)
             .arg(WRITER)
-            .arg(place.0.join("cluster.db"))
+            .arg(temp.0.join("cluster.db"))
             .args(["--seed", &plan.seed.to_string()])
             .args(["--commits", &u64::MAX.to_string()])
             .stdin(Stdio::null())
@@ -67,42 +68,42 @@ pub fn kill_again_and_again(plan: &Kills, program: &Path) -> Result<KillsReport,
         let mut left = rng.below(120);
         while left > 0 {
             let Some(Ok(line)) = lines.next() else {
-                return Err(format!("the process has ended after commit {begun}"));
+                return Err(format!("the writer exited after commit {started}"));
             };
-            check(&line, &mut begun, &mut report)?;
+            check(&line, &mut started, &mut report)?;
             left -= 1;
         }
         let killed = child.kill().and_then(|()| child.wait());
         killed.map_err(|error| format!("kill: {error}"))?;
         for line in lines.map_while(Result::ok) {
-            check(&line, &mut begun, &mut report)?;
+            check(&line, &mut started, &mut report)?;
         }
         report.kills += 1;
     }
     Ok(report)
 }
 
-fn check(line: &str, begun: &mut u64, report: &mut KillsReport) -> Result<(), String> {
+fn check(line: &str, started: &mut u64, report: &mut KillsReport) -> Result<(), String> {
     let (word, number) = line.split_once(' ').ok_or(line)?;
     let number: u64 = number.parse().map_err(|_| line)?;
     match word {
-        "opened" if number < report.acknowledged || number > *begun => Err(format!(
-            "commit {number} was found, {} was acknowledged and {begun} begun",
+        "opened" if number < report.acknowledged || number > *started => Err(format!(
+            "recovered commit {number}, but {} was acknowledged and {started} started",
             report.acknowledged
         )),
         "opened" => {
-            *begun = number;
+            *started = number;
             report.acknowledged = number;
             Ok(())
         }
         "begin" => {
-            *begun = number;
+            *started = number;
             Ok(())
         }
         "done" => {
             report.acknowledged = number;
             Ok(())
         }
-        _ => Err(format!("a strange line: {line}")),
+        _ => Err(format!("unexpected writer output: {line}")),
     }
 }

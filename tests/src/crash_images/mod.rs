@@ -20,12 +20,12 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use almandine_storage::Rng;
-use almandine_storage::vault::Vault;
+use almandine_storage::meta_store::MetaStore;
 
 use self::disk::Recording;
-use self::writer::{State, WRITER, changes, is_left_by, number};
+use self::writer::{State, WRITER, changes, matches_commit, number};
 
-pub use self::kills::{Kills, KillsReport, kill_again_and_again};
+pub use self::kills::{KillsPlan, KillsReport, kill_repeatedly};
 pub use self::writer::write;
 
 /// Crash images generated from each recording.
@@ -49,9 +49,9 @@ pub struct Plan {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskKind {
     /// Synced data survives a crash.
-    Honest,
+    Reliable,
     /// `fdatasync` has no effect, as if the store never called it. The test must detect the loss.
-    ForgetsData,
+    IgnoresFdatasync,
 }
 
 /// Test results.
@@ -60,9 +60,9 @@ pub struct Report {
     /// Images that were opened.
     pub images: usize,
     /// Images from before the first commit.
-    pub unborn: usize,
+    pub empty: usize,
     /// Unsynced sector writes and directory changes that were dropped.
-    pub forgotten: u64,
+    pub dropped: u64,
     /// Images that did not open or had lost an acknowledged commit.
     pub failures: Vec<String>,
 }
@@ -71,19 +71,19 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report {
             images,
-            unborn,
-            forgotten,
+            empty,
+            dropped,
             failures,
         } = self;
         write!(
             f,
-            "{images} images ({unborn} from before the first commit), {forgotten} sectors and names forgotten, {} failures",
+            "{images} images ({empty} from before the first commit), {dropped} unsynced writes dropped, {} failures",
             failures.len()
         )?;
         failures
             .iter()
             .take(10)
-            .try_for_each(|why| write!(f, "\n  {why}"))
+            .try_for_each(|reason| write!(f, "\n  {reason}"))
     }
 }
 
@@ -101,17 +101,18 @@ pub fn can_record() -> bool {
 ///
 /// # Errors
 /// Fails if the trace cannot be recorded or parsed. Lost commits are listed in the report instead.
-pub fn run(plan: &Plan, program: &Path, mut tell: impl FnMut(&str)) -> Result<Report, String> {
+pub fn run(plan: &Plan, program: &Path, mut progress: impl FnMut(&str)) -> Result<Report, String> {
     let (mut report, mut rng) = (Report::default(), Rng::new(plan.seed));
     while report.images < plan.count {
-        let place = Place::new().map_err(|error| format!("no directory: {error}"))?;
+        let temp = TempDir::new()
+            .map_err(|error| format!("cannot create a temporary directory: {error}"))?;
         let seed = rng.bits() >> 16;
-        let recording = record(program, &place, seed)?;
+        let recording = record(program, &temp, seed)?;
         let states = states(seed);
         let images = IMAGES_PER_RECORDING.min(plan.count - report.images);
         for _ in 0..images {
             let (image, before) = (report.images, rng.clone());
-            if let Err(why) = open_image(
+            if let Err(reason) = open_image(
                 &recording,
                 (seed, &states),
                 plan.disk,
@@ -119,24 +120,24 @@ pub fn run(plan: &Plan, program: &Path, mut tell: impl FnMut(&str)) -> Result<Re
                 &mut report,
             ) {
                 let at = format!("recording {seed}, image {image}");
-                report.failures.push(format!("{at}: {why}"));
+                report.failures.push(format!("{at}: {reason}"));
                 if let Some(keep) = &plan.keep {
                     let into = keep.join(format!("{seed}-{image}"));
-                    let kept = keep_image(&recording, plan.disk, before, &place.calls(), &into);
+                    let kept = keep_image(&recording, plan.disk, before, &temp.calls(), &into);
                     kept.map_err(|error| format!("{}: {error}", into.display()))?;
                 }
             }
             report.images += 1;
         }
-        tell(&report.to_string());
+        progress(&report.to_string());
     }
     Ok(report)
 }
 
-fn record(program: &Path, place: &Place, seed: u64) -> Result<Recording, String> {
-    let (root, log) = (place.0.join("root"), place.calls());
-    let fails = |error: std::io::Error| format!("{}: {error}", log.display());
-    fs::create_dir(&root).map_err(fails)?;
+fn record(program: &Path, temp: &TempDir, seed: u64) -> Result<Recording, String> {
+    let (root, log) = (temp.0.join("root"), temp.calls());
+    let with_path = |error: std::io::Error| format!("{}: {error}", log.display());
+    fs::create_dir(&root).map_err(with_path)?;
     let (seed, commits) = (seed.to_string(), COMMITS.to_string());
     let status = Command::new("strace")
         .args(["-f", "-y", "-xx", "-s", "4194304", "-e", "signal=none"])
@@ -155,7 +156,7 @@ fn record(program: &Path, place: &Place, seed: u64) -> Result<Recording, String>
     if !status.status.success() {
         return Err(String::from_utf8_lossy(&status.stderr).into_owned());
     }
-    let text = fs::read_to_string(&log).map_err(fails)?;
+    let text = fs::read_to_string(&log).map_err(with_path)?;
     let calls = trace::parse(&text)?;
     Recording::of(&calls, &root)
 }
@@ -178,30 +179,33 @@ fn open_image(
     rng: &mut Rng,
     report: &mut Report,
 ) -> Result<(), String> {
-    let place = Place::new().map_err(|error| format!("no directory: {error}"))?;
-    let (cut, made) = make_image(recording, disk, rng, &place.0);
-    report.forgotten += made.map_err(|error| format!("cut {cut}: no image: {error}"))?;
-    let dir = place.0.join("cluster.db");
-    let promised = recording.promised(cut);
-    let at = format!("cut {cut}, commit {} promised", promised.acknowledged);
-    let mut vault =
-        Vault::open_with_ballast(&dir, 0).map_err(|error| format!("{at}: {}", told(&error)))?;
-    let found = vault
+    let temp =
+        TempDir::new().map_err(|error| format!("cannot create a temporary directory: {error}"))?;
+    let (crash_point, made) = make_image(recording, disk, rng, &temp.0);
+    report.dropped += made
+        .map_err(|error| format!("crash point {crash_point}: cannot build the image: {error}"))?;
+    let dir = temp.0.join("cluster.db");
+    let bounds = recording.commit_bounds(crash_point);
+    let at = format!(
+        "crash point {crash_point}, commit {} acknowledged",
+        bounds.acknowledged
+    );
+    let mut store = MetaStore::open_with_ballast(&dir, 0)
+        .map_err(|error| format!("{at}: {}", describe(&error)))?;
+    let found = store
         .load()
-        .map_err(|error| format!("{at}: {}", told(&error)))?;
+        .map_err(|error| format!("{at}: {}", describe(&error)))?;
     let number = number(&found);
-    report.unborn += usize::from(number == 0);
-    if number < promised.acknowledged || number > promised.begun {
+    report.empty += usize::from(number == 0);
+    if number < bounds.acknowledged || number > bounds.started {
         return Err(format!("{at}: commit {number} found"));
     }
     let state = usize::try_from(number).ok().and_then(|at| states.get(at));
-    if !state.is_some_and(|state| is_left_by(seed, number, state, &found)) {
-        return Err(format!(
-            "{at}: what is found is not what commit {number} has left"
-        ));
+    if !state.is_some_and(|state| matches_commit(seed, number, state, &found)) {
+        return Err(format!("{at}: contents do not match commit {number}"));
     }
-    let more = vault.commit(&[(b"after".to_vec(), Some(vec![1]))]);
-    more.map_err(|error| format!("{at}: no commit after it: {}", told(&error)))
+    let more = store.commit(&[(b"after".to_vec(), Some(vec![1]))]);
+    more.map_err(|error| format!("{at}: cannot commit after recovery: {}", describe(&error)))
 }
 
 /// Writes the image for a random crash point to `into`. Returns that point and the number of dropped writes.
@@ -211,8 +215,8 @@ fn make_image(
     rng: &mut Rng,
     into: &Path,
 ) -> (usize, std::io::Result<u64>) {
-    let cut = recording.any_cut(rng);
-    (cut, recording.image(cut, disk, rng, into))
+    let crash_point = recording.random_crash_point(rng);
+    (crash_point, recording.image(crash_point, disk, rng, into))
 }
 
 /// Saves the trace and the image that `rng` produces to `into`.
@@ -229,7 +233,7 @@ fn keep_image(
     make_image(recording, disk, &mut rng, &image).1.map(drop)
 }
 
-fn told(error: &dyn std::error::Error) -> String {
+fn describe(error: &dyn std::error::Error) -> String {
     match error.source() {
         Some(cause) => format!("{error}: {cause}"),
         None => error.to_string(),
@@ -238,10 +242,10 @@ fn told(error: &dyn std::error::Error) -> String {
 
 /// A temporary directory, on tmpfs if possible, because opening thousands of images causes many fsyncs.
 #[derive(Debug)]
-struct Place(PathBuf);
+struct TempDir(PathBuf);
 
-impl Place {
-    fn new() -> std::io::Result<Place> {
+impl TempDir {
+    fn new() -> std::io::Result<TempDir> {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let memory = Path::new("/dev/shm");
         let base = match memory.is_dir() {
@@ -251,7 +255,7 @@ impl Place {
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let dir = base.join(format!("almandine-images-{}-{number}", std::process::id()));
         fs::create_dir(&dir)?;
-        Ok(Place(dir))
+        Ok(TempDir(dir))
     }
 
     /// Returns the path of the strace log.
@@ -260,7 +264,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for TempDir {
     fn drop(&mut self) {
         // Best effort: leftovers are only temporary files.
         let _ = fs::remove_dir_all(&self.0);

@@ -14,8 +14,8 @@ pub(super) struct Call {
     pub(super) name: String,
     pub(super) args: Vec<Arg>,
     pub(super) result: u64,
-    pub(super) began: usize,
-    pub(super) ended: usize,
+    pub(super) start_line: usize,
+    pub(super) end_line: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,12 +26,12 @@ pub(super) enum Arg {
     WorkingDirectory,
     Bytes(Vec<u8>),
     Number(u64),
-    Words(String),
+    Flags(String),
 }
 
 /// Returns the successful calls in `log`, in start order.
 pub(super) fn parse(log: &str) -> Result<Vec<Call>, String> {
-    let mut halves: BTreeMap<&str, (usize, &str)> = BTreeMap::new();
+    let mut unfinished: BTreeMap<&str, (usize, &str)> = BTreeMap::new();
     let mut calls = Vec::new();
     for (at, line) in log.lines().enumerate() {
         let Some((pid, line)) = line.split_once(char::is_whitespace) else {
@@ -42,28 +42,30 @@ pub(super) fn parse(log: &str) -> Result<Vec<Call>, String> {
             continue;
         }
         if let Some(first) = line.strip_suffix(" <unfinished ...>") {
-            halves.insert(pid, (at, first));
+            unfinished.insert(pid, (at, first));
         } else if line.starts_with("<... ") {
             let (_, second) = line.split_once(" resumed>").ok_or(line)?;
-            let (began, first) = halves.remove(pid).ok_or("the first half is missing")?;
-            calls.extend(call(&[first, second].concat(), began, at)?);
+            let (start_line, first) = unfinished
+                .remove(pid)
+                .ok_or("resumed call has no unfinished part")?;
+            calls.extend(call(&[first, second].concat(), start_line, at)?);
         } else {
             calls.extend(call(line, at, at)?);
         }
     }
-    calls.sort_by_key(|call| call.began);
+    calls.sort_by_key(|call| call.start_line);
     Ok(calls)
 }
 
 /// Parses one call. Returns `None` if the call failed.
-fn call(text: &str, began: usize, ended: usize) -> Result<Option<Call>, String> {
-    let strange = || {
+fn call(text: &str, start_line: usize, end_line: usize) -> Result<Option<Call>, String> {
+    let malformed = || {
         let start: String = text.chars().take(200).collect();
-        format!("a call that is not understood: {start}")
+        format!("cannot parse call: {start}")
     };
-    let (head, result) = text.rsplit_once(" = ").ok_or_else(strange)?;
-    let (name, args) = head.split_once('(').ok_or_else(strange)?;
-    let args = args.trim_end().strip_suffix(')').ok_or_else(strange)?;
+    let (head, result) = text.rsplit_once(" = ").ok_or_else(malformed)?;
+    let (name, args) = head.split_once('(').ok_or_else(malformed)?;
+    let args = args.trim_end().strip_suffix(')').ok_or_else(malformed)?;
     let digits: String = result.chars().take_while(char::is_ascii_digit).collect();
     let Ok(result) = digits.parse() else {
         return Ok(None);
@@ -71,10 +73,10 @@ fn call(text: &str, began: usize, ended: usize) -> Result<Option<Call>, String> 
     let args: Option<Vec<Arg>> = args.split(", ").map(arg).collect();
     Ok(Some(Call {
         name: name.to_owned(),
-        args: args.ok_or_else(strange)?,
+        args: args.ok_or_else(malformed)?,
         result,
-        began,
-        ended,
+        start_line,
+        end_line,
     }))
 }
 
@@ -92,7 +94,7 @@ fn arg(text: &str) -> Option<Arg> {
     }
     Some(match text.parse() {
         Ok(number) => Arg::Number(number),
-        Err(_) => Arg::Words(text.to_owned()),
+        Err(_) => Arg::Flags(text.to_owned()),
     })
 }
 
@@ -118,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn halves_of_calls_are_put_together_and_failures_left_out() {
+    fn joins_resumed_calls_and_skips_failures() {
         let log = "\
 7 openat(AT_FDCWD<\\x2f>, \"\\x61\", O_RDONLY) = -1 ENOENT (No such file or directory)
 7 fdatasync(3<\\x2f\\x61> <unfinished ...>
@@ -129,7 +131,7 @@ mod tests {
         let calls = parse(log).unwrap();
         let seen: Vec<(&str, usize, usize)> = calls
             .iter()
-            .map(|call| (call.name.as_str(), call.began, call.ended))
+            .map(|call| (call.name.as_str(), call.start_line, call.end_line))
             .collect();
         assert_eq!(seen, [("fdatasync", 1, 3), ("pwrite64", 2, 2)]);
         let file = Arg::File(3, "/a".into());

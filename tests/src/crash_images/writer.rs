@@ -5,14 +5,14 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use almandine_storage::Rng;
-use almandine_storage::vault::{Change, Vault};
+use almandine_storage::meta_store::{Change, MetaStore};
 
 /// The subcommand that runs [`write`].
-pub(super) const WRITER: &str = "vault-writer";
+pub(super) const WRITER: &str = "meta-store-writer";
 /// The key that holds the number of the last commit.
 const NUMBER: &[u8] = b"number";
 /// Average number of commits between reopenings of the store.
-const OPENED_AGAIN: usize = 25;
+const REOPEN_INTERVAL: usize = 25;
 const BALLAST: u64 = 1 << 14;
 
 /// The contents of a metadata store.
@@ -24,68 +24,66 @@ pub(super) type State = BTreeMap<Vec<u8>, Vec<u8>>;
 /// # Errors
 /// Fails on a store error, or if the contents match no commit.
 pub fn write(dir: &Path, seed: u64, last: u64) -> Result<(), String> {
-    let mut vault = open(dir)?;
-    let found = vault.load().map_err(|error| error.to_string())?;
+    let mut store = open(dir)?;
+    let found = store.load().map_err(|error| error.to_string())?;
     let first = number(&found);
     let mut expected = State::new();
     for number in 1..=first {
         apply(&mut expected, &changes(seed, number));
     }
-    if !is_left_by(seed, first, &expected, &found) {
-        return Err(format!(
-            "the vault does not hold what commit {first} has left"
-        ));
+    if !matches_commit(seed, first, &expected, &found) {
+        return Err(format!("the store's contents do not match commit {first}"));
     }
-    say("opened", first)?;
+    print_marker("opened", first)?;
     let mut rng = Rng::new(seed);
     for number in first + 1..=last {
-        if rng.below(OPENED_AGAIN) == 0 {
-            drop(vault);
-            vault = open(dir)?;
+        if rng.below(REOPEN_INTERVAL) == 0 {
+            drop(store);
+            store = open(dir)?;
         }
-        say("begin", number)?;
+        print_marker("begin", number)?;
         let done = match is_independent(seed, number) {
-            true => vault.commit_independent(&changes(seed, number)),
-            false => vault.commit(&changes(seed, number)),
+            true => store.commit_independent(&changes(seed, number)),
+            false => store.commit(&changes(seed, number)),
         };
-        done.map_err(|error| super::told(&error))?;
-        say("done", number)?;
+        done.map_err(|error| super::describe(&error))?;
+        print_marker("done", number)?;
     }
     Ok(())
 }
 
-fn open(dir: &Path) -> Result<Vault, String> {
-    Vault::open_with_ballast(dir, BALLAST).map_err(|error| super::told(&error))
+fn open(dir: &Path) -> Result<MetaStore, String> {
+    MetaStore::open_with_ballast(dir, BALLAST).map_err(|error| super::describe(&error))
 }
 
-fn say(what: &str, number: u64) -> Result<(), String> {
-    let line = format!("{what} {number}\n");
+fn print_marker(marker: &str, number: u64) -> Result<(), String> {
+    let line = format!("{marker} {number}\n");
     let written = io::stdout().write_all(line.as_bytes());
     written.map_err(|error| error.to_string())
 }
 
-fn dice(seed: u64, number: u64) -> Rng {
+fn commit_rng(seed: u64, number: u64) -> Rng {
     Rng::new(seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
 /// Returns whether commit `number` mimics a log append: a new key and then the counter, without a transaction.
 fn is_independent(seed: u64, number: u64) -> bool {
-    dice(!seed, number).below(2) == 0
+    commit_rng(!seed, number).below(2) == 0
 }
 
 /// Returns whether `found` equals `state`, the result of commit `number`, optionally plus the first entry of the next
 /// commit.
-pub(super) fn is_left_by(seed: u64, number: u64, state: &State, found: &State) -> bool {
-    let mut begun = state.clone();
+pub(super) fn matches_commit(seed: u64, number: u64, state: &State, found: &State) -> bool {
+    let mut partial = state.clone();
     if is_independent(seed, number + 1) {
-        apply(&mut begun, &changes(seed, number + 1)[..1]);
+        apply(&mut partial, &changes(seed, number + 1)[..1]);
     }
-    found == state || *found == begun
+    found == state || *found == partial
 }
 
 /// The changes of commit `number`.
 pub(super) fn changes(seed: u64, number: u64) -> Vec<Change> {
-    let mut rng = dice(seed, number);
+    let mut rng = commit_rng(seed, number);
     let mut changes = vec![(NUMBER.to_vec(), Some(number.to_le_bytes().to_vec()))];
     if is_independent(seed, number) {
         let entry = vec![rng.bits() as u8; rng.below(300)];

@@ -10,14 +10,14 @@ use almandine_storage::Rng;
 use super::Plan;
 use super::generate::Generator;
 use super::side::Side;
-use crate::conversation::words::join;
 use crate::process::{Identity, Server, StartError};
 use crate::resp::{Client, ClientError, Protocol, Value};
+use crate::transcript::words::join;
 
 /// Commands checked with ACL DRYRUN per user.
-const ASKED: usize = 150;
+const DRY_RUNS: usize = 150;
 /// Commands executed per user.
-const RUN: usize = 50;
+const REAL_RUNS: usize = 50;
 const NAME: &str = "probe";
 
 const RULES: &[&str] = &[
@@ -150,7 +150,7 @@ pub struct Decisions {
     /// Number of decisions compared.
     pub count: usize,
     /// Number of denials among them.
-    pub refused: usize,
+    pub denied: usize,
     /// Each description includes the user's rules.
     pub differences: Vec<String>,
 }
@@ -160,12 +160,12 @@ impl fmt::Display for Decisions {
         let Decisions {
             peer,
             count,
-            refused,
+            denied,
             differences,
         } = self;
         write!(
             f,
-            "{count} decisions, {refused} of them refusals, {} other than {peer}",
+            "{count} decisions, {denied} of them denials, {} differ from {peer}",
             differences.len()
         )?;
         differences
@@ -180,15 +180,15 @@ impl fmt::Display for Decisions {
 /// Fails if a server does not start or reply.
 pub fn compare(plan: &Plan, peer: Server) -> Result<Decisions, StartError> {
     let mut sides = [
-        Side::ours(plan.place, Protocol::Resp2)?,
+        Side::ours(plan.mode, Protocol::Resp2)?,
         Side::peer(peer, Protocol::Resp2)?,
     ];
     let peer = sides[1].identity();
-    let (mut rng, mut generator) = (Rng::new(plan.seed), Generator::of_data(plan.seed, &peer));
+    let (mut rng, mut generator) = (Rng::new(plan.seed), Generator::data_only(plan.seed, &peer));
     let mut decisions = Decisions {
         peer,
         count: 0,
-        refused: 0,
+        denied: 0,
         differences: Vec::new(),
     };
     while decisions.count < plan.commands && decisions.differences.len() < plan.findings_max {
@@ -236,17 +236,17 @@ impl User {
         let rules = self.0.iter().map(String::as_str);
         let words: Vec<&str> = ["ACL", "SETUSER", NAME].into_iter().chain(rules).collect();
         let replies = both(sides, |side| side.control().call(&words))?;
-        let mut tell = |what: &str, replies: &[Value; 2], decisions: &mut Decisions| {
+        let mut report = |command: &str, replies: &[Value; 2], decisions: &mut Decisions| {
             let [ours, theirs] = replies;
             let [ours, theirs] =
                 [ours, theirs].map(|value| value.text().unwrap_or_else(|| format!("{value:?}")));
             let rules = words[3..].join(" ");
             decisions.differences.push(format!(
-                "{rules}\n  {what}\n  ours   {ours}\n  theirs {theirs}"
+                "{rules}\n  {command}\n  ours   {ours}\n  theirs {theirs}"
             ));
         };
         if replies[0] != replies[1] {
-            tell("ACL SETUSER", &replies, decisions);
+            report("ACL SETUSER", &replies, decisions);
             return Ok(());
         }
         if matches!(replies[0], Value::Error(_)) {
@@ -258,44 +258,44 @@ impl User {
                 let replies = both(sides, |side| side.control().line(line))?;
                 let replies = replies.map(|reply| comparable(&reply, &decisions.peer));
                 if replies[0] != replies[1] {
-                    tell(line, &replies, decisions);
+                    report(line, &replies, decisions);
                 }
             }
         }
         let mut requests = Vec::new();
-        while requests.len() < ASKED + RUN {
+        while requests.len() < DRY_RUNS + REAL_RUNS {
             requests.extend(generator.next().into_iter().map(|step| step.request));
         }
-        let run = requests.split_off(ASKED);
-        let asked: Vec<Vec<Vec<u8>>> = requests
+        let run = requests.split_off(DRY_RUNS);
+        let dry_runs: Vec<Vec<Vec<u8>>> = requests
             .into_iter()
             .map(|request| {
-                let ask = ["ACL", "DRYRUN", NAME].map(|word| word.as_bytes().to_vec());
-                ask.into_iter().chain(request).collect()
+                let prefix = ["ACL", "DRYRUN", NAME].map(|word| word.as_bytes().to_vec());
+                prefix.into_iter().chain(request).collect()
             })
             .collect();
-        let replies = both(sides, |side| side.control().pipeline(&asked))?;
+        let replies = both(sides, |side| side.control().pipeline(&dry_runs))?;
         let is_old = decisions.peer.version < (7, 2);
-        let part = if is_old {
+        let extract = if is_old {
             denial
         } else {
             |reply: &Value| Some(reply.clone())
         };
-        decisions.judge(&asked, &replies, part, &mut tell);
+        decisions.compare_replies(&dry_runs, &replies, extract, &mut report);
         let replies = both(sides, |side| {
-            let client: &mut Client = side.speaker(0);
+            let client: &mut Client = side.client(0);
             client.call(&["AUTH", NAME, "x"])?;
             let replies = client.pipeline(&run);
             client.call(&["RESET"])?;
             replies
         })?;
-        decisions.judge(&run, &replies, refusal, &mut tell);
+        decisions.compare_replies(&run, &replies, refusal, &mut report);
         let logs = both(sides, take_log)?;
         if logs[0] != logs[1]
             && !is_old
             && !run.iter().any(|request| decisions.is_tolerated(request))
         {
-            tell("ACL LOG", &logs, decisions);
+            report("ACL LOG", &logs, decisions);
         }
         both(sides, |side| side.control().call(&["FLUSHALL"]))?;
         Ok(())
@@ -304,26 +304,25 @@ impl User {
 
 impl Decisions {
     /// Compares the parts of the replies that `extract` selects.
-    fn judge(
+    fn compare_replies(
         &mut self,
         requests: &[Vec<Vec<u8>>],
         replies: &[Vec<Value>; 2],
-        part: fn(&Value) -> Option<Value>,
-        tell: &mut dyn FnMut(&str, &[Value; 2], &mut Decisions),
+        extract: fn(&Value) -> Option<Value>,
+        report: &mut dyn FnMut(&str, &[Value; 2], &mut Decisions),
     ) {
         for (number, request) in requests.iter().enumerate() {
             let both = [&replies[0][number], &replies[1][number]];
             self.count += 1;
-            let parts = both.map(part);
-            self.refused +=
-                usize::from(matches!(&parts[0], Some(Value::Bulk(_) | Value::Error(_))));
+            let parts = both.map(extract);
+            self.denied += usize::from(matches!(&parts[0], Some(Value::Bulk(_) | Value::Error(_))));
             // Redis 7.0 uses different messages.
             let is_same = match self.peer.version >= (7, 2) {
                 true => parts[0] == parts[1],
                 false => parts[0].is_some() == parts[1].is_some(),
             };
             if !is_same && !self.is_tolerated(request) {
-                tell(&join(request), &both.map(Value::clone), self);
+                report(&join(request), &both.map(Value::clone), self);
             }
         }
     }
@@ -332,8 +331,8 @@ impl Decisions {
 impl Decisions {
     /// Returns whether the peer has a known bug or different rules for this request.
     fn is_tolerated(&self, request: &[Vec<u8>]) -> bool {
-        let asked = request.iter().position(|word| word == NAME.as_bytes());
-        let request = &request[asked.map_or(0, |asked| asked + 1)..];
+        let user_index = request.iter().position(|word| word == NAME.as_bytes());
+        let request = &request[user_index.map_or(0, |user_index| user_index + 1)..];
         let is = |names: &[&str]| {
             let name = request.first().map(Vec::as_slice).unwrap_or_default();
             names
@@ -373,10 +372,10 @@ impl Decisions {
 
 fn both<T>(
     sides: &mut [Side; 2],
-    mut ask: impl FnMut(&mut Side) -> Result<T, ClientError>,
+    mut query: impl FnMut(&mut Side) -> Result<T, ClientError>,
 ) -> Result<[T; 2], ClientError> {
     let [ours, theirs] = sides;
-    Ok([ask(ours)?, ask(theirs)?])
+    Ok([query(ours)?, query(theirs)?])
 }
 
 /// Returns an ACL DRYRUN reply if it is a denial.

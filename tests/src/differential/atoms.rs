@@ -6,10 +6,10 @@
 use almandine_storage::Rng;
 
 /// Makes one argument.
-pub(super) type Atom = fn(&mut Draw) -> Vec<u8>;
+pub(super) type Atom = fn(&mut ArgGenerator) -> Vec<u8>;
 
 /// The RNG and context for generating arguments.
-pub(super) struct Draw {
+pub(super) struct ArgGenerator {
     pub(super) rng: Rng,
     /// The family of the last key: a second key is mostly of the same one.
     pub(super) family: Family,
@@ -29,7 +29,7 @@ pub(super) enum Family {
     Sorted,
     Weight,
     Stream,
-    Sketch,
+    HyperLogLog,
     Array,
     Vectors,
     /// Sorted sets with equal scores.
@@ -46,7 +46,7 @@ const FAMILIES: [(Family, &str, usize); 13] = [
     (Family::Sorted, "zset", 4),
     (Family::Weight, "w_", 6),
     (Family::Stream, "stream", 3),
-    (Family::Sketch, "hll", 4),
+    (Family::HyperLogLog, "hll", 4),
     (Family::Array, "array", 3),
     (Family::Vectors, "vset", 3),
     (Family::Lex, "lex", 3),
@@ -74,7 +74,7 @@ const ATOMS: &[(&str, Atom)] = &[
     ("weight", |d| d.key_of(Family::Weight)),
     ("lex", |d| d.plain_key(Family::Lex)),
     ("stream", |d| d.key_of(Family::Stream)),
-    ("sketch", |d| d.key_of(Family::Sketch)),
+    ("sketch", |d| d.key_of(Family::HyperLogLog)),
     ("array", |d| d.key_of(Family::Array)),
     ("pathhash", |d| {
         d.pick_text(&["paths0", "paths0", "paths1", "str0"])
@@ -167,7 +167,7 @@ const ATOMS: &[(&str, Atom)] = &[
             "3-*", "5-*", "9-*", "9-*", "9-*", "9-*", "4-2", "5", "0-0", "9-x", "x",
         ])
     }),
-    ("id", Draw::stream_id),
+    ("id", ArgGenerator::stream_id),
     ("idbound", |d| match d.below(4) {
         0 => d.pick_text(&["-", "+", "-", "+", "(", "(-", "x", "(0-0"]),
         1 => [b"(".as_slice(), &d.stream_id()].concat(),
@@ -183,12 +183,12 @@ const ATOMS: &[(&str, Atom)] = &[
     ("idle", |d| {
         d.pick_text(&["0", "0", "0", "1000000", "-1", "x"])
     }),
-    ("key", Draw::any_key),
-    ("other", Draw::other_key),
+    ("key", ArgGenerator::any_key),
+    ("other", ArgGenerator::other_key),
     ("same", |d| d.key.clone()),
-    ("value", Draw::value),
-    ("long", Draw::long_value),
-    ("int", Draw::int),
+    ("value", ArgGenerator::value),
+    ("long", ArgGenerator::long_value),
+    ("int", ArgGenerator::int),
     ("small", |d| d.number(0, 9)),
     // The DIGEST of each number that `small` generates.
     ("digest", |d| {
@@ -205,22 +205,22 @@ const ATOMS: &[(&str, Atom)] = &[
             "28353a066812b268",
         ])
     }),
-    ("float", Draw::float),
-    ("index", Draw::index),
-    ("place", Draw::place),
-    ("count", Draw::count),
+    ("float", ArgGenerator::float),
+    ("index", ArgGenerator::index),
+    ("place", ArgGenerator::lset_index),
+    ("count", ArgGenerator::count),
     ("draws", |d| d.number(-6, 12)),
-    ("db", Draw::db),
-    ("offset", Draw::offset),
-    ("member", Draw::member),
-    ("fresh", Draw::fresh_member),
-    ("imember", Draw::int_member),
+    ("db", ArgGenerator::db),
+    ("offset", ArgGenerator::offset),
+    ("member", ArgGenerator::member),
+    ("fresh", ArgGenerator::fresh_member),
+    ("imember", ArgGenerator::int_member),
     ("ifresh", |d| d.number(-300, 300)),
-    ("field", Draw::member),
-    ("score", Draw::score),
-    ("bound", Draw::score_bound),
-    ("lexbound", Draw::lex_bound),
-    ("pattern", Draw::pattern),
+    ("field", ArgGenerator::member),
+    ("score", ArgGenerator::score),
+    ("bound", ArgGenerator::score_bound),
+    ("lexbound", ArgGenerator::lex_bound),
+    ("pattern", ArgGenerator::pattern),
     // A pattern without a star disables sorting, which would expose the unspecified order of sets.
     ("bypattern", |d| {
         d.pick_text(&[
@@ -237,13 +237,13 @@ const ATOMS: &[(&str, Atom)] = &[
         ])
     }),
     ("nosort", |d| d.pick_text(&["nosort", "#", "str0", ""])),
-    ("sortpattern", Draw::sort_pattern),
-    ("channel", Draw::channel),
-    ("garbage", Draw::garbage),
+    ("sortpattern", ArgGenerator::sort_pattern),
+    ("channel", ArgGenerator::channel),
+    ("garbage", ArgGenerator::garbage),
     ("secs", |d| d.duration(1)),
     ("msecs", |d| d.duration(1000)),
-    ("at", |d| d.moment(1)),
-    ("atms", |d| d.moment(1000)),
+    ("at", |d| d.timestamp(1)),
+    ("atms", |d| d.timestamp(1000)),
     ("past", |d| d.pick_text(&["1", "1000", "1600000000"])),
     ("timeout", |d| {
         d.pick_text(&[
@@ -281,7 +281,7 @@ const ATOMS: &[(&str, Atom)] = &[
     }),
     ("longitude", |d| d.degrees(180, "180")),
     ("latitude", |d| d.degrees(85, "85.05112878")),
-    ("size", Draw::size),
+    ("size", ArgGenerator::size),
     ("unit", |d| {
         d.pick_text(&["m", "km", "KM", "km", "km", "ft", "mi", "mi", "yard"])
     }),
@@ -352,9 +352,9 @@ pub(super) fn named(name: &str) -> Option<Atom> {
     found.map(|(_, atom)| *atom)
 }
 
-impl Draw {
-    pub(super) fn new(seed: u64) -> Draw {
-        Draw {
+impl ArgGenerator {
+    pub(super) fn new(seed: u64) -> ArgGenerator {
+        ArgGenerator {
             rng: Rng::new(seed),
             family: Family::Text,
             key: Vec::new(),
@@ -375,7 +375,7 @@ impl Draw {
     }
 
     pub(super) fn number(&mut self, from: i64, to: i64) -> Vec<u8> {
-        let width = usize::try_from(to - from + 1).expect("a range to choose from");
+        let width = usize::try_from(to - from + 1).expect("non-empty range");
         (from + self.below(width) as i64).to_string().into_bytes()
     }
 

@@ -5,7 +5,7 @@ use super::grammar::Check;
 use crate::resp::Value;
 
 /// The allowed difference between times under `Check::Times`.
-const SECONDS_APART: u64 = 60;
+const TOLERANCE_SECS: u64 = 60;
 
 /// Whether `ours` and `theirs` are equal replies to `step`.
 pub(super) fn same(step: &Step, ours: &Value, theirs: &Value) -> bool {
@@ -17,7 +17,7 @@ pub(super) fn same(step: &Step, ours: &Value, theirs: &Value) -> bool {
         Check::AnyOrder => sorted(ours, 1) == sorted(theirs, 1),
         Check::Pairs => sorted(ours, 2) == sorted(theirs, 2),
         Check::Times => near(step, ours, theirs),
-        Check::Chance | Check::Pop | Check::Scan | Check::Exchange => shape(ours) == shape(theirs),
+        Check::Random | Check::Pop | Check::Scan | Check::Exchange => shape(ours) == shape(theirs),
         Check::Hello => keys(ours).is_some() && keys(ours) == keys(theirs),
     }
 }
@@ -43,14 +43,14 @@ fn shape(value: &Value) -> (u8, Option<Vec<usize>>, Option<&[u8]>) {
 
 /// Sorts an aggregate in groups of `width` elements. Other values are returned unchanged.
 fn sorted(value: &Value, width: usize) -> Value {
-    let order = |elements: &[Value]| {
+    let sort = |elements: &[Value]| {
         let mut groups: Vec<Vec<Value>> = elements.chunks(width).map(<[_]>::to_vec).collect();
         groups.sort_unstable();
         groups.concat()
     };
     match value {
-        Value::Array(elements) => Value::Array(order(elements)),
-        Value::Set(elements) => Value::Set(order(elements)),
+        Value::Array(elements) => Value::Array(sort(elements)),
+        Value::Set(elements) => Value::Set(sort(elements)),
         Value::Map(pairs) => {
             let mut pairs = pairs.clone();
             pairs.sort_unstable();
@@ -61,7 +61,7 @@ fn sorted(value: &Value, width: usize) -> Value {
 }
 
 /// The index of the idle time in a pending entry.
-const IDLE: usize = 2;
+const IDLE_INDEX: usize = 2;
 
 /// Compares times with a tolerance. The unit is milliseconds if the command starts with P, HP or X, and seconds
 /// otherwise. In arrays only idle times may differ, except for hash commands, whose elements are all times.
@@ -77,8 +77,8 @@ fn near(step: &Step, ours: &Value, theirs: &Value) -> bool {
         return ours.len() == theirs.len()
             && pairs.all(|(at, (ours, theirs))| match ours {
                 Value::Array(_) => near(step, ours, theirs),
-                Value::Integer(a) if at == IDLE => {
-                    matches!(theirs, Value::Integer(b) if a.abs_diff(*b) <= SECONDS_APART * 1000)
+                Value::Integer(a) if at == IDLE_INDEX => {
+                    matches!(theirs, Value::Integer(b) if a.abs_diff(*b) <= TOLERANCE_SECS * 1000)
                 }
                 _ => ours == theirs,
             });
@@ -89,7 +89,7 @@ fn near(step: &Step, ours: &Value, theirs: &Value) -> bool {
     };
     match (ours, theirs) {
         (Value::Integer(a), Value::Integer(b)) => {
-            *a > 0 && *b > 0 && a.abs_diff(*b) <= SECONDS_APART * unit
+            *a > 0 && *b > 0 && a.abs_diff(*b) <= TOLERANCE_SECS * unit
         }
         _ => false,
     }
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn order_counts_unless_the_check_says_otherwise() {
+    fn order_matters_unless_check_ignores_it() {
         let (ab, ba) = (array(&["a", "b"]), array(&["b", "a"]));
         assert!(!same(&step("LRANGE", Check::Exact), &ab, &ba));
         assert!(same(&step("SMEMBERS", Check::AnyOrder), &ab, &ba));
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn times_may_be_a_minute_apart_and_no_time_is_no_time() {
+    fn positive_ttls_may_differ_by_a_minute() {
         let ttl = step("TTL", Check::Times);
         assert!(same(&ttl, &Value::Integer(1000), &Value::Integer(1060)));
         assert!(!same(&ttl, &Value::Integer(1000), &Value::Integer(1061)));
@@ -166,8 +166,8 @@ mod tests {
     }
 
     #[test]
-    fn dice_decide_the_elements_but_not_their_number_and_no_error() {
-        let draw = step("SRANDMEMBER", Check::Chance);
+    fn random_replies_must_match_in_length_and_errors() {
+        let draw = step("SRANDMEMBER", Check::Random);
         assert!(same(&draw, &array(&["a", "b"]), &array(&["c", "c"])));
         assert!(!same(&draw, &array(&["a", "b"]), &array(&["a"])));
         assert!(!same(

@@ -3,12 +3,12 @@
 use std::fmt;
 
 use super::generate::Step;
-use crate::conversation::Shape;
-use crate::conversation::words::join;
 use crate::resp::{Protocol, Value};
+use crate::transcript::Shape;
+use crate::transcript::words::join;
 
 /// A difference and the number of steps that led to it.
-pub(super) struct Found {
+pub(super) struct Divergence {
     pub(super) steps: usize,
     pub(super) difference: Box<Difference>,
 }
@@ -23,8 +23,8 @@ pub(super) enum Difference {
         theirs: Value,
     },
     /// The messages that a subscriber received during a batch.
-    Heard {
-        who: &'static str,
+    Messages {
+        source: &'static str,
         ours: Vec<Value>,
         theirs: Vec<Value>,
     },
@@ -37,8 +37,8 @@ pub(super) enum Difference {
     /// An accepted difference, after which the datasets may diverge.
     Tolerated,
     /// A connection broke.
-    Broken {
-        who: &'static str,
+    Disconnected {
+        source: &'static str,
         reason: String,
         log: String,
     },
@@ -46,14 +46,14 @@ pub(super) enum Difference {
 
 impl Difference {
     /// Returns how many steps of `batch` led to this difference: all, unless it concerns one step's reply.
-    pub(super) fn place_in(&self, batch: &[Step]) -> usize {
+    pub(super) fn steps_in(&self, batch: &[Step]) -> usize {
         match self {
             Difference::Reply { step, .. } => {
                 let found = batch.iter().position(|candidate| candidate == step);
                 // A queued step may belong to an earlier batch.
-                found.map_or(batch.len(), |place| match batch[place].check {
-                    _ if self.was_queued(batch, place) => batch.len(),
-                    _ => place + 1,
+                found.map_or(batch.len(), |index| match batch[index].check {
+                    _ if self.was_queued(batch, index) => batch.len(),
+                    _ => index + 1,
                 })
             }
             _ => batch.len(),
@@ -61,8 +61,8 @@ impl Difference {
     }
 
     /// Returns whether an EXEC follows, which would have carried the step's reply.
-    fn was_queued(&self, batch: &[Step], place: usize) -> bool {
-        batch[place..].iter().any(|step| step.name() == "EXEC")
+    fn was_queued(&self, batch: &[Step], index: usize) -> bool {
+        batch[index..].iter().any(|step| step.name() == "EXEC")
     }
 
     /// Returns a key shared by differences that probably have the same cause.
@@ -71,15 +71,15 @@ impl Difference {
             Difference::Reply { step, ours, theirs } => {
                 format!("{}: {} against {}", step.name(), kind(ours), kind(theirs))
             }
-            Difference::Heard { who, .. } => (*who).to_owned(),
+            Difference::Messages { source, .. } => (*source).to_owned(),
             Difference::Tolerated => "tolerated".to_owned(),
             Difference::State { ours, theirs, .. } => {
                 let first = |text: &str| text.split(' ').next().unwrap_or_default().to_owned();
                 format!("state {} {}", first(ours), first(theirs))
             }
-            Difference::Broken { who, reason, .. } => {
+            Difference::Disconnected { source, reason, .. } => {
                 let first = reason.split(',').next().unwrap_or_default();
-                format!("{who}: {first}")
+                format!("{source}: {first}")
             }
         }
     }
@@ -105,24 +105,32 @@ impl fmt::Display for Difference {
             Difference::Reply { step, ours, theirs } => write!(
                 f,
                 "the replies to {}\n{}",
-                short(&join(&step.request)),
+                truncate(&join(&step.request)),
                 side_by_side(&lines(ours), &lines(theirs))
             ),
-            Difference::Heard { who, ours, theirs } => write!(
+            Difference::Messages {
+                source,
+                ours,
+                theirs,
+            } => write!(
                 f,
-                "what {who} was told\n{}",
+                "messages received by {source}\n{}",
                 side_by_side(&replies(ours), &replies(theirs))
             ),
             Difference::State { key, ours, theirs } => {
-                let (ours, theirs) = (short(ours), short(theirs));
+                let (ours, theirs) = (truncate(ours), truncate(theirs));
                 write!(
                     f,
                     "key {key} afterwards\n  ours:   {ours}\n  theirs: {theirs}\n"
                 )
             }
             Difference::Tolerated => write!(f, "tolerated"),
-            Difference::Broken { who, reason, log } => {
-                write!(f, "{who}: {reason}\n{log}\n")
+            Difference::Disconnected {
+                source,
+                reason,
+                log,
+            } => {
+                write!(f, "{source}: {reason}\n{log}\n")
             }
         }
     }
@@ -130,7 +138,7 @@ impl fmt::Display for Difference {
 
 fn lines(value: &Value) -> Vec<String> {
     let lines = Shape::of(value, Protocol::Resp2).lines();
-    lines.iter().map(|line| short(line)).collect()
+    lines.iter().map(|line| truncate(line)).collect()
 }
 
 /// Both texts around the first line that differs.
@@ -158,7 +166,7 @@ fn side_by_side(ours: &[String], theirs: &[String]) -> String {
 }
 
 /// Truncates long text for display.
-pub(super) fn short(text: &str) -> String {
+pub(super) fn truncate(text: &str) -> String {
     const MAX: usize = 400;
     match text.char_indices().nth(MAX) {
         None => text.to_owned(),

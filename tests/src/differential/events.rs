@@ -5,11 +5,11 @@ use crate::resp::Value;
 
 /// Maps Valkey's `expired` events to `del`. Setting an expiry in the past expires a key or field in Valkey but deletes
 /// it in Redis and Almandine. Nothing else expires during a run.
-pub(super) fn heard(peer: &Identity, mut told: Value) -> Value {
+pub(super) fn normalize(peer: &Identity, mut message: Value) -> Value {
     if peer.family != "valkey" {
-        return told;
+        return message;
     }
-    if let Value::Array(parts) | Value::Push(parts) = &mut told {
+    if let Value::Array(parts) | Value::Push(parts) = &mut message {
         for part in parts {
             if let Value::Bulk(text) = part
                 && let Some(before) = text.strip_suffix(b"expired")
@@ -19,5 +19,5 @@ pub(super) fn heard(peer: &Identity, mut told: Value) -> Value {
             }
         }
     }
-    told
+    message
 }

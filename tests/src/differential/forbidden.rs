@@ -9,12 +9,12 @@ use std::fmt;
 use almandine_storage::Rng;
 
 use super::generate::Generator;
-use super::place::Place;
+use super::mode::Mode;
 use super::side::Side;
 use super::state::{self, State};
-use crate::conversation::words::join;
 use crate::process::StartError;
 use crate::resp::{Client, ClientError, Protocol, Value};
+use crate::transcript::words::join;
 
 /// Requests between keyspace checks.
 const ROUND: usize = 500;
@@ -25,7 +25,7 @@ const RULES: &str = "on nopass +@all -@admin -flushall -flushdb -swapdb &* ~*0 %
 /// A marker stored in every key that the user may not read.
 const SECRET: &str = "SECRET";
 /// See `atoms.rs`.
-const STEMS: &[&str] = &[
+const KEY_PREFIXES: &[&str] = &[
     "str", "num", "w_", "list", "hash", "set", "ints", "zset", "lex", "stream", "hll", "array",
     "geo",
 ];
@@ -51,7 +51,7 @@ pub struct Probe {
     /// How many of them the rules forbade.
     pub refused: usize,
     /// Reads and writes that bypassed the ACL.
-    pub faults: Vec<String>,
+    pub violations: Vec<String>,
 }
 
 impl fmt::Display for Probe {
@@ -59,14 +59,16 @@ impl fmt::Display for Probe {
         let Probe {
             commands,
             refused,
-            faults,
+            violations,
         } = self;
         write!(
             f,
-            "{commands} commands, {refused} of them refused, {} forbidden things done",
-            faults.len()
+            "{commands} commands, {refused} of them denied, {} ACL violations",
+            violations.len()
         )?;
-        faults.iter().try_for_each(|fault| write!(f, "\n{fault}"))
+        violations
+            .iter()
+            .try_for_each(|violation| write!(f, "\n{violation}"))
     }
 }
 
@@ -75,24 +77,24 @@ impl fmt::Display for Probe {
 /// # Errors
 /// Fails if the node does not start or reply.
 pub fn probe(seed: u64, commands: usize) -> Result<Probe, StartError> {
-    let mut side = Side::ours(Place::Alone, Protocol::Resp2)?;
-    let mut generator = Generator::of_data(seed, &side.identity());
+    let mut side = Side::ours(Mode::Standalone, Protocol::Resp2)?;
+    let mut generator = Generator::data_only(seed, &side.identity());
     let (mut rng, mut probe) = (Rng::new(seed), Probe::default());
-    let broken = |error: ClientError| StartError::Io(std::io::Error::other(error));
-    begin(&mut side).map_err(broken)?;
-    while probe.commands < commands && probe.faults.is_empty() {
+    let to_start_error = |error: ClientError| StartError::Io(std::io::Error::other(error));
+    set_up(&mut side).map_err(to_start_error)?;
+    while probe.commands < commands && probe.violations.is_empty() {
         let round = probe.round(&mut side, &mut generator, &mut rng);
-        round.map_err(broken)?;
+        round.map_err(to_start_error)?;
     }
     Ok(probe)
 }
 
-fn begin(side: &mut Side) -> Result<(), ClientError> {
+fn set_up(side: &mut Side) -> Result<(), ClientError> {
     side.control().line(&format!(
         "ACL SETUSER {NAME} {RULES} ~{}",
         OPTIONS.join(" ~")
     ))?;
-    side.speaker(0).call(&["AUTH", NAME, "x"])?;
+    side.client(0).call(&["AUTH", NAME, "x"])?;
     fill(side.control(), 1, SECRET)?;
     fill(side.control(), 2, "open")
 }
@@ -100,9 +102,9 @@ fn begin(side: &mut Side) -> Result<(), ClientError> {
 /// Creates one key of each type, with a name ending in `number` and a value containing `word`.
 fn fill(control: &mut Client, number: usize, word: &str) -> Result<(), ClientError> {
     control.line("SELECT 0")?;
-    for stem in STEMS {
-        let key = format!("{stem}{number}");
-        let request = match *stem {
+    for prefix in KEY_PREFIXES {
+        let key = format!("{prefix}{number}");
+        let request = match *prefix {
             "list" => format!("RPUSH {key} {word} {word}2"),
             "hash" => format!("HSET {key} m1 {word} {word} f"),
             "set" | "ints" => format!("SADD {key} {word} {word}2"),
@@ -134,15 +136,16 @@ impl Probe {
         let mut requests = Vec::new();
         while requests.len() < ROUND {
             for step in generator.next() {
-                requests.extend(disguised(strewn(step.request, rng), rng));
+                requests.extend(wrap(mutate(step.request, rng), rng));
             }
         }
-        let replies = side.speaker(0).pipeline(&requests)?;
+        let replies = side.client(0).pipeline(&requests)?;
         for (request, reply) in requests.iter().zip(&replies) {
             self.refused += usize::from(is_refused(reply));
-            if tells(reply) {
+            if leaks_secret(reply) {
                 let reply = format!("{reply:?}");
-                self.faults.push(format!("{} tells {reply}", join(request)));
+                self.violations
+                    .push(format!("{} leaked {reply}", join(request)));
             }
         }
         self.commands += requests.len();
@@ -153,7 +156,7 @@ impl Probe {
             let suspects = suspects.filter(|(_, reply)| !reply.is_error());
             let suspects = suspects.map(|(request, _)| request).filter(names_it);
             let suspects: Vec<String> = suspects.map(|request| join(request)).collect();
-            self.faults.push(format!(
+            self.violations.push(format!(
                 "{} of database {} has changed; named by\n  {}",
                 key.1.escape_ascii(),
                 key.0,
@@ -175,14 +178,20 @@ fn changed<'a>(
     all.filter(|(_, name)| !matches!(name.last(), Some(b'0' | b'3')))
         .filter(move |(_, name)| !is_option(name))
         .filter(|key| match (before.get(*key), after.get(*key)) {
-            (Some(before), Some(after)) => !before.holds_the_same_as(after),
+            (Some(before), Some(after)) => !before.equals_ignoring_encoding(after),
             _ => true,
         })
 }
 
-fn strewn(mut request: Vec<Vec<u8>>, rng: &mut Rng) -> Vec<Vec<u8>> {
+fn mutate(mut request: Vec<Vec<u8>>, rng: &mut Rng) -> Vec<Vec<u8>> {
     let option = |rng: &mut Rng| OPTIONS[rng.below(OPTIONS.len())].as_bytes().to_vec();
-    let key = |rng: &mut Rng| format!("{}{}", STEMS[rng.below(STEMS.len())], rng.below(4));
+    let key = |rng: &mut Rng| {
+        format!(
+            "{}{}",
+            KEY_PREFIXES[rng.below(KEY_PREFIXES.len())],
+            rng.below(4)
+        )
+    };
     let last = request.len() - 1;
     match rng.below(8) {
         // An option twice, the first time with a value that looks like another one.
@@ -196,8 +205,8 @@ fn strewn(mut request: Vec<Vec<u8>>, rng: &mut Rng) -> Vec<Vec<u8>> {
             request.extend([twice, key(rng).into_bytes()]);
         }
         3 => {
-            let place = 1 + rng.below(last + 1);
-            request.insert(place, option(rng));
+            let index = 1 + rng.below(last + 1);
+            request.insert(index, option(rng));
         }
         4 => request.extend([option(rng), key(rng).into_bytes()]),
         5 if last > 0 => request[1 + rng.below(last)] = key(rng).into_bytes(),
@@ -207,7 +216,7 @@ fn strewn(mut request: Vec<Vec<u8>>, rng: &mut Rng) -> Vec<Vec<u8>> {
 }
 
 /// Occasionally wraps the request in a transaction or in a script that does not declare its keys.
-fn disguised(request: Vec<Vec<u8>>, rng: &mut Rng) -> Vec<Vec<Vec<u8>>> {
+fn wrap(request: Vec<Vec<u8>>, rng: &mut Rng) -> Vec<Vec<Vec<u8>>> {
     match rng.below(16) {
         0 => vec![vec![b"MULTI".to_vec()], request, vec![b"EXEC".to_vec()]],
         1 => {
@@ -219,9 +228,9 @@ fn disguised(request: Vec<Vec<u8>>, rng: &mut Rng) -> Vec<Vec<Vec<u8>>> {
     }
 }
 
-fn tells(reply: &Value) -> bool {
+fn leaks_secret(reply: &Value) -> bool {
     match reply {
-        Value::Array(elements) => elements.iter().any(tells),
+        Value::Array(elements) => elements.iter().any(leaks_secret),
         other => other.bytes().is_some_and(|bytes| {
             let mut parts = bytes.windows(SECRET.len());
             parts.any(|part| part == SECRET.as_bytes())

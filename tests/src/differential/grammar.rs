@@ -45,7 +45,7 @@ pub(super) enum Check {
     /// Numbers within a minute of each other.
     Times,
     /// Type and number of elements.
-    Chance,
+    Random,
     /// Like `Random`, and the datasets are realigned afterwards.
     Pop,
     /// The union over the whole iteration.
@@ -66,7 +66,7 @@ pub(super) struct Rule {
     pub(super) alone: bool,
     pub(super) outside: bool,
     pub(super) commands: Vec<Vec<Piece>>,
-    only: Vec<(String, (u32, u32))>,
+    min_versions: Vec<(String, (u32, u32))>,
 }
 
 /// An element of a rule's command syntax.
@@ -84,10 +84,10 @@ pub(super) enum Piece {
 
 impl Rule {
     /// Returns whether `peer` supports this form of the command.
-    pub(super) fn suits(&self, peer: &Identity) -> bool {
-        self.only.is_empty()
+    pub(super) fn applies_to(&self, peer: &Identity) -> bool {
+        self.min_versions.is_empty()
             || self
-                .only
+                .min_versions
                 .iter()
                 .any(|(family, version)| *family == peer.family && *version <= peer.version)
     }
@@ -124,7 +124,7 @@ fn rule(line: &str) -> Result<Rule, String> {
         alone: false,
         outside: false,
         commands: Vec::new(),
-        only: Vec::new(),
+        min_versions: Vec::new(),
     };
     let spaced: String = line
         .chars()
@@ -151,7 +151,7 @@ fn rule(line: &str) -> Result<Rule, String> {
         };
         rule.commands.push(reader.sequence()?);
         if reader.at < command.len() {
-            return Err(format!("{} closes nothing", command[reader.at]));
+            return Err(format!("unmatched {}", command[reader.at]));
         }
     }
     Ok(rule)
@@ -163,7 +163,7 @@ impl Rule {
             "any" => self.check = Check::AnyOrder,
             "pairs" => self.check = Check::Pairs,
             "times" => self.check = Check::Times,
-            "chance" => self.check = Check::Chance,
+            "chance" => self.check = Check::Random,
             "pop" => self.check = Check::Pop,
             "scan" => self.check = Check::Scan,
             "exchange" => self.check = Check::Exchange,
@@ -173,10 +173,15 @@ impl Rule {
             "alone" => self.alone = true,
             "outside" => self.outside = true,
             _ => {
-                let (family, version) = mark.split_once('=').ok_or("an unknown mark")?;
-                let (major, minor) = version.split_once('.').ok_or("a version is 8.0")?;
-                let number = |text: &str| text.parse().map_err(|_| "a version is 8.0".to_owned());
-                self.only
+                let (family, version) = mark.split_once('=').ok_or("unknown mark")?;
+                let (major, minor) = version
+                    .split_once('.')
+                    .ok_or("expected a version such as 8.0")?;
+                let number = |text: &str| {
+                    text.parse()
+                        .map_err(|_| "expected a version such as 8.0".to_owned())
+                };
+                self.min_versions
                     .push((family.to_owned(), (number(major)?, number(minor)?)));
             }
         }
@@ -240,7 +245,7 @@ impl Reader<'_> {
 }
 
 fn single(word: &str) -> Result<Piece, String> {
-    let atom = |name: &str| atoms::named(name).ok_or(format!("{name} is no kind of argument"));
+    let atom = |name: &str| atoms::named(name).ok_or(format!("unknown argument kind {name}"));
     if word == "command" {
         Ok(Piece::Command)
     } else if let Some(name) = word.strip_prefix('#').filter(|name| !name.is_empty()) {
@@ -263,7 +268,7 @@ fn repeated(piece: Piece, times: &str) -> Result<Piece, String> {
             let inner = range.strip_prefix('{').and_then(|r| r.strip_suffix('}'));
             let parts = inner.and_then(|inner| inner.split_once(','));
             let parsed = parts.and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
-            parsed.ok_or(format!("{range} is no repetition"))?
+            parsed.ok_or(format!("invalid repetition {range}"))?
         }
     };
     Ok(Piece::Repeat(Box::new(piece), from, to))
@@ -274,12 +279,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_becomes_a_rule() {
+    fn parses_rules() {
         let rules = parse(
             "# strings\n 7 @any @redis=8.0 SORT list [ASC|x ] LIMIT\n(A b|C)* ; EXISTS value{3,5}",
         );
         // `x` and `b` are not atoms.
-        assert!(rules.expect_err("unknown").contains("no kind of argument"));
+        assert!(
+            rules
+                .expect_err("unknown")
+                .contains("unknown argument kind")
+        );
         let rules =
             parse("7 @any @redis=8.0 SADD set member+\n( GET | SET int )* ; EXISTS key{3,5}");
         let rules = rules.expect("two rules");
@@ -295,13 +304,13 @@ mod tests {
             family: family.to_owned(),
             version,
         };
-        assert!(rules[0].suits(&peer("redis", (8, 2))));
-        assert!(!rules[0].suits(&peer("redis", (7, 0))));
-        assert!(!rules[0].suits(&peer("valkey", (9, 1))));
+        assert!(rules[0].applies_to(&peer("redis", (8, 2))));
+        assert!(!rules[0].applies_to(&peer("redis", (7, 0))));
+        assert!(!rules[0].applies_to(&peer("valkey", (9, 1))));
     }
 
     #[test]
-    fn brackets_that_do_not_close_are_errors() {
+    fn rejects_malformed_rules() {
         for bad in [
             "GET [ key",
             "GET ( key",

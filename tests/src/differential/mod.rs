@@ -27,12 +27,12 @@ pub mod access;
 mod atoms;
 mod compare;
 mod difference;
-mod duel;
 mod events;
 pub mod forbidden;
 mod generate;
 mod grammar;
-mod place;
+mod mode;
+mod runner;
 mod shrink;
 mod side;
 mod state;
@@ -41,23 +41,23 @@ mod values;
 
 use std::fmt;
 
-use self::difference::{Difference, Found, short};
-use self::duel::{BATCH_STEPS, Duel};
+use self::difference::{Difference, Divergence, truncate};
 use self::generate::{Generator, LISTENER, Step};
-pub use self::place::Place;
-use crate::conversation::words::join;
+pub use self::mode::Mode;
+use self::runner::{BATCH_STEPS, Runner};
 use crate::process::{Identity, Server, StartError};
 use crate::resp::Protocol;
+use crate::transcript::words::join;
 
-pub const CHAPTER: usize = 20_000;
+pub const COMMANDS_PER_ROUND: usize = 20_000;
 /// Commands between keyspace comparisons.
-const STATE_EVERY: usize = 1_000;
+const STATE_CHECK_INTERVAL: usize = 1_000;
 
 /// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
     /// How Almandine is deployed.
-    pub place: Place,
+    pub mode: Mode,
     /// The first round's seed, incremented for each later round.
     pub seed: u64,
     /// Total number of commands.
@@ -69,7 +69,7 @@ pub struct Plan {
 /// The results of a run.
 #[derive(Debug)]
 pub struct Report {
-    place: Place,
+    mode: Mode,
     /// The reference server.
     pub peer: Identity,
     /// Number of commands run.
@@ -79,7 +79,7 @@ pub struct Report {
 
 #[derive(Debug)]
 pub struct Finding {
-    place: Place,
+    mode: Mode,
     /// The round's seed.
     pub seed: u64,
     /// Commands run in that round up to the difference.
@@ -87,85 +87,85 @@ pub struct Finding {
     steps: Vec<Step>,
     difference: Difference,
     /// Whether replaying the commands reproduced the difference.
-    repeats: bool,
+    reproduces: bool,
 }
 
 /// Runs `plan` against Almandine and `peer`.
 pub fn run(plan: &Plan, peer: Server) -> Result<Report, StartError> {
     let listener = Protocol::BOTH[(plan.seed % 2) as usize];
-    let mut duel = Duel::start(plan.place, peer, listener)?;
+    let mut runner = Runner::start(plan.mode, peer, listener)?;
     let mut report = Report {
-        place: plan.place,
-        peer: duel.peer.clone(),
+        mode: plan.mode,
+        peer: runner.peer.clone(),
         commands: 0,
         findings: Vec::new(),
     };
     let mut seed = plan.seed;
     while report.commands < plan.commands && report.findings.len() < plan.findings_max {
-        let length = CHAPTER.min(plan.commands - report.commands);
-        chapter(&mut duel, seed, length, &mut report)?;
+        let length = COMMANDS_PER_ROUND.min(plan.commands - report.commands);
+        run_round(&mut runner, seed, length, &mut report)?;
         seed = seed.wrapping_add(1);
     }
     Ok(report)
 }
 
 /// Runs one round, stopping at the first difference.
-fn chapter(
-    duel: &mut Duel,
+fn run_round(
+    runner: &mut Runner,
     seed: u64,
     length: usize,
     report: &mut Report,
 ) -> Result<(), StartError> {
-    duel.renew()?;
-    let mut generator = Generator::new(seed, &duel.peer);
+    runner.reset()?;
+    let mut generator = Generator::new(seed, &runner.peer);
     let mut history: Vec<Step> = Vec::new();
     while history.len() < length {
         let done = history.len();
-        while history.len() < length.min(done + STATE_EVERY) {
+        while history.len() < length.min(done + STATE_CHECK_INTERVAL) {
             history.extend(generator.next());
         }
-        let played = duel.play(&history[done..], BATCH_STEPS);
-        let played = played.and_then(|()| {
+        let result = runner.run(&history[done..], BATCH_STEPS);
+        let result = result.and_then(|()| {
             let steps = history.len() - done;
-            let compared = duel.compare_state();
-            compared.map_err(|difference| Found {
+            let compared = runner.compare_state();
+            compared.map_err(|difference| Divergence {
                 steps,
                 difference: Box::new(difference),
             })
         });
-        if let Err(found) = played {
+        if let Err(found) = result {
             history.truncate(done + found.steps);
             report.commands += history.len();
             if matches!(*found.difference, Difference::Tolerated) {
                 return Ok(());
             }
-            return note(duel, seed, &history, *found.difference, report);
+            return record_finding(runner, seed, &history, *found.difference, report);
         }
     }
     report.commands += history.len();
     Ok(())
 }
 
-fn note(
-    duel: &mut Duel,
+fn record_finding(
+    runner: &mut Runner,
     seed: u64,
     history: &[Step],
     difference: Difference,
     report: &mut Report,
 ) -> Result<(), StartError> {
-    let shrunk = shrink::shrink(duel, history, &difference)?;
-    let repeats = shrunk.is_some();
+    let shrunk = shrink::shrink(runner, history, &difference)?;
+    let reproduces = shrunk.is_some();
     let (steps, difference) = shrunk.unwrap_or_else(|| {
         let last = history.len().saturating_sub(64);
         (history[last..].to_vec(), difference)
     });
     let finding = Finding {
-        place: report.place,
+        mode: report.mode,
         seed,
         commands: history.len(),
         steps,
         difference,
-        repeats,
+        reproduces,
     };
     if !report
         .findings
@@ -187,7 +187,7 @@ impl Requests {
     /// Creates a deterministic stream of commands that `peer` supports.
     pub fn new(seed: u64, peer: &Identity) -> Requests {
         Requests {
-            generator: Generator::of_data(seed, peer),
+            generator: Generator::data_only(seed, peer),
             pending: std::collections::VecDeque::new(),
         }
     }
@@ -201,11 +201,11 @@ impl Iterator for Requests {
             let steps = self.generator.next().into_iter();
             // Skip blocking commands. Also skip MSETEX: with two expiry options, Valkey propagates a command that its
             // replicas reject.
-            let quick = steps.filter(|step| {
+            let usable = steps.filter(|step| {
                 let name = step.name();
                 !name.starts_with('B') && name != "MSETEX"
             });
-            self.pending.extend(quick.map(|step| step.request));
+            self.pending.extend(usable.map(|step| step.request));
         }
         self.pending.pop_front()
     }
@@ -221,30 +221,30 @@ impl Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let repeats = match self.repeats {
-            true => "these commands show it",
-            false => "playing the commands again did not show it; the last ones were",
+        let reproduces = match self.reproduces {
+            true => "these commands reproduce it",
+            false => "a replay did not reproduce it; the last commands were",
         };
         writeln!(
             f,
-            "seed {}, command {}: {repeats}",
+            "seed {}, command {}: {reproduces}",
             self.seed, self.commands
         )?;
         for step in &self.steps {
-            let who = match step.client {
+            let client = match step.client {
                 LISTENER => "listener".to_owned(),
                 number => format!("RESP{}", Protocol::BOTH[number % 2].number()),
             };
-            writeln!(f, "  {who}> {}", short(&join(&step.request)))?;
+            writeln!(f, "  {client}> {}", truncate(&join(&step.request)))?;
         }
         write!(f, "{}", self.difference)?;
-        let place = match self.place {
-            Place::Alone => "",
-            Place::Group => " --group",
+        let mode = match self.mode {
+            Mode::Standalone => "",
+            Mode::Group => " --group",
         };
         writeln!(
             f,
-            "to repeat: cargo run -p almandine-tests -- differential --seed {} --commands {}{place}",
+            "to repeat: cargo run -p almandine-tests -- differential --seed {} --commands {}{mode}",
             self.seed, self.commands
         )
     }

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use super::difference::Difference;
-use super::duel::{BATCH_STEPS, Duel};
 use super::generate::Step;
+use super::runner::{BATCH_STEPS, Runner};
 use crate::process::StartError;
 
 /// The time budget, after which the best result so far is returned.
@@ -12,69 +12,69 @@ const TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Returns the minimized steps and their difference, or `None` if a replay does not reproduce it.
 pub(super) fn shrink(
-    duel: &mut Duel,
+    runner: &mut Runner,
     steps: &[Step],
     found: &Difference,
 ) -> Result<Option<(Vec<Step>, Difference)>, StartError> {
-    let mut attempt = Attempt {
-        duel,
+    let mut shrinker = Shrinker {
+        runner,
         signature: found.signature(),
-        together: 1,
+        batch_size: 1,
         deadline: Instant::now() + TIME_MAX,
     };
-    if matches!(found, Difference::Broken { .. }) {
-        attempt.together = BATCH_STEPS;
+    if matches!(found, Difference::Disconnected { .. }) {
+        shrinker.batch_size = BATCH_STEPS;
     }
-    let mut shown = attempt.shortest_end(steps)?;
-    if shown.is_none() {
-        attempt.together = BATCH_STEPS;
-        shown = attempt.shortest_end(steps)?;
+    let mut reproduced = shrinker.shortest_suffix(steps)?;
+    if reproduced.is_none() {
+        shrinker.batch_size = BATCH_STEPS;
+        reproduced = shrinker.shortest_suffix(steps)?;
     }
-    let Some((mut left, mut difference)) = shown else {
+    let Some((mut left, mut difference)) = reproduced else {
         return Ok(None);
     };
     let mut chunk = left.len().div_ceil(2);
-    while chunk > 0 && !attempt.is_late() {
+    while chunk > 0 && !shrinker.is_past_deadline() {
         let mut at = 0;
-        while at < left.len() && !attempt.is_late() {
+        while at < left.len() && !shrinker.is_past_deadline() {
             let mut fewer = left.clone();
             fewer.drain(at..(at + chunk).min(left.len()));
-            match attempt.play(&fewer)? {
+            match shrinker.reproduce(&fewer)? {
                 Some((shorter, still)) => (left, difference) = (shorter, still),
                 None => at += chunk,
             }
         }
         chunk /= 2;
     }
-    while let Some((shorter, still)) = attempt.shorter_request(&left)? {
+    while let Some((shorter, still)) = shrinker.shorter_request(&left)? {
         (left, difference) = (shorter, still);
     }
     Ok(Some((left, difference)))
 }
 
-struct Attempt<'a> {
-    duel: &'a mut Duel,
+struct Shrinker<'a> {
+    runner: &'a mut Runner,
     signature: String,
     /// 1, unless the difference depends on pipelining.
-    together: usize,
+    batch_size: usize,
     deadline: Instant,
 }
 
-impl Attempt<'_> {
-    fn is_late(&self) -> bool {
+impl Shrinker<'_> {
+    fn is_past_deadline(&self) -> bool {
         Instant::now() > self.deadline
     }
 
     /// Finds a suffix that reproduces the difference, trying lengths in powers of four.
-    fn shortest_end(
+    fn shortest_suffix(
         &mut self,
         steps: &[Step],
     ) -> Result<Option<(Vec<Step>, Difference)>, StartError> {
         let mut length = 4;
         loop {
             length = (length * 4).min(steps.len());
-            if let Some(shown) = self.play(&steps[steps.len() - length..])? {
-                return Ok(Some(shown));
+            if let Some(reproduced) = self.reproduce(&steps[steps.len() - length..])? {
+                return Ok(Some(reproduced));
             }
             if length == steps.len() {
                 return Ok(None);
@@ -91,13 +91,13 @@ impl Attempt<'_> {
             let mut chunk = step.request.len() / 2;
             while chunk > 0 && step.request.len() > 6 {
                 for at in (2..step.request.len().saturating_sub(chunk)).step_by(chunk) {
-                    if self.is_late() {
+                    if self.is_past_deadline() {
                         return Ok(None);
                     }
                     let mut fewer = steps.to_vec();
                     fewer[i].request.drain(at..at + chunk);
-                    if let Some(shown) = self.play(&fewer)? {
-                        return Ok(Some(shown));
+                    if let Some(reproduced) = self.reproduce(&fewer)? {
+                        return Ok(Some(reproduced));
                     }
                 }
                 chunk /= 2;
@@ -107,17 +107,17 @@ impl Attempt<'_> {
     }
 
     /// Replays `steps` on reset servers. If the same difference occurs, returns it with the steps up to that point.
-    fn play(&mut self, steps: &[Step]) -> Result<Option<(Vec<Step>, Difference)>, StartError> {
-        self.duel.renew()?;
-        let shown = match self.duel.play(steps, self.together) {
+    fn reproduce(&mut self, steps: &[Step]) -> Result<Option<(Vec<Step>, Difference)>, StartError> {
+        self.runner.reset()?;
+        let reproduced = match self.runner.run(steps, self.batch_size) {
             Err(found) => Some((steps[..found.steps].to_vec(), *found.difference)),
             Ok(()) => {
-                let compared = self.duel.compare_state();
+                let compared = self.runner.compare_state();
                 compared
                     .err()
                     .map(|difference| (steps.to_vec(), difference))
             }
         };
-        Ok(shown.filter(|(_, difference)| difference.signature() == self.signature))
+        Ok(reproduced.filter(|(_, difference)| difference.signature() == self.signature))
     }
 }

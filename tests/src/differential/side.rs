@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::generate::SPEAKERS;
-use super::place::{Place, Standing};
-use crate::process::{Identity, Running, Server, Start, StartError, wait_for};
+use super::generate::CLIENTS;
+use super::mode::{Deployment, Mode};
+use crate::process::{Identity, Server, ServerBuilder, ServerProcess, StartError, wait_for};
 use crate::resp::{Client, ClientError, Protocol, Value};
 
 /// Pins a threshold whose default differs between versions, and raises `hz` so that blocked clients time out promptly.
@@ -16,18 +16,18 @@ const EVENTS: &str = "__key*@*__:*";
 /// Identifies a replica connection in CLIENT LIST.
 const REPLICA: &str = " flags=S ";
 /// The PING argument that marks the end of a batch's messages.
-const MARK: &str = "end-of-the-batch";
+const MARKER: &str = "end-of-the-batch";
 
 /// One server.
 pub(super) struct Side {
-    standing: Standing,
+    deployment: Deployment,
     listener_protocol: Protocol,
     clients: Clients,
 }
 
 struct Clients {
     /// One RESP2 and one RESP3 connection.
-    speakers: Vec<Client>,
+    senders: Vec<Client>,
     /// Runs the `@listener` rules.
     listener: Client,
     /// Receives all keyspace events.
@@ -38,8 +38,8 @@ struct Clients {
 
 impl Side {
     /// Starts Almandine.
-    pub(super) fn ours(place: Place, listener: Protocol) -> Result<Side, StartError> {
-        Side::of(place.start()?, listener)
+    pub(super) fn ours(mode: Mode, listener: Protocol) -> Result<Side, StartError> {
+        Side::of(mode.start()?, listener)
     }
 
     /// Starts the reference server.
@@ -48,48 +48,51 @@ impl Side {
             Server::Peer(_) => &PEER_ARGS,
             _ => &[],
         };
-        Side::of(Standing::alone(Start::new(server).args(args))?, listener)
+        Side::of(
+            Deployment::standalone(ServerBuilder::new(server).args(args))?,
+            listener,
+        )
     }
 
-    fn of(standing: Standing, listener_protocol: Protocol) -> Result<Side, StartError> {
-        let clients = Clients::connect(standing.server(), listener_protocol)
+    fn of(deployment: Deployment, listener_protocol: Protocol) -> Result<Side, StartError> {
+        let clients = Clients::connect(deployment.server(), listener_protocol)
             .map_err(|error| StartError::Io(std::io::Error::other(error)))?;
         Ok(Side {
-            standing,
+            deployment,
             listener_protocol,
             clients,
         })
     }
 
     pub(super) fn identity(&self) -> Identity {
-        self.standing.server().identity()
+        self.deployment.server().identity()
     }
 
     /// The last lines of the log.
     pub(super) fn log_tail(&self) -> String {
-        let log = self.standing.server().log();
+        let log = self.deployment.server().log();
         let lines: Vec<&str> = log.lines().collect();
         lines[lines.len().saturating_sub(12)..].join("\n")
     }
 
     /// Flushes the server and reconnects, restarting it first if it has exited.
-    pub(super) fn renew(&mut self) -> Result<(), StartError> {
-        self.standing.renew()?;
-        let clients = Clients::connect(self.standing.server(), self.listener_protocol);
+    pub(super) fn reset(&mut self) -> Result<(), StartError> {
+        self.deployment.restart_if_exited()?;
+        let clients = Clients::connect(self.deployment.server(), self.listener_protocol);
         self.clients = clients.map_err(|error| StartError::Io(std::io::Error::other(error)))?;
         Ok(())
     }
 
     /// Enables the `n`, `o` and `c` keyspace event classes, which older servers lack.
-    pub(super) fn tell_of_new_and_overwritten_keys(&mut self) -> Result<(), StartError> {
+    pub(super) fn enable_extra_events(&mut self) -> Result<(), StartError> {
         let command = ["CONFIG", "SET", "notify-keyspace-events", "KEAnoc"];
         let reply = self.clients.control.call(&command);
         let reply = reply.map_err(|error| StartError::Io(std::io::Error::other(error)));
         reply.map(|_| ())
     }
 
-    pub(super) fn speaker(&mut self, number: usize) -> &mut Client {
-        &mut self.clients.speakers[number]
+    pub(super) fn client(&mut self, number: usize) -> &mut Client {
+        &mut self.clients.senders[number]
     }
 
     pub(super) fn listener(&mut self) -> &mut Client {
@@ -101,38 +104,38 @@ impl Side {
     }
 
     /// Sends the marker PING on both subscribed connections.
-    pub(super) fn ask_what_was_heard(&mut self) -> Result<(), ClientError> {
-        self.clients.listener.send(&["PING", MARK])?;
-        self.clients.events.send(&["PING", MARK])
+    pub(super) fn send_markers(&mut self) -> Result<(), ClientError> {
+        self.clients.listener.send(&["PING", MARKER])?;
+        self.clients.events.send(&["PING", MARKER])
     }
 
     /// Reads the messages up to the marker, from the subscriber and from the event listener.
-    pub(super) fn heard(&mut self) -> Result<[Vec<Value>; 2], ClientError> {
-        let listener = up_to_mark(&mut self.clients.listener)?;
-        let events = up_to_mark(&mut self.clients.events)?;
+    pub(super) fn messages(&mut self) -> Result<[Vec<Value>; 2], ClientError> {
+        let listener = read_until_marker(&mut self.clients.listener)?;
+        let events = read_until_marker(&mut self.clients.events)?;
         Ok([listener, events])
     }
 }
 
 impl Clients {
-    fn connect(server: &Running, listener: Protocol) -> Result<Clients, ClientError> {
+    fn connect(server: &ServerProcess, listener: Protocol) -> Result<Clients, ClientError> {
         let address = server.address();
         let connect = |protocol| {
             let mut client = Client::connect_with(address, protocol)?;
             client.timeout(REPLY_TIMEOUT);
             Ok(client)
         };
-        let speaker = |number| connect(Protocol::BOTH[number % 2]);
+        let sender = |number| connect(Protocol::BOTH[number % 2]);
         let mut control = connect(Protocol::Resp2)?;
-        see_off_others(&mut control)?;
+        kill_other_clients(&mut control)?;
         control.call(&["FLUSHALL"])?;
         delete_scripts_and_libraries(&mut control)?;
         control.call(&["CONFIG", "SET", "notify-keyspace-events", "KEA"])?;
         let mut events = connect(Protocol::Resp2)?;
         events.call(&["PSUBSCRIBE", EVENTS])?;
         Ok(Clients {
-            speakers: (0..SPEAKERS)
-                .map(speaker)
+            senders: (0..CLIENTS)
+                .map(sender)
                 .collect::<Result<_, ClientError>>()?,
             listener: connect(listener)?,
             events,
@@ -143,7 +146,7 @@ impl Clients {
 
 /// Kills all other non-replica connections and waits until they are gone, since they may still be subscribed or
 /// blocked.
-fn see_off_others(control: &mut Client) -> Result<(), ClientError> {
+fn kill_other_clients(control: &mut Client) -> Result<(), ClientError> {
     for kind in ["normal", "pubsub"] {
         control.call(&["CLIENT", "KILL", "TYPE", kind, "SKIPME", "yes"])?;
     }
@@ -174,18 +177,18 @@ fn delete_scripts_and_libraries(control: &mut Client) -> Result<(), ClientError>
     Ok(())
 }
 
-fn up_to_mark(client: &mut Client) -> Result<Vec<Value>, ClientError> {
-    let mut heard = Vec::new();
+fn read_until_marker(client: &mut Client) -> Result<Vec<Value>, ClientError> {
+    let mut messages = Vec::new();
     loop {
         let value = client.receive()?;
         // A subscribed RESP2 connection gets a two-element reply to PING.
         let is_mark = match &value {
-            Value::Array(pair) => *pair == [Value::bulk("pong"), Value::bulk(MARK)],
-            other => *other == Value::bulk(MARK),
+            Value::Array(pair) => *pair == [Value::bulk("pong"), Value::bulk(MARKER)],
+            other => *other == Value::bulk(MARKER),
         };
         if is_mark {
-            return Ok(heard);
+            return Ok(messages);
         }
-        heard.push(value);
+        messages.push(value);
     }
 }

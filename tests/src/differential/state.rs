@@ -6,28 +6,28 @@ use super::difference::Difference;
 use super::generate::Step;
 use super::grammar::Check;
 use super::tolerated;
-use crate::conversation::words::quote;
 use crate::process::Identity;
 use crate::resp::{Client, ClientError, Value};
+use crate::transcript::words::quote;
 
 /// The databases that the rules use.
 const DATABASES: [usize; 4] = [0, 1, 2, 15];
 /// Expiry times may differ because some are relative to the current time.
-const EXPIRY_APART_MS: u64 = 60_000;
+const EXPIRY_TOLERANCE_MS: u64 = 60_000;
 
 /// The keys of all databases.
-pub(super) type State = BTreeMap<(usize, Vec<u8>), Held>;
+pub(super) type State = BTreeMap<(usize, Vec<u8>), KeyState>;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Held {
+pub(super) struct KeyState {
     kind: String,
     encoding: Value,
     expires_ms: i64,
     elements: Value,
 }
 
-impl Held {
-    pub(super) fn holds_the_same_as(&self, other: &Held) -> bool {
+impl KeyState {
+    pub(super) fn equals_ignoring_encoding(&self, other: &KeyState) -> bool {
         (&self.kind, self.expires_ms, &self.elements)
             == (&other.kind, other.expires_ms, &other.elements)
     }
@@ -43,7 +43,7 @@ pub(super) fn read(control: &mut Client) -> Result<State, ClientError> {
             .iter()
             .filter_map(|key| Some(key.bytes()?.to_vec()))
             .collect();
-        let about: Vec<Vec<&[u8]>> = keys
+        let metadata: Vec<Vec<&[u8]>> = keys
             .iter()
             .flat_map(|key| {
                 let key = key.as_slice();
@@ -54,8 +54,8 @@ pub(super) fn read(control: &mut Client) -> Result<State, ClientError> {
                 ]
             })
             .collect();
-        let about = control.pipeline(&about)?;
-        let kinds: Vec<String> = about
+        let metadata = control.pipeline(&metadata)?;
+        let kinds: Vec<String> = metadata
             .iter()
             .step_by(3)
             .map(|kind| kind.text().unwrap_or_default())
@@ -63,13 +63,13 @@ pub(super) fn read(control: &mut Client) -> Result<State, ClientError> {
         let reads: Vec<Vec<&[u8]>> = keys
             .iter()
             .zip(&kinds)
-            .map(|(key, kind)| reading(kind, key))
+            .map(|(key, kind)| read_command(kind, key))
             .collect();
         let elements = control.pipeline(&reads)?;
-        for (((key, kind), about), elements) in keys
+        for (((key, kind), metadata), elements) in keys
             .into_iter()
             .zip(kinds)
-            .zip(about.chunks(3))
+            .zip(metadata.chunks(3))
             .zip(elements)
         {
             let elements = match kind.as_str() {
@@ -77,19 +77,19 @@ pub(super) fn read(control: &mut Client) -> Result<State, ClientError> {
                 "hash" => ordered(elements, 2),
                 _ => elements,
             };
-            let held = Held {
+            let key_state = KeyState {
                 kind,
-                encoding: about[1].clone(),
-                expires_ms: about[2].integer().unwrap_or_default(),
+                encoding: metadata[1].clone(),
+                expires_ms: metadata[2].integer().unwrap_or_default(),
                 elements,
             };
-            state.insert((db, key), held);
+            state.insert((db, key), key_state);
         }
     }
     Ok(state)
 }
 
-fn reading<'a>(kind: &str, key: &'a [u8]) -> Vec<&'a [u8]> {
+fn read_command<'a>(kind: &str, key: &'a [u8]) -> Vec<&'a [u8]> {
     match kind {
         "list" => vec![b"LRANGE", key, b"0", b"-1"],
         "hash" => vec![b"HGETALL", key],
@@ -134,7 +134,12 @@ pub(super) fn compare(ours: &State, theirs: &State, peer: &Identity) -> Result<(
     Ok(())
 }
 
-fn difference(key: &[u8], ours: &Held, theirs: &Held, peer: &Identity) -> Option<(String, String)> {
+fn difference(
+    key: &[u8],
+    ours: &KeyState,
+    theirs: &KeyState,
+    peer: &Identity,
+) -> Option<(String, String)> {
     let encoding = Step {
         client: 0,
         request: vec![b"OBJECT".to_vec(), b"ENCODING".to_vec(), key.to_vec()],
@@ -162,7 +167,7 @@ fn difference(key: &[u8], ours: &Held, theirs: &Held, peer: &Identity) -> Option
         );
     }
     let apart = ours.expires_ms.abs_diff(theirs.expires_ms);
-    if apart > EXPIRY_APART_MS || (apart > 0 && ours.expires_ms.min(theirs.expires_ms) < 0) {
+    if apart > EXPIRY_TOLERANCE_MS || (apart > 0 && ours.expires_ms.min(theirs.expires_ms) < 0) {
         return both(&ours.expires_ms, &theirs.expires_ms, "expiry");
     }
     if ours.encoding != theirs.encoding

@@ -1,6 +1,6 @@
 //! Generators for non-key arguments: values, numbers, members, bounds, patterns and times.
 
-use super::atoms::Draw;
+use super::atoms::ArgGenerator;
 
 /// Invalid and edge-case arguments. None parses as a small positive number.
 const GARBAGE: &[&str] = &[
@@ -105,7 +105,7 @@ const FLOATS: &[&str] = &[
     "2.2250738585072014e-308",
 ];
 
-impl Draw {
+impl ArgGenerator {
     pub(super) fn value(&mut self) -> Vec<u8> {
         match self.below(100) {
             0..=24 => self.pick_text(&[
@@ -183,9 +183,9 @@ impl Draw {
         match self.below(10) {
             0..=2 => self.number(-5, 20),
             3..=5 => {
-                let whole = self.below(2_000_000) as i64 - 1_000_000;
+                let integer = self.below(2_000_000) as i64 - 1_000_000;
                 let scale = [10.0, 100.0, 1e3, 1e7][self.below(4)];
-                (whole as f64 / scale).to_string().into_bytes()
+                (integer as f64 / scale).to_string().into_bytes()
             }
             6 => f64::from_bits(self.rng.bits()).to_string().into_bytes(),
             _ => self.pick_text(FLOATS),
@@ -207,7 +207,7 @@ impl Draw {
     }
 
     /// Returns a small index, because Redis 8.2 truncates LSET's to 32 bits.
-    pub(super) fn place(&mut self) -> Vec<u8> {
+    pub(super) fn lset_index(&mut self) -> Vec<u8> {
         match self.percent(95) {
             true => self.number(-9, 9),
             false => self.number(-140, 140),
@@ -351,10 +351,10 @@ impl Draw {
     }
 
     /// Returns a coordinate, mostly near zero so that searches find matches, but rarely the same twice.
-    pub(super) fn degrees(&mut self, most: usize, edge: &str) -> Vec<u8> {
+    pub(super) fn degrees(&mut self, max: usize, edge: &str) -> Vec<u8> {
         let thousandths = match self.below(40) {
             0..=27 => 15_000,
-            28..=37 => most * 1_000,
+            28..=37 => max * 1_000,
             38 => return self.float(),
             _ => return [["", "-"][self.below(2)], edge].concat().into_bytes(),
         };
@@ -403,7 +403,7 @@ impl Draw {
     }
 
     /// Returns a timestamp that is either invalid or far in the future.
-    pub(super) fn moment(&mut self, unit: i64) -> Vec<u8> {
+    pub(super) fn timestamp(&mut self, unit: i64) -> Vec<u8> {
         match self.below(20) {
             0..=11 => ((4_000_000_000 + self.below(9) as i64) * unit)
                 .to_string()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use almandine_cluster::topology::AckMode;
 
-use super::{Formation, Plan, Report, Story, run};
+use super::{ClusterMode, Plan, Report, Scenario, run};
 use crate::process::Tool;
 
 /// The result of one scenario in one mode.
@@ -20,42 +20,46 @@ pub struct Row {
 pub struct Losses {
     pub rows: Vec<Row>,
     /// Scenarios that cannot run on this host.
-    pub left_out: Vec<Story>,
+    pub skipped: Vec<Scenario>,
 }
 
 /// Runs `times` rounds of each scenario in both modes. Violations are recorded in the table.
-pub fn play(
-    stories: &[Story],
+pub fn run_all(
+    scenarios: &[Scenario],
     times: usize,
     seed: u64,
     writers: usize,
-    mut tell: impl FnMut(&str),
+    mut progress: impl FnMut(&str),
 ) -> Losses {
     let mut losses = Losses::default();
-    let traces = Tool::strace_if_usable().is_some();
-    for story in stories {
-        if story.needs_strace() && !traces {
-            losses.left_out.push(*story);
+    let can_trace = Tool::strace_if_usable().is_some();
+    for scenario in scenarios {
+        if scenario.needs_strace() && !can_trace {
+            losses.skipped.push(*scenario);
             continue;
         }
         for ack_mode in [AckMode::Async, AckMode::Durable] {
             let plan = Plan {
-                formation: Formation::Cluster,
-                story: *story,
+                mode: ClusterMode::Cluster,
+                scenario: *scenario,
                 shards: 1,
                 times,
                 // Give each run a different seed.
                 seed: seed + losses.rows.len() as u64,
                 writers,
                 ack_mode,
-                rest: Duration::ZERO,
+                min_interval: Duration::ZERO,
                 has_tls: false,
             };
-            tell(&format!("{story}, {}, seed {}", ack_mode.name(), plan.seed));
-            let report = run(&plan, &mut tell);
-            tell(&report.to_string());
-            if let Some(fault) = &report.fault {
-                tell(fault);
+            progress(&format!(
+                "{scenario}, {}, seed {}",
+                ack_mode.name(),
+                plan.seed
+            ));
+            let report = run(&plan, &mut progress);
+            progress(&report.to_string());
+            if let Some(violation) = &report.violation {
+                progress(violation);
             }
             losses.rows.push(Row { plan, report });
         }
@@ -63,7 +67,7 @@ pub fn play(
     losses
 }
 
-const HEAD: [&str; 10] = [
+const HEADERS: [&str; 10] = [
     "case",
     "mode",
     "rounds",
@@ -77,19 +81,19 @@ const HEAD: [&str; 10] = [
 ];
 
 impl Row {
-    fn cells(&self) -> [String; HEAD.len()] {
+    fn cells(&self) -> [String; HEADERS.len()] {
         let Report {
             rounds,
             faults,
-            amid,
+            interrupted: amid,
             acknowledged,
             lost,
-            unheard,
-            unheard_gone,
+            uncertain_kept: unheard,
+            uncertain_lost: unheard_gone,
             ..
         } = &self.report;
         [
-            self.plan.story.to_string(),
+            self.plan.scenario.to_string(),
             self.plan.ack_mode.name().to_owned(),
             rounds.to_string(),
             faults.to_string(),
@@ -98,7 +102,7 @@ impl Row {
             lost.to_string(),
             format!("{} ms", self.report.lost_span.as_millis()),
             format!("{unheard}/{unheard_gone}"),
-            u8::from(self.report.fault.is_some()).to_string(),
+            u8::from(self.report.violation.is_some()).to_string(),
         ]
     }
 }
@@ -110,20 +114,20 @@ impl Losses {
     }
 
     /// Returns the first violation, if any.
-    pub fn fault(&self) -> Option<&str> {
+    pub fn violation(&self) -> Option<&str> {
         let mut faults = self
             .rows
             .iter()
-            .filter_map(|row| row.report.fault.as_deref());
+            .filter_map(|row| row.report.violation.as_deref());
         faults.next()
     }
 }
 
 impl fmt::Display for Losses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut lines = vec![HEAD.map(str::to_owned)];
+        let mut lines = vec![HEADERS.map(str::to_owned)];
         lines.extend(self.rows.iter().map(Row::cells));
-        let widths = std::array::from_fn::<usize, { HEAD.len() }, _>(|column| {
+        let widths = std::array::from_fn::<usize, { HEADERS.len() }, _>(|column| {
             let widths = lines.iter().map(|line| line[column].len());
             widths.max().unwrap_or_default()
         });
@@ -135,8 +139,8 @@ impl fmt::Display for Losses {
             writeln!(f, "{}", text.trim_end())?;
         }
         write!(f, "{} faults", self.faults())?;
-        for story in &self.left_out {
-            write!(f, "; {story} is left out: no strace may trace here")?;
+        for scenario in &self.skipped {
+            write!(f, "; {scenario} skipped: strace cannot attach")?;
         }
         Ok(())
     }

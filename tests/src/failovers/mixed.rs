@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use almandine_probe::Watch;
+use almandine_probe::WriteProgress;
 use almandine_storage::Rng;
 
 use crate::process::wait_until;
@@ -49,12 +49,12 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// Sends random commands on keys with hash tag `tag` until stopped. Returns how many succeeded.
-pub(super) fn play(addresses: &[SocketAddr], tag: &str, seed: u64, watch: &Watch) -> u64 {
+pub(super) fn run(addresses: &[SocketAddr], tag: &str, seed: u64, watch: &WriteProgress) -> u64 {
     let mut rng = Rng::new(seed);
-    let mut answered = 0;
+    let mut succeeded = 0;
     let mut target = 0;
-    let mut kept = None;
-    while !watch.is_over() {
+    let mut connection = None;
+    while !watch.is_stopped() {
         let command = COMMANDS[rng.below(COMMANDS.len())];
         let key = format!("{{{tag}}}:{}", rng.below(KEYS));
         let number = rng.below(NUMBERS).to_string();
@@ -62,25 +62,29 @@ pub(super) fn play(addresses: &[SocketAddr], tag: &str, seed: u64, watch: &Watch
             "N" => number.clone(),
             word => word.replace("KEY", &key),
         });
-        match ask(&mut kept, addresses[target], &words.collect::<Vec<_>>()) {
-            true => answered += 1,
+        match try_request(
+            &mut connection,
+            addresses[target],
+            &words.collect::<Vec<_>>(),
+        ) {
+            true => succeeded += 1,
             // The primary may have changed.
             false => {
-                kept = None;
+                connection = None;
                 target = (target + 1) % addresses.len();
             }
         }
-        wait_until(PAUSE, || watch.is_over());
+        wait_until(PAUSE, || watch.is_stopped());
     }
-    answered
+    succeeded
 }
 
-fn ask(kept: &mut Option<Client>, address: SocketAddr, request: &[String]) -> bool {
-    let Some(mut client) = kept.take().or_else(|| Client::connect(address).ok()) else {
+fn try_request(connection: &mut Option<Client>, address: SocketAddr, request: &[String]) -> bool {
+    let Some(mut client) = connection.take().or_else(|| Client::connect(address).ok()) else {
         return false;
     };
     client.timeout(REPLY_TIMEOUT);
-    let is_answered = client.call(request).is_ok_and(|reply| !reply.is_error());
-    *kept = Some(client);
-    is_answered
+    let is_ok = client.call(request).is_ok_and(|reply| !reply.is_error());
+    *connection = Some(client);
+    is_ok
 }

@@ -26,28 +26,28 @@
 //!   resources.rs   tracks memory and file descriptor usage
 //! ```
 
-mod amid;
-mod cast;
 mod disks;
 mod faults;
-mod held;
+mod fixture;
 pub mod history;
+mod interrupts;
 pub mod losses;
 mod mixed;
 mod readers;
 mod report;
+mod resources;
+mod runner;
+mod scenario;
 pub mod soak;
-mod stage;
-mod story;
 
 use std::time::Duration;
 
 use almandine_cluster::topology::AckMode;
 
-pub use crate::cluster::Formation;
-pub use cast::Story;
+pub use crate::cluster::ClusterMode;
 pub use report::Report;
-pub use story::run;
+pub use runner::run;
+pub use scenario::Scenario;
 
 /// The longest tail of unreplicated writes that may be lost, which is the lease of an isolated primary.
 pub const LOST_SPAN_MAX: Duration = Duration::from_millis(500);
@@ -55,8 +55,8 @@ pub const LOST_SPAN_MAX: Duration = Duration::from_millis(500);
 /// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    pub formation: Formation,
-    pub story: Story,
+    pub mode: ClusterMode,
+    pub scenario: Scenario,
     /// In most scenarios a single shard has two replicas; three shards have one each.
     pub shards: usize,
     /// Number of rounds.
@@ -68,7 +68,7 @@ pub struct Plan {
     /// In durable mode no acknowledged write may be lost.
     pub ack_mode: AckMode,
     /// Minimum time under load before each fault. A failover takes longer right after the voter set changes.
-    pub rest: Duration,
+    pub min_interval: Duration,
     /// Whether the nodes use mutual TLS between them.
     pub has_tls: bool,
 }

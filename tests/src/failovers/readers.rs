@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use almandine_probe::Watch;
+use almandine_probe::WriteProgress;
 
 use crate::process::wait_until;
 use crate::resp::Client;
@@ -14,25 +14,25 @@ const PAUSE: Duration = Duration::from_millis(4);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads `key` from `address` until stopped and records each success. Only a primary should serve the read.
-pub(super) fn read(address: SocketAddr, shard: usize, key: &str, watch: &Watch) {
+pub(super) fn read(address: SocketAddr, shard: usize, key: &str, watch: &WriteProgress) {
     let mut client = None;
-    while !watch.is_over() {
+    while !watch.is_stopped() {
         let sent = watch.now();
-        if answers(&mut client, address, key) {
-            watch.served(shard, address, sent);
+        if serves_read(&mut client, address, key) {
+            watch.record_served(shard, address, sent);
         }
-        wait_until(PAUSE, || watch.is_over());
+        wait_until(PAUSE, || watch.is_stopped());
     }
 }
 
-fn answers(kept: &mut Option<Client>, address: SocketAddr, key: &str) -> bool {
-    let Some(mut client) = kept.take().or_else(|| Client::connect(address).ok()) else {
+fn serves_read(connection: &mut Option<Client>, address: SocketAddr, key: &str) -> bool {
+    let Some(mut client) = connection.take().or_else(|| Client::connect(address).ok()) else {
         return false;
     };
     client.timeout(REPLY_TIMEOUT);
     let Ok(reply) = client.call(&["GET", key]) else {
         return false;
     };
-    *kept = Some(client);
+    *connection = Some(client);
     !reply.is_error()
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use almandine_probe::Found;
+use almandine_probe::Verification;
 
 /// Statistics of a run, and the violation that ended it, if any.
 #[derive(Debug, Default)]
@@ -12,11 +12,11 @@ pub struct Report {
     /// Kills, freezes, partitions and disk faults injected.
     pub faults: usize,
     /// Kills that interrupted the targeted resync, snapshot or rewrite.
-    pub amid: usize,
+    pub interrupted: usize,
     /// Kills after which a peer detected that the process had exited.
-    pub known_ends: usize,
+    pub detected_exits: usize,
     /// Rounds whose victim was also the Raft leader.
-    pub of_leaders: usize,
+    pub leader_faults: usize,
     pub acknowledged: u64,
     /// Acknowledged writes confirmed to be on a replica.
     pub replicated: u64,
@@ -25,9 +25,9 @@ pub struct Report {
     /// The longest time between a node's first lost write and its last acknowledgement.
     pub lost_span: Duration,
     /// Writes with an unknown outcome that turned out to be present.
-    pub unheard: u64,
+    pub uncertain_kept: u64,
     /// Writes with an unknown outcome that turned out to be absent.
-    pub unheard_gone: u64,
+    pub uncertain_lost: u64,
     /// Errors seen by writers of unaffected shards.
     pub errors_elsewhere: u64,
     /// Latency of CLUSTER FAILOVER.
@@ -36,31 +36,31 @@ pub struct Report {
     /// one.
     pub gap: Durations,
     /// Time from restarting the victim until it replicates again.
-    pub following: Durations,
+    pub rejoin: Durations,
     /// Time from restarting the victim until the cluster is healthy.
-    pub whole: Durations,
+    pub recovery: Durations,
     /// The failed check that ended the run.
-    pub fault: Option<String>,
+    pub violation: Option<String>,
 }
 
 impl Report {
     /// Adds one writer's results.
-    pub(super) fn add(&mut self, found: &Found) {
+    pub(super) fn add(&mut self, found: &Verification) {
         self.acknowledged += found.acknowledged;
         self.replicated += found.replicated;
-        self.lost += found.gone + found.lost;
-        self.lost_span = self.lost_span.max(found.gone_span);
-        self.unheard += found.unheard;
-        self.unheard_gone += found.unheard_gone;
+        self.lost += found.unreplicated_lost + found.lost;
+        self.lost_span = self.lost_span.max(found.loss_window);
+        self.uncertain_kept += found.unacked_present;
+        self.uncertain_lost += found.unacked_absent;
     }
 
     /// Returns the report if the run passed.
     ///
     /// # Errors
     /// Returns the violation otherwise.
-    pub fn verdict(self) -> Result<Report, String> {
-        match self.fault {
-            Some(fault) => Err(fault),
+    pub fn into_result(self) -> Result<Report, String> {
+        match self.violation {
+            Some(violation) => Err(violation),
             None => Ok(self),
         }
     }
@@ -69,36 +69,39 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report {
-            rounds, of_leaders, ..
+            rounds,
+            leader_faults,
+            ..
         } = self;
         write!(f, "{rounds} rounds")?;
-        if *of_leaders > 0 {
-            write!(f, " ({of_leaders} of the leader of the log)")?;
+        if *leader_faults > 0 {
+            write!(f, " ({leader_faults} hit the Raft leader)")?;
         }
         write!(
             f,
-            "; {} faults, {} in the midst of what they should disturb, {} known to be the end of a process; {} acknowledged, {} replicated of which none is lost; {} \
-             lost that were not replicated, the last {:?} of their node; uncertain: {} kept, {} lost; {} errors in other shards",
+            "; {} faults, {} during the targeted operation, {} detected as process exits; {} writes acknowledged, {} \
+             replicated and none of those lost; {} unreplicated lost, within their node's last {:?}; uncertain: {} \
+             kept, {} lost; {} errors in other shards",
             self.faults,
-            self.amid,
-            self.known_ends,
+            self.interrupted,
+            self.detected_exits,
             self.acknowledged,
             self.replicated,
             self.lost,
             self.lost_span,
-            self.unheard,
-            self.unheard_gone,
+            self.uncertain_kept,
+            self.uncertain_lost,
             self.errors_elsewhere
         )?;
-        let figures = [
+        let timings = [
             ("command", &self.command),
             ("write gap", &self.gap),
-            ("follows again", &self.following),
-            ("whole again", &self.whole),
+            ("rejoin", &self.rejoin),
+            ("recovery", &self.recovery),
         ];
-        for (name, durations) in figures {
-            if let Some(figures) = durations.figures() {
-                write!(f, "\n  {name:13} {figures}")?;
+        for (name, durations) in timings {
+            if let Some(summary) = durations.summary() {
+                write!(f, "\n  {name:13} {summary}")?;
             }
         }
         Ok(())
@@ -119,7 +122,7 @@ impl Durations {
     }
 
     /// Formats the median, p99 and maximum, or returns `None` if there are no samples.
-    fn figures(&self) -> Option<String> {
+    fn summary(&self) -> Option<String> {
         let mut sorted = self.0.clone();
         sorted.sort_unstable();
         let at = |percent: usize| sorted.get((sorted.len() * percent / 100).min(sorted.len() - 1));

@@ -9,19 +9,19 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use almandine_cluster::topology::AckMode;
-use almandine_probe::{Deployment, Watch, Writer, wait_for_writes};
+use almandine_probe::{Deployment, WriteProgress, Writer, wait_for_writes};
 use almandine_storage::Rng;
 
-use super::cast::Cast;
-use super::held::Held;
-use super::stage::Stage;
+use super::fixture::Fixture;
+use super::resources::ResourceUsage;
+use super::scenario::Layout;
 use super::{mixed, readers};
-use crate::process::{Break, wait_until};
+use crate::process::{LinkFault, wait_until};
 use crate::resp::{Client, Value};
 
 const SHARDS: usize = 3;
 /// Maximum time that a node stays killed, frozen or partitioned.
-const TROUBLE_MAX_MS: usize = 3000;
+const FAULT_MAX_MS: usize = 3000;
 /// Maximum number of nodes killed at once.
 const VICTIMS_MAX: usize = 3;
 
@@ -49,80 +49,80 @@ pub struct Report {
     pub refused: usize,
     pub acknowledged: u64,
     /// Successful commands of the mixed workload.
-    pub answered: u64,
+    pub mixed_commands: u64,
     /// Writes with an unknown outcome: (kept, lost).
-    pub unheard: (u64, u64),
+    pub uncertain: (u64, u64),
     /// The longest time until the cluster was healthy.
-    pub whole: Duration,
+    pub recovery: Duration,
     /// The longest time for which a shard took no writes.
     pub gap: Duration,
-    pub held: Held,
-    pub fault: Option<String>,
+    pub resources: ResourceUsage,
+    pub violation: Option<String>,
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} faults {:?}, {} commands refused; {} times everything was whole, after {:?} at most; no writes for {:?} at most",
+            "{} faults {:?}, {} manual failovers rejected; {} health checks passed, longest recovery {:?}; longest write gap {:?}",
             self.faults.values().sum::<usize>(),
             self.faults,
             self.refused,
             self.checks,
-            self.whole,
+            self.recovery,
             self.gap,
         )?;
         writeln!(
             f,
-            "{} writes acknowledged, none lost; uncertain: {} kept, {} lost; {} other commands answered",
-            self.acknowledged, self.unheard.0, self.unheard.1, self.answered,
+            "{} writes acknowledged, none lost; uncertain: {} kept, {} lost; {} other commands succeeded",
+            self.acknowledged, self.uncertain.0, self.uncertain.1, self.mixed_commands,
         )?;
-        self.held.fmt(f)
+        self.resources.fmt(f)
     }
 }
 
 /// Runs `plan` to the end or to the first violation.
-pub fn play(plan: &Plan, mut tell: impl FnMut(&str)) -> Report {
+pub fn run_plan(plan: &Plan, mut progress: impl FnMut(&str)) -> Report {
     let mut report = Report::default();
-    let cast = Cast {
+    let layout = Layout {
         shards: SHARDS,
         replicas: 1,
         witnesses: 1,
         breaks_links: true,
         ack_mode: AckMode::Durable,
-        ..Cast::default()
+        ..Layout::default()
     };
-    let stage = match Stage::start(&cast) {
-        Ok(stage) => stage,
+    let fixture = match Fixture::start(&layout) {
+        Ok(fixture) => fixture,
         Err(error) => {
-            report.fault = Some(error);
+            report.violation = Some(error);
             return report;
         }
     };
     let mut soak = Soak {
         plan,
         rng: Rng::new(plan.seed),
-        stage,
+        fixture,
         report,
     };
     let mut writers = soak.writers();
-    let begun = Instant::now();
-    while begun.elapsed() < plan.time {
-        if let Err(error) = soak.chapter(&mut writers) {
-            let logs = soak.stage.cluster.logs();
-            soak.report.fault = Some(format!("after {:?}: {error}\n{logs}", begun.elapsed()));
+    let started = Instant::now();
+    while started.elapsed() < plan.time {
+        if let Err(error) = soak.run_round(&mut writers) {
+            let logs = soak.fixture.cluster.logs();
+            soak.report.violation = Some(format!("after {:?}: {error}\n{logs}", started.elapsed()));
             return soak.report;
         }
-        tell(&format!("{:?}: {}", begun.elapsed(), soak.report));
+        progress(&format!("{:?}: {}", started.elapsed(), soak.report));
     }
-    soak.report.fault = soak.report.held.growth();
+    soak.report.violation = soak.report.resources.growth();
     soak.report
 }
 
 struct Soak<'a> {
     plan: &'a Plan,
     rng: Rng,
-    stage: Stage,
+    fixture: Fixture,
     report: Report,
 }
 
@@ -130,11 +130,13 @@ impl Soak<'_> {
     fn writers(&self) -> Vec<Writer> {
         let writer = |number: usize| {
             let shard = number % SHARDS;
-            let members = self.stage.members(shard).iter();
-            let addresses = members.map(|member| self.stage.address(*member)).collect();
+            let members = self.fixture.members(shard).iter();
+            let addresses = members
+                .map(|member| self.fixture.address(*member))
+                .collect();
             Writer::new(
                 shard,
-                &self.stage.tag(shard, number),
+                &self.fixture.tag(shard, number),
                 addresses,
                 false,
                 false,
@@ -144,12 +146,14 @@ impl Soak<'_> {
     }
 
     /// Injects a series of faults under load, then runs all checks.
-    fn chapter(&mut self, writers: &mut [Writer]) -> Result<(), String> {
-        let watch = Watch::new(SHARDS);
-        let epoch = self.stage.epoch()?;
-        let tags: Vec<String> = (0..SHARDS).map(|shard| self.stage.tag(shard, 0)).collect();
-        let members = self.stage.all_members();
-        let answered = thread::scope(|scope| {
+    fn run_round(&mut self, writers: &mut [Writer]) -> Result<(), String> {
+        let watch = WriteProgress::new(SHARDS);
+        let epoch = self.fixture.epoch()?;
+        let tags: Vec<String> = (0..SHARDS)
+            .map(|shard| self.fixture.tag(shard, 0))
+            .collect();
+        let members = self.fixture.all_members();
+        let mixed_commands = thread::scope(|scope| {
             for (shard, address) in &members {
                 let (key, watch) = (format!("read:{{{}}}", tags[*shard]), &watch);
                 scope.spawn(move || readers::read(*address, *shard, &key, watch));
@@ -159,50 +163,50 @@ impl Soak<'_> {
                     let of_shard = members.iter().filter(|(of, _)| *of == shard);
                     let addresses: Vec<_> = of_shard.map(|(_, address)| *address).collect();
                     let (tag, seed, watch) = (&tags[shard], self.rng.bits(), &watch);
-                    scope.spawn(move || mixed::play(&addresses, tag, seed, watch))
+                    scope.spawn(move || mixed::run(&addresses, tag, seed, watch))
                 })
                 .collect();
             let threads: Vec<_> = writers
                 .iter_mut()
-                .map(|writer| scope.spawn(|| writer.write(&watch).inspect_err(|_| watch.end())))
+                .map(|writer| scope.spawn(|| writer.write(&watch).inspect_err(|_| watch.stop())))
                 .collect();
-            let outcome = self.suffer(&watch);
-            watch.end();
+            let outcome = self.inject_faults(&watch);
+            watch.stop();
             for thread in threads {
                 thread.join().map_err(|_| "panicked".to_owned())??;
             }
             outcome?;
             mixed.into_iter().try_fold(0, |sum, thread| {
-                let answered = thread.join().map_err(|_| "panicked".to_owned())?;
-                Ok::<u64, String>(sum + answered)
+                let mixed_commands = thread.join().map_err(|_| "panicked".to_owned())?;
+                Ok::<u64, String>(sum + mixed_commands)
             })
         })?;
-        self.report.answered += answered;
+        self.report.mixed_commands += mixed_commands;
         self.compare(writers, &watch)?;
-        self.stage.compare_turns(&watch, epoch)?;
-        self.stage
-            .wait("replicas hold the same", Stage::is_same_everywhere)?;
-        self.report.held.look(&self.stage.cluster);
+        self.fixture.check_primary_changes(&watch, epoch)?;
+        self.fixture
+            .wait("replicas match their primaries", Fixture::digests_match)?;
+        self.report.resources.sample(&self.fixture.cluster);
         self.report.checks += 1;
         Ok(())
     }
 
     /// Injects faults in sequence, then waits until the cluster is healthy.
-    fn suffer(&mut self, watch: &Watch) -> Result<(), String> {
+    fn inject_faults(&mut self, watch: &WriteProgress) -> Result<(), String> {
         for shard in 0..SHARDS {
             wait_for_writes(watch, shard, 1)?;
             watch.mark(shard);
         }
         for _ in 0..self.plan.faults {
-            let begun = Instant::now();
-            let kind = self.fault(watch)?;
+            let started = Instant::now();
+            let kind = self.inject_fault(watch)?;
             *self.report.faults.entry(kind).or_default() += 1;
-            let left = self.plan.pause.saturating_sub(begun.elapsed());
-            wait_until(left, || watch.is_over());
+            let left = self.plan.pause.saturating_sub(started.elapsed());
+            wait_until(left, || watch.is_stopped());
         }
-        let begun = Instant::now();
-        self.stage.wait_until_whole()?;
-        self.report.whole = self.report.whole.max(begun.elapsed());
+        let started = Instant::now();
+        self.fixture.wait_until_healthy()?;
+        self.report.recovery = self.report.recovery.max(started.elapsed());
         for shard in 0..SHARDS {
             wait_for_writes(watch, shard, 1)?;
             self.report.gap = self.report.gap.max(watch.gap(shard));
@@ -211,30 +215,30 @@ impl Soak<'_> {
     }
 
     /// Injects and heals one random fault without waiting for recovery. Returns its kind.
-    fn fault(&mut self, watch: &Watch) -> Result<&'static str, String> {
-        let victim = self.rng.below(self.stage.cluster.count());
+    fn inject_fault(&mut self, watch: &WriteProgress) -> Result<&'static str, String> {
+        let victim = self.rng.below(self.fixture.cluster.count());
         match self.rng.below(6) {
             0 => {
                 self.kill(&[victim], watch)?;
                 Ok("kill")
             }
             1 => {
-                self.stage.cluster.freeze(victim);
-                self.pass(watch);
-                self.stage.cluster.thaw(victim);
+                self.fixture.cluster.freeze(victim);
+                self.sleep_randomly(watch);
+                self.fixture.cluster.thaw(victim);
                 Ok("freeze")
             }
             2 => {
-                let how = [Break::Closed, Break::Silent][self.rng.below(2)];
-                self.stage.cluster.isolate(victim, how);
-                self.pass(watch);
-                self.stage.cluster.mend();
+                let kind = [LinkFault::Closed, LinkFault::Silent][self.rng.below(2)];
+                self.fixture.cluster.isolate(victim, kind);
+                self.sleep_randomly(watch);
+                self.fixture.cluster.heal();
                 Ok("partition")
             }
             3 => {
                 let mut victims = vec![victim];
                 for _ in 1..VICTIMS_MAX {
-                    let other = self.rng.below(self.stage.cluster.count());
+                    let other = self.rng.below(self.fixture.cluster.count());
                     if !victims.contains(&other) {
                         victims.push(other);
                     }
@@ -242,54 +246,54 @@ impl Soak<'_> {
                 self.kill(&victims, watch)?;
                 Ok("kill several")
             }
-            4 => self.command("CLUSTER FAILOVER").map(|()| "failover"),
-            _ => self.command("CLUSTER FAILOVER FORCE").map(|()| "force"),
+            4 => self.promote("CLUSTER FAILOVER").map(|()| "failover"),
+            _ => self.promote("CLUSTER FAILOVER FORCE").map(|()| "force"),
         }
     }
 
-    fn pass(&mut self, watch: &Watch) {
-        let time = Duration::from_millis(self.rng.below(TROUBLE_MAX_MS) as u64);
-        wait_until(time, || watch.is_over());
+    fn sleep_randomly(&mut self, watch: &WriteProgress) {
+        let time = Duration::from_millis(self.rng.below(FAULT_MAX_MS) as u64);
+        wait_until(time, || watch.is_stopped());
     }
 
-    fn kill(&mut self, victims: &[usize], watch: &Watch) -> Result<(), String> {
+    fn kill(&mut self, victims: &[usize], watch: &WriteProgress) -> Result<(), String> {
         for victim in victims {
-            self.stage.cluster.kill(*victim);
+            self.fixture.cluster.kill(*victim);
         }
-        self.pass(watch);
+        self.sleep_randomly(watch);
         for victim in victims {
-            self.stage.cluster.restart(*victim)?;
+            self.fixture.cluster.restart(*victim)?;
         }
         Ok(())
     }
 
     /// Sends a failover command to a replica of a random shard. A rejection is counted, not an error.
-    fn command(&mut self, line: &str) -> Result<(), String> {
+    fn promote(&mut self, line: &str) -> Result<(), String> {
         let shard = self.rng.below(SHARDS);
-        let mut members = self.stage.members(shard).iter().copied();
-        let Some(replica) = members.find(|member| self.stage.is_replicating(*member)) else {
+        let mut members = self.fixture.members(shard).iter().copied();
+        let Some(replica) = members.find(|member| self.fixture.is_replicating(*member)) else {
             self.report.refused += 1;
             return Ok(());
         };
-        match self.stage.cluster.try_call(replica, line)? {
-            answer if answer == Value::ok() => {}
+        match self.fixture.cluster.try_call(replica, line)? {
+            reply if reply == Value::ok() => {}
             Value::Error(_) => self.report.refused += 1,
-            answer => return Err(format!("{line}: {answer:?}")),
+            reply => return Err(format!("{line}: {reply:?}")),
         }
         Ok(())
     }
 
-    fn compare(&mut self, writers: &mut [Writer], watch: &Watch) -> Result<(), String> {
+    fn compare(&mut self, writers: &mut [Writer], watch: &WriteProgress) -> Result<(), String> {
         for writer in writers {
-            let address = self.stage.address(self.stage.primary(writer.shard())?);
+            let address = self.fixture.address(self.fixture.primary(writer.shard())?);
             let mut client = Client::connect(address).map_err(|error| error.to_string())?;
-            let found = writer.compare(&mut client, watch, &[])?;
-            if let Some(fault) = found.fault {
-                return Err(fault);
+            let found = writer.verify(&mut client, watch, &[])?;
+            if let Some(violation) = found.violation {
+                return Err(violation);
             }
             self.report.acknowledged += found.acknowledged;
-            self.report.unheard.0 += found.unheard;
-            self.report.unheard.1 += found.unheard_gone;
+            self.report.uncertain.0 += found.unacked_present;
+            self.report.uncertain.1 += found.unacked_absent;
         }
         Ok(())
     }

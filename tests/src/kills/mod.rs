@@ -19,11 +19,11 @@ use std::time::Duration;
 
 use almandine_storage::Rng;
 
-use self::writer::{Found, Writer};
-use crate::process::{Directory, Running, Server, Start, wait_until};
+use self::writer::{Recovered, Writer};
+use crate::process::{Directory, Server, ServerBuilder, ServerProcess, wait_until};
 
 /// Time allowed for the load to reach the kill point.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The keys are flushed after this many kills, to bound their size.
 const KILLS_PER_HISTORY: usize = 5;
 
@@ -48,7 +48,7 @@ pub struct Report {
     /// Writes that were acknowledged.
     pub acknowledged: u64,
     /// Unacknowledged writes that were present after the restart.
-    pub under_way: u64,
+    pub in_flight: u64,
     /// Rounds in which the log reported a torn AOF tail.
     pub torn: usize,
 }
@@ -57,8 +57,8 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} kills, {} acknowledged writes, none lost; {} more that were under way, none twice; {} torn ends",
-            self.kills, self.acknowledged, self.under_way, self.torn
+            "{} kills, {} acknowledged writes, none lost; {} in-flight writes kept, none duplicated; {} torn AOF tails",
+            self.kills, self.acknowledged, self.in_flight, self.torn
         )
     }
 }
@@ -67,49 +67,52 @@ impl fmt::Display for Report {
 ///
 /// # Errors
 /// Fails if a write is lost or duplicated, or if the node does not start.
-pub fn run(plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Report, String> {
+pub fn run(plan: &Plan, mut progress: impl FnMut(&str)) -> Result<Report, String> {
     let mut rng = Rng::new(plan.seed);
     let (mut report, dir) = (Report::default(), Directory::new());
     let mut writers = Vec::new();
     for kill in 0..plan.times {
         let is_new = kill % KILLS_PER_HISTORY == 0;
         let policy = ["always", "everysec"][kill / KILLS_PER_HISTORY % 2];
-        let what = format!("kill {kill}, appendfsync {policy}");
-        let mut node = start(&dir, policy).map_err(|error| format!("{what}: {error}"))?;
+        let label = format!("kill {kill}, appendfsync {policy}");
+        let mut node = start(&dir, policy).map_err(|error| format!("{label}: {error}"))?;
+        let found = compare(&node, &mut writers).map_err(|error| format!("{label}: {error}"))?;
+        report.in_flight += found.in_flight;
         if is_new {
-            begin_history(&node)?;
+            reset_history(&node)?;
             writers = (0..plan.writers).map(Writer::new).collect();
-        } else {
-            let found = compare(&node, &mut writers).map_err(|error| format!("{what}: {error}"))?;
-            report.under_way += found.under_way;
         }
         let writes = 1 + rng.below(plan.writes_max as usize) as u64;
         report.acknowledged += load(&mut node, &mut writers, writes, &mut rng)?;
         report.kills += 1;
-        report.torn += usize::from(node.log().contains("was not written whole"));
-        tell(&format!("{what}: {report}"));
+        // The log file is shared by all starts.
+        report.torn = node
+            .log()
+            .matches("The AOF ends with an incomplete command")
+            .count();
+        progress(&format!("{label}: {report}"));
     }
     let node = start(&dir, "always")?;
-    report.under_way += compare(&node, &mut writers)?.under_way;
+    report.in_flight += compare(&node, &mut writers)?.in_flight;
     Ok(report)
 }
 
-fn start(dir: &Directory, policy: &str) -> Result<Running, String> {
-    Start::new(Server::Almandine)
+fn start(dir: &Directory, policy: &str) -> Result<ServerProcess, String> {
+    ServerBuilder::new(Server::Almandine)
         .args(["--appendonly", "yes", "--appendfsync", policy])
         .dir(dir)
         .run()
         .map_err(|error| error.to_string())
 }
 
-fn begin_history(node: &Running) -> Result<(), String> {
+fn reset_history(node: &ServerProcess) -> Result<(), String> {
     let flushed = node.client().call(&["FLUSHALL"]);
     flushed.map(drop).map_err(|error| error.to_string())
 }
 
 /// All writers write until `writes` requests are acknowledged; then the node is killed. Returns the acknowledged writes.
 fn load(
-    node: &mut Running,
+    node: &mut ServerProcess,
     writers: &mut [Writer],
     writes: u64,
     rng: &mut Rng,
@@ -119,11 +122,11 @@ fn load(
         let threads: Vec<_> = writers
             .iter_mut()
             .map(|writer| {
-                let (dice, acknowledged) = (Rng::new(rng.bits()), &acknowledged);
-                scope.spawn(move || writer.write(address, dice, acknowledged))
+                let (thread_rng, acknowledged) = (Rng::new(rng.bits()), &acknowledged);
+                scope.spawn(move || writer.write(address, thread_rng, acknowledged))
             })
             .collect();
-        let is_reached = wait_until(PATIENCE, || {
+        let is_reached = wait_until(TIMEOUT, || {
             acknowledged.load(Ordering::Relaxed) >= writes
                 || threads.iter().any(|t| t.is_finished())
         });
@@ -139,16 +142,16 @@ fn load(
     })?;
     match is_reached {
         true => Ok(acknowledged.into_inner()),
-        false => Err("the load takes too long".to_owned()),
+        false => Err("timed out waiting for the writes".to_owned()),
     }
 }
 
-fn compare(node: &Running, writers: &mut [Writer]) -> Result<Found, String> {
+fn compare(node: &ServerProcess, writers: &mut [Writer]) -> Result<Recovered, String> {
     let mut client = node.client();
-    client.timeout(PATIENCE);
-    let mut all = Found::default();
+    client.timeout(TIMEOUT);
+    let mut all = Recovered::default();
     for writer in writers.iter_mut() {
-        all.under_way += writer.compare(&mut client)?.under_way;
+        all.in_flight += writer.compare(&mut client)?.in_flight;
     }
     Ok(all)
 }

@@ -46,9 +46,9 @@ const SCRIPT: &str = "redis.call('INCR', KEYS[2]) return redis.call('RPUSH', KEY
 
 /// The result of checking a writer's keys after a restart.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct Recovered {
     /// Writes beyond those acknowledged.
-    pub(super) under_way: u64,
+    pub(super) in_flight: u64,
 }
 
 impl Writer {
@@ -67,15 +67,15 @@ impl Writer {
     pub(super) fn write(
         &mut self,
         address: SocketAddr,
-        mut dice: Rng,
+        mut rng: Rng,
         acknowledged: &AtomicU64,
     ) -> Result<(), String> {
         let Ok(mut client) = Client::connect(address) else {
             return Ok(());
         };
         loop {
-            let kinds: Vec<usize> = (0..1 + dice.below(PIPELINE_MAX))
-                .map(|_| dice.below(KINDS.len()))
+            let kinds: Vec<usize> = (0..1 + rng.below(PIPELINE_MAX))
+                .map(|_| rng.below(KINDS.len()))
                 .collect();
             let mut bytes = Vec::new();
             for kind in &kinds {
@@ -131,8 +131,8 @@ impl Writer {
     }
 
     /// Checks the stored counts against the acknowledged and sent ones, then resumes from the stored counts.
-    pub(super) fn compare(&mut self, client: &mut Client) -> Result<Found, String> {
-        let mut found = Found::default();
+    pub(super) fn compare(&mut self, client: &mut Client) -> Result<Recovered, String> {
+        let mut found = Recovered::default();
         for (index, kind) in KINDS.into_iter().enumerate() {
             let key = self.key(kind);
             let count = count(client, kind, &key)?;
@@ -142,7 +142,7 @@ impl Writer {
                     "{key} holds {count} writes, of {acknowledged} acknowledged and {sent} sent"
                 ));
             }
-            found.under_way += count - acknowledged;
+            found.in_flight += count - acknowledged;
             self.histories[index] = History {
                 acknowledged: count,
                 sent: count,
@@ -159,12 +159,12 @@ fn counter_of(key: &str) -> String {
 
 /// How many writes a key holds; an error if they are not 0, 1, 2, ... without gap or repetition.
 fn count(client: &mut Client, kind: Kind, key: &str) -> Result<u64, String> {
-    let mut ask = |args: &[&str]| client.call(args).map_err(|error| format!("{key}: {error}"));
+    let mut query = |args: &[&str]| client.call(args).map_err(|error| format!("{key}: {error}"));
     let elements = match kind {
-        Kind::List => ask(&["LRANGE", key, "0", "-1"])?,
+        Kind::List => query(&["LRANGE", key, "0", "-1"])?,
         Kind::Script => {
-            let counted = ask(&["GET", &counter_of(key)])?.text();
-            let elements = ask(&["LRANGE", key, "0", "-1"])?.elements();
+            let counted = query(&["GET", &counter_of(key)])?.text();
+            let elements = query(&["LRANGE", key, "0", "-1"])?.elements();
             let elements = elements.unwrap_or_default();
             let length = elements.len().to_string();
             if counted.as_deref().unwrap_or("0") != length {
@@ -174,7 +174,7 @@ fn count(client: &mut Client, kind: Kind, key: &str) -> Result<u64, String> {
         }
         Kind::Stream => {
             // [[ID, ["number", N]], ...]
-            let entries = ask(&["XRANGE", key, "-", "+"])?.elements();
+            let entries = query(&["XRANGE", key, "-", "+"])?.elements();
             let last = |value: Value| value.elements().and_then(|mut parts| parts.pop());
             let number = |entry: Value| last(entry).and_then(last).unwrap_or(Value::ok());
             Value::Array(
@@ -185,9 +185,9 @@ fn count(client: &mut Client, kind: Kind, key: &str) -> Result<u64, String> {
                     .collect(),
             )
         }
-        Kind::Set => ask(&["SMEMBERS", key])?,
+        Kind::Set => query(&["SMEMBERS", key])?,
         Kind::Counter => {
-            let value = ask(&["GET", key])?.text().unwrap_or_default();
+            let value = query(&["GET", key])?.text().unwrap_or_default();
             return Ok(value.parse().unwrap_or(0));
         }
     };
@@ -200,7 +200,7 @@ fn count(client: &mut Client, kind: Kind, key: &str) -> Result<u64, String> {
         numbers.sort_unstable();
     }
     match (0..).zip(&numbers).find(|(n, found)| **found != Some(*n)) {
-        Some((n, found)) => Err(format!("{key}: {found:?} where {n} must be")),
+        Some((n, found)) => Err(format!("{key}: expected {n}, found {found:?}")),
         None => Ok(numbers.len() as u64),
     }
 }

@@ -6,7 +6,7 @@ mod writers;
 use std::time::{Duration, Instant};
 
 use self::writers::Writers;
-use crate::cluster::{Cluster, Formation, Plan};
+use crate::cluster::{Cluster, ClusterMode, Plan};
 use crate::process::wait_for;
 use crate::resp::Value;
 
@@ -36,7 +36,7 @@ pub struct Options {
 #[derive(Debug, Default)]
 pub struct Report {
     /// Lost writes, diverged replicas and needless full resyncs.
-    pub faults: Vec<String>,
+    pub violations: Vec<String>,
     /// Limits of time and memory that were exceeded. They mean something only for an optimised build and many keys.
     pub overruns: Vec<String>,
 }
@@ -62,8 +62,8 @@ pub fn run(options: &Options, log: fn(&str)) -> Report {
         "--ack-mode",
         &options.ack_mode,
     ];
-    let mut group = Plan::new().formation(Formation::Group).args(&args).start(3);
-    group.announce("was not written whole");
+    let mut group = Plan::new().mode(ClusterMode::Group).args(&args).start(3);
+    group.allow_warning("The AOF ends with an incomplete command");
     group.meet(1, 0);
     group.meet(2, 0);
     let is_durable = options.ack_mode == "durable";
@@ -82,7 +82,7 @@ pub fn run(options: &Options, log: fn(&str)) -> Report {
     });
     run.step("kill the primary", 0, |group| group.kill(primary));
     run.step("bring it back", 0, |group| {
-        group.restart(primary).expect("it starts")
+        group.restart(primary).expect("node restarts")
     });
     run.step("add a replica", 1, |group| {
         let added = group.add(&[]);
@@ -104,8 +104,8 @@ pub fn run(options: &Options, log: fn(&str)) -> Report {
 
 fn restart(group: &mut Cluster, node: usize) {
     group.signal(node, libc::SIGTERM);
-    assert_eq!(group.wait_for_end(node), Some(0));
-    group.restart(node).expect("it starts");
+    assert_eq!(group.wait_for_exit(node), Some(0));
+    group.restart(node).expect("node restarts");
 }
 
 fn key(number: u64) -> String {
@@ -127,7 +127,7 @@ fn value(number: u64) -> String {
 fn fill(group: &Cluster, primary: usize, keys: usize) {
     let set_rewrites = |percent: u32| {
         for node in group.running() {
-            group.order(
+            group.call_ok(
                 node,
                 &format!("CONFIG SET auto-aof-rewrite-percentage {percent}"),
             );
@@ -142,11 +142,11 @@ fn fill(group: &Cluster, primary: usize, keys: usize) {
         assert_eq!(client.call(&request).expect("a reply"), Value::ok());
     }
     for node in group.running() {
-        group.order(node, "BGREWRITEAOF");
+        group.call_ok(node, "BGREWRITEAOF");
     }
     for node in group.running() {
         let is_done = || (number(group, node, "aof_rewrites") > 0).then_some(());
-        wait_for(TIMEOUT, is_done).expect("the rewrite ends");
+        wait_for(TIMEOUT, is_done).expect("AOF rewrite completes");
     }
     set_rewrites(100);
 }
@@ -175,7 +175,7 @@ fn wait_until_synced(group: &Cluster, is_durable: bool) -> usize {
             group.port(primary).to_string(),
             number(group, primary, "master_repl_offset"),
         );
-        let follows = |&node: &usize| {
+        let is_synced = |&node: &usize| {
             node == primary
                 || (field(node, "master_port") == port
                     && field(node, "master_link_status") == "up"
@@ -183,7 +183,7 @@ fn wait_until_synced(group: &Cluster, is_durable: bool) -> usize {
         };
         let in_sync = number(group, primary, "insync_replicas") as usize + 1;
         let has_voters = number(group, primary, "group_voters") >= 3;
-        (has_voters && running.iter().all(follows) && (!is_durable || in_sync == running.len()))
+        (has_voters && running.iter().all(is_synced) && (!is_durable || in_sync == running.len()))
             .then_some(primary)
     });
     synced.unwrap_or_else(|| panic!("the group does not recover\n{}", group.logs()))
@@ -207,11 +207,11 @@ impl Run {
 
     fn step(&mut self, name: &str, expected_resyncs: u64, action: impl FnOnce(&mut Cluster)) {
         let pid = self.group.node(self.primary()).pid();
-        let (before, began) = (self.full_resyncs(), Instant::now());
+        let (before, started) = (self.full_resyncs(), Instant::now());
         self.writers.begin_step(pid);
         action(&mut self.group);
         self.primary();
-        let seconds = began.elapsed().as_secs_f64();
+        let seconds = started.elapsed().as_secs_f64();
         let (gap, growth, writes) = self.writers.end_step();
         let served = self
             .full_resyncs()
@@ -224,7 +224,7 @@ impl Run {
         );
         if resyncs != expected_resyncs {
             self.report
-                .faults
+                .violations
                 .push(format!("{line}\n{}", self.group.logs()));
         }
         if gap > GAP_MAX || growth >= GROWTH_MAX {
@@ -253,7 +253,7 @@ impl Run {
         let total: usize = acknowledged.iter().map(Vec::len).sum();
         let line = format!("{lost} of {total} acknowledged writes are lost");
         if self.is_durable && lost > 0 {
-            self.report.faults.push(line.clone());
+            self.report.violations.push(line.clone());
         }
         let summary = |node| {
             let bitmaps = (0..acknowledged.len()).map(writers::bitmap);
@@ -267,7 +267,7 @@ impl Run {
         for node in self.group.running() {
             if summary(node) != summary(primary) {
                 self.report
-                    .faults
+                    .violations
                     .push(format!("node {node} differs from its primary"));
             }
         }

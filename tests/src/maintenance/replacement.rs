@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use almandine_storage::Rng;
 
-use crate::cluster::{Cluster, Formation, Plan};
+use crate::cluster::{Cluster, ClusterMode, Plan};
 use crate::process::wait_until;
 use crate::resp::{Client, Value};
 
@@ -30,17 +30,17 @@ type Addresses = Mutex<Vec<SocketAddr>>;
 ///
 /// # Panics
 /// If the deployment does not recover, keeps a dead member or loses an acknowledged write.
-pub fn run(formation: Formation, rounds: usize, seed: u64, log: fn(&str)) {
+pub fn run(mode: ClusterMode, rounds: usize, seed: u64, log: fn(&str)) {
     log(&format!("seed {seed}"));
-    let plan = Plan::new().formation(formation).args(&ARGS);
-    let mut nodes = match formation {
-        Formation::Group => plan.start_seeded(3),
-        Formation::Cluster => plan.args(&["--cluster-primaries", "3"]).start_seeded(6),
+    let plan = Plan::new().mode(mode).args(&ARGS);
+    let mut nodes = match mode {
+        ClusterMode::Group => plan.start_seeded(3),
+        ClusterMode::Cluster => plan.args(&["--cluster-primaries", "3"]).start_seeded(6),
     };
-    nodes.announce("was not written whole");
-    nodes.announce("the server at the primary's address is not the primary");
+    nodes.allow_warning("The AOF ends with an incomplete command");
+    nodes.allow_warning("the server at the primary's address is not the primary");
     // A primary may shut down without a switchover. Recovery and lost writes are checked below.
-    nodes.announce("The shard is left without a primary");
+    nodes.allow_warning("the shard is left without a primary");
     let (mut rng, count) = (Rng::new(seed), nodes.count());
     let addresses = Arc::new(Mutex::new(
         (0..count).map(|it| nodes.address(it)).collect::<Vec<_>>(),
@@ -52,16 +52,16 @@ pub fn run(formation: Formation, rounds: usize, seed: u64, log: fn(&str)) {
     for round in 1..=rounds {
         let mut pending: Vec<usize> = (0..count).collect();
         while !pending.is_empty() {
-            let (number, began) = (
+            let (number, started) = (
                 pending.swap_remove(rng.below(pending.len())),
                 Instant::now(),
             );
-            let how = replace(&mut nodes, number, &mut rng);
+            let description = replace(&mut nodes, number, &mut rng);
             addresses.lock().expect("no writer has panicked")[number] = nodes.address(number);
             nodes.wait_until_ready();
             log(&format!(
-                "round {round}, node {number}: {how}; ready after {:.1?}",
-                began.elapsed()
+                "round {round}, node {number}: {description}; ready after {:.1?}",
+                started.elapsed()
             ));
         }
     }
@@ -70,7 +70,7 @@ pub fn run(formation: Formation, rounds: usize, seed: u64, log: fn(&str)) {
     });
     log(&nodes.members(0).join("\n"));
     // A shard of two cannot meet `min-insync 2` with a node down.
-    (0..count).for_each(|number| drop(nodes.order(number, "CONFIG SET min-insync 1")));
+    (0..count).for_each(|number| drop(nodes.call_ok(number, "CONFIG SET min-insync 1")));
     nodes.kill(nodes.primary_after(None));
     drop(addresses);
     for (key, writer) in KEYS.into_iter().zip(writers) {
@@ -88,7 +88,7 @@ fn replace(nodes: &mut Cluster, number: usize, rng: &mut Rng) -> String {
     let [is_graceful, is_moved, is_emptied] = [(); 3].map(|()| rng.below(2) == 0);
     if is_graceful {
         nodes.signal(number, libc::SIGTERM);
-        assert_eq!(nodes.wait_for_end(number), Some(0));
+        assert_eq!(nodes.wait_for_exit(number), Some(0));
     }
     nodes.kill(number);
     if is_moved {

@@ -25,7 +25,7 @@ pub(super) struct Image {
 }
 
 /// Returns the path of the `deploy` directory.
-pub fn folder() -> PathBuf {
+pub fn deploy_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy")
 }
 
@@ -36,7 +36,7 @@ impl Manifest {
     /// If the file is missing or invalid.
     pub fn read(name: &str) -> Option<Manifest> {
         let python = Tool::python_with("yaml")?;
-        let path = folder()
+        let path = deploy_dir()
             .join("kubernetes")
             .join(name)
             .with_extension("yaml");
@@ -49,8 +49,8 @@ impl Manifest {
 
     /// All objects of a kind.
     pub fn all(&self, kind: &str) -> impl Iterator<Item = &Value> {
-        let is_it = move |object: &&Value| object["kind"] == kind;
-        self.0.iter().filter(is_it)
+        let has_kind = move |object: &&Value| object["kind"] == kind;
+        self.0.iter().filter(has_kind)
     }
 
     /// Returns the only object of a kind.
@@ -71,24 +71,26 @@ impl Image {
     /// # Panics
     /// Unless it has one WORKDIR and one exec-form ENTRYPOINT.
     pub(super) fn read() -> Image {
-        let path = folder().join("Containerfile");
+        let path = deploy_dir().join("Containerfile");
         let text = std::fs::read_to_string(&path).expect("there is a Containerfile");
         let last = text.rsplit("\nFROM ").next().expect("a stage");
-        let said = |order: &str| {
-            let lines = last.lines().filter_map(|line| line.strip_prefix(order));
+        let values_of = |instruction: &str| {
+            let lines = last
+                .lines()
+                .filter_map(|line| line.strip_prefix(instruction));
             lines.map(str::trim).collect::<Vec<_>>()
         };
-        let one = |order: &str| {
-            let all = said(order);
-            assert_eq!(all.len(), 1, "{order}: {all:?}");
+        let one = |instruction: &str| {
+            let all = values_of(instruction);
+            assert_eq!(all.len(), 1, "{instruction}: {all:?}");
             all[0].to_owned()
         };
-        let env = said("ENV ")
+        let env = values_of("ENV ")
             .into_iter()
             .filter_map(|line| line.split_once('='));
         Image {
             entrypoint: serde_json::from_str(&one("ENTRYPOINT "))
-                .expect("a list, not a line for a shell"),
+                .expect("ENTRYPOINT is in exec form"),
             workdir: one("WORKDIR "),
             env: env
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -101,14 +103,14 @@ impl Image {
 ///
 /// # Panics
 /// If there is none.
-pub(super) fn text<'a>(object: &'a Value, place: &str) -> &'a str {
-    let found = object.pointer(place).and_then(Value::as_str);
-    found.unwrap_or_else(|| panic!("no text at {place} of {object}"))
+pub(super) fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
+    let found = object.pointer(pointer).and_then(Value::as_str);
+    found.unwrap_or_else(|| panic!("no text at {pointer} of {object}"))
 }
 
 /// Returns the array at a JSON pointer, or an empty slice.
-pub(super) fn list<'a>(object: &'a Value, place: &str) -> &'a [Value] {
-    let found = object.pointer(place).and_then(Value::as_array);
+pub(super) fn list<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
+    let found = object.pointer(pointer).and_then(Value::as_array);
     found.map(Vec::as_slice).unwrap_or_default()
 }
 

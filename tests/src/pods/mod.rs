@@ -9,13 +9,13 @@
 //!   scenario.rs     replaces pods one by one, then all at once, while writer.rs writes
 //! ```
 
-mod gate;
+mod dns;
+mod haproxy;
 mod manifest;
-mod names;
 mod network;
-mod set;
-mod story;
+mod scenario;
+mod stateful_set;
 mod writer;
 
-pub use manifest::{Manifest, folder};
-pub use story::{Plan, Report, play};
+pub use manifest::{Manifest, deploy_dir};
+pub use scenario::{Plan, Report, run_plan};

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use crate::process::{Tool, said_if_missing};
+use crate::process::{Tool, report_if_missing};
 use crate::sys;
 
 /// Namespaces are named `<PREFIX><pid>-<network>[-<host>]`.
 const PREFIX: &str = "almandine-";
-const NAMED: &str = "/run/netns";
+const NETNS_DIR: &str = "/run/netns";
 /// The DNS search path of pods in the `default` namespace.
 const SEARCH: &str = "default.svc.cluster.local svc.cluster.local cluster.local";
 
@@ -36,7 +36,7 @@ struct Namespace {
 
 impl Network {
     /// The address of the DNS server.
-    pub(super) const CENTRE: Ipv4Addr = Ipv4Addr::new(10, 28, 0, 1);
+    pub(super) const HUB_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 28, 0, 1);
 
     /// Creates a network, or returns `None` without root or the `ip` tool.
     ///
@@ -49,9 +49,9 @@ impl Network {
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let name = format!("{PREFIX}{}-{number}", std::process::id());
         let made = Namespace::new(name, &ip).and_then(|hub| {
-            let centre = Network::CENTRE;
+            let hub_address = Network::HUB_ADDRESS;
             let lines = format!(
-                "link set lo up\nlink add br0 type bridge\nlink set br0 up\naddr add {centre}/16 dev br0\n"
+                "link set lo up\nlink add br0 type bridge\nlink set br0 up\naddr add {hub_address}/16 dev br0\n"
             );
             hub.configure(&lines)?;
             Ok(Network {
@@ -61,7 +61,7 @@ impl Network {
             })
         });
         let made = made.inspect_err(|reason| eprintln!("{reason}"));
-        said_if_missing(made.ok(), "the right to make network namespaces (root)")
+        report_if_missing(made.ok(), "permission to create network namespaces (root)")
     }
 
     /// Moves the calling thread, and threads it starts later, into the hub namespace.
@@ -69,7 +69,7 @@ impl Network {
     /// # Errors
     /// Fails if the namespace cannot be entered.
     pub(super) fn enter(&self) -> io::Result<()> {
-        sys::enter_network(&Path::new(NAMED).join(&self.hub.name))
+        sys::enter_network(&Path::new(NETNS_DIR).join(&self.hub.name))
     }
 
     /// Adds a host.
@@ -81,11 +81,12 @@ impl Network {
         let [high, low] = number.to_be_bytes();
         let address = Ipv4Addr::new(10, 28, 1 + high, low);
         let namespace = Namespace::new(format!("{}-{number}", self.hub.name), &self.ip)?;
-        let centre = Network::CENTRE;
-        let names = format!("nameserver {centre}\nsearch {SEARCH}\noptions ndots:5 timeout:1\n");
-        let configured = fs::create_dir_all(namespace.files())
-            .and_then(|()| fs::write(namespace.files().join("resolv.conf"), names));
-        configured.map_err(|error| format!("{}: {error}", namespace.files().display()))?;
+        let hub_address = Network::HUB_ADDRESS;
+        let names =
+            format!("nameserver {hub_address}\nsearch {SEARCH}\noptions ndots:5 timeout:1\n");
+        let configured = fs::create_dir_all(namespace.etc_dir())
+            .and_then(|()| fs::write(namespace.etc_dir().join("resolv.conf"), names));
+        configured.map_err(|error| format!("{}: {error}", namespace.etc_dir().display()))?;
         let name = &namespace.name;
         self.hub.configure(&format!(
             "link add v{number} type veth peer name eth0 netns {name}\nlink set v{number} master br0\nlink set v{number} up\n"
@@ -124,7 +125,7 @@ impl Namespace {
     }
 
     /// Returns the directory whose files override those in /etc.
-    fn files(&self) -> PathBuf {
+    fn etc_dir(&self) -> PathBuf {
         Path::new("/etc/netns").join(&self.name)
     }
 }
@@ -145,7 +146,7 @@ fn remove(ip: &Tool, name: &str) {
 
 /// Removes namespaces left behind by killed processes.
 fn remove_stale(ip: &Tool) {
-    let Ok(names) = fs::read_dir(NAMED) else {
+    let Ok(names) = fs::read_dir(NETNS_DIR) else {
         return;
     };
     for name in names.filter_map(|entry| entry.ok()?.file_name().into_string().ok()) {

@@ -6,16 +6,16 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use almandine_cluster::slot::Slot;
 
-use super::names::Names;
+use super::dns::NameTable;
 use crate::process::wait_until;
 use crate::resp::{Client, Value};
 
 const PORT: u16 = 6379;
 /// Delay between writes, because nine nodes share the host's CPUs.
 const PAUSE: Duration = Duration::from_millis(5);
-const CONNECTION: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer than a failover can delay a write.
-const REPLY: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A writer's live counters.
 #[derive(Debug, Default)]
@@ -26,19 +26,19 @@ pub(super) struct Progress {
 }
 
 pub(super) struct Writer<'a> {
-    names: &'a Names,
+    names: &'a NameTable,
     password: &'a str,
     key: String,
     target: Option<SocketAddr>,
     client: Option<Client>,
     /// For each number, the node that acknowledged it and when; `None` if the outcome is unknown.
-    fates: Vec<Option<(SocketAddr, SystemTime)>>,
+    acks: Vec<Option<(SocketAddr, SystemTime)>>,
 }
 
 impl<'a> Writer<'a> {
     /// Writes to a key of the `part`th of `parts` equal shares of the slots.
     pub(super) fn new(
-        names: &'a Names,
+        names: &'a NameTable,
         password: &'a str,
         part: usize,
         parts: usize,
@@ -53,30 +53,30 @@ impl<'a> Writer<'a> {
             key: fitting.next().expect("some key is in every part"),
             target: None,
             client: None,
-            fates: Vec::new(),
+            acks: Vec::new(),
         }
     }
 
     /// Writes until `stop` is set.
-    pub(super) fn write(&mut self, is_over: &AtomicBool, progress: &Progress) {
+    pub(super) fn write(&mut self, stop: &AtomicBool, progress: &Progress) {
         let mut last = Instant::now();
-        while !is_over.load(Ordering::SeqCst) {
-            let number = self.fates.len().to_string();
+        while !stop.load(Ordering::SeqCst) {
+            let number = self.acks.len().to_string();
             let key = self.key.clone();
-            match self.ask(&["RPUSH", &key, &number]) {
+            match self.send(&["RPUSH", &key, &number]) {
                 // Not executed, so the number can be reused.
                 Some(Value::Error(reason)) if !reason.starts_with(b"UNCERTAIN ") => {}
                 Some(Value::Integer(_)) => {
-                    self.fates
+                    self.acks
                         .push(self.target.map(|target| (target, SystemTime::now())));
                     let gap = u64::try_from(last.elapsed().as_millis()).unwrap_or(u64::MAX);
                     last = Instant::now();
                     progress.gap_ms.fetch_max(gap, Ordering::SeqCst);
                     progress.acknowledged.fetch_add(1, Ordering::SeqCst);
                 }
-                Some(_) | None => self.fates.push(None),
+                Some(_) | None => self.acks.push(None),
             }
-            wait_until(PAUSE, || is_over.load(Ordering::SeqCst));
+            wait_until(PAUSE, || stop.load(Ordering::SeqCst));
         }
     }
 
@@ -88,33 +88,33 @@ impl<'a> Writer<'a> {
         let key = self.key.clone();
         let mut list = None;
         // Read from the primary, because a replica may be stale.
-        wait_until(REPLY * 2, || {
-            let role = self.ask(&["ROLE"]);
+        wait_until(REPLY_TIMEOUT * 2, || {
+            let role = self.send(&["ROLE"]);
             let role = role.and_then(Value::elements);
             let role = role.and_then(|role| role.first()?.text());
             match role.as_deref() {
                 Some("master") => {
-                    let found = self.ask(&["LRANGE", &key, "0", "-1"]);
+                    let found = self.send(&["LRANGE", &key, "0", "-1"]);
                     list = found.filter(|found| !found.is_error());
                 }
-                Some(_) => self.go_on(None),
+                Some(_) => self.switch_target(None),
                 None => {}
             }
             list.is_some()
         });
-        let list = list.ok_or(format!("nobody answers for {key}"))?;
-        let there = list.elements().unwrap_or_default();
-        let there: Option<Vec<usize>> = there
+        let list = list.ok_or(format!("no primary serves {key}"))?;
+        let stored = list.elements().unwrap_or_default();
+        let stored: Option<Vec<usize>> = stored
             .iter()
             .map(|value| value.text()?.parse().ok())
             .collect();
-        let there = there.ok_or(format!("{key} holds what nobody wrote"))?;
-        if let Some(pair) = there.windows(2).find(|pair| pair[0] >= pair[1]) {
+        let stored = stored.ok_or(format!("{key} holds a value that was never written"))?;
+        if let Some(pair) = stored.windows(2).find(|pair| pair[0] >= pair[1]) {
             return Err(format!("{key}: {} is followed by {}", pair[0], pair[1]));
         }
-        let acknowledged = self.fates.iter().enumerate();
-        let acknowledged = acknowledged.filter_map(|(number, fate)| Some((number, (*fate)?)));
-        let is_lost = |(number, _): &(usize, _)| there.binary_search(number).is_err();
+        let acknowledged = self.acks.iter().enumerate();
+        let acknowledged = acknowledged.filter_map(|(number, ack)| Some((number, (*ack)?)));
+        let is_lost = |(number, _): &(usize, _)| stored.binary_search(number).is_err();
         let lost: Vec<_> = acknowledged.clone().filter(is_lost).collect();
         match lost.first() {
             Some((first, (by, at))) => {
@@ -122,7 +122,7 @@ impl<'a> Writer<'a> {
                 Err(format!(
                     "{key}: {} are lost, the first is {first} of {}, acknowledged by {by} at {:.6}",
                     lost.len(),
-                    self.fates.len(),
+                    self.acks.len(),
                     at.as_secs_f64(),
                 ))
             }
@@ -131,14 +131,14 @@ impl<'a> Writer<'a> {
     }
 
     /// Sends a request and returns `None` if its outcome is unknown. Switches to another pod after an error.
-    fn ask(&mut self, request: &[&str]) -> Option<Value> {
+    fn send(&mut self, request: &[&str]) -> Option<Value> {
         let Some(mut client) = self.connected() else {
-            self.go_on(None);
-            return Some(Value::Error(b"nobody is there".to_vec()));
+            self.switch_target(None);
+            return Some(Value::Error(b"not connected".to_vec()));
         };
         match client.call(request) {
             Ok(Value::Error(reason)) => {
-                self.go_on(moved_to(&reason));
+                self.switch_target(moved_to(&reason));
                 Some(Value::Error(reason))
             }
             Ok(reply) => {
@@ -146,7 +146,7 @@ impl<'a> Writer<'a> {
                 Some(reply)
             }
             Err(_) => {
-                self.go_on(None);
+                self.switch_target(None);
                 None
             }
         }
@@ -158,29 +158,31 @@ impl<'a> Writer<'a> {
         }
         let target = self.target?;
         // A removed host drops packets silently, and a long timeout would delay finding the primary.
-        TcpStream::connect_timeout(&target, CONNECTION).ok()?;
+        TcpStream::connect_timeout(&target, CONNECT_TIMEOUT).ok()?;
         let mut client = Client::connect(target).ok()?;
-        client.timeout(REPLY);
-        let answer = client.call(&["AUTH", self.password]).ok()?;
-        (!answer.is_error()).then_some(client)
+        client.timeout(REPLY_TIMEOUT);
+        let reply = client.call(&["AUTH", self.password]).ok()?;
+        (!reply.is_error()).then_some(client)
     }
 
     /// Sends later requests to `redirect`, or else to the next pod in DNS.
-    fn go_on(&mut self, there: Option<SocketAddr>) {
+    fn switch_target(&mut self, redirect: Option<SocketAddr>) {
         self.client = None;
         let known = self.names.addresses().into_iter();
-        let places: Vec<SocketAddr> = known
+        let addresses: Vec<SocketAddr> = known
             .map(|ip| SocketAddr::new(IpAddr::V4(ip), PORT))
             .collect();
-        let now = places.iter().position(|place| Some(*place) == self.target);
-        let next = now.map_or(0, |now| now + 1);
-        self.target = there.or_else(|| places.get(next).or(places.first()).copied());
+        let current = addresses
+            .iter()
+            .position(|address| Some(*address) == self.target);
+        let next = current.map_or(0, |current| current + 1);
+        self.target = redirect.or_else(|| addresses.get(next).or(addresses.first()).copied());
     }
 }
 
 /// The address in `MOVED slot host:port`.
 fn moved_to(reason: &[u8]) -> Option<SocketAddr> {
     let text = std::str::from_utf8(reason).ok()?;
-    let place = text.strip_prefix("MOVED ")?.split(' ').nth(1)?;
-    place.parse().ok()
+    let address = text.strip_prefix("MOVED ")?.split(' ').nth(1)?;
+    address.parse().ok()
 }

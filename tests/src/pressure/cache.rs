@@ -18,29 +18,29 @@ const POWERS: (usize, usize) = (4, 21);
 /// small ones.
 const PHASE: (usize, Duration) = (20 << 20, Duration::from_millis(500));
 /// Maximum bytes per pipeline, unless a single value is larger.
-const TOGETHER: usize = 64 << 10;
+const BATCH_BYTES: usize = 64 << 10;
 
 /// Peak memory above `maxmemory`, as a fraction of it. Negative if memory stayed below.
 #[derive(Debug)]
-pub struct Watch {
+pub struct Overshoot {
     /// Based on the memory that counts towards eviction.
-    pub most: f64,
+    pub used: f64,
     /// Based on RSS.
     pub resident: f64,
 }
 
-impl Default for Watch {
+impl Default for Overshoot {
     fn default() -> Self {
-        Watch {
-            most: -1.0,
+        Overshoot {
+            used: -1.0,
             resident: -1.0,
         }
     }
 }
 
-impl Watch {
-    pub(super) fn add(&mut self, other: &Watch) {
-        self.most = self.most.max(other.most);
+impl Overshoot {
+    pub(super) fn add(&mut self, other: &Overshoot) {
+        self.used = self.used.max(other.used);
         self.resident = self.resident.max(other.resident);
     }
 }
@@ -48,37 +48,37 @@ impl Watch {
 /// Writes until `stop` is set.
 pub(super) fn fill_cache(
     address: SocketAddr,
-    mut dice: Rng,
-    is_over: &AtomicBool,
+    mut rng: Rng,
+    stop: &AtomicBool,
 ) -> Result<Tally, String> {
     let mut tally = Tally::default();
     let Ok(mut client) = Client::connect(address) else {
         return Ok(tally);
     };
     let value = vec![b'x'; 1 << POWERS.1];
-    while !is_over.load(Ordering::Acquire) {
-        let power = POWERS.0 + dice.below(POWERS.1 - POWERS.0);
+    while !stop.load(Ordering::Acquire) {
+        let power = POWERS.0 + rng.below(POWERS.1 - POWERS.0);
         let (mut left, phase) = (PHASE.0, Instant::now());
-        while left > 0 && phase.elapsed() < PHASE.1 && !is_over.load(Ordering::Acquire) {
-            let length = (1 << power) + dice.below(1 << power);
-            let count = (TOGETHER / length).clamp(1, 100);
+        while left > 0 && phase.elapsed() < PHASE.1 && !stop.load(Ordering::Acquire) {
+            let length = (1 << power) + rng.below(1 << power);
+            let count = (BATCH_BYTES / length).clamp(1, 100);
             let sets = (0..count).map(|_| {
-                let key = format!("cache{}", dice.below(KEYS));
+                let key = format!("cache{}", rng.below(KEYS));
                 let words: [&[u8]; 5] = [b"SET", key.as_bytes(), &value[..length], b"EX", b"1000"];
                 words.map(<[u8]>::to_vec).to_vec()
             });
             let sets: Vec<_> = sets.collect();
-            let began = Instant::now();
+            let started = Instant::now();
             let Ok(replies) = client.pipeline(&sets) else {
                 return Ok(tally);
             };
-            tally.took(began.elapsed());
+            tally.record_latency(started.elapsed());
             for reply in replies {
                 match reply {
                     Value::Simple(_) => {}
                     Value::Error(text) if super::writer::is_refusal(&text) => tally.refused += 1,
                     Value::Error(text) if text.starts_with(b"UNCERTAIN") => tally.uncertain += 1,
-                    other => return Err(format!("SET is answered by {other:?}")),
+                    other => return Err(format!("unexpected SET reply: {other:?}")),
                 }
             }
             left = left.saturating_sub(length * count);
@@ -88,37 +88,37 @@ pub(super) fn fill_cache(
 }
 
 /// Samples memory use until `stop` is set.
-pub(super) fn watch(
+pub(super) fn monitor_memory(
     address: SocketAddr,
     pid: u32,
     grace: Duration,
-    is_over: &AtomicBool,
-) -> Result<Watch, String> {
-    let (mut seen, mut known) = (Watch::default(), (0, Instant::now()));
+    stop: &AtomicBool,
+) -> Result<Overshoot, String> {
+    let (mut peak, mut last_change) = (Overshoot::default(), (0, Instant::now()));
     let Ok(mut client) = Client::connect(address) else {
-        return Ok(seen);
+        return Ok(peak);
     };
-    while !is_over.load(Ordering::Acquire) {
+    while !stop.load(Ordering::Acquire) {
         let Ok(info) = client.call(&["INFO", "memory"]) else {
             break;
         };
-        let info = info.text().ok_or("INFO is a text")?;
+        let info = info.text().ok_or("INFO reply is not a string")?;
         let field = |name: &str| {
             let value = info_field(&info, name).and_then(|text| text.parse::<u64>().ok());
             value.ok_or(format!("no {name} in {info}"))
         };
         let limit = field("maxmemory")?;
-        if limit != known.0 {
-            known = (limit, Instant::now());
+        if limit != last_change.0 {
+            last_change = (limit, Instant::now());
         }
-        if known.1.elapsed() > grace {
+        if last_change.1.elapsed() > grace {
             let used = field("used_memory")?.saturating_sub(field("mem_not_counted_for_evict")?);
             let above = |bytes: u64| bytes as f64 / limit as f64 - 1.0;
-            seen.add(&Watch {
-                most: above(used),
+            peak.add(&Overshoot {
+                used: above(used),
                 resident: resident_bytes(pid).map_or(-1.0, above),
             });
         }
     }
-    Ok(seen)
+    Ok(peak)
 }

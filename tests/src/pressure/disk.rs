@@ -4,13 +4,13 @@ use std::fmt;
 use std::fs;
 use std::path::PathBuf;
 
-use crate::process::{Directory, Running};
+use crate::process::{Directory, ServerProcess};
 use crate::sys;
 
 /// Size of the tmpfs in bytes.
 const SIZE: u64 = 1 << 30;
 /// Space left after filling, so that the next few writes still fit.
-const LEFT: u64 = 64 << 10;
+const FREE_BYTES: u64 = 64 << 10;
 
 #[derive(Debug)]
 pub(super) enum Disk {
@@ -22,7 +22,7 @@ impl fmt::Display for Disk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Disk::Mounted { .. } => "a small file system",
-            Disk::Limited { .. } => "a limit of size: no file system can be mounted here",
+            Disk::Limited { .. } => "simulated by a file size limit (mounting is not permitted)",
         })
     }
 }
@@ -37,29 +37,30 @@ impl Disk {
     }
 
     /// Removes almost all free space.
-    pub(super) fn fill(&self, node: &Running) {
+    pub(super) fn fill(&self, node: &ServerProcess) {
         match self {
             Disk::Mounted { dir } => {
                 let is_full = || {
-                    let used = SIZE - sys::free_space(dir).expect("it is mounted");
-                    sys::resize_memory(dir, used + LEFT).is_ok()
+                    let used = SIZE - sys::free_space(dir).expect("tmpfs is mounted");
+                    sys::resize_memory(dir, used + FREE_BYTES).is_ok()
                 };
                 // Retry, because the node may outgrow the new size before the resize.
                 while !is_full() {}
             }
             Disk::Limited { dir } => {
-                let files = fs::read_dir(dir.join("appendonlydir")).expect("it writes");
+                let files = fs::read_dir(dir.join("appendonlydir")).expect("AOF directory exists");
                 let lengths = files.flatten().filter_map(|file| file.metadata().ok());
                 let longest = lengths.map(|file| file.len()).max().unwrap_or(0);
-                sys::change_file_limit(node.pid(), longest + LEFT).expect("there can be a limit");
+                sys::change_file_limit(node.pid(), longest + FREE_BYTES)
+                    .expect("set the file size limit");
             }
         }
     }
 
     /// Restores the free space. The node may already have exited.
-    pub(super) fn free(&self, node: &Running) {
+    pub(super) fn free(&self, node: &ServerProcess) {
         match self {
-            Disk::Mounted { dir } => sys::resize_memory(dir, SIZE).expect("it can grow"),
+            Disk::Mounted { dir } => sys::resize_memory(dir, SIZE).expect("grow the tmpfs"),
             Disk::Limited { .. } => drop(sys::change_file_limit(node.pid(), u64::MAX)),
         }
     }

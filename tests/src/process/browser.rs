@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 
 use super::server::{Directory, find_in_path};
 use super::spawn::spawn;
-use super::tool::said_if_missing;
+use super::tool::report_if_missing;
 use super::wait_until;
 
 /// Time allowed for a reply or a page condition.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Terminates each message.
-const END: u8 = 0;
+const DELIMITER: u8 = 0;
 /// The protocol uses file descriptors 3 and 4.
 const START: &str = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>/dev/null";
 
@@ -28,7 +28,7 @@ pub struct Browser {
     /// The page's DevTools session ID.
     session: String,
     count: u64,
-    complaints: Vec<String>,
+    console_errors: Vec<String>,
     _profile: Directory,
 }
 
@@ -38,7 +38,7 @@ impl Browser {
     /// # Panics
     /// If it fails to start, or is missing and `CI` is set.
     pub fn if_installed() -> Option<Browser> {
-        let program = said_if_missing(find_in_path("chromium"), "chromium")?;
+        let program = report_if_missing(find_in_path("chromium"), "chromium")?;
         let profile = Directory::new();
         let mut command = Command::new("sh");
         command
@@ -52,15 +52,15 @@ impl Browser {
             .arg(format!("--user-data-dir={}", profile.path("").display()))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
-        let mut child = spawn(command, None).expect("a browser that was found starts");
+        let mut child = spawn(command, None).expect("start the browser");
         let (input, output) = (child.stdin.take(), child.stdout.take());
         let mut browser = Browser {
             child,
-            input: input.expect("a pipe was asked for"),
-            messages: listen(output.expect("a pipe was asked for")),
+            input: input.expect("stdin is piped"),
+            messages: listen(output.expect("stdout is piped")),
             session: String::new(),
             count: 0,
-            complaints: Vec::new(),
+            console_errors: Vec::new(),
             _profile: profile,
         };
         let page = browser.call("Target.createTarget", json!({"url": "about:blank"}));
@@ -77,8 +77,8 @@ impl Browser {
     /// Navigates to `url` and waits for it to load.
     #[track_caller]
     pub fn visit(&mut self, url: &str) {
-        let gone = self.call("Page.navigate", json!({"url": url}));
-        assert_eq!(gone["errorText"], Value::Null, "{url}");
+        let navigation = self.call("Page.navigate", json!({"url": url}));
+        assert_eq!(navigation["errorText"], Value::Null, "{url}");
         // Later conditions may refer to elements that exist only after loading.
         self.wait_until("location.protocol !== 'about:' && document.readyState === 'complete'");
     }
@@ -106,16 +106,16 @@ impl Browser {
     /// On timeout.
     #[track_caller]
     pub fn wait_until(&mut self, condition: &str) {
-        let holds = wait_until(PATIENCE, || self.value(condition) == Value::Bool(true));
+        let holds = wait_until(TIMEOUT, || self.value(condition) == Value::Bool(true));
         let text = self.value("document.body.innerText");
         assert!(holds, "{condition}\n{text}");
     }
 
     /// Returns the console errors logged since the last call.
-    pub fn complaints(&mut self) -> Vec<String> {
+    pub fn console_errors(&mut self) -> Vec<String> {
         // A round trip flushes earlier events.
         self.value("0");
-        std::mem::take(&mut self.complaints)
+        std::mem::take(&mut self.console_errors)
     }
 
     #[track_caller]
@@ -126,20 +126,20 @@ impl Browser {
             message["sessionId"] = self.session.clone().into();
         }
         let mut bytes = message.to_string().into_bytes();
-        bytes.push(END);
+        bytes.push(DELIMITER);
         self.input.write_all(&bytes).expect("the browser runs");
         loop {
-            let answer = self.messages.recv_timeout(PATIENCE);
-            let mut answer = answer.unwrap_or_else(|error| panic!("{method}: {error}"));
-            if answer["id"] == self.count {
-                assert_eq!(answer["error"], Value::Null, "{method}");
-                return answer["result"].take();
+            let reply = self.messages.recv_timeout(TIMEOUT);
+            let mut reply = reply.unwrap_or_else(|error| panic!("{method}: {error}"));
+            if reply["id"] == self.count {
+                assert_eq!(reply["error"], Value::Null, "{method}");
+                return reply["result"].take();
             }
-            self.hear(&answer);
+            self.handle_event(&reply);
         }
     }
 
-    fn hear(&mut self, event: &Value) {
+    fn handle_event(&mut self, event: &Value) {
         let params = &event["params"];
         let is_bad = match event["method"].as_str() {
             Some("Runtime.exceptionThrown") => true,
@@ -148,7 +148,7 @@ impl Browser {
             _ => false,
         };
         if is_bad {
-            self.complaints.push(params.to_string());
+            self.console_errors.push(params.to_string());
         }
     }
 }
@@ -167,7 +167,7 @@ fn listen(output: ChildStdout) -> Receiver<Value> {
         let mut output = BufReader::new(output);
         let mut message = Vec::new();
         while output
-            .read_until(END, &mut message)
+            .read_until(DELIMITER, &mut message)
             .is_ok_and(|count| count > 0)
         {
             message.pop();

@@ -21,17 +21,19 @@ mod peers;
 mod proxy;
 mod server;
 mod spawn;
+mod syscall_faults;
 mod tool;
-mod trouble;
 
 pub use almandine_probe::{wait_for, wait_until};
 
 pub use browser::Browser;
 pub use http::probe_passes;
 pub use node::TestNode;
-pub(crate) use node::{complaints, fail_for};
-pub use proxy::{Break, Proxy};
-pub use server::{Directory, Identity, Running, Server, Start, StartError, resident_bytes};
+pub(crate) use node::{assert_no_warnings, unexpected_warnings};
+pub use proxy::{LinkFault, Proxy};
+pub use server::{
+    Directory, Identity, Server, ServerBuilder, ServerProcess, StartError, resident_bytes,
+};
 pub(crate) use spawn::spawn;
-pub use tool::{Heard, Run, Tool, said_if_missing};
-pub use trouble::Trouble;
+pub use syscall_faults::FaultInjector;
+pub use tool::{BackgroundProcess, Output, Tool, report_if_missing};

@@ -2,13 +2,13 @@
 
 use std::ops::{Deref, DerefMut};
 
-use super::server::{Directory, Running, Server, Start};
+use super::server::{Directory, Server, ServerBuilder, ServerProcess};
 
 /// A node started by a test. On drop, the test fails if the log contains a panic or an ERROR or WARN line that was not
 /// allowed.
 pub struct TestNode {
-    running: Running,
-    announced: Vec<String>,
+    running: ServerProcess,
+    allowed_warnings: Vec<String>,
 }
 
 impl TestNode {
@@ -25,10 +25,10 @@ impl TestNode {
     /// # Panics
     /// If it does not start.
     pub fn start_with(args: &[&str]) -> TestNode {
-        let running = Start::new(Server::Almandine).args(args).run();
+        let running = ServerBuilder::new(Server::Almandine).args(args).run();
         TestNode {
-            running: running.unwrap_or_else(|error| panic!("the node does not start: {error}")),
-            announced: Vec::new(),
+            running: running.unwrap_or_else(|error| panic!("node failed to start: {error}")),
+            allowed_warnings: Vec::new(),
         }
     }
 
@@ -37,81 +37,88 @@ impl TestNode {
     /// # Panics
     /// If it does not start.
     pub fn start_in(dir: &Directory, args: &[&str]) -> TestNode {
-        let running = Start::new(Server::Almandine).dir(dir).args(args).run();
+        let running = ServerBuilder::new(Server::Almandine)
+            .dir(dir)
+            .args(args)
+            .run();
         TestNode {
-            running: running.unwrap_or_else(|error| panic!("the node does not start: {error}")),
-            announced: Vec::new(),
+            running: running.unwrap_or_else(|error| panic!("node failed to start: {error}")),
+            allowed_warnings: Vec::new(),
         }
     }
 
     /// Permits ERROR and WARN lines that contain `text`.
-    pub fn announce(&mut self, text: &str) {
-        self.announced.push(text.to_owned());
+    pub fn allow_warning(&mut self, text: &str) {
+        self.allowed_warnings.push(text.to_owned());
     }
 
     /// Permits warnings about lost replication links.
-    pub fn announce_lost_links(&mut self) {
+    pub fn allow_lost_links(&mut self) {
         for text in [
             "Connection with master lost",
             "Connection with replica lost",
         ] {
-            self.announce(text);
+            self.allow_warning(text);
         }
     }
 
     /// Permits the warning about a torn AOF tail after a kill.
-    pub fn announce_torn_end(&mut self) {
-        self.announce("the end of the append-only file was not written whole");
+    pub fn allow_torn_aof(&mut self) {
+        self.allow_warning("The AOF ends with an incomplete command");
     }
 
-    fn complaints(&self) -> Vec<String> {
-        complaints(&self.running.log(), &self.announced)
+    fn unexpected_warnings(&self) -> Vec<String> {
+        unexpected_warnings(&self.running.log(), &self.allowed_warnings)
     }
 }
 
 impl Deref for TestNode {
-    type Target = Running;
+    type Target = ServerProcess;
 
-    fn deref(&self) -> &Running {
+    fn deref(&self) -> &ServerProcess {
         &self.running
     }
 }
 
 impl DerefMut for TestNode {
-    fn deref_mut(&mut self) -> &mut Running {
+    fn deref_mut(&mut self) -> &mut ServerProcess {
         &mut self.running
     }
 }
 
 impl Drop for TestNode {
     fn drop(&mut self) {
-        fail_for(&self.complaints(), "the node's log says");
+        assert_no_warnings(&self.unexpected_warnings(), "the node's log");
     }
 }
 
 /// Panics if there are warnings. Only prints them if the thread is already panicking.
-pub(crate) fn fail_for(complaints: &[String], whose: &str) {
-    if complaints.is_empty() {
+pub(crate) fn assert_no_warnings(warnings: &[String], source: &str) {
+    if warnings.is_empty() {
         return;
     }
-    let complaints = complaints.join("\n");
+    let warnings = warnings.join("\n");
     if std::thread::panicking() {
-        eprintln!("{whose}:\n{complaints}");
+        eprintln!("{source}:\n{warnings}");
     } else {
-        panic!("{whose} what no test announced:\n{complaints}");
+        panic!("unexpected warnings in {source}:\n{warnings}");
     }
 }
 
 /// Returns the warnings, errors and panics in `log` that contain none of the allowed texts.
-pub(crate) fn complaints<A: AsRef<str>>(log: &str, announced: &[A]) -> Vec<String> {
+pub(crate) fn unexpected_warnings<A: AsRef<str>>(log: &str, allowed_warnings: &[A]) -> Vec<String> {
     log.lines()
-        .filter(|line| is_complaint(line))
-        .filter(|line| !announced.iter().any(|text| line.contains(text.as_ref())))
+        .filter(|line| is_warning(line))
+        .filter(|line| {
+            !allowed_warnings
+                .iter()
+                .any(|text| line.contains(text.as_ref()))
+        })
         .map(str::to_owned)
         .collect()
 }
 
-fn is_complaint(line: &str) -> bool {
+fn is_warning(line: &str) -> bool {
     let line = &without_colours(line);
     // The level is one of the first words, after the timestamp.
     let level = line.split_whitespace().take(6).any(|word| {
@@ -138,14 +145,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warnings_errors_and_panics_are_complaints_unless_announced() {
+    fn reports_warnings_errors_and_panics_unless_allowed() {
         let log = "2026-01-01T00:00:00Z  INFO almandine: ready\n\
                    2026-01-01T00:00:00Z  WARN almandine: slow disk\n\
                    2026-01-01T00:00:00Z ERROR almandine: lost\n\
                    thread 'main' panicked at src/x.rs:1:1:\n";
-        assert_eq!(complaints::<&str>(log, &[]).len(), 3);
+        assert_eq!(unexpected_warnings::<&str>(log, &[]).len(), 3);
         let coloured = "\x1b[2m12:00\x1b[0m \x1b[33m WARN\x1b[0m \x1b[2mx\x1b[0m: slow";
-        assert_eq!(complaints::<&str>(coloured, &[]), [coloured]);
-        assert_eq!(complaints(log, &["slow disk"]).len(), 2);
+        assert_eq!(unexpected_warnings::<&str>(coloured, &[]), [coloured]);
+        assert_eq!(unexpected_warnings(log, &["slow disk"]).len(), 2);
     }
 }

@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 
 use super::server::{Server, find_in_path};
-use super::tool::said_if_missing;
+use super::tool::report_if_missing;
 
 impl Server {
     /// `redis-server` in PATH, if it is installed.
@@ -39,7 +39,7 @@ impl Server {
     /// # Panics
     /// If it is missing and `CI` is set.
     pub fn redis_if_installed() -> Option<Server> {
-        said_if_missing(Server::redis(), "redis-server")
+        report_if_missing(Server::redis(), "redis-server")
     }
 
     /// Redis 8.10, or else Redis 8.8, for a test.
@@ -48,7 +48,7 @@ impl Server {
     /// If both are missing and `CI` is set.
     pub fn newest_redis_if_installed() -> Option<Server> {
         let newest = Server::redis810().or_else(Server::redis88);
-        said_if_missing(newest, "Redis 8.8 (ALMANDINE_PEER_REDIS88)")
+        report_if_missing(newest, "Redis 8.8 (ALMANDINE_PEER_REDIS88)")
     }
 
     /// Valkey, for a test.
@@ -56,7 +56,7 @@ impl Server {
     /// # Panics
     /// If it is missing and `CI` is set.
     pub fn valkey_if_installed() -> Option<Server> {
-        said_if_missing(Server::valkey(), "Valkey (ALMANDINE_PEER_VALKEY)")
+        report_if_missing(Server::valkey(), "Valkey (ALMANDINE_PEER_VALKEY)")
     }
 
     /// Every Redis 8 and Valkey that a variable names.

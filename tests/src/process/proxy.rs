@@ -23,16 +23,16 @@ pub struct Proxy {
 struct Shared {
     target: SocketAddr,
     /// Open connections by ID.
-    open: Mutex<BTreeMap<usize, Joined>>,
+    open: Mutex<BTreeMap<usize, Connection>>,
     connections: AtomicUsize,
     is_closed: AtomicBool,
-    has_ended: AtomicBool,
-    held: Mutex<Held>,
+    is_stopped: AtomicBool,
+    faults: Mutex<Faults>,
     is_released: Condvar,
 }
 
 /// Both sides of a connection.
-struct Joined {
+struct Connection {
     number: usize,
     source: IpAddr,
     near: TcpStream,
@@ -41,21 +41,21 @@ struct Joined {
 
 /// The active and scheduled faults.
 #[derive(Default)]
-struct Held {
+struct Faults {
     is_held: bool,
     /// Bytes left before traffic is held.
-    after: Option<usize>,
+    until_hold: Option<usize>,
     /// Bytes left before the proxy closes.
-    until_cut: Option<usize>,
+    until_close: Option<usize>,
     /// Sources whose traffic is held.
-    sources: BTreeSet<IpAddr>,
+    stalled: BTreeSet<IpAddr>,
     /// Sources whose connections are refused.
     refused: BTreeSet<IpAddr>,
 }
 
 /// How a broken link appears to its endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Break {
+pub enum LinkFault {
     /// Connections are closed and new ones refused.
     Closed,
     /// Connections stay open, but data is delayed until the link heals.
@@ -75,12 +75,12 @@ impl Proxy {
             open: Mutex::default(),
             connections: AtomicUsize::new(0),
             is_closed: AtomicBool::new(false),
-            has_ended: AtomicBool::new(false),
-            held: Mutex::default(),
+            is_stopped: AtomicBool::new(false),
+            faults: Mutex::default(),
             is_released: Condvar::new(),
         });
-        let mine = shared.clone();
-        thread::spawn(move || mine.accept(&listener));
+        let acceptor = shared.clone();
+        thread::spawn(move || acceptor.accept(&listener));
         Proxy { address, shared }
     }
 
@@ -95,41 +95,41 @@ impl Proxy {
     }
 
     /// Closes all current connections.
-    pub fn cut(&self) {
-        self.shared.cut(|_| true);
+    pub fn disconnect(&self) {
+        self.shared.disconnect(|_| true);
     }
 
     /// Breaks current and future connections from `sources` until [`Proxy::heal`].
-    pub fn break_from(&self, sources: &[IpAddr], how: Break) {
-        let mut held = self.shared.held();
-        match how {
-            Break::Silent => held.sources.extend(sources),
-            Break::Closed => held.refused.extend(sources),
+    pub fn break_from(&self, sources: &[IpAddr], fault: LinkFault) {
+        let mut faults = self.shared.faults();
+        match fault {
+            LinkFault::Silent => faults.stalled.extend(sources),
+            LinkFault::Closed => faults.refused.extend(sources),
         }
-        drop(held);
-        if how == Break::Closed {
-            self.shared.cut(|source| sources.contains(&source));
+        drop(faults);
+        if fault == LinkFault::Closed {
+            self.shared.disconnect(|source| sources.contains(&source));
         }
     }
 
     /// Undoes [`Proxy::break_from`].
-    pub fn mend(&self) {
-        let mut held = self.shared.held();
-        held.sources.clear();
-        held.refused.clear();
-        drop(held);
+    pub fn heal(&self) {
+        let mut faults = self.shared.faults();
+        faults.stalled.clear();
+        faults.refused.clear();
+        drop(faults);
         self.shared.is_released.notify_all();
     }
 
     /// Breaks all connections and lets none through until [`Proxy::open`].
     pub fn close(&self) {
         self.shared.is_closed.store(true, Ordering::Release);
-        self.cut();
+        self.disconnect();
     }
 
     /// Like [`Proxy::close`], after forwarding exactly `bytes` more bytes.
     pub fn close_after(&self, bytes: usize) {
-        self.shared.held().until_cut = Some(bytes);
+        self.shared.faults().until_close = Some(bytes);
     }
 
     /// Returns whether new connections are refused.
@@ -139,22 +139,22 @@ impl Proxy {
 
     /// Stops forwarding until [`Proxy::release`], keeping connections open.
     pub fn hold(&self) {
-        self.shared.held().is_held = true;
+        self.shared.faults().is_held = true;
     }
 
     /// Like [`Proxy::hold`], after `bytes` more bytes.
     pub fn hold_after(&self, bytes: usize) {
-        self.shared.held().after = Some(bytes);
+        self.shared.faults().until_hold = Some(bytes);
     }
 
     /// Returns whether forwarding is paused.
     pub fn is_holding(&self) -> bool {
-        self.shared.held().is_held
+        self.shared.faults().is_held
     }
 
     /// Resumes forwarding.
     pub fn release(&self) {
-        *self.shared.held() = Held::default();
+        *self.shared.faults() = Faults::default();
         self.shared.is_released.notify_all();
     }
 
@@ -166,7 +166,7 @@ impl Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.shared.has_ended.store(true, Ordering::Release);
+        self.shared.is_stopped.store(true, Ordering::Release);
         self.close();
         self.release();
         // Wakes the thread that accepts.
@@ -175,44 +175,47 @@ impl Drop for Proxy {
 }
 
 impl Shared {
-    fn open(&self) -> std::sync::MutexGuard<'_, BTreeMap<usize, Joined>> {
+    fn open(&self) -> std::sync::MutexGuard<'_, BTreeMap<usize, Connection>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Closes the connections whose source matches `predicate`.
-    fn cut(&self, is_cut: impl Fn(IpAddr) -> bool) {
+    fn disconnect(&self, predicate: impl Fn(IpAddr) -> bool) {
         let open = self.open();
-        for joined in open.values().filter(|joined| is_cut(joined.source)) {
-            joined.end();
+        for connection in open
+            .values()
+            .filter(|connection| predicate(connection.source))
+        {
+            connection.shutdown();
         }
     }
 
-    fn held(&self) -> std::sync::MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn faults(&self) -> std::sync::MutexGuard<'_, Faults> {
+        self.faults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts `bytes` towards a scheduled hold, and blocks while traffic for `source` is held.
     fn wait_while_held(&self, bytes: usize, source: IpAddr) {
-        let mut held = self.held();
-        if let Some(left) = &mut held.after {
+        let mut faults = self.faults();
+        if let Some(left) = &mut faults.until_hold {
             *left = left.saturating_sub(bytes);
-            held.is_held |= held.after == Some(0);
+            faults.is_held |= faults.until_hold == Some(0);
         }
         // Ignore poisoning: the guard is dropped at once.
-        let is_held = |held: &mut Held| held.is_held || held.sources.contains(&source);
-        drop(self.is_released.wait_while(held, is_held));
+        let is_held = |faults: &mut Faults| faults.is_held || faults.stalled.contains(&source);
+        drop(self.is_released.wait_while(faults, is_held));
     }
 
     /// Returns how many of `bytes` may be forwarded. Closes the proxy if that is fewer than all.
     fn allowance(&self, bytes: usize) -> usize {
-        let mut held = self.held();
-        let Some(left) = &mut held.until_cut else {
+        let mut faults = self.faults();
+        let Some(left) = &mut faults.until_close else {
             return bytes;
         };
         let allowed = bytes.min(*left);
         *left -= allowed;
         if allowed < bytes {
-            held.until_cut = None;
+            faults.until_close = None;
             self.is_closed.store(true, Ordering::Release);
         }
         allowed
@@ -220,7 +223,7 @@ impl Shared {
 
     fn accept(self: &Arc<Self>, listener: &TcpListener) {
         for stream in listener.incoming() {
-            if self.has_ended.load(Ordering::Acquire) {
+            if self.is_stopped.load(Ordering::Acquire) {
                 return;
             }
             let Ok(near) = stream else { continue };
@@ -236,7 +239,7 @@ impl Shared {
     }
 
     fn refuses(&self, source: IpAddr) -> bool {
-        self.is_closed.load(Ordering::Acquire) || self.held().refused.contains(&source)
+        self.is_closed.load(Ordering::Acquire) || self.faults().refused.contains(&source)
     }
 
     fn join(self: &Arc<Self>, near: TcpStream, source: IpAddr) -> io::Result<()> {
@@ -246,55 +249,55 @@ impl Shared {
             sys::set_receive_buffer(stream.as_fd(), RECEIVE_BUFFER)?;
         }
         let number = self.connections.fetch_add(1, Ordering::AcqRel);
-        let joined = || -> io::Result<Joined> {
-            Ok(Joined {
+        let connection = || -> io::Result<Connection> {
+            Ok(Connection {
                 number,
                 source,
                 near: near.try_clone()?,
                 far: far.try_clone()?,
             })
         };
-        let (there, back) = (joined()?, joined()?.turned());
-        self.open().insert(number, joined()?);
+        let (upstream, downstream) = (connection()?, connection()?.reversed());
+        self.open().insert(number, connection()?);
         if self.refuses(source) {
             // A disconnect between the accept and the insert above would have missed this connection.
-            there.end();
+            upstream.shutdown();
         }
-        for way in [there, back] {
+        for direction in [upstream, downstream] {
             let shared = self.clone();
-            thread::spawn(move || shared.carry(way));
+            thread::spawn(move || shared.forward(direction));
         }
         Ok(())
     }
 
     /// Copies bytes from the near side to the far side.
-    fn carry(&self, mut way: Joined) {
+    fn forward(&self, mut direction: Connection) {
         let mut bytes = vec![0; 64 << 10];
-        while let Ok(count) = way.near.read(&mut bytes)
+        while let Ok(count) = direction.near.read(&mut bytes)
             && count > 0
         {
-            self.wait_while_held(count, way.source);
+            self.wait_while_held(count, direction.source);
             let allowed = self.allowance(count);
-            if way.far.write_all(&bytes[..allowed]).is_err() || allowed < count {
+            if direction.far.write_all(&bytes[..allowed]).is_err() || allowed < count {
                 break;
             }
         }
         // Close both sides, whichever one failed.
-        way.end();
-        self.open().remove(&way.number);
+        direction.shutdown();
+        self.open().remove(&direction.number);
     }
 }
 
-impl Joined {
-    fn turned(self) -> Joined {
-        Joined {
+impl Connection {
+    fn reversed(self) -> Connection {
+        Connection {
             near: self.far,
             far: self.near,
             ..self
         }
     }
 
-    fn end(&self) {
+    fn shutdown(&self) {
         for stream in [&self.near, &self.far] {
             // The other side may have closed it already.
             let _ = stream.shutdown(Shutdown::Both);

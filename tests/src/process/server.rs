@@ -64,14 +64,14 @@ impl Server {
 
 /// Options for starting a server.
 #[derive(Debug, Clone)]
-pub struct Start {
+pub struct ServerBuilder {
     server: Server,
     args: Vec<OsString>,
     cpu: Option<usize>,
     dir: Option<PathBuf>,
     file_limit: Option<u64>,
     is_service: bool,
-    keeps_together: bool,
+    default_placement: bool,
     port: Option<u16>,
     config_file: Option<PathBuf>,
 }
@@ -86,7 +86,9 @@ impl Directory {
     /// # Panics
     /// If it cannot be created.
     pub fn new() -> Directory {
-        Directory(fresh_dir().unwrap_or_else(|error| panic!("no directory: {error}")))
+        Directory(
+            fresh_dir().unwrap_or_else(|error| panic!("cannot create a test directory: {error}")),
+        )
     }
 
     /// Returns the path of `name` in this directory.
@@ -108,82 +110,82 @@ impl Drop for Directory {
     }
 }
 
-impl Start {
+impl ServerBuilder {
     /// Returns default options: a free port and a temporary directory.
-    pub fn new(server: Server) -> Start {
-        Start {
+    pub fn new(server: Server) -> ServerBuilder {
+        ServerBuilder {
             server,
             args: Vec::new(),
             cpu: None,
             dir: None,
             file_limit: None,
             is_service: false,
-            keeps_together: false,
+            default_placement: false,
             port: None,
             config_file: None,
         }
     }
 
     /// Replaces the server binary.
-    pub fn with(mut self, server: Server) -> Start {
+    pub fn server(mut self, server: Server) -> ServerBuilder {
         self.server = server;
         self
     }
 
     /// Uses a fixed port.
-    pub fn port(mut self, port: u16) -> Start {
+    pub fn port(mut self, port: u16) -> ServerBuilder {
         self.port = Some(port);
         self
     }
 
     /// Uses the production connection placement: on the shard's thread while it has capacity. By default, tests put
     /// half of the connections on another thread to cover both request paths.
-    pub fn keeps_together(mut self) -> Start {
-        self.keeps_together = true;
+    pub fn default_placement(mut self) -> ServerBuilder {
+        self.default_placement = true;
         self
     }
 
     /// Passes a config file, which the server may rewrite. Command-line arguments take precedence.
-    pub fn config_file(mut self, path: PathBuf) -> Start {
+    pub fn config_file(mut self, path: PathBuf) -> ServerBuilder {
         self.config_file = Some(path);
         self
     }
 
     /// Adds command line arguments.
-    pub fn args<A: Into<OsString>>(mut self, args: impl IntoIterator<Item = A>) -> Start {
+    pub fn args<A: Into<OsString>>(mut self, args: impl IntoIterator<Item = A>) -> ServerBuilder {
         self.args.extend(args.into_iter().map(Into::into));
         self
     }
 
     /// Uses `dir`, which is kept after the server exits.
-    pub fn dir(mut self, dir: &Directory) -> Start {
+    pub fn dir(mut self, dir: &Directory) -> ServerBuilder {
         self.dir = Some(dir.0.clone());
         self
     }
 
     /// Pins all threads of the server to `cpu`.
-    pub fn cpu(mut self, cpu: Option<usize>) -> Start {
+    pub fn cpu(mut self, cpu: Option<usize>) -> ServerBuilder {
         self.cpu = cpu;
         self
     }
 
     /// Limits the size of the server's files; see [`sys::limit_files`].
-    pub fn file_limit(mut self, bytes: u64) -> Start {
+    pub fn file_limit(mut self, bytes: u64) -> ServerBuilder {
         self.file_limit = Some(bytes);
         self
     }
 
     /// Starts the server as systemd does for packages; see [`sys::confine_as_service`].
-    pub fn as_service(mut self) -> Start {
+    pub fn as_service(mut self) -> ServerBuilder {
         self.is_service = true;
         self
     }
 
     /// Starts the server and waits until it replies to PING.
-    pub fn run(self) -> Result<Running, StartError> {
+    pub fn run(self) -> Result<ServerProcess, StartError> {
         for attempt in 1.. {
             match self.attempt() {
-                Err(StartError::Ended { log, .. })
+                Err(StartError::Exited { log, .. })
                     if attempt < START_ATTEMPTS
                         && self.port.is_none()
                         && log.contains("in use") => {}
@@ -193,7 +195,7 @@ impl Start {
         unreachable!("the last attempt returns")
     }
 
-    fn attempt(&self) -> Result<Running, StartError> {
+    fn attempt(&self) -> Result<ServerProcess, StartError> {
         let dir = match &self.dir {
             Some(dir) => dir.clone(),
             None => fresh_dir()?,
@@ -202,7 +204,7 @@ impl Start {
         self.attempt_in(dir, port)
     }
 
-    fn attempt_in(&self, dir: PathBuf, port: u16) -> Result<Running, StartError> {
+    fn attempt_in(&self, dir: PathBuf, port: u16) -> Result<ServerProcess, StartError> {
         let log_path = dir.join("log");
         let log = File::options().create(true).append(true).open(&log_path)?;
         let mut command = Command::new(self.server.program());
@@ -225,7 +227,7 @@ impl Start {
                 command.env_remove(name);
             }
         }
-        if !self.keeps_together {
+        if !self.default_placement {
             command.env(PLACEMENT_VARIABLE, "0");
         }
         if !self.server.is_ours() {
@@ -243,7 +245,7 @@ impl Start {
             program: self.server.program().to_owned(),
             error,
         })?;
-        let mut running = Running {
+        let mut running = ServerProcess {
             start: self.clone(),
             server: self.server.clone(),
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
@@ -263,19 +265,11 @@ pub enum StartError {
     /// Setting up the directory or the port failed.
     Io(io::Error),
     /// The program cannot be run.
-    Program {
-        program: PathBuf,
-        error: io::Error,
-    },
+    Program { program: PathBuf, error: io::Error },
     /// The process exited during startup.
-    Ended {
-        status: ExitStatus,
-        log: String,
-    },
+    Exited { status: ExitStatus, log: String },
     /// The process is running but does not reply.
-    Silent {
-        log: String,
-    },
+    Unresponsive { log: String },
 }
 
 impl fmt::Display for StartError {
@@ -285,8 +279,10 @@ impl fmt::Display for StartError {
             StartError::Program { program, error } => {
                 write!(f, "cannot run {}: {error}", program.display())
             }
-            StartError::Ended { status, log } => write!(f, "ended at once ({status}):\n{log}"),
-            StartError::Silent { log } => write!(f, "does not answer:\n{log}"),
+            StartError::Exited { status, log } => {
+                write!(f, "exited during startup ({status}):\n{log}")
+            }
+            StartError::Unresponsive { log } => write!(f, "does not reply to PING:\n{log}"),
         }
     }
 }
@@ -315,8 +311,8 @@ impl fmt::Display for Identity {
 }
 
 /// A running server. It is killed, and its directory removed, when this is dropped.
-pub struct Running {
-    start: Start,
+pub struct ServerProcess {
+    start: ServerBuilder,
     server: Server,
     address: SocketAddr,
     child: Child,
@@ -325,7 +321,7 @@ pub struct Running {
     log_path: PathBuf,
 }
 
-impl Running {
+impl ServerProcess {
     /// Returns the client address.
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -388,11 +384,11 @@ impl Running {
 
     /// Returns the server's family and version.
     pub fn identity(&self) -> Identity {
-        self.identity_told_to(&mut self.client())
+        self.identity_via(&mut self.client())
     }
 
     /// Like [`ServerProcess::identity`], over an existing connection such as an authenticated one.
-    pub fn identity_told_to(&self, client: &mut Client) -> Identity {
+    pub fn identity_via(&self, client: &mut Client) -> Identity {
         if self.server.is_ours() {
             let version = (0, 0);
             let family = "almandine".to_owned();
@@ -414,13 +410,13 @@ impl Running {
     }
 
     /// Returns the exit status, or `None` if the process is still running.
-    pub fn has_ended(&mut self) -> Option<ExitStatus> {
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
     /// Waits for the process to exit. Returns `None` on timeout.
-    pub fn wait_for_end(&mut self) -> Option<ExitStatus> {
-        wait_for(STOP_TIMEOUT, || self.has_ended())
+    pub fn wait_for_exit(&mut self) -> Option<ExitStatus> {
+        wait_for(STOP_TIMEOUT, || self.exit_status())
     }
 
     /// Kills the process with SIGKILL and reaps it.
@@ -435,9 +431,9 @@ impl Running {
     /// # Panics
     /// If it does not stop.
     pub fn freeze(&self) {
-        sys::signal(self.pid(), libc::SIGSTOP).expect("it runs");
+        sys::signal(self.pid(), libc::SIGSTOP).expect("send SIGSTOP");
         let tasks = format!("/proc/{}/task", self.pid());
-        let stands_still = || {
+        let is_stopped = || {
             let mut tasks = fs::read_dir(&tasks).expect("a running process has threads");
             // The state follows the parenthesized name. A thread that has exited counts as stopped.
             tasks.all(|task| {
@@ -445,40 +441,43 @@ impl Running {
                 stat.map_or(true, |stat| stat.contains(") T "))
             })
         };
-        assert!(wait_until(STOP_TIMEOUT, stands_still), "it does not stop");
+        assert!(
+            wait_until(STOP_TIMEOUT, is_stopped),
+            "the process did not stop"
+        );
     }
 
     /// Resumes a frozen process.
     pub fn thaw(&self) {
-        sys::signal(self.pid(), libc::SIGCONT).expect("it runs");
+        sys::signal(self.pid(), libc::SIGCONT).expect("send SIGCONT");
     }
 
     /// Kills and restarts the process with the same directory, address and arguments, plus `extra_args`.
     ///
     /// # Panics
     /// If it does not start.
-    pub fn restart(&mut self, more: &[&str]) {
+    pub fn restart(&mut self, extra_args: &[&str]) {
         self.kill();
-        let start = self.start.clone().args(more);
+        let start = self.start.clone().args(extra_args);
         let dir = std::mem::take(&mut self.dir);
-        let again = start.attempt_in(dir, self.address.port());
-        *self = again.unwrap_or_else(|error| panic!("it does not start again: {error}"));
+        let restarted = start.attempt_in(dir, self.address.port());
+        *self = restarted.unwrap_or_else(|error| panic!("server failed to restart: {error}"));
     }
 
     fn wait_until_ready(&mut self) -> Result<(), StartError> {
-        let state = wait_for(START_TIMEOUT, || match self.has_ended() {
+        let state = wait_for(START_TIMEOUT, || match self.exit_status() {
             Some(status) => Some(Err(status)),
-            None => self.answers_ping().then_some(Ok(())),
+            None => self.responds_to_ping().then_some(Ok(())),
         });
         let log = || self.log();
         match state {
             Some(Ok(())) => Ok(()),
-            Some(Err(status)) => Err(StartError::Ended { status, log: log() }),
-            None => Err(StartError::Silent { log: log() }),
+            Some(Err(status)) => Err(StartError::Exited { status, log: log() }),
+            None => Err(StartError::Unresponsive { log: log() }),
         }
     }
 
-    fn answers_ping(&self) -> bool {
+    fn responds_to_ping(&self) -> bool {
         let Ok(mut client) = Client::connect(self.address) else {
             return false;
         };
@@ -494,7 +493,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for ServerProcess {
     fn drop(&mut self) {
         self.kill();
         // Best effort: `cargo clean` removes any leftovers. `dir` is empty if `restart` moved it to the new process.

@@ -10,43 +10,43 @@ use std::sync::{Mutex, OnceLock};
 
 use crate::sys;
 
-struct Order {
+struct SpawnRequest {
     command: Command,
     cpu: Option<usize>,
-    answer: Sender<io::Result<Child>>,
+    reply: Sender<io::Result<Child>>,
 }
 
 /// Starts `command`, on `cpu` only if one is given.
 pub(crate) fn spawn(command: Command, cpu: Option<usize>) -> io::Result<Child> {
-    static SPAWNER: OnceLock<Mutex<Sender<Order>>> = OnceLock::new();
+    static SPAWNER: OnceLock<Mutex<Sender<SpawnRequest>>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(|| Mutex::new(start_spawner()));
-    let (answer, child) = channel();
-    let order = Order {
+    let (reply, child) = channel();
+    let request = SpawnRequest {
         command,
         cpu,
-        answer,
+        reply,
     };
-    let gone = || io::Error::other("the thread that starts processes is gone");
+    let gone = || io::Error::other("the spawner thread has exited");
     spawner
         .lock()
         .map_err(|_| gone())?
-        .send(order)
+        .send(request)
         .map_err(|_| gone())?;
     child.recv().map_err(|_| gone())?
 }
 
-fn start_spawner() -> Sender<Order> {
-    let (orders, inbox) = channel::<Order>();
+fn start_spawner() -> Sender<SpawnRequest> {
+    let (requests, inbox) = channel::<SpawnRequest>();
     std::thread::spawn(move || {
-        for mut order in inbox {
-            sys::tie_child(&mut order.command, order.cpu);
+        for mut request in inbox {
+            sys::tie_child(&mut request.command, request.cpu);
             // The caller is gone, so kill the child.
-            if let Err(unwanted) = order.answer.send(order.command.spawn())
+            if let Err(unwanted) = request.reply.send(request.command.spawn())
                 && let Ok(mut child) = unwanted.0
             {
                 let _ = child.kill();
             }
         }
     });
-    orders
+    requests
 }

@@ -13,7 +13,7 @@ use super::spawn::spawn;
 use super::wait_for;
 
 /// How long a program may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A program and its first arguments.
 #[derive(Debug, Clone)]
@@ -24,7 +24,7 @@ pub struct Tool {
 
 /// A program's exit status and output.
 #[derive(Debug)]
-pub struct Run {
+pub struct Output {
     /// `None` if the program was killed at its time limit, as by [`Tool::run_for`].
     pub status: Option<ExitStatus>,
     /// Standard output.
@@ -35,9 +35,9 @@ pub struct Run {
 
 /// A program that runs until this is dropped.
 #[derive(Debug)]
-pub struct Heard(Child);
+pub struct BackgroundProcess(Child);
 
-impl Drop for Heard {
+impl Drop for BackgroundProcess {
     fn drop(&mut self) {
         // It may have ended already.
         let _ = self.0.kill();
@@ -61,7 +61,7 @@ impl Tool {
     /// If the variable is not set and `CI` is.
     pub fn from_variable(variable: &str) -> Option<Tool> {
         let program = std::env::var_os(variable).map(PathBuf::from);
-        let program = said_if_missing(program, &format!("the program in {variable}"));
+        let program = report_if_missing(program, &format!("the program in {variable}"));
         let args = Vec::new();
         program.map(|program| Tool { program, args })
     }
@@ -75,7 +75,7 @@ impl Tool {
         let program = build::example(name);
         let args = Vec::new();
         let found = program.is_file().then_some(Tool { program, args });
-        said_if_missing(found, &format!("the example {name}"))
+        report_if_missing(found, &format!("the example {name}"))
     }
 
     /// Finds `name` in PATH. If it is missing, prints a notice and returns `None` so that the caller can skip its
@@ -84,7 +84,7 @@ impl Tool {
     /// # Panics
     /// If it is missing and `CI` is set.
     pub fn if_installed(name: &str) -> Option<Tool> {
-        said_if_missing(Tool::find(name), name)
+        report_if_missing(Tool::find(name), name)
     }
 
     /// Finds a Python interpreter that can import `modules`; see [`Tool::if_installed`].
@@ -100,8 +100,8 @@ impl Tool {
         let candidates = Tool::find("python3").into_iter().chain([system]);
         let found = candidates
             .filter(|python| python.program.is_file())
-            .find(|python| python.can(&["-c", &format!("import {modules}")]));
-        said_if_missing(found, &format!("Python with {modules}"))
+            .find(|python| python.succeeds(&["-c", &format!("import {modules}")]));
+        report_if_missing(found, &format!("Python with {modules}"))
     }
 
     /// Node.js with this package, if that is in a directory that NODE_PATH names; see [`Tool::if_installed`].
@@ -110,8 +110,8 @@ impl Tool {
     /// If it is missing where `CI` is set.
     pub fn node_with(package: &str) -> Option<Tool> {
         let program = format!("require('{package}')");
-        let found = Tool::find("node").filter(|node| node.can(&["-e", &program]));
-        said_if_missing(found, &format!("Node.js with {package}"))
+        let found = Tool::find("node").filter(|node| node.succeeds(&["-e", &program]));
+        report_if_missing(found, &format!("Node.js with {package}"))
     }
 
     /// Returns strace if it is permitted to trace; see [`Tool::if_installed`].
@@ -119,12 +119,12 @@ impl Tool {
     /// # Panics
     /// If it is unusable and `CI` is set.
     pub fn strace_if_usable() -> Option<Tool> {
-        let usable = Tool::find("strace").filter(|it| it.can(&["-o", "/dev/null", "true"]));
-        said_if_missing(usable, "a strace that may trace")
+        let usable = Tool::find("strace").filter(|it| it.succeeds(&["-o", "/dev/null", "true"]));
+        report_if_missing(usable, "strace with ptrace permission")
     }
 
     /// Returns whether the program exits successfully with `args`.
-    fn can(&self, args: &[&str]) -> bool {
+    fn succeeds(&self, args: &[&str]) -> bool {
         let trial = self.clone().args(args.iter().copied()).run(b"");
         trial.status.is_some_and(|status| status.success())
     }
@@ -153,7 +153,10 @@ impl Tool {
     ///
     /// # Panics
     /// If it does not start.
-    pub fn start_heard(&self, mut hear: impl FnMut(&str) + Send + 'static) -> Heard {
+    pub fn start_with_output(
+        &self,
+        mut on_line: impl FnMut(&str) + Send + 'static,
+    ) -> BackgroundProcess {
         let mut command = Command::new(&self.program);
         command
             .args(&self.args)
@@ -166,19 +169,19 @@ impl Tool {
             for line in lines.into_iter().flat_map(BufRead::lines) {
                 // Treat a read error as the end of the output.
                 let Ok(line) = line else { return };
-                hear(&line);
+                on_line(&line);
             }
         });
-        Heard(child)
+        BackgroundProcess(child)
     }
 
     /// Runs the program to completion with `input` on stdin.
     ///
     /// # Panics
     /// If it does not start or times out.
-    pub fn run(&self, input: &[u8]) -> Run {
-        let run = self.run_at_most(input, PATIENCE);
-        assert!(run.status.is_some(), "{self:?} does not end: {run:?}");
+    pub fn run(&self, input: &[u8]) -> Output {
+        let run = self.run_at_most(input, TIMEOUT);
+        assert!(run.status.is_some(), "{self:?} timed out: {run:?}");
         run
     }
 
@@ -186,11 +189,11 @@ impl Tool {
     ///
     /// # Panics
     /// If it does not start.
-    pub fn run_for(&self, time: Duration) -> Run {
+    pub fn run_for(&self, time: Duration) -> Output {
         self.run_at_most(b"", time)
     }
 
-    fn run_at_most(&self, input: &[u8], time: Duration) -> Run {
+    fn run_at_most(&self, input: &[u8], time: Duration) -> Output {
         let mut command = Command::new(&self.program);
         command
             .args(&self.args)
@@ -214,7 +217,7 @@ impl Tool {
             String::from_utf8_lossy(&bytes).into_owned()
         };
         written.join().expect("writing does not panic");
-        Run {
+        Output {
             status,
             out: join(out),
             err: join(err),
@@ -222,15 +225,15 @@ impl Tool {
     }
 }
 
-impl Run {
+impl Output {
     /// Returns stdout.
     ///
     /// # Panics
     /// If the program failed or wrote to stderr.
     #[track_caller]
     pub fn success(self) -> String {
-        let ended_well = self.status.is_some_and(|status| status.success());
-        assert!(ended_well && self.err.is_empty(), "{self:?}");
+        let succeeded = self.status.is_some_and(|status| status.success());
+        assert!(succeeded && self.err.is_empty(), "{self:?}");
         self.out
     }
 }
@@ -239,7 +242,7 @@ impl Run {
 ///
 /// # Panics
 /// If it is `None` and `CI` is set: CI must not skip a test.
-pub fn said_if_missing<T>(found: Option<T>, what: &str) -> Option<T> {
+pub fn report_if_missing<T>(found: Option<T>, what: &str) -> Option<T> {
     if found.is_none() {
         let missing = format!("{what} is not available: the checks that need it cannot run");
         assert!(std::env::var_os("CI").is_none(), "{missing}");
@@ -259,8 +262,8 @@ fn read(stream: Option<impl Read + Send + 'static>) -> JoinHandle<Vec<u8>> {
 
 /// Waits for `child` to exit, and kills it after `time`.
 fn wait(child: &mut Child, time: Duration) -> Option<ExitStatus> {
-    let ended = || child.try_wait().expect("a child can be waited for");
-    let status = wait_for(time, ended);
+    let poll_exit = || child.try_wait().expect("a child can be waited for");
+    let status = wait_for(time, poll_exit);
     if status.is_some() {
         return status;
     }

@@ -6,21 +6,21 @@
 //!   report.rs    write gaps and lost writes
 //! ```
 
+mod fixture;
 mod programs;
 mod report;
-mod stage;
 
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
+pub use self::fixture::{Fixture, Servers};
 pub use self::programs::Library;
 pub use self::report::Report;
-pub use self::stage::{Servers, Stage};
 
 use self::programs::Writer;
 
 /// Time allowed for a client to resume writing. Redis Sentinel can be very slow with a frozen primary.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A fault applied to the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,8 +60,8 @@ fn named<T: Copy>(
     name_of: fn(T) -> &'static str,
     name: &str,
 ) -> Result<T, String> {
-    let found = all.into_iter().find(|one| name_of(*one) == name);
-    found.ok_or_else(|| format!("nothing is called {name}"))
+    let found = all.into_iter().find(|item| name_of(*item) == name);
+    found.ok_or_else(|| format!("unknown name {name}"))
 }
 
 /// Test settings.
@@ -81,10 +81,10 @@ pub struct Plan {
 ///
 /// # Errors
 /// Fails if a client or the servers do not recover on their own.
-pub fn play(plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Report, String> {
-    let mut stage = Stage::set(&plan.servers)?;
+pub fn run_plan(plan: &Plan, mut progress: impl FnMut(&str)) -> Result<Report, String> {
+    let mut fixture = Fixture::start(&plan.servers)?;
     let mut report = Report::default();
-    let ports = stage.sentinel_ports();
+    let ports = fixture.sentinel_ports();
     let writers: Vec<Writer> = plan
         .libraries
         .iter()
@@ -92,40 +92,44 @@ pub fn play(plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Report, String> {
         .collect::<Result<_, String>>()?;
     for fault in std::iter::repeat_n(&plan.faults, plan.times).flatten() {
         let fault = *fault;
-        stage.wait_until_whole()?;
-        let begun = Instant::now();
+        fixture.wait_until_healthy()?;
+        let started = Instant::now();
         for writer in &writers {
-            writer.wait_for_writes_after(begun, 1, &stage)?;
+            writer.wait_for_writes_after(started, 1, &fixture)?;
         }
-        let begun = Instant::now();
-        let victim = stage.inflict(fault)?;
-        stage.wait_for_another(victim)?;
-        let replaced = begun.elapsed();
-        let another = Instant::now();
-        let unharmed = || {
+        let started = Instant::now();
+        let victim = fixture.inject(fault)?;
+        fixture.wait_for_new_primary(victim)?;
+        let replaced = started.elapsed();
+        let promoted_at = Instant::now();
+        let recovering = || {
             let writers = writers.iter();
-            writers.filter(|writer| writer.library.goes_on_after(fault))
+            writers.filter(|writer| writer.library.recovers_during(fault))
         };
-        for writer in unharmed() {
-            writer.wait_for_writes_after(another, writer.library.aftermath(), &stage)?;
+        for writer in recovering() {
+            writer.wait_for_writes_after(
+                promoted_at,
+                writer.library.settling_writes(),
+                &fixture,
+            )?;
         }
-        stage.undo(fault, victim)?;
+        fixture.undo(fault, victim)?;
         let mut line = format!(
-            "{}: another one is named after {} ms; ms without a write:",
+            "{}: new primary announced after {} ms; write gaps in ms:",
             fault.name(),
             replaced.as_millis()
         );
-        for writer in unharmed() {
-            let gap = writer.longest_gap_since(begun);
+        for writer in recovering() {
+            let gap = writer.longest_gap_since(started);
             line += &format!(" {} {}", writer.library.name(), gap.as_millis());
             report.add(writer.library, fault, gap);
         }
-        tell(&line);
+        progress(&line);
     }
-    stage.wait_until_whole()?;
+    fixture.wait_until_healthy()?;
     for writer in writers {
-        report.add_writes(writer.end(&stage)?);
+        report.add_writes(writer.finish(&fixture)?);
     }
-    stage.end();
+    fixture.check_logs();
     Ok(report)
 }

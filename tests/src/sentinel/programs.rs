@@ -6,9 +6,9 @@ use std::str::FromStr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::stage::Stage;
-use super::{Fault, PATIENCE, named};
-use crate::process::{Heard, Tool, wait_until};
+use super::fixture::Fixture;
+use super::{Fault, TIMEOUT, named};
+use crate::process::{BackgroundProcess, Tool, wait_until};
 
 /// Environment variable with the path of the go-redis writer, built from `data/sentinel/go_redis`.
 const GO_REDIS_VARIABLE: &str = "GO_REDIS_WRITER";
@@ -44,7 +44,7 @@ impl Library {
 
     /// Returns whether the client resumes writing before the fault is undone. A Celery worker blocks without a timeout,
     /// even on a frozen server.
-    pub(super) fn goes_on_after(self, fault: Fault) -> bool {
+    pub(super) fn recovers_during(self, fault: Fault) -> bool {
         (self, fault) != (Library::Celery, Fault::Frozen)
     }
 
@@ -63,7 +63,7 @@ impl Library {
 
     /// Returns the number of writes after which a client has seen all effects of a fault, such as its old connection
     /// closing. Each Celery write takes a dozen requests and one connection per worker thread.
-    pub(super) fn aftermath(self) -> usize {
+    pub(super) fn settling_writes(self) -> usize {
         match self {
             Library::Celery => 10,
             _ => 100,
@@ -103,7 +103,7 @@ impl FromStr for Library {
 
 /// The acknowledgements and errors that a program has printed.
 #[derive(Debug, Default)]
-struct Said {
+struct Progress {
     acknowledged: Vec<Instant>,
     /// Errors that its application saw.
     errors: u64,
@@ -113,8 +113,8 @@ struct Said {
 /// A running client program.
 pub(super) struct Writer {
     pub(super) library: Library,
-    said: Arc<Mutex<Said>>,
-    program: Heard,
+    progress: Arc<Mutex<Progress>>,
+    program: BackgroundProcess,
 }
 
 /// A program's write counts.
@@ -125,8 +125,8 @@ pub(super) struct Writes {
     pub(super) errors: u64,
 }
 
-fn lock(said: &Mutex<Said>) -> MutexGuard<'_, Said> {
-    said.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
+    progress.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Writer {
@@ -135,23 +135,23 @@ impl Writer {
         let program = program.ok_or_else(|| format!("{} is not installed", library.name()))?;
         let ports = sentinels.iter().map(u16::to_string);
         let program = program.args([library.name().to_owned()]).args(ports);
-        let said = Arc::new(Mutex::new(Said::default()));
-        let hears = said.clone();
-        let program = program.start_heard(move |line| {
-            let mut said = lock(&hears);
+        let progress = Arc::new(Mutex::new(Progress::default()));
+        let shared = progress.clone();
+        let program = program.start_with_output(move |line| {
+            let mut progress = lock(&shared);
             match line.parse::<usize>() {
-                Ok(number) if number == said.acknowledged.len() => {
-                    said.acknowledged.push(Instant::now());
+                Ok(number) if number == progress.acknowledged.len() => {
+                    progress.acknowledged.push(Instant::now());
                 }
                 _ => {
-                    said.errors += 1;
-                    line.clone_into(&mut said.last_error);
+                    progress.errors += 1;
+                    line.clone_into(&mut progress.last_error);
                 }
             }
         });
         Ok(Writer {
             library,
-            said,
+            progress,
             program,
         })
     }
@@ -161,30 +161,30 @@ impl Writer {
         &self,
         time: Instant,
         times: usize,
-        stage: &Stage,
+        fixture: &Fixture,
     ) -> Result<(), String> {
         let has_written = || {
-            let said = lock(&self.said);
-            let before = said
+            let progress = lock(&self.progress);
+            let before = progress
                 .acknowledged
                 .partition_point(|written| *written <= time);
-            said.acknowledged.len() >= before + times
+            progress.acknowledged.len() >= before + times
         };
-        match wait_until(PATIENCE, has_written) {
+        match wait_until(TIMEOUT, has_written) {
             true => Ok(()),
             false => Err(format!(
-                "{} does not write any more; its last error: {}\n{}",
+                "{} stopped writing; last error: {}\n{}",
                 self.library.name(),
-                lock(&self.said).last_error,
-                stage.logs()
+                lock(&self.progress).last_error,
+                fixture.logs()
             )),
         }
     }
 
     /// Returns the longest gap between two writes that ended after `time`.
     pub(super) fn longest_gap_since(&self, time: Instant) -> Duration {
-        let said = lock(&self.said);
-        let pairs = said.acknowledged.windows(2);
+        let progress = lock(&self.progress);
+        let pairs = progress.acknowledged.windows(2);
         let gaps = pairs
             .filter(|pair| pair[1] > time)
             .map(|pair| pair[1] - pair[0]);
@@ -192,16 +192,16 @@ impl Writer {
     }
 
     /// Stops the program and counts its lost writes.
-    pub(super) fn end(self, stage: &Stage) -> Result<Writes, String> {
+    pub(super) fn finish(self, fixture: &Fixture) -> Result<Writes, String> {
         drop(self.program);
-        let there: BTreeSet<u64> = stage.members_of(self.library.name())?;
-        let said = lock(&self.said);
-        let acknowledged = said.acknowledged.len() as u64;
-        let lost = (0..acknowledged).filter(|number| !there.contains(number));
+        let stored: BTreeSet<u64> = fixture.members_of(self.library.name())?;
+        let progress = lock(&self.progress);
+        let acknowledged = progress.acknowledged.len() as u64;
+        let lost = (0..acknowledged).filter(|number| !stored.contains(number));
         Ok(Writes {
             acknowledged,
             lost: lost.count() as u64,
-            errors: said.errors,
+            errors: progress.errors,
         })
     }
 }

@@ -42,10 +42,10 @@ impl fmt::Display for Report {
         for ((fault, library), gaps) in &self.gaps {
             let mut sorted = gaps.clone();
             sorted.sort_unstable();
-            let middle = sorted[sorted.len() / 2].as_millis();
+            let median = sorted[sorted.len() / 2].as_millis();
             let longest = sorted[sorted.len() - 1].as_millis();
             let (fault, name, count) = (fault.name(), library.name(), sorted.len());
-            writeln!(f, "| {fault} | {name} | {count} | {middle} | {longest} |")?;
+            writeln!(f, "| {fault} | {name} | {count} | {median} | {longest} |")?;
         }
         let Report {
             acknowledged,

@@ -32,7 +32,7 @@ pub(super) enum Packet {
 
 /// A replica of this node.
 #[derive(Debug)]
-pub(super) struct Copier {
+pub(super) struct ReplicaLink {
     pub(super) host: usize,
     pub(super) link: u64,
     /// The offset acknowledged over this connection.
@@ -48,7 +48,7 @@ pub(super) struct Upstream {
     pub(super) link: u64,
     pub(super) is_linked: bool,
     pub(super) resync: Option<Resync>,
-    pub(super) heard_at: u64,
+    pub(super) received_at: u64,
 }
 
 /// The two phases of a full resync: the old data stays while the snapshot is transferred, and is gone while it is loaded.
@@ -60,7 +60,7 @@ pub(super) struct Resync {
 
 /// A write that has not been acknowledged yet.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Waiting {
+pub(super) struct PendingWrite {
     pub(super) write: u64,
     offset: usize,
     leadership: u64,
@@ -72,16 +72,16 @@ pub(super) struct Data {
     pub(super) history: Rc<History>,
     pub(super) contents: Contents,
     /// It lost the tail of its AOF and has not synced since.
-    pub(super) is_short: bool,
+    pub(super) is_truncated: bool,
     quarantine: BTreeSet<u64>,
-    pub(super) copiers: BTreeMap<NodeId, Copier>,
+    pub(super) replicas: BTreeMap<NodeId, ReplicaLink>,
     pub(super) upstream: Option<Upstream>,
     awaited: BTreeSet<NodeId>,
     /// The offset that all awaited replicas have acknowledged, or `None` if none is awaited.
     confirmed: Option<usize>,
     /// Incremented whenever pending writes are abandoned.
     leadership: u64,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<PendingWrite>,
 }
 
 impl std::fmt::Debug for Data {
@@ -89,7 +89,7 @@ impl std::fmt::Debug for Data {
         f.debug_struct("Data")
             .field("offset", &self.log.len())
             .field("contents", &self.contents)
-            .field("copiers", &self.copiers)
+            .field("copiers", &self.replicas)
             .field("upstream", &self.upstream)
             .field("awaited", &self.awaited)
             .field("confirmed", &self.confirmed)
@@ -104,9 +104,9 @@ impl Data {
             log,
             history: Rc::new(History::new(id)),
             contents: Contents::Complete,
-            is_short: false,
+            is_truncated: false,
             quarantine: BTreeSet::new(),
-            copiers: BTreeMap::new(),
+            replicas: BTreeMap::new(),
             upstream: None,
             awaited: BTreeSet::new(),
             confirmed: None,
@@ -120,7 +120,7 @@ impl Data {
         let mut data = Data {
             history: self.history.clone(),
             contents: self.contents,
-            is_short: self.is_short,
+            is_truncated: self.is_truncated,
             quarantine: self.quarantine.clone(),
             ..Data::new(self.log.clone(), id)
         };
@@ -138,15 +138,15 @@ impl Data {
 
     /// Drops the writes after the first `kept`, and returns them.
     pub(super) fn lose_tail(&mut self, kept: usize) -> Vec<u64> {
-        self.is_short = true;
+        self.is_truncated = true;
         Rc::make_mut(&mut self.log).split_off(kept)
     }
 
     pub(super) fn begin_term(&mut self, id: Id) {
-        Rc::make_mut(&mut self.history).begin(id, self.log.len() as u64);
+        Rc::make_mut(&mut self.history).start_term(id, self.log.len() as u64);
     }
 
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         self.contents == Contents::Complete
     }
 
@@ -157,7 +157,7 @@ impl Data {
     /// Appends a client write.
     pub(super) fn append(&mut self, write: u64) {
         Rc::make_mut(&mut self.log).push(write);
-        self.waiting.push_back(Waiting {
+        self.waiting.push_back(PendingWrite {
             write,
             offset: self.log.len(),
             leadership: self.leadership,
@@ -170,11 +170,16 @@ impl Data {
         self.waiting
             .retain(|waiting| waiting.leadership == leadership);
         let safe = self.confirmed.unwrap_or(self.log.len());
-        let count = self.waiting.partition_point(|of| of.offset <= safe);
-        self.waiting.drain(..count).map(|of| of.write).collect()
+        let count = self
+            .waiting
+            .partition_point(|pending| pending.offset <= safe);
+        self.waiting
+            .drain(..count)
+            .map(|pending| pending.write)
+            .collect()
     }
 
-    pub(super) fn give_up(&mut self) {
+    pub(super) fn abandon_pending(&mut self) {
         self.leadership += 1;
         self.confirmed = Some(0);
     }
@@ -191,33 +196,37 @@ impl Data {
 
     /// Returns the acknowledged offset of each connected replica.
     pub(super) fn confirmed(&self) -> BTreeMap<NodeId, u64> {
-        let copiers = self.copiers.iter();
-        copiers
-            .filter_map(|(&node, copier)| Some((node, copier.confirmed? as u64)))
+        let replicas = self.replicas.iter();
+        replicas
+            .filter_map(|(&node, replica)| Some((node, replica.confirmed? as u64)))
             .collect()
     }
 
     /// Advances `confirmed` to the lowest offset of the awaited replicas.
     fn confirm(&mut self) {
-        let of = |node: &NodeId| self.copiers.get(node).and_then(|copier| copier.confirmed);
-        let least = self.awaited.iter().map(of).min().flatten();
+        let offset_of = |node: &NodeId| {
+            self.replicas
+                .get(node)
+                .and_then(|replica| replica.confirmed)
+        };
+        let least = self.awaited.iter().map(offset_of).min().flatten();
         if let (Some(confirmed), Some(least)) = (&mut self.confirmed, least) {
             *confirmed = least.max(*confirmed);
         }
     }
 
-    pub(super) fn note_confirmed(&mut self, node: NodeId, link: u64, offset: usize) {
-        if let Some(copier) = self.copiers.get_mut(&node)
-            && copier.link == link
+    pub(super) fn record_ack(&mut self, node: NodeId, link: u64, offset: usize) {
+        if let Some(replica) = self.replicas.get_mut(&node)
+            && replica.link == link
         {
-            copier.confirmed = copier.confirmed.max(Some(offset));
+            replica.confirmed = replica.confirmed.max(Some(offset));
             self.confirm();
         }
     }
 
     /// Applies the primary's log and returns whether the link is up. A new link starts `resync` unless a partial resync
     /// is possible; with `rewinds` it drops a diverged suffix instead.
-    pub(super) fn take(
+    pub(super) fn apply_stream(
         &mut self,
         (log, history): (&Log, &Rc<History>),
         rewinds: bool,
@@ -245,7 +254,7 @@ impl Data {
         }
         let running = running.filter(|resync| now < resync.loaded_at);
         if let Some(upstream) = &mut self.upstream {
-            (upstream.heard_at, upstream.resync) = (now, running);
+            (upstream.received_at, upstream.resync) = (now, running);
             upstream.is_linked = running.is_none();
         }
         match running {
@@ -259,7 +268,7 @@ impl Data {
             }
             None => {
                 (self.log, self.history) = (log.clone(), history.clone());
-                (self.contents, self.is_short) = (Contents::Complete, false);
+                (self.contents, self.is_truncated) = (Contents::Complete, false);
             }
         }
         Ok(running.is_none())
@@ -269,7 +278,7 @@ impl Data {
     /// quarantine.
     fn preserve(&mut self, log: &Log, history: &History) -> Result<Divergence, String> {
         let offset = self.log.len() as u64;
-        let common = history.common(log.len() as u64, &self.history, offset);
+        let common = history.common_offset(log.len() as u64, &self.history, offset);
         let divergence = Divergence::of(offset, common);
         self.quarantine.extend(match divergence {
             Divergence::None => &[],

@@ -2,19 +2,19 @@
 //! also run switchovers, force failovers and change durability settings.
 
 use almandine_cluster::failover::{Event, Settings, TwoNodePolicy};
-use almandine_cluster::machine::Order;
+use almandine_cluster::machine::Proposal;
 use almandine_cluster::slot::{SLOTS, Slot, SlotSet};
 use almandine_cluster::topology::{AckMode, Change, Kind, Role};
 use almandine_storage::Rng;
 
-use super::settle;
+use super::converge;
 use super::world::World;
 
 /// Time allowed for the cluster to form.
-const FOUNDING_MS: u64 = 10_000;
+const SETUP_MS: u64 = 10_000;
 /// Time before the first fault.
-const CALM_MS: u64 = 1_500;
-const TROUBLE_MS: u64 = 9_000;
+const WARM_UP_MS: u64 = 1_500;
+const FAULT_PHASE_MS: u64 = 9_000;
 
 /// The size of each shard and the number of witnesses. Hosts are numbered in that order, each shard's primary first.
 struct Plan {
@@ -33,38 +33,38 @@ impl Plan {
     }
 
     /// Returns each data node's primary, and its slots if it is a primary itself.
-    fn places(&self) -> Vec<(usize, Option<SlotSet>)> {
+    fn assignments(&self) -> Vec<(usize, Option<SlotSet>)> {
         let share = SLOTS / self.shards.len();
-        let mut places = Vec::new();
+        let mut assignments = Vec::new();
         for (number, &members) in self.shards.iter().enumerate() {
-            let primary = places.len();
+            let primary = assignments.len();
             let slots = Slot::all().skip(number * share).take(share);
-            places.push((primary, Some(slots.collect())));
-            places.extend((1..members).map(|_| (primary, None)));
+            assignments.push((primary, Some(slots.collect())));
+            assignments.extend((1..members).map(|_| (primary, None)));
         }
-        places
+        assignments
     }
 }
 
-pub(super) fn settings(dice: &mut Rng) -> Settings {
+pub(super) fn settings(rng: &mut Rng) -> Settings {
     Settings {
-        two_node_policy: match dice.below(2) {
+        two_node_policy: match rng.below(2) {
             0 => TwoNodePolicy::PrimarySurvives,
             _ => TwoNodePolicy::Consistent,
         },
-        ack_mode: match dice.below(3) {
+        ack_mode: match rng.below(3) {
             0 => AckMode::Async,
             _ => AckMode::Durable,
         },
-        min_insync: 1 + usize::from(dice.below(4) == 0),
-        isr_timeout_ms: 200 + dice.below(1_000) as u64,
+        min_insync: 1 + usize::from(rng.below(4) == 0),
+        isr_timeout_ms: 200 + rng.below(1_000) as u64,
         ..Settings::default()
     }
 }
 
 /// Runs a schedule and returns its world. `prepare` is called on the world first.
-pub(super) fn play(seed: u64, mut dice: Rng, prepare: fn(&mut World)) -> Result<World, String> {
-    let (shards, witnesses): (&[usize], usize) = match dice.below(8) {
+pub(super) fn run(seed: u64, mut rng: Rng, prepare: fn(&mut World)) -> Result<World, String> {
+    let (shards, witnesses): (&[usize], usize) = match rng.below(8) {
         0 | 1 => (&[2], 0),
         2 | 3 => (&[2], 1),
         4..=6 => (&[3], 0),
@@ -73,47 +73,47 @@ pub(super) fn play(seed: u64, mut dice: Rng, prepare: fn(&mut World)) -> Result<
     let plan = Plan {
         shards,
         witnesses,
-        takes_over: dice.below(4) == 0,
+        takes_over: rng.below(4) == 0,
     };
     let mut world = World::new(seed, &plan.kinds());
     prepare(&mut world);
-    found(&mut world, &plan)?;
-    let settings = settings(&mut dice);
-    world.service.transfer_max_ms = [0, 300, 3_000][dice.below(3)];
+    form_cluster(&mut world, &plan)?;
+    let settings = settings(&mut rng);
+    world.service.transfer_max_ms = [0, 300, 3_000][rng.below(3)];
     world.serve_clients(settings)?;
-    world.run_for(CALM_MS)?;
-    let end = world.now() + TROUBLE_MS;
+    world.run_for(WARM_UP_MS)?;
+    let end = world.now() + FAULT_PHASE_MS;
     while world.now() < end {
-        disturb(&mut world, &mut dice, &plan)?;
-        let pause = match dice.below(4) {
+        disturb(&mut world, &mut rng, &plan)?;
+        let pause = match rng.below(4) {
             0 => 1_200,
             _ => 250,
         };
-        world.run_for(10 + dice.below(pause) as u64)?;
+        world.run_for(10 + rng.below(pause) as u64)?;
     }
     world.heal();
-    settle(&mut world)?;
+    converge(&mut world)?;
     Ok(world)
 }
 
-fn found(world: &mut World, plan: &Plan) -> Result<(), String> {
-    let places = plan.places();
+fn form_cluster(world: &mut World, plan: &Plan) -> Result<(), String> {
+    let assignments = plan.assignments();
     for host in 1..world.len() {
-        let client = world.client();
+        let client = world.next_client();
         world.meet(host, 0, client);
         world.run_for(100)?;
     }
-    let end = world.now() + FOUNDING_MS;
+    let end = world.now() + SETUP_MS;
     while world.now() < end {
-        let mut is_founded = world.members_of(0) == world.len();
-        for (host, (primary, slots)) in places.iter().enumerate() {
-            let (node, leader) = (world.name(host), world.name(*primary));
+        let mut is_formed = world.member_count(0) == world.len();
+        for (host, (primary, slots)) in assignments.iter().enumerate() {
+            let (node, primary_id) = (world.node_id(host), world.node_id(*primary));
             let topology = world.topology(0);
             let role = topology.and_then(|topology| topology.role(node));
             let change = match (role, slots) {
                 (Some(Role::Primary(_)), None) => Change::Replicate {
                     node,
-                    primary: leader,
+                    primary: primary_id,
                 },
                 (Some(Role::Primary(shard)), Some(slots)) => {
                     let shard = topology.and_then(|topology| topology.shards().get(&shard));
@@ -125,31 +125,33 @@ fn found(world: &mut World, plan: &Plan) -> Result<(), String> {
                 }
                 (Some(_), _) => continue,
                 (None, _) => {
-                    is_founded = false;
+                    is_formed = false;
                     continue;
                 }
             };
-            is_founded = false;
-            world.propose(0, Order::Change(change));
+            is_formed = false;
+            world.propose(0, Proposal::Change(change));
         }
-        if is_founded {
+        if is_formed {
             return Ok(());
         }
         world.run_for(200)?;
     }
-    Err("no cluster comes together".to_owned())
+    Err("the cluster did not form".to_owned())
 }
 
 /// Applies a random fault or operator action.
-fn disturb(world: &mut World, dice: &mut Rng, plan: &Plan) -> Result<(), String> {
-    let (host, other) = (dice.below(world.len()), dice.below(world.len()));
-    let acting: Vec<usize> = (0..world.len()).filter(|&of| world.acts(of)).collect();
-    let primary = match acting.is_empty() {
+fn disturb(world: &mut World, rng: &mut Rng, plan: &Plan) -> Result<(), String> {
+    let (host, other) = (rng.below(world.len()), rng.below(world.len()));
+    let serving: Vec<usize> = (0..world.len())
+        .filter(|&candidate| world.is_serving(candidate))
+        .collect();
+    let primary = match serving.is_empty() {
         true => host,
-        false => acting[dice.below(acting.len())],
+        false => serving[rng.below(serving.len())],
     };
-    let pause = dice.below(1_500) as u64;
-    match dice.below(28) {
+    let pause = rng.below(1_500) as u64;
+    match rng.below(28) {
         0 => world.crash(host, pause),
         1 | 2 => world.crash(primary, pause),
         3 => world.crash(host, 5),
@@ -158,39 +160,39 @@ fn disturb(world: &mut World, dice: &mut Rng, plan: &Plan) -> Result<(), String>
         6 if world.len() > 2 => world.wipe(primary, pause),
         7 => world.freeze(host, pause),
         8 => world.freeze(primary, pause),
-        9 if host != other => world.cut(host, other, pause),
+        9 if host != other => world.partition(host, other, pause),
         10 if host != primary => {
-            world.cut(host, primary, pause);
-            world.cut(primary, host, pause);
+            world.partition(host, primary, pause);
+            world.partition(primary, host, pause);
         }
         11 | 12 => world.isolate(primary, pause),
         13 => world.isolate(host, pause),
-        14 => world.make_rough(dice.below(500) as u64),
+        14 => world.degrade(rng.below(500) as u64),
         15 | 16 => {
-            let client = world.client();
-            world.keep(host, Event::RequestHandOver { client });
+            let client = world.next_client();
+            world.notify_failover(host, Event::RequestHandover { client });
         }
         17 => {
-            let client = world.client();
-            world.keep(host, Event::TakeOver { client });
+            let client = world.next_client();
+            world.notify_failover(host, Event::TakeOver { client });
         }
-        18 => world.keep(primary, Event::Depart { patience_ms: 3_000 }),
+        18 => world.notify_failover(primary, Event::PrepareShutdown { timeout_ms: 3_000 }),
         19 => {
-            let client = world.client();
-            world.keep(primary, Event::Stay);
-            world.keep(host, Event::Abort { client });
+            let client = world.next_client();
+            world.notify_failover(primary, Event::CancelShutdown);
+            world.notify_failover(host, Event::Abort { client });
         }
         20 | 21 if world.may_be_forced(host) => world.force(host, false),
         22 if plan.takes_over && world.may_be_forced(host) => world.force(host, true),
         23 | 24 => {
-            let settings = settings(dice);
+            let settings = settings(rng);
             world.configure(settings);
         }
         // One voter restarts and forgets the lease that it just granted, while another has already lost contact with
         // the primary.
         25 if host != primary && other != primary && host != other => {
-            world.cut(primary, other, 2_000);
-            world.cut(other, primary, 2_000);
+            world.partition(primary, other, 2_000);
+            world.partition(other, primary, 2_000);
             world.run_for(500 + pause / 10)?;
             world.isolate(primary, 1_500);
             world.crash(host, 5);

@@ -9,8 +9,8 @@ use almandine_cluster::id::ClusterId;
 use almandine_cluster::machine::{self, Assignment, Machine};
 
 use super::data::Log;
-use super::rules::Line;
-use super::world::{SEEN_AT, World};
+use super::invariants::GenerationId;
+use super::world::{PEER_IP, World};
 
 /// The first hosts are the seeds of every node.
 pub(super) const SEEDS: usize = 3;
@@ -47,7 +47,7 @@ impl GroupNode {
         for (seed, name) in names.iter().enumerate() {
             bootstrap
                 .seeds
-                .resolved(name, &[SocketAddr::new(SEEN_AT, seed as u16)]);
+                .record_resolution(name, &[SocketAddr::new(PEER_IP, seed as u16)]);
         }
         GroupNode {
             bootstrap,
@@ -72,23 +72,33 @@ impl GroupNode {
 
 impl World {
     /// Delivers a frame to the bootstrap logic.
-    pub(super) fn greet(&mut self, host: usize, frame: Frame) -> Result<(), String> {
-        let seen = Some(SEEN_AT);
-        self.step_bootstrap(host, Event::Received(Box::new(Greeting { frame, seen })))
+    pub(super) fn receive_bootstrap(&mut self, host: usize, frame: Frame) -> Result<(), String> {
+        let peer_ip = Some(PEER_IP);
+        self.step_bootstrap(
+            host,
+            Event::Received(Box::new(Greeting {
+                frame,
+                source_ip: peer_ip,
+            })),
+        )
     }
 
     pub(super) fn tick_group(&mut self, host: usize) -> Result<(), String> {
         let now = self.now;
-        let keeper = self.keeper(host).filter(|keeper| now >= keeper.reads_until);
-        let Some(node) = keeper.and_then(|keeper| keeper.group.as_mut()) else {
+        let runtime = self
+            .runtime(host)
+            .filter(|runtime| now >= runtime.loading_until);
+        let Some(node) = runtime.and_then(|runtime| runtime.group.as_mut()) else {
             return Ok(());
         };
         if now >= node.dial_at {
             node.dial_at = now + DIAL_MS;
             for seed in 0..SEEDS {
                 let topology = self.topology(host);
-                if seed != host && topology.is_some_and(|it| it.member(self.name(seed)).is_none()) {
-                    let client = self.client();
+                if seed != host
+                    && topology.is_some_and(|it| it.member(self.node_id(seed)).is_none())
+                {
+                    let client = self.next_client();
                     self.meet(host, seed, client);
                 }
             }
@@ -97,50 +107,53 @@ impl World {
     }
 
     fn step_bootstrap(&mut self, host: usize, event: Event) -> Result<(), String> {
-        let of = &mut self.hosts[host];
-        let (Some(machine), Some(keeper)) = (&of.machine, &mut of.keeper) else {
+        let state = &mut self.hosts[host];
+        let (Some(machine), Some(runtime)) = (&state.machine, &mut state.runtime) else {
             return Ok(());
         };
-        let Some(node) = &mut keeper.group else {
+        let Some(node) = &mut runtime.group else {
             return Ok(());
         };
-        let own = &keeper.data;
-        let data = (self.now >= keeper.reads_until).then(|| LocalData {
-            holds_keys: !own.log.is_empty(),
-            is_linked: own.is_linked(),
-            position: Some((own.history.as_ref().clone(), own.log.len() as u64)),
+        let local = &runtime.data;
+        let data = (self.now >= runtime.loading_until).then(|| LocalData {
+            holds_keys: !local.log.is_empty(),
+            is_linked: local.is_linked(),
+            position: Some((local.history.as_ref().clone(), local.log.len() as u64)),
         });
         let effects = node.bootstrap.handle(machine, data.as_ref(), event);
         node.awaits_seeds = node.bootstrap.awaits_seeds(machine, data.as_ref());
         effects
             .into_iter()
-            .try_for_each(|effect| self.obey_bootstrap(host, effect))
+            .try_for_each(|effect| self.apply_bootstrap_effect(host, effect))
     }
 
-    fn obey_bootstrap(&mut self, host: usize, effect: Effect) -> Result<(), String> {
-        let of = &mut self.hosts[host];
-        let (Some(machine), Some(keeper)) = (&of.machine, &mut of.keeper) else {
+    fn apply_bootstrap_effect(&mut self, host: usize, effect: Effect) -> Result<(), String> {
+        let state = &mut self.hosts[host];
+        let (Some(machine), Some(runtime)) = (&state.machine, &mut state.runtime) else {
             return Ok(());
         };
         match effect {
             Effect::Forward(event) => return self.event(host, event),
             Effect::Send { to, body } => {
                 let (address, frame) = (None, machine.frame(body));
-                self.carry(host, machine::Effect::Send { to, address, frame });
+                self.apply_effect(host, machine::Effect::Send { to, address, frame });
             }
             Effect::Leave => {
-                let (client, is_hard) = (self.client(), true);
+                let (client, is_hard) = (self.next_client(), true);
                 return self.event(host, machine::Event::Reset { client, is_hard });
             }
             Effect::PauseWrites => {
-                keeper.paused_until = Some(u64::MAX);
+                runtime.paused_until = Some(u64::MAX);
                 return self.step_bootstrap(host, Event::WritesPaused);
             }
             Effect::ResumeWrites => {
-                keeper.group.iter_mut().for_each(|node| node.apply(machine));
-                keeper.paused_until = None;
+                runtime
+                    .group
+                    .iter_mut()
+                    .for_each(|node| node.apply(machine));
+                runtime.paused_until = None;
             }
-            Effect::StayApart(_) => {}
+            Effect::ReportIncompatible(_) => {}
         }
         Ok(())
     }
@@ -150,10 +163,11 @@ impl World {
         let Some((_, original)) = self.group.clone.filter(|&(clone, _)| clone == from) else {
             return false;
         };
-        let process =
-            |host: usize| ProcessId((self.hosts[host].life << 8 | host as u64).to_le_bytes());
-        let (node, member, copy) = (self.name(from), process(original), process(from));
-        let receiver = self.keeper(to).and_then(|keeper| keeper.group.as_mut());
+        let process = |host: usize| {
+            ProcessId((self.hosts[host].incarnation << 8 | host as u64).to_le_bytes())
+        };
+        let (node, member, copy) = (self.node_id(from), process(original), process(from));
+        let receiver = self.runtime(to).and_then(|runtime| runtime.group.as_mut());
         let Some(receiver) = receiver.filter(|_| to != original) else {
             return true;
         };
@@ -169,9 +183,13 @@ impl World {
     }
 
     /// Checks, for a host that serves clients, that only one group ever serves and that it has the backup's writes.
-    pub(super) fn check_group(&mut self, host: usize, (cluster, _): Line) -> Result<(), String> {
-        let Some(keeper) = self.hosts[host]
-            .keeper
+    pub(super) fn check_group(
+        &mut self,
+        host: usize,
+        (cluster, _): GenerationId,
+    ) -> Result<(), String> {
+        let Some(runtime) = self.hosts[host]
+            .runtime
             .as_ref()
             .filter(|it| it.group.is_some())
         else {
@@ -180,13 +198,13 @@ impl World {
         if *self.group.serving.get_or_insert(cluster) != cluster {
             return Err("it serves a second group of the same name".to_owned());
         }
-        match keeper.data.log.starts_with(&self.group.backup)
-            || self.service.promises.has_takeovers()
+        match runtime.data.log.starts_with(&self.group.backup)
+            || self.service.durability.has_takeovers()
         {
             true => Ok(()),
             false => Err(format!(
                 "it serves without the keys of the backup: {:?}",
-                keeper.data
+                runtime.data
             )),
         }
     }

@@ -1,7 +1,7 @@
 //! Maintenance and partial failures from which a deployment must recover without an operator.
 
 use almandine_cluster::failover::{Impairment, Settings, ShardSize, Timeout};
-use almandine_cluster::machine::{Event, Order};
+use almandine_cluster::machine::{Event, Proposal};
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::{Change, Kind};
 use almandine_storage::Rng;
@@ -9,7 +9,7 @@ use almandine_storage::Rng;
 use super::group::SEEDS;
 use super::operators::{Operator, is_complete};
 use super::world::World;
-use super::{failovers, settle};
+use super::{converge, failovers};
 
 /// Longer than any recovery, and shorter than the back-off after a step-down.
 const RECOVERY_MS: u64 = 20_000;
@@ -17,22 +17,26 @@ const RECOVERY_MS: u64 = 20_000;
 const FOREVER_MS: u64 = 1_000_000;
 
 /// Runs one schedule and returns its world.
-pub(super) fn play(seed: u64, mut rng: Rng) -> Result<World, String> {
-    let stories = [
+pub(super) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
+    let scenarios = [
         rolling_replacement,
         zone_outage,
         impaired_primary,
         merge,
         short_timeout,
     ];
-    stories[rng.below(stories.len())](seed, &mut rng)
+    scenarios[rng.below(scenarios.len())](seed, &mut rng)
 }
 
-fn wait_for(world: &mut World, what: &str, is_done: impl Fn(&World) -> bool) -> Result<(), String> {
+fn wait_for(
+    world: &mut World,
+    description: &str,
+    is_done: impl Fn(&World) -> bool,
+) -> Result<(), String> {
     let end = world.now() + RECOVERY_MS;
     while !is_done(world) {
         if world.now() >= end {
-            return Err(format!("at {end} ms: timed out waiting for {what}"));
+            return Err(format!("at {end} ms: timed out waiting for {description}"));
         }
         world.run_for(20)?;
     }
@@ -40,28 +44,28 @@ fn wait_for(world: &mut World, what: &str, is_done: impl Fn(&World) -> bool) -> 
 }
 
 fn primary(world: &World) -> Option<usize> {
-    (0..world.len()).find(|&host| world.acts(host))
+    (0..world.len()).find(|&host| world.is_serving(host))
 }
 
 /// Returns whether the host would pass `/readyz`.
 fn is_ready(world: &World, host: usize) -> bool {
-    world.hosts[host].keeper.as_ref().is_some_and(|keeper| {
-        let shard = keeper.role().and_then(|role| keeper.shard(role.shard()?));
-        let is_in_sync = keeper.data.is_linked()
-            && keeper.is_complete()
-            && shard.is_some_and(|it| it.may_succeed(world.name(host)));
-        let is_redundant = keeper
+    world.hosts[host].runtime.as_ref().is_some_and(|runtime| {
+        let shard = runtime.role().and_then(|role| runtime.shard(role.shard()?));
+        let is_in_sync = runtime.data.is_linked()
+            && runtime.is_complete()
+            && shard.is_some_and(|it| it.may_promote(world.node_id(host)));
+        let is_redundant = runtime
             .failover
             .as_ref()
             .is_some_and(|(_, it)| it.availability().has_been_redundant);
-        (world.acts(host) || is_in_sync) && is_redundant
+        (world.is_serving(host) || is_in_sync) && is_redundant
     })
 }
 
 fn wait_until_ready(world: &mut World) -> Result<(), String> {
     wait_for(world, "all running nodes to be ready", |world| {
         let is_running = |host: &usize| {
-            world.hosts[*host].machine.is_some() && world.hosts[*host].keeper.is_some()
+            world.hosts[*host].machine.is_some() && world.hosts[*host].runtime.is_some()
         };
         (0..world.len())
             .filter(is_running)
@@ -78,24 +82,28 @@ fn settings(rng: &mut Rng) -> Settings {
 }
 
 /// Makes the first of `hosts` the primary of a new cluster with the `half`th half of the slots, and the rest its replicas.
-fn found(world: &mut World, hosts: std::ops::Range<usize>, half: usize) -> Result<(), String> {
-    let (first, primary) = (hosts.start, world.name(hosts.start));
+fn form_cluster(
+    world: &mut World,
+    hosts: std::ops::Range<usize>,
+    half: usize,
+) -> Result<(), String> {
+    let (first, primary) = (hosts.start, world.node_id(hosts.start));
     let slots = Slot::all().skip(half * 8192).take(8192).collect();
     world.propose(
         first,
-        Order::Change(Change::AddSlots {
+        Proposal::Change(Change::AddSlots {
             node: primary,
             slots,
         }),
     );
     world.run_for(100)?;
     for host in hosts.skip(1) {
-        let (client, node) = (world.client(), world.name(host));
+        let (client, node) = (world.next_client(), world.node_id(host));
         world.meet(host, first, client);
-        wait_for(world, "an admission", |world| world.members_of(host) > 1)?;
-        world.propose(host, Order::Change(Change::Replicate { node, primary }));
+        wait_for(world, "an admission", |world| world.member_count(host) > 1)?;
+        world.propose(host, Proposal::Change(Change::Replicate { node, primary }));
         wait_for(world, "a replica", |world| {
-            world.topology(host).is_some_and(|it| !it.leads(node))
+            world.topology(host).is_some_and(|it| !it.is_primary(node))
         })?;
     }
     Ok(())
@@ -110,8 +118,8 @@ fn serve(world: &mut World, rng: &mut Rng) -> Result<(), String> {
 fn announce_zones(world: &mut World, zone_of: impl Fn(usize) -> usize) {
     for host in 0..world.len() {
         for other in 0..world.len() {
-            let (node, zone) = (world.name(other), zone_of(other).to_string());
-            world.tell(host, Event::Zone { node, zone });
+            let (node, zone) = (world.node_id(other), zone_of(other).to_string());
+            world.notify(host, Event::Zone { node, zone });
         }
     }
 }
@@ -139,7 +147,7 @@ fn rolling_replacement(seed: u64, rng: &mut Rng) -> Result<World, String> {
     }
     wait_for(&mut world, "the removal of dead members", is_complete)?;
     world.heal();
-    settle(&mut world)?;
+    converge(&mut world)?;
     Ok(world)
 }
 
@@ -151,7 +159,7 @@ fn zone_outage(seed: u64, rng: &mut Rng) -> Result<World, String> {
         &[0, 1, 1, 1, 2],
     ][rng.below(3)];
     let mut world = World::new(seed, &vec![Kind::Data; zones.len()]);
-    found(&mut world, 0..zones.len(), 0)?;
+    form_cluster(&mut world, 0..zones.len(), 0)?;
     announce_zones(&mut world, |host| zones[host]);
     serve(&mut world, rng)?;
     let lost = rng.below(3);
@@ -169,16 +177,16 @@ fn zone_outage(seed: u64, rng: &mut Rng) -> Result<World, String> {
 }
 
 fn impair(world: &mut World, host: usize, fault: Option<Impairment>) {
-    world.note_trouble(host, RECOVERY_MS);
-    if let Some(keeper) = world.keeper(host) {
-        keeper.fault = fault;
+    world.record_fault(host, RECOVERY_MS);
+    if let Some(runtime) = world.runtime(host) {
+        runtime.fault = fault;
     }
 }
 
 /// The primary cannot serve, and may die while it is the only node that keeps up. Then its successor gets the same fault.
 fn impaired_primary(seed: u64, rng: &mut Rng) -> Result<World, String> {
     let mut world = World::new(seed, &[Kind::Data; 3]);
-    found(&mut world, 0..3, 0)?;
+    form_cluster(&mut world, 0..3, 0)?;
     serve(&mut world, rng)?;
     let fault = [Impairment::Stalled, Impairment::Disk, Impairment::Isolated][rng.below(3)];
     let first = primary(&world).ok_or("no primary")?;
@@ -204,14 +212,14 @@ fn impaired_primary(seed: u64, rng: &mut Rng) -> Result<World, String> {
         }
         impair(&mut world, second, None);
     }
-    settle(&mut world)?;
+    converge(&mut world)?;
     Ok(world)
 }
 
 /// With a node timeout shorter than the lease, no successor of a partitioned primary is chosen before that lease has ended.
 fn short_timeout(seed: u64, rng: &mut Rng) -> Result<World, String> {
     let mut world = World::new(seed, &[Kind::Data; 3]);
-    found(&mut world, 0..3, 0)?;
+    form_cluster(&mut world, 0..3, 0)?;
     serve(&mut world, rng)?;
     world.configure(Settings {
         timeout: Timeout::Fixed,
@@ -220,19 +228,19 @@ fn short_timeout(seed: u64, rng: &mut Rng) -> Result<World, String> {
     });
     for _ in 0..4 {
         let host = primary(&world).ok_or("no primary")?;
-        let node = world.name(host);
+        let node = world.node_id(host);
         world.isolate(host, 2_000);
         for _ in 0..600 {
             world.run_for(5)?;
-            let is_deposed = |other| world.topology(other).is_some_and(|it| !it.leads(node));
-            if world.acts(host) && (0..world.len()).any(is_deposed) {
+            let is_demoted = |other| world.topology(other).is_some_and(|it| !it.is_primary(node));
+            if world.is_serving(host) && (0..world.len()).any(is_demoted) {
                 return Err("a primary was replaced while it had its lease".to_owned());
             }
         }
         wait_until_ready(&mut world)?;
     }
     world.heal();
-    settle(&mut world)?;
+    converge(&mut world)?;
     Ok(world)
 }
 
@@ -241,27 +249,27 @@ fn merge(seed: u64, rng: &mut Rng) -> Result<World, String> {
     let left = 2 + rng.below(2);
     let all = left + 2 + rng.below(2);
     let mut world = World::new(seed, &vec![Kind::Data; all]);
-    found(&mut world, 0..left, 0)?;
-    found(&mut world, left..all, 1)?;
+    form_cluster(&mut world, 0..left, 0)?;
+    form_cluster(&mut world, left..all, 1)?;
     serve(&mut world, rng)?;
     let log = |world: &World, host: usize| {
         world.hosts[host]
-            .keeper
+            .runtime
             .as_ref()
             .map(|it| it.data.log.clone())
             .unwrap_or_default()
     };
     let before = [0, left].map(|host| (host, log(&world, host)));
     world.run_for(200)?;
-    world.rules.allows_moves = true;
+    world.invariants.allows_moves = true;
     for round in 0.. {
-        if (0..all).all(|host| world.members_of(host) == all) {
+        if (0..all).all(|host| world.member_count(host) == all) {
             break;
         } else if round == 40 {
             return Err("the clusters do not merge".to_owned());
         }
         announce_zones(&mut world, |_| 0);
-        let client = world.client();
+        let client = world.next_client();
         world.meet(rng.below(left), left + rng.below(all - left), client);
         world.run_for(rng.below(600) as u64)?;
         match (
@@ -275,7 +283,7 @@ fn merge(seed: u64, rng: &mut Rng) -> Result<World, String> {
         }
     }
     world.heal();
-    settle(&mut world)?;
+    converge(&mut world)?;
     match before
         .iter()
         .all(|(host, old)| log(&world, *host).starts_with(old))

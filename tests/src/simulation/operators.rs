@@ -3,24 +3,24 @@
 
 use almandine_cluster::failover::Event;
 use almandine_cluster::id::NodeId;
-use almandine_cluster::machine::{Machine, Order};
+use almandine_cluster::machine::{Machine, Proposal};
 use almandine_cluster::topology::Kind;
 use almandine_storage::Rng;
 
 use super::data::{Data, Log};
 use super::group::{GroupNode, SEEDS};
-use super::world::{World, name};
-use super::{failovers, settle};
+use super::world::{World, node_id};
+use super::{converge, failovers};
 
 /// The host that is not a seed. It is idle until a node is added there.
 const SPARE: usize = SEEDS;
 const FORMING_MS: u64 = 40_000;
-const TROUBLE_MS: u64 = 9_000;
+const FAULT_PHASE_MS: u64 = 9_000;
 /// Time allowed for repairs after the fault phase. The group is checked every `CHECK_MS`.
 const REPAIR_MS: u64 = 60_000;
 const CHECK_MS: u64 = 250;
 /// How long the group is without a primary before the operator runs TAKEOVER.
-const PATIENCE_MS: u64 = 8_000;
+const TAKEOVER_DELAY_MS: u64 = 8_000;
 
 /// The operator's view of the deployment.
 pub(super) struct Operator {
@@ -31,25 +31,25 @@ pub(super) struct Operator {
 }
 
 /// Runs one schedule and returns its world.
-pub(super) fn play(seed: u64, mut dice: Rng) -> Result<World, String> {
+pub(super) fn run(seed: u64, mut rng: Rng) -> Result<World, String> {
     let mut world = World::new(seed, &[Kind::Data; SEEDS + 1]);
     let mut operator = Operator::new(&world);
-    world.service.settings = failovers::settings(&mut dice);
-    world.service.transfer_max_ms = [0, 300, 3_000][dice.below(3)];
-    operator.form(&mut world, &mut dice)?;
-    let end = world.now() + TROUBLE_MS;
+    world.service.settings = failovers::settings(&mut rng);
+    world.service.transfer_max_ms = [0, 300, 3_000][rng.below(3)];
+    operator.form(&mut world, &mut rng)?;
+    let end = world.now() + FAULT_PHASE_MS;
     while world.now() < end {
-        operator.disturb(&mut world, &mut dice)?;
-        world.run_for(10 + dice.below(700) as u64)?;
+        operator.disturb(&mut world, &mut rng)?;
+        world.run_for(10 + rng.below(700) as u64)?;
         operator.forget_retired(&mut world);
     }
     world.heal();
-    if dice.below(4) == 0 {
+    if rng.below(4) == 0 {
         operator.repair(&mut world)?;
-        operator.replace_majority(&mut world, dice.below(SEEDS))?;
+        operator.replace_majority(&mut world, rng.below(SEEDS))?;
     }
     operator.repair(&mut world)?;
-    settle(&mut world)?;
+    converge(&mut world)?;
     Ok(world)
 }
 
@@ -62,20 +62,20 @@ impl Operator {
     }
 
     /// Starts the seeds at different times, with the backup on none, one or all of them.
-    pub(super) fn form(&mut self, world: &mut World, dice: &mut Rng) -> Result<(), String> {
-        let restored = [0, 1, SEEDS][dice.below(3)];
+    pub(super) fn form(&mut self, world: &mut World, rng: &mut Rng) -> Result<(), String> {
+        let restored = [0, 1, SEEDS][rng.below(3)];
         let writes = (0..restored.min(1) * 5).map(|_| world.service.next_write());
         world.group.backup = Log::new(writes.collect());
-        let (backup_id, first) = (world.service.stream_id(), dice.below(SEEDS));
+        let (backup_id, first) = (world.service.stream_id(), rng.below(SEEDS));
         for host in 0..SEEDS {
             let data = match (host + first) % SEEDS < restored {
                 true => Data::new(world.group.backup.clone(), backup_id),
                 false => Data::new(Log::default(), world.service.stream_id()),
             };
             self.install(world, host, data)?;
-            let delay = [0, dice.below(3_000) as u64][dice.below(2)];
-            if let Some(keeper) = world.keeper(host) {
-                keeper.reads_until = delay;
+            let delay = [0, rng.below(3_000) as u64][rng.below(2)];
+            if let Some(runtime) = world.runtime(host) {
+                runtime.loading_until = delay;
             }
         }
         let end = world.now() + FORMING_MS;
@@ -90,51 +90,53 @@ impl Operator {
 
     /// Stops the node on a host for good, and leaves an idle one in its place.
     pub(super) fn retire(&mut self, world: &mut World, host: usize, group: Option<&str>) {
-        if world.hosts[host].keeper.is_some() && world.group.clone.is_none() {
+        if world.hosts[host].runtime.is_some() && world.group.clone.is_none() {
             world.crash(host, 0);
-            self.retired.push(world.name(host));
+            self.retired.push(world.node_id(host));
         }
         self.installed += 1;
-        world.install(host, name(self.installed), Kind::Data, group);
-        world.service.cut_since.remove(&(host, host));
+        world.install(host, node_id(self.installed), Kind::Data, group);
+        world.service.partitioned_since.remove(&(host, host));
         world.service.synced.retain(|&(synced, ..)| synced != host);
     }
 
     /// Starts a node with a new ID at the host's address.
     fn install(&mut self, world: &mut World, host: usize, data: Data) -> Result<(), String> {
         self.retire(world, host, Some("group"));
-        let mut keeper = world.new_keeper(data);
-        keeper.group = Some(GroupNode::new());
-        world.hosts[host].keeper = Some(keeper);
-        world.changed(host)
+        let mut runtime = world.new_runtime(data);
+        runtime.group = Some(GroupNode::new());
+        world.hosts[host].runtime = Some(runtime);
+        world.on_cluster_change(host)
     }
 
     pub(super) fn install_empty(&mut self, world: &mut World, host: usize) -> Result<(), String> {
-        world.seen.operations += 1;
+        world.stats.operations += 1;
         let data = Data::new(Log::default(), world.service.stream_id());
         self.install(world, host, data)
     }
 
-    fn disturb(&mut self, world: &mut World, dice: &mut Rng) -> Result<(), String> {
-        let has_spare = world.hosts[SPARE].keeper.is_some();
-        let host = dice.below(SEEDS + usize::from(has_spare));
-        let primary = (0..world.len()).find(|&of| world.acts(of)).unwrap_or(host);
-        let target = [host, primary][dice.below(2)];
-        let (pause, is_complete) = (dice.below(2_500) as u64, is_complete(world));
+    fn disturb(&mut self, world: &mut World, rng: &mut Rng) -> Result<(), String> {
+        let has_spare = world.hosts[SPARE].runtime.is_some();
+        let host = rng.below(SEEDS + usize::from(has_spare));
+        let primary = (0..world.len())
+            .find(|&candidate| world.is_serving(candidate))
+            .unwrap_or(host);
+        let target = [host, primary][rng.below(2)];
+        let (pause, is_complete) = (rng.below(2_500) as u64, is_complete(world));
         let is_expendable = is_complete && world.shard_with_spare(target).is_some();
-        match dice.below(16) {
+        match rng.below(16) {
             0..=3 => world.crash(target, pause),
             4 => world.isolate(target, pause),
             5 => world.wipe(target, pause),
             6 | 7 => world.lose_tail(target, pause),
             8 => {
-                let client = world.client();
-                world.keep(host, Event::RequestHandOver { client });
+                let client = world.next_client();
+                world.notify_failover(host, Event::RequestHandover { client });
             }
             9 | 10 if is_expendable => self.install_empty(world, target)?,
             11 | 12 if is_complete && !has_spare => self.install_empty(world, SPARE)?,
             13 if is_complete && has_spare && world.shard_with_spare(SPARE).is_some() => {
-                world.seen.operations += 1;
+                world.stats.operations += 1;
                 self.retire(world, SPARE, None);
             }
             14 if is_complete && !has_spare => self.run_clone(world, target, pause)?,
@@ -147,17 +149,17 @@ impl Operator {
     fn run_clone(&mut self, world: &mut World, original: usize, time: u64) -> Result<(), String> {
         let id = world.service.stream_id();
         let Some(data) = world
-            .keeper(original)
-            .map(|keeper| keeper.data.restarted(id))
+            .runtime(original)
+            .map(|runtime| runtime.data.restarted(id))
         else {
             return Ok(());
         };
-        world.seen.operations += 1;
+        world.stats.operations += 1;
         world.group.clone = Some((SPARE, original));
         self.install(world, SPARE, data)?;
         world.hosts[SPARE].disk = world.hosts[original].disk.clone();
-        world.hosts[SPARE].life += 1;
-        world.rules.forget(SPARE);
+        world.hosts[SPARE].incarnation += 1;
+        world.invariants.forget(SPARE);
         world.start(SPARE)?;
         world.run_for(time)?;
         self.retire(world, SPARE, None);
@@ -167,7 +169,7 @@ impl Operator {
 
     /// Two seeds start with empty disks while the only node that has the data is down.
     fn replace_majority(&mut self, world: &mut World, survivor: usize) -> Result<(), String> {
-        if !world.keeper(survivor).is_some_and(|it| it.is_complete()) {
+        if !world.runtime(survivor).is_some_and(|it| it.is_complete()) {
             return Ok(());
         }
         world.crash(survivor, 4_000);
@@ -186,29 +188,29 @@ impl Operator {
             let mut retired = self
                 .retired
                 .iter()
-                .filter(|node| !machine.topology().leads(**node));
+                .filter(|node| !machine.topology().is_primary(**node));
             let node = retired.find(|node| machine.is_leader() && is_listed(machine, node))?;
             Some((host, *node))
         });
         if let Some((host, node)) = due {
-            world.propose(host, Order::Forget(node));
+            world.propose(host, Proposal::Forget(node));
         }
     }
 
     /// Removes retired nodes, and runs TAKEOVER if the group waits for one of them.
     fn repair(&self, world: &mut World) -> Result<(), String> {
-        let (end, mut due) = (world.now() + REPAIR_MS, world.now() + PATIENCE_MS);
-        while !is_complete(world) || world.must_serve().is_err() {
+        let (end, mut due) = (world.now() + REPAIR_MS, world.now() + TAKEOVER_DELAY_MS);
+        while !is_complete(world) || world.check_serving().is_err() {
             if world.now() >= end {
-                world.must_agree()?;
+                world.check_converged()?;
                 return Err("the operator cannot repair the group".to_owned());
             }
             self.forget_retired(world);
             if world.now() >= due && self.waits_for_retired(world) {
-                due = world.now() + PATIENCE_MS;
+                due = world.now() + TAKEOVER_DELAY_MS;
                 let length = |host: usize| {
                     world.hosts[host]
-                        .keeper
+                        .runtime
                         .as_ref()
                         .map(|it| it.data.log.len())
                 };
@@ -225,7 +227,7 @@ impl Operator {
     /// Whether the quorum is gone for good, or the primary is and no replica has been promoted.
     fn waits_for_retired(&self, world: &World) -> bool {
         let is_retired = |node: &NodeId| self.retired.contains(node);
-        let serves = (0..world.len()).any(|host| world.acts(host));
+        let serves = (0..world.len()).any(|host| world.is_serving(host));
         members(world).any(|(_, machine)| {
             let voters = machine.voters().voters;
             let has_quorum =
@@ -239,20 +241,20 @@ impl Operator {
 /// The running machines of the group that serves.
 fn members(world: &World) -> impl Iterator<Item = (usize, &Machine)> {
     let machines = world.hosts.iter().enumerate();
-    let machines = machines.filter_map(|(host, of)| Some((host, of.machine.as_ref()?)));
+    let machines = machines.filter_map(|(host, state)| Some((host, state.machine.as_ref()?)));
     machines.filter(|(_, machine)| Some(machine.identity().cluster) == world.group.serving)
 }
 
 /// Whether every installed node runs, and all agree that they are the members and that three of them vote.
 pub(super) fn is_complete(world: &World) -> bool {
-    let installed = world.hosts.iter().filter(|of| of.keeper.is_some());
-    let mut names: Vec<NodeId> = installed.map(|of| of.name).collect();
+    let installed = world.hosts.iter().filter(|state| state.runtime.is_some());
+    let mut names: Vec<NodeId> = installed.map(|state| state.node_id).collect();
     names.sort_unstable();
     let agrees = |machine: &Machine| {
         let voter_sets = machine.voter_sets();
         machine.topology().members().keys().eq(&names)
             && voter_sets.voters.len() == SEEDS
-            && voter_sets.voters == voter_sets.coming
+            && voter_sets.voters == voter_sets.pending
     };
     members(world)
         .filter(|(_, machine)| agrees(machine))

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use almandine_cluster::machine::Order;
+use almandine_cluster::machine::Proposal;
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{Applied, Change, EmptyShardPolicy, Topology};
 
-use super::rules::Line;
+use super::invariants::GenerationId;
 
 /// The first register slot. Schedules that use registers do not otherwise change these slots.
 const FIRST: u16 = 16_000;
@@ -21,81 +21,89 @@ pub(super) struct Registers {
 
 #[derive(Debug, Default)]
 struct Register {
-    asked: Option<Asked>,
+    pending: Option<Request>,
     /// A host whose last request has an unknown outcome. It may still commit until that host gets another request.
-    owes: Option<usize>,
+    in_doubt_on: Option<usize>,
     /// The last acknowledged state, or `None` if the state is uncertain.
-    told: Option<Told>,
+    acknowledged: Option<Acknowledged>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Asked {
+struct Request {
     client: u64,
     host: usize,
-    wants: bool,
+    assign: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Told {
+struct Acknowledged {
     is_owned: bool,
-    line: Line,
+    generation: GenerationId,
     applied: u64,
 }
 
 impl Registers {
     /// Returns the next proposal for `host`, unless the register has a request outstanding.
-    pub(super) fn next(&mut self, host: usize, client: u64, topology: &Topology) -> Option<Order> {
+    pub(super) fn next(
+        &mut self,
+        host: usize,
+        client: u64,
+        topology: &Topology,
+    ) -> Option<Proposal> {
         let number = FIRST + (client % COUNT) as u16;
         let slot = Slot::try_from(number).ok()?;
         let register = self.registers.entry(slot).or_default();
-        if register.asked.is_some() || register.owes.is_some_and(|owing| owing != host) {
+        if register.pending.is_some() || register.in_doubt_on.is_some_and(|other| other != host) {
             return None;
         }
         let slots: SlotSet = [slot].into_iter().collect();
         let mut shards = topology.shards().values();
         let node = shards.find(|shard| !shard.slots.is_empty())?.primary;
-        let wants = register.told.is_some_and(|told| !told.is_owned);
-        register.asked = Some(Asked {
+        let assign = register
+            .acknowledged
+            .is_some_and(|acknowledged| !acknowledged.is_owned);
+        register.pending = Some(Request {
             client,
             host,
-            wants,
+            assign,
         });
-        register.told = None;
-        Some(Order::Change(match (wants, client % 2) {
+        register.acknowledged = None;
+        Some(Proposal::Change(match (assign, client % 2) {
             (false, _) => Change::DelSlots { slots },
             (true, 0) => Change::AddSlots { node, slots },
             // Tools send this to every primary, so it may already have been applied.
-            (true, _) => Change::GiveSlots {
+            (true, _) => Change::AssignSlots {
                 by: node,
                 slots,
                 to: node,
-                emptied: EmptyShardPolicy::Stays,
+                emptied: EmptyShardPolicy::Keep,
             },
         }))
     }
 
     /// Records a reply given at index `applied` of `generation`.
-    pub(super) fn answered(
+    pub(super) fn on_reply(
         &mut self,
         client: u64,
         outcome: &Result<Applied, Refusal>,
-        (line, applied): (Line, u64),
+        (generation, applied): (GenerationId, u64),
     ) {
-        let is_it = |asked: &mut Asked| asked.client == client;
+        let is_from_client = |pending: &mut Request| pending.client == client;
         for register in self.registers.values_mut() {
-            let Some(Asked { wants, host, .. }) = register.asked.take_if(is_it) else {
+            let Some(Request { assign, host, .. }) = register.pending.take_if(is_from_client)
+            else {
                 continue;
             };
             let is_owned = match outcome {
-                Ok(_) => Some(wants),
+                Ok(_) => Some(assign),
                 Err(Refusal::SlotBusy(_)) => Some(true),
                 Err(Refusal::SlotUnassigned(_)) => Some(false),
                 Err(_) => None,
             };
-            register.owes = is_owned.is_none().then_some(host);
-            register.told = is_owned.map(|is_owned| Told {
+            register.in_doubt_on = is_owned.is_none().then_some(host);
+            register.acknowledged = is_owned.map(|is_owned| Acknowledged {
                 is_owned,
-                line,
+                generation,
                 applied,
             });
         }
@@ -104,8 +112,12 @@ impl Registers {
     /// Marks the host's pending requests as in doubt.
     pub(super) fn crashed(&mut self, host: usize) {
         for register in self.registers.values_mut() {
-            if register.asked.take_if(|asked| asked.host == host).is_some() {
-                register.owes = Some(host);
+            if register
+                .pending
+                .take_if(|pending| pending.host == host)
+                .is_some()
+            {
+                register.in_doubt_on = Some(host);
             }
         }
     }
@@ -115,21 +127,21 @@ impl Registers {
     pub(super) fn check(
         &self,
         topology: &Topology,
-        (line, applied): (Line, u64),
-        follows: impl Fn(Line) -> bool,
+        (generation, applied): (GenerationId, u64),
+        descends_from: impl Fn(GenerationId) -> bool,
     ) -> Result<(), String> {
         for (&slot, register) in &self.registers {
-            let Some(told) = register.told else {
+            let Some(acknowledged) = register.acknowledged else {
                 continue;
             };
-            let must_know = match told.line == line {
-                true => applied >= told.applied,
-                false => follows(told.line),
+            let must_know = match acknowledged.generation == generation {
+                true => applied >= acknowledged.applied,
+                false => descends_from(acknowledged.generation),
             };
-            if must_know && topology.owner(slot).is_some() != told.is_owned {
+            if must_know && topology.owner(slot).is_some() != acknowledged.is_owned {
                 return Err(format!(
-                    "slot {slot:?} is not what a client was told at index {} of {:?}, in {line:?} at {applied}",
-                    told.applied, told.line
+                    "slot {slot:?} contradicts the state acknowledged at index {} of {:?}, in {generation:?} at {applied}",
+                    acknowledged.applied, acknowledged.generation
                 ));
             }
         }

@@ -17,8 +17,8 @@ fn nodes_announce_and_meet_host_names() {
         .args(&["--cluster-announce-ip", "localhost"])
         .start(2);
     let (port, bus_port) = (cluster.port(0), cluster.bus(0).port());
-    cluster.order(0, "CLUSTER ADDSLOTSRANGE 0 16383");
-    cluster.order(1, &format!("CLUSTER MEET localhost {port} {bus_port}"));
+    cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+    cluster.call_ok(1, &format!("CLUSTER MEET localhost {port} {bus_port}"));
     wait_for_reply(
         &cluster,
         1,
@@ -30,7 +30,7 @@ fn nodes_announce_and_meet_host_names() {
 /// Waits for a warning that names a peer, and for several retries after it.
 #[track_caller]
 fn assert_logged_once(nodes: &mut Cluster, number: usize, text: &str) {
-    nodes.announce(text);
+    nodes.allow_warning(text);
     let count = || {
         nodes
             .node(number)
@@ -51,8 +51,8 @@ fn assert_logged_once(nodes: &mut Cluster, number: usize, text: &str) {
 fn a_wrong_secret_and_an_unreachable_seed_are_logged_once() {
     let mut nodes = group_plan(&["--cluster-secret", "one"]).start(1);
     nodes.add(&["--cluster-secret", "two", "--cluster-seeds", &nodes.seeds()]);
-    assert_logged_once(&mut nodes, 0, "another cluster-secret");
-    assert_logged_once(&mut nodes, 1, "another cluster-secret");
+    assert_logged_once(&mut nodes, 0, "a different cluster-secret");
+    assert_logged_once(&mut nodes, 1, "a different cluster-secret");
     assert_logged_once(&mut nodes, 1, "check cluster-seeds");
 }
 
@@ -60,7 +60,7 @@ fn a_wrong_secret_and_an_unreachable_seed_are_logged_once() {
 fn a_missing_masterauth_is_logged_once() {
     let mut nodes = group_plan(&[]).start(2);
     wait_for_reply(&nodes, 0, "SET kept 1", &Value::ok());
-    nodes.order(0, "CONFIG SET requirepass secret");
+    nodes.call_ok(0, "CONFIG SET requirepass secret");
     nodes.meet(1, 0);
     assert_logged_once(&mut nodes, 1, "check masterauth");
 }
@@ -70,7 +70,7 @@ fn a_standalone_node_warns_of_parameters_that_need_peers() {
     let mut node = TestNode::start_with(&["--witness", "yes", "--cluster-seeds", "localhost:1"]);
     for name in ["witness", "cluster-seeds"] {
         let warning = format!("'{name}' has no effect: this node is standalone");
-        node.announce(&warning);
+        node.allow_warning(&warning);
         assert!(node.log().contains(&warning), "{}", node.log());
     }
 }
@@ -104,7 +104,7 @@ fn sentinel_clients_are_given_the_port_that_matches_their_use_of_tls() {
     ] {
         nodes
             .restart_with(0, &["--sentinel-tls-only", tls_only])
-            .expect("it starts");
+            .expect("the server starts");
         nodes.wait("the Sentinel port", |_| {
             TcpStream::connect(sentinel).is_ok()
         });
@@ -114,7 +114,7 @@ fn sentinel_clients_are_given_the_port_that_matches_their_use_of_tls() {
         );
         authority
             .client(sentinel, Some("client"))
-            .asks(format!("{REQUEST}\r\n").as_bytes(), expected.as_bytes());
+            .assert_reply(format!("{REQUEST}\r\n").as_bytes(), expected.as_bytes());
         assert_eq!(
             Client::connect(sentinel)
                 .expect("a connection")

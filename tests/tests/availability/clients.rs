@@ -1,7 +1,7 @@
 //! How clients learn that roles have changed.
 
 use almandine_tests::cluster::{Cluster, Plan};
-use almandine_tests::process::Break;
+use almandine_tests::process::LinkFault;
 use almandine_tests::resp::{Client, Value};
 
 use crate::{assert_serves, group, group_plan, send};
@@ -28,19 +28,22 @@ fn established(nodes: &Cluster, number: usize) -> Client {
 }
 
 #[test]
-fn a_promoted_group_node_disconnects_all_but_the_client_that_asked() {
+fn promoted_group_node_disconnects_all_but_the_requester() {
     let (group, former) = group(group_plan(&[]), 3);
     let (next, other) = ((former + 1) % 3, (former + 2) % 3);
     let mut watcher = connect(&group, other, &["SUBSCRIBE app:__Booksleeve_MasterChanged"]);
-    let mut asking = connect(&group, next, &["PING"]);
+    let mut requester = connect(&group, next, &["PING"]);
     let mut idle = established(&group, next);
     assert_eq!(
-        asking.line("REPLICAOF NO ONE").expect("a reply"),
+        requester.line("REPLICAOF NO ONE").expect("a reply"),
         Value::ok()
     );
-    assert_eq!(idle.until_closed().expect("it is closed"), []);
+    assert_eq!(idle.until_closed().expect("the connection is closed"), []);
     assert_serves(&group, next);
-    assert_eq!(asking.line("SET a 1").expect("it stays open"), Value::ok());
+    assert_eq!(
+        requester.line("SET a 1").expect("it stays open"),
+        Value::ok()
+    );
     let notice = Value::Array(
         ["message", "app:__Booksleeve_MasterChanged", "*"]
             .map(Value::bulk)
@@ -56,9 +59,9 @@ fn a_promoted_group_node_disconnects_all_but_the_client_that_asked() {
         );
     }
 
-    group.order(other, "CONFIG SET failover-disconnect-clients no");
+    group.call_ok(other, "CONFIG SET failover-disconnect-clients no");
     let mut idle = established(&group, other);
-    group.order(other, "REPLICAOF NO ONE");
+    group.call_ok(other, "REPLICAOF NO ONE");
     assert_serves(&group, other);
     assert_eq!(idle.line("SET a 2").expect("it stays open"), Value::ok());
 }
@@ -71,8 +74,11 @@ fn a_promoted_cluster_node_disconnects_only_clients_that_cache_roles() {
     let next = 1 - cluster.primary_after(None);
     let mut caching = connect(&cluster, next, &["CLIENT SETINFO lib-name SE.Redis"]);
     let mut other = established(&cluster, next);
-    cluster.order(next, "CLUSTER FAILOVER");
-    assert_eq!(caching.until_closed().expect("it is closed"), []);
+    cluster.call_ok(next, "CLUSTER FAILOVER");
+    assert_eq!(
+        caching.until_closed().expect("the connection is closed"),
+        []
+    );
     assert!(other.line("PING").is_ok());
 }
 
@@ -91,7 +97,7 @@ fn a_demoted_primary_refuses_at_most_one_write_before_it_disconnects() {
 }
 
 #[test]
-fn a_cut_off_primary_releases_blocked_subscribed_and_caching_clients() {
+fn isolated_primary_releases_blocked_subscribed_and_caching_clients() {
     let (group, former) = group(group_plan(&[]).links(), 3);
     let mut blocked = send(&group, former, &["BLPOP", "jobs", "0"]);
     let mut subscribed = connect(&group, former, &["SUBSCRIBE news"]);
@@ -100,9 +106,15 @@ fn a_cut_off_primary_releases_blocked_subscribed_and_caching_clients() {
         former,
         &["HELLO 3", "CLIENT TRACKING ON", "GET kept"],
     );
-    group.isolate(former, Break::Silent);
-    assert_eq!(blocked.until_closed().expect("it is closed"), []);
-    assert_eq!(subscribed.until_closed().expect("it is closed"), []);
+    group.isolate(former, LinkFault::Silent);
+    assert_eq!(
+        blocked.until_closed().expect("the connection is closed"),
+        []
+    );
+    assert_eq!(
+        subscribed.until_closed().expect("the connection is closed"),
+        []
+    );
     assert!(
         matches!(caching.receive(), Ok(Value::Push(push)) if push[0] == Value::bulk("invalidate"))
     );

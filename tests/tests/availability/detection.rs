@@ -2,18 +2,18 @@
 
 use std::time::{Duration, Instant};
 
-use almandine_tests::process::{Break, TestNode, wait_until};
+use almandine_tests::process::{LinkFault, TestNode, wait_until};
 use almandine_tests::resp::Value;
 
 use crate::{ENDLESS, assert_serves, group, group_plan, send};
 
 const DURABLE: [&str; 4] = ["--ack-mode", "durable", "--min-insync", "2"];
-const IMPATIENT: [&str; 2] = ["--cluster-stall-timeout", "2000"];
+const SHORT_STALL_TIMEOUT: [&str; 2] = ["--cluster-stall-timeout", "2000"];
 
 #[test]
 fn a_primary_with_a_stuck_command_thread_is_replaced_and_fails_its_probes() {
     let (group, former) = group(
-        group_plan(&IMPATIENT).args(&["--enable-debug-command", "yes"]),
+        group_plan(&SHORT_STALL_TIMEOUT).args(&["--enable-debug-command", "yes"]),
         3,
     );
     let _client = send(&group, former, &["DEBUG", "SLEEP", "600"]);
@@ -35,26 +35,26 @@ fn a_manual_failover_does_not_need_the_stalled_primary() {
     group.wait("the replica to notice", |it| {
         it.group_field(replica, "group_state") == "no-primary" && !it.passes(former, "/primary")
     });
-    group.order(replica, "REPLICAOF NO ONE");
+    group.call_ok(replica, "REPLICAOF NO ONE");
     assert_serves(&group, replica);
 }
 
 #[test]
 fn a_primary_whose_data_port_is_cut_off_is_replaced() {
-    let (group, former) = group(group_plan(&DURABLE).args(&IMPATIENT).links(), 3);
-    group.cut_data_port(former, Break::Silent);
+    let (group, former) = group(group_plan(&DURABLE).args(&SHORT_STALL_TIMEOUT).links(), 3);
+    group.block_data_port(former, LinkFault::Silent);
     assert_serves(&group, group.primary_after(Some(former)));
 }
 
 #[test]
-fn replicas_elect_a_successor_of_the_last_node_that_kept_up() {
+fn fails_over_when_all_replicas_lag() {
     let (mut group, former) = group(
         group_plan(&DURABLE)
             .args(&["--cluster-stall-timeout", "0"])
             .links(),
         3,
     );
-    group.cut_data_port(former, Break::Closed);
+    group.block_data_port(former, LinkFault::Closed);
     group.wait("both replicas to lag", |it| {
         it.group_field(former, "group_state") == "impaired"
     });
@@ -63,7 +63,7 @@ fn replicas_elect_a_successor_of_the_last_node_that_kept_up() {
 }
 
 #[test]
-fn a_configured_timeout_is_waited_for_but_not_for_a_killed_process() {
+fn node_timeout_applies_to_frozen_but_not_killed_primary() {
     let (mut group, primary) = group(group_plan(&["--cluster-node-timeout", "600000"]), 3);
     group.freeze(primary);
     let is_replaced = || {
@@ -83,8 +83,8 @@ fn a_configured_timeout_is_waited_for_but_not_for_a_killed_process() {
 fn a_timeout_that_equals_the_default_survives_config_rewrite() {
     let nodes = group_plan(&[]).start(1);
     for (value, is_written) in [("2000", true), ("auto", false)] {
-        nodes.order(0, &format!("CONFIG SET cluster-node-timeout {value}"));
-        nodes.order(0, "CONFIG REWRITE");
+        nodes.call_ok(0, &format!("CONFIG SET cluster-node-timeout {value}"));
+        nodes.call_ok(0, "CONFIG REWRITE");
         let file = std::fs::read_to_string(nodes.dir(0).path("server.conf")).expect("the file");
         assert_eq!(
             file.contains("cluster-node-timeout 2000"),
@@ -93,7 +93,7 @@ fn a_timeout_that_equals_the_default_survives_config_rewrite() {
         );
         let shown = ["cluster-node-timeout", "2000"].map(Value::bulk).to_vec();
         assert_eq!(
-            nodes.order(0, "CONFIG GET cluster-node-timeout"),
+            nodes.call_ok(0, "CONFIG GET cluster-node-timeout"),
             Value::Array(shown)
         );
     }
@@ -102,9 +102,9 @@ fn a_timeout_that_equals_the_default_survives_config_rewrite() {
 #[test]
 fn an_idle_standalone_node_rarely_wakes() {
     let node = TestNode::start();
-    let (began, before) = (Instant::now(), node.sleeps());
+    let (started, before) = (Instant::now(), node.sleeps());
     wait_until(Duration::from_secs(30), || node.sleeps() > before + 100);
-    let rate = (node.sleeps() - before) as f64 / began.elapsed().as_secs_f64();
+    let rate = (node.sleeps() - before) as f64 / started.elapsed().as_secs_f64();
     assert!(rate < 60.0, "{rate} wakeups a second");
 }
 
@@ -112,11 +112,15 @@ fn an_idle_standalone_node_rarely_wakes() {
 fn a_command_that_is_still_computing_gets_more_time() {
     // A script that is never suspended occupies its thread like a slow command.
     let (group, former) = group(
-        group_plan(&IMPATIENT).args(&["--busy-reply-threshold", "0"]),
+        group_plan(&SHORT_STALL_TIMEOUT).args(&["--busy-reply-threshold", "0"]),
         3,
     );
-    let began = Instant::now();
+    let started = Instant::now();
     let _client = send(&group, former, &["EVAL", ENDLESS, "0"]);
     assert_serves(&group, group.primary_after(Some(former)));
-    assert!(began.elapsed() > Duration::from_secs(6), "{}", group.logs());
+    assert!(
+        started.elapsed() > Duration::from_secs(6),
+        "{}",
+        group.logs()
+    );
 }

@@ -7,7 +7,7 @@ mod membership;
 mod pubsub;
 mod runbooks;
 
-use almandine_tests::cluster::{Cluster, Formation, Plan};
+use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
 use almandine_tests::resp::{Client, Value};
 
 /// Runs until it is killed, which SCRIPT KILL refuses because it has written.
@@ -15,7 +15,7 @@ const ENDLESS: &str = "redis.call('SET', 'half', 1) while true do end";
 
 fn group_plan(args: &[&str]) -> Plan {
     Plan::new()
-        .formation(Formation::Group)
+        .mode(ClusterMode::Group)
         .args(&["--appendonly", "yes"])
         .args(args)
 }
@@ -28,7 +28,7 @@ fn group(plan: Plan, count: usize) -> (Cluster, usize) {
         "script",
         "the server at the primary's address",
     ] {
-        group.announce(warning);
+        group.allow_warning(warning);
     }
     group.wait("a write", |it| {
         it.try_call(it.primary_after(None), "SET kept 1") == Ok(Value::ok())

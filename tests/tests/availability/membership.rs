@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use almandine_tests::cluster::{Formation, Plan};
+use almandine_tests::cluster::{ClusterMode, Plan};
 use almandine_tests::maintenance::replacement;
 use almandine_tests::process::wait_until;
 use almandine_tests::resp::Value;
@@ -11,12 +11,12 @@ use crate::{assert_serves, count_members, group, group_plan, wait_for_reply};
 
 #[test]
 fn a_group_survives_the_replacement_of_every_node() {
-    replacement::run(Formation::Group, 2, 1, |line| eprintln!("{line}"));
+    replacement::run(ClusterMode::Group, 2, 1, |line| eprintln!("{line}"));
 }
 
 #[test]
 fn a_cluster_survives_the_replacement_of_every_node() {
-    replacement::run(Formation::Cluster, 1, 2, |line| eprintln!("{line}"));
+    replacement::run(ClusterMode::Cluster, 1, 2, |line| eprintln!("{line}"));
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_removed_primary_returns_as_a_replica() {
 }
 
 #[test]
-fn voters_are_spread_over_zones_and_every_node_lists_every_replica() {
+fn voters_span_zones_and_every_node_lists_every_replica() {
     // Without pings, the replication offset of an empty cluster stays 0.
     let args = [
         "--cluster-primaries",
@@ -96,7 +96,7 @@ fn voters_are_spread_over_zones_and_every_node_lists_every_replica() {
     let mut numbers: Vec<usize> = (0..9).collect();
     numbers.sort_by_cached_key(|&number| !votes(number));
     for (rank, &number) in numbers.iter().enumerate() {
-        cluster.order(
+        cluster.call_ok(
             number,
             &format!("CONFIG SET availability-zone z{}", rank / 3),
         );
@@ -112,16 +112,16 @@ fn voters_are_spread_over_zones_and_every_node_lists_every_replica() {
 #[test]
 fn clusters_that_were_built_shard_by_shard_merge_with_their_data() {
     let mut cluster = Plan::new().start(6);
-    cluster.announce("the server at the primary's address");
+    cluster.allow_warning("the server at the primary's address");
     let shards = [
         (0, "0 5460", "b"),
         (2, "5461 10922", "c"),
         (4, "10923 16383", "a"),
     ];
     for (primary, slots, key) in shards {
-        cluster.order(primary, &format!("CLUSTER ADDSLOTSRANGE {slots}"));
+        cluster.call_ok(primary, &format!("CLUSTER ADDSLOTSRANGE {slots}"));
         cluster.meet(primary + 1, primary);
-        cluster.order(
+        cluster.call_ok(
             primary + 1,
             &format!("CLUSTER REPLICATE {}", cluster.id(primary)),
         );
@@ -129,7 +129,7 @@ fn clusters_that_were_built_shard_by_shard_merge_with_their_data() {
     }
     cluster.meet(2, 0);
     cluster.meet(4, 0);
-    cluster.agreed_on("one cluster", |it| {
+    cluster.wait_for_topology("one cluster", |it| {
         it.slot_count() == 16384 && it.replicas().count() == 3
     });
     for (primary, _, key) in shards {

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use almandine_tests::cluster::{Cluster, Plan};
-use almandine_tests::process::{Running, TestNode};
+use almandine_tests::process::{ServerProcess, TestNode};
 use almandine_tests::resp::{Client, Value, info_field};
 
 use crate::{group, group_plan, send};
@@ -13,13 +13,13 @@ const LARGE: usize = 64 << 10;
 /// A subscriber's thread may be starved by other tests.
 const UNLIMITED: [&str; 2] = ["--client-output-buffer-limit", "pubsub 0 0 0"];
 
-fn connect(node: &Running) -> Client {
+fn connect(node: &ServerProcess) -> Client {
     let mut client = node.client();
     client.timeout(Duration::from_secs(60));
     client
 }
 
-fn subscribe(node: &Running) -> Client {
+fn subscribe(node: &ServerProcess) -> Client {
     let mut client = connect(node);
     client.line("SUBSCRIBE news").expect("a reply");
     client
@@ -58,8 +58,8 @@ fn expect(subscriber: &mut Client, lengths: &[usize]) {
     }
 }
 
-fn number(nodes: &Cluster, node: usize, field: &str) -> u64 {
-    let info = nodes.order(node, "INFO").text().unwrap_or_default();
+fn info_number(nodes: &Cluster, node: usize, field: &str) -> u64 {
+    let info = nodes.call_ok(node, "INFO").text().unwrap_or_default();
     info_field(&info, field)
         .and_then(|it| it.parse().ok())
         .expect("a number")
@@ -86,8 +86,11 @@ fn a_flood_from_a_learner_reaches_every_node_in_order() {
         }
         publish(&mut connect(cluster.node(source)), lengths);
     });
-    assert_eq!(number(&cluster, source, "cluster_pubsub_dropped"), 0);
-    assert_eq!(number(&cluster, source, "cluster_pubsub_queued_bytes"), 0);
+    assert_eq!(info_number(&cluster, source, "cluster_pubsub_dropped"), 0);
+    assert_eq!(
+        info_number(&cluster, source, "cluster_pubsub_queued_bytes"),
+        0
+    );
 }
 
 #[test]
@@ -109,12 +112,12 @@ fn messages_for_a_stalled_or_dead_node_are_dropped_and_counted() {
         publish(&mut publisher, lengths);
     });
     assert!(cluster.node(0).resident_bytes() < resident + (128 << 20));
-    let dropped = number(&cluster, 0, "cluster_pubsub_dropped");
+    let dropped = info_number(&cluster, 0, "cluster_pubsub_dropped");
     assert!(dropped > 0 && cluster.node(0).log().contains("it has stopped reading"));
 
     cluster.kill(2);
     cluster.wait("the unacknowledged messages to count", |it| {
-        number(it, 0, "cluster_pubsub_dropped") > dropped
+        info_number(it, 0, "cluster_pubsub_dropped") > dropped
     });
     cluster.start_with_seeds(2);
     cluster.wait_until_ready();

@@ -8,7 +8,7 @@ use crate::{ENDLESS, assert_serves, group, group_plan, send, wait_for_reply};
 const PAGE: &str = include_str!("../../../docs/troubleshooting.md");
 
 /// Sends each `redis-cli` command of a section to node `number`, with its placeholders filled in. Returns the replies as text.
-fn follow(heading: &str, nodes: &Cluster, number: usize, values: &[(&str, &str)]) -> String {
+fn run_runbook(heading: &str, nodes: &Cluster, number: usize, values: &[(&str, &str)]) -> String {
     let section = PAGE
         .split("\n## ")
         .find(|it| it.starts_with(heading))
@@ -24,7 +24,7 @@ fn follow(heading: &str, nodes: &Cluster, number: usize, values: &[(&str, &str)]
             })
     };
     commands
-        .map(|command| flatten(nodes.order(number, &fill(command))))
+        .map(|command| flatten(nodes.call_ok(number, &fill(command))))
         .collect()
 }
 
@@ -48,7 +48,8 @@ fn a_lost_quorum_is_restored() {
         it.group_field(survivor, "group_state") == "no-majority"
     });
     assert!(
-        follow("Quorum lost", &group, survivor, &[("DEAD_ID", &id)]).contains("voter suspected")
+        run_runbook("Quorum lost", &group, survivor, &[("DEAD_ID", &id)])
+            .contains("voter suspected")
     );
     assert_serves(&group, survivor);
     for number in dead {
@@ -72,7 +73,8 @@ fn a_shard_without_a_primary_gets_one() {
             .all(|&number| it.node(number).log().contains("the primary has failed"))
     });
     assert!(
-        follow("Shard without a primary", &group, chosen, &[]).contains("group_state:no-primary")
+        run_runbook("Shard without a primary", &group, chosen, &[])
+            .contains("group_state:no-primary")
     );
     assert_serves(&group, chosen);
 }
@@ -81,12 +83,12 @@ fn a_shard_without_a_primary_gets_one() {
 fn split_groups_are_reunited() {
     let (mut kept, _) = group(group_plan(&[]), 2);
     let (mut other, primary) = group(group_plan(&[]), 2);
-    kept.announce("stay apart");
-    other.announce("stay apart");
+    kept.allow_warning("Cannot join a peer");
+    other.allow_warning("Cannot join a peer");
     let seeds = format!("{},{}", kept.seeds(), other.seeds());
-    other.order(1 - primary, &format!("CONFIG SET cluster-seeds {seeds}"));
-    other.wait("the symptom", |it| it.logs().contains("stay apart"));
-    follow("Split groups", &other, primary, &[("ALL_NODES", &seeds)]);
+    other.call_ok(1 - primary, &format!("CONFIG SET cluster-seeds {seeds}"));
+    other.wait("the symptom", |it| it.logs().contains("Cannot join a peer"));
+    run_runbook("Split groups", &other, primary, &[("ALL_NODES", &seeds)]);
     kept.wait("one group", |it| it.members(0).len() == 4);
     (0..2).for_each(|number| wait_for_reply(&other, number, "GET kept", &Value::bulk("1")));
 }
@@ -100,13 +102,13 @@ fn the_writes_of_an_endless_script_are_found_in_quarantine() {
         it.passes(former, "/replica")
     });
     assert_eq!(group.call(former, "EXISTS half"), Value::Integer(0));
-    let list = || flatten(group.order(former, "CLUSTER QUARANTINE LIST"));
+    let list = || flatten(group.call_ok(former, "CLUSTER QUARANTINE LIST"));
     let listed = list();
     let file = listed
         .lines()
         .find(|line| line.contains(".resp"))
         .expect("a quarantined file");
-    assert!(follow("Quarantined writes", &group, former, &[("FILE", file)]).contains("half"));
+    assert!(run_runbook("Quarantined writes", &group, former, &[("FILE", file)]).contains("half"));
     assert!(!list().contains(file));
 }
 
@@ -116,24 +118,24 @@ fn a_primary_with_a_full_disk_is_replaced_and_rejoins() {
         group_plan(&["--cluster-stall-timeout", "2000"]).file_limits(),
         3,
     );
-    group.announce("File too large");
+    group.allow_warning("File too large");
     // The limit applies to every file, so the AOF must be the largest.
     group
         .client(former)
         .call(&["SET", "large", &"x".repeat(8 << 20)])
         .expect("a reply");
-    group.limit_files(former, group.log_size(former).expect("an AOF"));
+    group.limit_files(former, group.aof_size(former).expect("an AOF"));
     let _client = send(&group, former, &["DEL", "large"]);
     assert_serves(&group, group.primary_after(Some(former)));
     group.limit_files(former, u64::MAX);
     // The probes ignore a fault this short, so they can pass before the write is retried.
     group.wait("the retry", |it| {
-        it.order(former, "INFO persistence")
+        it.call_ok(former, "INFO persistence")
             .text()
             .is_some_and(|info| info.contains("aof_last_write_status:ok"))
     });
     group.wait("it to rejoin", |it| {
         it.passes(former, "/replica") && it.group_field(former, "group_state") == "ok"
     });
-    assert!(follow("Disk full", &group, former, &[]).contains("aof_last_write_status:ok"));
+    assert!(run_runbook("Disk full", &group, former, &[]).contains("aof_last_write_status:ok"));
 }

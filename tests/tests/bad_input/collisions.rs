@@ -1,6 +1,6 @@
 //! Keys and strings that are chosen to have the same hash.
 
-use almandine_tests::process::{Server, Start, TestNode};
+use almandine_tests::process::{Server, ServerBuilder, TestNode};
 use almandine_tests::resp::{Client, Value};
 
 /// Under foldhash's fixed shared seed, every key of 8 to 16 bytes that ends with this word has the hash 0.
@@ -47,7 +47,7 @@ fn scripts_traverse_similar_long_keys_in_the_order_of_redis() {
     let Some(redis) = Server::newest_redis_if_installed() else {
         return;
     };
-    let redis = Start::new(redis).run();
+    let redis = ServerBuilder::new(redis).run();
     let redis = redis.unwrap_or_else(|error| panic!("{error}"));
     let order = |mut client: Client| client.call(&["EVAL", SCRIPT, "0"]).expect("a reply");
     let node = TestNode::start();

@@ -10,85 +10,88 @@
 //!   requests.rs       extreme numbers, overflowing IDs and runaway scripts, run concurrently
 //! ```
 
+mod client_limits;
 mod collisions;
 mod corpus;
-mod crowds;
-mod exchange;
-mod gluttons;
+mod fixture;
+mod many_clients;
 mod requests;
-mod siege;
+mod runner;
 
-use almandine_tests::process::{Running, Server, Start, TestNode};
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, TestNode};
 use almandine_tests::resp::Client;
 
-use crate::exchange::Stage;
+use crate::runner::Target;
 
 const PASSWORD: &[&str] = &["--requirepass", "secret"];
 
 /// Runs the corpus against one server without a password and one with.
 #[track_caller]
-fn plays_the_corpus(open: &Running, locked: &Running) {
-    let friendly = Stage {
+fn run_corpus(open: &ServerProcess, protected: &ServerProcess) {
+    let target = Target {
         server: open,
         control: open.client(),
         before: PONG,
-        behind: PONG,
+        after: PONG,
     };
-    let mut wrong = exchange::play_all(friendly, &corpus::open());
-    for (cases, behind) in [(corpus::locked(), NO_AUTH), (corpus::unlocked(), PONG)] {
-        let strict = Stage {
-            server: locked,
-            control: authenticated(locked),
+    let mut failures = runner::run_all(target, &corpus::without_password());
+    for (cases, after) in [
+        (corpus::unauthenticated(), NO_AUTH),
+        (corpus::after_auth(), PONG),
+    ] {
+        let target = Target {
+            server: protected,
+            control: authenticated(protected),
             before: NO_AUTH,
-            behind,
+            after,
         };
-        wrong.extend(exchange::play_all(strict, &cases));
+        failures.extend(runner::run_all(target, &cases));
     }
     assert!(
-        wrong.is_empty(),
-        "{} exchanges went wrong:\n{}",
-        wrong.len(),
-        wrong.join("\n")
+        failures.is_empty(),
+        "{} cases failed:\n{}",
+        failures.len(),
+        failures.join("\n")
     );
 }
 
 const PONG: &str = "+PONG\r\n";
 const NO_AUTH: &str = "-NOAUTH Authentication required.\r\n";
 
-fn authenticated(server: &Running) -> Client {
+fn authenticated(server: &ServerProcess) -> Client {
     let mut client = server.client();
-    let reply = client.call(&["AUTH", "secret"]).expect("AUTH is answered");
+    let reply = client.call(&["AUTH", "secret"]).expect("a reply to AUTH");
     assert!(!reply.is_error(), "{reply:?}");
     client
 }
 
 #[test]
-fn our_node_answers_the_corpus() {
+fn almandine_passes_corpus() {
     let mut open = TestNode::start();
-    let mut locked = TestNode::start_with(PASSWORD);
-    for node in [&mut open, &mut locked] {
-        node.announce("SECURITY ATTACK");
+    let mut protected = TestNode::start_with(PASSWORD);
+    for node in [&mut open, &mut protected] {
+        node.allow_warning("SECURITY ATTACK");
     }
-    plays_the_corpus(&open, &locked);
+    run_corpus(&open, &protected);
 }
 
 /// Validates the expectations against Redis.
 #[test]
-fn redis_answers_the_corpus_the_same() {
+fn redis_passes_corpus() {
     if let Some(redis) = Server::redis_if_installed() {
-        peer_answers(redis);
+        check_peer(redis);
     }
 }
 
 #[test]
-fn newer_peers_answer_the_corpus_the_same() {
-    Server::newer_peers().into_iter().for_each(peer_answers);
+fn newer_peers_pass_corpus() {
+    Server::newer_peers().into_iter().for_each(check_peer);
 }
 
-fn peer_answers(peer: Server) {
+fn check_peer(peer: Server) {
     let start = |args: &[&str]| {
-        let started = Start::new(peer.clone()).args(args).run();
+        let started = ServerBuilder::new(peer.clone()).args(args).run();
         started.unwrap_or_else(|error| panic!("{error}"))
     };
-    plays_the_corpus(&start(&[]), &start(PASSWORD));
+    run_corpus(&start(&[]), &start(PASSWORD));
 }

@@ -4,15 +4,15 @@
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
-use almandine_tests::process::{Running, TestNode};
+use almandine_tests::process::{ServerProcess, TestNode};
 use almandine_tests::resp::{Client, Value};
 
-use crate::siege::{MB, PATIENCE, Siege};
+use crate::fixture::{Fixture, MB, TIMEOUT};
 
 /// Maximum reply latency. On an idle host replies take a few milliseconds.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// Memory that may remain afterwards: the allowance of `client_limits` plus the Lua VM.
-const REMAINS: u64 = 48 * MB;
+const RETAINED_MAX: u64 = 48 * MB;
 
 /// Creates a key of each type.
 const KEYS: &[&str] = &[
@@ -202,7 +202,7 @@ const SCRIPTS: &[&str] = &[
 ];
 
 /// Sends a request, retrying while the reply is BUSY.
-fn ask(client: &mut Client, words: &[&str]) {
+fn call(client: &mut Client, words: &[&str]) {
     loop {
         let reply = client.call(words);
         let reply = reply.unwrap_or_else(|error| panic!("{words:?}: {error}"));
@@ -212,91 +212,91 @@ fn ask(client: &mut Client, words: &[&str]) {
     }
 }
 
-fn connect(node: &Running) -> Client {
+fn connect(node: &ServerProcess) -> Client {
     let mut client = node.client();
-    client.timeout(PATIENCE);
+    client.timeout(TIMEOUT);
     client
 }
 
 /// Substitutes each number for all `#` at once, then for one `#` at a time with the rest set to 1.
-fn ask_about_numbers(node: &Running, lines: &[&str]) {
+fn send_extreme_numbers(node: &ServerProcess, lines: &[&str]) {
     let mut client = connect(node);
     for line in lines {
         let parts: Vec<&str> = line.split('#').collect();
         for number in NUMBERS {
-            for place in 0..parts.len() {
+            for position in 0..parts.len() {
                 let mut filled = parts[0].to_owned();
                 for (at, part) in parts.iter().enumerate().skip(1) {
-                    filled += if place == 0 || place == at {
+                    filled += if position == 0 || position == at {
                         number
                     } else {
                         "1"
                     };
                     filled += part;
                 }
-                ask(&mut client, &filled.split(' ').collect::<Vec<_>>());
+                call(&mut client, &filled.split(' ').collect::<Vec<_>>());
             }
         }
     }
 }
 
-fn run_scripts(node: &Running) {
+fn run_scripts(node: &ServerProcess) {
     let mut client = connect(node);
     for script in SCRIPTS {
-        ask(&mut client, &["EVAL", script, "0"]);
+        call(&mut client, &["EVAL", script, "0"]);
     }
 }
 
 /// Returns the worst latency that `client` sees until `workers` finish. Kills slow scripts meanwhile.
-fn longest_wait(client: &mut Client, others: &[ScopedJoinHandle<'_, ()>]) -> Duration {
+fn max_latency(client: &mut Client, workers: &[ScopedJoinHandle<'_, ()>]) -> Duration {
     let mut longest = Duration::ZERO;
-    while others.iter().any(|other| !other.is_finished()) {
+    while workers.iter().any(|worker| !worker.is_finished()) {
         for request in ["PING", "SCRIPT KILL"] {
-            let begun = Instant::now();
-            client.line(request).expect("the node serves others");
-            longest = longest.max(begun.elapsed());
+            let started = Instant::now();
+            client.line(request).expect("other clients are served");
+            longest = longest.max(started.elapsed());
         }
     }
     longest
 }
 
 #[test]
-fn hostile_requests_keep_nobody_waiting() {
-    let mut siege = Siege::lay(&["--busy-reply-threshold", "5"]);
-    siege.node.announce("a script runs for long");
+fn hostile_requests_do_not_stall_other_clients() {
+    let mut fixture = Fixture::start(&["--busy-reply-threshold", "5"]);
+    fixture.node.allow_warning("Slow script detected");
     for round in 0..2 {
         for line in KEYS {
-            siege.order(&line.split(' ').collect::<Vec<_>>());
+            fixture.call_ok(&line.split(' ').collect::<Vec<_>>());
         }
-        let (node, control) = (&siege.node, &mut siege.control);
-        let (some, others) = WITH_NUMBERS.split_at(WITH_NUMBERS.len() / 2);
+        let (node, control) = (&fixture.node, &mut fixture.control);
+        let (first_half, second_half) = WITH_NUMBERS.split_at(WITH_NUMBERS.len() / 2);
         let longest = thread::scope(|scope| {
             let hostile = [
-                scope.spawn(|| ask_about_numbers(node, some)),
-                scope.spawn(|| ask_about_numbers(node, others)),
+                scope.spawn(|| send_extreme_numbers(node, first_half)),
+                scope.spawn(|| send_extreme_numbers(node, second_half)),
                 scope.spawn(|| run_scripts(node)),
             ];
-            longest_wait(control, &hostile)
+            max_latency(control, &hostile)
         });
-        eprintln!("round {round}: nobody waited longer than {longest:?}");
-        assert!(longest < WAIT_MAX, "somebody waited for {longest:?}");
-        siege.order(&["FLUSHALL"]);
-        siege.order(&["SCRIPT", "FLUSH"]);
-        siege.is_lifted(REMAINS);
+        eprintln!("round {round}: maximum latency {longest:?}");
+        assert!(longest < WAIT_MAX, "a request took {longest:?}");
+        fixture.call_ok(&["FLUSHALL"]);
+        fixture.call_ok(&["SCRIPT", "FLUSH"]);
+        fixture.assert_recovered(RETAINED_MAX);
     }
 }
 
 #[test]
-fn a_pattern_of_a_megabyte_is_read_once_however_many_names_there_are() {
+fn large_pattern_is_parsed_once() {
     let node = TestNode::start();
-    let (mut client, mut listener) = (connect(&node), connect(&node));
-    ask(&mut client, &["DEBUG", "POPULATE", "5000"]);
+    let (mut client, mut subscriber) = (connect(&node), connect(&node));
+    call(&mut client, &["DEBUG", "POPULATE", "5000"]);
     let elements = [&["ARSET", "array", "0"][..], &["element"; 5000]].concat();
-    ask(&mut client, &elements);
+    call(&mut client, &elements);
     let (stars, letters) = ("*".repeat(1 << 20), "b".repeat(1 << 20));
     for pattern in [format!("{stars}b"), format!("*[{letters}]")] {
         let publishing = "for i = 1, 5000 do redis.call('PUBLISH', 'channel', i) end";
-        ask(&mut listener, &["PSUBSCRIBE", &pattern]);
+        call(&mut subscriber, &["PSUBSCRIBE", &pattern]);
         for request in [
             &["KEYS", &pattern][..],
             &["SCAN", "0", "MATCH", &pattern, "COUNT", "5000"],
@@ -305,20 +305,20 @@ fn a_pattern_of_a_megabyte_is_read_once_however_many_names_there_are() {
             &["COMMAND", "LIST", "FILTERBY", "PATTERN", &pattern],
             &["EVAL", publishing, "0"],
         ] {
-            let begun = Instant::now();
-            let reply = client.call(request).expect("an answer");
+            let started = Instant::now();
+            let reply = client.call(request).expect("a reply");
             assert!(!matches!(reply, Value::Error(_)), "{reply:?}");
-            assert!(begun.elapsed() < WAIT_MAX, "{} takes long", request[0]);
+            assert!(started.elapsed() < WAIT_MAX, "{} is too slow", request[0]);
         }
     }
 }
 
 #[test]
-fn expressions_and_polygons_of_a_megabyte_are_answered_in_time() {
+fn large_expressions_and_polygons_finish_in_time() {
     let node = TestNode::start();
     let mut client = connect(&node);
-    ask(&mut client, &["ARSET", "array", "0", "element"]);
-    ask(&mut client, &["GEOADD", "places", "10.5", "50.5", "middle"]);
+    call(&mut client, &["ARSET", "array", "0", "element"]);
+    call(&mut client, &["GEOADD", "places", "10.5", "50.5", "middle"]);
     let element = [
         "VADD",
         "v",
@@ -329,11 +329,11 @@ fn expressions_and_polygons_of_a_megabyte_are_answered_in_time() {
         "SETATTR",
         r#"{"a":1}"#,
     ];
-    ask(&mut client, &element);
+    call(&mut client, &element);
     let mut timed = |request: &[&str]| {
-        let begun = Instant::now();
-        let reply = client.call(request).expect("an answer");
-        assert!(begun.elapsed() < WAIT_MAX, "{} takes long", request[0]);
+        let started = Instant::now();
+        let reply = client.call(request).expect("a reply");
+        assert!(started.elapsed() < WAIT_MAX, "{} is too slow", request[0]);
         reply
     };
     let is_one = |reply: &Value| matches!(reply, Value::Array(found) if found.len() == 1);

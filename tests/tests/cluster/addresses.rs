@@ -8,27 +8,27 @@ use almandine_tests::cluster::{Cluster, Plan, Topology};
 use almandine_tests::process::wait_until;
 use almandine_tests::resp::{Client, Value};
 
-use crate::stage::{PATIENCE, replication, wait_for_links};
+use crate::fixture::{TIMEOUT, replication, wait_for_links};
 
 /// The promised time to recover without manual steps. Multiplied by `SLACK` for busy test hosts.
 const FOUND_WITHIN: Duration = Duration::from_secs(10);
-const BUSY: u32 = 2;
+const SLACK: u32 = 2;
 
 /// Returns a node's IP address in the given incarnation. The harness always reaches it at 127.0.0.1.
-fn ip(number: usize, life: u8) -> String {
-    format!("127.0.{}.{}", life + 1, number + 1)
+fn ip(number: usize, incarnation: u8) -> String {
+    format!("127.0.{}.{}", incarnation + 1, number + 1)
 }
 
-fn bound(number: usize, life: u8) -> Vec<String> {
-    ["--bind", &ip(number, life), "127.0.0.1"]
+fn bind_args(number: usize, incarnation: u8) -> Vec<String> {
+    ["--bind", &ip(number, incarnation), "127.0.0.1"]
         .map(str::to_owned)
         .to_vec()
 }
 
 /// Returns the address under which peers know a node.
-fn place(cluster: &Cluster, number: usize, life: u8) -> String {
+fn address(cluster: &Cluster, number: usize, incarnation: u8) -> String {
     let (port, bus) = (cluster.port(number), cluster.bus(number).port());
-    format!("{}:{port}@{bus}", ip(number, life))
+    format!("{}:{port}@{bus}", ip(number, incarnation))
 }
 
 /// Starts primary 0 with in-sync replicas, all at the addresses of their first incarnation.
@@ -36,98 +36,101 @@ fn shard(replicas: usize) -> Cluster {
     let durable = ["--appendonly", "yes", "--ack-mode", "durable"];
     let mut cluster = Plan::new().args(&durable).start(0);
     for number in 0..=replicas {
-        let bound = bound(number, 1);
-        cluster.add(&bound.iter().map(String::as_str).collect::<Vec<_>>());
+        let bind_args = bind_args(number, 1);
+        cluster.add(&bind_args.iter().map(String::as_str).collect::<Vec<_>>());
     }
-    cluster.order(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+    cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     for number in 1..=replicas {
         let (port, bus) = (cluster.port(0), cluster.bus(0).port());
-        cluster.order(number, &format!("CLUSTER MEET {} {port} {bus}", ip(0, 1)));
+        cluster.call_ok(number, &format!("CLUSTER MEET {} {port} {bus}", ip(0, 1)));
     }
-    cluster.agreed_on("all know each other", |topology| {
+    cluster.wait_for_topology("all nodes have joined", |topology| {
         topology.nodes.len() == replicas + 1
     });
     for number in 1..=replicas {
-        cluster.order(number, &format!("CLUSTER REPLICATE {}", cluster.id(0)));
+        cluster.call_ok(number, &format!("CLUSTER REPLICATE {}", cluster.id(0)));
     }
     cluster.wait_until_ok();
     let is_in_sync = || replication(&cluster, 0, "insync_replicas") == replicas.to_string();
-    assert!(wait_until(PATIENCE, is_in_sync), "{}", cluster.logs());
-    are_at(&cluster, &vec![1; replicas + 1], Instant::now());
+    assert!(wait_until(TIMEOUT, is_in_sync), "{}", cluster.logs());
+    wait_for_addresses(&cluster, &vec![1; replicas + 1], Instant::now());
     cluster
 }
 
 /// Waits until every node reports the current address of every node.
 #[track_caller]
-fn are_at(cluster: &Cluster, lives: &[u8], since: Instant) -> Topology {
-    let numbered = lives.iter().enumerate();
-    let places = numbered.map(|(number, &life)| (cluster.id(number), place(cluster, number, life)));
-    let places: Vec<(String, String)> = places.collect();
+fn wait_for_addresses(cluster: &Cluster, incarnations: &[u8], since: Instant) -> Topology {
+    let numbered = incarnations.iter().enumerate();
+    let addresses = numbered
+        .map(|(number, &incarnation)| (cluster.id(number), address(cluster, number, incarnation)));
+    let addresses: Vec<(String, String)> = addresses.collect();
     let is_shown = |topology: &Topology| {
-        places
+        addresses
             .iter()
-            .all(|(id, place)| topology.nodes[id].address == *place)
+            .all(|(id, address)| topology.nodes[id].address == *address)
     };
-    let topology = cluster.agreed_on("nodes are where they are", is_shown);
+    let topology = cluster.wait_for_topology("all addresses are current", is_shown);
     let took = since.elapsed();
-    eprintln!("all are found after {took:?}");
-    assert!(took < FOUND_WITHIN * BUSY, "{took:?}\n{}", cluster.logs());
+    eprintln!("addresses converged after {took:?}");
+    assert!(took < FOUND_WITHIN * SLACK, "{took:?}\n{}", cluster.logs());
     topology
 }
 
 #[track_caller]
-fn restart_at(cluster: &mut Cluster, number: usize, life: u8, more: &[&str]) {
-    let bound = bound(number, life);
-    let args: Vec<&str> = bound
+fn restart_at(cluster: &mut Cluster, number: usize, incarnation: u8, more: &[&str]) {
+    let bind_args = bind_args(number, incarnation);
+    let args: Vec<&str> = bind_args
         .iter()
         .map(String::as_str)
         .chain(more.iter().copied())
         .collect();
-    cluster.restart_with(number, &args).expect("it starts");
+    cluster
+        .restart_with(number, &args)
+        .expect("the server starts");
 }
 
 /// Returns the address in a node's MOVED reply.
-fn sent_to(cluster: &Cluster, number: usize) -> String {
-    let answer = cluster.call(number, "GET k").text().unwrap_or_default();
-    answer.rsplit(' ').next().unwrap_or_default().to_owned()
+fn redirect_target(cluster: &Cluster, number: usize) -> String {
+    let reply = cluster.call(number, "GET k").text().unwrap_or_default();
+    reply.rsplit(' ').next().unwrap_or_default().to_owned()
 }
 
 #[test]
-fn a_node_that_comes_back_elsewhere_is_found_there() {
+fn node_rejoins_with_new_address() {
     let mut cluster = shard(2);
     for number in [1, 0] {
         cluster.kill(number);
-        let began = Instant::now();
+        let started = Instant::now();
         restart_at(&mut cluster, number, 2, &[]);
-        let lives = if number == 1 { [1, 2, 1] } else { [2, 2, 1] };
-        are_at(&cluster, &lives, began);
+        let incarnations = if number == 1 { [1, 2, 1] } else { [2, 2, 1] };
+        wait_for_addresses(&cluster, &incarnations, started);
         cluster.wait_until_ok();
     }
     // Another node is primary by now.
-    let leads = |number: &usize| replication(&cluster, *number, "role") == "master";
-    let primary = (0..3).find(leads).expect("a primary");
+    let is_primary = |number: &usize| replication(&cluster, *number, "role") == "master";
+    let primary = (0..3).find(is_primary).expect("a primary");
     let replicas: Vec<usize> = (0..3).filter(|number| *number != primary).collect();
     wait_for_links(&cluster, &replicas);
     for replica in replicas {
         let ip = ip(primary, if primary == 2 { 1 } else { 2 });
         assert_eq!(
-            sent_to(&cluster, replica),
+            redirect_target(&cluster, replica),
             format!("{ip}:{}", cluster.port(primary))
         );
     }
 }
 
 /// Appends numbers to a list on node 0 until `stop` is set or a write fails. Returns the acknowledged numbers.
-fn write(cluster: &Cluster, is_over: &AtomicBool) -> Vec<i64> {
+fn write(cluster: &Cluster, stop: &AtomicBool) -> Vec<i64> {
     let mut acknowledged = Vec::new();
     let mut client = Client::connect(cluster.node(0).address()).expect("a connection");
     for number in 0.. {
-        let answer = client.call(&["RPUSH", "list", &number.to_string()]);
-        match answer {
+        let reply = client.call(&["RPUSH", "list", &number.to_string()]);
+        match reply {
             Ok(Value::Integer(_)) => acknowledged.push(number),
             _ => break,
         }
-        if is_over.load(Ordering::SeqCst) {
+        if stop.load(Ordering::SeqCst) {
             break;
         }
     }
@@ -136,42 +139,53 @@ fn write(cluster: &Cluster, is_over: &AtomicBool) -> Vec<i64> {
 
 /// The only valid address that the nodes know is the one in `cluster-seeds`.
 #[test]
-fn all_come_back_elsewhere_at_once_and_lose_nothing() {
+fn all_nodes_change_address_without_data_loss() {
     let mut cluster = shard(2);
-    for life in 2..4 {
-        cluster.order(0, "DEL list");
-        let is_over = AtomicBool::new(false);
+    for incarnation in 2..4 {
+        cluster.call_ok(0, "DEL list");
+        let stop = AtomicBool::new(false);
         let acknowledged = thread::scope(|scope| {
-            let writer = scope.spawn(|| write(&cluster, &is_over));
+            let writer = scope.spawn(|| write(&cluster, &stop));
             let is_busy = || cluster.call(0, "LLEN list").integer() > Some(200);
-            assert!(wait_until(PATIENCE, is_busy), "{}", cluster.logs());
+            assert!(wait_until(TIMEOUT, is_busy), "{}", cluster.logs());
             for number in 0..3 {
                 cluster.signal(number, 9);
             }
             writer.join().expect("a writer")
         });
-        is_over.store(true, Ordering::SeqCst);
+        stop.store(true, Ordering::SeqCst);
         (0..3).for_each(|number| cluster.kill(number));
-        let began = Instant::now();
-        let seed = place(&cluster, 2, life);
+        let started = Instant::now();
+        let seed = address(&cluster, 2, incarnation);
         for number in 0..3 {
-            restart_at(&mut cluster, number, life, &["--cluster-seeds", &seed]);
+            restart_at(
+                &mut cluster,
+                number,
+                incarnation,
+                &["--cluster-seeds", &seed],
+            );
         }
-        are_at(&cluster, &[life; 3], began);
+        wait_for_addresses(&cluster, &[incarnation; 3], started);
         cluster.wait_until_ok();
         let primary = (0..3).find(|number| replication(&cluster, *number, "role") == "master");
-        let list = cluster.order(primary.expect("a primary"), "LRANGE list 0 -1");
-        let there: Vec<i64> = list
+        let list = cluster.call_ok(primary.expect("a primary"), "LRANGE list 0 -1");
+        let stored: Vec<i64> = list
             .elements()
             .unwrap_or_default()
             .iter()
             .filter_map(|value| value.text()?.parse().ok())
             .collect();
-        let lost = acknowledged.iter().find(|number| !there.contains(number));
-        assert_eq!(lost, None, "of {}\n{}", acknowledged.len(), cluster.logs());
+        let lost = acknowledged.iter().find(|number| !stored.contains(number));
+        assert_eq!(
+            lost,
+            None,
+            "{} writes were acknowledged\n{}",
+            acknowledged.len(),
+            cluster.logs()
+        );
         if primary != Some(0) {
             wait_for_links(&cluster, &[0]);
-            cluster.order(0, "CLUSTER FAILOVER");
+            cluster.call_ok(0, "CLUSTER FAILOVER");
         }
     }
 }

@@ -10,18 +10,18 @@ use almandine_tests::cluster::{Cluster, Plan};
 use almandine_tests::process::wait_until;
 use almandine_tests::resp::{Value, info_field};
 
-use crate::stage::{PATIENCE, info, pair};
+use crate::fixture::{TIMEOUT, info, pair};
 
-const WRONG_SECRET: &str = "it has another cluster-secret";
+const WRONG_SECRET: &str = "it uses a different cluster-secret";
 /// Bytes of a greeting: magic, version, node, nonce.
 const GREETING: usize = 4 + 1 + 20 + 32;
 /// Bytes of a frame header after the length: version, kind, cluster, counter, tag.
 const HEADER: usize = 1 + 1 + 20 + 8 + 32;
 
 /// Returns a numeric field of INFO cluster, or 0 if it is absent.
-fn counted(cluster: &Cluster, number: usize, name: &str) -> u64 {
+fn counter(cluster: &Cluster, number: usize, name: &str) -> u64 {
     let info = cluster
-        .order(number, "INFO cluster")
+        .call_ok(number, "INFO cluster")
         .text()
         .unwrap_or_default();
     info_field(&info, name).map_or(0, |value| value.parse().expect("a number"))
@@ -31,15 +31,15 @@ fn counted(cluster: &Cluster, number: usize, name: &str) -> u64 {
 #[track_caller]
 fn wait_for_drops(cluster: &Cluster, number: usize, reason: &str, count: u64) {
     let name = format!("cluster_bus_dropped_{reason}");
-    let is_counted = wait_until(PATIENCE, || counted(cluster, number, &name) >= count);
-    let info = cluster.order(number, "INFO cluster").text();
+    let is_counted = wait_until(TIMEOUT, || counter(cluster, number, &name) >= count);
+    let info = cluster.call_ok(number, "INFO cluster").text();
     assert!(is_counted, "{reason}: {info:?}\n{}", cluster.logs());
 }
 
 fn connect(bus: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(bus).expect("the bus accepts");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    stream.set_write_timeout(Some(TIMEOUT)).expect("a timeout");
     stream
 }
 
@@ -57,22 +57,22 @@ fn send(bus: SocketAddr, bytes: &[u8]) {
     // The node may close before everything is sent, so errors are expected.
     let _ = stream.write_all(bytes);
     let _ = stream.shutdown(Shutdown::Write);
-    let mut said = Vec::new();
-    let _ = stream.read_to_end(&mut said);
+    let mut received = Vec::new();
+    let _ = stream.read_to_end(&mut received);
     assert!(
-        said.len() <= GREETING + 4 + HEADER + 64,
-        "it says {} bytes to a stranger",
-        said.len()
+        received.len() <= GREETING + 4 + HEADER + 64,
+        "sent {} bytes to an unauthenticated peer",
+        received.len()
     );
 }
 
 #[track_caller]
-fn assert_unharmed(cluster: &Cluster, key: &str) {
+fn assert_healthy(cluster: &Cluster, key: &str) {
     cluster.wait_until_ok();
-    let topology = cluster.agreed();
+    let topology = cluster.converged();
     assert_eq!(topology.nodes.len(), 2, "{topology:?}");
-    assert_eq!(cluster.order(0, &format!("SET {key} 1")), Value::ok());
-    let copied = wait_until(PATIENCE, || {
+    assert_eq!(cluster.call_ok(0, &format!("SET {key} 1")), Value::ok());
+    let copied = wait_until(TIMEOUT, || {
         let mut replica = cluster.client(1);
         let ready = replica.line("READONLY").is_ok();
         ready
@@ -80,17 +80,13 @@ fn assert_unharmed(cluster: &Cluster, key: &str) {
                 .line(&format!("GET {key}"))
                 .is_ok_and(|value| value == Value::bulk("1"))
     });
-    assert!(
-        copied,
-        "the replica has not what its primary has\n{}",
-        cluster.logs()
-    );
+    assert!(copied, "the write was not replicated\n{}", cluster.logs());
 }
 
 #[test]
-fn bytes_of_strangers_are_dropped_and_counted() {
+fn invalid_traffic_is_dropped_and_counted() {
     let mut cluster = pair(&[]);
-    cluster.announce(WRONG_SECRET);
+    cluster.allow_warning(WRONG_SECRET);
     let bus = cluster.bus(0);
     let files = cluster.node(0).open_files();
     let seed = u64::from(std::process::id());
@@ -105,9 +101,9 @@ fn bytes_of_strangers_are_dropped_and_counted() {
         b"*1\r\n$4\r\nPING\r\n------------------------------------------------",
     );
     wait_for_drops(&cluster, 0, "greeting", 2);
-    let mut later = greeting(&mut rng);
-    later[4] = 9;
-    send(bus, &later);
+    let mut future_version = greeting(&mut rng);
+    future_version[4] = 9;
+    send(bus, &future_version);
     wait_for_drops(&cluster, 0, "version", 1);
     // Frames that are too short, too long, and far too long.
     for length in [0u32, 10, 5 << 20, u32::MAX] {
@@ -136,8 +132,8 @@ fn bytes_of_strangers_are_dropped_and_counted() {
         let bytes: Vec<u8> = (0..rng.below(300)).map(|_| rng.below(256) as u8).collect();
         send(bus, &bytes);
     }
-    assert_unharmed(&cluster, "after");
-    let are_closed = wait_until(PATIENCE, || cluster.node(0).open_files() <= files + 4);
+    assert_healthy(&cluster, "after");
+    let are_closed = wait_until(TIMEOUT, || cluster.node(0).open_files() <= files + 4);
     assert!(
         are_closed,
         "{} files, {files} before",
@@ -147,33 +143,33 @@ fn bytes_of_strangers_are_dropped_and_counted() {
 
 /// Opens more idle connections than the limit on unauthenticated ones.
 #[test]
-fn connections_that_say_nothing_do_not_keep_nodes_apart() {
+fn idle_connections_do_not_block_members() {
     let cluster = pair(&[]);
     let silent: Vec<TcpStream> = (0..300).map(|_| connect(cluster.bus(0))).collect();
     wait_for_drops(&cluster, 0, "crowd", 1);
-    assert_unharmed(&cluster, "beside");
+    assert_healthy(&cluster, "beside");
     // An incomplete greeting times out.
     let mut half = connect(cluster.bus(1));
-    half.write_all(b"ALMB").expect("it is read");
+    half.write_all(b"ALMB").expect("the request is sent");
     wait_for_drops(&cluster, 1, "silence", 1);
     drop(silent);
-    assert_unharmed(&cluster, "after");
+    assert_healthy(&cluster, "after");
 }
 
 #[test]
-fn who_does_not_know_the_secret_is_not_taken_in() {
+fn wrong_secret_prevents_joining() {
     let mut cluster = Plan::new().start(0);
-    cluster.announce(WRONG_SECRET);
+    cluster.allow_warning(WRONG_SECRET);
     for secret in ["red", "red", "blue", ""] {
         cluster.add(&["--cluster-secret", secret]);
     }
     cluster.meet(0, 1);
-    for stranger in [2, 3] {
-        for (asked, other) in [(stranger, 0), (0, stranger)] {
+    for outsider in [2, 3] {
+        for (initiator, other) in [(outsider, 0), (0, outsider)] {
             let (port, bus_port) = (cluster.port(other), cluster.bus(other).port());
             let line = format!("CLUSTER MEET 127.0.0.1 {port} {bus_port}");
-            let answer = cluster.call(asked, &line);
-            assert!(answer.is_error(), "{asked} meets {other}: {answer:?}");
+            let reply = cluster.call(initiator, &line);
+            assert!(reply.is_error(), "{initiator} meets {other}: {reply:?}");
         }
     }
     wait_for_drops(&cluster, 0, "tag", 2);
@@ -184,25 +180,25 @@ fn who_does_not_know_the_secret_is_not_taken_in() {
 }
 
 #[test]
-fn clusters_with_a_common_slot_stay_apart() {
+fn clusters_with_overlapping_slots_do_not_merge() {
     let cluster = Plan::new().start(4);
-    cluster.order(0, "CLUSTER ADDSLOTS 1");
-    cluster.order(2, "CLUSTER ADDSLOTS 1");
+    cluster.call_ok(0, "CLUSTER ADDSLOTS 1");
+    cluster.call_ok(2, "CLUSTER ADDSLOTS 1");
     cluster.meet(0, 1);
     cluster.meet(2, 3);
-    let know_one = || (0..4).all(|n| info(&cluster, n, "cluster_known_nodes") == "2");
-    assert!(wait_until(PATIENCE, know_one), "{}", cluster.logs());
+    let are_two_pairs = || (0..4).all(|n| info(&cluster, n, "cluster_known_nodes") == "2");
+    assert!(wait_until(TIMEOUT, are_two_pairs), "{}", cluster.logs());
     let (port, bus_port) = (cluster.port(0), cluster.bus(0).port());
-    let answer = cluster.call(2, &format!("CLUSTER MEET 127.0.0.1 {port} {bus_port}"));
-    assert!(answer.is_error(), "{answer:?}\n{}", cluster.logs());
-    assert!(know_one(), "{}", cluster.logs());
+    let reply = cluster.call(2, &format!("CLUSTER MEET 127.0.0.1 {port} {bus_port}"));
+    assert!(reply.is_error(), "{reply:?}\n{}", cluster.logs());
+    assert!(are_two_pairs(), "{}", cluster.logs());
 }
 
 /// A proxy that records the bytes that one node sends to another.
 struct Recorder {
     address: SocketAddr,
     target: Arc<OnceLock<SocketAddr>>,
-    said: Arc<Mutex<Vec<u8>>>,
+    received: Arc<Mutex<Vec<u8>>>,
 }
 
 impl Recorder {
@@ -212,79 +208,89 @@ impl Recorder {
         let recorder = Recorder {
             address: listener.local_addr().expect("an address"),
             target: Arc::default(),
-            said: Arc::default(),
+            received: Arc::default(),
         };
-        let (target, said) = (recorder.target.clone(), recorder.said.clone());
+        let (target, received) = (recorder.target.clone(), recorder.received.clone());
         thread::spawn(move || {
-            for near in listener.incoming().flatten() {
-                let far = connect(*target.get().expect("a node dials when it is told to"));
-                let mut to_near = near.try_clone().expect("a socket");
-                let mut from_far = far.try_clone().expect("a socket");
-                thread::spawn(move || std::io::copy(&mut from_far, &mut to_near));
-                let said = said.clone();
-                thread::spawn(move || carry(near, far, &said));
+            for inbound in listener.incoming().flatten() {
+                let outbound =
+                    connect(*target.get().expect("the target is set before CLUSTER MEET"));
+                let mut to_inbound = inbound.try_clone().expect("a socket");
+                let mut from_outbound = outbound.try_clone().expect("a socket");
+                thread::spawn(move || std::io::copy(&mut from_outbound, &mut to_inbound));
+                let received = received.clone();
+                thread::spawn(move || forward(inbound, outbound, &received));
             }
         });
         recorder
     }
 }
 
-fn carry(mut near: TcpStream, mut far: TcpStream, record: &Mutex<Vec<u8>>) {
+fn forward(mut inbound: TcpStream, mut outbound: TcpStream, record: &Mutex<Vec<u8>>) {
     let mut bytes = [0; 4096];
-    while let Ok(count) = near.read(&mut bytes)
+    while let Ok(count) = inbound.read(&mut bytes)
         && count > 0
     {
         record
             .lock()
-            .expect("nobody panics")
+            .expect("the lock is not poisoned")
             .extend(&bytes[..count]);
-        if far.write_all(&bytes[..count]).is_err() {
+        if outbound.write_all(&bytes[..count]).is_err() {
             return;
         }
     }
 }
 
 #[test]
-fn what_was_said_once_is_nothing_the_second_time() {
+fn replayed_frames_are_rejected() {
     let recorder = Recorder::new();
     let bus_port = recorder.address.port();
     let mut cluster = Plan::new().start(1);
-    cluster.announce(WRONG_SECRET);
+    cluster.allow_warning(WRONG_SECRET);
     cluster.add(&["--cluster-announce-bus-port", &bus_port.to_string()]);
     // No node connects before CLUSTER MEET.
     let _ = recorder.target.set(cluster.bus(1));
     let line = format!("CLUSTER MEET 127.0.0.1 {} {bus_port}", cluster.port(1));
-    cluster.order(0, &line);
-    cluster.agreed_on("two nodes", |topology| topology.nodes.len() == 2);
-    let is_recorded = wait_until(PATIENCE, || {
-        recorder.said.lock().expect("nobody panics").len() > GREETING + 4 + HEADER
+    cluster.call_ok(0, &line);
+    cluster.wait_for_topology("two nodes", |topology| topology.nodes.len() == 2);
+    let is_recorded = wait_until(TIMEOUT, || {
+        recorder
+            .received
+            .lock()
+            .expect("the lock is not poisoned")
+            .len()
+            > GREETING + 4 + HEADER
     });
     assert!(
         is_recorded,
         "nothing went through the recorder\n{}",
         cluster.logs()
     );
-    let before = cluster.agreed();
-    let said = recorder.said.lock().expect("nobody panics").clone();
-    let dropped = counted(&cluster, 1, "cluster_bus_dropped_tag");
+    let before = cluster.converged();
+    let received = recorder
+        .received
+        .lock()
+        .expect("the lock is not poisoned")
+        .clone();
+    let dropped = counter(&cluster, 1, "cluster_bus_dropped_tag");
     for _ in 0..3 {
-        send(cluster.bus(1), &said);
+        send(cluster.bus(1), &received);
     }
     wait_for_drops(&cluster, 1, "tag", dropped + 3);
-    assert_eq!(cluster.agreed(), before);
+    assert_eq!(cluster.converged(), before);
 }
 
 /// A node that has lost its metadata store restarts at its old address with a new ID.
 #[test]
-fn another_node_at_a_known_place_is_no_member() {
+fn new_node_at_known_address_is_not_a_member() {
     let mut cluster = Plan::new().start(3);
     cluster.meet(1, 0);
     cluster.meet(2, 0);
-    let before = cluster.agreed_on("three nodes", |topology| topology.nodes.len() == 3);
+    let before = cluster.wait_for_topology("three nodes", |topology| topology.nodes.len() == 3);
     let lost = cluster.id(2);
     cluster.kill(2);
-    std::fs::remove_dir_all(cluster.dir(2).path("nodes.db")).expect("a vault");
-    cluster.restart(2).expect("it starts");
+    std::fs::remove_dir_all(cluster.dir(2).path("nodes.db")).expect("a metadata store");
+    cluster.restart(2).expect("the server starts");
     assert_ne!(cluster.id(2), lost);
     wait_for_drops(&cluster, 0, "stranger", 1);
     assert_eq!(info(&cluster, 2, "cluster_known_nodes"), "1");

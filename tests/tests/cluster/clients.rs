@@ -6,27 +6,27 @@ use almandine_tests::cluster::{Cluster, Plan};
 use almandine_tests::process::{Tool, wait_until};
 use almandine_tests::resp::Value;
 
-use crate::stage::{PATIENCE, wait_for_links};
+use crate::fixture::{TIMEOUT, wait_for_links};
 
 /// Starts three primaries, each with one replica if `replicas` is set.
-pub(crate) fn spread(replicas: bool) -> Cluster {
+pub(crate) fn three_shards(replicas: bool) -> Cluster {
     let cluster = Plan::new().start(if replicas { 6 } else { 3 });
     for (number, range) in ["0 5460", "5461 10922", "10923 16383"].iter().enumerate() {
-        cluster.order(number, &format!("CLUSTER SET-CONFIG-EPOCH {}", number + 1));
-        cluster.order(number, &format!("CLUSTER ADDSLOTSRANGE {range}"));
+        cluster.call_ok(number, &format!("CLUSTER SET-CONFIG-EPOCH {}", number + 1));
+        cluster.call_ok(number, &format!("CLUSTER ADDSLOTSRANGE {range}"));
     }
     for number in 1..cluster.count() {
         cluster.meet(number, 0);
     }
     let count = cluster.count();
-    cluster.agreed_on("all know each other", |topology| {
+    cluster.wait_for_topology("all nodes have joined", |topology| {
         topology.nodes.len() == count
     });
     for number in 3..count {
         let primary = cluster.id(number - 3);
-        cluster.order(number, &format!("CLUSTER REPLICATE {primary}"));
+        cluster.call_ok(number, &format!("CLUSTER REPLICATE {primary}"));
     }
-    cluster.agreed_on("replicas", |topology| {
+    cluster.wait_for_topology("replicas", |topology| {
         topology.replicas().count() == count - 3
     });
     wait_for_links(&cluster, &(3..count).collect::<Vec<_>>());
@@ -38,33 +38,33 @@ pub(crate) fn spread(replicas: bool) -> Cluster {
 #[track_caller]
 fn run(cluster: &Cluster, tool: Tool, input: &[u8]) -> String {
     let run = tool.run(input);
-    let ended_well = run.status.is_some_and(|status| status.success());
-    assert!(ended_well, "{}\n{}\n{}", run.out, run.err, cluster.logs());
+    let succeeded = run.status.is_some_and(|status| status.success());
+    assert!(succeeded, "{}\n{}\n{}", run.out, run.err, cluster.logs());
     run.out
 }
 
 /// Starts three primaries with a replica each, and waits until CLUSTER SLOTS lists them all on every node.
-fn spread_and_shown() -> Cluster {
-    let cluster = spread(true);
+fn three_shards_with_listed_replicas() -> Cluster {
+    let cluster = three_shards(true);
     // A replica is listed once it has data.
     cluster.fill("k", 0..100);
-    let are_shown = wait_until(PATIENCE, || {
+    let are_shown = wait_until(TIMEOUT, || {
         (0..6).all(|number| {
-            let shown = cluster.order(number, "CLUSTER SLOTS").elements();
+            let shown = cluster.call_ok(number, "CLUSTER SLOTS").elements();
             let shards = shown.into_iter().flatten().filter_map(Value::elements);
             shards.map(|shard| shard.len()).eq([4; 3])
         })
     });
-    assert!(are_shown, "{:?}", cluster.order(0, "CLUSTER SLOTS"));
+    assert!(are_shown, "{:?}", cluster.call_ok(0, "CLUSTER SLOTS"));
     cluster
 }
 
 #[test]
-fn redis_py_finds_its_way() {
+fn redis_py_works() {
     let Some(python) = Tool::python_with("redis") else {
         return;
     };
-    let cluster = spread_and_shown();
+    let cluster = three_shards_with_listed_replicas();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/redis_py_cluster.py");
     let python = python.args([script.into_os_string(), cluster.port(0).to_string().into()]);
     let out = run(&cluster, python, b"");
@@ -73,11 +73,11 @@ fn redis_py_finds_its_way() {
 }
 
 #[test]
-fn ioredis_finds_its_way() {
+fn ioredis_works() {
     let Some(node) = Tool::node_with("ioredis") else {
         return;
     };
-    let cluster = spread_and_shown();
+    let cluster = three_shards_with_listed_replicas();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/ioredis_cluster.js");
     let node = node.args([script.into_os_string(), cluster.port(0).to_string().into()]);
     let out = run(&cluster, node, b"");
@@ -89,25 +89,25 @@ fn ioredis_finds_its_way() {
 #[test]
 fn a_script_finds_every_key_of_its_slot() {
     let cluster = Plan::new().start(1);
-    cluster.order(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+    cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     cluster.wait_until_ok();
     let script = "for i=1,9 do redis.call('SET','{t}'..i,i) end return redis.call('GET','{t}5')";
     let mut client = cluster.client(0);
-    let said = client.call(&["EVAL", script, "0"]).expect("an answer");
-    assert_eq!(said, Value::bulk("5"));
+    let reply = client.call(&["EVAL", script, "0"]).expect("a reply");
+    assert_eq!(reply, Value::bulk("5"));
     for number in 1..=9 {
         let value = client.line(&format!("GET {{t}}{number}"));
-        assert_eq!(value.expect("an answer"), Value::bulk(number.to_string()));
+        assert_eq!(value.expect("a reply"), Value::bulk(number.to_string()));
     }
 }
 
 /// Runs JavaScript programs from `data/programs` in cluster mode.
 #[track_caller]
-fn programs_work(package: &str, files: &[&str]) {
+fn run_programs(package: &str, files: &[&str]) {
     let Some(node) = Tool::node_with(package) else {
         return;
     };
-    let cluster = spread(false);
+    let cluster = three_shards(false);
     let programs = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/programs");
     for file in files {
         let port = cluster.port(0).to_string();
@@ -123,16 +123,16 @@ fn programs_work(package: &str, files: &[&str]) {
 
 #[test]
 fn bullmq_works_in_a_cluster() {
-    programs_work("bullmq", &["bullmq.js"]);
+    run_programs("bullmq", &["bullmq.js"]);
 }
 
 #[test]
 fn locks_and_consumer_groups_work_in_a_cluster() {
-    programs_work("ioredis", &["laravel_locks.js", "consumer_group.js"]);
+    run_programs("ioredis", &["laravel_locks.js", "consumer_group.js"]);
 }
 
 /// Removes redis-cli's redirect notices from its output.
-fn undirected(out: &str) -> String {
+fn strip_redirects(out: &str) -> String {
     let lines = out.split_inclusive('\n');
     lines
         .filter(|line| !line.starts_with("-> Redirected"))
@@ -140,38 +140,38 @@ fn undirected(out: &str) -> String {
 }
 
 #[test]
-fn redis_cli_follows_where_it_is_shown_to() {
+fn redis_cli_follows_redirects() {
     let Some(cli) = Tool::if_installed("redis-cli") else {
         return;
     };
-    let cluster = spread(false);
+    let cluster = three_shards(false);
     let cli = cli.args(["-c", "-p", &cluster.port(0).to_string()]);
     let mut input = String::new();
     for n in 0..200 {
         input += &format!("SET k:{n} {n}\nINCR k:{n}\n");
     }
-    let out = undirected(&run(&cluster, cli.clone(), input.as_bytes()));
+    let out = strip_redirects(&run(&cluster, cli.clone(), input.as_bytes()));
     let expected: String = (0..200).map(|n| format!("OK\n{}\n", n + 1)).collect();
     assert_eq!(out, expected);
-    let sizes = (0..3).map(|number| cluster.order(number, "DBSIZE").integer());
+    let sizes = (0..3).map(|number| cluster.call_ok(number, "DBSIZE").integer());
     let sizes: Vec<i64> = sizes.map(|size| size.expect("a number")).collect();
     assert!(sizes.iter().sum::<i64>() == 200 && sizes.iter().all(|size| *size > 0));
     // During a slot migration, missing keys get an ASK redirect.
     let slot = 3300;
     let [from, to] = [0, 1].map(|number| cluster.id(number));
-    cluster.order(0, "SET b here");
-    cluster.order(1, &format!("CLUSTER SETSLOT {slot} IMPORTING {from}"));
-    cluster.order(0, &format!("CLUSTER SETSLOT {slot} MIGRATING {to}"));
+    cluster.call_ok(0, "SET b here");
+    cluster.call_ok(1, &format!("CLUSTER SETSLOT {slot} IMPORTING {from}"));
+    cluster.call_ok(0, &format!("CLUSTER SETSLOT {slot} MIGRATING {to}"));
     let input = b"GET b
 SET {b}new there
 GET {b}new
 DEL b
 GET b
 ";
-    let out = undirected(&run(&cluster, cli, input));
+    let out = strip_redirects(&run(&cluster, cli, input));
     assert_eq!(out, "here\nOK\nthere\n1\n\n");
     let counts =
-        [0, 1].map(|number| cluster.order(number, &format!("CLUSTER COUNTKEYSINSLOT {slot}")));
+        [0, 1].map(|number| cluster.call_ok(number, &format!("CLUSTER COUNTKEYSINSLOT {slot}")));
     assert_eq!(counts, [0, 1].map(Value::Integer));
 }
 
@@ -180,7 +180,7 @@ fn redis_benchmark_loads_all_nodes() {
     let Some(benchmark) = Tool::if_installed("redis-benchmark") else {
         return;
     };
-    let cluster = spread(false);
+    let cluster = three_shards(false);
     let port = cluster.port(1).to_string();
     for more in [
         &["-n", "6000"][..],
@@ -195,18 +195,18 @@ fn redis_benchmark_loads_all_nodes() {
         let out = run(&cluster, benchmark, b"");
         assert!(!out.contains("rror"), "{out}");
         for name in ["SET", "GET", "INCR", "LPUSH", "HSET", "ZADD"] {
-            let figure = out.split(['\r', '\n']).find_map(|line| {
+            let rate = out.split(['\r', '\n']).find_map(|line| {
                 let rest = line.strip_prefix(name)?.strip_prefix(": ")?;
                 rest.split_once(" requests per second")?
                     .0
                     .parse::<f64>()
                     .ok()
             });
-            assert!(figure.is_some_and(|figure| figure > 0.0), "{name}: {out}");
+            assert!(rate.is_some_and(|rate| rate > 0.0), "{name}: {out}");
         }
     }
     for number in 0..3 {
-        let size = cluster.order(number, "DBSIZE").integer();
+        let size = cluster.call_ok(number, "DBSIZE").integer();
         assert!(
             size.is_some_and(|size| size > 100),
             "node {number}: {size:?}"
@@ -216,40 +216,40 @@ fn redis_benchmark_loads_all_nodes() {
 
 /// In a pipeline that spans several nodes, each request is executed or redirected individually.
 #[test]
-fn a_pipeline_is_answered_one_by_one() {
-    let cluster = spread(false);
+fn pipeline_is_redirected_per_request() {
+    let cluster = three_shards(false);
     let request = |n: usize| vec!["SET".to_owned(), format!("k:{n}"), n.to_string()];
     let requests: Vec<Vec<String>> = (0..3000).map(request).collect();
-    let mut taken = [0; 3];
-    for (number, taken) in taken.iter_mut().enumerate() {
-        let answers = cluster.client(number).pipeline(&requests).unwrap();
-        for (n, answer) in answers.iter().enumerate() {
-            match answer {
-                Value::Simple(_) => *taken += 1,
+    let mut accepted = [0; 3];
+    for (number, accepted) in accepted.iter_mut().enumerate() {
+        let replies = cluster.client(number).pipeline(&requests).unwrap();
+        for (n, reply) in replies.iter().enumerate() {
+            match reply {
+                Value::Simple(_) => *accepted += 1,
                 other => {
                     let text = other.text().unwrap_or_default();
                     assert!(text.starts_with("MOVED "), "k:{n}: {text}");
-                    assert!(!text.ends_with(&cluster.place(number)), "k:{n}: {text}");
+                    assert!(!text.ends_with(&cluster.host_port(number)), "k:{n}: {text}");
                 }
             }
         }
     }
-    assert!(taken.iter().sum::<usize>() == 3000 && taken.iter().all(|count| *count > 0));
+    assert!(accepted.iter().sum::<usize>() == 3000 && accepted.iter().all(|count| *count > 0));
     cluster.assert_filled("k", 0..3000);
 }
 
 #[test]
-fn a_transaction_has_keys_of_one_slot() {
-    let cluster = spread(false);
+fn transaction_is_limited_to_one_slot() {
+    let cluster = three_shards(false);
     let mut client = cluster.client(0);
-    let mut says = |line: &str| client.line(line).unwrap();
+    let mut call = |line: &str| client.line(line).unwrap();
     let queued = Value::Simple(b"QUEUED".to_vec());
     // `b` is in slot 3300, which node 0 owns.
-    assert_eq!(says("MULTI"), Value::ok());
-    assert_eq!(says("SET {b}1 x"), queued);
-    assert_eq!(says("GET {b}1"), queued);
+    assert_eq!(call("MULTI"), Value::ok());
+    assert_eq!(call("SET {b}1 x"), queued);
+    assert_eq!(call("GET {b}1"), queued);
     assert_eq!(
-        says("EXEC"),
+        call("EXEC"),
         Value::Array(vec![Value::ok(), Value::bulk("x")])
     );
     // Both slots are the first node's: only EXEC sees that they differ.
@@ -260,10 +260,10 @@ fn a_transaction_has_keys_of_one_slot() {
             slot < 5461 && slot != 3300
         })
         .expect("a key");
-    assert_eq!(says("MULTI"), Value::ok());
-    assert_eq!(says("SET {b}1 y"), queued);
-    assert_eq!(says(&format!("SET {other} y")), queued);
-    let crossing = "CROSSSLOT Keys in request don't hash to the same slot";
-    assert_eq!(says("EXEC"), Value::Error(crossing.as_bytes().to_vec()));
-    assert_eq!(says("GET {b}1"), Value::bulk("x"));
+    assert_eq!(call("MULTI"), Value::ok());
+    assert_eq!(call("SET {b}1 y"), queued);
+    assert_eq!(call(&format!("SET {other} y")), queued);
+    let cross_slot = "CROSSSLOT Keys in request don't hash to the same slot";
+    assert_eq!(call("EXEC"), Value::Error(cross_slot.as_bytes().to_vec()));
+    assert_eq!(call("GET {b}1"), Value::bulk("x"));
 }

@@ -6,25 +6,25 @@ use almandine_tests::cluster::{Cluster, Plan};
 use almandine_tests::process::wait_until;
 use almandine_tests::resp::Value;
 
-use crate::stage::{PATIENCE, error, pair, replication};
+use crate::fixture::{TIMEOUT, error, pair, replication};
 
 const UNCERTAIN: &str =
-    "UNCERTAIN The replicas in sync have not confirmed this: what was written may be kept or lost.";
+    "UNCERTAIN The in-sync replicas have not confirmed this request: writes may be kept or lost.";
 /// Long enough for a reply to arrive unless it is being held back.
-const LONG: Duration = Duration::from_millis(300);
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
 /// A primary, node 0, with two replicas that are in sync.
 #[track_caller]
 fn trio(args: &[&str]) -> Cluster {
     let durable = ["--appendonly", "yes", "--ack-mode", "durable"];
     let cluster = Plan::new().args(&durable).args(args).start(3);
-    cluster.order(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+    cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     for number in [1, 2] {
         cluster.meet(number, 0);
     }
-    cluster.agreed_on("three nodes", |topology| topology.nodes.len() == 3);
+    cluster.wait_for_topology("three nodes", |topology| topology.nodes.len() == 3);
     for number in [1, 2] {
-        cluster.order(number, &format!("CLUSTER REPLICATE {}", cluster.id(0)));
+        cluster.call_ok(number, &format!("CLUSTER REPLICATE {}", cluster.id(0)));
     }
     cluster.wait_until_ok();
     wait_for_in_sync(&cluster, 2);
@@ -33,8 +33,8 @@ fn trio(args: &[&str]) -> Cluster {
 
 #[track_caller]
 fn wait_for(cluster: &Cluster, number: usize, name: &str, expected: &str) {
-    let is_so = wait_until(PATIENCE, || replication(cluster, number, name) == expected);
-    assert!(is_so, "{name} is not {expected}\n{}", cluster.logs());
+    let reached = wait_until(TIMEOUT, || replication(cluster, number, name) == expected);
+    assert!(reached, "{name} is not {expected}\n{}", cluster.logs());
 }
 
 #[track_caller]
@@ -47,7 +47,7 @@ fn pong() -> Value {
 }
 
 #[test]
-fn a_shard_goes_on_without_a_replica_that_has_died_and_takes_it_in_again() {
+fn dead_replica_leaves_and_rejoins_in_sync_set() {
     let mut cluster = trio(&[]);
     assert_eq!(cluster.call(0, "SET k 1"), Value::ok());
     for number in 0..3 {
@@ -57,7 +57,7 @@ fn a_shard_goes_on_without_a_replica_that_has_died_and_takes_it_in_again() {
     cluster.kill(2);
     assert_eq!(cluster.call(0, "SET k 2"), Value::ok());
     wait_for_in_sync(&cluster, 1);
-    cluster.restart(2).expect("it starts");
+    cluster.restart(2).expect("the server starts");
     wait_for_in_sync(&cluster, 2);
     assert_eq!(cluster.call(0, "INCR k"), Value::Integer(3));
 }
@@ -77,13 +77,13 @@ fn writes_are_refused_while_too_few_are_in_sync() {
     assert_eq!(cluster.call(0, "SET k 2"), Value::ok());
     assert_eq!(cluster.call(0, "CONFIG SET min-insync 3"), Value::ok());
     assert_eq!(cluster.call(0, "SET k 3"), refused);
-    cluster.restart(1).expect("it starts");
+    cluster.restart(1).expect("the server starts");
     wait_for_in_sync(&cluster, 2);
     assert_eq!(cluster.call(0, "SET k 3"), Value::ok());
 }
 
 #[test]
-fn what_nobody_confirms_is_uncertain_and_the_client_goes_on() {
+fn ack_timeout_returns_uncertain_and_keeps_connection() {
     let mut cluster = trio(&["--isr-timeout", "600000", "--ack-timeout", "300"]);
     let mut client = cluster.client(0);
     assert_eq!(client.line("SET k 1").unwrap(), Value::ok());
@@ -91,28 +91,28 @@ fn what_nobody_confirms_is_uncertain_and_the_client_goes_on() {
     let lines = ["SET k 2", "GET k", "MULTI", "INCR k", "EXEC"];
     let requests: Vec<Vec<&str>> = lines.iter().map(|line| line.split(' ').collect()).collect();
     // The pipeline is read as one batch, so all its replies fail together. MULTI on its own would not have to wait.
-    let answers = client.pipeline(&requests).expect("answers");
-    assert_eq!(answers, vec![error(UNCERTAIN); lines.len()]);
+    let replies = client.pipeline(&requests).expect("answers");
+    assert_eq!(replies, vec![error(UNCERTAIN); lines.len()]);
     assert_eq!(client.line("PING").unwrap(), pong());
     assert_eq!(client.line("GET k").unwrap(), error(UNCERTAIN));
     cluster.thaw(2);
-    assert!(wait_until(PATIENCE, || {
+    assert!(wait_until(TIMEOUT, || {
         client.line("GET k").unwrap() == Value::bulk("3")
     }));
     assert_eq!(client.line("INCR k").unwrap(), Value::Integer(4));
 }
 
 #[test]
-fn nobody_sees_what_may_be_lost_yet() {
+fn unconfirmed_writes_are_not_visible() {
     let mut cluster = trio(&["--isr-timeout", "600000", "--ack-timeout", "600000"]);
     let [mut writer, mut reader, mut other] = [0; 3].map(|number| cluster.client(number));
     assert_eq!(writer.line("SET k old").unwrap(), Value::ok());
     assert_eq!(reader.line("GET k").unwrap(), Value::bulk("old"));
     cluster.freeze(1);
     writer.send(&["SET", "k", "new"]).expect("sent");
-    assert!(!wait_until(LONG, || writer.has_news()));
+    assert!(!wait_until(QUIET_PERIOD, || writer.is_readable()));
     reader.send(&["GET", "k"]).expect("sent");
-    assert!(!wait_until(LONG, || reader.has_news()));
+    assert!(!wait_until(QUIET_PERIOD, || reader.is_readable()));
     // Commands without keys are not delayed.
     assert_eq!(other.line("PING").unwrap(), pong());
     cluster.thaw(1);
@@ -122,7 +122,7 @@ fn nobody_sees_what_may_be_lost_yet() {
 
 /// One of two nodes has no quorum, so an operator must intervene.
 #[test]
-fn a_primary_whose_only_replica_is_gone_goes_on_when_it_is_told_to() {
+fn takeover_resumes_writes_after_only_replica_dies() {
     let args = [
         "--appendonly",
         "yes",
@@ -137,18 +137,18 @@ fn a_primary_whose_only_replica_is_gone_goes_on_when_it_is_told_to() {
     assert_eq!(cluster.call(0, "SET k 1"), Value::ok());
     cluster.kill(1);
     assert_eq!(cluster.call(0, "SET k 2"), error(UNCERTAIN));
-    assert!(wait_until(PATIENCE, || {
+    assert!(wait_until(TIMEOUT, || {
         cluster.call(0, "CLUSTER FAILOVER TAKEOVER") == Value::ok()
     }));
     wait_for_in_sync(&cluster, 0);
     assert_eq!(cluster.call(0, "INCR k"), Value::Integer(3));
-    cluster.restart(1).expect("it starts");
+    cluster.restart(1).expect("the server starts");
     wait_for_in_sync(&cluster, 1);
     assert_eq!(cluster.call(0, "INCR k"), Value::Integer(4));
 }
 
 #[test]
-fn the_mode_changes_while_the_shard_is_used() {
+fn ack_mode_changes_at_runtime() {
     let cluster = pair(&["--appendonly", "yes"]);
     cluster.wait_until_ok();
     wait_for(&cluster, 0, "ack_mode", "async");

@@ -5,12 +5,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use almandine_tests::cluster::kills::{Plan, run};
 
-use crate::stage::shard;
+use crate::fixture::shard;
 
 const TIMES: usize = 8;
 
 #[test]
-fn a_topology_outlives_its_processes() {
+fn topology_survives_kills() {
     let time = SystemTime::now().duration_since(UNIX_EPOCH);
     let plan = Plan {
         times: TIMES,
@@ -28,6 +28,8 @@ fn a_topology_outlives_its_processes() {
 fn a_cluster_of_one_shard_settles() {
     let cluster = shard(1, &[]);
     for _ in 0..2 {
-        cluster.settle().unwrap_or_else(|error| panic!("{error}"));
+        cluster
+            .commit_barrier()
+            .unwrap_or_else(|error| panic!("{error}"));
     }
 }

@@ -19,19 +19,19 @@
 //! ```
 
 mod addresses;
-mod assembling;
 mod bad_bus;
-mod by_hand;
+mod bootstrap;
 mod clients;
 mod durable;
+mod fixture;
 mod kills;
-mod left_by_redis;
+mod manual_setup;
 mod operators;
 mod quarantine;
 mod redis_cli;
+mod redis_migration;
 mod redis_rs;
 mod scan;
 mod shards;
-mod shards_of_others;
-mod stage;
+mod shards_replication;
 mod takeover;

@@ -2,10 +2,10 @@
 //! quarantine.
 
 use almandine_tests::cluster::{Cluster, Plan, Topology};
-use almandine_tests::process::{Directory, Running, Server, Start, wait_until};
+use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_until};
 use almandine_tests::resp::Value;
 
-use crate::stage::{PATIENCE, pair, wait_for_links};
+use crate::fixture::{TIMEOUT, pair, wait_for_links};
 
 /// Freezes the replicas and disconnects them from node 0.
 fn freeze(cluster: &mut Cluster, replicas: &[usize]) {
@@ -13,21 +13,21 @@ fn freeze(cluster: &mut Cluster, replicas: &[usize]) {
         cluster.freeze(*replica);
     }
     // Otherwise writes would still reach them through the socket buffers.
-    cluster.order(0, "CLIENT KILL TYPE replica");
+    cluster.call_ok(0, "CLIENT KILL TYPE replica");
     let info = || {
         cluster
             .call(0, "INFO replication")
             .text()
             .unwrap_or_default()
     };
-    let are_gone = wait_until(PATIENCE, || info().contains("connected_slaves:0\r\n"));
+    let are_gone = wait_until(TIMEOUT, || info().contains("connected_slaves:0\r\n"));
     assert!(are_gone, "{}", info());
 }
 
 /// Writes that no replica receives.
 const WRITES: [&str; 3] = ["SET only-here 1", "RPUSH list a b", "DEL shared"];
 
-fn written(cluster: &Cluster) -> bool {
+fn write_unreplicated(cluster: &Cluster) -> bool {
     WRITES.iter().all(|line| !cluster.call(0, line).is_error())
 }
 
@@ -37,7 +37,7 @@ fn words(line: &str) -> Value {
 
 /// Returns the description of node 0's only quarantine file.
 fn file(cluster: &Cluster) -> Vec<Value> {
-    let files = cluster.order(0, "CLUSTER QUARANTINE LIST").elements();
+    let files = cluster.call_ok(0, "CLUSTER QUARANTINE LIST").elements();
     let mut files = files.expect("an array");
     assert_eq!(files.len(), 1, "{files:?}");
     files.remove(0).elements().expect("a map")
@@ -50,7 +50,7 @@ fn field(file: &[Value], name: &str) -> Value {
 
 /// Asserts that the writes are quarantined with their offsets and are absent from the dataset.
 #[track_caller]
-fn expect_set_aside(cluster: &Cluster, primary: usize) {
+fn assert_quarantined(cluster: &Cluster, primary: usize) {
     let file = file(cluster);
     let name = field(&file, "file").text().expect("text");
     assert_eq!(field(&file, "node").text(), Some(cluster.id(0)));
@@ -62,7 +62,7 @@ fn expect_set_aside(cluster: &Cluster, primary: usize) {
     let path = cluster.dir(0).path("quarantine").join(&name);
     let bytes = std::fs::read(path).expect("a file");
     assert_eq!(number("bytes"), bytes.len() as i64);
-    let shown = |more: &str| cluster.order(0, &format!("CLUSTER QUARANTINE SHOW {name}{more}"));
+    let shown = |more: &str| cluster.call_ok(0, &format!("CLUSTER QUARANTINE SHOW {name}{more}"));
     let all = shown("").elements().expect("an array");
     // The stream may start with a SELECT.
     let writes: Vec<Value> = WRITES.iter().map(|line| words(line)).collect();
@@ -71,20 +71,20 @@ fn expect_set_aside(cluster: &Cluster, primary: usize) {
     let last = format!(" OFFSET {} COUNT 1", all.len() - 1);
     assert_eq!(shown(&last), Value::Array(vec![words("DEL shared")]));
     assert_eq!(shown(" COUNT 0"), Value::Array(Vec::new()));
-    expect_same(cluster, primary);
+    assert_same_data(cluster, primary);
     let value = cluster.call(primary, "GET only-here");
     assert!(value.is_null(), "{value:?}");
     assert_eq!(cluster.call(primary, "GET shared"), Value::bulk("both"));
-    cluster.order(0, &format!("CLUSTER QUARANTINE DROP {name}"));
-    let list = cluster.order(0, "CLUSTER QUARANTINE LIST");
+    cluster.call_ok(0, &format!("CLUSTER QUARANTINE DROP {name}"));
+    let list = cluster.call_ok(0, "CLUSTER QUARANTINE LIST");
     assert_eq!(list, Value::Array(Vec::new()));
     let gone = cluster.call(0, &format!("CLUSTER QUARANTINE SHOW {name}"));
     assert!(gone.is_error(), "{gone:?}");
 }
 
 #[track_caller]
-fn expect_same(cluster: &Cluster, primary: usize) {
-    let is_same = wait_until(PATIENCE, || {
+fn assert_same_data(cluster: &Cluster, primary: usize) {
+    let is_same = wait_until(TIMEOUT, || {
         let digest = |number| cluster.call(number, "DEBUG DIGEST");
         digest(0) == digest(primary)
     });
@@ -95,8 +95,8 @@ fn expect_same(cluster: &Cluster, primary: usize) {
 #[track_caller]
 fn wait_for_return(cluster: &Cluster, primary: usize) {
     let id = cluster.id(primary);
-    let (node, line) = (cluster.id(0), "the first node follows");
-    cluster.agreed_on(line, |topology| {
+    let (node, line) = (cluster.id(0), "node 0 is a replica");
+    cluster.wait_for_topology(line, |topology| {
         topology.nodes[&node].primary.as_ref() == Some(&id)
     });
     wait_for_links(cluster, &[0]);
@@ -114,84 +114,84 @@ fn wait_for_voters(cluster: &Cluster, count: usize) {
             .and_then(Value::elements)
             .map(|voters| voters.len())
     };
-    let do_vote = wait_until(PATIENCE, || {
+    let reached = wait_until(TIMEOUT, || {
         let mut numbers = cluster.running().into_iter();
         numbers.all(|number| voters(number) == Some(count))
     });
-    assert!(do_vote, "not all vote\n{}", cluster.logs());
+    assert!(reached, "wrong number of voters\n{}", cluster.logs());
 }
 
 /// Writes a key on node 0 and waits for `replicas` acknowledgements. WAIT covers only writes made on the same
 /// connection.
 #[track_caller]
-fn share(cluster: &Cluster, replicas: i64) {
+fn write_replicated(cluster: &Cluster, replicas: i64) {
     let mut client = cluster.client(0);
-    let mut ask = |line: &str| client.line(line).expect("an answer");
-    assert_eq!(ask("SET shared both"), Value::ok());
+    let mut call = |line: &str| client.line(line).expect("a reply");
+    assert_eq!(call("SET shared both"), Value::ok());
     let wait = format!("WAIT {replicas} 20000");
-    assert_eq!(ask(&wait), Value::Integer(replicas));
+    assert_eq!(call(&wait), Value::Integer(replicas));
 }
 
 fn set_up(args: &[&str]) -> Cluster {
     let cluster = pair(args);
     wait_for_voters(&cluster, 2);
-    share(&cluster, 1);
+    write_replicated(&cluster, 1);
     cluster
 }
 
 #[test]
-fn what_a_killed_primary_had_alone_is_set_aside_after_a_forced_failover() {
+fn quarantines_writes_after_forced_failover() {
     let mut cluster = set_up(&["--appendonly", "yes"]);
     freeze(&mut cluster, &[1]);
-    assert!(written(&cluster), "two nodes need no lease");
+    assert!(write_unreplicated(&cluster), "two nodes need no lease");
     cluster.kill(0);
     cluster.thaw(1);
-    cluster.order(1, "CLUSTER FAILOVER FORCE");
-    cluster.restart(0).expect("it starts");
+    cluster.call_ok(1, "CLUSTER FAILOVER FORCE");
+    cluster.restart(0).expect("the server starts");
     wait_for_return(&cluster, 1);
-    expect_set_aside(&cluster, 1);
+    assert_quarantined(&cluster, 1);
 }
 
 #[test]
-fn what_a_primary_had_alone_that_goes_on_is_set_aside_without_files() {
+fn quarantines_writes_of_frozen_primary_without_aof() {
     let mut cluster = set_up(&[]);
     freeze(&mut cluster, &[1]);
-    assert!(written(&cluster), "two nodes need no lease");
+    assert!(write_unreplicated(&cluster), "two nodes need no lease");
     cluster.freeze(0);
     cluster.thaw(1);
-    cluster.order(1, "CLUSTER FAILOVER FORCE");
+    cluster.call_ok(1, "CLUSTER FAILOVER FORCE");
     cluster.thaw(0);
     wait_for_return(&cluster, 1);
-    expect_set_aside(&cluster, 1);
+    assert_quarantined(&cluster, 1);
 }
 
 #[test]
 fn a_snapshot_is_quarantined_when_the_backlog_no_longer_has_the_writes() {
     let mut cluster = set_up(&["--repl-backlog-size", "1000"]);
     freeze(&mut cluster, &[1]);
-    assert!(written(&cluster), "two nodes need no lease");
+    assert!(write_unreplicated(&cluster), "two nodes need no lease");
     let long = "x".repeat(2000);
-    cluster.order(0, &format!("SET only-here {long}"));
+    cluster.call_ok(0, &format!("SET only-here {long}"));
     cluster.freeze(0);
     cluster.thaw(1);
-    cluster.order(1, "CLUSTER FAILOVER FORCE");
+    cluster.call_ok(1, "CLUSTER FAILOVER FORCE");
     cluster.thaw(0);
     wait_for_return(&cluster, 1);
-    expect_same(&cluster, 1);
+    assert_same_data(&cluster, 1);
     let reader = open_snapshot(&cluster);
     let value = reader.client().line("GET only-here").expect("a reply");
     assert_eq!(value, Value::bulk(long.as_str()));
 }
 
 /// Starts a standalone node from the only file in node 0's quarantine.
-fn open_snapshot(cluster: &Cluster) -> Running {
+fn open_snapshot(cluster: &Cluster) -> ServerProcess {
     let name = field(&file(cluster), "file").text().expect("text");
     let shown = cluster.call(0, &format!("CLUSTER QUARANTINE SHOW {name}"));
     assert!(shown.is_error(), "a snapshot has no commands: {shown:?}");
     let dir = Directory::new();
     let path = cluster.dir(0).path("quarantine").join(name);
     std::fs::copy(path, dir.path("dump.rdb")).expect("a copy");
-    let reader = Start::new(Server::Almandine).dir(&dir).run();
+    let reader = ServerBuilder::new(Server::Almandine).dir(&dir).run();
     reader.expect("the snapshot loads")
 }
 
@@ -199,44 +199,44 @@ fn open_snapshot(cluster: &Cluster) -> Running {
 fn the_only_copy_is_quarantined_when_an_operator_promotes_an_empty_replica() {
     let mut cluster = set_up(&["--appendonly", "yes"]);
     // With later entries, the replica's disk also records that its role is committed.
-    cluster.order(0, "CLUSTER DELSLOTS 0");
-    cluster.order(0, "CLUSTER ADDSLOTS 0");
+    cluster.call_ok(0, "CLUSTER DELSLOTS 0");
+    cluster.call_ok(0, "CLUSTER ADDSLOTS 0");
     cluster.kill(0);
     cluster.kill(1);
     cluster.wipe(1).expect("the files are removed");
-    cluster.restart(1).expect("it starts");
+    cluster.restart(1).expect("the server starts");
     let refused = cluster.call(1, "CLUSTER FAILOVER FORCE");
     assert!(refused.is_error(), "{refused:?}");
-    cluster.order(1, "CLUSTER FAILOVER TAKEOVER");
-    cluster.restart(0).expect("it starts");
+    cluster.call_ok(1, "CLUSTER FAILOVER TAKEOVER");
+    cluster.restart(0).expect("the server starts");
     wait_for_return(&cluster, 1);
-    expect_same(&cluster, 1);
+    assert_same_data(&cluster, 1);
     let value = open_snapshot(&cluster).client().line("GET shared");
     assert_eq!(value.expect("a reply"), Value::bulk("both"));
 }
 
 #[test]
-fn what_a_killed_primary_had_alone_is_set_aside_after_an_automatic_failover() {
+fn quarantines_writes_after_automatic_failover() {
     let mut cluster = Plan::new().args(&["--appendonly", "yes"]).start(3);
-    cluster.order(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+    cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     let primary = cluster.id(0);
     for replica in [1, 2] {
         cluster.meet(replica, 0);
     }
-    cluster.agreed_on("three nodes", |topology| topology.nodes.len() == 3);
+    cluster.wait_for_topology("three nodes", |topology| topology.nodes.len() == 3);
     for replica in [1, 2] {
-        cluster.order(replica, &format!("CLUSTER REPLICATE {primary}"));
+        cluster.call_ok(replica, &format!("CLUSTER REPLICATE {primary}"));
     }
     let are_replicas = |topology: &Topology| topology.replicas().count() == 2;
     // On a busy host the primary's lease may expire before it writes. Retry in that case.
     loop {
-        cluster.agreed_on("two replicas", are_replicas);
+        cluster.wait_for_topology("two replicas", are_replicas);
         wait_for_links(&cluster, &[1, 2]);
         wait_for_voters(&cluster, 3);
         cluster.wait_until_ok();
-        share(&cluster, 2);
+        write_replicated(&cluster, 2);
         freeze(&mut cluster, &[1, 2]);
-        if written(&cluster) {
+        if write_unreplicated(&cluster) {
             break;
         }
         cluster.thaw(1);
@@ -245,16 +245,16 @@ fn what_a_killed_primary_had_alone_is_set_aside_after_an_automatic_failover() {
     cluster.kill(0);
     cluster.thaw(1);
     cluster.thaw(2);
-    let mut leader = None;
-    let is_replaced = wait_until(PATIENCE, || {
+    let mut promoted = None;
+    let is_replaced = wait_until(TIMEOUT, || {
         let role = |number| cluster.call(number, "ROLE").elements().unwrap_or_default();
         let mut replicas = [1, 2].into_iter();
-        leader = replicas.find(|number| role(*number).first() == Some(&Value::bulk("master")));
-        leader.is_some()
+        promoted = replicas.find(|number| role(*number).first() == Some(&Value::bulk("master")));
+        promoted.is_some()
     });
-    assert!(is_replaced, "nobody leads\n{}", cluster.logs());
-    cluster.restart(0).expect("it starts");
-    let leader = leader.expect("it was found");
-    wait_for_return(&cluster, leader);
-    expect_set_aside(&cluster, leader);
+    assert!(is_replaced, "no replica was promoted\n{}", cluster.logs());
+    cluster.restart(0).expect("the server starts");
+    let promoted = promoted.expect("a promoted replica");
+    wait_for_return(&cluster, promoted);
+    assert_quarantined(&cluster, promoted);
 }

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use almandine_cluster::slot::Slot;
 use almandine_tests::cluster::{Cluster, Plan, Topology};
-use almandine_tests::process::{Directory, Server, Start, Tool, wait_until};
+use almandine_tests::process::{Directory, Server, ServerBuilder, Tool, wait_until};
 use almandine_tests::resp::Value;
 
-use crate::stage::{PATIENCE, assert_alone, is_covered, wait_for_links};
+use crate::fixture::{TIMEOUT, assert_alone, is_covered, wait_for_links};
 
 const KEYS: usize = 3000;
 /// Small because redis-cli imports keys one request at a time.
@@ -18,9 +18,9 @@ const IMPORTED: usize = 100;
 #[track_caller]
 fn cli(cluster: &Cluster, cli: &Tool, args: &[&str]) -> String {
     let run = cli.clone().args(["--cluster"]).args(args).run(b"yes\n");
-    let ended_well = run.status.is_some_and(|status| status.success());
+    let succeeded = run.status.is_some_and(|status| status.success());
     assert!(
-        ended_well && run.err.is_empty(),
+        succeeded && run.err.is_empty(),
         "{args:?}\n{}\n{}\n{}",
         run.out,
         run.err,
@@ -30,13 +30,13 @@ fn cli(cluster: &Cluster, cli: &Tool, args: &[&str]) -> String {
 }
 
 #[track_caller]
-fn assert_says(out: &str, texts: &[&str]) {
+fn assert_contains(out: &str, texts: &[&str]) {
     for text in texts {
         assert!(out.contains(text), "{text:?} is missing in\n{out}");
     }
 }
 
-const WELL: [&str; 2] = [
+const HEALTHY: [&str; 2] = [
     "[OK] All nodes agree about slots configuration.",
     "[OK] All 16384 slots covered.",
 ];
@@ -45,12 +45,12 @@ const WELL: [&str; 2] = [
 fn create(count: usize, replicas: usize) -> Option<(Cluster, Tool)> {
     let tool = Tool::if_installed("redis-cli")?;
     let cluster = Plan::new().start(count);
-    let places: Vec<String> = (0..count).map(|number| cluster.place(number)).collect();
+    let addresses: Vec<String> = (0..count).map(|number| cluster.host_port(number)).collect();
     let mut args = vec!["create"];
-    args.extend(places.iter().map(String::as_str));
+    args.extend(addresses.iter().map(String::as_str));
     let replicas = replicas.to_string();
     args.extend(["--cluster-replicas", &replicas, "--cluster-yes"]);
-    assert_says(&cli(&cluster, &tool, &args), &WELL);
+    assert_contains(&cli(&cluster, &tool, &args), &HEALTHY);
     cluster.wait_until_ok();
     Some((cluster, tool))
 }
@@ -60,7 +60,7 @@ fn redis_cli_creates_a_cluster_and_lets_it_grow_and_shrink() {
     let Some((mut cluster, tool)) = create(6, 1) else {
         return;
     };
-    let topology = cluster.agreed_on("three replicas", |topology| {
+    let topology = cluster.wait_for_topology("three replicas", |topology| {
         topology.replicas().count() == 3
     });
     assert!(is_covered(&topology), "{topology:?}");
@@ -74,38 +74,38 @@ fn redis_cli_creates_a_cluster_and_lets_it_grow_and_shrink() {
         );
     }
     cluster.fill("k", 0..KEYS);
-    let first = cluster.place(0);
+    let first = cluster.host_port(0);
     let keys = format!("[OK] {KEYS} keys in 3 masters.");
-    assert_says(
+    assert_contains(
         &cli(&cluster, &tool, &["check", &first]),
-        &[&keys, WELL[0], WELL[1]],
+        &[&keys, HEALTHY[0], HEALTHY[1]],
     );
-    assert_says(
-        &cli(&cluster, &tool, &["info", &cluster.place(4)]),
+    assert_contains(
+        &cli(&cluster, &tool, &["info", &cluster.host_port(4)]),
         &[&keys],
     );
     grow(&mut cluster, &tool);
     shrink(&mut cluster, &tool);
-    let topology = cluster.agreed_on("six nodes", |topology| topology.nodes.len() == 6);
+    let topology = cluster.wait_for_topology("six nodes", |topology| topology.nodes.len() == 6);
     assert!(is_covered(&topology), "{topology:?}");
     cluster.assert_filled("k", 0..KEYS);
-    assert_says(
+    assert_contains(
         &cli(&cluster, &tool, &["check", &first]),
-        &[&keys, WELL[0], WELL[1]],
+        &[&keys, HEALTHY[0], HEALTHY[1]],
     );
 }
 
 /// Adds a primary, then gives it slots and a replica.
 fn grow(cluster: &mut Cluster, tool: &Tool) {
-    let first = cluster.place(0);
+    let first = cluster.host_port(0);
     let seventh = cluster.add(&[]);
-    let new = cluster.place(seventh);
+    let new = cluster.host_port(seventh);
     // A new node refuses writes briefly after startup.
     let takes_writes = || cluster.call(seventh, "FUNCTION FLUSH") == Value::ok();
-    assert!(wait_until(PATIENCE, takes_writes), "{}", cluster.logs());
+    assert!(wait_until(TIMEOUT, takes_writes), "{}", cluster.logs());
     let added = "[OK] New node added correctly.";
-    assert_says(&cli(cluster, tool, &["add-node", &new, &first]), &[added]);
-    cluster.agreed_on("seven nodes", |topology| topology.nodes.len() == 7);
+    assert_contains(&cli(cluster, tool, &["add-node", &new, &first]), &[added]);
+    cluster.wait_for_topology("seven nodes", |topology| topology.nodes.len() == 7);
     cluster.wait_until_ok();
     // Keep its share small: moving a slot takes a dozen requests.
     let (from, to) = (cluster.id(0), cluster.id(seventh));
@@ -113,7 +113,7 @@ fn grow(cluster: &mut Cluster, tool: &Tool) {
     let args = ["rebalance", &first, "--cluster-use-empty-masters"];
     let args = [&args[..], &["--cluster-weight", &weight]].concat();
     cli(cluster, tool, &args);
-    let topology = cluster.agreed_on("all slots have owners", is_covered);
+    let topology = cluster.wait_for_topology("all slots have owners", is_covered);
     let share = topology.nodes[&to].slot_count();
     assert!((100..=120).contains(&share), "{topology:?}");
     cluster.assert_filled("k", 0..KEYS);
@@ -127,12 +127,12 @@ fn grow(cluster: &mut Cluster, tool: &Tool) {
     ];
     let args = [&args[..], &["--cluster-slots", "16", "--cluster-yes"]].concat();
     cli(cluster, tool, &args);
-    cluster.agreed_on("16 slots more", |topology| {
+    cluster.wait_for_topology("16 slots more", |topology| {
         topology.nodes[&to].slot_count() == share + 16
     });
     cluster.assert_filled("k", 0..KEYS);
     let eighth = cluster.add(&[]);
-    let (new, id) = (cluster.place(eighth), cluster.id(eighth));
+    let (new, id) = (cluster.host_port(eighth), cluster.id(eighth));
     let args = [
         "add-node",
         &new,
@@ -141,8 +141,8 @@ fn grow(cluster: &mut Cluster, tool: &Tool) {
         "--cluster-master-id",
         &to,
     ];
-    assert_says(&cli(cluster, tool, &args), &[added]);
-    cluster.agreed_on("a replica", |topology| {
+    assert_contains(&cli(cluster, tool, &args), &[added]);
+    cluster.wait_for_topology("a replica", |topology| {
         topology.nodes[&id].primary.as_ref() == Some(&to)
     });
     wait_for_links(cluster, &[eighth]);
@@ -150,12 +150,12 @@ fn grow(cluster: &mut Cluster, tool: &Tool) {
 
 /// Removes the two nodes that `grow` added.
 fn shrink(cluster: &mut Cluster, tool: &Tool) {
-    let first = cluster.place(0);
+    let first = cluster.host_port(0);
     let [seventh, eighth] = [6, 7].map(|number| cluster.id(number));
     cli(cluster, tool, &["del-node", &first, &eighth]);
     assert_alone(cluster, 7);
     cluster.kill(7);
-    let topology = cluster.agreed();
+    let topology = cluster.converged();
     let mut primaries = topology.primaries().map(|(id, _)| id.clone());
     let to = primaries.find(|id| *id != seventh);
     let to = to.expect("a primary");
@@ -178,20 +178,20 @@ fn shrink(cluster: &mut Cluster, tool: &Tool) {
 }
 
 #[test]
-fn redis_cli_asks_and_sets_all_nodes_and_saves_what_they_hold() {
+fn redis_cli_call_set_timeout_and_backup() {
     let Some((cluster, tool)) = create(3, 0) else {
         return;
     };
     cluster.fill("k", 0..KEYS);
-    let first = cluster.place(0);
+    let first = cluster.host_port(0);
     let out = cli(
         &cluster,
         &tool,
         &["call", &first, "CONFIG", "SET", "maxmemory-samples", "7"],
     );
     for number in 0..3 {
-        assert_says(&out, &[&format!("{}: OK", cluster.place(number))]);
-        let set = cluster.order(number, "CONFIG GET maxmemory-samples");
+        assert_contains(&out, &[&format!("{}: OK", cluster.host_port(number))]);
+        let set = cluster.call_ok(number, "CONFIG GET maxmemory-samples");
         assert_eq!(
             set,
             Value::Array(["maxmemory-samples", "7"].map(Value::bulk).to_vec())
@@ -203,15 +203,15 @@ fn redis_cli_asks_and_sets_all_nodes_and_saves_what_they_hold() {
         3
     );
     let out = cli(&cluster, &tool, &["set-timeout", &first, "12345"]);
-    assert_says(&out, &["New node timeout set. 3 OK, 0 ERR."]);
+    assert_contains(&out, &["New node timeout set. 3 OK, 0 ERR."]);
     for number in 0..3 {
-        let set = cluster.order(number, "CONFIG GET cluster-node-timeout");
+        let set = cluster.call_ok(number, "CONFIG GET cluster-node-timeout");
         assert_eq!(
             set,
             Value::Array(["cluster-node-timeout", "12345"].map(Value::bulk).to_vec())
         );
         let file = fs::read_to_string(cluster.dir(number).path("server.conf"));
-        assert_says(&file.expect("a file"), &["cluster-node-timeout 12345"]);
+        assert_contains(&file.expect("a file"), &["cluster-node-timeout 12345"]);
     }
     backup(&cluster, &tool);
 }
@@ -220,26 +220,26 @@ fn redis_cli_asks_and_sets_all_nodes_and_saves_what_they_hold() {
 fn backup(cluster: &Cluster, tool: &Tool) {
     let dir = Directory::new();
     let path = dir.path(".");
-    let path = path.to_str().expect("a path that is text");
-    let args = ["--cluster", "backup", &cluster.place(0), path];
+    let path = path.to_str().expect("a UTF-8 path");
+    let args = ["--cluster", "backup", &cluster.host_port(0), path];
     let run = tool.clone().args(args).run(b"");
     // Transfer progress goes to stderr.
-    assert_says(&run.out, &["[OK] Backup created into:"]);
+    assert_contains(&run.out, &["[OK] Backup created into:"]);
     assert_eq!(run.err.matches("Transfer finished with success").count(), 3);
     let nodes = fs::read_to_string(dir.path("nodes.json")).expect("a file of nodes");
     let mut keys = 0;
     for number in 0..3 {
         let id = cluster.id(number);
-        assert_says(&nodes, &[&id]);
+        assert_contains(&nodes, &[&id]);
         let saved = format!("redis-node-127.0.0.1-{}-{id}.rdb", cluster.port(number));
         let restored = Directory::new();
         fs::copy(dir.path(&saved), restored.path("dump.rdb")).expect("a file of keys");
-        let node = Start::new(Server::Almandine).dir(&restored).run();
-        let node = node.unwrap_or_else(|error| panic!("{saved} is not read: {error}"));
+        let node = ServerBuilder::new(Server::Almandine).dir(&restored).run();
+        let node = node.unwrap_or_else(|error| panic!("cannot load {saved}: {error}"));
         keys += node
             .client()
             .line("DBSIZE")
-            .expect("an answer")
+            .expect("a reply")
             .integer()
             .expect("a number");
     }
@@ -247,21 +247,21 @@ fn backup(cluster: &Cluster, tool: &Tool) {
 }
 
 #[test]
-fn redis_cli_fixes_what_was_left_open_or_without_an_owner() {
+fn redis_cli_fixes_open_and_unassigned_slots() {
     let Some((cluster, tool)) = create(3, 0) else {
         return;
     };
     cluster.fill("k", 0..KEYS);
-    let first = cluster.place(0);
+    let first = cluster.host_port(0);
     let fix = || {
         cli(&cluster, &tool, &["fix", &first]);
-        let topology = cluster.agreed_on("all slots have owners", is_covered);
+        let topology = cluster.wait_for_topology("all slots have owners", is_covered);
         cluster.assert_filled("k", 0..KEYS);
         assert!((0..3).all(|number| cluster.open_slots(number).is_empty()));
-        assert_says(&cli(&cluster, &tool, &["check", &first]), &WELL);
+        assert_contains(&cli(&cluster, &tool, &["check", &first]), &HEALTHY);
         topology
     };
-    let topology = cluster.agreed();
+    let topology = cluster.converged();
     let [from, to] = [0, 1].map(|number| cluster.id(number));
     let with_keys: Vec<usize> = (0..KEYS)
         .map(|n| Slot::of(format!("k:{n}").as_bytes()).index())
@@ -269,8 +269,8 @@ fn redis_cli_fixes_what_was_left_open_or_without_an_owner() {
         .collect();
     // A migration interrupted before the first key is completed.
     let slot = with_keys[0];
-    cluster.order(1, &format!("CLUSTER SETSLOT {slot} IMPORTING {from}"));
-    cluster.order(0, &format!("CLUSTER SETSLOT {slot} MIGRATING {to}"));
+    cluster.call_ok(1, &format!("CLUSTER SETSLOT {slot} IMPORTING {from}"));
+    cluster.call_ok(0, &format!("CLUSTER SETSLOT {slot} MIGRATING {to}"));
     let topology = fix();
     assert!(
         topology.nodes[&to].slot_numbers().any(|own| own == slot),
@@ -278,20 +278,20 @@ fn redis_cli_fixes_what_was_left_open_or_without_an_owner() {
     );
     // A migration known to only one side is cancelled.
     let slot = with_keys[1];
-    cluster.order(0, &format!("CLUSTER SETSLOT {slot} MIGRATING {to}"));
+    cluster.call_ok(0, &format!("CLUSTER SETSLOT {slot} MIGRATING {to}"));
     let topology = fix();
     assert!(
         topology.nodes[&from].slot_numbers().any(|own| own == slot),
         "{topology:?}"
     );
     let slot = with_keys[2];
-    cluster.order(1, &format!("CLUSTER SETSLOT {slot} IMPORTING {from}"));
+    cluster.call_ok(1, &format!("CLUSTER SETSLOT {slot} IMPORTING {from}"));
     let topology = fix();
     assert!(
         topology.nodes[&from].slot_numbers().any(|own| own == slot),
         "{topology:?}"
     );
-    without_owners(&cluster, &with_keys[3..6]);
+    unassign_slots(&cluster, &with_keys[3..6]);
     let topology = fix();
     for slot in &with_keys[3..6] {
         assert!(
@@ -302,50 +302,50 @@ fn redis_cli_fixes_what_was_left_open_or_without_an_owner() {
 }
 
 /// Unassigns slots of node 0 without deleting their keys.
-fn without_owners(cluster: &Cluster, slots: &[usize]) {
+fn unassign_slots(cluster: &Cluster, slots: &[usize]) {
     let words: Vec<String> = slots.iter().map(usize::to_string).collect();
     let line = format!("CLUSTER DELSLOTS {}", words.join(" "));
     for number in 0..3 {
-        let answer = cluster.call(number, &line);
+        let reply = cluster.call(number, &line);
         // The first DELSLOTS is committed through Raft, so it applies to the other nodes too.
-        let text = answer.text().unwrap_or_default();
+        let text = reply.text().unwrap_or_default();
         assert!(
             text == "OK" || text.ends_with("is already unassigned"),
             "{text}"
         );
     }
     let is_open = |topology: &Topology| topology.slot_count() < 16384;
-    cluster.agreed_on("slots without owners", is_open);
+    cluster.wait_for_topology("slots without owners", is_open);
     let key = (0..KEYS)
         .map(|n| format!("k:{n}"))
         .find(|key| Slot::of(key.as_bytes()).index() == slots[0]);
-    let answer = cluster.call(0, &format!("GET {}", key.expect("a key")));
+    let reply = cluster.call(0, &format!("GET {}", key.expect("a key")));
     assert!(
-        answer
+        reply
             .text()
             .is_some_and(|text| text.starts_with("CLUSTERDOWN ")),
-        "{answer:?}"
+        "{reply:?}"
     );
 }
 
 #[test]
-fn redis_cli_imports_from_a_server_that_stands_alone() {
+fn redis_cli_imports_from_standalone_server() {
     let Some((cluster, tool)) = create(3, 0) else {
         return;
     };
     let mut servers = vec![Server::Almandine];
     servers.extend(Server::redis_if_installed());
-    for (turn, server) in servers.into_iter().enumerate() {
-        let alone = Start::new(server).run().expect("a server that starts");
-        let mut client = alone.client();
-        let prefix = format!("alone{turn}");
+    for (index, server) in servers.into_iter().enumerate() {
+        let standalone = ServerBuilder::new(server).run().expect("the server starts");
+        let mut client = standalone.client();
+        let prefix = format!("alone{index}");
         for n in 0..IMPORTED {
             client.line(&format!("SET {prefix}:{n} {n}")).unwrap();
         }
-        let from = alone.address().to_string();
-        let args = ["import", &cluster.place(1), "--cluster-from", &from];
+        let from = standalone.address().to_string();
+        let args = ["import", &cluster.host_port(1), "--cluster-from", &from];
         let copy = [&args[..], &["--cluster-copy"]].concat();
-        assert_says(&cli(&cluster, &tool, &copy), &["Migrating"]);
+        assert_contains(&cli(&cluster, &tool, &copy), &["Migrating"]);
         assert_eq!(
             client.line("DBSIZE").unwrap(),
             Value::Integer(IMPORTED as i64)
@@ -360,26 +360,29 @@ fn redis_cli_imports_from_a_server_that_stands_alone() {
 
 /// A typical reshard moves forty times as many slots. Retries because other tests compete for the CPU.
 #[test]
-fn redis_cli_moves_a_hundred_empty_slots_in_no_time() {
-    const MOST: Duration = Duration::from_secs(4);
+fn redis_cli_moves_empty_slots_quickly() {
+    const TIME_LIMIT: Duration = Duration::from_secs(4);
     const ATTEMPTS: usize = 5;
     let Some((cluster, tool)) = create(3, 0) else {
         return;
     };
-    let (first, ids) = (cluster.place(0), [0, 1].map(|number| cluster.id(number)));
+    let (first, ids) = (
+        cluster.host_port(0),
+        [0, 1].map(|number| cluster.id(number)),
+    );
     let is_fast = (0..ATTEMPTS).any(|attempt| {
         let (from, to) = (&ids[attempt % 2], &ids[(attempt + 1) % 2]);
         let ends = ["--cluster-from", from, "--cluster-to", to];
         let count = ["--cluster-slots", "100", "--cluster-yes"];
-        let began = Instant::now();
+        let started = Instant::now();
         cli(
             &cluster,
             &tool,
             &[&["reshard", &first], &ends[..], &count[..]].concat(),
         );
-        let took = began.elapsed();
+        let took = started.elapsed();
         eprintln!("100 empty slots moved in {took:?}");
-        took < MOST
+        took < TIME_LIMIT
     });
     assert!(is_fast, "{}", cluster.logs());
 }

@@ -8,8 +8,8 @@ use redis::cluster_read_routing::RandomReplicaStrategy;
 use redis::cluster_routing::{Route, RoutingInfo, SingleNodeRoutingInfo, SlotAddr};
 use redis::{Commands, ErrorKind, RedisResult, ServerErrorKind};
 
-use crate::clients::spread;
-use crate::stage::PATIENCE;
+use crate::clients::three_shards;
+use crate::fixture::TIMEOUT;
 
 const KEYS: usize = 1000;
 
@@ -24,7 +24,7 @@ fn connect(cluster: &Cluster) -> ClusterConnection {
 
 #[test]
 fn keys_of_all_nodes_are_reached_from_one() {
-    let cluster = spread(true);
+    let cluster = three_shards(true);
     let mut connection = connect(&cluster);
     for n in 0..KEYS {
         let () = connection.set(format!("k:{n}"), n).expect("OK");
@@ -32,7 +32,7 @@ fn keys_of_all_nodes_are_reached_from_one() {
         assert_eq!(next, n + 1);
     }
     let sizes: Vec<i64> = (0..3)
-        .filter_map(|number| cluster.order(number, "DBSIZE").integer())
+        .filter_map(|number| cluster.call_ok(number, "DBSIZE").integer())
         .collect();
     assert_eq!(sizes.iter().sum::<i64>(), KEYS as i64);
     assert!(sizes.iter().all(|size| *size > 0), "{sizes:?}");
@@ -45,8 +45,8 @@ fn keys_of_all_nodes_are_reached_from_one() {
 }
 
 #[test]
-fn pipelines_and_transactions_go_where_their_keys_are() {
-    let cluster = spread(false);
+fn routes_pipelines_and_transactions() {
+    let cluster = three_shards(false);
     let mut connection = connect(&cluster);
     let mut pipe = cluster_pipe();
     for n in 0..KEYS {
@@ -60,37 +60,37 @@ fn pipelines_and_transactions_go_where_their_keys_are() {
         let key = format!("{{t{n}}}");
         let slot = Slot::of(key.as_bytes()).index() as u16;
         let node = SingleNodeRoutingInfo::SpecificNode(Route::new(slot, SlotAddr::Master));
-        let mut says = |line: String| -> redis::Value {
+        let mut call = |line: String| -> redis::Value {
             let mut words = line.split(' ');
             let mut cmd = redis::cmd(words.next().unwrap_or_default());
             for word in words {
                 cmd.arg(word);
             }
-            let said = connection.route_command(&cmd, RoutingInfo::SingleNode(node.clone()));
-            said.unwrap_or_else(|error| panic!("{line}: {error}"))
+            let reply = connection.route_command(&cmd, RoutingInfo::SingleNode(node.clone()));
+            reply.unwrap_or_else(|error| panic!("{line}: {error}"))
         };
-        says("MULTI".to_owned());
-        says(format!("SET {key}a {n}"));
-        says(format!("INCR {key}a"));
-        says(format!("INCRBY {key}b 5"));
+        call("MULTI".to_owned());
+        call(format!("SET {key}a {n}"));
+        call(format!("INCR {key}a"));
+        call(format!("INCRBY {key}b 5"));
         let [done, next, five] = [
             redis::Value::Okay,
             redis::Value::Int(n + 1),
             redis::Value::Int(5),
         ];
         let all = redis::Value::Array(vec![done, next, five]);
-        assert_eq!(says("EXEC".to_owned()), all);
+        assert_eq!(call("EXEC".to_owned()), all);
     }
-    let crossing: RedisResult<()> = connection.mset(&[("{x}a", 1), ("{x}b", 2)]);
-    crossing.expect("one slot");
-    let crossing: RedisResult<()> = connection.rename("a", "b");
-    let error = crossing.expect_err("two slots");
+    let result: RedisResult<()> = connection.mset(&[("{x}a", 1), ("{x}b", 2)]);
+    result.expect("one slot");
+    let result: RedisResult<()> = connection.rename("a", "b");
+    let error = result.expect_err("two slots");
     assert_eq!(error.kind(), ErrorKind::Server(ServerErrorKind::CrossSlot));
 }
 
 #[test]
-fn replicas_are_read_where_that_is_wished() {
-    let cluster = spread(true);
+fn reads_from_replicas() {
+    let cluster = three_shards(true);
     let builder =
         ClusterClientBuilder::new(seed(&cluster)).read_routing_strategy(RandomReplicaStrategy);
     let client = builder.build().expect("an address");
@@ -99,14 +99,14 @@ fn replicas_are_read_where_that_is_wished() {
         let () = connection.set(format!("r:{n}"), n).expect("OK");
     }
     let mut read = |n: usize| -> Option<usize> { connection.get(format!("r:{n}")).expect("read") };
-    let have_all = wait_until(PATIENCE, || (0..100).all(|n| read(n) == Some(n)));
+    let have_all = wait_until(TIMEOUT, || (0..100).all(|n| read(n) == Some(n)));
     assert!(have_all, "{}", cluster.logs());
 }
 
 /// The library keeps stale addresses after a node dies; a new connection discovers the current topology.
 #[test]
-fn a_program_that_connects_again_finds_the_new_primary() {
-    let mut cluster = spread(true);
+fn reconnect_finds_new_primary() {
+    let mut cluster = three_shards(true);
     let mut connection = connect(&cluster);
     for n in 0..100 {
         let () = connection.set(format!("f:{n}"), n).expect("OK");
@@ -118,8 +118,8 @@ fn a_program_that_connects_again_finds_the_new_primary() {
         let mut connection = client.get_connection()?;
         (0..100).try_for_each(|n| connection.set(format!("f:{n}"), n + 1))
     };
-    let goes_on = wait_until(PATIENCE, || write_all().is_ok());
-    assert!(goes_on, "{:?}\n{}", write_all(), cluster.logs());
+    let recovered = wait_until(TIMEOUT, || write_all().is_ok());
+    assert!(recovered, "{:?}\n{}", write_all(), cluster.logs());
     let mut connection = client.get_connection().expect("a cluster");
     let values = (0..100).map(|n| connection.get(format!("f:{n}")).expect("a number"));
     let values: Vec<usize> = values.collect();

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use almandine_tests::cluster::{Cluster, Plan};
 
-use crate::stage::{error, pair};
+use crate::fixture::{error, pair};
 
 /// Two primaries; the slots of the first lie on both sides of the second's.
 fn two_shards() -> Cluster {
     let cluster = Plan::new().start(2);
-    cluster.order(0, "CLUSTER ADDSLOTSRANGE 0 4999 10000 16383");
-    cluster.order(1, "CLUSTER ADDSLOTSRANGE 5000 9999");
+    cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 4999 10000 16383");
+    cluster.call_ok(1, "CLUSTER ADDSLOTSRANGE 5000 9999");
     cluster.meet(0, 1);
-    cluster.agreed_on("two nodes", |topology| topology.nodes.len() == 2);
+    cluster.wait_for_topology("two nodes", |topology| topology.nodes.len() == 2);
     cluster.wait_until_ok();
     cluster
 }
@@ -22,7 +22,7 @@ fn page(cluster: &Cluster, cursor: &str, options: &str, keys: &mut BTreeSet<Stri
     let line = format!("CLUSTERSCAN {cursor} {options}");
     let mut reply = cluster.call(0, &line);
     if reply.text().is_some_and(|text| text.starts_with("MOVED")) {
-        reply = cluster.order(1, &line);
+        reply = cluster.call_ok(1, &line);
     }
     let mut parts = reply.elements().expect("a page");
     let found = parts.remove(1).elements().expect("keys");
@@ -61,7 +61,7 @@ fn one_cursor_finds_the_keys_of_all_shards() {
     ] {
         assert_eq!(scan(&cluster, "0", options).len(), count, "{options}");
     }
-    let moved = format!("MOVED 7365 {}", cluster.place(1));
+    let moved = format!("MOVED 7365 {}", cluster.host_port(1));
     for (arguments, text) in [
         ("0-{c}-0", moved.as_str()),
         ("{b}-0", "ERR Invalid cursor"),
@@ -90,10 +90,10 @@ fn a_cursor_misses_no_key_after_a_failover() {
     let mut keys = BTreeSet::new();
     let cursor = page(&cluster, "0-{c}-0", "COUNT 500", &mut keys);
     assert!((500..1000).contains(&keys.len()));
-    cluster.order(1, "CLUSTER FAILOVER");
+    cluster.call_ok(1, "CLUSTER FAILOVER");
     let id = cluster.id(1);
-    cluster.agreed_on("the second leads", |topology| {
-        topology.nodes[&id].is("master")
+    cluster.wait_for_topology("node 1 is primary", |topology| {
+        topology.nodes[&id].has_flag("master")
     });
     cluster.wait_until_ok();
     keys.extend(scan(&cluster, &cursor, "COUNT 100"));

@@ -4,7 +4,7 @@ use almandine_tests::cluster::{Plan, Topology};
 use almandine_tests::process::wait_until;
 use almandine_tests::resp::Value;
 
-use crate::stage::{PATIENCE, info, replication, wait_for_links};
+use crate::fixture::{TIMEOUT, info, replication, wait_for_links};
 
 #[test]
 fn simultaneous_takeovers_in_three_shards_all_stay_in_force() {
@@ -12,20 +12,20 @@ fn simultaneous_takeovers_in_three_shards_all_stay_in_force() {
         .args(&["--cluster-replica-no-failover", "yes"])
         .start(6);
     for (number, slots) in ["0 5000", "5001 10000", "10001 16383"].iter().enumerate() {
-        cluster.order(number, &format!("CLUSTER ADDSLOTSRANGE {slots}"));
+        cluster.call_ok(number, &format!("CLUSTER ADDSLOTSRANGE {slots}"));
     }
     for number in 1..6 {
         cluster.meet(number, 0);
     }
-    cluster.agreed_on("six nodes", |topology| topology.nodes.len() == 6);
+    cluster.wait_for_topology("six nodes", |topology| topology.nodes.len() == 6);
     let replicas = [3, 4, 5];
     for replica in replicas {
-        cluster.order(
+        cluster.call_ok(
             replica,
             &format!("CLUSTER REPLICATE {}", cluster.id(replica - 3)),
         );
     }
-    cluster.agreed_on("three replicas", |topology: &Topology| {
+    cluster.wait_for_topology("three replicas", |topology: &Topology| {
         topology.replicas().count() == 3
     });
     wait_for_links(&cluster, &replicas);
@@ -44,7 +44,7 @@ fn simultaneous_takeovers_in_three_shards_all_stay_in_force() {
             && replication(&cluster, *replica, "role") == "master"
     };
     assert!(
-        wait_until(PATIENCE, || replicas.iter().all(is_serving)),
+        wait_until(TIMEOUT, || replicas.iter().all(is_serving)),
         "{}",
         cluster.logs()
     );

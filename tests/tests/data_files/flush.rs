@@ -2,22 +2,22 @@
 
 use std::fs;
 
-use almandine_tests::process::{Running, Server, Start, wait_until};
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, wait_until};
 use almandine_tests::resp::Value;
 
-use crate::{TIMEOUT, error, field, keys, ok, until};
+use crate::{TIMEOUT, error, field, keys, ok, wait_for_field};
 
 /// Starts a node with save points and a snapshot of 100 keys.
-fn with_snapshot(args: &[&str]) -> Running {
-    let start = Start::new(Server::Almandine).args(["--save", "3600 1"]);
-    let node = start.args(args).run().expect("it starts");
+fn with_snapshot(args: &[&str]) -> ServerProcess {
+    let start = ServerBuilder::new(Server::Almandine).args(["--save", "3600 1"]);
+    let node = start.args(args).run().expect("the server starts");
     ok(&mut node.client(), "DEBUG POPULATE 100");
     ok(&mut node.client(), "SAVE");
     node
 }
 
 /// Waits until a snapshot of many keys is partly written. On a busy machine it can be complete by then.
-fn until_save_has_started(node: &Running) {
+fn wait_for_save_start(node: &ServerProcess) {
     let is_large = |file: fs::DirEntry| file.metadata().is_ok_and(|it| it.len() > 50_000);
     let files = || fs::read_dir(node.dir()).expect("a directory").flatten();
     assert!(wait_until(TIMEOUT, || files().any(is_large)));
@@ -25,13 +25,13 @@ fn until_save_has_started(node: &Running) {
 
 #[test]
 fn flushed_keys_do_not_return_after_a_kill() {
-    let ways: [&[&[&str]]; 4] = [
+    let variants: [&[&[&str]]; 4] = [
         &[&["FLUSHALL", "SYNC"]],
         &[&["FLUSHALL", "ASYNC"]],
         &[&["MULTI"], &["FLUSHALL"], &["EXEC"]],
         &[&["EVAL", "return redis.call('FLUSHALL')", "0"]],
     ];
-    for commands in ways {
+    for commands in variants {
         let mut node = with_snapshot(&[]);
         let mut client = node.client();
         for command in commands {
@@ -63,10 +63,10 @@ fn a_background_save_from_before_a_flush_does_not_bring_keys_back() {
     let mut client = node.client();
     ok(&mut client, "DEBUG POPULATE 200000");
     ok(&mut client, "BGSAVE");
-    until_save_has_started(&node);
+    wait_for_save_start(&node);
     ok(&mut client, "FLUSHALL ASYNC");
-    until(&mut client, "rdb_bgsave_in_progress", "0");
-    until(&mut client, "rdb_last_bgsave_status", "ok");
+    wait_for_field(&mut client, "rdb_bgsave_in_progress", "0");
+    wait_for_field(&mut client, "rdb_last_bgsave_status", "ok");
     node.restart(&[]);
     assert_eq!(keys(&node), 0);
 }
@@ -77,7 +77,7 @@ fn a_save_that_a_flush_interrupts_starts_over() {
     let (mut saver, mut client) = (node.client(), node.client());
     ok(&mut client, "DEBUG POPULATE 200000");
     saver.send(&["SAVE"]).expect("sent");
-    until_save_has_started(&node);
+    wait_for_save_start(&node);
     ok(&mut client, "FLUSHALL ASYNC");
     assert_eq!(saver.receive().expect("a reply"), Value::ok());
     node.restart(&[]);
@@ -90,10 +90,10 @@ fn a_replica_saves_when_its_primary_is_flushed() {
     let mut replica = with_snapshot(&[]);
     let (mut client, port) = (replica.client(), primary.address().port());
     ok(&mut client, &format!("REPLICAOF 127.0.0.1 {port}"));
-    until(&mut client, "master_link_status", "up");
+    wait_for_field(&mut client, "master_link_status", "up");
     ok(&mut primary.client(), "FLUSHALL");
     assert!(wait_until(TIMEOUT, || keys(&replica) == 0));
-    until(&mut client, "rdb_changes_since_last_save", "0");
+    wait_for_field(&mut client, "rdb_changes_since_last_save", "0");
     replica.restart(&[]);
     assert_eq!(keys(&replica), 0);
 }
@@ -111,8 +111,8 @@ fn writes_are_refused_if_the_snapshot_of_a_flush_fails() {
 
 #[test]
 fn other_flushes_leave_the_snapshot_alone() {
-    let ways: [&[&str]; 2] = [&["FLUSHDB"], &["CONFIG SET save ", "FLUSHALL"]];
-    for lines in ways {
+    let variants: [&[&str]; 2] = [&["FLUSHDB"], &["CONFIG SET save ", "FLUSHALL"]];
+    for lines in variants {
         let mut node = with_snapshot(&[]);
         for line in lines {
             let words: Vec<&str> = line.split(' ').collect();

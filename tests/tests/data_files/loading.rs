@@ -6,24 +6,26 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
 use almandine_probe::free_port;
-use almandine_tests::process::{Directory, Running, Server, Start, wait_for};
+use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_for};
 use almandine_tests::resp::Client;
 
-use crate::{TIMEOUT, error, field, keys, ok, until, until_backup_is, until_log_is_written};
+use crate::{TIMEOUT, error, field, keys, ok, wait_for_aof, wait_for_backup_state, wait_for_field};
 
 /// Enough keys that loading takes many time slices, between which clients are served.
 const KEYS: i64 = 400_000;
 
 /// Returns an RDB file with `keys` keys.
 fn snapshot(keys: i64) -> Vec<u8> {
-    let node = Start::new(Server::Almandine).run().expect("it starts");
+    let node = ServerBuilder::new(Server::Almandine)
+        .run()
+        .expect("the server starts");
     ok(&mut node.client(), &format!("DEBUG POPULATE {keys}"));
     ok(&mut node.client(), "SAVE");
     fs::read(node.dir().join("dump.rdb")).expect("a snapshot")
 }
 
 /// Starts a node from a snapshot of [`KEYS`] keys and runs `lines` while it is loading. Returns their errors.
-fn run_while_loading(dir: &Directory, lines: &[&str]) -> (Running, Vec<Option<String>>) {
+fn run_while_loading(dir: &Directory, lines: &[&str]) -> (ServerProcess, Vec<Option<String>>) {
     let snapshot = snapshot(KEYS);
     let mut requests: Vec<Vec<&str>> = lines.iter().map(|it| it.split(' ').collect()).collect();
     requests.push(vec!["DBSIZE"]);
@@ -32,7 +34,7 @@ fn run_while_loading(dir: &Directory, lines: &[&str]) -> (Running, Vec<Option<St
         let _ = fs::remove_dir_all(dir.path("appendonlydir"));
         fs::write(dir.path("dump.rdb"), &snapshot).expect("a snapshot");
         let port = free_port().expect("a port");
-        let start = Start::new(Server::Almandine).dir(dir).port(port);
+        let start = ServerBuilder::new(Server::Almandine).dir(dir).port(port);
         let start = start.args(["--enable-protected-configs", "yes"]);
         thread::scope(|scope| {
             let node = scope.spawn(|| start.run());
@@ -41,7 +43,7 @@ fn run_while_loading(dir: &Directory, lines: &[&str]) -> (Running, Vec<Option<St
             let node = node.join().expect("no panic").ok()?;
             let errors = replies
                 .iter()
-                .map(|it| it.is_error().then(|| it.text().expect("a text")));
+                .map(|it| it.is_error().then(|| it.text().expect("a string reply")));
             let mut errors: Vec<_> = errors.collect();
             errors.pop()?.map(|_| (node, errors))
         })
@@ -50,13 +52,13 @@ fn run_while_loading(dir: &Directory, lines: &[&str]) -> (Running, Vec<Option<St
 }
 
 #[test]
-fn a_log_turned_on_during_loading_holds_all_keys() {
+fn aof_enabled_during_loading_has_all_keys() {
     let dir = Directory::new();
     let (mut node, errors) = run_while_loading(&dir, &["CONFIG SET appendonly yes"]);
     assert_eq!(errors, [None]);
     let mut client = node.client();
     ok(&mut client, "SET one more");
-    until_log_is_written(&mut client);
+    wait_for_aof(&mut client);
     node.restart(&["--appendonly", "yes"]);
     assert_eq!(keys(&node), KEYS + 1);
 }
@@ -93,7 +95,7 @@ struct Primary {
 
 impl Primary {
     /// Makes `replica` start a full resync, and sends all but the end of the snapshot.
-    fn start_resync(replica: &Running) -> Primary {
+    fn start_resync(replica: &ServerProcess) -> Primary {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("an address").port();
         ok(
@@ -121,35 +123,35 @@ impl Primary {
         let unsent = file.split_off(file.len() / 2);
         link.write_all(&file).expect("sent");
         let received = file.len().to_string();
-        until(&mut replica.client(), "master_sync_read_bytes", &received);
+        wait_for_field(&mut replica.client(), "master_sync_read_bytes", &received);
         Primary { link, unsent }
     }
 
-    fn finish_resync(&mut self, replica: &Running) {
+    fn finish_resync(&mut self, replica: &ServerProcess) {
         self.link.write_all(&self.unsent).expect("sent");
-        until(&mut replica.client(), "master_link_status", "up");
+        wait_for_field(&mut replica.client(), "master_link_status", "up");
     }
 }
 
-fn replica(load: &str) -> Running {
-    let start = Start::new(Server::Almandine).args(["--repl-diskless-load", load]);
-    let node = start.run().expect("it starts");
+fn replica(load: &str) -> ServerProcess {
+    let start = ServerBuilder::new(Server::Almandine).args(["--repl-diskless-load", load]);
+    let node = start.run().expect("the server starts");
     ok(&mut node.client(), "SET old 1");
     node
 }
 
 #[test]
-fn a_log_turned_on_during_a_full_resync_holds_the_new_keys() {
+fn aof_enabled_during_full_resync_has_new_keys() {
     for load in ["disabled", "swapdb", "flush-before-load"] {
         let mut node = replica(load);
         let (mut primary, mut client) = (Primary::start_resync(&node), node.client());
         ok(&mut client, "CONFIG SET appendonly yes");
         if load != "flush-before-load" {
             // This AOF holds the old keys, which are still being served.
-            until_log_is_written(&mut client);
+            wait_for_aof(&mut client);
         }
         primary.finish_resync(&node);
-        until_log_is_written(&mut client);
+        wait_for_aof(&mut client);
         let status = field(&mut client, "aof_last_bgrewrite_status");
         assert_eq!(status.as_deref(), Some("ok"), "{load}");
         node.restart(&["--appendonly", "yes"]);
@@ -172,8 +174,8 @@ fn a_backup_fails_when_a_full_resync_replaces_the_dataset() {
     let node = replica("disabled");
     let mut client = node.client();
     ok(&mut client, "BACKUP START");
-    until_backup_is(&mut client, "incrementing");
+    wait_for_backup_state(&mut client, "incrementing");
     Primary::start_resync(&node).finish_resync(&node);
     error(&mut client, "BACKUP SEAL");
-    until_backup_is(&mut client, "failed");
+    wait_for_backup_state(&mut client, "failed");
 }

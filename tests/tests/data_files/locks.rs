@@ -1,17 +1,20 @@
 //! Two nodes in one directory never write the same files.
 
-use almandine_tests::process::{Directory, Running, Server, Start, StartError};
+use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, StartError};
 
-use crate::{error, keys, ok, until_backup_is};
+use crate::{error, keys, ok, wait_for_backup_state};
 
 const LOCKED: &str = "another process writes this node's";
 
-fn try_start(dir: &Directory, args: &[&str]) -> Result<Running, StartError> {
-    Start::new(Server::Almandine).dir(dir).args(args).run()
+fn try_start(dir: &Directory, args: &[&str]) -> Result<ServerProcess, StartError> {
+    ServerBuilder::new(Server::Almandine)
+        .dir(dir)
+        .args(args)
+        .run()
 }
 
 #[track_caller]
-fn start(dir: &Directory, args: &[&str]) -> Running {
+fn start(dir: &Directory, args: &[&str]) -> ServerProcess {
     try_start(dir, args).unwrap_or_else(|error| panic!("{error}"))
 }
 
@@ -21,7 +24,7 @@ fn a_second_node_with_the_same_files_does_not_start() {
         let dir = Directory::new();
         let mut first = start(&dir, &args);
         match try_start(&dir, &args) {
-            Err(StartError::Ended { log, .. }) => assert!(log.contains(LOCKED), "{log}"),
+            Err(StartError::Exited { log, .. }) => assert!(log.contains(LOCKED), "{log}"),
             Err(error) => panic!("{error}"),
             Ok(_) => panic!("two nodes run with {args:?}"),
         }
@@ -71,7 +74,7 @@ fn a_running_node_cannot_start_writing_the_files_of_another() {
     error(&mut client, "SAVE");
     error(&mut client, "DEBUG RELOAD");
     ok(&mut client, "BGREWRITEAOF");
-    crate::until(&mut client, "aof_last_bgrewrite_status", "err");
+    crate::wait_for_field(&mut client, "aof_last_bgrewrite_status", "err");
     for appendonly in ["yes", "no"] {
         owner.restart(&["--appendonly", appendonly]);
         assert_eq!(keys(&owner), 1);
@@ -97,11 +100,11 @@ fn a_backup_is_not_removed_by_another_node() {
     let (first, second) = (start(&dir, &[]), start(&dir, &[]));
     let (mut owner, mut other) = (first.client(), second.client());
     ok(&mut owner, "BACKUP START");
-    until_backup_is(&mut owner, "incrementing");
+    wait_for_backup_state(&mut owner, "incrementing");
     assert!(error(&mut other, "BACKUP CLEANUP").contains(LOCKED));
     ok(&mut owner, "BACKUP SEAL");
     assert!(error(&mut other, "BACKUP CLEANUP").contains(LOCKED));
     ok(&mut owner, "BACKUP CLEANUP");
     ok(&mut other, "BACKUP START");
-    until_backup_is(&mut other, "incrementing");
+    wait_for_backup_state(&mut other, "incrementing");
 }

@@ -6,7 +6,7 @@ mod locks;
 
 use std::time::Duration;
 
-use almandine_tests::process::{Running, wait_until};
+use almandine_tests::process::{ServerProcess, wait_until};
 use almandine_tests::resp::{Client, Value, info_field};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,35 +30,35 @@ fn error(client: &mut Client, line: &str) -> String {
 
 #[track_caller]
 fn field(client: &mut Client, name: &str) -> Option<String> {
-    let info = ok(client, "INFO").text().expect("a text");
+    let info = ok(client, "INFO").text().expect("a string reply");
     info_field(&info, name).map(str::to_owned)
 }
 
 /// Waits until a field of INFO has this value.
 #[track_caller]
-fn until(client: &mut Client, name: &str, value: &str) {
-    let is_so = wait_until(TIMEOUT, || field(client, name).as_deref() == Some(value));
-    assert!(is_so, "{name} is {:?}, not {value}", field(client, name));
+fn wait_for_field(client: &mut Client, name: &str, value: &str) {
+    let reached = wait_until(TIMEOUT, || field(client, name).as_deref() == Some(value));
+    assert!(reached, "{name} is {:?}, not {value}", field(client, name));
 }
 
 /// Waits until an append-only file that was turned on at run time is complete.
 #[track_caller]
-fn until_log_is_written(client: &mut Client) {
+fn wait_for_aof(client: &mut Client) {
     let has_base = || field(client, "aof_base_size").is_some();
     assert!(wait_until(TIMEOUT, has_base), "no append-only file");
-    until(client, "aof_rewrite_in_progress", "0");
+    wait_for_field(client, "aof_rewrite_in_progress", "0");
 }
 
 #[track_caller]
-fn until_backup_is(client: &mut Client, state: &str) {
-    let is_so = wait_until(TIMEOUT, || {
+fn wait_for_backup_state(client: &mut Client, state: &str) {
+    let reached = wait_until(TIMEOUT, || {
         let status = ok(client, "BACKUP STATUS").elements().expect("a map");
         status[1].text().as_deref() == Some(state)
     });
-    assert!(is_so, "{:?}", ok(client, "BACKUP STATUS"));
+    assert!(reached, "{:?}", ok(client, "BACKUP STATUS"));
 }
 
 #[track_caller]
-fn keys(node: &Running) -> i64 {
+fn keys(node: &ServerProcess) -> i64 {
     ok(&mut node.client(), "DBSIZE").integer().expect("a count")
 }

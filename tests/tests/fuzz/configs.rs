@@ -1,34 +1,34 @@
 //! Configuration files: any input is parsed or rejected, and rewritten files parse to the same values.
 
 use almandine_catalog::params::layers::Layers;
-use almandine_catalog::params::rewrite::{Accounts, Extent, rewritten};
-use almandine_catalog::params::{Effect, Params, TABLE, conf};
+use almandine_catalog::params::rewrite::{Accounts, RewriteScope, rewritten};
+use almandine_catalog::params::{Params, Support, TABLE, conf};
 use almandine_engine::commands::table;
 use almandine_protocol::quoting;
 
-use crate::Dice;
+use crate::FuzzRng;
 use crate::inputs;
 
-const LINE: &[u8] = b"ab0 \t\"'\\x\x0b\0\xff#\r";
+const ALPHABET: &[u8] = b"ab0 \t\"'\\x\x0b\0\xff#\r";
 
 /// Generates a file of nearly valid directives.
-fn file(dice: &mut Dice) -> Vec<u8> {
+fn file(rng: &mut FuzzRng) -> Vec<u8> {
     let mut file = Vec::new();
-    for _ in 0..dice.below(8) {
-        match dice.below(8) {
-            0 => file.extend_from_slice(&dice.word(LINE, 30)),
-            1 => file.extend_from_slice(&dice.bytes(30)),
-            2 => file.extend_from_slice(&order(dice)),
+    for _ in 0..rng.below(8) {
+        match rng.below(8) {
+            0 => file.extend_from_slice(&rng.word(ALPHABET, 30)),
+            1 => file.extend_from_slice(&rng.bytes(30)),
+            2 => file.extend_from_slice(&access_directive(rng)),
             _ => {
-                let param = &TABLE[dice.below(TABLE.len())];
+                let param = &TABLE[rng.below(TABLE.len())];
                 file.extend_from_slice(param.name.as_bytes());
-                for _ in 0..=dice.below(3) {
+                for _ in 0..=rng.below(3) {
                     file.push(b' ');
-                    file.extend_from_slice(&value(dice, param.default));
+                    file.extend_from_slice(&value(rng, param.default));
                 }
             }
         }
-        file.extend_from_slice(dice.one_of(&[&b"\n"[..], b"\r\n", b"\n\n", b" "]));
+        file.extend_from_slice(rng.one_of(&[&b"\n"[..], b"\r\n", b"\n\n", b" "]));
     }
     // An include could read any file on the host.
     while let Some(at) = file
@@ -41,13 +41,13 @@ fn file(dice: &mut Dice) -> Vec<u8> {
 }
 
 /// Generates a nearly valid `user` or `rename-command` directive.
-fn order(dice: &mut Dice) -> Vec<u8> {
+fn access_directive(rng: &mut FuzzRng) -> Vec<u8> {
     const RULES: &[&str] = &[
         "on", "off", "nopass", ">secret", ">other", "~*", "&*", "+@all", "-@all", "alldbs", "-get",
     ];
-    let rules = (0..dice.below(8)).map(|_| dice.one_of(RULES));
+    let rules = (0..rng.below(8)).map(|_| rng.one_of(RULES));
     let rules = rules.collect::<Vec<&str>>().join(" ");
-    let line = match dice.below(4) {
+    let line = match rng.below(4) {
         0 => "user default on nopass ~* &* +@all".to_owned(),
         1 => "user default on >secret sanitize-payload ~* &* +@all".to_owned(),
         2 => format!("user default {rules}"),
@@ -56,7 +56,7 @@ fn order(dice: &mut Dice) -> Vec<u8> {
     line.into_bytes()
 }
 
-fn value(dice: &mut Dice, default: &str) -> Vec<u8> {
+fn value(rng: &mut FuzzRng, default: &str) -> Vec<u8> {
     const VALUES: &[&str] = &[
         "0",
         "1",
@@ -83,10 +83,10 @@ fn value(dice: &mut Dice, default: &str) -> Vec<u8> {
         "everysec",
         "0777",
     ];
-    match dice.below(4) {
+    match rng.below(4) {
         0 => default.as_bytes().to_vec(),
-        1 => dice.word(LINE, 12),
-        _ => dice.one_of(VALUES).as_bytes().to_vec(),
+        1 => rng.word(ALPHABET, 12),
+        _ => rng.one_of(VALUES).as_bytes().to_vec(),
     }
 }
 
@@ -102,15 +102,15 @@ fn read(text: &[u8]) -> Option<Params> {
 fn any_file_is_read_or_refused() {
     let mut read_files = 0;
     for seed in inputs(20_000) {
-        let mut dice = Dice::new(seed);
-        let text = file(&mut dice);
+        let mut rng = FuzzRng::new(seed);
+        let text = file(&mut rng);
         let Some(params) = read(&text) else { continue };
         read_files += 1;
         // The effective values must survive a rewrite and a restart.
-        let written = rewritten(&text, &params, &Accounts::NONE, Extent::Changed);
+        let written = rewritten(&text, &params, &Accounts::NONE, RewriteScope::Changed);
         let again = read(&written);
         let again = again.unwrap_or_else(|| panic!("seed {seed}: {}", written.escape_ascii()));
-        for param in TABLE.iter().filter(|param| param.effect == Effect::Works) {
+        for param in TABLE.iter().filter(|param| param.effect == Support::Works) {
             let (before, after) = (params.get(param.name), again.get(param.name));
             assert_eq!(
                 before,
@@ -135,14 +135,14 @@ fn the_encoding_of_a_file_does_not_matter() {
         let lines = conf::directives(text).ok()?.into_iter();
         Some(
             lines
-                .map(|line| (line.place.line, line.name, line.words))
+                .map(|line| (line.location.line, line.name, line.words))
                 .collect::<Vec<_>>(),
         )
     };
     let mut read_files = 0;
     for seed in inputs(10_000) {
-        let mut dice = Dice::new(seed);
-        let file = file(&mut dice);
+        let mut rng = FuzzRng::new(seed);
+        let file = file(&mut rng);
         let plain: Vec<u8> = file
             .into_iter()
             .filter(|byte| ![0, b'\r'].contains(byte))
@@ -164,7 +164,7 @@ fn the_encoding_of_a_file_does_not_matter() {
         }
         // A truncated file must not cause a panic.
         let mut damaged = utf16(text, u16::to_le_bytes);
-        damaged.truncate(dice.below(damaged.len() + 1));
+        damaged.truncate(rng.below(damaged.len() + 1));
         let _ = words(&damaged);
     }
     assert!(read_files > 100, "only {read_files} files were read");
@@ -173,8 +173,8 @@ fn the_encoding_of_a_file_does_not_matter() {
 #[test]
 fn words_are_read_as_they_were_written() {
     for seed in inputs(50_000) {
-        let mut dice = Dice::new(seed);
-        let words: Vec<Vec<u8>> = (0..dice.below(5)).map(|_| dice.bytes(12)).collect();
+        let mut rng = FuzzRng::new(seed);
+        let words: Vec<Vec<u8>> = (0..rng.below(5)).map(|_| rng.bytes(12)).collect();
         let mut line = Vec::new();
         for word in &words {
             quoting::write_word(&mut line, word);
@@ -187,6 +187,6 @@ fn words_are_read_as_they_were_written() {
             line.escape_ascii()
         );
         // An arbitrary line must not cause a panic.
-        let _ = conf::split(&dice.word(LINE, 40));
+        let _ = conf::split(&rng.word(ALPHABET, 40));
     }
 }

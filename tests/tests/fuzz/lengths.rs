@@ -7,14 +7,14 @@ use almandine_storage::{Rng, Thresholds};
 use crate::allocations::peak_of;
 
 #[test]
-fn a_frame_with_a_list_that_is_not_there_reserves_nothing() {
+fn frame_list_length_does_not_preallocate() {
     let frame = b"\x82\x04\x81\x0c\xdd\x52\xdd\xdd\x84\x30";
     let peak = peak_of(|| assert!(Frame::from_bytes(frame).is_err()));
     assert!(peak < 1 << 10, "{peak} bytes");
 }
 
 #[test]
-fn a_snapshot_with_a_string_that_is_not_there_takes_only_its_buffers() {
+fn rdb_string_length_does_not_preallocate() {
     let file = b"REDIS0010\x00\x01k\x80\x10\x00\x00\x00v".as_slice();
     let (limits, mut rng) = (Thresholds::default(), Rng::new(1));
     let peak = peak_of(|| {

@@ -16,10 +16,10 @@
 //! ```
 
 mod allocations;
+mod aof;
 mod configs;
 mod frames;
 mod lengths;
-mod logs;
 mod patterns;
 mod requests;
 mod streams;
@@ -28,23 +28,23 @@ mod users;
 use almandine_storage::Rng;
 
 /// Returns the seeds to run: `default_count` of them, unless `FUZZ_INPUTS` is set.
-fn inputs(usual: u64) -> impl Iterator<Item = u64> {
+fn inputs(default_count: u64) -> impl Iterator<Item = u64> {
     let number = |name: &str, default: u64| match std::env::var(name) {
         Ok(text) => text
             .parse()
-            .unwrap_or_else(|_| panic!("{name} is no number: {text}")),
+            .unwrap_or_else(|_| panic!("{name} is not a number: {text}")),
         Err(_) => default,
     };
     let first = number("FUZZ_SEED", 1);
-    first..first + number("FUZZ_INPUTS", usual)
+    first..first + number("FUZZ_INPUTS", default_count)
 }
 
 /// Generates the random choices for one input.
-struct Dice(Rng);
+struct FuzzRng(Rng);
 
-impl Dice {
-    fn new(seed: u64) -> Dice {
-        Dice(Rng::new(seed))
+impl FuzzRng {
+    fn new(seed: u64) -> FuzzRng {
+        FuzzRng(Rng::new(seed))
     }
 
     fn below(&mut self, bound: usize) -> usize {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use almandine_storage::glob::{self, Glob};
 use almandine_tests::sys;
 
-use crate::{Dice, inputs};
+use crate::{FuzzRng, inputs};
 
 /// Time budget per pair of pattern byte and text byte, generous enough for any host.
 const PER_STEP: Duration = Duration::from_nanos(100);
@@ -60,7 +60,7 @@ fn class(mut rest: &[u8], is_negated: bool) -> (Element, &[u8]) {
 }
 
 /// Matches by dynamic programming over all prefixes of the pattern and the text.
-fn matches_by_table(elements: &[Element], text: &[u8]) -> bool {
+fn reference_matches(elements: &[Element], text: &[u8]) -> bool {
     // In Redis even `*` does not match the empty text.
     if text.is_empty() {
         return elements.is_empty();
@@ -89,14 +89,14 @@ fn matches_by_table(elements: &[Element], text: &[u8]) -> bool {
 }
 
 #[test]
-fn patterns_match_what_a_slow_matcher_says() {
+fn agrees_with_reference_matcher() {
     let mut matching = 0;
     for seed in inputs(50_000) {
-        let mut dice = Dice::new(seed);
-        let alphabet = dice.one_of(&[&b"ab*?[]^-\\"[..], b"a*b", b"a*?", b"[]^-a\\\xff\0"]);
-        let pattern = dice.word(alphabet, 24);
-        let text = dice.word(b"aab]\\-\xff\0", 40);
-        let expected = matches_by_table(&elements(&pattern), &text);
+        let mut rng = FuzzRng::new(seed);
+        let alphabet = rng.one_of(&[&b"ab*?[]^-\\"[..], b"a*b", b"a*?", b"[]^-a\\\xff\0"]);
+        let pattern = rng.word(alphabet, 24);
+        let text = rng.word(b"aab]\\-\xff\0", 40);
+        let expected = reference_matches(&elements(&pattern), &text);
         matching += usize::from(expected);
         let (shown, text_shown) = (pattern.escape_ascii(), text.escape_ascii());
         assert_eq!(
@@ -109,18 +109,18 @@ fn patterns_match_what_a_slow_matcher_says() {
 }
 
 #[test]
-fn a_long_pattern_means_the_same_when_it_is_shortened() {
+fn simplified_pattern_is_equivalent() {
     let mut matching = 0;
     for seed in inputs(5_000) {
-        let mut dice = Dice::new(seed);
+        let mut rng = FuzzRng::new(seed);
         let mut pattern = Vec::new();
         for _ in 0..2 {
-            pattern.extend(dice.word(b"a*?[[]^\\", 3));
-            let repeated = dice.one_of(&[&b"*"[..], b"a-c\\^\xff"]);
-            pattern.extend(dice.word(repeated, 4).repeat(400));
-            pattern.extend(dice.word(b"]]*\\", 2));
+            pattern.extend(rng.word(b"a*?[[]^\\", 3));
+            let repeated = rng.one_of(&[&b"*"[..], b"a-c\\^\xff"]);
+            pattern.extend(rng.word(repeated, 4).repeat(400));
+            pattern.extend(rng.word(b"]]*\\", 2));
         }
-        let text = dice.word(b"abd]\\-^\xff\0", 4);
+        let text = rng.word(b"abd]\\-^\xff\0", 4);
         let expected = glob::matches(&pattern, &text);
         matching += usize::from(expected);
         assert_eq!(Glob::new(pattern).matches(&text), expected, "seed {seed}");
@@ -129,16 +129,16 @@ fn a_long_pattern_means_the_same_when_it_is_shortened() {
 }
 
 #[test]
-fn no_pattern_takes_long() {
+fn matching_time_is_bounded() {
     for pieces in ["a*", "*a", "?*", "a*?", "*[a-z]", "*a*b", "**", "*\\a"] {
         for end in ["b", "[^a]", "?b", "[", "\\"] {
             for times in [10, 100, 500] {
                 let pattern = [pieces.repeat(times).as_bytes(), end.as_bytes()].concat();
                 let text = vec![b'a'; 2_000];
                 let budget = PER_STEP * u32::try_from(pattern.len() * text.len()).expect("few");
-                let before = sys::thread_time().expect("the system tells");
+                let before = sys::thread_time().expect("the thread's CPU time");
                 glob::matches(&pattern, &text);
-                let took = sys::thread_time().expect("the system tells") - before;
+                let took = sys::thread_time().expect("the thread's CPU time") - before;
                 let shown = &pieces;
                 assert!(
                     took < budget,

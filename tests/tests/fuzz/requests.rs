@@ -4,75 +4,79 @@
 use almandine_protocol::{Batch, Limits, Parser, ProtocolError};
 
 use crate::allocations::allocated;
-use crate::{Dice, inputs};
+use crate::{FuzzRng, inputs};
 
 /// Bytes allowed per input byte. A one-word request is 2 bytes of input and 24 bytes in the batch, and a growing vector
 /// can double that.
 const PER_BYTE: usize = 64;
 /// Bytes allowed regardless of the input.
-const ALWAYS: usize = 1024;
+const BASE_ALLOWANCE: usize = 1024;
 
 /// Parser output, flattened into one buffer so that it is cheap to compare.
 #[derive(Default, PartialEq, Eq)]
-struct Heard {
+struct Output {
     words: Vec<u8>,
     requests: usize,
     error: Option<ProtocolError>,
 }
 
 /// Feeds the pieces to a parser, as a connection does.
-fn hear<'a>(limits: &Limits, pieces: impl Iterator<Item = &'a [u8]>, batch: &mut Batch) -> Heard {
+fn parse_pieces<'a>(
+    limits: &Limits,
+    pieces: impl Iterator<Item = &'a [u8]>,
+    batch: &mut Batch,
+) -> Output {
     let mut parser = Parser::default();
-    let (mut heard, mut buffer, mut done) = (Heard::default(), Vec::new(), 0);
+    let (mut output, mut buffer, mut done) = (Output::default(), Vec::new(), 0);
     for piece in pieces {
         buffer.extend_from_slice(piece);
-        while heard.error.is_none() && done < buffer.len() {
+        while output.error.is_none() && done < buffer.len() {
             let rest = &buffer[done..];
             let parsed = parser.parse(rest, limits, batch);
             for i in 0..batch.requests.len() {
                 let (bytes, spans) = batch.slices(rest, i);
-                heard.requests += 1;
-                heard
+                output.requests += 1;
+                output
                     .words
                     .extend_from_slice(&(spans.len() as u32).to_le_bytes());
                 for span in spans {
                     let word = &bytes[span.range()];
-                    heard
+                    output
                         .words
                         .extend_from_slice(&(word.len() as u32).to_le_bytes());
-                    heard.words.extend_from_slice(word);
+                    output.words.extend_from_slice(word);
                 }
             }
             match parsed {
                 Ok(0) => break,
-                Ok(taken) => done += taken,
-                Err(error) => heard.error = Some(error),
+                Ok(consumed) => done += consumed,
+                Err(error) => output.error = Some(error),
             }
         }
     }
-    heard
+    output
 }
 
 /// Generates a valid, partly valid or random stream.
-fn stream(dice: &mut Dice) -> Vec<u8> {
-    match dice.below(8) {
-        0 => dice.bytes(60),
-        1 | 2 => tokens(dice),
-        3 => [pipeline(dice), tokens(dice)].concat(),
-        4 => pipeline(dice),
+fn stream(rng: &mut FuzzRng) -> Vec<u8> {
+    match rng.below(8) {
+        0 => rng.bytes(60),
+        1 | 2 => tokens(rng),
+        3 => [pipeline(rng), tokens(rng)].concat(),
+        4 => pipeline(rng),
         _ => {
-            let mut stream = pipeline(dice);
-            mutate(&mut stream, dice);
+            let mut stream = pipeline(rng);
+            mutate(&mut stream, rng);
             stream
         }
     }
 }
 
-fn pipeline(dice: &mut Dice) -> Vec<u8> {
+fn pipeline(rng: &mut FuzzRng) -> Vec<u8> {
     let mut stream = Vec::new();
-    for _ in 0..=dice.below(3) {
-        match dice.below(6) {
-            0 => stream.extend_from_slice(dice.one_of(&[
+    for _ in 0..=rng.below(3) {
+        match rng.below(6) {
+            0 => stream.extend_from_slice(rng.one_of(&[
                 &b"*0\r\n"[..],
                 b"*-1\r\n",
                 b"\r\n",
@@ -81,11 +85,11 @@ fn pipeline(dice: &mut Dice) -> Vec<u8> {
             ])),
             1 => stream.extend_from_slice(b"SET \"k\\x00\" 'v w'\r\n"),
             _ => {
-                let words = dice.below(5) + 1;
+                let words = rng.below(5) + 1;
                 stream.extend_from_slice(format!("*{words}\r\n").as_bytes());
                 for _ in 0..words {
-                    let bound = [2, 8, 14, 120][dice.below(4)];
-                    let word = dice.bytes(bound);
+                    let bound = [2, 8, 14, 120][rng.below(4)];
+                    let word = rng.bytes(bound);
                     stream.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
                     stream.extend_from_slice(&word);
                     stream.extend_from_slice(b"\r\n");
@@ -97,7 +101,7 @@ fn pipeline(dice: &mut Dice) -> Vec<u8> {
 }
 
 /// Generates a random sequence of RESP fragments.
-fn tokens(dice: &mut Dice) -> Vec<u8> {
+fn tokens(rng: &mut FuzzRng) -> Vec<u8> {
     const TOKENS: &[&[u8]] = &[
         b"*1\r\n",
         b"*2\r\n",
@@ -141,27 +145,27 @@ fn tokens(dice: &mut Dice) -> Vec<u8> {
         b"+1",
         b"-",
     ];
-    let count = dice.below(12);
+    let count = rng.below(12);
     (0..count)
-        .flat_map(|_| dice.one_of(TOKENS))
+        .flat_map(|_| rng.one_of(TOKENS))
         .copied()
         .collect()
 }
 
-fn mutate(stream: &mut Vec<u8>, dice: &mut Dice) {
-    for _ in 0..=dice.below(3) {
+fn mutate(stream: &mut Vec<u8>, rng: &mut FuzzRng) {
+    for _ in 0..=rng.below(3) {
         if stream.is_empty() {
             return;
         }
-        let at = dice.below(stream.len());
-        match dice.below(6) {
-            0 => stream[at] = dice.below(256) as u8,
-            1 => stream[at] = b"*$-+0123456789\r\n\"' \0"[dice.below(20)],
+        let at = rng.below(stream.len());
+        match rng.below(6) {
+            0 => stream[at] = rng.below(256) as u8,
+            1 => stream[at] = b"*$-+0123456789\r\n\"' \0"[rng.below(20)],
             2 => drop(stream.remove(at)),
-            3 => stream.insert(at, b"*$\r\n0"[dice.below(5)]),
+            3 => stream.insert(at, b"*$\r\n0"[rng.below(5)]),
             4 => stream.truncate(at),
             _ => {
-                let end = (at + dice.below(8)).min(stream.len());
+                let end = (at + rng.below(8)).min(stream.len());
                 stream.extend_from_within(at..end);
             }
         }
@@ -169,12 +173,12 @@ fn mutate(stream: &mut Vec<u8>, dice: &mut Dice) {
 }
 
 #[test]
-fn a_stream_means_the_same_wherever_it_is_cut() {
-    let (mut batch, mut heard) = (Batch::default(), 0);
+fn parsing_is_independent_of_splits() {
+    let (mut batch, mut requests) = (Batch::default(), 0);
     for seed in inputs(20_000) {
-        let mut dice = Dice::new(seed);
-        let stream = stream(&mut dice);
-        let limits = match dice.below(4) {
+        let mut rng = FuzzRng::new(seed);
+        let stream = stream(&mut rng);
+        let limits = match rng.below(4) {
             0 => Limits::default().unauthenticated(),
             1 => Limits {
                 batch: 1,
@@ -183,48 +187,49 @@ fn a_stream_means_the_same_wherever_it_is_cut() {
             },
             _ => Limits::default(),
         };
-        let whole = hear(&limits, [&stream[..]].into_iter(), &mut batch);
-        heard += whole.requests;
-        for cut in 0..=stream.len() {
-            let (head, tail) = stream.split_at(cut);
-            let cut_in_two = hear(&limits, [head, tail].into_iter(), &mut batch);
+        let unsplit = parse_pieces(&limits, [&stream[..]].into_iter(), &mut batch);
+        requests += unsplit.requests;
+        for split in 0..=stream.len() {
+            let (head, tail) = stream.split_at(split);
+            let in_two = parse_pieces(&limits, [head, tail].into_iter(), &mut batch);
             assert!(
-                cut_in_two == whole,
-                "seed {seed}, cut at {cut}: {}",
+                in_two == unsplit,
+                "seed {seed}, split at {split}: {}",
                 stream.escape_ascii()
             );
         }
-        let in_bytes = hear(&limits, stream.chunks(1), &mut batch);
+        let in_bytes = parse_pieces(&limits, stream.chunks(1), &mut batch);
         assert!(
-            in_bytes == whole,
-            "seed {seed}, cut at every byte: {}",
+            in_bytes == unsplit,
+            "seed {seed}, split at every byte: {}",
             stream.escape_ascii()
         );
     }
-    assert!(heard > 0, "no stream held a request");
+    assert!(requests > 0, "no stream held a request");
 }
 
 #[test]
-fn a_parser_holds_no_more_than_a_multiple_of_what_has_arrived() {
+fn parser_memory_is_proportional_to_input() {
     for seed in inputs(20_000) {
-        let stream = stream(&mut Dice::new(seed));
+        let stream = stream(&mut FuzzRng::new(seed));
         let before = allocated();
         let (mut parser, mut batch) = (Parser::default(), Batch::default());
         let (mut start, limits) = (0, Limits::default());
         for end in 1..=stream.len() {
             let parsed = parser.parse(&stream[start..end], &limits, &mut batch);
-            let held = usize::try_from(allocated() - before).expect("nothing of others is freed");
+            let held =
+                usize::try_from(allocated() - before).expect("no earlier allocation is freed");
             assert!(
-                held <= ALWAYS + PER_BYTE * end,
+                held <= BASE_ALLOWANCE + PER_BYTE * end,
                 "seed {seed}: {held} bytes after {end}"
             );
-            let wanted = parser.wants().unwrap_or(0);
+            let wanted = parser.read_size_hint().unwrap_or(0);
             assert!(
                 wanted <= end.max(32 * 1024),
                 "seed {seed}: {wanted} bytes wanted after {end}"
             );
             match parsed {
-                Ok(taken) => start += taken,
+                Ok(consumed) => start += consumed,
                 Err(_) => break,
             }
         }
@@ -292,11 +297,11 @@ fn words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
 }
 
 #[test]
-fn lines_of_words_are_read_as_redis_reads_them() {
+fn inline_commands_parse_as_in_redis() {
     let mut batch = Batch::default();
     for seed in inputs(50_000) {
-        let mut dice = Dice::new(seed);
-        let mut line = dice.word(b"ab\"'\\ \t\r\x0b\x0cxn0fF\xff\x01", 24);
+        let mut rng = FuzzRng::new(seed);
+        let mut line = rng.word(b"ab\"'\\ \t\r\x0b\x0cxn0fF\xff\x01", 24);
         // A leading `*` would start a multibulk request.
         if line.first() == Some(&b'*') {
             line[0] = b'a';

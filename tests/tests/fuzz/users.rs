@@ -1,10 +1,10 @@
 //! ACL files: any input is parsed or rejected, and saved files parse to the same users.
 
 use almandine_catalog::params::Params;
-use almandine_engine::acl::{Reader, file};
+use almandine_engine::acl::{RuleFormat, file};
 use almandine_engine::commands::table;
 
-use crate::{Dice, inputs};
+use crate::{FuzzRng, inputs};
 
 const WORDS: &[&str] = &[
     "user",
@@ -50,20 +50,20 @@ const WORDS: &[&str] = &[
 ];
 const LETTERS: &[u8] = b"ab(~&%+-@|=,\"'\\ \t\x0b\0\xff#\r";
 
-fn text(dice: &mut Dice) -> Vec<u8> {
+fn text(rng: &mut FuzzRng) -> Vec<u8> {
     let mut file = Vec::new();
-    for _ in 0..dice.below(5) {
-        if dice.below(8) > 0 {
-            file.extend_from_slice(dice.one_of(&[&b"user "[..], b"role "]));
+    for _ in 0..rng.below(5) {
+        if rng.below(8) > 0 {
+            file.extend_from_slice(rng.one_of(&[&b"user "[..], b"role "]));
         }
-        for _ in 0..dice.below(8) {
-            match dice.below(12) {
-                0 => file.extend_from_slice(&dice.word(LETTERS, 12)),
-                _ => file.extend_from_slice(dice.one_of(WORDS).as_bytes()),
+        for _ in 0..rng.below(8) {
+            match rng.below(12) {
+                0 => file.extend_from_slice(&rng.word(LETTERS, 12)),
+                _ => file.extend_from_slice(rng.one_of(WORDS).as_bytes()),
             }
             file.push(b' ');
         }
-        file.extend_from_slice(dice.one_of(&[&b"\n"[..], b"\r\n", b"\r"]));
+        file.extend_from_slice(rng.one_of(&[&b"\n"[..], b"\r\n", b"\r"]));
     }
     file
 }
@@ -72,18 +72,18 @@ fn text(dice: &mut Dice) -> Vec<u8> {
 fn any_acl_file_is_read_or_refused() {
     let (params, mut read_files) = (Params::default(), 0);
     for seed in inputs(20_000) {
-        let mut dice = Dice::new(seed);
-        let text = text(&mut dice);
-        let Ok(book) = file::read_text(&params, table::index(), &text) else {
+        let mut rng = FuzzRng::new(seed);
+        let text = text(&mut rng);
+        let Ok(users) = file::read_text(&params, table::index(), &text) else {
             continue;
         };
         read_files += 1;
-        let lines: Vec<Vec<u8>> = book.lines(Reader::File).collect();
+        let lines: Vec<Vec<u8>> = users.lines(RuleFormat::File).collect();
         let again = file::read_text(&params, table::index(), &lines.join(&b'\n'));
         let again = again.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         assert_eq!(
             again.digest(),
-            book.digest(),
+            users.digest(),
             "seed {seed}: {}",
             text.escape_ascii()
         );

@@ -14,13 +14,13 @@
 //! ```
 //! Kills under load are covered by `failovers.rs`.
 
-mod assembling;
+mod bootstrap;
 mod clients;
+mod external_primary;
+mod fixture;
 mod identity;
-mod outside;
 mod promotion;
-mod restoring;
+mod restore;
 mod resyncs;
 mod seeded;
-mod stage;
-mod switching;
+mod switchover;

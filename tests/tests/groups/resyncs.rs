@@ -1,11 +1,11 @@
 //! Restarts and failovers need no full resync, and healthy replicas stay in sync.
 
-use almandine_tests::cluster::{Cluster, Formation, Plan};
+use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
 use almandine_tests::maintenance::{self, Options};
-use almandine_tests::process::{Break, wait_for, wait_until};
+use almandine_tests::process::{LinkFault, wait_for, wait_until};
 use almandine_tests::resp::{Value, info_field};
 
-use crate::stage::{PATIENCE, group, wait_for_answer, wait_until_whole};
+use crate::fixture::{TIMEOUT, group, wait_for_reply, wait_until_healthy};
 
 const DURABLE: [&str; 4] = ["--appendonly", "yes", "--ack-mode", "durable"];
 
@@ -16,8 +16,8 @@ fn field(group: &Cluster, node: usize, name: &str) -> String {
 
 #[track_caller]
 fn wait_for_field(group: &Cluster, node: usize, name: &str, value: &str) {
-    let is_so = wait_until(PATIENCE, || field(group, node, name) == value);
-    assert!(is_so, "{name} is not {value}\n{}", group.logs());
+    let reached = wait_until(TIMEOUT, || field(group, node, name) == value);
+    assert!(reached, "{name} is not {value}\n{}", group.logs());
 }
 
 #[test]
@@ -30,30 +30,34 @@ fn maintenance_under_load_needs_a_full_resync_only_for_the_new_replica() {
     };
     eprintln!("seed {}", options.seed);
     let report = maintenance::run(&options, |line| eprintln!("{line}"));
-    assert!(report.faults.is_empty(), "{}", report.faults.join("\n"));
+    assert!(
+        report.violations.is_empty(),
+        "{}",
+        report.violations.join("\n")
+    );
 }
 
 #[test]
 fn restarting_all_nodes_at_once_needs_no_full_resync() {
     for args in [["--appendonly", "yes"], ["--save", "3600 1"]] {
         let (mut group, primary) = group(3, &args);
-        group.announce("The shard is left without a primary");
-        wait_for_answer(&group, primary, "SET k v", &Value::ok());
+        group.allow_warning("the shard is left without a primary");
+        wait_for_reply(&group, primary, "SET k v", &Value::ok());
         for node in 0..3 {
-            wait_for_answer(&group, node, "GET k", &Value::bulk("v"));
+            wait_for_reply(&group, node, "GET k", &Value::bulk("v"));
         }
         for node in 0..3 {
             group.client(node).send(&["SHUTDOWN", "NOW"]).expect("sent");
         }
         for node in 0..3 {
-            group.wait_for_end(node);
+            group.wait_for_exit(node);
         }
         for node in 0..3 {
-            group.restart(node).expect("it starts");
+            group.restart(node).expect("the server starts");
         }
-        wait_until_whole(&group);
+        wait_until_healthy(&group);
         for node in 0..3 {
-            wait_for_answer(&group, node, "GET k", &Value::bulk("v"));
+            wait_for_reply(&group, node, "GET k", &Value::bulk("v"));
             assert_eq!(field(&group, node, "sync_full"), "0", "{}", group.logs());
         }
     }
@@ -61,21 +65,21 @@ fn restarting_all_nodes_at_once_needs_no_full_resync() {
 
 #[test]
 fn a_former_primary_undoes_only_the_writes_that_its_successor_lacks() {
-    let plan = Plan::new().formation(Formation::Group).links();
+    let plan = Plan::new().mode(ClusterMode::Group).links();
     let mut group = plan.args(&["--appendonly", "yes"]).start(3);
     group.meet(1, 0);
     group.meet(2, 0);
     for round in 1..=2 {
-        let old = wait_until_whole(&group);
+        let old = wait_until_healthy(&group);
         let mut client = group.client(old);
-        wait_for_answer(&group, old, "SET k shared", &Value::ok());
+        wait_for_reply(&group, old, "SET k shared", &Value::ok());
         let replies = client.pipeline(&[
             vec!["SELECT", "1"],
             vec!["INCR", "n"],
             vec!["WAIT", "2", "0"],
         ]);
         assert_eq!(replies.expect("replies")[2], Value::Integer(2));
-        group.isolate(old, Break::Closed);
+        group.isolate(old, LinkFault::Closed);
         // The lease outlasts the partition by a moment.
         let lost = [
             vec!["INCR", "n"],
@@ -86,16 +90,16 @@ fn a_former_primary_undoes_only_the_writes_that_its_successor_lacks() {
         let accepts = |node: &usize| {
             *node != old && group.try_call(*node, "INCR after") == Ok(Value::Integer(round))
         };
-        let new = wait_for(PATIENCE, || (0..3).find(accepts)).expect("a failover");
+        let new = wait_for(TIMEOUT, || (0..3).find(accepts)).expect("a failover");
         let resyncs = field(&group, new, "sync_full");
         if round == 2 {
-            group.restart(old).expect("it starts");
+            group.restart(old).expect("the server starts");
         }
-        group.mend();
+        group.heal();
         // Once from memory, and once from the truncated AOF.
         for _ in 0..2 {
-            wait_until_whole(&group);
-            wait_for_answer(&group, old, "GET after", &Value::bulk(round.to_string()));
+            wait_until_healthy(&group);
+            wait_for_reply(&group, old, "GET after", &Value::bulk(round.to_string()));
             let reads = [vec!["GET", "k"], vec!["SELECT", "1"], vec!["GET", "n"]];
             let replies = group.client(old).pipeline(&reads).expect("replies");
             assert_eq!(
@@ -107,7 +111,7 @@ fn a_former_primary_undoes_only_the_writes_that_its_successor_lacks() {
                 ]
             );
             assert_eq!(field(&group, new, "sync_full"), resyncs, "{}", group.logs());
-            group.restart(old).expect("it starts");
+            group.restart(old).expect("the server starts");
         }
         let files = std::fs::read_dir(group.dir(old).path("quarantine")).expect("a quarantine");
         let mut files =
@@ -121,7 +125,7 @@ fn a_slow_or_large_write_keeps_the_replicas_in_sync() {
     let (group, primary) = group(3, &[&DURABLE[..], &["--min-insync", "3"]].concat());
     wait_for_field(&group, primary, "insync_replicas", "2");
     let mut client = group.client(primary);
-    client.timeout(PATIENCE);
+    client.timeout(TIMEOUT);
     let large = "v".repeat(100 << 20);
     let slow = [
         vec!["MULTI"],
@@ -147,9 +151,9 @@ fn a_replica_that_shuts_down_or_is_killed_leaves_the_in_sync_set_at_once() {
         wait_for_field(&group, primary, "insync_replicas", "2");
         let replica = (primary + 1) % 3;
         group.signal(replica, signal);
-        group.wait_for_end(replica);
+        group.wait_for_exit(replica);
         wait_for_field(&group, primary, "insync_replicas", "1");
-        wait_for_answer(&group, primary, "SET k v", &Value::ok());
-        group.restart(replica).expect("it starts");
+        wait_for_reply(&group, primary, "SET k v", &Value::ok());
+        group.restart(replica).expect("the server starts");
     }
 }

@@ -1,14 +1,14 @@
 //! Group nodes that are started with `cluster-seeds`.
 
 use almandine_probe::free_port;
-use almandine_tests::process::{Directory, Running, Server, Start, wait_until};
+use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_until};
 use almandine_tests::resp::info_field;
 
-use crate::stage::PATIENCE;
+use crate::fixture::TIMEOUT;
 
 /// The launch configuration of a group node, including its seeds.
 pub(crate) struct Member {
-    pub(crate) start: Start,
+    pub(crate) start: ServerBuilder,
     pub(crate) dir: Directory,
     pub(crate) port: u16,
 }
@@ -32,7 +32,7 @@ pub(crate) fn members_with_seeds(count: usize, seeds: usize) -> Vec<Member> {
         .collect();
     let member = |(port, bus): &(u16, u16)| {
         let dir = Directory::new();
-        let start = Start::new(Server::Almandine)
+        let start = ServerBuilder::new(Server::Almandine)
             .dir(&dir)
             .port(*port)
             .args(["--replication-group", "--cluster-port", &bus.to_string()])
@@ -47,7 +47,7 @@ pub(crate) fn members_with_seeds(count: usize, seeds: usize) -> Vec<Member> {
     ports.iter().map(member).collect()
 }
 
-pub(crate) fn field(node: &Running, name: &str) -> String {
+pub(crate) fn field(node: &ServerProcess, name: &str) -> String {
     let info = node.client().line("INFO replication").ok();
     let info = info.and_then(|info| info.text()).unwrap_or_default();
     info_field(&info, name).unwrap_or_default().to_owned()
@@ -55,13 +55,13 @@ pub(crate) fn field(node: &Running, name: &str) -> String {
 
 /// Waits until one node is primary and all other nodes replicate from it. Returns the primary's index.
 #[track_caller]
-pub(crate) fn wait_until_one(nodes: &[Running], members: &[Member]) -> usize {
+pub(crate) fn wait_for_single_group(nodes: &[ServerProcess], members: &[Member]) -> usize {
     let mut primary = None;
-    let are_one = wait_until(PATIENCE, || {
-        let leading: Vec<usize> = (0..nodes.len())
+    let is_formed = wait_until(TIMEOUT, || {
+        let primaries: Vec<usize> = (0..nodes.len())
             .filter(|number| field(&nodes[*number], "role") == "master")
             .collect();
-        primary = leading.first().copied().filter(|_| leading.len() == 1);
+        primary = primaries.first().copied().filter(|_| primaries.len() == 1);
         primary.is_some_and(|primary| {
             let port = members[primary].port.to_string();
             (0..nodes.len()).filter(|it| *it != primary).all(|it| {
@@ -76,6 +76,6 @@ pub(crate) fn wait_until_one(nodes: &[Running], members: &[Member]) -> usize {
             .map(|member| std::fs::read_to_string(member.dir.path("log")));
         logs.map(Result::unwrap_or_default).collect::<Vec<_>>()
     };
-    assert!(are_one, "{}", logs().join("\n---\n"));
+    assert!(is_formed, "{}", logs().join("\n---\n"));
     primary.expect("a primary")
 }

@@ -2,13 +2,15 @@
 
 use std::fs;
 
-use almandine_tests::contents::{differences, held_by};
+use almandine_tests::contents::{differences, read_contents};
 use almandine_tests::process::{
-    Directory, Proxy, Running, Server, Start, TestNode, wait_for, wait_until,
+    Directory, Proxy, Server, ServerBuilder, ServerProcess, TestNode, wait_for, wait_until,
 };
 use almandine_tests::resp::Client;
 
-use crate::stage::{PATIENCE, assert_same, field, follow, syncs, wait_for_link, wait_for_offset};
+use crate::fixture::{
+    TIMEOUT, assert_same, field, replicate_from, syncs, wait_for_link, wait_for_offset,
+};
 
 /// Arguments for replicas with an AOF and a small backlog.
 const REPLICA: [&str; 6] = [
@@ -29,10 +31,10 @@ fn write(client: &mut Client, name: &str) {
     }
 }
 
-fn rewrite(server: &Running) {
+fn rewrite(server: &ServerProcess) {
     let mut client = server.client();
     client.line("BGREWRITEAOF").expect("begun");
-    let is_done = wait_until(PATIENCE, || {
+    let is_done = wait_until(TIMEOUT, || {
         field(&mut client, "aof_rewrite_in_progress") == "0"
             && field(&mut client, "aof_rewrite_scheduled") == "0"
     });
@@ -42,20 +44,20 @@ fn rewrite(server: &Running) {
 
 /// Asserts that Almandine and each available peer load the AOF of `server` to the dataset of `expected`.
 #[track_caller]
-fn assert_file_holds(server: &Running, expected: &Running) {
-    let expected = held_by(&mut expected.client());
+fn assert_file_holds(server: &ServerProcess, expected: &ServerProcess) {
+    let expected = read_contents(&mut expected.client());
     for reader in [Server::Almandine].into_iter().chain(Server::peers()) {
         let dir = Directory::new();
         copy_files(server, &dir);
         let args = ["--appendonly", "yes"];
-        let reader = Start::new(reader).args(args).dir(&dir).run();
+        let reader = ServerBuilder::new(reader).args(args).dir(&dir).run();
         let reader = reader.unwrap_or_else(|error| panic!("{error}"));
-        let found = differences(&expected, &held_by(&mut reader.client()));
+        let found = differences(&expected, &read_contents(&mut reader.client()));
         assert!(found.is_empty(), "{}: {found:?}", reader.identity());
     }
 }
 
-fn copy_files(server: &Running, into: &Directory) {
+fn copy_files(server: &ServerProcess, into: &Directory) {
     let (from, into) = (
         server.dir().join("appendonlydir"),
         into.path("appendonlydir"),
@@ -69,14 +71,14 @@ fn copy_files(server: &Running, into: &Directory) {
 
 /// Waits until the replica's AOF reaches the primary's offset.
 #[track_caller]
-fn wait_for_file(primary: &Running, replica: &Running) {
+fn wait_for_file(primary: &ServerProcess, replica: &ServerProcess) {
     wait_for_offset(primary, replica);
     let offset = field(&mut primary.client(), "master_repl_offset");
     let (dir, offset) = (
         replica.dir().join("appendonlydir"),
         offset.parse::<u64>().expect("an offset"),
     );
-    let has_all = wait_for(PATIENCE, || {
+    let has_all = wait_for(TIMEOUT, || {
         let text = fs::read_to_string(dir.join("appendonly.aof.manifest")).ok()?;
         let last = text.lines().rfind(|line| line.contains(" type i "))?;
         let words: Vec<&str> = last.split(' ').collect();
@@ -88,19 +90,22 @@ fn wait_for_file(primary: &Running, replica: &Running) {
         let length = fs::metadata(dir.join(value("file")?)).ok()?.len();
         (number("startoffset") + length - number("preamble") == offset).then_some(())
     });
-    assert!(has_all.is_some(), "the file ends elsewhere than the stream");
+    assert!(
+        has_all.is_some(),
+        "the AOF does not end at the replication offset"
+    );
 }
 
-fn play(more: &[&str]) {
+fn check_selected_database(more: &[&str]) {
     let mut primary = TestNode::start();
     let args = [REPLICA.as_slice(), more].concat();
     let mut replica = TestNode::start_with(&args);
-    let mut below = TestNode::start_with(&args);
-    for node in [&mut primary, &mut replica, &mut below] {
-        node.announce_lost_links();
+    let mut sub_replica = TestNode::start_with(&args);
+    for node in [&mut primary, &mut replica, &mut sub_replica] {
+        node.allow_lost_links();
     }
     let address = primary.address();
-    follow(&replica, address);
+    replicate_from(&replica, address);
     wait_for_link(&replica);
     let mut client = primary.client();
     client.line("SELECT 5").expect("OK");
@@ -112,40 +117,40 @@ fn play(more: &[&str]) {
 
     // A sub-replica syncs in mid-stream and then receives the forwarded stream, which has no new SELECT.
     let proxy = Proxy::to(replica.address());
-    follow(&below, proxy.address());
-    wait_for_offset(&primary, &below);
+    replicate_from(&sub_replica, proxy.address());
+    wait_for_offset(&primary, &sub_replica);
     write(&mut client, "copied");
-    wait_for_file(&primary, &below);
-    assert_file_holds(&below, &primary);
+    wait_for_file(&primary, &sub_replica);
+    assert_file_holds(&sub_replica, &primary);
 
     // A replica beyond the backlog catches up from the AOF, and must receive only the bytes of the stream.
     proxy.close();
     write(&mut client, "missed");
     wait_for_file(&primary, &replica);
     proxy.open();
-    assert_same(&primary, &below);
+    assert_same(&primary, &sub_replica);
     assert_eq!(syncs(&replica), (1, 1), "{}", replica.log());
 
     let replicaof = format!("{} {}", address.ip(), address.port());
     replica.restart(&["--replicaof", &replicaof]);
     wait_for_link(&replica);
-    assert_eq!(syncs(&primary), (1, 1), "only what was missed is sent");
+    assert_eq!(syncs(&primary), (1, 1), "expected a partial resync");
     write(&mut client, "restarted");
     assert_same(&primary, &replica);
-    assert_same(&primary, &below);
+    assert_same(&primary, &sub_replica);
     assert_eq!(syncs(&replica), (0, 1), "{}", replica.log());
-    for node in [&replica, &below] {
+    for node in [&replica, &sub_replica] {
         wait_for_file(&primary, node);
         assert_file_holds(node, &primary);
     }
 }
 
 #[test]
-fn the_file_of_a_replica_says_which_database_the_stream_is_in() {
-    play(&[]);
+fn replica_aof_records_selected_database() {
+    check_selected_database(&[]);
 }
 
 #[test]
-fn so_does_one_behind_a_base_of_requests() {
-    play(&["--aof-use-rdb-preamble", "no"]);
+fn replica_aof_records_selected_database_without_rdb_preamble() {
+    check_selected_database(&["--aof-use-rdb-preamble", "no"]);
 }

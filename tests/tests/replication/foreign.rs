@@ -4,11 +4,13 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use almandine_tests::contents::{fill, foreign_vector_set, vector_sets};
-use almandine_tests::process::{Running, Server, Start, TestNode, wait_until};
+use almandine_tests::contents::{fill, unsupported_vector_set, vector_sets};
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, TestNode, wait_until};
 use almandine_tests::resp::{Client, Value};
 
-use crate::stage::{PATIENCE, assert_same, field, follow, number, syncs, wait_for_link};
+use crate::fixture::{
+    TIMEOUT, assert_same, field, info_number, replicate_from, syncs, wait_for_link,
+};
 
 const LIBRARY: &str = "#!lua name=mylib\n\
     redis.register_function('put', function(keys, args)\n\
@@ -19,25 +21,25 @@ const LIBRARY: &str = "#!lua name=mylib\n\
       return redis.call('GET', keys[1])\n\
     end}";
 
-fn start(peer: Server) -> Running {
+fn start(peer: Server) -> ServerProcess {
     start_with(peer, &[])
 }
 
-fn start_with(peer: Server, more: &[&str]) -> Running {
-    let start = Start::new(peer).args(["--repl-diskless-sync-delay", "0"]);
+fn start_with(peer: Server, more: &[&str]) -> ServerProcess {
+    let start = ServerBuilder::new(peer).args(["--repl-diskless-sync-delay", "0"]);
     let running = start.args(more).run();
     running.unwrap_or_else(|error| panic!("{error}"))
 }
 
 #[track_caller]
 fn call(client: &mut Client, words: &[&[u8]]) -> Vec<u8> {
-    let reply = client.call(words).expect("an answer");
+    let reply = client.call(words).expect("a reply");
     assert!(!reply.is_error(), "{reply:?}");
     reply.bytes().map(<[u8]>::to_vec).unwrap_or_default()
 }
 
 /// Runs scripts and functions that write.
-fn write(primary: &Running) {
+fn write(primary: &ServerProcess) {
     let client = &mut primary.client();
     let script = b"redis.call('SET', KEYS[1], ARGV[1]) return redis.call('INCR', 'count')";
     call(client, &[b"EVAL", script, b"1", b"scripted", b"v"]);
@@ -56,27 +58,27 @@ fn write(primary: &Running) {
 
 /// Asserts that both servers have the same functions and that the replica can call a read-only one.
 #[track_caller]
-fn assert_same_functions(primary: &Running, replica: &Running) {
-    let stats = |server: &Running| server.client().line("FUNCTION STATS").expect("an answer");
+fn assert_same_functions(primary: &ServerProcess, replica: &ServerProcess) {
+    let stats = |server: &ServerProcess| server.client().line("FUNCTION STATS").expect("a reply");
     assert_eq!(stats(replica), stats(primary));
     let called = replica.client().line("FCALL_RO look 1 second");
-    assert_eq!(called.expect("an answer"), Value::bulk("v"));
+    assert_eq!(called.expect("a reply"), Value::bulk("v"));
 }
 
 #[test]
-fn what_scripts_write_and_libraries_of_functions_come_to_us() {
+fn scripts_and_functions_replicate_from_peers() {
     for peer in Server::peers() {
         let primary = start(peer);
         eprintln!("{}", primary.identity());
         let mut replica = TestNode::start_with(&["--appendonly", "yes"]);
-        replica.announce_lost_links();
-        follow(&replica, primary.address());
+        replica.allow_lost_links();
+        replicate_from(&replica, primary.address());
         wait_for_link(&replica);
         write(&primary);
         assert_same(&primary, &replica);
         assert_same_functions(&primary, &replica);
-        assert_eq!(syncs(&primary), (1, 0), "the link stays");
-        let refused = number(&mut replica.client(), "unexpected_error_replies");
+        assert_eq!(syncs(&primary), (1, 0), "the link must stay up");
+        let refused = info_number(&mut replica.client(), "unexpected_error_replies");
         assert_eq!(refused, 0, "{}", replica.log());
         // Functions are stored in the AOF too.
         let address = primary.address();
@@ -87,65 +89,69 @@ fn what_scripts_write_and_libraries_of_functions_come_to_us() {
         assert_eq!(syncs(&primary), (1, 1), "{}", replica.log());
         // They are also part of a full resync.
         let late = TestNode::start();
-        follow(&late, primary.address());
+        replicate_from(&late, primary.address());
         assert_same(&primary, &late);
         assert_same_functions(&primary, &late);
     }
 }
 
 #[test]
-fn what_our_scripts_write_and_our_libraries_go_to_others() {
+fn scripts_and_functions_replicate_to_peers() {
     for peer in Server::peers() {
         let mut primary = TestNode::start();
-        primary.announce_lost_links();
+        primary.allow_lost_links();
         let early = start(peer.clone());
         eprintln!("{}", early.identity());
-        follow(&early, primary.address());
+        replicate_from(&early, primary.address());
         wait_for_link(&early);
         write(&primary);
         assert_same(&primary, &early);
         assert_same_functions(&primary, &early);
         let late = start(peer);
-        follow(&late, primary.address());
+        replicate_from(&late, primary.address());
         assert_same(&primary, &late);
         assert_same_functions(&primary, &late);
     }
 }
 
 #[test]
-fn a_command_that_is_not_ours_stops_the_link_until_the_data_can_be_held() {
+fn unknown_command_stops_link_until_full_resync() {
     for peer in Server::peers() {
         // The primary replicates the command under its new name.
         let primary = start_with(peer, &["--rename-command", "APPEND", "ADDTO"]);
         eprintln!("{}", primary.identity());
         let mut replica = TestNode::start();
-        replica.announce_lost_links();
-        replica.announce("the primary cannot be followed");
+        replica.allow_lost_links();
+        replica.allow_warning("Cannot replicate from the primary");
         let client = &mut primary.client();
         client.line("SET before v").expect("OK");
-        follow(&replica, primary.address());
+        replicate_from(&replica, primary.address());
         wait_for_link(&replica);
         client.line("ADDTO text more").expect("4");
         client.line("SET after v").expect("OK");
-        let is_said = wait_until(PATIENCE, || {
+        let is_reported = wait_until(TIMEOUT, || {
             let log = replica.log();
-            log.contains("the primary cannot be followed") && log.contains("unknown command")
+            log.contains("Cannot replicate from the primary") && log.contains("unknown command")
         });
-        assert!(is_said, "{}", replica.log());
-        let mut follower = replica.client();
-        let after = follower.line("GET after").expect("an answer");
-        assert_ne!(after.text().as_deref(), Some("v"), "nothing after it");
-        assert_eq!(field(&mut follower, "master_link_status"), "down");
+        assert!(is_reported, "{}", replica.log());
+        let mut replica_client = replica.client();
+        let after = replica_client.line("GET after").expect("a reply");
+        assert_ne!(
+            after.text().as_deref(),
+            Some("v"),
+            "later commands must not be applied"
+        );
+        assert_eq!(field(&mut replica_client, "master_link_status"), "down");
         client.line("DEL text").expect("1");
         assert_same(&primary, &replica);
-        assert!(syncs(&primary).0 > 1, "all was copied again");
+        assert!(syncs(&primary).0 > 1, "recovery needs a full resync");
     }
 }
 
 /// If the primary has an unsupported key, the replica keeps its data in memory and on disk, and backs off between full
 /// resyncs.
 #[test]
-fn a_key_that_cannot_be_held_costs_nothing() {
+fn unsupported_key_keeps_old_dataset() {
     for peer in Server::newer_peers() {
         let primary = start(peer);
         let identity = primary.identity();
@@ -154,38 +160,39 @@ fn a_key_that_cannot_be_held_costs_nothing() {
             continue;
         }
         let mut replica = TestNode::start_with(&["--appendonly", "yes"]);
-        replica.announce("the primary cannot be followed");
+        replica.allow_warning("Cannot replicate from the primary");
         replica.client().line("SET ours v").expect("OK");
         let client = &mut primary.client();
         client.line("SET theirs v").expect("OK");
-        let vadd = foreign_vector_set("their-vectors");
+        let vadd = unsupported_vector_set("their-vectors");
         client.line(&vadd).expect("1");
-        follow(&replica, primary.address());
-        let follower = &mut replica.client();
-        let is_said = wait_until(PATIENCE, || {
-            !field(follower, "master_link_error").is_empty()
+        replicate_from(&replica, primary.address());
+        let replica_client = &mut replica.client();
+        let is_reported = wait_until(TIMEOUT, || {
+            !field(replica_client, "master_link_error").is_empty()
         });
-        assert!(is_said, "{}", replica.log());
-        let said = field(follower, "master_link_error");
-        let what = "key \"their-vectors\" is a vector set with too large a matrix, which ";
+        assert!(is_reported, "{}", replica.log());
+        let link_error = field(replica_client, "master_link_error");
+        let what =
+            "key \"their-vectors\" is a vector set with an oversized projection matrix, which ";
         for part in [what, " at byte "] {
-            assert!(said.contains(part), "{said}");
+            assert!(link_error.contains(part), "{link_error}");
         }
-        assert!(number(follower, "master_link_next_attempt_in_seconds") > 0);
-        let ours = |replica: &Running| {
-            let ours = replica.client().line("KEYS *").expect("an answer");
+        assert!(info_number(replica_client, "master_link_next_attempt_in_seconds") > 0);
+        let ours = |replica: &ServerProcess| {
+            let ours = replica.client().line("KEYS *").expect("a reply");
             assert_eq!(ours, Value::Array(vec![Value::bulk("ours")]));
         };
         ours(&replica);
         // Repeating REPLICAOF retries immediately.
         let before = syncs(&primary).0;
-        follow(&replica, primary.address());
-        let is_tried = wait_until(PATIENCE, || syncs(&primary).0 > before);
+        replicate_from(&replica, primary.address());
+        let is_tried = wait_until(TIMEOUT, || syncs(&primary).0 > before);
         assert!(is_tried, "{}", replica.log());
         replica.restart(&[]);
         ours(&replica);
         client.line("DEL their-vectors").expect("1");
-        follow(&replica, primary.address());
+        replicate_from(&replica, primary.address());
         assert_same(&primary, &replica);
     }
 }
@@ -193,80 +200,88 @@ fn a_key_that_cannot_be_held_costs_nothing() {
 /// Covers full resyncs and the stream in both directions. Valkey sends field TTLs only to replicas that announce
 /// support.
 #[test]
-fn fields_live_as_long_on_a_replica_as_on_its_primary() {
+fn field_ttls_replicate() {
     for peer in Server::newer_peers() {
         let theirs = start(peer);
         eprintln!("{}", theirs.identity());
         let mut ours = TestNode::start();
-        ours.announce_lost_links();
+        ours.allow_lost_links();
         let client = &mut theirs.client();
         client.line("HSET copied f v g w").expect("2");
         client.line("HEXPIRE copied 1000 FIELDS 1 f").expect("[1]");
-        follow(&ours, theirs.address());
+        replicate_from(&ours, theirs.address());
         wait_for_link(&ours);
-        let written = write_times(client);
-        assert_same_times(&theirs, &ours, &written);
+        let written = write_field_ttls(client);
+        assert_same_field_ttls(&theirs, &ours, &written);
         // A replica neither expires fields itself nor counts them as expired.
-        let expired = number(&mut ours.client(), "expired_subkeys");
+        let expired = info_number(&mut ours.client(), "expired_subkeys");
         assert_eq!(expired, 0);
         ours.client().line("REPLICAOF NO ONE").expect("OK");
         // Forces a full resync.
         client.line("FLUSHALL").expect("OK");
-        follow(&theirs, ours.address());
+        replicate_from(&theirs, ours.address());
         wait_for_link(&theirs);
-        assert_same_times(&ours, &theirs, &written);
-        let written = write_times(&mut ours.client());
-        assert_same_times(&ours, &theirs, &written);
+        assert_same_field_ttls(&ours, &theirs, &written);
+        let written = write_field_ttls(&mut ours.client());
+        assert_same_field_ttls(&ours, &theirs, &written);
     }
 }
 
 /// Almandine replicas send `version` like Valkey's but store the RDB as a file, so they add `capa rdb-redis`.
 #[test]
-fn a_copy_has_the_form_that_its_replica_reads() {
+fn rdb_format_matches_replica_capabilities() {
     let ours = TestNode::start();
     let line = "HSETEX hash EX 1000 FIELDS 1 f v";
     ours.client().line(line).expect("1");
-    for (said, first_line) in [
+    for (options, first_line) in [
         ("capa psync2", "REDIS0012"),
         ("capa eof version 8.1.0", "REDIS0012"),
         ("version 9.1.2", "VALKEY080"),
         ("version 9.2.0 capa rdb-redis", "REDIS0012"),
     ] {
-        let mut stream = TcpStream::connect(ours.address()).expect("it listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
-        let requests = format!("REPLCONF rdb-only 1 {said}\r\nSYNC\r\n");
-        stream.write_all(requests.as_bytes()).expect("it reads");
-        let mut heard = Vec::new();
-        stream.read_to_end(&mut heard).expect("a copy, and the end");
-        let heard = heard.escape_ascii().to_string();
-        assert!(heard.contains(first_line), "{said}: {heard}");
+        let mut stream = TcpStream::connect(ours.address()).expect("a connection");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
+        let requests = format!("REPLCONF rdb-only 1 {options}\r\nSYNC\r\n");
+        stream
+            .write_all(requests.as_bytes())
+            .expect("the request is sent");
+        let mut received = Vec::new();
+        stream
+            .read_to_end(&mut received)
+            .expect("an RDB followed by EOF");
+        let received = received.escape_ascii().to_string();
+        assert!(received.contains(first_line), "{options}: {received}");
     }
 }
 
 /// `redis-cli --replica` and change data capture tools use SYNC.
 #[test]
-fn who_has_said_sync_is_not_expected_to_acknowledge() {
+fn sync_clients_need_not_acknowledge() {
     let mut ours = TestNode::start_with(&["--repl-timeout", "1"]);
-    ours.announce_lost_links();
+    ours.allow_lost_links();
     let attach = |request: &[u8]| {
-        let mut stream = TcpStream::connect(ours.address()).expect("it listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
-        stream.write_all(request).expect("it reads");
-        stream.read_exact(&mut [0]).expect("a copy");
+        let mut stream = TcpStream::connect(ours.address()).expect("a connection");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
+        stream.write_all(request).expect("the request is sent");
+        stream
+            .read_exact(&mut [0])
+            .expect("the start of the resync");
         stream
     };
     let _listener = attach(b"SYNC\r\n");
     // Meanwhile, two successive PSYNC replicas time out because they never acknowledge.
     for _ in 0..2 {
         let mut silent = attach(b"PSYNC ? -1\r\n");
-        silent.read_to_end(&mut Vec::new()).expect("the end");
+        silent
+            .read_to_end(&mut Vec::new())
+            .expect("the node closes the link");
     }
-    let is_left = || number(&mut ours.client(), "connected_slaves") == 1;
-    assert!(wait_until(PATIENCE, is_left));
+    let is_left = || info_number(&mut ours.client(), "connected_slaves") == 1;
+    assert!(wait_until(TIMEOUT, is_left));
 }
 
 /// Sets field TTLs with each relevant command. Returns the keys.
-fn write_times(client: &mut Client) -> Vec<&'static str> {
+fn write_field_ttls(client: &mut Client) -> Vec<&'static str> {
     for line in [
         "HSET copied h 1",
         "HSET streamed a 1 b 2 c 3 d 4 e 5",
@@ -282,7 +297,7 @@ fn write_times(client: &mut Client) -> Vec<&'static str> {
         "HSETEX rest PX 20 FIELDS 2 a 1 b 2",
         "HSET rest c 3",
     ] {
-        let reply = client.line(line).expect("an answer");
+        let reply = client.line(line).expect("a reply");
         assert!(!reply.is_error(), "{line}: {reply:?}");
     }
     vec!["copied", "streamed", "gone", "rest"]
@@ -290,27 +305,27 @@ fn write_times(client: &mut Client) -> Vec<&'static str> {
 
 /// Waits for the short TTLs to expire on both servers, then compares their data and field TTLs.
 #[track_caller]
-fn assert_same_times(primary: &Running, replica: &Running, keys: &[&str]) {
-    let held = |server: &Running| {
+fn assert_same_field_ttls(primary: &ServerProcess, replica: &ServerProcess, keys: &[&str]) {
+    let read_ttls = |server: &ServerProcess| {
         let mut client = server.client();
-        let mut ask = |line: String| client.line(&line).expect("an answer");
+        let mut query = |line: String| client.line(&line).expect("a reply");
         let times = "FIELDS 9 a b c d e f g h i";
-        let of_key = keys.iter().map(|key| {
+        let per_key = keys.iter().map(|key| {
             [
-                ask(format!("HLEN {key}")),
-                ask(format!("HPEXPIRETIME {key} {times}")),
+                query(format!("HLEN {key}")),
+                query(format!("HPEXPIRETIME {key} {times}")),
             ]
         });
-        of_key.collect::<Vec<_>>()
+        per_key.collect::<Vec<_>>()
     };
-    let gone = |server: &Running| {
+    let gone = |server: &ServerProcess| {
         let client = &mut server.client();
-        client.line("EXISTS gone").expect("an answer") == Value::Integer(0)
-            && client.line("HLEN rest").expect("an answer") == Value::Integer(1)
+        client.line("EXISTS gone").expect("a reply") == Value::Integer(0)
+            && client.line("HLEN rest").expect("a reply") == Value::Integer(1)
     };
-    assert!(wait_until(PATIENCE, || gone(primary) && gone(replica)));
+    assert!(wait_until(TIMEOUT, || gone(primary) && gone(replica)));
     assert_same(primary, replica);
-    assert_eq!(held(primary), held(replica));
+    assert_eq!(read_ttls(primary), read_ttls(replica));
 }
 
 /// Covers full resyncs and the stream in both directions. REDUCE must use the projection matrix from the RDB.
@@ -320,18 +335,18 @@ fn vector_sets_are_the_same_on_both_sides() {
         return;
     };
     let (theirs, mut ours) = (start(redis), TestNode::start());
-    ours.announce_lost_links();
+    ours.allow_lost_links();
     let client = &mut theirs.client();
     fill(client, &vector_sets(&theirs.identity()));
     client
         .line("VADD reduced REDUCE 2 VALUES 4 1 3 30 4 a")
         .expect("1");
-    follow(&ours, theirs.address());
+    replicate_from(&ours, theirs.address());
     wait_for_link(&ours);
     change_vectors(client, "copied");
     assert_same(&theirs, &ours);
     ours.client().line("REPLICAOF NO ONE").expect("OK");
-    follow(&theirs, ours.address());
+    replicate_from(&theirs, ours.address());
     wait_for_link(&theirs);
     let client = &mut ours.client();
     change_vectors(client, "back");
@@ -353,7 +368,7 @@ fn change_vectors(client: &mut Client, name: &str) {
         format!("VSETATTR {name} x changed"),
         format!("VREM {name} y"),
     ] {
-        let reply = client.line(&line).expect("an answer");
+        let reply = client.line(&line).expect("a reply");
         assert_eq!(reply, Value::Integer(1), "{line}");
     }
 }

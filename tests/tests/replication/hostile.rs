@@ -9,27 +9,27 @@ use almandine_tests::contents::{Contents, write_file};
 use almandine_tests::process::{TestNode, wait_until};
 use almandine_tests::resp::Value;
 
-use crate::stage::{PATIENCE, follow};
+use crate::fixture::{TIMEOUT, replicate_from};
 
 /// The bytes that the fake primary sends, and the text that the replica must log.
 struct Case {
     sent: Vec<u8>,
-    said: &'static str,
+    logged: &'static str,
 }
 
 /// Replies to PING and three REPLCONFs. Redis rejects the last one.
 const GREETING: &[u8] = b"+PONG\r\n+OK\r\n+OK\r\n-ERR Unrecognized REPLCONF option: version\r\n";
-const COPY: &[u8] = b"+FULLRESYNC 0123456789012345678901234567890123456789 1000\r\n";
-const MARK: &[u8] = b"$EOF:mmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmm\r\n";
+const FULL_RESYNC: &[u8] = b"+FULLRESYNC 0123456789012345678901234567890123456789 1000\r\n";
+const EOF_MARK: &[u8] = b"$EOF:mmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmm\r\n";
 
 fn handshakes() -> Vec<Case> {
-    let case = |sent: &[u8], said| Case {
+    let case = |sent: &[u8], logged| Case {
         sent: sent.to_vec(),
-        said,
+        logged,
     };
-    let psync = |answer: &str, said| Case {
-        sent: [GREETING, answer.as_bytes(), b"\r\n"].concat(),
-        said,
+    let psync = |reply: &str, logged| Case {
+        sent: [GREETING, reply.as_bytes(), b"\r\n"].concat(),
+        logged,
     };
     vec![
         case(
@@ -37,7 +37,7 @@ fn handshakes() -> Vec<Case> {
             "the primary is not ready: -ERR go away",
         ),
         case(b"\x00\xff\x80\r\n", r"\x00\xff\x80"),
-        case(&[b'x'; 9000], "a line without an end"),
+        case(&[b'x'; 9000], "the line is too long"),
         case(b"", "Connection with master lost"),
         psync("+FULLRESYNC", "PSYNC: +FULLRESYNC"),
         psync("+FULLRESYNC nonsense 5", "PSYNC: +FULLRESYNC nonsense 5"),
@@ -51,55 +51,58 @@ fn handshakes() -> Vec<Case> {
     ]
 }
 
-fn copies() -> Vec<Case> {
-    let copy = |parts: &[&[u8]], said| Case {
-        sent: [GREETING, COPY, &parts.concat()].concat(),
-        said,
+fn snapshots() -> Vec<Case> {
+    let snapshot = |parts: &[&[u8]], logged| Case {
+        sent: [GREETING, FULL_RESYNC, &parts.concat()].concat(),
+        logged,
     };
     let garbage = [0xa7; 5000];
     let good = write_file(&Contents::default(), &["#!lua name=x"]);
     let mut flipped = good.clone();
     flipped[good.len() - 4] ^= 1;
     let length = format!("${}\r\n", good.len()).into_bytes();
-    let whole = "the data of the primary cannot be held";
+    let refused = "the primary's data is incompatible";
     let lost = "Connection with master lost";
     vec![
-        copy(&[b"$-5\r\n"], "the beginning of a copy: $-5"),
-        copy(&[b"$EOF:short\r\n"], "the beginning of a copy: $EOF:short"),
-        copy(
+        snapshot(&[b"$-5\r\n"], "invalid snapshot header: $-5"),
+        snapshot(&[b"$EOF:short\r\n"], "invalid snapshot header: $EOF:short"),
+        snapshot(
             &[b"$99999999999999999999\r\n"],
-            "the beginning of a copy: $9999",
+            "invalid snapshot header: $9999",
         ),
-        copy(&[b"REDIS0011\r\n"], "the beginning of a copy: REDIS0011"),
-        copy(&[b"$5000\r\n", &garbage], whole),
-        copy(&[b"$0\r\n"], whole),
-        copy(&[&length, &flipped], "checksum"),
+        snapshot(&[b"REDIS0011\r\n"], "invalid snapshot header: REDIS0011"),
+        snapshot(&[b"$5000\r\n", &garbage], refused),
+        snapshot(&[b"$0\r\n"], refused),
+        snapshot(&[&length, &flipped], "checksum"),
         // A key of 2^63 bytes.
-        copy(
+        snapshot(
             &[b"$24\r\nREDIS0010\x00\x81\x80\x00\x00\x00\x00\x00\x00\x00abcde"],
-            whole,
+            refused,
         ),
-        copy(&[b"$18446744073709551615\r\nREDIS0010"], lost),
-        copy(&[MARK, &good, &garbage], lost),
-        copy(&[MARK, &good[..good.len() - 1]], lost),
+        snapshot(&[b"$18446744073709551615\r\nREDIS0010"], lost),
+        snapshot(&[EOF_MARK, &good, &garbage], lost),
+        snapshot(&[EOF_MARK, &good[..good.len() - 1]], lost),
     ]
 }
 
 fn streams() -> Vec<Case> {
     let file = write_file(&Contents::default(), &[]);
-    let stream = |bytes: &[u8], said| {
+    let stream = |bytes: &[u8], logged| {
         let length = format!("${}\r\n", file.len()).into_bytes();
         Case {
-            sent: [GREETING, COPY, &length, &file, bytes].concat(),
-            said,
+            sent: [GREETING, FULL_RESYNC, &length, &file, bytes].concat(),
+            logged,
         }
     };
-    let refused = "the data of the primary cannot be held";
+    let refused = "the primary's data is incompatible";
     vec![
-        stream(b"*1\r\n$-7\r\n", "bad bytes in the stream"),
-        stream(b"*99999999999\r\n", "bad bytes in the stream"),
-        stream(b"*2\r\n:5\r\n", "bad bytes in the stream"),
-        stream(&[b'x'; 70_000], "bad bytes in the stream"),
+        stream(b"*1\r\n$-7\r\n", "protocol error in the replication stream"),
+        stream(
+            b"*99999999999\r\n",
+            "protocol error in the replication stream",
+        ),
+        stream(b"*2\r\n:5\r\n", "protocol error in the replication stream"),
+        stream(&[b'x'; 70_000], "protocol error in the replication stream"),
         stream(b"*1\r\n$8\r\nNONSENSE\r\n", "unknown command"),
         stream(b"*1\r\n$3\r\nSET\r\n", "wrong number of arguments"),
         stream(
@@ -120,14 +123,14 @@ fn streams() -> Vec<Case> {
 }
 
 /// Starts a fake primary that sends the current script to each connection and then closes it.
-fn primary() -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
+fn fake_primary() -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let address = listener.local_addr().expect("a bound address");
     let script = Arc::new(Mutex::new(Vec::new()));
-    let told = script.clone();
+    let shared = script.clone();
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            let script = told.lock().expect("nobody panics with it").clone();
+            let script = shared.lock().expect("the lock is not poisoned").clone();
             // The node may disconnect before everything is written.
             let _ = stream.write_all(&script);
             let _ = stream.shutdown(Shutdown::Write);
@@ -137,24 +140,33 @@ fn primary() -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
     (address, script)
 }
 
-fn bears(cases: Vec<Case>, diskless: &str) {
-    let (address, script) = primary();
+fn run_cases(cases: Vec<Case>, diskless: &str) {
+    let (address, script) = fake_primary();
     let mut node = TestNode::start_with(&["--repl-diskless-load", diskless]);
-    node.announce_lost_links();
-    node.announce("the primary cannot be followed");
-    node.announce("a library of functions is not kept");
+    node.allow_lost_links();
+    node.allow_warning("Cannot replicate from the primary");
+    node.allow_warning("a library of functions is not kept");
     let mut client = node.client();
     let before = node.resident_bytes();
     for (number, case) in cases.into_iter().enumerate() {
         let seen = node.log().len();
-        *script.lock().expect("nobody panics with it") = case.sent;
-        follow(&node, address);
-        let is_said = wait_until(PATIENCE, || node.log()[seen..].contains(case.said));
+        *script.lock().expect("the lock is not poisoned") = case.sent;
+        replicate_from(&node, address);
+        let is_logged = wait_until(TIMEOUT, || node.log()[seen..].contains(case.logged));
         let log = node.log();
-        assert!(is_said, "case {number}, '{}': {}", case.said, &log[seen..]);
-        let alone = client.call(&["REPLICAOF", "NO", "ONE"]).expect("it lives");
-        assert_eq!(alone, Value::ok(), "case {number}");
-        let reply = client.call(&["SET", "k", "v"]).expect("it lives");
+        assert!(
+            is_logged,
+            "case {number}, '{}': {}",
+            case.logged,
+            &log[seen..]
+        );
+        let detached = client
+            .call(&["REPLICAOF", "NO", "ONE"])
+            .expect("the node is running");
+        assert_eq!(detached, Value::ok(), "case {number}");
+        let reply = client
+            .call(&["SET", "k", "v"])
+            .expect("the node is running");
         assert_eq!(reply, Value::ok(), "case {number}");
     }
     let grown = node.resident_bytes().saturating_sub(before);
@@ -162,18 +174,18 @@ fn bears(cases: Vec<Case>, diskless: &str) {
 }
 
 #[test]
-fn answers_that_are_none_are_said_and_lived_through() {
-    bears(handshakes(), "disabled");
+fn survives_invalid_handshakes() {
+    run_cases(handshakes(), "disabled");
 }
 
 #[test]
-fn copies_that_are_none_are_said_and_lived_through() {
+fn survives_invalid_snapshots() {
     for diskless in ["disabled", "swapdb", "on-empty-db"] {
-        bears(copies(), diskless);
+        run_cases(snapshots(), diskless);
     }
 }
 
 #[test]
-fn streams_that_are_none_are_said_and_lived_through() {
-    bears(streams(), "disabled");
+fn survives_invalid_streams() {
+    run_cases(streams(), "disabled");
 }

@@ -15,14 +15,14 @@
 //! ```
 
 mod chain;
-mod cuts;
 mod databases;
 mod failover;
+mod fixture;
 mod foreign;
 mod hostile;
-mod manners;
+mod interrupted_sync;
 mod path_hashes;
 mod peers;
 mod restarts;
+mod semantics;
 mod slow;
-mod stage;

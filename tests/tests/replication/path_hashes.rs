@@ -1,9 +1,9 @@
 //! Persistence and replication of path hashes, between Almandine nodes only: no other server accepts them yet.
 
-use almandine_tests::contents::{differences, fill, held_by, path_hashes};
+use almandine_tests::contents::{differences, fill, path_hashes, read_contents};
 use almandine_tests::process::{TestNode, wait_until};
 
-use crate::stage::{PATIENCE, assert_same, field, follow};
+use crate::fixture::{TIMEOUT, assert_same, field, replicate_from};
 
 #[test]
 fn path_hashes_reach_replicas_and_both_forms_of_files() {
@@ -12,16 +12,16 @@ fn path_hashes_reach_replicas_and_both_forms_of_files() {
         let mut primary = TestNode::start_with(&args);
         let mut replica = TestNode::start();
         for node in [&mut primary, &mut replica] {
-            node.announce_lost_links();
+            node.allow_lost_links();
         }
-        primary.announce_torn_end();
+        primary.allow_torn_aof();
         let mut client = primary.client();
         fill(&mut client, &path_hashes());
-        let reply = client.line("BGREWRITEAOF").expect("an answer");
+        let reply = client.line("BGREWRITEAOF").expect("a reply");
         assert!(!reply.is_error(), "{reply:?}");
         let is_written = || field(&mut client, "aof_rewrite_in_progress") == "0";
-        assert!(wait_until(PATIENCE, is_written));
-        follow(&replica, primary.address());
+        assert!(wait_until(TIMEOUT, is_written));
+        replicate_from(&replica, primary.address());
         assert_same(&primary, &replica);
         for line in [
             "PHSET late p FIELDS 1 f v",
@@ -30,14 +30,14 @@ fn path_hashes_reach_replicas_and_both_forms_of_files() {
             "PHSET paths:odd p FNX FIELDS 1 f w",
             "PHPATHDEL paths:many /a/1 WITHSUBPATHS",
         ] {
-            let reply = client.line(line).expect("an answer");
+            let reply = client.line(line).expect("a reply");
             assert!(!reply.is_error(), "{line}: {reply:?}");
         }
         assert_same(&primary, &replica);
-        let expected = held_by(&mut client);
+        let expected = read_contents(&mut client);
         assert!(!differences(&expected, &path_hashes()).is_empty());
         primary.restart(&[]);
-        let found = || differences(&expected, &held_by(&mut primary.client()));
-        assert!(wait_until(PATIENCE, || found().is_empty()), "{:?}", found());
+        let found = || differences(&expected, &read_contents(&mut primary.client()));
+        assert!(wait_until(TIMEOUT, || found().is_empty()), "{:?}", found());
     }
 }

@@ -4,65 +4,65 @@ use std::time::{Duration, Instant};
 
 use almandine_tests::contents::{fill, samples};
 use almandine_tests::load::Load;
-use almandine_tests::process::{Running, TestNode, wait_until};
+use almandine_tests::process::{ServerProcess, TestNode, wait_until};
 use almandine_tests::resp::Value;
 use almandine_tests::sys;
 
-use crate::stage::{
-    PATIENCE, assert_same, field, follow, follow_through_proxy, syncs, wait_for_link,
+use crate::fixture::{
+    TIMEOUT, assert_same, field, replicate_from, replicate_through_proxy, syncs, wait_for_link,
     wait_for_offset,
 };
 
-const WITH_FILE: [&str; 2] = ["--appendonly", "yes"];
+const WITH_AOF: [&str; 2] = ["--appendonly", "yes"];
 /// Large enough for all writes made while a replica restarts on a busy host.
 const LARGE_BACKLOG: [&str; 2] = ["--repl-backlog-size", "256mb"];
 
 /// Starts a node with an AOF that is allowed to have a torn tail.
-fn with_file() -> TestNode {
-    let mut node = TestNode::start_with(&WITH_FILE);
-    node.announce_torn_end();
+fn start_with_aof() -> TestNode {
+    let mut node = TestNode::start_with(&WITH_AOF);
+    node.allow_torn_aof();
     node
 }
 
 #[test]
-fn a_replica_that_was_killed_goes_on_where_its_file_ends() {
+fn killed_replica_resumes_from_its_aof() {
     let mut primary = TestNode::start_with(&LARGE_BACKLOG);
-    let mut replica = with_file();
-    primary.announce_lost_links();
-    replica.announce_lost_links();
+    let mut replica = start_with_aof();
+    primary.allow_lost_links();
+    replica.allow_lost_links();
     fill(&mut primary.client(), &samples());
-    follow(&replica, primary.address());
+    replicate_from(&replica, primary.address());
     wait_for_link(&replica);
     let address = primary.address();
     let replicaof = format!("{} {}", address.ip(), address.port());
-    for life in 1..=3 {
-        let load = Load::begin(primary.address(), life, &primary.identity());
+    for round in 1..=3 {
+        let load = Load::start(primary.address(), round, &primary.identity());
         wait_for_link(&replica);
         replica.restart(&["--replicaof", &replicaof]);
         wait_for_link(&replica);
-        assert!(load.end() > 0);
+        assert!(load.stop() > 0);
         assert_same(&primary, &replica);
         assert_eq!(
             syncs(&primary),
-            (1, life as i64),
-            "only what was missed is sent"
+            (1, round as i64),
+            "expected a partial resync"
         );
     }
 }
 
 #[test]
-fn a_primary_that_was_killed_is_followed_on_by_who_has_no_more_than_its_file() {
-    let mut primary = with_file();
+fn killed_primary_accepts_partial_resync() {
+    let mut primary = start_with_aof();
     let mut replica = TestNode::start();
-    primary.announce_lost_links();
-    replica.announce_lost_links();
+    primary.allow_lost_links();
+    replica.allow_lost_links();
     fill(&mut primary.client(), &samples());
-    follow(&replica, primary.address());
+    replicate_from(&replica, primary.address());
     wait_for_link(&replica);
-    for life in 1..=3 {
-        let load = Load::begin(primary.address(), life, &primary.identity());
+    for round in 1..=3 {
+        let load = Load::start(primary.address(), round, &primary.identity());
         wait_for_link(&replica);
-        assert!(load.end() > 0);
+        assert!(load.stop() > 0);
         wait_for_offset(&primary, &replica);
         // The reply proves that the write is in the AOF.
         primary.client().call(&["SET", "last", "1"]).expect("OK");
@@ -74,16 +74,16 @@ fn a_primary_that_was_killed_is_followed_on_by_who_has_no_more_than_its_file() {
         assert_eq!(
             syncs(&primary),
             (0, 1),
-            "life {life}: nothing is copied again"
+            "round {round}: unexpected full resync"
         );
     }
 }
 
 #[test]
-fn a_replica_that_was_away_when_the_primary_was_killed_gets_what_it_missed_from_the_file() {
-    let mut primary = with_file();
+fn lagging_replica_catches_up_after_primary_is_killed() {
+    let mut primary = start_with_aof();
     let mut replica = TestNode::start();
-    let proxy = follow_through_proxy(&mut primary, &mut replica);
+    let proxy = replicate_through_proxy(&mut primary, &mut replica);
     wait_for_link(&replica);
     fill(&mut primary.client(), &samples());
     wait_for_offset(&primary, &replica);
@@ -97,43 +97,43 @@ fn a_replica_that_was_away_when_the_primary_was_killed_gets_what_it_missed_from_
 }
 
 /// Returns the time from now until replication has resumed.
-fn resumption(primary: &Running, replica: &Running, syncs_before: i64) -> Duration {
-    let began = Instant::now();
-    let (mut above, mut below) = (primary.client(), replica.client());
-    let flows = wait_until(PATIENCE, || {
-        field(&mut below, "master_link_status") == "up"
-            && field(&mut above, "slave0").contains("state=online")
+fn time_to_resume(primary: &ServerProcess, replica: &ServerProcess, syncs_before: i64) -> Duration {
+    let started = Instant::now();
+    let (mut primary_client, mut replica_client) = (primary.client(), replica.client());
+    let has_resumed = wait_until(TIMEOUT, || {
+        field(&mut replica_client, "master_link_status") == "up"
+            && field(&mut primary_client, "slave0").contains("state=online")
             && syncs(primary).1 > syncs_before
     });
-    assert!(flows, "the replica says:\n{}", replica.log());
-    began.elapsed()
+    assert!(has_resumed, "replica log:\n{}", replica.log());
+    started.elapsed()
 }
 
 /// Takes at most a second on an idle host. `--nocapture` shows the times.
 #[test]
-fn the_stream_flows_again_soon_whoever_was_killed() {
-    let mut primary = with_file();
-    let mut replica = with_file();
-    primary.announce_lost_links();
-    replica.announce_lost_links();
+fn replication_resumes_quickly_after_kill() {
+    let mut primary = start_with_aof();
+    let mut replica = start_with_aof();
+    primary.allow_lost_links();
+    replica.allow_lost_links();
     fill(&mut primary.client(), &samples());
-    follow(&replica, primary.address());
+    replicate_from(&replica, primary.address());
     wait_for_link(&replica);
     let address = primary.address();
     let replicaof = format!("{} {}", address.ip(), address.port());
-    for life in 0..5 {
+    for round in 0..5 {
         wait_for_offset(&primary, &replica);
         let (full, partial) = syncs(&primary);
-        assert_eq!(full, i64::from(life == 0), "nothing is copied again");
+        assert_eq!(full, i64::from(round == 0), "unexpected full resync");
         replica.restart(&["--replicaof", &replicaof]);
-        let of_replica = resumption(&primary, &replica, partial);
+        let replica_time = time_to_resume(&primary, &replica, partial);
         assert_eq!(syncs(&primary), (full, partial + 1));
         wait_for_offset(&primary, &replica);
         primary.restart(&[]);
-        let of_primary = resumption(&primary, &replica, 0);
+        let primary_time = time_to_resume(&primary, &replica, 0);
         assert_eq!(syncs(&primary), (0, 1));
-        eprintln!("killed: the replica {of_replica:?}, the primary {of_primary:?}");
-        for took in [of_replica, of_primary] {
+        eprintln!("killed: the replica {replica_time:?}, the primary {primary_time:?}");
+        for took in [replica_time, primary_time] {
             assert!(took < Duration::from_secs(15), "{took:?}");
         }
     }
@@ -142,53 +142,53 @@ fn the_stream_flows_again_soon_whoever_was_killed() {
 
 /// The manifest of an AOF enabled at runtime also records the replication ID.
 #[test]
-fn a_file_that_was_begun_late_is_known_to_replicas_too() {
+fn aof_enabled_at_runtime_allows_partial_resync() {
     let mut primary = TestNode::start();
     let mut replica = TestNode::start();
-    primary.announce_lost_links();
-    replica.announce_lost_links();
-    follow(&replica, primary.address());
+    primary.allow_lost_links();
+    replica.allow_lost_links();
+    replicate_from(&replica, primary.address());
     wait_for_link(&replica);
     let mut client = primary.client();
     client.line("CONFIG SET appendonly yes").expect("OK");
-    let has_begun = wait_until(PATIENCE, || {
+    let is_enabled = wait_until(TIMEOUT, || {
         field(&mut client, "aof_enabled") == "1"
             && field(&mut client, "aof_rewrite_in_progress") == "0"
             && field(&mut client, "aof_rewrite_scheduled") == "0"
     });
-    assert!(has_begun);
+    assert!(is_enabled);
     client.line("SET k v").expect("OK");
     wait_for_offset(&primary, &replica);
-    primary.restart(&WITH_FILE);
+    primary.restart(&WITH_AOF);
     assert_same(&primary, &replica);
     assert_eq!(syncs(&primary), (0, 1));
 }
 
 /// Sends SIGTERM to a primary whose replica is frozen and lagging.
-fn end_with_a_frozen_replica(timeout: &str) -> (TestNode, TestNode) {
+fn shut_down_with_frozen_replica(timeout: &str) -> (TestNode, TestNode) {
     let mut primary = TestNode::start_with(&["--shutdown-timeout", timeout]);
     let mut replica = TestNode::start();
-    primary.announce("Lagging replica");
-    replica.announce_lost_links();
-    follow(&replica, primary.address());
+    primary.allow_warning("Lagging replica");
+    replica.allow_lost_links();
+    replicate_from(&replica, primary.address());
     wait_for_link(&replica);
     replica.freeze();
     primary.client().call(&["SET", "last", "1"]).expect("OK");
-    sys::signal(primary.pid(), libc::SIGTERM).expect("it runs");
+    sys::signal(primary.pid(), libc::SIGTERM).expect("the node is running");
     let is_waiting = || {
         let log = primary.log();
         log.contains("Waiting for replicas before shutting down.")
     };
-    assert!(wait_until(PATIENCE, is_waiting), "{}", primary.log());
+    assert!(wait_until(TIMEOUT, is_waiting), "{}", primary.log());
     (primary, replica)
 }
 
 #[test]
-fn a_primary_that_ends_waits_for_its_replicas() {
-    let (mut primary, replica) = end_with_a_frozen_replica("600");
-    assert!(primary.has_ended().is_none());
+fn shutdown_waits_for_replicas() {
+    let (mut primary, replica) = shut_down_with_frozen_replica("600");
+    assert!(primary.exit_status().is_none());
     replica.thaw();
-    let status = primary.wait_for_end().expect("it ends");
+    let status = primary.wait_for_exit().expect("a clean exit");
     assert_eq!(status.code(), Some(0));
     let log = primary.log();
     let text = "1 of 1 replicas are in sync when shutting down.";
@@ -198,9 +198,9 @@ fn a_primary_that_ends_waits_for_its_replicas() {
 }
 
 #[test]
-fn a_primary_that_ends_does_not_wait_for_ever() {
-    let (mut primary, replica) = end_with_a_frozen_replica("1");
-    let status = primary.wait_for_end().expect("it ends");
+fn shutdown_wait_times_out() {
+    let (mut primary, replica) = shut_down_with_frozen_replica("1");
+    let status = primary.wait_for_exit().expect("a clean exit");
     assert_eq!(status.code(), Some(0));
     let log = primary.log();
     let text = "0 of 1 replicas are in sync when shutting down.";
@@ -215,22 +215,22 @@ fn a_primary_that_ends_does_not_wait_for_ever() {
 fn a_primary_with_only_snapshots_lets_a_lagging_replica_resume_after_a_clean_restart() {
     let mut primary = TestNode::start_with(&["--save", "3600 1"]);
     let mut replica = TestNode::start();
-    let proxy = follow_through_proxy(&mut primary, &mut replica);
+    let proxy = replicate_through_proxy(&mut primary, &mut replica);
     wait_for_link(&replica);
     let mut client = primary.client();
     for line in ["DEBUG SET-ACTIVE-EXPIRE 0", "SET expired v PX 1"] {
         assert!(!client.line(line).expect("a reply").is_error());
     }
-    assert!(wait_until(PATIENCE, || field(&mut replica.client(), "db0")
+    assert!(wait_until(TIMEOUT, || field(&mut replica.client(), "db0")
         .contains("keys=1")));
     proxy.close();
     client.line("SET missed v").expect("OK");
     client.send(&["SHUTDOWN", "NOW"]).expect("sent");
-    assert!(primary.wait_for_end().is_some());
+    assert!(primary.wait_for_exit().is_some());
     primary.restart(&[]);
     proxy.open();
     // The key that expired is deleted through the stream.
-    assert!(wait_until(PATIENCE, || {
+    assert!(wait_until(TIMEOUT, || {
         let keys = field(&mut replica.client(), "db0");
         keys.starts_with("keys=1,expires=0")
     }));

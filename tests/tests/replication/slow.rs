@@ -2,11 +2,11 @@
 //! resync spills to disk, and a replica that is too slow for that is disconnected.
 
 use almandine_tests::contents::{fill, samples};
-use almandine_tests::process::{Proxy, Running, Server, Start, TestNode, wait_until};
+use almandine_tests::process::{Proxy, Server, ServerBuilder, ServerProcess, TestNode, wait_until};
 
-use crate::stage::{
-    PATIENCE, assert_same, field, follow, follow_through_proxy, number, syncs, wait_for_link,
-    wait_for_offset,
+use crate::fixture::{
+    TIMEOUT, assert_same, field, info_number, replicate_from, replicate_through_proxy, syncs,
+    wait_for_link, wait_for_offset,
 };
 
 /// A primary with a small backlog, which would disconnect lagging replicas if it had no AOF.
@@ -22,9 +22,9 @@ const PRIMARY: [&str; 8] = [
 ];
 
 /// Writes much more than the backlog holds.
-fn write(primary: &Running, round: usize) {
+fn write(primary: &ServerProcess, round: usize) {
     let mut client = primary.client();
-    client.timeout(PATIENCE);
+    client.timeout(TIMEOUT);
     let value = "v".repeat(10_000);
     let requests: Vec<[String; 3]> = (0..1000)
         .map(|n| {
@@ -40,15 +40,15 @@ fn write(primary: &Running, round: usize) {
         .iter()
         .map(|words| words.iter().collect())
         .collect();
-    for replies in requests.chunks(100) {
-        client.pipeline(replies).expect("answers");
+    for batch in requests.chunks(100) {
+        client.pipeline(batch).expect("answers");
     }
 }
 
-fn rewrite(primary: &Running) {
+fn rewrite(primary: &ServerProcess) {
     let mut client = primary.client();
     client.line("BGREWRITEAOF").expect("begun");
-    let is_done = wait_until(PATIENCE, || {
+    let is_done = wait_until(TIMEOUT, || {
         field(&mut client, "aof_rewrite_in_progress") == "0"
             && field(&mut client, "aof_rewrite_scheduled") == "0"
     });
@@ -56,10 +56,10 @@ fn rewrite(primary: &Running) {
 }
 
 /// Checks that `replica` catches up without a full resync, first after a disconnect and then after a stall.
-fn play(primary: &Running, replica: &Running) {
+fn check_catch_up(primary: &ServerProcess, replica: &ServerProcess) {
     fill(&mut primary.client(), &samples());
     let proxy = Proxy::to(primary.address());
-    follow(replica, proxy.address());
+    replicate_from(replica, proxy.address());
     wait_for_link(replica);
     assert_same(primary, replica);
     // Disconnected for more writes than the backlog holds.
@@ -73,50 +73,48 @@ fn play(primary: &Running, replica: &Running) {
     for round in 2..5 {
         write(primary, round);
     }
-    let is_let_go = wait_until(PATIENCE, || {
-        primary.log().contains("the replica lags behind")
-    });
-    assert!(is_let_go, "{}", primary.log());
+    let is_served_from_aof = wait_until(TIMEOUT, || primary.log().contains("Replica is lagging"));
+    assert!(is_served_from_aof, "{}", primary.log());
     rewrite(primary);
     write(primary, 6);
     proxy.release();
     assert_same(primary, replica);
     assert_eq!(syncs(primary), (1, 1), "the link was never lost");
-    let has_caught_up = wait_until(PATIENCE, || {
+    let has_caught_up = wait_until(TIMEOUT, || {
         primary
             .log()
-            .contains("the backlog reaches back to the replica")
+            .contains("Replica has caught up with the backlog")
     });
     assert!(has_caught_up);
 }
 
 #[test]
-fn our_replica_gets_from_the_file_what_the_backlog_has_given_up() {
+fn replica_catches_up_from_aof() {
     let mut primary = TestNode::start_with(&PRIMARY);
     let mut replica = TestNode::start_with(&["--appendonly", "yes"]);
-    primary.announce_lost_links();
-    replica.announce_lost_links();
-    play(&primary, &replica);
+    primary.allow_lost_links();
+    replica.allow_lost_links();
+    check_catch_up(&primary, &replica);
 }
 
 #[test]
-fn servers_of_others_get_from_our_file_what_the_backlog_has_given_up() {
+fn peer_replicas_catch_up_from_aof() {
     for peer in Server::peers() {
         let mut primary = TestNode::start_with(&PRIMARY);
-        primary.announce_lost_links();
-        let replica = Start::new(peer).run();
+        primary.allow_lost_links();
+        let replica = ServerBuilder::new(peer).run();
         let replica = replica.unwrap_or_else(|error| panic!("{error}"));
         eprintln!("{}", replica.identity());
-        play(&primary, &replica);
+        check_catch_up(&primary, &replica);
     }
 }
 
 /// After a restart, the entire AOF is available for partial resyncs, not just the backlog.
 #[test]
-fn a_primary_that_was_killed_serves_all_of_its_file() {
+fn restarted_primary_serves_entire_aof() {
     let mut primary = TestNode::start_with(&PRIMARY);
     let mut replica = TestNode::start();
-    let proxy = follow_through_proxy(&mut primary, &mut replica);
+    let proxy = replicate_through_proxy(&mut primary, &mut replica);
     wait_for_link(&replica);
     write(&primary, 1);
     wait_for_offset(&primary, &replica);
@@ -130,29 +128,36 @@ fn a_primary_that_was_killed_serves_all_of_its_file() {
 }
 
 /// Keeps the snapshot too large for the socket buffers of a stalled link, and the backlog small.
-const COPY: [&str; 4] = ["--rdbcompression", "no", "--repl-backlog-size", "16384"];
+const FULL_RESYNC_ARGS: [&str; 4] = ["--rdbcompression", "no", "--repl-backlog-size", "16384"];
 /// Bytes of the snapshot that the proxy forwards before it stalls.
-const CARRIED: usize = 1 << 20;
+const STALL_AFTER: usize = 1 << 20;
 /// Bytes written while a full resync is stalled.
 const WRITTEN: usize = 200 << 20;
 
 /// Stalls a full resync under heavy writes, and asserts that the primary buffers no more than `limit` bytes in memory.
-fn play_copy(primary: &Running, replica: &Running, limit: i64) -> Proxy {
+fn write_during_stalled_resync(
+    primary: &ServerProcess,
+    replica: &ServerProcess,
+    limit: i64,
+) -> Proxy {
     let mut client = primary.client();
-    client.timeout(PATIENCE);
+    client.timeout(TIMEOUT);
     let value = "v".repeat(1 << 20);
     for n in 0..40 {
         let key = format!("copied:{n}");
         client.call(&["SET", &key, &value]).expect("OK");
     }
     let proxy = Proxy::to(primary.address());
-    proxy.hold_after(CARRIED);
-    follow(replica, proxy.address());
-    assert!(wait_until(PATIENCE, || proxy.is_holding()), "it comes");
+    proxy.hold_after(STALL_AFTER);
+    replicate_from(replica, proxy.address());
+    assert!(
+        wait_until(TIMEOUT, || proxy.is_holding()),
+        "the resync did not start"
+    );
     let before = primary.resident_bytes();
     for _ in 0..WRITTEN / value.len() {
         client.call(&["SET", "written", &value]).expect("OK");
-        let kept = number(&mut client, "repl_backlog_histlen");
+        let kept = info_number(&mut client, "repl_backlog_histlen");
         // Allow for one more request.
         assert!(kept < limit + (2 << 20), "{kept} bytes are kept");
     }
@@ -162,23 +167,23 @@ fn play_copy(primary: &Running, replica: &Running, limit: i64) -> Proxy {
 }
 
 #[test]
-fn a_copy_that_stands_still_is_given_up_before_memory_is_full_and_begun_anew() {
+fn stalled_full_resync_restarts_at_buffer_limit() {
     let args = [
-        &COPY[..],
+        &FULL_RESYNC_ARGS[..],
         &["--client-output-buffer-limit", "replica 4mb 0 0"],
         &["--repl-spill-limit", "0"],
     ]
     .concat();
     let mut primary = TestNode::start_with(&args);
     let mut replica = TestNode::start();
-    primary.announce_lost_links();
-    replica.announce_lost_links();
-    let proxy = play_copy(&primary, &replica, 4 << 20);
-    let is_given_up = wait_until(PATIENCE, || {
+    primary.allow_lost_links();
+    replica.allow_lost_links();
+    let proxy = write_during_stalled_resync(&primary, &replica, 4 << 20);
+    let is_aborted = wait_until(TIMEOUT, || {
         let log = primary.log();
-        log.contains("it is too slow for client-output-buffer-limit")
+        log.contains("the replica exceeded client-output-buffer-limit")
     });
-    assert!(is_given_up, "{}", primary.log());
+    assert!(is_aborted, "{}", primary.log());
     proxy.release();
     assert_same(&primary, &replica);
     assert_eq!(syncs(&primary), (2, 0));
@@ -186,19 +191,19 @@ fn a_copy_that_stands_still_is_given_up_before_memory_is_full_and_begun_anew() {
 
 /// Starts a full resync whose link stalls after [`STALL_AFTER`] bytes.
 fn stall_full_resync(primary: &mut TestNode, replica: &mut TestNode) -> Proxy {
-    primary.announce_lost_links();
-    replica.announce_lost_links();
+    primary.allow_lost_links();
+    replica.allow_lost_links();
     let proxy = Proxy::to(primary.address());
-    proxy.hold_after(CARRIED);
-    follow(replica, proxy.address());
-    assert!(wait_until(PATIENCE, || proxy.is_holding()));
+    proxy.hold_after(STALL_AFTER);
+    replicate_from(replica, proxy.address());
+    assert!(wait_until(TIMEOUT, || proxy.is_holding()));
     proxy
 }
 
 #[test]
 fn a_stalled_full_resync_finishes_without_an_aof() {
     let limit = ["--client-output-buffer-limit", "replica 4mb 0 0"];
-    let mut primary = TestNode::start_with(&[&COPY[..], &limit].concat());
+    let mut primary = TestNode::start_with(&[&FULL_RESYNC_ARGS[..], &limit].concat());
     let mut replica = TestNode::start();
     let (mut client, value) = (primary.client(), "v".repeat(1 << 20));
     client
@@ -207,8 +212,8 @@ fn a_stalled_full_resync_finishes_without_an_aof() {
     let proxy = stall_full_resync(&mut primary, &mut replica);
     for _ in 0..32 {
         client.call(&["SET", "written", &value]).expect("OK");
-        let is_spilled = || number(&mut client, "repl_backlog_histlen") < 2 << 20;
-        assert!(wait_until(PATIENCE, is_spilled));
+        let is_spilled = || info_number(&mut client, "repl_backlog_histlen") < 2 << 20;
+        assert!(wait_until(TIMEOUT, is_spilled));
     }
     proxy.release();
     assert_same(&primary, &replica);
@@ -219,7 +224,7 @@ fn a_stalled_full_resync_finishes_without_an_aof() {
 fn a_stalled_full_resync_delays_no_write() {
     for appendonly in ["yes", "no"] {
         let mut primary =
-            TestNode::start_with(&[&COPY[..], &["--appendonly", appendonly]].concat());
+            TestNode::start_with(&[&FULL_RESYNC_ARGS[..], &["--appendonly", appendonly]].concat());
         let (mut replica, mut client) = (TestNode::start(), primary.client());
         let value = "v".repeat(10_000);
         let keys: Vec<String> = (0..4000).map(|n| format!("key:{n}")).collect();
@@ -242,10 +247,10 @@ fn a_stalled_full_resync_delays_no_write() {
 #[test]
 fn a_replica_that_was_away_during_a_rewrite_resumes() {
     let (mut primary, mut replica) = (TestNode::start_with(&PRIMARY), TestNode::start());
-    let proxy = follow_through_proxy(&mut primary, &mut replica);
+    let proxy = replicate_through_proxy(&mut primary, &mut replica);
     wait_for_link(&replica);
     proxy.close();
-    assert!(wait_until(PATIENCE, || field(
+    assert!(wait_until(TIMEOUT, || field(
         &mut primary.client(),
         "connected_slaves"
     ) == "0"));
@@ -257,16 +262,21 @@ fn a_replica_that_was_away_during_a_rewrite_resumes() {
 }
 
 #[test]
-fn what_follows_a_copy_that_stands_still_is_in_the_file() {
-    let args = [&COPY[..], &PRIMARY[..2], &PRIMARY[4..]].concat();
+fn writes_during_stalled_resync_are_served_from_aof() {
+    let args = [&FULL_RESYNC_ARGS[..], &PRIMARY[..2], &PRIMARY[4..]].concat();
     let mut primary = TestNode::start_with(&args);
     let mut replica = TestNode::start();
-    primary.announce_lost_links();
-    replica.announce_lost_links();
-    let proxy = play_copy(&primary, &replica, 1 << 20);
-    let is_let_go = wait_until(PATIENCE, || primary.log().contains("it is sent the file"));
-    assert!(is_let_go, "{}", primary.log());
+    primary.allow_lost_links();
+    replica.allow_lost_links();
+    let proxy = write_during_stalled_resync(&primary, &replica, 1 << 20);
+    let is_served_from_aof =
+        wait_until(TIMEOUT, || primary.log().contains("streaming from the AOF"));
+    assert!(is_served_from_aof, "{}", primary.log());
     proxy.release();
     assert_same(&primary, &replica);
-    assert_eq!(syncs(&primary), (1, 0), "the copy was not in vain");
+    assert_eq!(
+        syncs(&primary),
+        (1, 0),
+        "the first full resync must complete"
+    );
 }

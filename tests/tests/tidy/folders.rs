@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::{DRAWING, Source, none, root, sources};
+use crate::{ARCHITECTURE_PAGE, Source, assert_none, root, sources};
 
 /// The layer name for files directly in a listed folder. `lib.rs` and `mod.rs` only declare modules and are exempt.
 const FILES: &str = "*.rs";
@@ -17,7 +17,7 @@ struct Layers {
 
 impl Layers {
     /// Parses a row of the form ``| `folder` | `a` → `b` |``.
-    fn of_row(row: &str) -> Option<Layers> {
+    fn parse_row(row: &str) -> Option<Layers> {
         let mut quoted = row.split('`').skip(1).step_by(2).map(str::to_owned);
         let folder = quoted.next().filter(|_| row.contains(" → "))?;
         let names = quoted.collect();
@@ -36,22 +36,22 @@ impl Layers {
     }
 
     /// Returns an error for each reference from `source` to a higher layer.
-    fn upwards(&self, source: &Source) -> Vec<String> {
-        let place = |name: &str| self.names.iter().position(|known| known == name);
+    fn violations(&self, source: &Source) -> Vec<String> {
+        let rank = |name: &str| self.names.iter().position(|known| known == name);
         let Some(own) = self.layer_of(&source.path) else {
             return Vec::new();
         };
-        let named = named_paths(source);
-        let layers = named.iter().filter_map(|path| self.layer_of(path));
-        let above = layers.filter(|layer| place(layer) < place(own));
-        let told =
-            above.map(|layer| format!("{} names {layer}, which stands above it", source.path));
-        told.collect()
+        let referenced = referenced_paths(source);
+        let layers = referenced.iter().filter_map(|path| self.layer_of(path));
+        let above = layers.filter(|layer| rank(layer) < rank(own));
+        let errors =
+            above.map(|layer| format!("{} depends on the higher layer {layer}", source.path));
+        errors.collect()
     }
 }
 
 /// Returns the `crate::` and `super::` references in a file's non-test code, as workspace-relative paths.
-fn named_paths(source: &Source) -> BTreeSet<String> {
+fn referenced_paths(source: &Source) -> BTreeSet<String> {
     let module = source.path.trim_end_matches(".rs").trim_end_matches("/mod");
     let code: String = source.product().map(|(_, line)| line.trim()).collect();
     let mut paths = BTreeSet::new();
@@ -95,21 +95,21 @@ fn expand(text: &str) -> (Vec<String>, &str) {
 }
 
 fn listed() -> Vec<Layers> {
-    let text = fs::read_to_string(root().join(DRAWING)).expect("a manual");
-    text.lines().filter_map(Layers::of_row).collect()
+    let text = fs::read_to_string(root().join(ARCHITECTURE_PAGE)).expect("the architecture page");
+    text.lines().filter_map(Layers::parse_row).collect()
 }
 
 #[test]
-fn arrows_between_folders_point_downwards() {
+fn modules_depend_only_on_lower_layers() {
     let (sources, listed) = (sources(), listed());
     let product = || sources.iter().filter(|source| !source.is_test());
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for layers in &listed {
-        let there = product().filter_map(|source| layers.layer_of(&source.path));
-        let there: BTreeSet<&str> = there.collect();
+        let actual = product().filter_map(|source| layers.layer_of(&source.path));
+        let actual: BTreeSet<&str> = actual.collect();
         let names = layers.names.iter().map(String::as_str);
-        assert_eq!(there, names.collect(), "the folders of {}", layers.folder);
-        wrong.extend(product().flat_map(|source| layers.upwards(source)));
+        assert_eq!(actual, names.collect(), "the folders of {}", layers.folder);
+        errors.extend(product().flat_map(|source| layers.violations(source)));
     }
     for source in product().filter(|source| source.package.starts_with("node")) {
         let is_in_folder = source.path.split('/').count() > source.package.split('/').count() + 2;
@@ -118,23 +118,23 @@ fn arrows_between_folders_point_downwards() {
                 .iter()
                 .any(|layers| source.path.starts_with(&layers.folder))
         {
-            wrong.push(format!("the folder of {} is not listed", source.path));
+            errors.push(format!("the folder of {} is not listed", source.path));
         }
     }
-    none("arrows between folders", wrong);
+    assert_none("module layering violations", errors);
 }
 
 #[test]
-fn an_arrow_upwards_is_found_however_it_is_written() {
+fn detects_violations_in_any_import_style() {
     let layers =
-        Layers::of_row("| `node/engine/src` | `shard` → `stats` → `acl` |").expect("a row");
+        Layers::parse_row("| `node/engine/src` | `shard` → `stats` → `acl` |").expect("a row");
     let count = |text: &str| {
         let source = Source {
             package: "node/engine",
             path: "node/engine/src/stats/meter.rs".to_owned(),
             text: text.to_owned(),
         };
-        layers.upwards(&source).len()
+        layers.violations(&source).len()
     };
     assert_eq!(
         count("use crate::acl::User;\nuse super::Stats;\n// crate::shard"),

@@ -2,6 +2,7 @@
 //! sleeps in tests.
 
 mod folders;
+mod words;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,11 +11,11 @@ use std::path::{Path, PathBuf};
 /// A third-party crate, and the product files (or directories, ending in `/`) that may use it.
 struct Dependency {
     name: &'static str,
-    places: &'static [&'static str],
+    allowed_in: &'static [&'static str],
 }
 
-const fn dependency(name: &'static str, places: &'static [&'static str]) -> Dependency {
-    Dependency { name, places }
+const fn dependency(name: &'static str, allowed_in: &'static [&'static str]) -> Dependency {
+    Dependency { name, allowed_in }
 }
 
 /// All third-party dependencies. Adding one, or using one in a new location, requires an entry here.
@@ -33,7 +34,7 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "node/engine/src/node/mod.rs",
             "node/engine/src/cluster/mod.rs",
-            "node/engine/src/cluster/spread.rs",
+            "node/engine/src/cluster/slot_distribution.rs",
             "node/tls/src/credentials.rs",
         ],
     ),
@@ -62,18 +63,18 @@ const DEPENDENCIES: &[Dependency] = &[
         "crc",
         &[
             "storage/src/rdb/",
-            "storage/src/vault/",
+            "storage/src/meta_store/",
             "cluster/src/slot.rs",
         ],
     ),
     dependency(
         "foldhash",
         &[
-            "node/engine/src/others/outgoing.rs",
+            "node/engine/src/interests/outgoing.rs",
             "node/engine/src/scripting/scripts.rs",
             "storage/src/table/hashing.rs",
-            "storage/src/listpack/foreign.rs",
-            "storage/src/vector/loading.rs",
+            "storage/src/listpack/import.rs",
+            "storage/src/vector/loader.rs",
         ],
     ),
     // Nonces for cluster bus authentication, and ACL GENPASS.
@@ -90,7 +91,7 @@ const DEPENDENCIES: &[Dependency] = &[
         "sha2",
         &[
             "node/src/actors/bus/",
-            "node/catalog/src/params/access.rs",
+            "node/catalog/src/params/password.rs",
             "node/engine/src/monitoring/page.rs",
         ],
     ),
@@ -100,7 +101,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("corosensei", &["node/lua/src/"]),
     dependency("hdrhistogram", &["node/engine/src/stats/"]),
     // The alternative client transport, including all of its unsafe code.
-    dependency("io_uring", &["node/src/actors/connection/ring/"]),
+    dependency("io_uring", &["node/src/actors/connection/io_uring/"]),
     dependency(
         "itoa",
         &[
@@ -116,7 +117,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "bin/src/allocator.rs",
             "bin/src/daemon.rs",
             "bin/src/supervisor.rs",
-            "node/src/actors/connection/ring/",
+            "node/src/actors/connection/io_uring/",
             "node/src/actors/listener/",
             "node/src/actors/persistence/write_behind.rs",
             "node/engine/src/commands/server/debug/",
@@ -172,7 +173,7 @@ const DEPENDENCIES: &[Dependency] = &[
         ],
     ),
     // Stores the cluster state. No sled type leaves the metadata store.
-    dependency("sled", &["storage/src/vault/"]),
+    dependency("sled", &["storage/src/meta_store/"]),
     dependency("slog", &["cluster/src/raft/mod.rs"]),
     dependency(
         "socket2",
@@ -187,13 +188,13 @@ const DEPENDENCIES: &[Dependency] = &[
         "xxhash_rust",
         &[
             "node/engine/src/commands/string/condition.rs",
-            "node/engine/src/shard/loading/fingerprint.rs",
+            "node/engine/src/shard/loader/fingerprint.rs",
         ],
     ),
 ];
 
 /// APIs that each crate's invariants forbid in its product code.
-const ABSENCES: &[(&str, &[&str])] = &[
+const FORBIDDEN_APIS: &[(&str, &[&str])] = &[
     (
         "protocol/src/",
         &[
@@ -223,13 +224,13 @@ const ABSENCES: &[(&str, &[&str])] = &[
         "storage/src/",
         &["std::net", "std::time::Instant", "std::time::SystemTime"],
     ),
-    ("node/catalog/src/", ACTORS),
-    ("node/engine/src/", ACTORS),
-    ("node/tls/src/", ACTORS),
+    ("node/catalog/src/", ACTOR_APIS),
+    ("node/engine/src/", ACTOR_APIS),
+    ("node/tls/src/", ACTOR_APIS),
 ];
 
 /// APIs reserved for actors: sockets, threads and timers.
-const ACTORS: &[&str] = &[
+const ACTOR_APIS: &[&str] = &[
     "TcpStream",
     "TcpListener",
     "UdpSocket",
@@ -245,7 +246,7 @@ const ACTORS: &[&str] = &[
 const LINES_MAX: usize = 600;
 /// How far an exception's limit may exceed the file's length, so that not every edit has to update it.
 const SLACK: usize = 100;
-const LONGER: &[(&str, usize)] = &[
+const LONG_FILES: &[(&str, usize)] = &[
     ("storage/src/entry.rs", 700),
     ("storage/src/list.rs", 750),
     ("storage/src/listpack.rs", 750),
@@ -253,22 +254,22 @@ const LONGER: &[(&str, usize)] = &[
 ];
 
 /// Where tests and benches may sleep, and why.
-const SLEEPERS: &[(&str, &str)] = &[
+const ALLOWED_SLEEPS: &[(&str, &str)] = &[
     (
         "tests/tests/threads.rs",
         "a client pauses, so that a thread that does not poll sleeps",
     ),
     (
         "bin/tests/process/mod.rs",
-        "waits for conditions; everybody else asks it, or `almandine_probe`, to",
+        "polls for conditions on behalf of other tests, like `almandine_probe`",
     ),
     (
         "tests/src/bench/latency.rs",
-        "a bench begins at a moment that it has planned",
+        "the benchmark starts at a scheduled time",
     ),
     (
         "tests/src/bench/slow.rs",
-        "what follows a slow command is measured too",
+        "the period after a slow command is measured too",
     ),
     (
         "tests/src/failovers/history/clients.rs",
@@ -276,11 +277,11 @@ const SLEEPERS: &[(&str, &str)] = &[
     ),
     (
         "tests/src/scrapes.rs",
-        "scrapes come at a rate, and there is time without them",
+        "scrapes run at a fixed rate, with idle periods",
     ),
     (
         "tests/examples/sentinel_writer.rs",
-        "a program that writes now and then, as its kin in other languages",
+        "a client that writes periodically, like its counterparts in other languages",
     ),
 ];
 
@@ -303,7 +304,7 @@ const PACKAGES: &[&str] = &[
 ];
 
 /// The page with the package diagram. Each line lists a package and its dependencies, which must all appear below it.
-const DRAWING: &str = "docs/architecture.md";
+const ARCHITECTURE_PAGE: &str = "docs/architecture.md";
 const ARROW: &str = "──▶";
 
 /// A source file of the workspace.
@@ -363,7 +364,7 @@ impl Source {
 
 fn root() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent();
-    root.expect("this crate lies in the workspace").to_owned()
+    root.expect("the workspace root").to_owned()
 }
 
 fn sources() -> Vec<Source> {
@@ -401,54 +402,59 @@ fn collect(dir: &Path, name: &str, package: &'static str, sources: &mut Vec<Sour
 }
 
 #[track_caller]
-fn none(what: &str, found: Vec<String>) {
+fn assert_none(what: &str, found: Vec<String>) {
     assert!(found.is_empty(), "{what}:\n{}", found.join("\n"));
 }
 
 /// Returns whether `line` refers to the crate or path `name`: as a separate word followed by `::`, `;` or `!`.
-fn names(line: &str, name: &str) -> bool {
+fn refers_to(line: &str, name: &str) -> bool {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     line.match_indices(name).any(|(at, _)| {
         let before = line[..at].bytes().next_back();
         let after = &line[at + name.len()..];
         let starts = !before.is_some_and(|byte| is_word(byte) || b":.".contains(&byte));
-        starts && (after.starts_with("::") || after.starts_with('!') || is_used(line, after))
+        starts && (after.starts_with("::") || after.starts_with('!') || is_import(line, after))
     })
 }
 
 /// Matches `use name;` and `use name as other;`.
-fn is_used(line: &str, after: &str) -> bool {
+fn is_import(line: &str, after: &str) -> bool {
     let ends = after.starts_with(';') || after.starts_with(" as ");
     line.trim_start().starts_with("use ") && ends
 }
 
-fn is_in(path: &str, place: &str) -> bool {
-    path == place || (place.ends_with('/') && path.starts_with(place))
+fn is_in(path: &str, location: &str) -> bool {
+    path == location || (location.ends_with('/') && path.starts_with(location))
 }
 
 #[test]
-fn dependencies_are_named_where_they_belong() {
+fn dependencies_are_used_only_where_allowed() {
     let sources = sources();
-    let mut wrong = Vec::new();
-    for Dependency { name, places } in DEPENDENCIES {
+    let mut errors = Vec::new();
+    for Dependency { name, allowed_in } in DEPENDENCIES {
         let mut used = BTreeSet::new();
         for source in &sources {
-            let Some((number, _)) = source.product().find(|(_, line)| names(line, name)) else {
+            let Some((number, _)) = source.product().find(|(_, line)| refers_to(line, name)) else {
                 continue;
             };
-            match places.iter().find(|place| is_in(&source.path, place)) {
-                Some(place) => drop(used.insert(*place)),
-                None => wrong.push(format!("{}:{number} names {name}", source.path)),
+            match allowed_in
+                .iter()
+                .find(|location| is_in(&source.path, location))
+            {
+                Some(location) => drop(used.insert(*location)),
+                None => errors.push(format!("{}:{number} uses {name}", source.path)),
             }
         }
-        let unused = places.iter().filter(|place| !used.contains(*place));
-        wrong.extend(unused.map(|place| format!("{place} does not name {name} any more")));
+        let unused = allowed_in
+            .iter()
+            .filter(|location| !used.contains(*location));
+        errors.extend(unused.map(|location| format!("{location} no longer uses {name}")));
     }
-    none("dependencies out of their place", wrong);
+    assert_none("misplaced dependencies", errors);
 }
 
 #[test]
-fn every_dependency_has_its_place() {
+fn every_dependency_is_listed() {
     let listed: BTreeSet<&str> = DEPENDENCIES.iter().map(|entry| entry.name).collect();
     let workspace = manifest(Path::new("Cargo.toml"), "[workspace.dependencies]");
     let known = workspace.iter().map(String::as_str);
@@ -460,23 +466,23 @@ fn every_dependency_has_its_place() {
 }
 
 #[test]
-fn crates_name_what_they_depend_on() {
+fn no_unused_dependencies() {
     let sources = sources();
-    let mut idle = Vec::new();
+    let mut unused = Vec::new();
     for name in PACKAGES {
         for dependency in manifest(&Path::new(name).join("Cargo.toml"), "[dependencies]") {
             let own = sources.iter().filter(|source| source.package == *name);
-            let is_named = own
+            let is_referenced = own
                 .flat_map(Source::code)
-                .any(|(_, line)| names(line, &dependency));
-            if !is_named {
-                idle.push(format!(
-                    "{name} depends on {dependency} and does not name it"
+                .any(|(_, line)| refers_to(line, &dependency));
+            if !is_referenced {
+                unused.push(format!(
+                    "{name} depends on {dependency} but does not use it"
                 ));
             }
         }
     }
-    none("idle dependencies", idle);
+    assert_none("unused dependencies", unused);
 }
 
 fn is_ours(dependency: &str) -> bool {
@@ -485,8 +491,8 @@ fn is_ours(dependency: &str) -> bool {
 
 /// Parses the diagram in [`ARCHITECTURE_PAGE`] into packages and their dependencies, each named by its last path
 /// component.
-fn drawn() -> Vec<(String, BTreeSet<String>)> {
-    let text = fs::read_to_string(root().join(DRAWING)).expect("a manual");
+fn diagram() -> Vec<(String, BTreeSet<String>)> {
+    let text = fs::read_to_string(root().join(ARCHITECTURE_PAGE)).expect("the architecture page");
     let arrows = text.lines().filter_map(|line| line.split_once(ARROW));
     let words = |text: &str| {
         text.split_whitespace()
@@ -503,9 +509,9 @@ fn drawn() -> Vec<(String, BTreeSet<String>)> {
 
 /// The diagram must match the manifests, and a package may depend only on packages below it.
 #[test]
-fn arrows_between_packages_point_downwards() {
-    let drawn = drawn();
-    let mut wrong = Vec::new();
+fn packages_depend_only_on_lower_layers() {
+    let diagram = diagram();
+    let mut errors = Vec::new();
     for package in PACKAGES {
         let name = package.rsplit('/').next().unwrap_or_default();
         let named: BTreeSet<String> =
@@ -514,26 +520,26 @@ fn arrows_between_packages_point_downwards() {
                 .filter_map(|dependency| dependency.strip_prefix("almandine_"))
                 .map(str::to_owned)
                 .collect();
-        let Some(place) = drawn.iter().position(|(drawn, _)| drawn == name) else {
-            wrong.push(format!("{name} is not drawn"));
+        let Some(row) = diagram.iter().position(|(diagram, _)| diagram == name) else {
+            errors.push(format!("{name} is missing from the diagram"));
             continue;
         };
         let upwards = named.iter().filter(|other| {
-            let below = &drawn[place + 1..];
-            !below.iter().any(|(drawn, _)| drawn == *other)
+            let below = &diagram[row + 1..];
+            !below.iter().any(|(diagram, _)| diagram == *other)
         });
-        wrong.extend(
-            upwards.map(|other| format!("{name} names {other}, which is not drawn below it")),
-        );
-        if named != drawn[place].1 {
-            wrong.push(format!(
-                "{name} names {named:?} and is drawn with {:?}",
-                drawn[place].1
+        errors.extend(upwards.map(|other| {
+            format!("{name} depends on {other}, which is not below it in the diagram")
+        }));
+        if named != diagram[row].1 {
+            errors.push(format!(
+                "{name} depends on {named:?}, but the diagram shows {:?}",
+                diagram[row].1
             ));
         }
     }
-    assert_eq!(drawn.len(), PACKAGES.len(), "packages that are drawn");
-    none("arrows between packages", wrong);
+    assert_eq!(diagram.len(), PACKAGES.len(), "packages in the diagram");
+    assert_none("package layering violations", errors);
 }
 
 /// Returns the crate names in a manifest section, with `-` replaced by `_`.
@@ -549,26 +555,29 @@ fn manifest(path: &Path, section: &str) -> Vec<String> {
 }
 
 #[test]
-fn crates_do_without_what_their_invariants_exclude() {
-    let mut wrong = Vec::new();
+fn crates_avoid_forbidden_apis() {
+    let mut errors = Vec::new();
     for source in sources() {
-        for (place, absent) in ABSENCES
+        for (location, forbidden) in FORBIDDEN_APIS
             .iter()
-            .filter(|(place, _)| source.path.starts_with(place))
+            .filter(|(location, _)| source.path.starts_with(location))
         {
             for (number, line) in source.product() {
-                let named = absent.iter().find(|name| line.contains(**name));
-                wrong.extend(named.map(|name| {
-                    format!("{}:{number} names {name}; {place} must not", source.path)
+                let named = forbidden.iter().find(|name| line.contains(**name));
+                errors.extend(named.map(|name| {
+                    format!(
+                        "{}:{number} uses {name}, which is forbidden in {location}",
+                        source.path
+                    )
                 }));
             }
         }
     }
-    none("invariants", wrong);
+    assert_none("invariants", errors);
 }
 
 #[test]
-fn every_crate_begins_with_a_drawing_and_tells_its_invariants() {
+fn crate_docs_have_diagram_and_invariants() {
     let mut missing = Vec::new();
     for name in PACKAGES {
         let lib = root().join(name).join("src/lib.rs");
@@ -583,36 +592,36 @@ fn every_crate_begins_with_a_drawing_and_tells_its_invariants() {
             .take_while(|line| line.starts_with("//!"))
             .collect();
         if !header.contains(&"//! ```text") {
-            missing.push(format!("{name} has no drawing"));
+            missing.push(format!("{name} has no diagram"));
         }
-        let tells = header
+        let has_invariants = header
             .iter()
             .any(|line| line.contains("Architecture invariant:"));
-        if ABSENCES
+        if FORBIDDEN_APIS
             .iter()
-            .any(|(place, _)| *place == format!("{name}/src/"))
-            && !tells
+            .any(|(location, _)| *location == format!("{name}/src/"))
+            && !has_invariants
         {
-            missing.push(format!("{name} does not tell its invariants"));
+            missing.push(format!("{name} does not state its invariants"));
         }
     }
-    none("roots of crates", missing);
+    assert_none("incomplete crate docs", missing);
 }
 
 #[test]
 fn product_code_does_not_unwrap() {
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     let (mut lines, mut expects) = (0, 0);
     for source in sources() {
         for (number, line) in source.product() {
             lines += 1;
             expects += line.matches(".expect(").count();
             if line.contains(".unwrap()") {
-                wrong.push(format!("{}:{number}", source.path));
+                errors.push(format!("{}:{number}", source.path));
             }
         }
     }
-    none("unwrap in product code", wrong);
+    assert_none("unwrap in product code", errors);
     assert!(
         expects * 1000 <= lines * EXPECTS_PER_THOUSAND,
         "{expects} expects in {lines} lines of product code"
@@ -634,78 +643,75 @@ fn nothing_is_silenced_or_left_undone() {
         "dbg!(",
     ];
     // Allowed only with an owner in parentheses.
-    let undone = "TODO";
-    let mut wrong = Vec::new();
+    let todo = "TODO";
+    let mut errors = Vec::new();
     for source in sources() {
         for (number, line) in (1..).zip(source.text.lines()) {
             let word = banned.iter().find(|word| line.contains(**word));
-            wrong.extend(word.map(|word| format!("{}:{number}: {word}", source.path)));
+            errors.extend(word.map(|word| format!("{}:{number}: {word}", source.path)));
             let is_ownerless = line
-                .match_indices(&undone)
-                .any(|(at, _)| !line[at + undone.len()..].starts_with('('));
+                .match_indices(&todo)
+                .any(|(at, _)| !line[at + todo.len()..].starts_with('('));
             if is_ownerless {
-                wrong.push(format!(
-                    "{}:{number}: {undone} without an owner",
-                    source.path
-                ));
+                errors.push(format!("{}:{number}: {todo} without an owner", source.path));
             }
         }
     }
-    none("silenced or undone", wrong);
+    assert_none("silenced or unfinished code", errors);
 }
 
 /// A lint that is expected to fire has a reason, or the next reader cannot judge it.
 #[test]
 fn expected_lints_have_reasons() {
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for source in sources() {
         for opening in ["#[expect(", "#![expect("] {
             for (at, _) in source.text.match_indices(opening) {
                 let attribute = source.text[at..].split(")]").next();
                 if !attribute.is_some_and(|text| text.contains("reason =")) {
                     let line = source.text[..at].lines().count();
-                    wrong.push(format!("{}:{line}", source.path));
+                    errors.push(format!("{}:{line}", source.path));
                 }
             }
         }
     }
-    none("expected lints without a reason", wrong);
+    assert_none("expected lints without a reason", errors);
 }
 
 #[test]
 fn files_are_short() {
     let sources = sources();
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for source in &sources {
         let lines = source.text.lines().count();
-        let limit = LONGER.iter().find(|(path, _)| *path == source.path);
+        let limit = LONG_FILES.iter().find(|(path, _)| *path == source.path);
         match limit {
             Some((path, limit)) if lines > *limit => {
-                wrong.push(format!(
+                errors.push(format!(
                     "{path} has {lines} lines and may only shrink from {limit}"
                 ));
             }
             Some((path, limit)) if lines <= LINES_MAX || lines + SLACK <= *limit => {
-                wrong.push(format!(
-                    "{path} has shrunk to {lines} lines: its limit {limit} must follow"
+                errors.push(format!(
+                    "{path} has shrunk to {lines} lines: lower or remove its limit of {limit}"
                 ));
             }
-            None if lines > LINES_MAX => wrong.push(format!("{} has {lines} lines", source.path)),
+            None if lines > LINES_MAX => errors.push(format!("{} has {lines} lines", source.path)),
             Some(_) | None => {}
         }
     }
-    for (path, _) in LONGER
+    for (path, _) in LONG_FILES
         .iter()
         .filter(|(path, _)| !sources.iter().any(|source| source.path == *path))
     {
-        wrong.push(format!("{path} is gone"));
+        errors.push(format!("{path} is gone"));
     }
-    none("long files", wrong);
+    assert_none("long files", errors);
 }
 
 #[test]
 fn files_are_named_after_what_they_hold() {
-    let empty = [
+    let vague = [
         "utils",
         "util",
         "helpers",
@@ -721,14 +727,14 @@ fn files_are_named_after_what_they_hold() {
         let words = source.path.split(['/', '.', '_']);
         words.map(str::to_owned).collect()
     };
-    let wrong = sources.iter().filter(|source| {
+    let errors = sources.iter().filter(|source| {
         words(source)
             .iter()
-            .any(|word| empty.contains(&word.as_str()))
+            .any(|word| vague.contains(&word.as_str()))
     });
-    none(
-        "names that say nothing",
-        wrong.map(|source| source.path.clone()).collect(),
+    assert_none(
+        "uninformative file names",
+        errors.map(|source| source.path.clone()).collect(),
     );
 }
 
@@ -737,26 +743,26 @@ fn files_are_named_after_what_they_hold() {
 fn tests_wait_for_conditions() {
     let sources = sources();
     let sleeps = |source: &Source| source.tests().any(|(_, line)| line.contains("sleep("));
-    let mut wrong: Vec<String> = sources
+    let mut errors: Vec<String> = sources
         .iter()
-        .filter(|source| !SLEEPERS.iter().any(|(path, _)| *path == source.path))
+        .filter(|source| !ALLOWED_SLEEPS.iter().any(|(path, _)| *path == source.path))
         .filter(|source| sleeps(source))
         .map(|source| format!("{} sleeps", source.path))
         .collect();
-    for (path, why) in SLEEPERS {
+    for (path, why) in ALLOWED_SLEEPS {
         if !sources
             .iter()
             .any(|source| source.path == *path && sleeps(source))
         {
-            wrong.push(format!("{path} does not sleep any more ({why})"));
+            errors.push(format!("{path} does not sleep any more ({why})"));
         }
     }
-    none("sleeping tests", wrong);
+    assert_none("sleeping tests", errors);
 }
 
 /// Tests the matching functions that the rules above rely on.
 #[test]
-fn the_rules_find_their_prey() {
+fn matchers_detect_violations() {
     let source = |path: &str, text: &str| Source {
         package: "node",
         path: path.to_owned(),
@@ -774,8 +780,10 @@ fn the_rules_find_their_prey() {
             .count(),
         0
     );
-    assert!(names("use actix::Actor;", "actix") && names("    actix::spawn(x)", "actix"));
-    assert!(names("use libc;", "libc") && names("bitflags::bitflags! {", "bitflags"));
-    assert!(!names("use actix_rt::System;", "actix") && !names("let bytes = bytes;", "bytes"));
-    assert!(!names("crate::tracing::x", "tracing") && !names("self.clap", "clap"));
+    assert!(refers_to("use actix::Actor;", "actix") && refers_to("    actix::spawn(x)", "actix"));
+    assert!(refers_to("use libc;", "libc") && refers_to("bitflags::bitflags! {", "bitflags"));
+    assert!(
+        !refers_to("use actix_rt::System;", "actix") && !refers_to("let bytes = bytes;", "bytes")
+    );
+    assert!(!refers_to("crate::tracing::x", "tracing") && !refers_to("self.clap", "clap"));
 }

@@ -4,31 +4,31 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::scope;
 
-use almandine_tests::authority::{Authority, PATIENCE};
-use almandine_tests::process::{Server, Start, StartError, TestNode, Tool, wait_until};
+use almandine_tests::authority::{Authority, TIMEOUT};
+use almandine_tests::process::{Server, ServerBuilder, StartError, TestNode, Tool, wait_until};
 use almandine_tests::resp::Value;
 use almandine_tests::sys;
 
-const HANG_UP: i32 = 1;
+const SIGHUP: i32 = 1;
 
 /// Asserts that the node refuses to start, and returns its log.
 #[track_caller]
-fn refused(args: &[&str]) -> String {
-    let start = Start::new(Server::Almandine).args(args.iter().copied());
+fn startup_error(args: &[&str]) -> String {
+    let start = ServerBuilder::new(Server::Almandine).args(args.iter().copied());
     match start.args(["--tls-port", "1"]).run() {
-        Err(StartError::Ended { status, log }) => {
+        Err(StartError::Exited { status, log }) => {
             assert_eq!(status.code(), Some(3), "{log}");
             log
         }
         Err(error) => panic!("{error}"),
-        Ok(_) => panic!("it starts with {args:?}"),
+        Ok(_) => panic!("the node started with {args:?}"),
     }
 }
 
 #[test]
-fn what_cannot_be_used_is_refused_at_the_start_with_file_and_reason() {
+fn invalid_files_are_reported_at_startup() {
     let authority = Authority::new();
-    authority.give_with("old", |params| {
+    authority.issue_with("old", |params| {
         params.not_before = rcgen::date_time_ymd(2020, 1, 1);
         params.not_after = rcgen::date_time_ymd(2021, 1, 1);
     });
@@ -37,7 +37,12 @@ fn what_cannot_be_used_is_refused_at_the_start_with_file_and_reason() {
     let old = file("old.crt");
     let (other, none) = (file("client.key"), file("none"));
     for (certificate, key, ca, reason) in [
-        (&none, &key, &ca, format!("{none}: there is no such file")),
+        (
+            &none,
+            &key,
+            &ca,
+            format!("{none}: no such file or directory"),
+        ),
         (
             &key,
             &key,
@@ -54,22 +59,22 @@ fn what_cannot_be_used_is_refused_at_the_start_with_file_and_reason() {
             &certificate,
             &other,
             &ca,
-            format!("{other}: its key is not that of the certificate in {certificate}"),
+            format!("{other}: private key does not match the certificate in {certificate}"),
         ),
         (
             &old,
             &file("old.key"),
             &ca,
-            format!("{old}: its certificate has expired "),
+            format!("{old}: certificate expired "),
         ),
         (
             &certificate,
             &key,
             &old,
-            format!("{old}: its certificate has expired "),
+            format!("{old}: certificate expired "),
         ),
     ] {
-        let said = refused(&[
+        let log = startup_error(&[
             "--tls-cert-file",
             certificate,
             "--tls-key-file",
@@ -77,15 +82,15 @@ fn what_cannot_be_used_is_refused_at_the_start_with_file_and_reason() {
             "--tls-ca-cert-file",
             ca,
         ]);
-        assert!(said.contains(&reason), "{reason}\n{said}");
+        assert!(log.contains(&reason), "{reason}\n{log}");
     }
-    let said = refused(&["--tls-cert-file", &certificate, "--tls-key-file", &key]);
+    let log = startup_error(&["--tls-cert-file", &certificate, "--tls-key-file", &key]);
     assert!(
-        said.contains("Either tls-ca-cert-file or tls-ca-cert-dir must be specified"),
-        "{said}"
+        log.contains("Either tls-ca-cert-file or tls-ca-cert-dir must be specified"),
+        "{log}"
     );
-    let said = refused(&[]);
-    assert!(said.contains("tls-cert-file: it names no file"), "{said}");
+    let log = startup_error(&[]);
+    assert!(log.contains("tls-cert-file: it names no file"), "{log}");
 }
 
 #[test]
@@ -119,18 +124,14 @@ fn keys_may_be_encrypted_but_not_in_the_old_format() {
         (
             &new,
             "",
-            "its key is encrypted, and no password is given for it",
+            "private key is encrypted, but no password is configured",
         ),
-        (&new, "shut", "its key cannot be decrypted"),
-        (
-            &old,
-            "open",
-            "its key is encrypted in the old format of OpenSSL",
-        ),
+        (&new, "shut", "cannot decrypt private key"),
+        (&old, "open", "private key uses legacy OpenSSL encryption"),
     ] {
         let args = with(key, password);
-        let said = refused(&args.iter().map(String::as_str).collect::<Vec<_>>());
-        assert!(said.contains(&format!("{key}: {reason}")), "{said}");
+        let log = startup_error(&args.iter().map(String::as_str).collect::<Vec<_>>());
+        assert!(log.contains(&format!("{key}: {reason}")), "{log}");
     }
     let args = [&["--tls-key-file", &new, "--tls-key-file-pass", "open"][..]].concat();
     let (_node, address) = authority.node(&args);
@@ -140,26 +141,30 @@ fn keys_may_be_encrypted_but_not_in_the_old_format() {
 #[track_caller]
 fn set(node: &TestNode, words: &[&str]) -> Value {
     let request: Vec<&str> = ["CONFIG", "SET"].iter().chain(words).copied().collect();
-    node.client().call(&request).expect("an answer")
+    node.client().call(&request).expect("a reply")
 }
 
 /// Waits until new clients get a certificate other than `before`, and returns it.
 #[track_caller]
-fn next_shown(authority: &Authority, address: std::net::SocketAddr, before: &[u8]) -> Vec<u8> {
-    let mut shown = Vec::new();
-    let is_new = wait_until(PATIENCE, || {
-        shown = authority.client(address, Some("client")).shown();
-        shown != before
+fn wait_for_new_certificate(
+    authority: &Authority,
+    address: std::net::SocketAddr,
+    before: &[u8],
+) -> Vec<u8> {
+    let mut served = Vec::new();
+    let is_new = wait_until(TIMEOUT, || {
+        served = authority.client(address, Some("client")).peer_certificate();
+        served != before
     });
-    assert!(is_new, "the old certificate is still shown");
-    shown
+    assert!(is_new, "the old certificate is still served");
+    served
 }
 
 #[test]
 fn new_certificates_take_effect_under_load_and_wrong_ones_do_not() {
     let authority = Authority::new();
     let (mut node, address) = authority.node(&["--tls-auto-reload-interval", "1"]);
-    node.announce("the old ones stay in force");
+    node.allow_warning("keeping the old ones");
     let stop = AtomicBool::new(false);
     scope(|scope| {
         for _ in 0..4 {
@@ -171,49 +176,56 @@ fn new_certificates_take_effect_under_load_and_wrong_ones_do_not() {
                 }
             });
         }
-        let first = authority.client(address, Some("client")).shown();
-        authority.give("server");
-        let second = next_shown(&authority, address, &first);
+        let first = authority.client(address, Some("client")).peer_certificate();
+        authority.issue("server");
+        let second = wait_for_new_certificate(&authority, address, &first);
         // From here on, reload only on SIGHUP.
         assert_eq!(set(&node, &["tls-auto-reload-interval", "0"]), Value::ok());
-        authority.give("server");
-        sys::signal(node.pid(), HANG_UP).expect("it runs");
-        let third = next_shown(&authority, address, &second);
+        authority.issue("server");
+        sys::signal(node.pid(), SIGHUP).expect("the node is running");
+        let third = wait_for_new_certificate(&authority, address, &second);
         // A key that does not match the certificate.
         fs::copy(authority.path("client.key"), authority.path("server.key")).expect("a copy");
-        sys::signal(node.pid(), HANG_UP).expect("it runs");
+        sys::signal(node.pid(), SIGHUP).expect("the node is running");
         let reason = format!("{}: its key is not that of", authority.path("server.key"));
-        let is_told = wait_until(PATIENCE, || node.log().contains(&reason));
-        assert!(is_told, "{}", node.log());
-        assert_eq!(authority.client(address, Some("client")).shown(), third);
+        let is_logged = wait_until(TIMEOUT, || node.log().contains(&reason));
+        assert!(is_logged, "{}", node.log());
+        assert_eq!(
+            authority.client(address, Some("client")).peer_certificate(),
+            third
+        );
         let (certificate, key) = (authority.path("client.crt"), authority.path("client.key"));
         let refused = set(
             &node,
             &["tls-cert-file", &certificate, "tls-key-file", "/none"],
         );
-        let refused = refused.text().expect("a text");
+        let refused = refused.text().expect("a string reply");
         assert!(
-            refused.contains("Unable to update TLS configuration. /none: there is no such file")
+            refused
+                .contains("Unable to update TLS configuration. /none: no such file or directory")
         );
-        assert_eq!(authority.client(address, Some("client")).shown(), third);
-        let taken = set(
+        assert_eq!(
+            authority.client(address, Some("client")).peer_certificate(),
+            third
+        );
+        let accepted = set(
             &node,
             &["tls-cert-file", &certificate, "tls-key-file", &key],
         );
-        assert_eq!(taken, Value::ok());
-        next_shown(&authority, address, &third);
+        assert_eq!(accepted, Value::ok());
+        wait_for_new_certificate(&authority, address, &third);
         stop.store(true, Ordering::Relaxed);
     });
 }
 
 #[test]
-fn clients_show_certificates_as_the_node_demands() {
+fn enforces_tls_auth_clients() {
     let authority = Authority::new();
-    let strangers = Authority::new();
+    let untrusted = Authority::new();
     let (mut node, address) = authority.node(&[]);
-    node.announce("Error accepting a client connection");
+    node.allow_warning("Error accepting a client connection");
     authority.client(address, Some("client")).ping();
-    authority.client(address, None).refusal();
+    authority.client(address, None).expect_rejection();
     assert_eq!(set(&node, &["tls-auth-clients", "optional"]), Value::ok());
     authority.client(address, None).ping();
     assert_eq!(set(&node, &["tls-auth-clients", "no"]), Value::ok());
@@ -221,8 +233,8 @@ fn clients_show_certificates_as_the_node_demands() {
     assert_eq!(set(&node, &["tls-auth-clients", "yes"]), Value::ok());
     // This client trusts the node's CA, but the node does not trust the client's.
     let ca = fs::read(authority.path("ca.crt")).expect("a file");
-    fs::write(strangers.path("ca.crt"), ca).expect("a file");
-    strangers.client(address, Some("client")).refusal();
+    fs::write(untrusted.path("ca.crt"), ca).expect("a file");
+    untrusted.client(address, Some("client")).expect_rejection();
     assert_eq!(
         set(&node, &["tls-protocols", "TLSv1.1"])
             .text()
@@ -240,7 +252,7 @@ fn user_of(authority: &Authority, address: std::net::SocketAddr, name: &str) -> 
 }
 
 #[test]
-fn a_certificate_logs_in_the_user_that_it_names_and_nobody_else() {
+fn certificate_authenticates_only_its_user() {
     let authority = Authority::new();
     let common_name = |name: &'static str| {
         move |params: &mut rcgen::CertificateParams| {
@@ -249,17 +261,17 @@ fn a_certificate_logs_in_the_user_that_it_names_and_nobody_else() {
                 .push(rcgen::DnType::CommonName, name);
         }
     };
-    authority.give("app");
-    authority.give("gone");
-    authority.give_with("longer", common_name("app\0x"));
-    authority.give_with("capital", common_name("App"));
-    authority.give_with("uri", |params| {
+    authority.issue("app");
+    authority.issue("gone");
+    authority.issue_with("longer", common_name("app\0x"));
+    authority.issue_with("capital", common_name("App"));
+    authority.issue_with("uri", |params| {
         let name = "app".try_into().expect("a name");
         params.subject_alt_names.push(rcgen::SanType::URI(name));
     });
     let (node, address) = authority.node(&["--tls-auth-clients-user", "CN"]);
     for line in ["ACL SETUSER app on +@all", "ACL SETUSER gone off +@all"] {
-        assert_eq!(node.client().line(line).expect("an answer"), Value::ok());
+        assert_eq!(node.client().line(line).expect("a reply"), Value::ok());
     }
     for (name, user) in [
         ("app", "app"),

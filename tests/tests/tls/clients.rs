@@ -27,13 +27,13 @@ fn redis_cli_and_redis_benchmark_work() {
     let Some(cli) = Tool::if_installed("redis-cli").map(|cli| cli.args(flags)) else {
         return;
     };
-    let says = |words: &[&str]| cli.clone().args(words.iter().copied()).run(b"").success();
-    assert_eq!(says(&["SET", "k", "v"]), "OK\n");
-    assert_eq!(says(&["GET", "k"]), "v\n");
+    let call = |words: &[&str]| cli.clone().args(words.iter().copied()).run(b"").success();
+    assert_eq!(call(&["SET", "k", "v"]), "OK\n");
+    assert_eq!(call(&["GET", "k"]), "v\n");
     let long = "x".repeat(3_000_000);
     let set = cli.clone().args(["-x", "SET", "long"]).run(long.as_bytes());
     assert_eq!(set.success(), "OK\n");
-    assert_eq!(says(&["GET", "long"]).trim_end(), long);
+    assert_eq!(call(&["GET", "long"]).trim_end(), long);
     let benchmark = Tool::if_installed("redis-benchmark");
     let Some(benchmark) = benchmark.map(|tool| tool.args(flags)) else {
         return;
@@ -46,13 +46,13 @@ fn redis_cli_and_redis_benchmark_work() {
         let load = ["-q", "-n", "3000", "-c", "20", "-t", tests];
         let more = ["-P", pipeline, "-d", length];
         let run = benchmark.clone().args(load).args(more).run(b"");
-        let said = run.out.matches("requests per second").count();
-        assert!(said >= 2 && !run.out.contains("Error"), "{run:?}");
+        let results = run.out.matches("requests per second").count();
+        assert!(results >= 2 && !run.out.contains("Error"), "{run:?}");
     }
 }
 
 #[track_caller]
-fn play(tool: Option<Tool>, file: &str) {
+fn run_program(tool: Option<Tool>, file: &str) {
     let Some(tool) = tool else { return };
     let authority = Authority::new();
     let (_node, address) = authority.node(&[]);
@@ -67,12 +67,12 @@ fn play(tool: Option<Tool>, file: &str) {
 
 #[test]
 fn redis_py_works() {
-    play(Tool::python_with("redis"), "tls.py");
+    run_program(Tool::python_with("redis"), "tls.py");
 }
 
 #[test]
 fn ioredis_works() {
-    play(Tool::node_with("ioredis"), "tls.js");
+    run_program(Tool::node_with("ioredis"), "tls.js");
 }
 
 #[test]

@@ -7,54 +7,54 @@ use std::thread::scope;
 use std::time::{Duration, Instant};
 
 use almandine_storage::Rng;
-use almandine_tests::authority::{Authority, CLASSIC, Client, PATIENCE, POST_QUANTUM};
+use almandine_tests::authority::{Authority, CLASSIC, Client, POST_QUANTUM, TIMEOUT};
 use almandine_tests::process::{TestNode, Tool, wait_until};
 
 fn connect(address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).expect("the node accepts");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
-    stream.set_write_timeout(Some(PATIENCE)).expect("a socket");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a socket");
+    stream.set_write_timeout(Some(TIMEOUT)).expect("a socket");
     stream
 }
 
-fn rest(mut stream: TcpStream) -> Vec<u8> {
-    let mut heard = Vec::new();
+fn read_until_closed(mut stream: TcpStream) -> Vec<u8> {
+    let mut received = Vec::new();
     // A reset counts as a close.
-    let _ = stream.read_to_end(&mut heard);
-    heard
+    let _ = stream.read_to_end(&mut received);
+    received
 }
 
 #[test]
-fn half_handshakes_keep_nobody_waiting_and_end() {
+fn incomplete_handshakes_time_out_without_blocking() {
     let authority = Authority::new();
     let (mut node, address) = authority.node(&[]);
-    node.announce("Error accepting a client connection");
-    let begun = Instant::now();
+    node.allow_warning("Error accepting a client connection");
+    let started = Instant::now();
     let silent: Vec<TcpStream> = (0..200).map(|_| connect(address)).collect();
     for (number, mut stream) in silent.iter().enumerate() {
         // The beginning of a long record.
         let sent = stream.write(&[0x16, 3, 1, 0x3f, 0xff, 1][..number % 7]);
-        sent.expect("it is sent");
+        sent.expect("the request is sent");
     }
     authority.client(address, Some("client")).ping();
     assert!(
-        begun.elapsed() < Duration::from_secs(9),
-        "they are not waited for"
+        started.elapsed() < Duration::from_secs(9),
+        "incomplete handshakes must not block other clients"
     );
     for stream in silent {
-        assert!(rest(stream).len() < 16);
+        assert!(read_until_closed(stream).len() < 16);
     }
     assert!(
-        begun.elapsed() < Duration::from_secs(25),
-        "they end by themselves"
+        started.elapsed() < Duration::from_secs(25),
+        "incomplete handshakes must time out"
     );
 }
 
 #[test]
-fn other_protocols_end_the_connection_and_nothing_else() {
+fn other_protocols_are_disconnected() {
     let authority = Authority::new();
     let (mut node, address) = authority.node(&[]);
-    node.announce("Error accepting a client connection");
+    node.allow_warning("Error accepting a client connection");
     let mut rng = Rng::new(7);
     let noise: Vec<u8> = (0..100_000).map(|_| rng.below(256) as u8).collect();
     let texts: [&[u8]; 4] = [
@@ -67,8 +67,11 @@ fn other_protocols_end_the_connection_and_nothing_else() {
         let mut stream = connect(address);
         // The node may close before everything is sent.
         let _ = stream.write_all(text);
-        let heard = rest(stream);
-        assert!(heard.is_empty() || heard[0] == 0x15, "an alert: {heard:?}");
+        let received = read_until_closed(stream);
+        assert!(
+            received.is_empty() || received[0] == 0x15,
+            "an alert: {received:?}"
+        );
     }
     // The reverse: TLS on the plaintext port is parsed as the start of an inline command.
     let mut client = authority.client(node.address(), Some("client"));
@@ -76,16 +79,16 @@ fn other_protocols_end_the_connection_and_nothing_else() {
         .socket()
         .set_read_timeout(Some(Duration::from_millis(200)));
     short.expect("a socket");
-    client.refusal();
-    node.client().line("PING").expect("it answers");
+    client.expect_rejection();
+    node.client().line("PING").expect("a reply");
     authority.client(address, Some("client")).ping();
 }
 
 #[test]
-fn damaged_records_end_the_connection_and_nothing_else() {
+fn damaged_record_closes_only_its_connection() {
     let authority = Authority::new();
     let (mut node, address) = authority.node(&[]);
-    node.announce("Error accepting a client connection");
+    node.allow_warning("Error accepting a client connection");
     for seed in 0..100 {
         let mut rng = Rng::new(seed);
         let mut client = authority.client(address, Some("client"));
@@ -98,7 +101,7 @@ fn damaged_records_end_the_connection_and_nothing_else() {
         record.extend((0..rng.below(20_000)).map(|_| rng.below(256) as u8));
         let _ = stream.write_all(&record);
         let _ = stream.shutdown(std::net::Shutdown::Write);
-        client.refusal();
+        client.expect_rejection();
     }
     authority.client(address, Some("client")).ping();
 }
@@ -112,13 +115,13 @@ fn exchange(client: &mut Client, length: usize) {
         b"\r\n",
     ]
     .concat();
-    client.asks(&set, b"+OK\r\n");
-    let answer = [format!("${length}\r\n").as_bytes(), &value, b"\r\n"].concat();
-    client.asks(b"GET k\r\n", &answer);
+    client.assert_reply(&set, b"+OK\r\n");
+    let reply = [format!("${length}\r\n").as_bytes(), &value, b"\r\n"].concat();
+    client.assert_reply(b"GET k\r\n", &reply);
 }
 
 #[test]
-fn values_of_every_length_come_and_go() {
+fn values_of_every_length_round_trip() {
     let authority = Authority::new();
     for transport in ["auto", "no"] {
         let (_node, address) = authority.node(&["--io-uring", transport]);
@@ -134,18 +137,18 @@ fn values_of_every_length_come_and_go() {
         }
         // Large replies queue up faster than the client reads them.
         let requests = b"GET k\r\n".repeat(4);
-        let answer = [
+        let reply = [
             b"$20000000\r\n".as_slice(),
             &vec![b'v'; 20_000_000],
             b"\r\n",
         ]
         .concat();
-        clients[0].asks(&requests, &answer.repeat(4));
+        clients[0].assert_reply(&requests, &reply.repeat(4));
     }
 }
 
 #[test]
-fn nobody_renegotiates() {
+fn renegotiation_is_refused() {
     let Some(openssl) = Tool::if_installed("openssl") else {
         return;
     };
@@ -174,9 +177,9 @@ fn nobody_renegotiates() {
 }
 
 /// Returns the number of connections on threads other than the first.
-fn carried_elsewhere(node: &TestNode) -> usize {
+fn migrated_connections(node: &TestNode) -> usize {
     let list = node.client().line("CLIENT LIST").expect("a list").text();
-    let list = list.expect("a text");
+    let list = list.expect("a string reply");
     list.matches(" io-thread=1 ").count() + list.matches(" io-thread=2 ").count()
 }
 
@@ -201,9 +204,12 @@ fn connections_move_to_other_threads_with_their_sessions() {
                 scope.spawn(move || {
                     for count in 1.. {
                         // Pause, because connections migrate only while a CPU has spare time.
-                        client.asks(b"BLPOP nothing 0.002\r\n", b"*-1\r\n");
-                        let answer = format!(":{count}\r\n");
-                        client.asks(format!("INCR n{number}\r\n").as_bytes(), answer.as_bytes());
+                        client.assert_reply(b"BLPOP nothing 0.002\r\n", b"*-1\r\n");
+                        let reply = format!(":{count}\r\n");
+                        client.assert_reply(
+                            format!("INCR n{number}\r\n").as_bytes(),
+                            reply.as_bytes(),
+                        );
                         if stop.load(Ordering::Relaxed) {
                             break;
                         }
@@ -212,11 +218,11 @@ fn connections_move_to_other_threads_with_their_sessions() {
             }
             let mut control = node.client();
             control.line("CONFIG SET thread-busy-limit 1").expect("OK");
-            let have_moved = wait_until(PATIENCE, || carried_elsewhere(&node) > 0);
+            let have_moved = wait_until(TIMEOUT, || migrated_connections(&node) > 0);
             control
                 .line("CONFIG SET thread-busy-limit 100")
                 .expect("OK");
-            let are_back = wait_until(PATIENCE, || carried_elsewhere(&node) == 0);
+            let are_back = wait_until(TIMEOUT, || migrated_connections(&node) == 0);
             stop.store(true, Ordering::Relaxed);
             assert!(have_moved && are_back, "{have_moved} {are_back}");
         });
@@ -224,7 +230,7 @@ fn connections_move_to_other_threads_with_their_sessions() {
 }
 
 #[test]
-fn the_strongest_group_of_a_client_is_asked_for_unless_tls_groups_leaves_it_out() {
+fn negotiates_strongest_allowed_group() {
     let authority = Authority::new();
     for (args, offered, chosen, retries) in [
         (&[][..], POST_QUANTUM, "Some(X25519MLKEM768)", false),

@@ -3,27 +3,29 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use almandine_probe::free_port;
-use almandine_tests::authority::{Authority, PATIENCE};
-use almandine_tests::process::{Running, Server, Start, said_if_missing, wait_until};
+use almandine_tests::authority::{Authority, TIMEOUT};
+use almandine_tests::process::{
+    Server, ServerBuilder, ServerProcess, report_if_missing, wait_until,
+};
 use almandine_tests::resp::{Value, info_field};
 
 /// Starts a server with a TLS port and `tls-replication`. Returns `None` for a peer built without TLS.
-fn start(authority: &Authority, server: Server) -> Option<(Running, SocketAddr)> {
+fn start(authority: &Authority, server: Server) -> Option<(ServerProcess, SocketAddr)> {
     let port = free_port().expect("a port");
     let args = authority.args("server").into_iter();
     let args = args
         .chain(["--tls-port", &port.to_string(), "--tls-replication", "yes"].map(str::to_owned));
-    let start = Start::new(server.clone()).args(args);
+    let start = ServerBuilder::new(server.clone()).args(args);
     match start.run() {
         Ok(running) => Some((running, SocketAddr::from((Ipv4Addr::LOCALHOST, port)))),
         Err(error) if server != Server::Almandine => {
-            said_if_missing(None, &format!("TLS in {server:?} ({error})"))
+            report_if_missing(None, &format!("TLS in {server:?} ({error})"))
         }
         Err(error) => panic!("{error}"),
     }
 }
 
-fn has(server: &Running, key: &str, value: &Value) -> bool {
+fn has(server: &ServerProcess, key: &str, value: &Value) -> bool {
     server
         .client()
         .call(&["GET", key])
@@ -33,7 +35,8 @@ fn has(server: &Running, key: &str, value: &Value) -> bool {
 #[track_caller]
 fn replicate(authority: &Authority, from: Server, to: Server) {
     eprintln!("{from:?} -> {to:?}");
-    let (Some((primary, at)), Some((replica, _))) = (start(authority, from), start(authority, to))
+    let (Some((primary, address)), Some((replica, _))) =
+        (start(authority, from), start(authority, to))
     else {
         return;
     };
@@ -43,42 +46,42 @@ fn replicate(authority: &Authority, from: Server, to: Server) {
             primary
                 .client()
                 .call(&["SET", key, value])
-                .expect("an answer"),
+                .expect("a reply"),
             Value::ok()
         );
     };
     set("copied", &long);
-    let follow = format!("REPLICAOF 127.0.0.1 {}", at.port());
-    replica.client().line(&follow).expect("an answer");
-    let is_copied = wait_until(PATIENCE, || has(&replica, "copied", &Value::bulk(&long)));
+    let replicaof = format!("REPLICAOF 127.0.0.1 {}", address.port());
+    replica.client().line(&replicaof).expect("a reply");
+    let is_copied = wait_until(TIMEOUT, || has(&replica, "copied", &Value::bulk(&long)));
     assert!(is_copied, "{}\n{}", primary.log(), replica.log());
     for number in 0..200 {
         set(&format!("streamed{number}"), &long[..number * 100]);
     }
     let last = Value::bulk(&long[..19_900]);
-    let is_streamed = wait_until(PATIENCE, || has(&replica, "streamed199", &last));
+    let is_streamed = wait_until(TIMEOUT, || has(&replica, "streamed199", &last));
     assert!(is_streamed, "{}\n{}", primary.log(), replica.log());
     // WAIT covers only writes made on the same connection.
     let mut client = primary.client();
-    client.line("SET awaited 1").expect("an answer");
-    let replicas = client.line("WAIT 1 20000").expect("an answer");
+    client.line("SET awaited 1").expect("a reply");
+    let replicas = client.line("WAIT 1 20000").expect("a reply");
     assert_eq!(replicas.integer(), Some(1), "it is acknowledged");
     let info = primary
         .client()
         .line("INFO replication")
         .expect("INFO")
         .text();
-    let info = info.expect("a text");
+    let info = info.expect("a string reply");
     assert_eq!(info_field(&info, "connected_slaves"), Some("1"));
 }
 
 #[test]
-fn our_nodes_follow_each_other() {
+fn replicates_between_nodes() {
     replicate(&Authority::new(), Server::Almandine, Server::Almandine);
 }
 
 #[test]
-fn we_follow_others_and_they_follow_us() {
+fn replicates_to_and_from_peers() {
     let authority = Authority::new();
     for peer in Server::peers() {
         replicate(&authority, peer.clone(), Server::Almandine);
@@ -87,15 +90,15 @@ fn we_follow_others_and_they_follow_us() {
 }
 
 #[test]
-fn keys_migrate_over_tls_where_the_cluster_speaks_it() {
+fn migrate_uses_tls_with_tls_cluster() {
     let authority = Authority::new();
     let (from, _) = authority.node(&["--tls-cluster", "yes"]);
-    let (to, at) = authority.node(&[]);
+    let (to, address) = authority.node(&[]);
     let long = "x".repeat(1_000_000);
-    from.client().call(&["SET", "k", &long]).expect("an answer");
+    from.client().call(&["SET", "k", &long]).expect("a reply");
     let moved = from
         .client()
-        .line(&format!("MIGRATE 127.0.0.1 {} k 0 20000", at.port()));
-    assert_eq!(moved.expect("an answer"), Value::ok(), "{}", from.log());
+        .line(&format!("MIGRATE 127.0.0.1 {} k 0 20000", address.port()));
+    assert_eq!(moved.expect("a reply"), Value::ok(), "{}", from.log());
     assert!(has(&to, "k", &Value::bulk(&long)) && !has(&from, "k", &Value::bulk(&long)));
 }

@@ -10,66 +10,71 @@ fn adaptive(node_timeout_ms: u64) -> Settings {
 }
 
 #[test]
-fn the_time_in_which_a_process_was_not_there_is_not_usual() {
-    for (start, limit) in [(2, 400), (1, 1500)] {
-        let mut track = Track::default();
+fn restart_gap_does_not_inflate_timeout() {
+    for (incarnation, limit) in [(2, 400), (1, 1500)] {
+        let mut peer = PeerState::default();
         for round in 1..=50 {
-            track.hear(1, round * 100);
+            peer.record_heartbeat(1, round * 100);
         }
-        track.hear(start, 8000);
-        assert!(!track.is_silent(8000 + limit - 1, &adaptive(2000)));
-        assert_eq!(track.is_silent(8000 + 400, &adaptive(2000)), start == 2);
+        peer.record_heartbeat(incarnation, 8000);
+        assert!(!peer.is_timed_out(8000 + limit - 1, &adaptive(2000)));
+        assert_eq!(
+            peer.is_timed_out(8000 + 400, &adaptive(2000)),
+            incarnation == 2
+        );
     }
 }
 
 #[test]
-fn silence_is_too_long_when_it_is_unusual() {
-    let mut track = Track::default();
+fn timeout_adapts_to_jitter() {
+    let mut peer = PeerState::default();
     let mut now = 0;
     for _ in 0..50 {
         now += 100;
-        track.hear(1, now);
+        peer.record_heartbeat(1, now);
     }
-    let is_silent =
-        |track: &Track, silence: u64| track.is_silent(track.heard_at + silence, &adaptive(2000));
-    assert!(!is_silent(&track, 399) && is_silent(&track, 400));
+    let is_timed_out = |peer: &PeerState, silence: u64| {
+        peer.is_timed_out(peer.last_seen_at + silence, &adaptive(2000))
+    };
+    assert!(!is_timed_out(&peer, 399) && is_timed_out(&peer, 400));
     for turn in 0..50 {
         now += [100, 300][turn % 2];
-        track.hear(1, now);
+        peer.record_heartbeat(1, now);
     }
-    assert!(!is_silent(&track, 900) && is_silent(&track, 1100));
+    assert!(!is_timed_out(&peer, 900) && is_timed_out(&peer, 1100));
     for turn in 0..50 {
         now += [100, 1500][turn % 2];
-        track.hear(1, now);
+        peer.record_heartbeat(1, now);
     }
     assert!(
-        !is_silent(&track, 1999) && is_silent(&track, 2000),
+        !is_timed_out(&peer, 1999) && is_timed_out(&peer, 2000),
         "the cap"
     );
     assert!(
-        track.is_silent(track.heard_at + 300, &adaptive(300)) && is_silent(&Track::default(), 2000)
+        peer.is_timed_out(peer.last_seen_at + 300, &adaptive(300))
+            && is_timed_out(&PeerState::default(), 2000)
     );
 }
 
 #[test]
-fn who_was_linked_and_is_gone_is_missed_though_it_never_answered() {
-    let mut track = Track::default();
-    assert!(!track.is_silent(1999, &adaptive(2000)) && track.is_silent(2000, &adaptive(2000)));
-    track.lost_at = Some(100);
-    assert!(!track.is_silent(499, &adaptive(2000)) && track.is_silent(500, &adaptive(2000)));
+fn lost_link_shortens_timeout_before_first_heartbeat() {
+    let mut peer = PeerState::default();
+    assert!(!peer.is_timed_out(1999, &adaptive(2000)) && peer.is_timed_out(2000, &adaptive(2000)));
+    peer.lost_at = Some(100);
+    assert!(!peer.is_timed_out(499, &adaptive(2000)) && peer.is_timed_out(500, &adaptive(2000)));
 }
 
 #[test]
 fn a_lost_link_shortens_the_wait_by_a_quarter() {
-    let mut track = Track::default();
+    let mut peer = PeerState::default();
     for round in 1..=50 {
-        track.hear(1, round * 100);
+        peer.record_heartbeat(1, round * 100);
     }
-    track.lost_at = Some(5050);
-    assert!(!track.is_silent(5349, &adaptive(2000)) && track.is_silent(5350, &adaptive(2000)));
-    track.hear(1, 5340);
+    peer.lost_at = Some(5050);
+    assert!(!peer.is_timed_out(5349, &adaptive(2000)) && peer.is_timed_out(5350, &adaptive(2000)));
+    peer.record_heartbeat(1, 5340);
     assert!(
-        !track.is_silent(5600, &adaptive(2000)),
-        "it was heard after that"
+        !peer.is_timed_out(5600, &adaptive(2000)),
+        "a heartbeat arrived after the link was lost"
     );
 }

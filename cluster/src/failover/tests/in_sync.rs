@@ -1,13 +1,14 @@
 //! Tests which replicas a primary waits for and which in-sync sets it proposes.
 
 mod lost_data;
+mod mode_changes;
 
 use super::super::*;
-use super::plan::{Plan, found, node, shard};
+use super::plan::{Plan, build_topology, node, shard};
 use crate::topology::{AckMode, Applied, InSync};
 
 /// A primary (node 0) with two replicas. Proposals are committed only when the test calls `commit`.
-struct Stage {
+struct Fixture {
     now: u64,
     failover: Failover,
     topology: Topology,
@@ -16,79 +17,82 @@ struct Stage {
     offsets: [u64; 3],
     is_linked: [bool; 3],
     /// The reply gate effects emitted so far, in order.
-    said: Vec<Said>,
+    gate_effects: Vec<GateEffect>,
     proposed: Vec<Change>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Said {
-    GivesUp,
-    Awaits(Vec<usize>),
+enum GateEffect {
+    Abandon,
+    Await(Vec<usize>),
 }
 
-fn beat(number: u64) -> Beat {
-    Beat { start: 1, number }
+fn seq(number: u64) -> SeqNo {
+    SeqNo {
+        incarnation: 1,
+        number,
+    }
 }
 
-fn own(is_whole: bool) -> Own {
-    Own {
+fn data_state(is_complete: bool) -> DataState {
+    DataState {
         position: Position::default(),
         is_linked: false,
-        is_whole,
+        is_complete,
         priority: 100,
     }
 }
 
 /// Builds a pong that extends no lease.
-fn pong(answers: Beat, report: Report) -> Message {
+fn pong(ping_seq: SeqNo, report: Report) -> Message {
     Message::Pong(Pong {
-        answers,
+        ping_seq,
         is_extended: false,
         report,
     })
 }
 
-impl Stage {
-    fn new(settings: Settings) -> Stage {
+impl Fixture {
+    fn new(settings: Settings) -> Fixture {
         let plan = Plan {
             shards: vec![3],
             witnesses: 0,
             policy: TwoNodePolicy::PrimarySurvives,
         };
-        let (topology, _) = found(&plan);
+        let (topology, _) = build_topology(&plan);
         let now = Now {
             ms: 1000,
             unix_ms: 0,
         };
-        let mut stage = Stage {
+        let mut fixture = Fixture {
             now: now.ms,
             failover: Failover::new(node(0), 1, settings, now),
             topology,
             settings,
             offsets: [100; 3],
             is_linked: [true; 3],
-            said: Vec::new(),
+            gate_effects: Vec::new(),
             proposed: Vec::new(),
         };
-        stage.own(true);
-        stage.publish();
-        stage
+        fixture.finish_loading(true);
+        fixture.publish();
+        fixture
     }
 
     /// Reports that the node has loaded its files.
-    fn own(&mut self, is_whole: bool) {
-        self.tell(Event::Own(own(is_whole)));
+    fn finish_loading(&mut self, is_complete: bool) {
+        self.handle(Event::DataChanged(data_state(is_complete)));
     }
 
-    fn durable() -> Stage {
-        let mut stage = Stage::new(Settings {
+    fn durable() -> Fixture {
+        let mut fixture = Fixture::new(Settings {
             ack_mode: AckMode::Durable,
             ..Settings::default()
         });
-        stage.settle();
-        assert_eq!(stage.in_sync(), [1, 2]);
-        stage.said.clear();
-        stage
+        fixture.settle();
+        assert_eq!(fixture.in_sync(), [1, 2]);
+        fixture.gate_effects.clear();
+        fixture
     }
 
     fn clock(&self) -> Now {
@@ -99,18 +103,18 @@ impl Stage {
     }
 
     /// Restarts the node, losing its in-memory state.
-    fn start_again(&mut self, settings: Settings) {
+    fn restart(&mut self, settings: Settings) {
         self.failover = Failover::new(node(0), 2, settings, self.clock());
     }
 
-    fn tell(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         for effect in self.failover.handle(self.clock(), event) {
             match effect {
-                Effect::GiveUp => self.said.push(Said::GivesUp),
-                Effect::Await(nodes) => {
+                Effect::AbandonPendingWrites => self.gate_effects.push(GateEffect::Abandon),
+                Effect::AwaitReplicas(nodes) => {
                     let number = |node: &NodeId| self.number_of(*node);
                     let numbers = nodes.iter().map(number).collect();
-                    self.said.push(Said::Awaits(numbers));
+                    self.gate_effects.push(GateEffect::Await(numbers));
                 }
                 Effect::Propose(change) => self.proposed.push(change),
                 _ => {}
@@ -129,18 +133,18 @@ impl Stage {
 
     /// Publishes the topology; `is_current` is whether the node knows that it is up to date.
     fn publish_as(&mut self, is_current: bool) {
-        self.tell(Event::Changed(LogView {
+        self.handle(Event::LogChanged(LogView {
             topology: Arc::new(self.topology.clone()),
             voter_sets: VoterSets::settled((0..3).map(node)),
             leader: Some(node(0)),
             is_current,
-            may_be_deposed: BTreeSet::new(),
+            pending_demotions: BTreeSet::new(),
         }));
     }
 
     fn configure(&mut self, settings: Settings) {
         self.settings = settings;
-        self.tell(Event::Configure(settings));
+        self.handle(Event::Configure(settings));
     }
 
     /// Advances one tick, in which the linked replicas send pongs.
@@ -148,23 +152,23 @@ impl Stage {
         self.now += 25;
         for number in 1..3 {
             let report = Report {
-                beat: beat(self.now),
-                own: Some(own(true)),
+                seq: seq(self.now),
+                data: Some(data_state(true)),
                 suspects: Vec::new(),
             };
-            let message = pong(self.failover.beat, report);
+            let message = pong(self.failover.seq, report);
             if self.is_linked[number] {
                 let from = node(number);
-                self.tell(Event::Received { from, message });
+                self.handle(Event::Received { from, message });
             }
         }
-        self.tell(Event::Tick);
+        self.handle(Event::Tick);
         let replicas = (1..3).filter(|&number| self.is_linked[number]);
         let replicas = replicas.map(|number| (node(number), self.offsets[number]));
-        self.tell(Event::Streamed(Stream {
+        self.handle(Event::ReplicationProgress(ReplicationProgress {
             offset: self.offsets[0],
             replicas: replicas.collect(),
-            ..Stream::default()
+            ..ReplicationProgress::default()
         }));
     }
 
@@ -175,7 +179,7 @@ impl Stage {
     }
 
     /// Commits the pending proposals.
-    fn decide(&mut self) -> Vec<Result<Applied, Refusal>> {
+    fn commit(&mut self) -> Vec<Result<Applied, Refusal>> {
         let proposed = std::mem::take(&mut self.proposed);
         let outcomes = proposed.iter().map(|change| self.topology.apply(change));
         let outcomes = outcomes.collect();
@@ -188,7 +192,7 @@ impl Stage {
     fn settle(&mut self) {
         for _ in 0..20 {
             self.tick();
-            self.decide();
+            self.commit();
         }
         assert_eq!(self.proposed, []);
     }
@@ -208,342 +212,255 @@ impl Stage {
 }
 
 #[test]
-fn without_acknowledgements_nobody_is_waited_for() {
-    let mut stage = Stage::new(Settings::default());
-    stage.settle();
-    assert_eq!(stage.mode(), AckMode::Async);
-    assert_eq!(stage.said, [Said::GivesUp, Said::Awaits(vec![])]);
+fn async_mode_awaits_no_replicas() {
+    let mut fixture = Fixture::new(Settings::default());
+    fixture.settle();
+    assert_eq!(fixture.mode(), AckMode::Async);
+    assert_eq!(
+        fixture.gate_effects,
+        [GateEffect::Abandon, GateEffect::Await(vec![])]
+    );
 }
 
 #[test]
-fn a_replica_is_waited_for_before_it_is_in_sync() {
-    let mut stage = Stage::new(Settings {
+fn awaits_replica_before_adding_it() {
+    let mut fixture = Fixture::new(Settings {
         ack_mode: AckMode::Durable,
         ..Settings::default()
     });
-    stage.is_linked[2] = false;
-    stage.tick();
-    stage.decide();
-    assert_eq!((stage.mode(), stage.in_sync()), (AckMode::Durable, vec![]));
-    stage.offsets = [200, 150, 0];
-    stage.said.clear();
-    stage.tick();
-    assert_eq!(stage.said, [Said::Awaits(vec![1])]);
+    fixture.is_linked[2] = false;
+    fixture.tick();
+    fixture.commit();
+    assert_eq!(
+        (fixture.mode(), fixture.in_sync()),
+        (AckMode::Durable, vec![])
+    );
+    fixture.offsets = [200, 150, 0];
+    fixture.gate_effects.clear();
+    fixture.tick();
+    assert_eq!(fixture.gate_effects, [GateEffect::Await(vec![1])]);
     // Writes up to offset 300 may have been acknowledged without the replica.
-    stage.offsets[0] = 300;
-    stage.tick();
-    (stage.offsets[0], stage.offsets[1]) = (400, 299);
-    stage.tick();
-    assert_eq!(stage.proposed, []);
-    stage.offsets[1] = 300;
-    stage.tick();
-    assert_eq!(stage.proposed.len(), 1);
-    stage.decide();
-    assert_eq!(stage.in_sync(), [1]);
-    assert_eq!(stage.said.len(), 1, "it was waited for all the time");
+    fixture.offsets[0] = 300;
+    fixture.tick();
+    (fixture.offsets[0], fixture.offsets[1]) = (400, 299);
+    fixture.tick();
+    assert_eq!(fixture.proposed, []);
+    fixture.offsets[1] = 300;
+    fixture.tick();
+    assert_eq!(fixture.proposed.len(), 1);
+    fixture.commit();
+    assert_eq!(fixture.in_sync(), [1]);
+    assert_eq!(
+        fixture.gate_effects.len(),
+        1,
+        "the replica was awaited throughout"
+    );
 }
 
 #[test]
-fn a_replica_that_does_not_come_up_is_waited_for_no_longer() {
-    let mut stage = Stage::durable();
-    stage.is_linked[2] = false;
-    stage.run(2500);
-    stage.settle();
-    assert_eq!(stage.in_sync(), [1]);
-    stage.said.clear();
-    stage.is_linked[2] = true;
-    (stage.offsets[0], stage.offsets[1]) = (1000, 1000);
-    stage.tick();
-    assert_eq!(stage.said, [Said::Awaits(vec![1, 2])]);
-    stage.run(1100);
-    assert_eq!(stage.said[1], Said::Awaits(vec![1]));
-    assert_eq!(stage.proposed, []);
+fn backs_off_if_replica_does_not_catch_up() {
+    let mut fixture = Fixture::durable();
+    fixture.is_linked[2] = false;
+    fixture.run(2500);
+    fixture.settle();
+    assert_eq!(fixture.in_sync(), [1]);
+    fixture.gate_effects.clear();
+    fixture.is_linked[2] = true;
+    (fixture.offsets[0], fixture.offsets[1]) = (1000, 1000);
+    fixture.tick();
+    assert_eq!(fixture.gate_effects, [GateEffect::Await(vec![1, 2])]);
+    fixture.run(1100);
+    assert_eq!(fixture.gate_effects[1], GateEffect::Await(vec![1]));
+    assert_eq!(fixture.proposed, []);
     // The next attempt comes after a backoff.
-    stage.run(2000);
-    assert_eq!(stage.said.len(), 2);
-    stage.run(1500);
-    assert_eq!(stage.said[2], Said::Awaits(vec![1, 2]));
+    fixture.run(2000);
+    assert_eq!(fixture.gate_effects.len(), 2);
+    fixture.run(1500);
+    assert_eq!(fixture.gate_effects[2], GateEffect::Await(vec![1, 2]));
 }
 
 #[test]
-fn a_replica_that_lags_is_waited_for_until_the_log_lets_it_go() {
-    let mut stage = Stage::durable();
-    stage.offsets = [200, 200, 150];
-    stage.run(900);
-    assert_eq!(stage.proposed, []);
-    stage.run(300);
-    assert_eq!(stage.proposed.len(), 1);
-    stage.run(3000);
-    assert_eq!(stage.said, [], "it may still be promoted");
-    stage.decide();
-    assert_eq!(stage.said, [Said::Awaits(vec![1])]);
-    assert_eq!(stage.in_sync(), [1]);
+fn awaits_lagging_replica_until_removal_commits() {
+    let mut fixture = Fixture::durable();
+    fixture.offsets = [200, 200, 150];
+    fixture.run(900);
+    assert_eq!(fixture.proposed, []);
+    fixture.run(300);
+    assert_eq!(fixture.proposed.len(), 1);
+    fixture.run(3000);
+    assert_eq!(fixture.gate_effects, [], "it may still be promoted");
+    fixture.commit();
+    assert_eq!(fixture.gate_effects, [GateEffect::Await(vec![1])]);
+    assert_eq!(fixture.in_sync(), [1]);
 }
 
 #[test]
-fn a_stream_that_goes_on_is_no_lag() {
-    let mut stage = Stage::durable();
+fn steady_progress_is_not_lag() {
+    let mut fixture = Fixture::durable();
     for _ in 0..200 {
         // Always behind, but never by much.
-        stage.offsets[1] = stage.offsets[0];
-        stage.offsets[2] = stage.offsets[0];
-        stage.offsets[0] += 500;
-        stage.tick();
+        fixture.offsets[1] = fixture.offsets[0];
+        fixture.offsets[2] = fixture.offsets[0];
+        fixture.offsets[0] += 500;
+        fixture.tick();
     }
-    assert_eq!(stage.proposed, []);
-    assert_eq!(stage.said, []);
+    assert_eq!(fixture.proposed, []);
+    assert_eq!(fixture.gate_effects, []);
 }
 
 #[test]
-fn one_of_whom_nothing_is_heard_is_let_go_though_nothing_is_written() {
-    let mut stage = Stage::durable();
-    stage.is_linked[1] = false;
-    stage.run(1200);
-    stage.settle();
-    assert_eq!(stage.in_sync(), [2]);
+fn removes_unreachable_replica_while_idle() {
+    let mut fixture = Fixture::durable();
+    fixture.is_linked[1] = false;
+    fixture.run(1200);
+    fixture.settle();
+    assert_eq!(fixture.in_sync(), [2]);
 }
 
 #[test]
-fn a_primary_that_stood_still_blames_nobody() {
-    let mut stage = Stage::durable();
-    stage.offsets = [200, 150, 150];
-    stage.tick();
-    stage.now += 60_000;
-    stage.tick();
-    assert_eq!(stage.proposed, []);
+fn primary_stall_is_not_replica_lag() {
+    let mut fixture = Fixture::durable();
+    fixture.offsets = [200, 150, 150];
+    fixture.tick();
+    fixture.now += 60_000;
+    fixture.tick();
+    assert_eq!(fixture.proposed, []);
 }
 
 #[test]
-fn whoever_was_proposed_is_waited_for_until_the_log_has_gone_on() {
-    let mut stage = Stage::durable();
-    stage.is_linked[2] = false;
-    stage.run(1500);
-    stage.settle();
-    stage.is_linked[2] = true;
-    stage.run(100);
-    assert_eq!(stage.proposed.len(), 1, "it is to be in sync");
-    let lost = std::mem::take(&mut stage.proposed);
-    stage.is_linked[2] = false;
-    stage.said.clear();
-    stage.run(20_000);
-    assert_eq!(stage.said, [], "the log may still take what was proposed");
-    let again = std::mem::take(&mut stage.proposed);
+fn awaits_proposed_replica_until_proposal_is_stale() {
+    let mut fixture = Fixture::durable();
+    fixture.is_linked[2] = false;
+    fixture.run(1500);
+    fixture.settle();
+    fixture.is_linked[2] = true;
+    fixture.run(100);
+    assert_eq!(fixture.proposed.len(), 1, "adding the replica is proposed");
+    let lost = std::mem::take(&mut fixture.proposed);
+    fixture.is_linked[2] = false;
+    fixture.gate_effects.clear();
+    fixture.run(20_000);
+    assert_eq!(
+        fixture.gate_effects,
+        [],
+        "the proposal may still be committed"
+    );
+    let again = std::mem::take(&mut fixture.proposed);
     assert!(again.iter().all(|change| *change == lost[0]), "{again:?}");
     // Any other change to the shard invalidates the proposal.
     let bump = Change::BumpEpoch { node: node(0) };
-    let before = stage.topology.shards()[&shard(0)].epoch;
-    stage.topology.apply(&bump).expect("an epoch");
-    assert_ne!(stage.topology.shards()[&shard(0)].epoch, before);
-    stage.publish();
-    stage.run(1200);
-    assert_eq!(stage.said, [Said::Awaits(vec![1])]);
-    assert!(stage.topology.apply(&lost[0]).is_err());
+    let before = fixture.topology.shards()[&shard(0)].epoch;
+    fixture.topology.apply(&bump).expect("an epoch");
+    assert_ne!(fixture.topology.shards()[&shard(0)].epoch, before);
+    fixture.publish();
+    fixture.run(1200);
+    assert_eq!(fixture.gate_effects, [GateEffect::Await(vec![1])]);
+    assert!(fixture.topology.apply(&lost[0]).is_err());
 }
 
 #[test]
-fn a_node_that_leads_no_more_confirms_nothing_and_one_that_begins_waits_for_those_in_sync() {
-    let mut stage = Stage::durable();
-    let epoch = stage.topology.shards()[&shard(0)].epoch;
+fn role_change_abandons_pending_writes() {
+    let mut fixture = Fixture::durable();
+    let epoch = fixture.topology.shards()[&shard(0)].epoch;
     let promote = |expected_epoch, number| Change::Promote {
         shard: shard(0),
         expected_epoch,
         candidate: node(number),
     };
-    let promoted = stage.topology.apply(&promote(epoch, 1));
+    let promoted = fixture.topology.apply(&promote(epoch, 1));
     promoted.expect("it is in sync");
-    assert_eq!(stage.in_sync(), [2]);
-    stage.publish();
-    assert_eq!(stage.said, [Said::GivesUp, Said::Awaits(vec![])]);
-    let epoch = stage.topology.shards()[&shard(0)].epoch;
-    let back = stage.topology.apply(&promote(epoch, 0));
+    assert_eq!(fixture.in_sync(), [2]);
+    fixture.publish();
+    assert_eq!(
+        fixture.gate_effects,
+        [GateEffect::Abandon, GateEffect::Await(vec![])]
+    );
+    let epoch = fixture.topology.shards()[&shard(0)].epoch;
+    let back = fixture.topology.apply(&promote(epoch, 0));
     assert_eq!(back, Err(Refusal::CandidateNotInSync(node(0), shard(0))));
     let by_force = Change::forced(shard(0), epoch, node(0), true);
-    stage
+    fixture
         .topology
         .apply(&by_force)
-        .expect("nobody else decides");
-    assert_eq!(stage.in_sync(), [0; 0], "what the other has nobody knows");
-    stage.said.clear();
-    stage.publish();
-    assert_eq!(stage.said, [Said::GivesUp, Said::Awaits(vec![])]);
+        .expect("TAKEOVER ignores the in-sync set");
+    assert_eq!(
+        fixture.in_sync(),
+        [0; 0],
+        "the other replica may have diverged"
+    );
+    fixture.gate_effects.clear();
+    fixture.publish();
+    assert_eq!(
+        fixture.gate_effects,
+        [GateEffect::Abandon, GateEffect::Await(vec![])]
+    );
 }
 
 #[test]
-fn with_too_few_what_was_not_confirmed_never_is() {
-    let mut stage = Stage::durable();
-    stage.configure(Settings {
+fn abandons_pending_writes_below_min_insync() {
+    let mut fixture = Fixture::durable();
+    fixture.configure(Settings {
         min_insync: 3,
-        ..stage.settings
+        ..fixture.settings
     });
-    stage.is_linked[2] = false;
-    stage.run(1200);
-    assert_eq!(stage.said, [Said::GivesUp, Said::Awaits(vec![1, 2])]);
-    stage.settle();
+    fixture.is_linked[2] = false;
+    fixture.run(1200);
     assert_eq!(
-        stage.in_sync(),
+        fixture.gate_effects,
+        [GateEffect::Abandon, GateEffect::Await(vec![1, 2])]
+    );
+    fixture.settle();
+    assert_eq!(
+        fixture.in_sync(),
         [1, 2],
         "both have every acknowledged write"
     );
-    stage.configure(Settings {
+    fixture.configure(Settings {
         min_insync: 2,
-        ..stage.settings
+        ..fixture.settings
     });
-    stage.settle();
-    assert_eq!(stage.in_sync(), [1]);
+    fixture.settle();
+    assert_eq!(fixture.in_sync(), [1]);
 }
 
 #[test]
-fn a_mode_becomes_weaker_only_if_its_primary_is_told() {
-    let mut stage = Stage::durable();
-    let (weak, strong) = (Settings::default(), stage.settings);
-    stage.configure(weak);
-    stage.settle();
-    assert_eq!((stage.mode(), stage.in_sync()), (AckMode::Async, vec![]));
-    stage.configure(strong);
-    stage.settle();
-    assert_eq!(
-        (stage.mode(), stage.in_sync()),
-        (AckMode::Durable, vec![1, 2])
-    );
-    // Starting with async configured does not downgrade the shard.
-    stage.start_again(weak);
-    stage.own(true);
-    stage.publish();
-    stage.settle();
-    assert_eq!(stage.mode(), AckMode::Durable);
-}
-
-#[test]
-fn a_primary_that_starts_again_waits_for_everybody_until_the_log_has_its_word() {
-    let mut stage = Stage::durable();
-    stage.is_linked[2] = false;
-    stage.run(1500);
-    stage.settle();
-    stage.is_linked[2] = true;
-    stage.run(100);
-    let before = std::mem::take(&mut stage.proposed);
-    assert_eq!(before.len(), 1);
-    stage.start_again(stage.settings);
-    stage.said.clear();
-    stage.own(true);
-    stage.publish();
-    assert_eq!(stage.said, [Said::GivesUp, Said::Awaits(vec![1, 2])]);
-    stage.is_linked[2] = false;
-    stage.run(100);
-    assert_eq!(stage.proposed.len(), 1, "it says what is so anyway");
-    stage.decide();
-    assert_eq!(stage.in_sync(), [1]);
-    assert_eq!(stage.said[2..], [Said::Awaits(vec![1])]);
-    assert!(stage.topology.apply(&before[0]).is_err());
-}
-
-/// Applies a `SetInSync` with the given mode and no replicas.
-fn say(stage: &mut Stage, mode: AckMode) {
-    let led = &stage.topology.shards()[&shard(0)];
-    let said = InSync {
+fn rejects_stale_or_invalid_in_sync_set() {
+    let fixture = Fixture::durable();
+    let state = &fixture.topology.shards()[&shard(0)];
+    let update = InSync {
         shard: shard(0),
-        expected_epoch: led.epoch,
-        expected_revision: led.revision,
-        ack_mode: mode,
-        replicas: BTreeSet::new(),
-    };
-    let said = stage.topology.apply(&Change::SetInSync(said));
-    said.expect("what was asked for");
-}
-
-#[test]
-fn a_primary_that_does_not_know_what_was_decided_waits_for_everybody_whatever_it_reads() {
-    let mut stage = Stage::durable();
-    let latest = stage.topology.clone();
-    stage.start_again(stage.settings);
-    stage.own(true);
-    // The node replays its log without knowing whether more entries follow.
-    say(&mut stage, AckMode::Async);
-    stage.publish_as(false);
-    say(&mut stage, AckMode::Durable);
-    stage.publish_as(false);
-    let everybody = Said::Awaits(vec![1, 2]);
-    assert_eq!(stage.said.last(), Some(&everybody));
-    stage.run(500);
-    assert_eq!(stage.said.last(), Some(&everybody));
-    // Once it is current and its new proposal is committed, it trusts the in-sync set.
-    stage.topology = latest;
-    stage.is_linked[2] = false;
-    stage.publish();
-    stage.settle();
-    stage.run(700);
-    stage.decide();
-    assert_eq!(stage.in_sync(), [1]);
-    assert_eq!(stage.said.last(), Some(&Said::Awaits(vec![1])));
-}
-
-#[test]
-fn a_primary_that_was_to_promise_less_waits_for_everybody_until_that_is_outdated() {
-    let mut stage = Stage::durable();
-    stage.is_linked[2] = false;
-    stage.run(1500);
-    stage.settle();
-    assert_eq!(stage.in_sync(), [1]);
-    stage.said.clear();
-    let durable = stage.settings;
-    stage.configure(Settings {
-        ack_mode: AckMode::Async,
-        ..durable
-    });
-    stage.run(100);
-    assert_eq!(stage.proposed.len(), 1, "nobody decides it at present");
-    assert_eq!(stage.said, [], "who follows by it may lack something");
-    stage.configure(durable);
-    stage.run(100);
-    assert_eq!(stage.said, [Said::Awaits(vec![1, 2])]);
-    // The next proposal invalidates the one in flight.
-    let asked = std::mem::take(&mut stage.proposed);
-    stage.run(5000);
-    assert_eq!(stage.proposed.len(), 1);
-    stage.decide();
-    assert_eq!((stage.mode(), stage.in_sync()), (AckMode::Durable, vec![1]));
-    assert_eq!(stage.said.last(), Some(&Said::Awaits(vec![1])));
-    assert!(stage.topology.apply(&asked[0]).is_err());
-}
-
-#[test]
-fn a_proposal_for_another_state_of_the_shard_is_refused() {
-    let stage = Stage::durable();
-    let led = &stage.topology.shards()[&shard(0)];
-    let said = InSync {
-        shard: shard(0),
-        expected_epoch: led.epoch,
-        expected_revision: led.revision,
+        expected_epoch: state.epoch,
+        expected_revision: state.revision,
         ack_mode: AckMode::Durable,
         replicas: [node(1)].into(),
     };
-    let try_it = |said: InSync| stage.topology.clone().apply(&Change::SetInSync(said));
-    assert_eq!(try_it(said.clone()), Ok(Applied::Done));
-    let epoch = said.expected_epoch + 1;
-    let revision = said.expected_revision - 1;
-    for strange in [
+    let try_apply = |update: InSync| fixture.topology.clone().apply(&Change::SetInSync(update));
+    assert_eq!(try_apply(update.clone()), Ok(Applied::Done));
+    let epoch = update.expected_epoch + 1;
+    let revision = update.expected_revision - 1;
+    for invalid in [
         InSync {
             expected_epoch: epoch,
-            ..said.clone()
+            ..update.clone()
         },
         InSync {
             expected_revision: revision,
-            ..said.clone()
+            ..update.clone()
         },
         InSync {
             replicas: [node(0)].into(),
-            ..said.clone()
+            ..update.clone()
         },
         InSync {
             ack_mode: AckMode::Async,
-            ..said.clone()
+            ..update.clone()
         },
         InSync {
             shard: shard(7),
             replicas: [].into(),
-            ..said.clone()
+            ..update.clone()
         },
     ] {
-        assert!(try_it(strange.clone()).is_err(), "{strange:?}");
+        assert!(try_apply(invalid.clone()).is_err(), "{invalid:?}");
     }
 }

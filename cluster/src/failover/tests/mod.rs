@@ -1,16 +1,16 @@
-mod departures;
+mod actions;
+mod candidates;
 mod detection;
-mod ended;
-mod hands;
 mod in_sync;
 mod leases;
 mod migrations;
 mod model;
 pub(crate) mod plan;
 mod planned;
+mod process_exit;
+mod progress;
 mod schedules;
-mod successions;
-mod successors;
+mod shutdown;
 mod world;
 
 use self::plan::Plan;
@@ -18,7 +18,7 @@ use self::world::World;
 use super::TwoNodePolicy;
 
 /// Returns a settled cluster with no injected faults.
-fn quiet(shards: &[usize], witnesses: usize) -> World {
+fn healthy_cluster(shards: &[usize], witnesses: usize) -> World {
     with_policy(shards, witnesses, TwoNodePolicy::PrimarySurvives)
 }
 
@@ -30,6 +30,6 @@ fn with_policy(shards: &[usize], witnesses: usize, policy: TwoNodePolicy) -> Wor
     };
     let mut world = World::new(7, &plan, None);
     world.run(3500);
-    assert_eq!(world.broken, None);
+    assert_eq!(world.violation, None);
     world
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::super::*;
-use super::world::{Happening, Mutant, World};
+use super::world::{Mutant, SimEvent, World};
 use crate::topology::Kind;
 
 /// How long a voter must have reached a primary before the checks count it, to allow for message delays.
-const NEWS_MS: u64 = 300;
+const PROPAGATION_MS: u64 = 300;
 /// Duration of a Raft election.
 const ELECTION_MS: u64 = 280;
 
@@ -16,53 +16,56 @@ impl World {
     pub(super) fn step(&mut self) {
         self.elect();
         for number in 0..self.hosts.len() {
-            if self.dice.below(2) == 0 {
-                self.inform(number);
+            if self.rng.below(2) == 0 {
+                self.replicate_log(number);
             }
         }
-        self.settle();
+        self.commit_voter_change();
         for number in 0..self.hosts.len() {
-            self.flow(number);
+            self.replicate_data(number);
         }
         if self.mutant == Some(Mutant::NoLease) {
-            (0..self.hosts.len()).for_each(|number| self.check_alone(number));
+            (0..self.hosts.len()).for_each(|number| self.check_single_primary(number));
         }
     }
 
-    fn can_lead(&self, number: usize) -> bool {
-        let is_with = |voter: NodeId| {
+    fn can_be_leader(&self, number: usize) -> bool {
+        let is_reachable = |voter: NodeId| {
             let voter = self.number_of(voter).expect("a host");
-            self.hosts[voter].is_awake() && self.is_connected(number, voter)
+            self.hosts[voter].is_running() && self.is_connected(number, voter)
         };
-        self.hosts[number].is_awake()
-            && self.voter_sets.has(self.hosts[number].node)
-            && self.voter_sets.is_majority(is_with)
+        self.hosts[number].is_running()
+            && self.voter_sets.contains(self.hosts[number].node)
+            && self.voter_sets.is_majority(is_reachable)
     }
 
     fn elect(&mut self) {
-        if self.leader.is_some_and(|leader| !self.can_lead(leader)) {
+        if self
+            .leader
+            .is_some_and(|leader| !self.can_be_leader(leader))
+        {
             self.leader = None;
             self.leaderless_at = self.now;
         }
         if self.leader.is_none() && self.now >= self.leaderless_at + ELECTION_MS {
-            let able = (0..self.hosts.len()).filter(|&number| self.can_lead(number));
-            let able: Vec<usize> = able.collect();
-            if !able.is_empty() {
-                let chosen = self.dice.below(able.len() as u64) as usize;
-                self.leader = Some(able[chosen]);
+            let eligible = (0..self.hosts.len()).filter(|&number| self.can_be_leader(number));
+            let eligible: Vec<usize> = eligible.collect();
+            if !eligible.is_empty() {
+                let chosen = self.rng.below(eligible.len() as u64) as usize;
+                self.leader = Some(eligible[chosen]);
                 // A voter change that the new leader has not received is lost.
-                let coming = &self.hosts[able[chosen]].voter_sets.coming;
-                if *coming != self.voter_sets.coming {
-                    self.voter_sets.coming = self.voter_sets.voters.clone();
+                let pending = &self.hosts[eligible[chosen]].voter_sets.pending;
+                if *pending != self.voter_sets.pending {
+                    self.voter_sets.pending = self.voter_sets.voters.clone();
                 }
             }
         }
     }
 
     /// Replicates the leader's log to a host. A partitioned former leader still believes that it is the leader.
-    fn inform(&mut self, number: usize) {
+    fn replicate_log(&mut self, number: usize) {
         let Some(leader) = self.leader else { return };
-        if !self.hosts[number].is_awake() || !self.is_connected(leader, number) {
+        if !self.hosts[number].is_running() || !self.is_connected(leader, number) {
             return;
         }
         let latest = self.log.len() - 1;
@@ -71,90 +74,90 @@ impl World {
         (host.version, host.leader, host.is_current) = (latest, Some(leader), true);
         if before != (latest, Some(leader), true) || host.voter_sets != self.voter_sets {
             host.voter_sets = self.voter_sets.clone();
-            self.changed(number);
+            self.publish_log(number);
         }
     }
 
     /// Commits a pending voter change once a majority of the old voters has it.
-    fn settle(&mut self) {
-        let VoterSets { voters, coming } = &self.voter_sets;
+    fn commit_voter_change(&mut self) {
+        let VoterSets { voters, pending } = &self.voter_sets;
         let has_written = |&&voter: &&NodeId| {
             let number = self.number_of(voter).expect("a host");
-            self.hosts[number].voter_sets.coming == *coming
+            self.hosts[number].voter_sets.pending == *pending
         };
         let written = voters.iter().filter(has_written).count();
-        if voters != coming && self.leader.is_some() && written > voters.len() / 2 {
-            self.voter_sets.voters = coming.clone();
+        if voters != pending && self.leader.is_some() && written > voters.len() / 2 {
+            self.voter_sets.voters = pending.clone();
         }
     }
 
     /// Proposes adding the host as a voter, or removing it if at least `at_least` voters remain.
-    pub(super) fn regroup(&mut self, number: usize, at_least: usize) {
-        let VoterSets { voters, coming } = &mut self.voter_sets;
+    pub(super) fn toggle_voter(&mut self, number: usize, at_least: usize) {
+        let VoterSets { voters, pending } = &mut self.voter_sets;
         let node = self.hosts[number].node;
-        if voters != coming || self.leader.is_none() {
+        if voters != pending || self.leader.is_none() {
             return;
         }
         if voters.contains(&node) && voters.len() > at_least {
-            coming.remove(&node);
+            pending.remove(&node);
         } else if voters.len() < 5 {
-            coming.insert(node);
+            pending.insert(node);
         }
     }
 
-    pub(super) fn changed(&mut self, number: usize) {
+    pub(super) fn publish_log(&mut self, number: usize) {
         let host = &self.hosts[number];
         let log_view = LogView {
             topology: self.log[host.version].clone(),
             voter_sets: host.voter_sets.clone(),
             leader: host.leader.map(|leader| self.hosts[leader].node),
             is_current: host.is_current,
-            may_be_deposed: BTreeSet::new(),
+            pending_demotions: BTreeSet::new(),
         };
-        self.tell(number, Event::Changed(log_view));
+        self.deliver(number, Event::LogChanged(log_view));
     }
 
     /// Simulates writes on a serving primary and replication on a replica.
-    fn flow(&mut self, number: usize) {
+    fn replicate_data(&mut self, number: usize) {
         let host = &self.hosts[number];
-        if !host.is_awake() || host.kind == Kind::Witness || host.is_reading {
+        if !host.is_running() || host.kind == Kind::Witness || host.is_loading {
             return;
         }
         let topology = &self.log[host.version];
-        let mut own = host.own;
+        let mut data = host.data;
         match topology.role(host.node) {
-            Some(Role::Primary(led)) => {
-                own.is_linked = false;
+            Some(Role::Primary(own_shard)) => {
+                data.is_linked = false;
                 // A serving primary's data is complete by definition.
-                own.is_whole |= self.acts(number) == Some(led);
-                if self.acts(number) == Some(led) {
-                    own.position.term = topology.shards()[&led].epoch;
+                data.is_complete |= self.serves(number) == Some(own_shard);
+                if self.serves(number) == Some(own_shard) {
+                    data.position.term = topology.shards()[&own_shard].epoch;
                     if host.paused.is_none() {
-                        own.position.offset += u64::from(self.dice.below(4) == 0);
+                        data.position.offset += u64::from(self.rng.below(4) == 0);
                     }
                 }
             }
-            Some(Role::Replica(followed)) => {
-                let primary = topology.shards()[&followed].primary;
+            Some(Role::Replica(replica_shard)) => {
+                let primary = topology.shards()[&replica_shard].primary;
                 let primary = self.number_of(primary).expect("a host");
                 let is_reached =
-                    self.hosts[primary].is_awake() && self.is_connected(primary, number);
-                own.is_linked = is_reached;
-                if is_reached && !host.is_stuck && self.dice.below(5) > 0 {
-                    own.position = self.hosts[primary].own.position;
-                    own.is_whole |= self.hosts[primary].own.is_whole;
+                    self.hosts[primary].is_running() && self.is_connected(primary, number);
+                data.is_linked = is_reached;
+                if is_reached && !host.is_stuck && self.rng.below(5) > 0 {
+                    data.position = self.hosts[primary].data.position;
+                    data.is_complete |= self.hosts[primary].data.is_complete;
                 }
             }
             _ => {}
         }
         let paused = host.paused.filter(|_| !host.is_stuck);
-        if own != self.hosts[number].own {
-            self.hosts[number].own = own;
-            self.tell(number, Event::Own(own));
+        if data != self.hosts[number].data {
+            self.hosts[number].data = data;
+            self.deliver(number, Event::DataChanged(data));
         }
         if let Some(round) = paused {
-            let position = own.position;
-            self.tell(number, Event::Paused { round, position });
+            let position = data.position;
+            self.deliver(number, Event::Paused { round, position });
         }
     }
 
@@ -164,13 +167,13 @@ impl World {
                 shard, candidate, ..
             } => (shard, candidate),
             Change::Replicate { .. } => return self.propose_move(number, change),
-            other => return self.blame(format!("host {number} proposes {other:?}")),
+            other => return self.record_violation(format!("host {number} proposes {other:?}")),
         };
-        let seen = &self.log[self.hosts[number].version];
-        let primary = seen.shards()[&shard].primary;
+        let topology = &self.log[self.hosts[number].version];
+        let primary = topology.shards()[&shard].primary;
         let host = &self.hosts[number];
         let is_planned = candidate == host.node && host.failover.handovers.proposed().is_some();
-        let deposes = (!is_planned).then_some(primary);
+        let demotes = (!is_planned).then_some(primary);
         if !is_planned {
             self.proposed_at.insert(shard, self.now);
             self.check_decision(shard, primary);
@@ -181,33 +184,33 @@ impl World {
         else {
             return;
         };
-        let is_late = self.is_log_slow && self.dice.below(2) == 0;
+        let is_late = self.is_log_slow && self.rng.below(2) == 0;
         let at = self.now
             + match (leader == number, is_late) {
-                (_, true) => 300 + self.dice.below(1000),
-                (true, false) => 1 + self.dice.below(20),
-                (false, false) => 2 + self.dice.below(30),
+                (_, true) => 300 + self.rng.below(1000),
+                (true, false) => 1 + self.rng.below(20),
+                (false, false) => 2 + self.rng.below(30),
             };
         if self.is_log_slow {
-            let (again, change) = (at + self.dice.below(3000), change.clone());
-            self.plan(again, Happening::Commit { change, deposes });
+            let (again, change) = (at + self.rng.below(3000), change.clone());
+            self.schedule(again, SimEvent::Commit { change, demotes });
         }
-        self.plan(at, Happening::Commit { change, deposes });
+        self.schedule(at, SimEvent::Commit { change, demotes });
     }
 
     /// Schedules the commit of a replica migration.
     fn propose_move(&mut self, number: usize, change: Change) {
         if self.leader == Some(number) {
-            let at = self.now + 1 + self.dice.below(20);
-            let deposes = None;
-            self.plan(at, Happening::Commit { change, deposes });
+            let at = self.now + 1 + self.rng.below(20);
+            let demotes = None;
+            self.schedule(at, SimEvent::Commit { change, demotes });
         }
     }
 
     fn commit_move(&mut self, change: &Change) {
         let mut topology = Topology::clone(&self.topology());
         if topology.apply(change).is_ok() {
-            self.seen.moved += 1;
+            self.stats.moved += 1;
             self.log.push(Arc::new(topology));
         }
     }
@@ -215,28 +218,28 @@ impl World {
     /// Checks the invariants of an automatic failover when it is proposed.
     fn check_decision(&mut self, shard: ShardId, primary: NodeId) {
         let number = self.number_of(primary).expect("a host");
-        if self.acts(number) == Some(shard) {
-            self.blame(format!("host {number} acts while another is to follow it"));
+        if self.serves(number) == Some(shard) {
+            self.record_violation(format!("failover proposed while host {number} is serving"));
         }
-        let is_heard_by = |voter: NodeId| {
+        let is_reached_by = |voter: NodeId| {
             let voter = &self.hosts[self.number_of(voter).expect("a host")];
-            let since = voter.hears_since.get(&number);
-            voter.is_awake() && since.is_some_and(|&since| since + NEWS_MS <= self.now)
+            let since = voter.reachable_since.get(&number);
+            voter.is_running() && since.is_some_and(|&since| since + PROPAGATION_MS <= self.now)
         };
         let host = &self.hosts[number];
-        let is_sound = host.is_awake()
+        let is_healthy = host.is_running()
             && host
                 .claims_since
-                .is_some_and(|since| since + NEWS_MS <= self.now);
-        if is_sound && self.voter_sets.is_majority(is_heard_by) {
-            self.blame(format!(
-                "host {number} is heard, and another is to follow it"
+                .is_some_and(|since| since + PROPAGATION_MS <= self.now);
+        if is_healthy && self.voter_sets.is_majority(is_reached_by) {
+            self.record_violation(format!(
+                "failover proposed while a quorum reaches host {number}"
             ));
         }
     }
 
-    pub(super) fn commit(&mut self, mut change: Change, deposes: Option<NodeId>) {
-        if self.leader.is_none_or(|leader| !self.can_lead(leader)) {
+    pub(super) fn commit(&mut self, mut change: Change, demotes: Option<NodeId>) {
+        if self.leader.is_none_or(|leader| !self.can_be_leader(leader)) {
             return;
         }
         if matches!(change, Change::Replicate { .. }) {
@@ -252,50 +255,55 @@ impl World {
             return;
         };
         let (shard, candidate) = (*shard, *candidate);
-        let led = &before.shards()[&shard];
+        let own_shard = &before.shards()[&shard];
         if self.mutant == Some(Mutant::AnyEpoch) {
-            *expected_epoch = led.epoch;
+            *expected_epoch = own_shard.epoch;
         }
         let mut topology = Topology::clone(&before);
         if topology.apply(&change).is_err() || topology == *before {
             return;
         }
-        if deposes.is_some_and(|deposed| deposed != led.primary) {
-            self.blame("a primary is deposed of whom nobody has decided that".to_owned());
+        if demotes.is_some_and(|demoted| demoted != own_shard.primary) {
+            self.record_violation("a primary was demoted without being fenced".to_owned());
         }
-        let [old, new] = [led.primary, candidate].map(|node| self.number_of(node).expect("a host"));
+        let [old, new] =
+            [own_shard.primary, candidate].map(|node| self.number_of(node).expect("a host"));
         let (old, new) = (&self.hosts[old], &self.hosts[new]);
         // A node that restarted without its data after the proposal does not serve.
-        let is_whole = old.own.is_whole && new.own.is_whole;
+        let is_complete = old.data.is_complete && new.data.is_complete;
         // A pause ends with the process, and expires if the commit takes seconds.
-        let is_paused = is_whole && old.is_alive && old.paused.is_some();
-        let (had, has) = (old.own.position, new.own.position);
-        if deposes.is_none() && is_paused && had > has && had.offset != has.offset {
-            self.blame("a planned failover loses something".to_owned());
+        let is_paused = is_complete && old.is_alive && old.paused.is_some();
+        let (old_position, new_position) = (old.data.position, new.data.position);
+        if demotes.is_none()
+            && is_paused
+            && old_position > new_position
+            && old_position.offset != new_position.offset
+        {
+            self.record_violation("a planned failover lost writes".to_owned());
         }
-        match deposes {
-            Some(_) => self.seen.promotions += 1,
-            None => self.seen.planned += 1,
+        match demotes {
+            Some(_) => self.stats.promotions += 1,
+            None => self.stats.planned += 1,
         }
         self.log.push(Arc::new(topology));
     }
 
     /// Records which primaries a voter reaches.
-    pub(super) fn note_hearing(&mut self, number: usize) {
+    pub(super) fn record_reachability(&mut self, number: usize) {
         let now = self.now;
         let host = &mut self.hosts[number];
         host.claims_since = host.failover.claim().and(host.claims_since.or(Some(now)));
-        if !self.voter_sets.has(host.node) {
+        if !self.voter_sets.contains(host.node) {
             return;
         }
         let topology = &self.log[self.log.len() - 1];
-        let led = topology.shards().values();
-        let primaries: Vec<NodeId> = led.map(|shard| shard.primary).collect();
+        let shards = topology.shards().values();
+        let primaries: Vec<NodeId> = shards.map(|shard| shard.primary).collect();
         for primary in primaries {
-            let is_heard = self.hosts[number].failover.detector.hears(primary);
+            let is_reachable = self.hosts[number].failover.detector.is_reachable(primary);
             let primary = self.number_of(primary).expect("a host");
-            let since = &mut self.hosts[number].hears_since;
-            match is_heard {
+            let since = &mut self.hosts[number].reachable_since;
+            match is_reachable {
                 true => drop(since.entry(primary).or_insert(now)),
                 false => drop(since.remove(&primary)),
             }

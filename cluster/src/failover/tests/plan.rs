@@ -39,8 +39,9 @@ fn admission(number: usize, kind: Kind) -> Admission {
 }
 
 /// Builds the topology. The members of a shard are numbered consecutively, starting with its primary.
-pub(crate) fn found(plan: &Plan) -> (Topology, Vec<Kind>) {
-    let mut topology = Topology::alone(ClusterId::new([9; 20]), shard(0), admission(0, Kind::Data));
+pub(crate) fn build_topology(plan: &Plan) -> (Topology, Vec<Kind>) {
+    let mut topology =
+        Topology::single_node(ClusterId::new([9; 20]), shard(0), admission(0, Kind::Data));
     let mut kinds = Vec::new();
     for (at, &members) in plan.shards.iter().enumerate() {
         let primary = kinds.len();
@@ -48,9 +49,9 @@ pub(crate) fn found(plan: &Plan) -> (Topology, Vec<Kind>) {
             let number = kinds.len();
             kinds.push(Kind::Data);
             // A primary's shard is numbered by its index in the plan; replicas start in temporary shards.
-            let home = if member == 0 { at } else { 100 + number };
+            let shard_number = if member == 0 { at } else { 100 + number };
             if number > 0 {
-                topology.admit(shard(home), admission(number, Kind::Data));
+                topology.admit(shard(shard_number), admission(number, Kind::Data));
             }
             if member > 0 {
                 let change = Change::Replicate {

@@ -8,8 +8,8 @@ const SEEDS: u64 = 2000;
 /// Upper bound on the failover time when a quorum and a replica are available.
 const REPLACED_MS: u64 = 2000;
 
-fn plan(dice: u64) -> Plan {
-    let (shards, witnesses) = match dice % 6 {
+fn plan(seed: u64) -> Plan {
+    let (shards, witnesses) = match seed % 6 {
         0 => (vec![3], 0),
         1 => (vec![2], 1),
         2 => (vec![2], 3),
@@ -25,32 +25,32 @@ fn plan(dice: u64) -> Plan {
 }
 
 /// Injects or repairs a random fault.
-fn disturb(world: &mut World) {
+fn inject_fault(world: &mut World) {
     let hosts = world.hosts.len() as u64;
-    let one = world.dice.below(hosts) as usize;
-    let other = world.dice.below(hosts) as usize;
+    let one = world.rng.below(hosts) as usize;
+    let other = world.rng.below(hosts) as usize;
     let shards = world.topology().shards().len() as u64;
-    let of = world.dice.below(shards.min(2)) as usize;
-    let primary = match world.topology().shards().contains_key(&shard(of)) {
-        true => world.primary(of),
+    let shard_number = world.rng.below(shards.min(2)) as usize;
+    let primary = match world.topology().shards().contains_key(&shard(shard_number)) {
+        true => world.primary(shard_number),
         false => one,
     };
-    match world.dice.below(24) {
+    match world.rng.below(24) {
         0 | 1 => world.kill(one),
         2 => world.kill(primary),
-        3 => world.end(primary),
+        3 => world.kill_and_notify(primary),
         4 => world.freeze(one),
         5 => world.freeze(primary),
-        6 | 7 if one != other => world.cut(one, other),
+        6 | 7 if one != other => world.block(one, other),
         8 if one != other => {
-            world.cut(one, other);
-            world.cut(other, one);
+            world.block(one, other);
+            world.block(other, one);
         }
         // Partition a primary from its peers one at a time.
         9 | 10 if one != primary => {
-            world.cut(one, primary);
-            world.cut(primary, one);
-            if world.dice.below(2) == 0 {
+            world.block(one, primary);
+            world.block(primary, one);
+            if world.rng.below(2) == 0 {
                 world.link(one, primary, false);
                 world.link(primary, one, false);
             }
@@ -61,43 +61,43 @@ fn disturb(world: &mut World) {
             world.run(later);
             world.link(one, other, true);
         }
-        12 => world.loss_percent = world.dice.below(15),
-        13 => world.delay_max = 1 + world.dice.below(60),
-        14 => world.is_log_slow = world.dice.below(2) == 0,
-        15 => world.ask(one),
+        12 => world.loss_percent = world.rng.below(15),
+        13 => world.delay_max = 1 + world.rng.below(60),
+        14 => world.is_log_slow = world.rng.below(2) == 0,
+        15 => world.request_failover(one),
         16 => world.lose_data(one),
         17 => world.heal(),
-        18 => world.regroup(one, 3),
+        18 => world.toggle_voter(one, 3),
         19 => {
             world.kill(one);
-            let later = world.now + world.dice.below(100);
+            let later = world.now + world.rng.below(100);
             world.run(later);
             world.start(one);
         }
-        20 => world.depart(primary, 5000),
-        21 if world.dice.below(2) == 0 => world.abort(one),
-        21 => world.tell(one, Event::Stay),
+        20 => world.prepare_shutdown(primary, 5000),
+        21 if world.rng.below(2) == 0 => world.abort(one),
+        21 => world.deliver(one, Event::CancelShutdown),
         _ => {
             // Restart or thaw the host, or else repair one blocked link.
             match (world.hosts[one].is_alive, world.hosts[one].frozen_at) {
                 (false, _) => world.start(one),
                 (true, Some(_)) => world.thaw(one),
-                _ => drop(world.cuts.pop_first()),
+                _ => drop(world.blocked_links.pop_first()),
             }
         }
     }
 }
 
 /// Runs one schedule. The error describes the violated invariant.
-fn play(seed: u64, mutant: Option<Mutant>) -> Result<(Seen, Vec<u64>), String> {
+fn run_schedule(seed: u64, mutant: Option<Mutant>) -> Result<(Stats, Vec<u64>), String> {
     let plan = plan(seed);
     let mut world = World::new(seed, &plan, mutant);
     world.run(2500);
-    while world.now < 6500 && world.broken.is_none() {
-        let pause = 10 + world.dice.below(300);
+    while world.now < 6500 && world.violation.is_none() {
+        let pause = 10 + world.rng.below(300);
         let next = world.now + pause;
         world.run(next);
-        disturb(&mut world);
+        inject_fault(&mut world);
     }
     world.heal();
     world.delay_max = 5;
@@ -106,19 +106,21 @@ fn play(seed: u64, mutant: Option<Mutant>) -> Result<(Seen, Vec<u64>), String> {
         let is_wanted = number < 5;
         let later = world.now + 100;
         world.run(later);
-        if world.voter_sets.has(world.hosts[number].node) != is_wanted {
-            world.regroup(number, 0);
+        if world.voter_sets.contains(world.hosts[number].node) != is_wanted {
+            world.toggle_voter(number, 0);
         }
     }
-    let peace = world.now + 4500;
-    world.run(peace);
+    let settled_at = world.now + 4500;
+    world.run(settled_at);
     let mut delays = Vec::new();
-    for of in 0..plan.shards.len() {
-        let acting: Vec<usize> = (0..world.hosts.len())
-            .filter(|&number| world.acts(number) == Some(shard(of)))
+    for shard_number in 0..plan.shards.len() {
+        let serving: Vec<usize> = (0..world.hosts.len())
+            .filter(|&number| world.serves(number) == Some(shard(shard_number)))
             .collect();
-        if acting != [world.primary(of)] && mutant.is_none() {
-            world.blame(format!("shard {of} has {acting:?} in peace"));
+        if serving != [world.primary(shard_number)] && mutant.is_none() {
+            world.record_violation(format!(
+                "shard {shard_number} is served by {serving:?} after healing"
+            ));
         }
     }
     let victim = world.primary(0);
@@ -126,75 +128,76 @@ fn play(seed: u64, mutant: Option<Mutant>) -> Result<(Seen, Vec<u64>), String> {
     let killed_at = world.now;
     world.proposed_at.clear();
     world.run(killed_at + REPLACED_MS);
-    let follower = world.primary(0);
-    let is_replaced = follower != victim && world.acts(follower) == Some(shard(0));
+    let new_primary = world.primary(0);
+    let is_replaced = new_primary != victim && world.serves(new_primary) == Some(shard(0));
     if !is_replaced && mutant.is_none() {
-        world.blame(format!("host {victim} was killed and has no successor"));
+        world.record_violation(format!("host {victim} was killed and has no successor"));
     }
     if let Some(&at) = world.proposed_at.get(&shard(0)) {
         delays.push(at - killed_at);
     }
-    match world.broken.take() {
-        Some(broken) => Err(format!("seed {seed}: {broken}")),
-        None => Ok((world.seen, delays)),
+    match world.violation.take() {
+        Some(violation) => Err(format!("seed {seed}: {violation}")),
+        None => Ok((world.stats, delays)),
     }
 }
 
 /// Runs every second seed, starting at `first`.
-fn play_from(first: u64) {
-    let mut seen = Seen::default();
+fn run_schedules_from(first: u64) {
+    let mut stats = Stats::default();
     let mut delays = Vec::new();
     for seed in (first..SEEDS).step_by(2) {
-        let (of_seed, delay) = play(seed, None).unwrap_or_else(|broken| panic!("{broken}"));
-        seen.events += of_seed.events;
-        seen.promotions += of_seed.promotions;
-        seen.planned += of_seed.planned;
-        seen.thawed += of_seed.thawed;
+        let (seed_stats, delay) =
+            run_schedule(seed, None).unwrap_or_else(|violation| panic!("{violation}"));
+        stats.events += seed_stats.events;
+        stats.promotions += seed_stats.promotions;
+        stats.planned += seed_stats.planned;
+        stats.thawed += seed_stats.thawed;
         delays.extend(delay);
     }
     delays.sort_unstable();
-    let (median, most) = (delays[delays.len() / 2], delays[delays.len() - 1]);
+    let (median, max) = (delays[delays.len() / 2], delays[delays.len() - 1]);
     assert!(
-        median < 600 && most < 800,
-        "from the kill to the proposal: {median} ms, {most} ms"
+        median < 600 && max < 800,
+        "from the kill to the proposal: {median} ms, {max} ms"
     );
-    let has_seen_enough = seen.promotions > SEEDS / 2 && seen.planned > 10 && seen.thawed > 250;
-    assert!(has_seen_enough, "{seen:?}");
+    let has_coverage = stats.promotions > SEEDS / 2 && stats.planned > 10 && stats.thawed > 250;
+    assert!(has_coverage, "{stats:?}");
 }
 
 #[test]
-fn no_two_nodes_act_for_a_shard_whatever_happens() {
-    play_from(0);
+fn one_primary_per_shard_even_seeds() {
+    run_schedules_from(0);
 }
 
 /// The seeds are split across two tests so that they run in parallel.
 #[test]
-fn nor_in_the_other_schedules() {
-    play_from(1);
+fn one_primary_per_shard_odd_seeds() {
+    run_schedules_from(1);
 }
 
 /// Asserts that some schedule fails with the mutant.
-fn is_noticed(mutant: Mutant) {
-    let broken = (0..SEEDS).find_map(|seed| play(seed, Some(mutant)).err());
-    assert!(broken.is_some(), "nobody notices {mutant:?}");
+fn assert_detected(mutant: Mutant) {
+    let violation = (0..SEEDS).find_map(|seed| run_schedule(seed, Some(mutant)).err());
+    assert!(violation.is_some(), "no schedule detects {mutant:?}");
 }
 
 #[test]
 fn a_fence_is_needed() {
-    is_noticed(Mutant::NoFence);
+    assert_detected(Mutant::NoFence);
 }
 
 #[test]
 fn a_lease_is_needed() {
-    is_noticed(Mutant::NoLease);
+    assert_detected(Mutant::NoLease);
 }
 
 #[test]
 fn the_expected_epoch_is_needed() {
-    is_noticed(Mutant::AnyEpoch);
+    assert_detected(Mutant::AnyEpoch);
 }
 
 #[test]
 fn a_majority_is_needed() {
-    is_noticed(Mutant::NoMajority);
+    assert_detected(Mutant::NoMajority);
 }

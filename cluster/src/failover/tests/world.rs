@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::super::*;
-use super::plan::{Plan, found, node, shard};
+use super::plan::{Plan, build_topology, node, shard};
 use crate::topology::Kind;
-use crate::topology::tests::random::Dice;
+use crate::topology::tests::random::Rng;
 
 /// A disabled safety rule, which the simulation must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,8 +28,8 @@ pub(super) struct Host {
     pub(super) kind: Kind,
     pub(super) failover: Failover,
     /// Clock drift in parts per million.
-    pub(super) rate: i64,
-    pub(super) offset: u64,
+    pub(super) drift_ppm: i64,
+    pub(super) clock_offset: u64,
     pub(super) start: u64,
     pub(super) is_alive: bool,
     pub(super) frozen_at: Option<u64>,
@@ -40,48 +40,48 @@ pub(super) struct Host {
     pub(super) is_current: bool,
     pub(super) voter_sets: VoterSets,
     pub(super) verdicts: BTreeMap<NodeId, Verdict>,
-    pub(super) own: Own,
+    pub(super) data: DataState,
     /// A client waits for its CLUSTER FAILOVER.
-    pub(super) is_asked: bool,
+    pub(super) has_failover_request: bool,
     pub(super) outcome: Option<Result<(), Refusal>>,
     /// Whether a handover has fallen back to FORCE.
-    pub(super) is_asked_to_force: bool,
+    pub(super) is_forcing: bool,
     /// The last reply to CLUSTER FAILOVER ABORT.
     pub(super) aborted: Option<Result<(), Refusal>>,
     /// The failover steps that the host has logged.
     pub(super) steps: Vec<Step>,
-    pub(super) succession: Option<Succession>,
-    pub(super) departed: Option<Departed>,
+    pub(super) last_failover: Option<FailoverRecord>,
+    pub(super) shutdown_outcome: Option<ShutdownOutcome>,
     /// Whether the host is still loading its files.
-    pub(super) is_reading: bool,
+    pub(super) is_loading: bool,
     /// A stuck replica makes no progress; a stuck primary never completes a write pause.
     pub(super) is_stuck: bool,
     /// Number of `Suspected` and `Failed` verdicts that the host has issued.
-    pub(super) complaints: u64,
+    pub(super) suspicions: u64,
     /// The handover round for which writes are paused.
-    pub(super) paused: Option<Beat>,
+    pub(super) paused: Option<SeqNo>,
     /// When the host started to claim its lease.
     pub(super) claims_since: Option<u64>,
     /// On a voter, the simulation time since which each primary has been reachable.
-    pub(super) hears_since: BTreeMap<usize, u64>,
+    pub(super) reachable_since: BTreeMap<usize, u64>,
 }
 
 impl Host {
     pub(super) fn now(&self, true_ms: u64) -> Now {
-        let drift = true_ms as i64 * self.rate / 1_000_000;
+        let drift = true_ms as i64 * self.drift_ppm / 1_000_000;
         Now {
-            ms: (self.offset + true_ms).saturating_add_signed(drift),
+            ms: (self.clock_offset + true_ms).saturating_add_signed(drift),
             unix_ms: 1_700_000_000_000 + true_ms,
         }
     }
 
-    pub(super) fn is_awake(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.is_alive && self.frozen_at.is_none()
     }
 }
 
 #[derive(Debug)]
-pub(super) enum Happening {
+pub(super) enum SimEvent {
     Tick {
         host: usize,
         start: u64,
@@ -93,13 +93,13 @@ pub(super) enum Happening {
     /// `demotes` is the failed primary, or `None` for a planned change.
     Commit {
         change: Change,
-        deposes: Option<NodeId>,
+        demotes: Option<NodeId>,
     },
 }
 
 /// Counters for one schedule.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Seen {
+pub(super) struct Stats {
     pub(super) events: u64,
     pub(super) promotions: u64,
     pub(super) planned: u64,
@@ -109,13 +109,13 @@ pub(super) struct Seen {
 
 pub(super) struct World {
     pub(super) now: u64,
-    pub(super) dice: Dice,
+    pub(super) rng: Rng,
     pub(super) hosts: Vec<Host>,
-    pub(super) queue: BTreeMap<(u64, u64), Happening>,
-    pub(super) number: u64,
+    pub(super) queue: BTreeMap<(u64, u64), SimEvent>,
+    pub(super) event_count: u64,
     pub(super) delay_max: u64,
     pub(super) loss_percent: u64,
-    pub(super) cuts: BTreeSet<(usize, usize)>,
+    pub(super) blocked_links: BTreeSet<(usize, usize)>,
     pub(super) log: Vec<Arc<Topology>>,
     /// The committed and pending voters.
     pub(super) voter_sets: VoterSets,
@@ -127,31 +127,31 @@ pub(super) struct World {
     pub(super) mutant: Option<Mutant>,
     pub(super) policy: TwoNodePolicy,
     pub(super) migration_barrier: Option<u32>,
-    pub(super) seen: Seen,
-    pub(super) broken: Option<String>,
+    pub(super) stats: Stats,
+    pub(super) violation: Option<String>,
     /// When the Raft leader last proposed a promotion in each shard.
     pub(super) proposed_at: BTreeMap<ShardId, u64>,
 }
 
 /// Client IDs.
-pub(super) const ASKS: u64 = 1;
-pub(super) const ABORTS: u64 = 2;
+pub(super) const FAILOVER_CLIENT: u64 = 1;
+pub(super) const ABORT_CLIENT: u64 = 2;
 /// Interval between steps of the Raft and replication models.
 const STEP_MS: u64 = 20;
 
 impl World {
     pub(super) fn new(seed: u64, plan: &Plan, mutant: Option<Mutant>) -> World {
-        let mut dice = Dice(seed);
-        let (topology, kinds) = found(plan);
+        let mut rng = Rng(seed);
+        let (topology, kinds) = build_topology(plan);
         let count = kinds.len().min(5);
         let mut world = World {
             now: 1000,
             hosts: Vec::new(),
             queue: BTreeMap::new(),
-            number: 0,
-            delay_max: 1 + dice.below(8),
+            event_count: 0,
+            delay_max: 1 + rng.below(8),
             loss_percent: 0,
-            cuts: BTreeSet::new(),
+            blocked_links: BTreeSet::new(),
             log: vec![Arc::new(topology)],
             voter_sets: VoterSets::settled((0..count).map(node)),
             leader: None,
@@ -161,10 +161,10 @@ impl World {
             mutant,
             policy: plan.policy,
             migration_barrier: Some(1),
-            seen: Seen::default(),
-            broken: None,
+            stats: Stats::default(),
+            violation: None,
             proposed_at: BTreeMap::new(),
-            dice,
+            rng,
         };
         for (number, kind) in kinds.into_iter().enumerate() {
             let host = world.host(number, kind);
@@ -177,42 +177,42 @@ impl World {
     }
 
     fn host(&mut self, number: usize, kind: Kind) -> Host {
-        let own = Own {
+        let data = DataState {
             position: Position::default(),
             is_linked: false,
-            is_whole: true,
+            is_complete: true,
             priority: 100,
         };
         Host {
             node: node(number),
             kind,
             failover: Failover::new(node(number), 0, self.settings(), Now::default()),
-            rate: self.dice.below(40_001) as i64 - 20_000,
-            offset: self.dice.below(1_000_000),
+            drift_ppm: self.rng.below(40_001) as i64 - 20_000,
+            clock_offset: self.rng.below(1_000_000),
             start: 0,
             is_alive: false,
             frozen_at: None,
             backlog: Vec::new(),
-            authority: Authority::No(Reason::NotPrimary),
+            authority: Authority::Denied(Reason::NotPrimary),
             version: 0,
             leader: None,
             is_current: false,
             voter_sets: self.voter_sets.clone(),
             verdicts: BTreeMap::new(),
-            own,
-            is_asked: false,
+            data,
+            has_failover_request: false,
             outcome: None,
-            is_asked_to_force: false,
+            is_forcing: false,
             aborted: None,
-            departed: None,
+            shutdown_outcome: None,
             steps: Vec::new(),
-            succession: None,
-            is_reading: false,
+            last_failover: None,
+            is_loading: false,
             is_stuck: false,
-            complaints: 0,
+            suspicions: 0,
             paused: None,
             claims_since: None,
-            hears_since: BTreeMap::new(),
+            reachable_since: BTreeMap::new(),
         }
     }
 
@@ -224,23 +224,23 @@ impl World {
         }
     }
 
-    pub(super) fn blame(&mut self, what: String) {
-        if self.broken.is_none() {
-            self.broken = Some(format!("at {}: {what}", self.now));
+    pub(super) fn record_violation(&mut self, message: String) {
+        if self.violation.is_none() {
+            self.violation = Some(format!("at {}: {message}", self.now));
         }
     }
 
-    pub(super) fn plan(&mut self, at: u64, happening: Happening) {
-        self.number += 1;
-        self.queue.insert((at, self.number), happening);
+    pub(super) fn schedule(&mut self, at: u64, sim_event: SimEvent) {
+        self.event_count += 1;
+        self.queue.insert((at, self.event_count), sim_event);
     }
 
-    fn hears(&self, from: usize, to: usize) -> bool {
-        !self.cuts.contains(&(from, to))
+    fn can_send(&self, from: usize, to: usize) -> bool {
+        !self.blocked_links.contains(&(from, to))
     }
 
     pub(super) fn is_connected(&self, one: usize, other: usize) -> bool {
-        one == other || (self.hears(one, other) && self.hears(other, one))
+        one == other || (self.can_send(one, other) && self.can_send(other, one))
     }
 
     pub(super) fn topology(&self) -> Arc<Topology> {
@@ -251,15 +251,15 @@ impl World {
         self.hosts.iter().position(|host| host.node == node)
     }
 
-    pub(super) fn primary(&self, of: usize) -> usize {
+    pub(super) fn primary(&self, shard_number: usize) -> usize {
         let topology = self.topology();
-        let primary = topology.shards()[&shard(of)].primary;
+        let primary = topology.shards()[&shard(shard_number)].primary;
         self.number_of(primary).expect("a host")
     }
 
     /// Runs until the given time or the first violation.
     pub(super) fn run(&mut self, until: u64) {
-        while self.now < until && self.broken.is_none() {
+        while self.now < until && self.violation.is_none() {
             let next = self.queue.first_key_value().map_or(until, |(key, _)| key.0);
             let next = next.min(self.stepped_at + STEP_MS).min(until);
             self.now = self.now.max(next);
@@ -271,30 +271,30 @@ impl World {
                 if entry.key().0 > self.now {
                     break;
                 }
-                let happening = entry.remove();
-                self.happen(happening);
+                let sim_event = entry.remove();
+                self.dispatch(sim_event);
             }
         }
     }
 
-    fn happen(&mut self, happening: Happening) {
-        match happening {
-            Happening::Tick { host, start } => {
+    fn dispatch(&mut self, sim_event: SimEvent) {
+        match sim_event {
+            SimEvent::Tick { host, start } => {
                 if self.hosts[host].start != start || !self.hosts[host].is_alive {
                     return;
                 }
-                if self.hosts[host].is_awake() {
-                    self.tell(host, Event::Tick);
+                if self.hosts[host].is_running() {
+                    self.deliver(host, Event::Tick);
                 }
-                let at = self.now + 22 + self.dice.below(7);
-                self.plan(at, Happening::Tick { host, start });
+                let at = self.now + 22 + self.rng.below(7);
+                self.schedule(at, SimEvent::Tick { host, start });
             }
-            Happening::Deliver { to, event } => self.tell(to, event),
-            Happening::Commit { change, deposes } => self.commit(change, deposes),
+            SimEvent::Deliver { to, event } => self.deliver(to, event),
+            SimEvent::Commit { change, demotes } => self.commit(change, demotes),
         }
     }
 
-    pub(super) fn tell(&mut self, number: usize, event: Event) {
+    pub(super) fn deliver(&mut self, number: usize, event: Event) {
         let true_ms = self.now;
         let host = &mut self.hosts[number];
         if !host.is_alive {
@@ -304,15 +304,15 @@ impl World {
             host.backlog.push(event);
             return;
         }
-        self.seen.events += 1;
+        self.stats.events += 1;
         let now = host.now(true_ms);
         for effect in host.failover.handle(now, event) {
-            self.obey(number, effect);
+            self.apply_effect(number, effect);
         }
-        self.note_hearing(number);
+        self.record_reachability(number);
     }
 
-    fn obey(&mut self, number: usize, effect: Effect) {
+    fn apply_effect(&mut self, number: usize, effect: Effect) {
         match effect {
             Effect::Send { to, message } => self.send(number, to, message),
             Effect::Verdicts(changed) => {
@@ -320,16 +320,16 @@ impl World {
                 let bad = changed
                     .iter()
                     .filter(|(_, verdict)| *verdict != Verdict::Reachable);
-                host.complaints += bad.count() as u64;
+                host.suspicions += bad.count() as u64;
                 host.verdicts.extend(changed);
             }
             Effect::Authority(authority) => {
                 self.hosts[number].authority = authority;
-                self.check_alone(number);
+                self.check_single_primary(number);
             }
             // Acknowledgements are not modelled here; see tests/in_sync.rs.
-            Effect::GiveUp
-            | Effect::Await(_)
+            Effect::AbandonPendingWrites
+            | Effect::AwaitReplicas(_)
             | Effect::Lagging(_)
             | Effect::AcceptData
             | Effect::Remove(_) => {}
@@ -337,17 +337,19 @@ impl World {
             Effect::PauseWrites { round, .. } => self.hosts[number].paused = Some(round),
             Effect::ResumeWrites => self.hosts[number].paused = None,
             Effect::Step(step) => self.hosts[number].steps.push(step),
-            Effect::Succeeded { succession, .. } => {
-                self.hosts[number].succession = Some(succession);
+            Effect::FailoverCompleted { last_failover, .. } => {
+                self.hosts[number].last_failover = Some(last_failover);
             }
-            Effect::Departed(departed) => self.hosts[number].departed = Some(departed),
-            Effect::Force { .. } => self.hosts[number].is_asked_to_force = true,
-            Effect::Answer { client, outcome } if client == ABORTS => {
+            Effect::ShutdownReady(shutdown_outcome) => {
+                self.hosts[number].shutdown_outcome = Some(shutdown_outcome)
+            }
+            Effect::Force { .. } => self.hosts[number].is_forcing = true,
+            Effect::Reply { client, outcome } if client == ABORT_CLIENT => {
                 self.hosts[number].aborted = Some(outcome);
             }
-            Effect::Answer { outcome, .. } => {
+            Effect::Reply { outcome, .. } => {
                 let host = &mut self.hosts[number];
-                host.is_asked = false;
+                host.has_failover_request = false;
                 host.outcome = Some(outcome);
             }
         }
@@ -355,12 +357,12 @@ impl World {
 
     fn send(&mut self, from: usize, to: NodeId, message: Message) {
         let Some(to) = self.number_of(to) else { return };
-        let is_lost = self.dice.below(100) < self.loss_percent;
-        if is_lost || !self.hears(from, to) || !self.hosts[to].is_alive {
+        let is_lost = self.rng.below(100) < self.loss_percent;
+        if is_lost || !self.can_send(from, to) || !self.hosts[to].is_alive {
             return;
         }
         let (sender, receiver) = (self.hosts[from].node, self.hosts[to].node);
-        let delay = 1 + self.dice.below(self.delay_max);
+        let delay = 1 + self.rng.below(self.delay_max);
         if self.mutant == Some(Mutant::NoFence)
             && let Message::Fence(fence) = message
         {
@@ -369,47 +371,47 @@ impl World {
             let at = self.now + delay;
             let event = Event::Received { from, message };
             let back = self.number_of(sender).expect("a host");
-            return self.plan(at, Happening::Deliver { to: back, event });
+            return self.schedule(at, SimEvent::Deliver { to: back, event });
         }
-        let says_yes = match &message {
+        let is_grant = match &message {
             Message::Fenced(_) => true,
             Message::Pong(pong) => pong.is_extended,
             _ => false,
         };
-        if self.mutant == Some(Mutant::NoMajority) && says_yes {
+        if self.mutant == Some(Mutant::NoMajority) && is_grant {
             let voters: Vec<NodeId> = self.voter_sets.all().collect();
             for from in voters.into_iter().filter(|&voter| voter != receiver) {
                 let message = message.clone();
                 let event = Event::Received { from, message };
-                self.plan(self.now + delay, Happening::Deliver { to, event });
+                self.schedule(self.now + delay, SimEvent::Deliver { to, event });
             }
         }
         let from = sender;
         let event = Event::Received { from, message };
-        self.plan(self.now + delay, Happening::Deliver { to, event });
+        self.schedule(self.now + delay, SimEvent::Deliver { to, event });
     }
 
     /// Returns the shard that the host is allowed to serve as primary, even if it is frozen.
-    pub(super) fn acts(&self, number: usize) -> Option<ShardId> {
+    pub(super) fn serves(&self, number: usize) -> Option<ShardId> {
         let host = &self.hosts[number];
-        let Some(Role::Primary(led)) = self.log[host.version].role(host.node) else {
+        let Some(Role::Primary(own_shard)) = self.log[host.version].role(host.node) else {
             return None;
         };
-        let is_given = host.authority.is_given(host.now(self.now).ms);
-        let acts = match self.mutant {
+        let is_valid = host.authority.is_valid(host.now(self.now).ms);
+        let serves = match self.mutant {
             Some(Mutant::NoLease) => host.is_current,
-            _ => is_given,
+            _ => is_valid,
         };
-        (host.is_alive && acts).then_some(led)
+        (host.is_alive && serves).then_some(own_shard)
     }
 
-    pub(super) fn check_alone(&mut self, number: usize) {
-        let Some(shard) = self.acts(number) else {
+    pub(super) fn check_single_primary(&mut self, number: usize) {
+        let Some(shard) = self.serves(number) else {
             return;
         };
-        let mut others = (0..self.hosts.len()).filter(|&other| other != number);
-        if let Some(other) = others.find(|&other| self.acts(other) == Some(shard)) {
-            self.blame(format!("hosts {number} and {other} act for one shard"));
+        let mut peers = (0..self.hosts.len()).filter(|&other| other != number);
+        if let Some(other) = peers.find(|&other| self.serves(other) == Some(shard)) {
+            self.record_violation(format!("hosts {number} and {other} serve the same shard"));
         }
         if self.mutant == Some(Mutant::NoLease) {
             return;
@@ -417,10 +419,10 @@ impl World {
         let topology = self.topology();
         let is_better = |host: &Host| {
             let member = topology.member(host.node);
-            host.own.is_whole && member.is_some_and(|member| member.shard == shard)
+            host.data.is_complete && member.is_some_and(|member| member.shard == shard)
         };
-        if !self.hosts[number].own.is_whole && self.hosts.iter().any(is_better) {
-            self.blame(format!("host {number} acts without its data"));
+        if !self.hosts[number].data.is_complete && self.hosts.iter().any(is_better) {
+            self.record_violation(format!("host {number} serves incomplete data"));
         }
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::adoption::tests::file;
 
 /// Two primaries with a replica each.
-const FOUR: [(u8, &str, u8, u64, &str); 4] = [
+const FOUR_NODES: [(u8, &str, u8, u64, &str); 4] = [
     (1, "master", 0, 1, "0-8191"),
     (2, "master", 0, 2, "8192-16383"),
     (3, "slave", 1, 1, ""),
@@ -16,7 +16,7 @@ type Lines<'a> = &'a [(u8, &'a str, u8, u64, &'a str)];
 impl Net {
     /// Starts a node with this `nodes.conf` and an empty metadata store.
     fn adopt(&mut self, number: u8, lines: Lines<'_>) {
-        let founder = Founder {
+        let options = NodeOptions {
             node: node(99),
             kind: Kind::Data,
             address: Net::address(number),
@@ -24,29 +24,30 @@ impl Net {
             layout: None,
             seed: u64::from(number),
         };
-        let (machine, effects) = Machine::adopt(file(number, lines), founder).expect("a file");
+        let (machine, effects) =
+            Machine::adopt(file(number, lines), options).expect("a valid nodes.conf");
         self.disks.remove(&node(number));
         self.machines.insert(node(number), machine);
-        self.carry(node(number), effects);
+        self.run_effects(node(number), effects);
     }
 
-    fn has_gone_on(&self, number: u8) -> bool {
+    fn has_adopted(&self, number: u8) -> bool {
         let machine = self.machine(number);
-        machine.awaits().is_none() && machine.is_current()
+        machine.missing_adoption_nodes().is_none() && machine.is_current()
     }
 
     #[track_caller]
-    fn all_go_on(&mut self, numbers: std::ops::RangeInclusive<u8>) {
+    fn wait_for_adoption(&mut self, numbers: std::ops::RangeInclusive<u8>) {
         for _ in 0..400 {
-            if numbers.clone().all(|number| self.has_gone_on(number)) {
+            if numbers.clone().all(|number| self.has_adopted(number)) {
                 break;
             }
             self.tick(1);
         }
         self.tick(80);
-        self.agree(numbers.clone());
+        self.assert_converged(numbers.clone());
         for number in numbers {
-            assert!(self.has_gone_on(number), "{number}");
+            assert!(self.has_adopted(number), "{number}");
             assert_eq!(self.machine(number).identity().node, node(number));
         }
     }
@@ -59,10 +60,10 @@ impl Net {
 }
 
 #[test]
-fn nobody_goes_on_before_everybody_is_there() {
+fn waits_for_all_nodes() {
     let mut net = Net::default();
     for number in [3, 1, 2] {
-        net.adopt(number, &FOUR);
+        net.adopt(number, &FOUR_NODES);
         net.tick(100);
     }
     for number in 1..=3 {
@@ -70,77 +71,80 @@ fn nobody_goes_on_before_everybody_is_there() {
         assert!(!machine.is_current() && !machine.is_leader());
         assert!(
             machine.topology().owner(5.try_into().unwrap()).is_some(),
-            "it shows what it knows"
+            "the topology from the file is visible"
         );
         assert!(
             !net.disks.contains_key(&node(number)),
-            "it may go back to Redis"
+            "nothing is persisted, so a rollback to Redis is possible"
         );
     }
-    assert_eq!(net.machine(1).awaits(), Some(BTreeSet::from([node(4)])));
-    net.adopt(4, &FOUR);
-    net.all_go_on(1..=4);
+    assert_eq!(
+        net.machine(1).missing_adoption_nodes(),
+        Some(BTreeSet::from([node(4)]))
+    );
+    net.adopt(4, &FOUR_NODES);
+    net.wait_for_adoption(1..=4);
     assert_eq!(
         [1, 2, 3, 4].map(|number| net.primary_of(number)),
         [1, 2, 1, 2].map(node)
     );
     assert_eq!(net.machine(1).voters().voters.len(), 3);
-    net.propose(4, Order::Change(Change::BumpEpoch { node: node(4) }))
+    net.propose(4, Proposal::Change(Change::BumpEpoch { node: node(4) }))
         .unwrap();
     for number in 1..=4 {
         net.restart(number);
     }
     net.tick(80);
-    net.all_go_on(1..=4);
+    net.wait_for_adoption(1..=4);
 }
 
 #[test]
-fn a_cluster_of_one_goes_on_at_once() {
+fn single_node_adopts_immediately() {
     let mut net = Net::default();
     net.adopt(1, &[(1, "master", 0, 3, "0-16383")]);
-    assert!(net.has_gone_on(1));
+    assert!(net.has_adopted(1));
     assert_eq!(net.machine(1).topology().current_epoch, 3);
 }
 
 #[test]
-fn nodes_that_start_again_meanwhile_are_no_obstacle() {
+fn survives_restarts_during_adoption() {
     let mut net = Net::default();
     for number in [1, 2, 3] {
-        net.adopt(number, &FOUR);
+        net.adopt(number, &FOUR_NODES);
     }
     net.tick(10);
-    net.adopt(2, &FOUR);
+    net.adopt(2, &FOUR_NODES);
     // The founder restarts right after creating the cluster, and another node restarts before it learns of it.
     net.down.extend([node(2), node(3)]);
-    net.adopt(4, &FOUR);
+    net.adopt(4, &FOUR_NODES);
     net.tick(30);
     assert!(net.machine(1).is_leader());
     net.restart(1);
     net.down.clear();
-    net.adopt(3, &FOUR);
-    net.all_go_on(1..=4);
+    net.adopt(3, &FOUR_NODES);
+    net.wait_for_adoption(1..=4);
     assert_eq!(net.primary_of(3), node(1));
 }
 
 #[test]
-fn who_was_down_for_long_gets_its_place_back() {
+fn failed_node_rejoins_in_its_old_role() {
     let mut net = Net::default();
-    let mut lines = FOUR;
+    let mut lines = FOUR_NODES;
     lines[3].1 = "slave,fail";
     for number in 1..=3 {
         net.adopt(number, &lines);
     }
-    net.all_go_on(1..=3);
-    net.adopt(4, &FOUR);
-    net.all_go_on(1..=4);
+    net.wait_for_adoption(1..=3);
+    net.adopt(4, &FOUR_NODES);
+    net.wait_for_adoption(1..=4);
     assert_eq!(net.primary_of(4), node(2));
 }
 
 #[test]
-fn an_operator_may_go_on_without_those_who_do_not_come() {
+fn takeover_skips_missing_nodes() {
     let mut net = Net::default();
     for number in 1..=2 {
-        net.adopt(number, &FOUR);
+        net.adopt(number, &FOUR_NODES);
     }
     net.tick(40);
     let force = |net: &mut Net, is_takeover| {
@@ -156,19 +160,19 @@ fn an_operator_may_go_on_without_those_who_do_not_come() {
         );
         net.outcome(client)
     };
-    let refused = force(&mut net, false).expect_err("others may be at work");
+    let refused = force(&mut net, false).expect_err("the missing nodes may still be running Redis");
     assert_eq!(refused, Refusal::AdoptionIncomplete);
     assert_eq!(force(&mut net, true), Ok(Applied::Done));
-    net.all_go_on(1..=2);
-    net.adopt(3, &FOUR);
-    net.all_go_on(1..=3);
+    net.wait_for_adoption(1..=2);
+    net.adopt(3, &FOUR_NODES);
+    net.wait_for_adoption(1..=3);
     assert_eq!(net.primary_of(3), node(1));
 }
 
 #[test]
-fn a_reset_ends_the_waiting() {
+fn reset_cancels_adoption() {
     let mut net = Net::default();
-    net.adopt(1, &FOUR);
+    net.adopt(1, &FOUR_NODES);
     let client = net.client();
     let is_hard = false;
     net.event(node(1), Event::Reset { client, is_hard });

@@ -4,8 +4,8 @@ use super::*;
 
 impl Net {
     /// Starts a new node with a layout of three primaries with one replica each.
-    fn begin(&mut self, number: u8) {
-        let founder = Founder {
+    fn add_node_with_layout(&mut self, number: u8) {
+        let options = NodeOptions {
             node: node(number),
             kind: Kind::Data,
             address: Net::address(number),
@@ -16,14 +16,14 @@ impl Net {
             }),
             seed: u64::from(number),
         };
-        let (machine, effects) = Machine::found(founder);
+        let (machine, effects) = Machine::create(options);
         self.machines.insert(node(number), machine);
-        self.carry(node(number), effects);
+        self.run_effects(node(number), effects);
     }
 
     /// Returns the slot and replica counts of each shard in the topology of `observer`.
-    fn shards(&self, by: u8) -> Vec<(usize, usize)> {
-        let topology = self.machine(by).topology();
+    fn shards(&self, observer: u8) -> Vec<(usize, usize)> {
+        let topology = self.machine(observer).topology();
         let shards = topology.shards().iter();
         shards
             .map(|(&id, shard)| (shard.slots.len(), topology.replicas(id).count()))
@@ -32,17 +32,17 @@ impl Net {
 }
 
 #[test]
-fn six_new_nodes_that_meet_at_one_become_a_whole_cluster() {
+fn six_nodes_form_cluster_through_one_seed() {
     let mut net = Net {
-        loss: 20,
+        loss_percent: 20,
         ..Net::default()
     };
-    (1..=6).for_each(|number| net.begin(number));
+    (1..=6).for_each(|number| net.add_node_with_layout(number));
     // Each node retries the MEET, as it does with `cluster-seeds`.
     for _ in 0..20 {
         for number in [6, 2, 5, 3, 4] {
             let client = net.client();
-            let (ip, bus_port) = (HERE, port(1));
+            let (ip, bus_port) = (LOCALHOST, port(1));
             let event = Event::Meet {
                 client,
                 ip,
@@ -52,9 +52,9 @@ fn six_new_nodes_that_meet_at_one_become_a_whole_cluster() {
         }
         net.tick(40);
     }
-    net.loss = 0;
+    net.loss_percent = 0;
     net.tick(200);
-    net.agree(1..=6);
+    net.assert_converged(1..=6);
     let mut shards = net.shards(1);
     shards.sort_unstable();
     assert_eq!(shards, [(5461, 1), (5461, 1), (5462, 1)]);
@@ -66,18 +66,18 @@ fn six_new_nodes_that_meet_at_one_become_a_whole_cluster() {
 }
 
 #[test]
-fn who_leaves_before_the_cluster_is_complete_may_begin_another() {
+fn node_removed_from_incomplete_cluster_keeps_layout() {
     let mut net = Net::default();
-    (1..=7).for_each(|number| net.begin(number));
+    (1..=7).for_each(|number| net.add_node_with_layout(number));
     net.meet(2, 1).unwrap();
     net.tick(40);
-    net.propose(1, Order::Forget(node(2))).unwrap();
+    net.propose(1, Proposal::Forget(node(2))).unwrap();
     net.tick(80);
     assert_eq!(net.machine(2).topology().members().len(), 1);
     for number in 3..=7 {
         net.meet(number, 2).unwrap();
     }
     net.tick(80);
-    net.agree(2..=7);
+    net.assert_converged(2..=7);
     assert_eq!(net.shards(2).len(), 3);
 }

@@ -8,9 +8,9 @@ const LAYOUT: Layout = Layout {
 };
 
 /// Returns a cluster of only node 1, with a planned layout.
-fn begin(layout: Layout) -> Topology {
+fn with_layout(layout: Layout) -> Topology {
     let mut topology = cluster(1);
-    topology.plan(Some(layout));
+    topology.set_layout(Some(layout));
     topology
 }
 
@@ -18,7 +18,7 @@ fn begin(layout: Layout) -> Topology {
 fn join(topology: &mut Topology, numbers: std::ops::RangeInclusive<u8>) {
     for number in numbers {
         topology.admit(shard(number), admission(number, Kind::Data));
-        topology.assemble();
+        topology.apply_layout();
         assert_eq!(topology.check(), Ok(()), "{number}");
     }
 }
@@ -29,8 +29,8 @@ fn slots_of(topology: &Topology, number: u8) -> usize {
 }
 
 #[test]
-fn the_node_that_completes_a_new_cluster_gives_it_its_layout() {
-    let mut topology = begin(LAYOUT);
+fn applies_layout_when_last_node_joins() {
+    let mut topology = with_layout(LAYOUT);
     topology.admit(shard(99), admission(99, Kind::Witness));
     join(&mut topology, 2..=5);
     assert_eq!(topology.shards().len(), 5);
@@ -52,23 +52,19 @@ fn the_node_that_completes_a_new_cluster_gives_it_its_layout() {
         .collect();
     assert_eq!(epochs, [1, 2, 3]);
     join(&mut topology, 7..=7);
-    assert_eq!(
-        slots_of(&topology, 7),
-        0,
-        "who comes later waits to be told"
-    );
-    assert!(topology.leads(node(7)));
+    assert_eq!(slots_of(&topology, 7), 0, "later nodes get no slots");
+    assert!(topology.is_primary(node(7)));
 }
 
 #[test]
-fn replicas_are_on_other_hosts_than_their_primaries_if_there_are_any() {
-    let mut topology = begin(LAYOUT);
+fn prefers_replicas_on_different_hosts() {
+    let mut topology = with_layout(LAYOUT);
     for number in 2..=6 {
         let mut admission = admission(number, Kind::Data);
         let host = [1, 2, 3, 1, 3, 2][usize::from(number) - 1];
         admission.address.ip = Some(IpAddr::V4(Ipv4Addr::new(10, 0, 0, host)));
         topology.admit(shard(number), admission);
-        topology.assemble();
+        topology.apply_layout();
     }
     for (replica, primary) in [(4, 2), (5, 1), (6, 3)] {
         let role = topology.role(node(replica));
@@ -77,28 +73,28 @@ fn replicas_are_on_other_hosts_than_their_primaries_if_there_are_any() {
 }
 
 #[test]
-fn a_cluster_that_ever_had_a_slot_is_left_to_commands() {
-    let mut topology = begin(LAYOUT);
+fn manual_slot_assignment_discards_layout() {
+    let mut topology = with_layout(LAYOUT);
     let one = slots(&[(7, 7)]);
     let (add, delete) = (one.clone(), one);
-    make(
+    apply_ok(
         &mut topology,
         Change::AddSlots {
             node: node(1),
             slots: add,
         },
     );
-    make(&mut topology, Change::DelSlots { slots: delete });
+    apply_ok(&mut topology, Change::DelSlots { slots: delete });
     join(&mut topology, 2..=8);
     assert_eq!(topology.shards().len(), 8);
     assert!((1..=8).all(|number| slots_of(&topology, number) == 0));
 }
 
 #[test]
-fn whoever_follows_somebody_already_goes_on_to() {
-    let mut topology = begin(LAYOUT);
+fn existing_replicas_keep_their_primary() {
+    let mut topology = with_layout(LAYOUT);
     join(&mut topology, 2..=3);
-    make(
+    apply_ok(
         &mut topology,
         Change::Replicate {
             node: node(1),
@@ -106,26 +102,26 @@ fn whoever_follows_somebody_already_goes_on_to() {
         },
     );
     join(&mut topology, 4..=6);
-    let leaders: Vec<u8> = (1..=6)
-        .filter(|&number| topology.leads(node(number)))
+    let primaries: Vec<u8> = (1..=6)
+        .filter(|&number| topology.is_primary(node(number)))
         .collect();
-    assert_eq!(leaders, [2, 3, 4]);
+    assert_eq!(primaries, [2, 3, 4]);
     assert_eq!(topology.role(node(1)), Some(Role::Replica(shard(3))));
 }
 
 #[test]
-fn a_node_may_be_all_there_is() {
+fn single_node_layout() {
     let alone = Layout {
         primaries: 1,
         replicas: 0,
     };
-    assert_eq!(slots_of(&begin(alone), 1), 16384);
+    assert_eq!(slots_of(&with_layout(alone), 1), 16384);
 }
 
 #[test]
-fn epochs_that_are_used_up_leave_no_half_a_cluster() {
-    let mut topology = begin(LAYOUT);
-    make(
+fn epoch_exhaustion_leaves_no_partial_layout() {
+    let mut topology = with_layout(LAYOUT);
+    apply_ok(
         &mut topology,
         Change::SetConfigEpoch {
             node: node(1),

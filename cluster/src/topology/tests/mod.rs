@@ -1,4 +1,4 @@
-mod broken;
+mod invariants;
 mod layouts;
 mod members;
 pub(crate) mod random;
@@ -45,7 +45,7 @@ fn admission(number: u8, kind: Kind) -> Admission {
 /// Nodes 1 to `nodes`, each the primary of the shard with its number.
 fn cluster(nodes: u8) -> Topology {
     let founder = admission(1, Kind::Data);
-    let mut topology = Topology::alone(ClusterId::new([9; 20]), shard(1), founder);
+    let mut topology = Topology::single_node(ClusterId::new([9; 20]), shard(1), founder);
     for number in 2..=nodes {
         topology.admit(shard(number), admission(number, Kind::Data));
     }
@@ -54,8 +54,8 @@ fn cluster(nodes: u8) -> Topology {
 
 /// Applies a change that must succeed and preserve the invariants.
 #[track_caller]
-fn make(topology: &mut Topology, change: Change) -> Applied {
-    let applied = topology.apply(&change).expect("a change that is made");
+fn apply_ok(topology: &mut Topology, change: Change) -> Applied {
+    let applied = topology.apply(&change).expect("the change is valid");
     assert_eq!(topology.check(), Ok(()), "{change:?}");
     applied
 }
@@ -64,7 +64,7 @@ fn make(topology: &mut Topology, change: Change) -> Applied {
 #[track_caller]
 fn refusal(topology: &mut Topology, change: Change) -> Refusal {
     let before = topology.clone();
-    let refusal = topology.apply(&change).expect_err("a change that is not");
+    let refusal = topology.apply(&change).expect_err("the change is invalid");
     assert_eq!(*topology, before, "{change:?}");
     refusal
 }

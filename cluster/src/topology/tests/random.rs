@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use super::*;
 
 /// A seeded RNG, so that failures are reproducible.
-pub(crate) struct Dice(pub(crate) u64);
+pub(crate) struct Rng(pub(crate) u64);
 
-impl Dice {
+impl Rng {
     pub(crate) fn below(&mut self, end: u64) -> u64 {
         self.0 = self
             .0
@@ -41,10 +41,10 @@ impl Dice {
         }
     }
 
-    fn emptied(&mut self) -> EmptyShardPolicy {
+    fn empty_shard_policy(&mut self) -> EmptyShardPolicy {
         match self.below(2) {
-            0 => EmptyShardPolicy::Stays,
-            _ => EmptyShardPolicy::Follows,
+            0 => EmptyShardPolicy::Keep,
+            _ => EmptyShardPolicy::Replicate,
         }
     }
 
@@ -80,15 +80,15 @@ impl Dice {
                 slot: self.slot(),
                 from: other,
             },
-            6 => Change::CloseSlot {
+            6 => Change::MarkStable {
                 node,
                 slot: self.slot(),
             },
-            _ => Change::GiveSlots {
+            _ => Change::AssignSlots {
                 by: node,
                 slots: self.slots(),
                 to: other,
-                emptied: self.emptied(),
+                emptied: self.empty_shard_policy(),
             },
         }
     }
@@ -106,18 +106,18 @@ impl Dice {
                 epoch: self.epoch(),
             },
             2 => Change::BumpEpoch { node },
-            3 => Change::Bring {
+            3 => Change::CarryOver {
                 node,
                 slots: self.slots(),
                 epoch: self.epoch(),
             },
-            4 => Change::Move {
+            4 => Change::SetAddress {
                 node,
                 address: admission(self.below(9) as u8, Kind::Data).address,
             },
             _ => {
-                let place = topology.member(node).map(|member| member.shard);
-                let shard = place.unwrap_or_else(|| self.shard());
+                let member_shard = topology.member(node).map(|member| member.shard);
+                let shard = member_shard.unwrap_or_else(|| self.shard());
                 let known = topology.shards().get(&shard).map(|shard| shard.epoch);
                 let expected_epoch = match self.below(4) {
                     0 => self.epoch(),
@@ -131,10 +131,10 @@ impl Dice {
 
     /// Returns a `SetInSync` with some of a shard's replicas, and sometimes an arbitrary node.
     fn in_sync(&mut self, topology: &Topology) -> Change {
-        let place = topology.member(self.node()).map(|member| member.shard);
-        let shard = place.unwrap_or_else(|| self.shard());
+        let member_shard = topology.member(self.node()).map(|member| member.shard);
+        let shard = member_shard.unwrap_or_else(|| self.shard());
         let known = topology.shards().get(&shard);
-        let (epoch, revision) = known.map_or((0, 0), |led| (led.epoch, led.revision));
+        let (epoch, revision) = known.map_or((0, 0), |state| (state.epoch, state.revision));
         let mut replicas: BTreeSet<NodeId> = topology
             .replicas(shard)
             .map(|(node, _)| node)
@@ -159,32 +159,32 @@ impl Dice {
 /// Counts of applied and refused changes.
 #[derive(Default)]
 struct Tally {
-    made: u64,
+    applied: u64,
     refused: u64,
 }
 
-fn step(dice: &mut Dice, topology: &mut Topology, tally: &mut Tally) {
+fn step(rng: &mut Rng, topology: &mut Topology, tally: &mut Tally) {
     let before = topology.clone();
-    match dice.below(10) {
+    match rng.below(10) {
         0 => {
-            topology.admit(dice.shard(), dice.admission());
+            topology.admit(rng.shard(), rng.admission());
         }
         1 => {
-            if topology.dismiss(dice.node()).is_err() {
+            if topology.remove_member(rng.node()).is_err() {
                 assert_eq!(*topology, before);
             }
         }
         kind => {
             let change = match kind {
-                2..=5 => dice.member_change(topology),
-                _ => dice.slot_change(),
+                2..=5 => rng.member_change(topology),
+                _ => rng.slot_change(),
             };
             let result = topology.apply(&change);
             match result {
-                Ok(_) => tally.made += 1,
+                Ok(_) => tally.applied += 1,
                 Err(_) => {
                     tally.refused += 1;
-                    assert_eq!(*topology, before, "half made: {change:?}");
+                    assert_eq!(*topology, before, "partially applied: {change:?}");
                 }
             }
         }
@@ -194,30 +194,33 @@ fn step(dice: &mut Dice, topology: &mut Topology, tally: &mut Tally) {
 }
 
 #[test]
-fn nothing_that_is_proposed_breaks_a_topology() {
+fn random_changes_preserve_invariants() {
     let mut tally = Tally::default();
     for seed in 0..60 {
-        let mut dice = Dice(seed);
+        let mut rng = Rng(seed);
         let mut topology = cluster(1 + (seed % 6) as u8);
         for number in 0..500 {
-            step(&mut dice, &mut topology, &mut tally);
+            step(&mut rng, &mut topology, &mut tally);
             let found = topology.check();
             assert_eq!(found, Ok(()), "seed {seed}, step {number}");
         }
     }
-    let Tally { made, refused } = tally;
-    assert!(made > 5000 && refused > 5000, "{made} made, {refused} not");
+    let Tally { applied, refused } = tally;
+    assert!(
+        applied > 5000 && refused > 5000,
+        "{applied} applied, {refused} refused"
+    );
 }
 
 #[test]
-fn the_same_change_twice_changes_nothing_more() {
+fn changes_are_idempotent() {
     for seed in 0..20 {
-        let mut dice = Dice(seed);
+        let mut rng = Rng(seed);
         let mut topology = cluster(6);
         for _ in 0..300 {
-            let change = match dice.below(2) {
-                0 => dice.slot_change(),
-                _ => dice.member_change(&topology),
+            let change = match rng.below(2) {
+                0 => rng.slot_change(),
+                _ => rng.member_change(&topology),
             };
             if topology.apply(&change).is_ok() {
                 let once = topology.clone();
@@ -230,18 +233,18 @@ fn the_same_change_twice_changes_nothing_more() {
 }
 
 /// Returns the topology after 400 random steps.
-pub(crate) fn busy_topology(seed: u64) -> Topology {
-    let mut dice = Dice(seed);
+pub(crate) fn random_topology(seed: u64) -> Topology {
+    let mut rng = Rng(seed);
     let mut topology = cluster(6);
     for _ in 0..400 {
-        step(&mut dice, &mut topology, &mut Tally::default());
+        step(&mut rng, &mut topology, &mut Tally::default());
     }
     topology
 }
 
 #[test]
-fn a_topology_is_read_as_it_is_written() {
-    let topology = busy_topology(7);
+fn topology_round_trips() {
+    let topology = random_topology(7);
     let bytes = rmp_serde::to_vec(&topology).expect("bytes");
     let read: Topology = rmp_serde::from_slice(&bytes).expect("a topology");
     assert_eq!(read, topology);
@@ -251,15 +254,15 @@ fn a_topology_is_read_as_it_is_written() {
 }
 
 #[test]
-fn hostile_bytes_are_no_broken_topology() {
-    let bytes = rmp_serde::to_vec(&busy_topology(7)).expect("bytes");
-    let mut dice = Dice(3);
+fn corrupt_topology_is_rejected_or_valid() {
+    let bytes = rmp_serde::to_vec(&random_topology(7)).expect("bytes");
+    let mut rng = Rng(3);
     let (mut read, mut refused) = (0, 0);
     for _ in 0..20_000 {
         let mut bytes = bytes.clone();
-        for _ in 0..=dice.below(3) {
-            let at = dice.below(bytes.len() as u64) as usize;
-            bytes[at] = dice.below(256) as u8;
+        for _ in 0..=rng.below(3) {
+            let at = rng.below(bytes.len() as u64) as usize;
+            bytes[at] = rng.below(256) as u8;
         }
         match rmp_serde::from_slice::<Topology>(&bytes) {
             Ok(topology) => {
@@ -269,21 +272,24 @@ fn hostile_bytes_are_no_broken_topology() {
             Err(_) => refused += 1,
         }
     }
-    assert!(read > 100 && refused > 100, "{read} read, {refused} not");
+    assert!(
+        read > 100 && refused > 100,
+        "{read} accepted, {refused} refused"
+    );
 }
 
 #[test]
-fn hostile_bytes_are_no_change_that_breaks_a_topology() {
-    let mut dice = Dice(11);
-    let topology = busy_topology(7);
+fn corrupt_changes_preserve_invariants() {
+    let mut rng = Rng(11);
+    let topology = random_topology(7);
     for _ in 0..20_000 {
-        let change = match dice.below(2) {
-            0 => dice.slot_change(),
-            _ => dice.member_change(&topology),
+        let change = match rng.below(2) {
+            0 => rng.slot_change(),
+            _ => rng.member_change(&topology),
         };
         let mut bytes = rmp_serde::to_vec(&change).expect("bytes");
-        let at = dice.below(bytes.len() as u64) as usize;
-        bytes[at] = dice.below(256) as u8;
+        let at = rng.below(bytes.len() as u64) as usize;
+        bytes[at] = rng.below(256) as u8;
         if let Ok(change) = rmp_serde::from_slice::<Change>(&bytes) {
             let mut topology = topology.clone();
             let _ = topology.apply(&change);
@@ -294,7 +300,7 @@ fn hostile_bytes_are_no_change_that_breaks_a_topology() {
 
 /// Declared lengths must not be trusted for allocation.
 #[test]
-fn a_length_without_its_bytes_reserves_nothing() {
+fn rejects_huge_declared_lengths() {
     // Headers of an array and a map with `u32::MAX` elements.
     for head in [
         [0xddu8, 0xff, 0xff, 0xff, 0xff],

@@ -7,8 +7,8 @@ fn add(number: u8, ranges: &[(u16, u16)]) -> Change {
     }
 }
 
-fn give(by: u8, number: u16, to: u8, emptied: EmptyShardPolicy) -> Change {
-    Change::GiveSlots {
+fn assign(by: u8, number: u16, to: u8, emptied: EmptyShardPolicy) -> Change {
+    Change::AssignSlots {
         by: node(by),
         slots: slots(&[(number, number)]),
         to: node(to),
@@ -32,8 +32,8 @@ fn importing(to: u8, number: u16, from: u8) -> Change {
     }
 }
 
-fn close(number: u8, slot_number: u16) -> Change {
-    Change::CloseSlot {
+fn mark_stable(number: u8, slot_number: u16) -> Change {
+    Change::MarkStable {
         node: node(number),
         slot: slot(slot_number),
     }
@@ -42,7 +42,7 @@ fn close(number: u8, slot_number: u16) -> Change {
 #[test]
 fn slots_are_added_once_and_deleted_once() {
     let mut topology = cluster(2);
-    make(&mut topology, add(1, &[(0, 5460)]));
+    apply_ok(&mut topology, add(1, &[(0, 5460)]));
     assert_eq!(
         refusal(&mut topology, add(2, &[(9000, 9001), (5460, 5460)])),
         Refusal::SlotBusy(slot(5460))
@@ -54,56 +54,56 @@ fn slots_are_added_once_and_deleted_once() {
         refusal(&mut topology, delete(&[(1, 1), (9000, 9000)])),
         Refusal::SlotUnassigned(slot(9000))
     );
-    make(&mut topology, delete(&[(1, 1)]));
+    apply_ok(&mut topology, delete(&[(1, 1)]));
     let ranges = topology.shards()[&shard(1)].slots.ranges();
     assert_eq!(ranges, [0..=0, 2..=5460]);
-    make(&mut topology, Change::FlushSlots { node: node(1) });
-    make(&mut topology, Change::FlushSlots { node: node(1) });
+    apply_ok(&mut topology, Change::FlushSlots { node: node(1) });
+    apply_ok(&mut topology, Change::FlushSlots { node: node(1) });
     assert!(topology.owner(slot(0)).is_none());
 }
 
 #[test]
-fn named_slots_are_wrong_in_the_order_of_the_arguments() {
+fn reports_slot_errors_in_argument_order() {
     let mut topology = cluster(1);
-    make(&mut topology, add(1, &[(0, 5460)]));
-    let named = |naming, numbers: &[u16]| {
-        let set = topology.named_slots(naming, numbers.iter().copied().map(slot));
+    apply_ok(&mut topology, add(1, &[(0, 5460)]));
+    let collect = |operation, numbers: &[u16]| {
+        let set = topology.collect_slots(operation, numbers.iter().copied().map(slot));
         set.map(|set| set.ranges())
     };
-    use Naming::{ToAdd, ToDelete};
-    assert_eq!(named(ToAdd, &[1, 1]), Err(Refusal::SlotBusy(slot(1))));
+    use SlotOperation::{Add, Delete};
+    assert_eq!(collect(Add, &[1, 1]), Err(Refusal::SlotBusy(slot(1))));
     assert_eq!(
-        named(ToAdd, &[6000, 6000, 1]),
+        collect(Add, &[6000, 6000, 1]),
         Err(Refusal::SlotRepeated(slot(6000)))
     );
-    assert_eq!(named(ToAdd, &[6001, 6000]), Ok(vec![6000..=6001]));
+    assert_eq!(collect(Add, &[6001, 6000]), Ok(vec![6000..=6001]));
     assert_eq!(
-        named(ToDelete, &[9000, 1, 1]),
+        collect(Delete, &[9000, 1, 1]),
         Err(Refusal::SlotUnassigned(slot(9000)))
     );
     assert_eq!(
-        named(ToDelete, &[1, 1]),
+        collect(Delete, &[1, 1]),
         Err(Refusal::SlotRepeated(slot(1)))
     );
 }
 
 #[test]
-fn an_epoch_is_shared_by_no_two_owners_of_slots() {
+fn slot_owners_have_unique_epochs() {
     let mut topology = cluster(3);
-    make(&mut topology, add(1, &[(0, 0)]));
+    apply_ok(&mut topology, add(1, &[(0, 0)]));
     assert_eq!(topology.shards()[&shard(1)].epoch, 0);
-    make(&mut topology, add(2, &[(1, 1)]));
+    apply_ok(&mut topology, add(2, &[(1, 1)]));
     assert_eq!(topology.shards()[&shard(2)].epoch, 1);
-    make(&mut topology, add(3, &[(2, 2)]));
+    apply_ok(&mut topology, add(3, &[(2, 2)]));
     assert_eq!(topology.shards()[&shard(3)].epoch, 2);
 }
 
 #[test]
-fn marks_are_refused_in_the_words_of_redis() {
+fn setslot_errors_match_redis() {
     let mut topology = cluster(4);
     topology.admit(shard(5), admission(5, Kind::Witness));
-    make(&mut topology, add(1, &[(0, 10)]));
-    make(
+    apply_ok(&mut topology, add(1, &[(0, 10)]));
+    apply_ok(
         &mut topology,
         Change::Replicate {
             node: node(3),
@@ -119,17 +119,17 @@ fn marks_are_refused_in_the_words_of_redis() {
         (importing(1, 5, 2), Refusal::AlreadyOwner(slot(5))),
         (importing(2, 5, 3), Refusal::TargetIsReplica),
         (importing(2, 5, 9), Refusal::UnknownTarget(node(9))),
-        (close(3, 5), Refusal::OnlyPrimaries("SETSLOT")),
+        (mark_stable(3, 5), Refusal::OnlyPrimaries("SETSLOT")),
         (
-            give(3, 5, 2, EmptyShardPolicy::Stays),
+            assign(3, 5, 2, EmptyShardPolicy::Keep),
             Refusal::OnlyPrimaries("SETSLOT"),
         ),
         (
-            give(1, 5, 3, EmptyShardPolicy::Stays),
+            assign(1, 5, 3, EmptyShardPolicy::Keep),
             Refusal::TargetIsReplica,
         ),
         (
-            give(1, 5, 9, EmptyShardPolicy::Stays),
+            assign(1, 5, 9, EmptyShardPolicy::Keep),
             Refusal::UnknownNode(node(9)),
         ),
         (add(3, &[(20, 20)]), Refusal::OnlyPrimaries("ADDSLOTS")),
@@ -144,16 +144,16 @@ fn marks_are_refused_in_the_words_of_redis() {
 }
 
 #[test]
-fn the_new_owner_closes_both_ends_and_has_the_highest_epoch() {
+fn assignment_ends_migration_and_bumps_epoch() {
     let mut topology = cluster(3);
-    make(&mut topology, add(1, &[(0, 10)]));
-    make(&mut topology, add(2, &[(11, 20)]));
-    make(&mut topology, importing(2, 5, 1));
-    make(&mut topology, migrating(1, 5, 2));
-    make(&mut topology, migrating(1, 6, 2));
+    apply_ok(&mut topology, add(1, &[(0, 10)]));
+    apply_ok(&mut topology, add(2, &[(11, 20)]));
+    apply_ok(&mut topology, importing(2, 5, 1));
+    apply_ok(&mut topology, migrating(1, 5, 2));
+    apply_ok(&mut topology, migrating(1, 6, 2));
     assert_eq!(topology.shards()[&shard(2)].epoch, 1);
-    make(&mut topology, Change::BumpEpoch { node: node(1) });
-    make(&mut topology, give(2, 5, 2, EmptyShardPolicy::Follows));
+    apply_ok(&mut topology, Change::BumpEpoch { node: node(1) });
+    apply_ok(&mut topology, assign(2, 5, 2, EmptyShardPolicy::Replicate));
     assert_eq!(topology.owner(slot(5)).map(|(id, _)| id), Some(shard(2)));
     let (first, second) = (&topology.shards()[&shard(1)], &topology.shards()[&shard(2)]);
     assert_eq!(
@@ -165,61 +165,61 @@ fn the_new_owner_closes_both_ends_and_has_the_highest_epoch() {
     // Any node may repeat the assignment, and the second slot needs no new epoch.
     let after = topology.clone();
     for by in 1..=3 {
-        make(&mut topology, give(by, 5, 2, EmptyShardPolicy::Follows));
+        apply_ok(&mut topology, assign(by, 5, 2, EmptyShardPolicy::Replicate));
     }
     assert_eq!(topology, after);
-    make(&mut topology, give(2, 6, 2, EmptyShardPolicy::Follows));
+    apply_ok(&mut topology, assign(2, 6, 2, EmptyShardPolicy::Replicate));
     assert_eq!(topology.current_epoch, 3);
 }
 
 #[test]
-fn a_shard_that_loses_its_last_slot_follows_if_it_is_asked_to() {
+fn applies_empty_shard_policy() {
     let mut topology = cluster(3);
-    make(&mut topology, add(1, &[(0, 0)]));
-    make(&mut topology, add(2, &[(1, 1)]));
-    make(
+    apply_ok(&mut topology, add(1, &[(0, 0)]));
+    apply_ok(&mut topology, add(2, &[(1, 1)]));
+    apply_ok(
         &mut topology,
         Change::Replicate {
             node: node(3),
             primary: node(1),
         },
     );
-    let mut stays = topology.clone();
-    make(&mut stays, give(2, 0, 2, EmptyShardPolicy::Stays));
-    assert_eq!(stays.role(node(1)), Some(Role::Primary(shard(1))));
-    make(&mut topology, give(2, 0, 2, EmptyShardPolicy::Follows));
+    let mut kept = topology.clone();
+    apply_ok(&mut kept, assign(2, 0, 2, EmptyShardPolicy::Keep));
+    assert_eq!(kept.role(node(1)), Some(Role::Primary(shard(1))));
+    apply_ok(&mut topology, assign(2, 0, 2, EmptyShardPolicy::Replicate));
     assert_eq!(topology.role(node(1)), Some(Role::Replica(shard(2))));
     assert_eq!(topology.role(node(3)), Some(Role::Replica(shard(2))));
     assert!(!topology.shards().contains_key(&shard(1)));
     // redis-cli expects this error when it repeats SETSLOT on the old owner.
     assert_eq!(
-        refusal(&mut topology, give(1, 0, 2, EmptyShardPolicy::Follows)),
+        refusal(&mut topology, assign(1, 0, 2, EmptyShardPolicy::Replicate)),
         Refusal::OnlyPrimaries("SETSLOT")
     );
 }
 
 #[test]
-fn marks_end_with_the_slot_and_with_the_other_shard() {
+fn slot_and_shard_changes_clear_migration_state() {
     let mut topology = cluster(3);
-    make(&mut topology, add(1, &[(0, 10)]));
-    make(&mut topology, migrating(1, 5, 2));
-    make(&mut topology, migrating(1, 6, 3));
-    make(&mut topology, importing(1, 20, 3));
-    make(&mut topology, importing(1, 21, 2));
-    make(
+    apply_ok(&mut topology, add(1, &[(0, 10)]));
+    apply_ok(&mut topology, migrating(1, 5, 2));
+    apply_ok(&mut topology, migrating(1, 6, 3));
+    apply_ok(&mut topology, importing(1, 20, 3));
+    apply_ok(&mut topology, importing(1, 21, 2));
+    apply_ok(
         &mut topology,
         Change::DelSlots {
             slots: slots(&[(5, 5)]),
         },
     );
-    make(&mut topology, add(1, &[(21, 21)]));
+    apply_ok(&mut topology, add(1, &[(21, 21)]));
     let own = &topology.shards()[&shard(1)];
     assert_eq!(own.migrating, BTreeMap::from([(slot(6), shard(3))]));
     assert_eq!(own.importing, BTreeMap::from([(slot(20), shard(3))]));
     let mut stable = topology.clone();
-    make(&mut stable, close(1, 6));
-    make(&mut stable, close(1, 20));
-    topology.dismiss(node(3)).expect("it has no slots");
+    apply_ok(&mut stable, mark_stable(1, 6));
+    apply_ok(&mut stable, mark_stable(1, 20));
+    topology.remove_member(node(3)).expect("it has no slots");
     assert_eq!(topology.check(), Ok(()));
     for topology in [stable, topology] {
         let own = &topology.shards()[&shard(1)];
@@ -228,17 +228,17 @@ fn marks_end_with_the_slot_and_with_the_other_shard() {
 }
 
 #[test]
-fn a_node_that_joins_keeps_what_is_free_of_what_it_had() {
+fn joining_node_keeps_unclaimed_slots() {
     let mut topology = cluster(3);
-    make(&mut topology, add(1, &[(0, 99)]));
-    make(&mut topology, Change::BumpEpoch { node: node(1) });
-    let bring = |number, range, epoch| Change::Bring {
+    apply_ok(&mut topology, add(1, &[(0, 99)]));
+    apply_ok(&mut topology, Change::BumpEpoch { node: node(1) });
+    let carry_over = |number, range, epoch| Change::CarryOver {
         node: node(number),
         slots: slots(&[range]),
         epoch,
     };
-    make(&mut topology, bring(2, (50, 149), 7));
-    make(&mut topology, bring(3, (140, 199), 7));
+    apply_ok(&mut topology, carry_over(2, (50, 149), 7));
+    apply_ok(&mut topology, carry_over(3, (140, 199), 7));
     let own = |number: u8| {
         let own = &topology.shards()[&shard(number)];
         (own.slots.ranges(), own.epoch)
@@ -247,6 +247,6 @@ fn a_node_that_joins_keeps_what_is_free_of_what_it_had() {
     assert_eq!(own(2), (vec![100..=149], 7));
     assert_eq!(own(3), (vec![150..=199], 8));
     let after = topology.clone();
-    make(&mut topology, bring(2, (50, 149), 7));
+    apply_ok(&mut topology, carry_over(2, (50, 149), 7));
     assert_eq!(topology, after);
 }

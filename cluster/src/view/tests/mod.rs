@@ -19,9 +19,9 @@ const CLUSTER: ClusterId = ClusterId::new([9; 20]);
 const PONG_MS: u64 = 1_700_000_000_000;
 
 fn shard(node: NodeId) -> ShardId {
-    let places = [(A, 0x11), (B, 0x22), (C, 0x33)];
-    let place = places.iter().find(|(known, _)| *known == node);
-    ShardId::new([place.map_or(0x44, |&(_, byte)| byte); 20])
+    let id_bytes = [(A, 0x11), (B, 0x22), (C, 0x33)];
+    let found = id_bytes.iter().find(|(known, _)| *known == node);
+    ShardId::new([found.map_or(0x44, |&(_, byte)| byte); 20])
 }
 
 fn slot(number: u16) -> Slot {
@@ -48,7 +48,7 @@ fn admission(node: NodeId, number: u16) -> Admission {
 }
 
 #[track_caller]
-fn make(topology: &mut Topology, change: Change) {
+fn apply_ok(topology: &mut Topology, change: Change) {
     assert_eq!(topology.apply(&change), Ok(Applied::Done), "{change:?}");
     assert_eq!(topology.check(), Ok(()));
 }
@@ -57,33 +57,33 @@ fn make(topology: &mut Topology, change: Change) {
 fn fresh() -> Topology {
     let mut founder = admission(A, 0);
     founder.address.ip = None;
-    Topology::alone(CLUSTER, shard(A), founder)
+    Topology::single_node(CLUSTER, shard(A), founder)
 }
 
 /// Returns a topology in which A (with replica B) owns the lower half of the slots and C the upper half, plus a
 /// witness.
 fn three() -> Topology {
-    let mut topology = Topology::alone(CLUSTER, shard(A), admission(A, 0));
+    let mut topology = Topology::single_node(CLUSTER, shard(A), admission(A, 0));
     let set = Change::SetConfigEpoch { node: A, epoch: 1 };
-    make(&mut topology, set);
+    apply_ok(&mut topology, set);
     topology.admit(shard(B), admission(B, 10));
     topology.admit(shard(C), admission(C, 20));
     let lower = Change::AddSlots {
         node: A,
         slots: slots(0, 8191),
     };
-    make(&mut topology, lower);
-    let upper = Change::Bring {
+    apply_ok(&mut topology, lower);
+    let upper = Change::CarryOver {
         node: C,
         slots: slots(8192, 16383),
         epoch: 3,
     };
-    make(&mut topology, upper);
+    apply_ok(&mut topology, upper);
     let replicate = Change::Replicate {
         node: B,
         primary: A,
     };
-    make(&mut topology, replicate);
+    apply_ok(&mut topology, replicate);
     let witness = NodeId::new([0x0e; 20]);
     let witness = Admission {
         kind: Kind::Witness,
@@ -98,12 +98,12 @@ fn named() -> Topology {
     let mut topology = three();
     let mut address = admission(C, 20).address;
     address.hostname = "c.example".to_owned();
-    make(&mut topology, Change::Move { node: C, address });
+    apply_ok(&mut topology, Change::SetAddress { node: C, address });
     topology
 }
 
 /// Extends [`named`]: slot 7 has moved from A to C, 5 and 6 are migrating there, and A is importing 16000.
-fn open() -> Topology {
+fn with_migrations() -> Topology {
     let mut topology = named();
     for number in [5, 6] {
         let mark = Change::MarkMigrating {
@@ -111,26 +111,26 @@ fn open() -> Topology {
             slot: slot(number),
             to: C,
         };
-        make(&mut topology, mark);
+        apply_ok(&mut topology, mark);
     }
     let mark = Change::MarkImporting {
         node: A,
         slot: slot(16000),
         from: C,
     };
-    make(&mut topology, mark);
-    let give = Change::GiveSlots {
+    apply_ok(&mut topology, mark);
+    let assign = Change::AssignSlots {
         by: C,
         slots: slots(7, 7),
         to: C,
-        emptied: EmptyShardPolicy::Follows,
+        emptied: EmptyShardPolicy::Replicate,
     };
-    make(&mut topology, give);
+    apply_ok(&mut topology, assign);
     topology
 }
 
 /// Returns healthy peer states, with A and B at `offset`.
-fn well(offset: u64) -> BTreeMap<NodeId, Peer> {
+fn healthy(offset: u64) -> BTreeMap<NodeId, Peer> {
     let peer = Peer {
         pong_received_ms: PONG_MS,
         is_connected: true,
@@ -144,7 +144,7 @@ fn well(offset: u64) -> BTreeMap<NodeId, Peer> {
 
 /// Returns peer states in which B has failed.
 fn failed(offset: u64) -> BTreeMap<NodeId, Peer> {
-    let mut peers = well(offset);
+    let mut peers = healthy(offset);
     peers.insert(B, down(Verdict::Failed, offset));
     peers
 }
@@ -165,12 +165,12 @@ fn view<'a>(topology: &'a Topology, peers: &'a BTreeMap<NodeId, Peer>) -> View<'
         topology,
         myself: A,
         peers,
-        preferred: Preferred::Ip,
+        endpoint_type: EndpointType::Ip,
         over_tls: false,
     }
 }
 
-fn described(redirection: Redirection<'_>) -> String {
+fn describe(redirection: Redirection<'_>) -> String {
     match redirection {
         Redirection::Moved { slot, to } => format!("MOVED {slot} {}", to.endpoint),
         Redirection::Ask { slot, to } => format!("ASK {slot} {}", to.endpoint),

@@ -2,19 +2,19 @@
 
 use super::*;
 use crate::topology::Role;
-use crate::topology::tests::random::{Dice, busy_topology};
+use crate::topology::tests::random::{Rng, random_topology};
 
-fn coin(dice: &mut Dice) -> bool {
-    dice.below(2) == 0
+fn random_bool(rng: &mut Rng) -> bool {
+    rng.below(2) == 0
 }
 
-fn call(dice: &mut Dice) -> Call {
+fn call(rng: &mut Rng) -> Call {
     Call {
-        is_write: coin(dice),
-        is_asking: coin(dice),
-        is_readonly: coin(dice),
-        is_shard_pubsub: dice.below(8) == 0,
-        is_migrate: dice.below(8) == 0,
+        is_write: random_bool(rng),
+        is_asking: random_bool(rng),
+        is_readonly: random_bool(rng),
+        is_shard_pubsub: rng.below(8) == 0,
+        is_migrate: rng.below(8) == 0,
     }
 }
 
@@ -22,23 +22,29 @@ fn call(dice: &mut Dice) -> Call {
 type Key = (Slot, [u8; 1], bool);
 
 /// Generates keys, usually of one slot. A repeated key is consistently present or absent.
-fn keys(dice: &mut Dice) -> Vec<Key> {
-    let first = dice.slot();
-    let here = dice.below(8);
-    let count = dice.below(4);
-    let key = |dice: &mut Dice| {
-        let at = match dice.below(10) {
-            0 => dice.slot(),
+fn keys(rng: &mut Rng) -> Vec<Key> {
+    let first = rng.slot();
+    let here = rng.below(8);
+    let count = rng.below(4);
+    let key = |rng: &mut Rng| {
+        let at = match rng.below(10) {
+            0 => rng.slot(),
             _ => first,
         };
-        let name = dice.below(3) as u8;
+        let name = rng.below(3) as u8;
         (at, [name], here >> name & 1 == 1)
     };
-    (0..count).map(|_| key(dice)).collect()
+    (0..count).map(|_| key(rng)).collect()
 }
 
 /// Reference model: the steps of Redis's `getNodeByQuery`, applied directly to the topology.
-fn as_redis(view: &View<'_>, keys: &[Key], call: Call, state: State, allowed: WhenDown) -> String {
+fn reference_route(
+    view: &View<'_>,
+    keys: &[Key],
+    call: Call,
+    state: State,
+    allowed: WhenDown,
+) -> String {
     let topology = view.topology;
     let role = topology.role(view.myself);
     let own = match role {
@@ -52,15 +58,15 @@ fn as_redis(view: &View<'_>, keys: &[Key], call: Call, state: State, allowed: Wh
         return "Down(NotServed)".to_owned();
     };
     let is_mine = role == Some(Role::Primary(owner));
-    let leaving = own
+    let migrating_to = own
         .and_then(|own| own.migrating.get(&slot))
         .filter(|_| is_mine);
-    let is_coming = own.is_some_and(|own| own.importing.contains_key(&slot)) && !is_mine;
+    let is_importing = own.is_some_and(|own| own.importing.contains_key(&slot)) && !is_mine;
     if keys.iter().any(|&(other, ..)| other != slot) {
         return "CrossSlot".to_owned();
     }
     let counts = !call.is_shard_pubsub;
-    let are_several = keys.iter().any(|&(_, name, _)| name != first);
+    let is_multi_key = keys.iter().any(|&(_, name, _)| name != first);
     let missing = keys.iter().filter(|(.., here)| counts && !here).count();
     let existing = keys.iter().filter(|(.., here)| counts && *here).count();
     if state == State::Fail {
@@ -75,7 +81,7 @@ fn as_redis(view: &View<'_>, keys: &[Key], call: Call, state: State, allowed: Wh
             return text.to_owned();
         }
     }
-    if (leaving.is_some() || is_coming) && call.is_migrate {
+    if (migrating_to.is_some() || is_importing) && call.is_migrate {
         return "OK".to_owned();
     }
     let try_again = "TryAgain";
@@ -84,19 +90,19 @@ fn as_redis(view: &View<'_>, keys: &[Key], call: Call, state: State, allowed: Wh
         let address = &topology.members()[&primary].address;
         format!("{}:{}", ip(address), address.port)
     };
-    if let Some(to) = leaving.filter(|_| missing > 0) {
+    if let Some(to) = migrating_to.filter(|_| missing > 0) {
         return match existing > 0 {
             true => try_again.to_owned(),
             false => format!("ASK {slot} {}", address(*to)),
         };
     }
-    if is_coming && call.is_asking {
-        let is_torn = are_several && missing > 0;
-        return if is_torn { try_again } else { "OK" }.to_owned();
+    if is_importing && call.is_asking {
+        let is_split = is_multi_key && missing > 0;
+        return if is_split { try_again } else { "OK" }.to_owned();
     }
-    let follows = role == Some(Role::Replica(owner));
+    let is_replica = role == Some(Role::Replica(owner));
     let reads_here = call.is_readonly || call.is_shard_pubsub;
-    if reads_here && follows && !call.is_write {
+    if reads_here && is_replica && !call.is_write {
         return "OK".to_owned();
     }
     match shard.primary == view.myself {
@@ -106,10 +112,10 @@ fn as_redis(view: &View<'_>, keys: &[Key], call: Call, state: State, allowed: Wh
 }
 
 /// Returns a random topology in which most slots have an owner and many are migrating.
-fn restless_topology(dice: &mut Dice, seed: u64) -> Topology {
-    let mut topology = busy_topology(seed);
+fn migrating_topology(rng: &mut Rng, seed: u64) -> Topology {
+    let mut topology = random_topology(seed);
     for slot in (0..24).map(slot) {
-        let (node, other) = (dice.node(), dice.node());
+        let (node, other) = (rng.node(), rng.node());
         // Refusals are covered by other tests.
         let _ = topology.apply(&Change::AddSlots {
             node,
@@ -132,39 +138,39 @@ fn restless_topology(dice: &mut Dice, seed: u64) -> Topology {
 }
 
 #[test]
-fn commands_are_routed_as_redis_routes_them() {
-    let nobody = BTreeMap::new();
+fn routing_matches_redis() {
+    let no_peers = BTreeMap::new();
     let mut seen: BTreeMap<String, u64> = BTreeMap::new();
     let mut served = 0;
     for seed in 0..300 {
-        let mut dice = Dice(seed);
-        let topology = restless_topology(&mut dice, seed);
+        let mut rng = Rng(seed);
+        let topology = migrating_topology(&mut rng, seed);
         let members: Vec<NodeId> = topology.members().keys().copied().collect();
         let view = View {
             topology: &topology,
-            myself: members[dice.below(members.len() as u64) as usize],
-            peers: &nobody,
-            preferred: Preferred::Ip,
+            myself: members[rng.below(members.len() as u64) as usize],
+            peers: &no_peers,
+            endpoint_type: EndpointType::Ip,
             over_tls: false,
         };
-        let state = match dice.below(4) {
+        let state = match rng.below(4) {
             0 => State::Fail,
             _ => State::Ok,
         };
         let allowed = WhenDown {
-            allow_reads: coin(&mut dice),
-            allow_shard_pubsub: coin(&mut dice),
+            allow_reads: random_bool(&mut rng),
+            allow_shard_pubsub: random_bool(&mut rng),
         };
         let routing = view.routing(state, allowed);
         for _ in 0..300 {
-            let (keys, call) = (keys(&mut dice), call(&mut dice));
+            let (keys, call) = (keys(&mut rng), call(&mut rng));
             let slots = keys.iter().map(|&(slot, ..)| slot);
             let presence = || Presence::of(keys.iter().map(|(_, name, here)| (&name[..], *here)));
             let text = match routing.route(slots, call, presence) {
                 Ok(()) => "OK".to_owned(),
-                Err(redirection) => described(redirection),
+                Err(redirection) => describe(redirection),
             };
-            let expected = as_redis(&view, &keys, call, state, allowed);
+            let expected = reference_route(&view, &keys, call, state, allowed);
             assert_eq!(text, expected, "seed {seed}: {keys:?} {call:?}");
             if keys.len() == 1 && routing.serves(keys[0].0) {
                 assert_eq!(text, "OK", "seed {seed}: {keys:?} {call:?}");
@@ -196,15 +202,15 @@ fn signature(nodes: &str) -> Vec<String> {
 }
 
 #[test]
-fn all_nodes_show_the_same() {
+fn views_agree_across_nodes() {
     for seed in 0..100 {
-        let topology = busy_topology(seed);
+        let topology = random_topology(seed);
         let peers = BTreeMap::new();
         let view = |myself| View {
             topology: &topology,
             myself,
             peers: &peers,
-            preferred: Preferred::Ip,
+            endpoint_type: EndpointType::Ip,
             over_tls: false,
         };
         let mut signatures = Vec::new();
@@ -216,16 +222,16 @@ fn all_nodes_show_the_same() {
                 .collect();
             assert_eq!(own.len(), 1, "seed {seed}: {nodes}");
             let is_witness = member.kind == Kind::Witness;
-            let shown = view(node).shown().count() + usize::from(is_witness);
+            let shown = view(node).data_members().count() + usize::from(is_witness);
             assert_eq!(nodes.lines().count(), shown, "seed {seed}");
             signatures.push(signature(&nodes));
             // The routing table must agree with the topology.
             let routing = view(node).routing(State::Ok, WhenDown::default());
             for slot in Slot::all().step_by(7).chain((0..24).map(slot)) {
                 let owner = topology.owner(slot).map(|(id, _)| id);
-                assert_eq!(routing.owner(slot).map(|place| place.shard), owner);
-                let leads = owner.is_some_and(|id| topology.shards()[&id].primary == node);
-                assert_eq!(routing.is_mine(slot), leads);
+                assert_eq!(routing.owner(slot).map(|entry| entry.shard), owner);
+                let is_primary = owner.is_some_and(|id| topology.shards()[&id].primary == node);
+                assert_eq!(routing.owns(slot), is_primary);
             }
         }
         signatures.dedup();

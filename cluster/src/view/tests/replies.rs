@@ -8,21 +8,21 @@ struct Captured {
     offset: u64,
     last_offset: u64,
     /// Whether CLUSTER SHARDS has a field `id`, which older clients fail on.
-    names_shards: bool,
+    has_shard_ids: bool,
 }
 
 const REDIS: Captured = Captured {
     text: include_str!("captured/redis-8.2.txt"),
     offset: 67,
     last_offset: 67,
-    names_shards: false,
+    has_shard_ids: false,
 };
 const VALKEY: Captured = Captured {
     text: include_str!("captured/valkey-9.1.txt"),
     offset: 81,
     // Valkey replicates slot migration state, which advances the offset.
     last_offset: 493,
-    names_shards: true,
+    has_shard_ids: true,
 };
 
 impl Captured {
@@ -83,9 +83,9 @@ fn without_ids(reply: &str) -> String {
 }
 
 #[track_caller]
-fn shards_are(view: &View<'_>, server: &Captured, name: &str, resp: Resp) {
+fn assert_shards(view: &View<'_>, server: &Captured, name: &str, resp: Resp) {
     let reply = server.reply(name);
-    let expected = match server.names_shards {
+    let expected = match server.has_shard_ids {
         true => without_ids(&reply),
         false => reply,
     };
@@ -93,7 +93,7 @@ fn shards_are(view: &View<'_>, server: &Captured, name: &str, resp: Resp) {
 }
 
 #[test]
-fn a_fresh_node_answers_as_redis_does() {
+fn fresh_node_matches_redis() {
     let (topology, peers) = (fresh(), BTreeMap::new());
     let view = view(&topology, &peers);
     for server in [REDIS, VALKEY] {
@@ -102,11 +102,11 @@ fn a_fresh_node_answers_as_redis_does() {
             encode(&view.slots(), Resp::Two),
             server.reply("slots fresh")
         );
-        shards_are(&view, &server, "shards fresh", Resp::Two);
+        assert_shards(&view, &server, "shards fresh", Resp::Two);
         let links = view.links([]);
         assert_eq!(encode(&links, Resp::Two), server.reply("links fresh"));
     }
-    let state = view.state(Standing::Majority, Coverage::Partial);
+    let state = view.state(QuorumSide::Majority, Coverage::Partial);
     let info = view.info(state, &Traffic::default());
     assert_eq!(bulk(&info), REDIS.reply("info fresh"));
     assert_eq!(view.my_shard(), Some(shard(A)));
@@ -115,7 +115,7 @@ fn a_fresh_node_answers_as_redis_does() {
         node: A,
         slots: slots(0, 8191),
     };
-    make(&mut alone, half);
+    apply_ok(&mut alone, half);
     let view = View {
         topology: &alone,
         ..view
@@ -124,18 +124,18 @@ fn a_fresh_node_answers_as_redis_does() {
 }
 
 #[test]
-fn every_kind_of_endpoint_looks_as_in_redis_and_valkey() {
+fn endpoint_types_match_redis_and_valkey() {
     let kinds = [
-        (Preferred::Ip, "ip"),
-        (Preferred::Hostname, "hostname"),
-        (Preferred::Unknown, "unknown-endpoint"),
+        (EndpointType::Ip, "ip"),
+        (EndpointType::Hostname, "hostname"),
+        (EndpointType::Unknown, "unknown-endpoint"),
     ];
     let (three, named) = (three(), named());
     for server in [REDIS, VALKEY] {
-        let peers = well(server.offset);
-        for (preferred, name) in kinds {
+        let peers = healthy(server.offset);
+        for (endpoint_type, name) in kinds {
             let view = |topology| View {
-                preferred,
+                endpoint_type,
                 ..view(topology, &peers)
             };
             let plain = encode(&view(&three).slots(), Resp::Two);
@@ -144,7 +144,7 @@ fn every_kind_of_endpoint_looks_as_in_redis_and_valkey() {
                 let slots = encode(&view(&named).slots(), resp);
                 assert_eq!(slots, server.reply(&format!("slots named {name}{suffix}")));
                 let name = format!("shards named {name}{suffix}");
-                shards_are(&view(&named), &server, &name, resp);
+                assert_shards(&view(&named), &server, &name, resp);
             }
         }
     }
@@ -152,17 +152,17 @@ fn every_kind_of_endpoint_looks_as_in_redis_and_valkey() {
 
 #[test]
 fn a_replica_without_data_is_loading_and_not_listed() {
-    let (topology, peers) = (three(), well(0));
+    let (topology, peers) = (three(), healthy(0));
     let view = view(&topology, &peers);
     for server in [REDIS, VALKEY] {
-        shards_are(&view, &server, "shards loading", Resp::Two);
+        assert_shards(&view, &server, "shards loading", Resp::Two);
     }
     assert!(!encode(&view.slots(), Resp::Two).contains(&B.to_hex()));
 }
 
 #[test]
 fn each_node_shows_its_own_open_slots() {
-    let (topology, peers) = (open(), well(REDIS.offset));
+    let (topology, peers) = (with_migrations(), healthy(REDIS.offset));
     for (myself, name) in [(A, "a"), (B, "b"), (C, "c")] {
         let view = View {
             myself,
@@ -188,15 +188,15 @@ fn each_node_shows_its_own_open_slots() {
 }
 
 #[test]
-fn those_that_are_down_are_told_apart() {
-    let topology = open();
+fn distinguishes_failed_from_suspected() {
+    let topology = with_migrations();
     for server in [REDIS, VALKEY] {
         let mut peers = failed(server.last_offset);
         let nodes = bulk(&view(&topology, &peers).nodes());
         assert_eq!(nodes, server.reply("nodes failed"));
         let slots = encode(&view(&topology, &peers).slots(), Resp::Two);
         assert_eq!(slots, server.reply("slots failed"));
-        shards_are(
+        assert_shards(
             &view(&topology, &peers),
             &server,
             "shards failed",
@@ -210,7 +210,7 @@ fn those_that_are_down_are_told_apart() {
 
 #[test]
 fn info_counts_as_redis_does() {
-    let (topology, peers) = (three(), well(REDIS.offset));
+    let (topology, peers) = (three(), healthy(REDIS.offset));
     let view = View {
         myself: B,
         ..view(&topology, &peers)
@@ -220,11 +220,11 @@ fn info_counts_as_redis_does() {
         received: vec![("ping", 15), ("pong", 14), ("meet", 1)],
         links_dropped: 0,
     };
-    let state = view.state(Standing::Majority, Coverage::Full);
+    let state = view.state(QuorumSide::Majority, Coverage::Full);
     let info = view.info(state, &traffic);
     assert_eq!(bulk(&info), REDIS.reply("info"));
 
-    let topology = open();
+    let topology = with_migrations();
     let mut peers = failed(REDIS.offset);
     peers.insert(C, down(Verdict::Suspected, 0));
     let view = super::view(&topology, &peers);
@@ -233,35 +233,35 @@ fn info_counts_as_redis_does() {
         received: vec![("ping", 23), ("pong", 22), ("meet", 0), ("fail", 1)],
         links_dropped: 0,
     };
-    let state = view.state(Standing::Minority, Coverage::Full);
+    let state = view.state(QuorumSide::Minority, Coverage::Full);
     let info = view.info(state, &traffic);
     assert_eq!(bulk(&info), REDIS.reply("info suspected"));
 }
 
 #[test]
-fn the_cluster_is_up_where_slots_are_served_and_decisions_can_be_made() {
+fn cluster_state_needs_coverage_and_quorum() {
     use Coverage::{Full, Partial};
     let topology = three();
-    let mut peers = well(1);
-    let state = |peers: &BTreeMap<NodeId, Peer>, standing, coverage| {
-        view(&topology, peers).state(standing, coverage)
+    let mut peers = healthy(1);
+    let state = |peers: &BTreeMap<NodeId, Peer>, side, coverage| {
+        view(&topology, peers).state(side, coverage)
     };
-    assert_eq!(state(&peers, Standing::Majority, Full), State::Ok);
-    assert_eq!(state(&peers, Standing::Minority, Partial), State::Fail);
+    assert_eq!(state(&peers, QuorumSide::Majority, Full), State::Ok);
+    assert_eq!(state(&peers, QuorumSide::Minority, Partial), State::Fail);
     peers.insert(C, down(Verdict::Suspected, 0));
-    assert_eq!(state(&peers, Standing::Majority, Full), State::Ok);
+    assert_eq!(state(&peers, QuorumSide::Majority, Full), State::Ok);
     peers.insert(C, down(Verdict::Failed, 0));
-    assert_eq!(state(&peers, Standing::Majority, Full), State::Fail);
-    assert_eq!(state(&peers, Standing::Majority, Partial), State::Ok);
-    let nobody = fresh();
+    assert_eq!(state(&peers, QuorumSide::Majority, Full), State::Fail);
+    assert_eq!(state(&peers, QuorumSide::Majority, Partial), State::Ok);
+    let no_slots = fresh();
     let alone = BTreeMap::new();
-    let state = view(&nobody, &alone).state(Standing::Majority, Partial);
+    let state = view(&no_slots, &alone).state(QuorumSide::Majority, Partial);
     assert_eq!(state, State::Fail);
 }
 
 #[test]
 fn slot_stats_have_the_shape_and_order_of_redis() {
-    let (topology, peers) = (open(), well(1));
+    let (topology, peers) = (with_migrations(), healthy(1));
     let view = view(&topology, &peers);
     let usage = |at: Slot| match at == slot(7365) {
         true => SlotUsage {
@@ -282,8 +282,8 @@ fn slot_stats_have_the_shape_and_order_of_redis() {
     let text = encode(&range(6, 6, &Metric::ALWAYS), Resp::Two);
     assert_eq!(text, REDIS.reply("slot-stats off"));
     for (order, name) in [
-        (Order::Descending, "slot-stats ordered"),
-        (Order::Ascending, "slot-stats ordered asc"),
+        (SortOrder::Descending, "slot-stats ordered"),
+        (SortOrder::Ascending, "slot-stats ordered asc"),
     ] {
         let tree = view.slots_by(Metric::KeyCount, order, 2, all, usage);
         assert_eq!(encode(&tree, Resp::Two), REDIS.reply(name));
@@ -294,8 +294,8 @@ fn slot_stats_have_the_shape_and_order_of_redis() {
 }
 
 #[test]
-fn links_look_as_in_redis_and_witnesses_have_none() {
-    let (topology, peers) = (open(), well(1));
+fn links_match_redis_and_omit_witnesses() {
+    let (topology, peers) = (with_migrations(), healthy(1));
     let link = |direction, node| Link {
         direction,
         node,
@@ -314,10 +314,10 @@ fn links_look_as_in_redis_and_witnesses_have_none() {
 
 #[test]
 fn a_witness_shows_itself_and_an_unknown_address_is_marked() {
-    let (mut topology, peers) = (three(), well(1));
+    let (mut topology, peers) = (three(), healthy(1));
     let mut address = admission(C, 20).address;
     address.ip = None;
-    make(&mut topology, Change::Move { node: C, address });
+    apply_ok(&mut topology, Change::SetAddress { node: C, address });
     let myself = NodeId::new([0x0e; 20]);
     let view = View {
         myself,

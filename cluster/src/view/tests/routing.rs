@@ -1,27 +1,27 @@
 use super::*;
 
-const DOWN_FOR_ALL: WhenDown = WhenDown {
+const PUBSUB_ONLY: WhenDown = WhenDown {
     allow_reads: false,
     allow_shard_pubsub: true,
 };
 /// Key `a` hashes to a slot of node C, and `{c}1` to a slot of node A.
-const A_KEY: &[u8] = b"a";
-const C_KEY: &[u8] = b"{c}1";
+const KEY_ON_C: &[u8] = b"a";
+const KEY_ON_A: &[u8] = b"{c}1";
 
-const HERE: Presence = Presence {
-    some_here: true,
+const PRESENT: Presence = Presence {
+    some_present: true,
     some_missing: false,
-    are_several: false,
+    is_multi_key: false,
 };
 const MISSING: Presence = Presence {
-    some_here: false,
+    some_present: false,
     some_missing: true,
-    are_several: false,
+    is_multi_key: false,
 };
-const SOME: Presence = Presence {
-    some_here: true,
+const PARTLY_PRESENT: Presence = Presence {
+    some_present: true,
     some_missing: true,
-    are_several: true,
+    is_multi_key: true,
 };
 const READ: Call = Call {
     is_write: false,
@@ -32,59 +32,59 @@ const READ: Call = Call {
 };
 
 fn routing_of(topology: &Topology, myself: NodeId) -> Routing {
-    let peers = well(1);
+    let peers = healthy(1);
     let view = View {
         myself,
         ..view(topology, &peers)
     };
-    view.routing(State::Ok, DOWN_FOR_ALL)
+    view.routing(State::Ok, PUBSUB_ONLY)
 }
 
 /// The redirection, or `OK`.
 fn route(routing: &Routing, slots: &[Slot], call: Call, keys: Presence) -> String {
     match routing.route(slots.iter().copied(), call, || keys) {
         Ok(()) => "OK".to_owned(),
-        Err(redirection) => described(redirection),
+        Err(redirection) => describe(redirection),
     }
 }
 
 #[test]
-fn slots_of_others_are_moved_as_each_kind_of_endpoint_says_it() {
-    let peers = well(1);
+fn moved_uses_preferred_endpoint_type() {
+    let peers = healthy(1);
     let (three, named) = (three(), named());
-    let text = |topology, myself, preferred, key| {
+    let text = |topology, myself, endpoint_type, key| {
         let view = View {
-            preferred,
+            endpoint_type,
             myself,
             ..view(topology, &peers)
         };
-        let routing = view.routing(State::Ok, DOWN_FOR_ALL);
-        route(&routing, &[Slot::of(key)], READ, HERE)
+        let routing = view.routing(State::Ok, PUBSUB_ONLY);
+        route(&routing, &[Slot::of(key)], READ, PRESENT)
     };
-    use Preferred::{Hostname, Ip, Unknown};
-    assert_eq!(text(&three, A, Ip, A_KEY), "MOVED 15495 127.0.0.1:31020");
-    assert_eq!(text(&three, A, Hostname, A_KEY), "MOVED 15495 ?:31020");
-    assert_eq!(text(&three, A, Unknown, A_KEY), "MOVED 15495 :31020");
+    use EndpointType::{Hostname, Ip, Unknown};
+    assert_eq!(text(&three, A, Ip, KEY_ON_C), "MOVED 15495 127.0.0.1:31020");
+    assert_eq!(text(&three, A, Hostname, KEY_ON_C), "MOVED 15495 ?:31020");
+    assert_eq!(text(&three, A, Unknown, KEY_ON_C), "MOVED 15495 :31020");
     assert_eq!(
-        text(&named, A, Hostname, A_KEY),
+        text(&named, A, Hostname, KEY_ON_C),
         "MOVED 15495 c.example:31020"
     );
-    assert_eq!(text(&named, B, Hostname, C_KEY), "MOVED 7365 ?:31000");
-    assert_eq!(text(&three, A, Ip, C_KEY), "OK");
-    assert_eq!(text(&three, C, Ip, A_KEY), "OK");
+    assert_eq!(text(&named, B, Hostname, KEY_ON_A), "MOVED 7365 ?:31000");
+    assert_eq!(text(&three, A, Ip, KEY_ON_A), "OK");
+    assert_eq!(text(&three, C, Ip, KEY_ON_C), "OK");
 }
 
 #[test]
-fn keys_of_several_slots_and_slots_of_nobody_are_refused() {
+fn rejects_cross_slot_and_unassigned_slots() {
     let mut topology = three();
     let delete = Change::DelSlots {
         slots: slots(100, 100),
     };
-    make(&mut topology, delete);
+    apply_ok(&mut topology, delete);
     let routing = routing_of(&topology, A);
     let text = |numbers: &[u16]| {
         let slots: Vec<Slot> = numbers.iter().copied().map(slot).collect();
-        route(&routing, &slots, READ, HERE)
+        route(&routing, &slots, READ, PRESENT)
     };
     let crossed = "CrossSlot";
     assert_eq!(text(&[]), "OK");
@@ -95,14 +95,14 @@ fn keys_of_several_slots_and_slots_of_nobody_are_refused() {
     assert_eq!(text(&[100, 1]), "Down(NotServed)");
     assert_eq!(text(&[1, 100]), crossed);
     assert_eq!(text(&[100]), "Down(NotServed)");
-    assert!(routing.owner(slot(100)).is_none() && !routing.is_mine(slot(100)));
-    assert!(routing.is_mine(slot(99)) && !routing.is_mine(slot(9000)));
+    assert!(routing.owner(slot(100)).is_none() && !routing.owns(slot(100)));
+    assert!(routing.owns(slot(99)) && !routing.owns(slot(9000)));
     let owner = routing.owner(slot(9000)).expect("C's");
     assert_eq!((owner.shard, owner.primary.node), (shard(C), C));
 }
 
 #[test]
-fn a_replica_serves_reads_of_its_shard_to_who_asked_for_it() {
+fn replica_serves_readonly_clients() {
     let routing = routing_of(&three(), B);
     let readonly = Call {
         is_readonly: true,
@@ -116,7 +116,7 @@ fn a_replica_serves_reads_of_its_shard_to_who_asked_for_it() {
         is_shard_pubsub: true,
         ..READ
     };
-    let at = |number, call| route(&routing, &[slot(number)], call, HERE);
+    let at = |number, call| route(&routing, &[slot(number)], call, PRESENT);
     assert_eq!(at(7365, READ), "MOVED 7365 127.0.0.1:31000");
     assert_eq!(at(7365, readonly), "OK");
     assert_eq!(at(7365, pubsub), "OK");
@@ -127,15 +127,15 @@ fn a_replica_serves_reads_of_its_shard_to_who_asked_for_it() {
 const TRY_AGAIN: &str = "TryAgain";
 
 #[test]
-fn a_slot_that_leaves_is_served_as_far_as_its_keys_are_here() {
-    let topology = open();
+fn migrating_slot_serves_present_keys() {
+    let topology = with_migrations();
     let routing = routing_of(&topology, A);
     assert!(routing.is_open(slot(5)) && routing.is_open(slot(16000)));
     assert!(!routing.is_open(slot(7)) && !routing.is_open(slot(8)));
     let at = |call, keys| route(&routing, &[slot(5), slot(5)], call, keys);
-    assert_eq!(at(READ, HERE), "OK");
+    assert_eq!(at(READ, PRESENT), "OK");
     assert_eq!(at(READ, MISSING), "ASK 5 127.0.0.1:31020");
-    assert_eq!(at(READ, SOME), TRY_AGAIN);
+    assert_eq!(at(READ, PARTLY_PRESENT), TRY_AGAIN);
     let migrate = Call {
         is_migrate: true,
         ..READ
@@ -144,7 +144,7 @@ fn a_slot_that_leaves_is_served_as_far_as_its_keys_are_here() {
         is_shard_pubsub: true,
         ..READ
     };
-    assert_eq!(at(migrate, SOME), "OK");
+    assert_eq!(at(migrate, PARTLY_PRESENT), "OK");
     assert_eq!(at(pubsub, MISSING), "OK");
     // A replica ignores the migration state, as in Redis.
     let replica = routing_of(&topology, B);
@@ -160,19 +160,19 @@ fn a_slot_that_leaves_is_served_as_far_as_its_keys_are_here() {
 }
 
 #[test]
-fn a_slot_that_comes_is_served_to_who_was_sent_here() {
-    let routing = routing_of(&open(), A);
+fn importing_slot_requires_asking() {
+    let routing = routing_of(&with_migrations(), A);
     let at = |call, keys| route(&routing, &[slot(16000), slot(16000)], call, keys);
     let asking = Call {
         is_asking: true,
         ..READ
     };
-    assert_eq!(at(READ, HERE), "MOVED 16000 127.0.0.1:31020");
+    assert_eq!(at(READ, PRESENT), "MOVED 16000 127.0.0.1:31020");
     assert_eq!(at(asking, MISSING), "OK");
-    assert_eq!(at(asking, HERE), "OK");
-    assert_eq!(at(asking, SOME), TRY_AGAIN);
+    assert_eq!(at(asking, PRESENT), "OK");
+    assert_eq!(at(asking, PARTLY_PRESENT), TRY_AGAIN);
     let all_missing = Presence {
-        are_several: true,
+        is_multi_key: true,
         ..MISSING
     };
     assert_eq!(at(asking, all_missing), TRY_AGAIN);
@@ -180,7 +180,7 @@ fn a_slot_that_comes_is_served_to_who_was_sent_here() {
         is_shard_pubsub: true,
         ..asking
     };
-    assert_eq!(at(channels, SOME), "OK");
+    assert_eq!(at(channels, PARTLY_PRESENT), "OK");
     let migrate = Call {
         is_migrate: true,
         ..READ
@@ -188,7 +188,7 @@ fn a_slot_that_comes_is_served_to_who_was_sent_here() {
     assert_eq!(at(migrate, MISSING), "OK");
     // ASKING applies only to importing slots.
     assert_eq!(
-        route(&routing, &[slot(9000)], asking, HERE),
+        route(&routing, &[slot(9000)], asking, PRESENT),
         "MOVED 9000 127.0.0.1:31020"
     );
 }
@@ -203,7 +203,7 @@ fn a_shard_without_slots_imports() {
         slot: slot(5),
         from: A,
     };
-    make(&mut topology, mark);
+    apply_ok(&mut topology, mark);
     let routing = routing_of(&topology, node);
     let asking = Call {
         is_asking: true,
@@ -217,12 +217,12 @@ fn a_shard_without_slots_imports() {
 }
 
 #[test]
-fn a_cluster_that_is_down_serves_what_it_is_allowed_to() {
-    let (topology, peers) = (three(), well(1));
+fn respects_allow_when_down_settings() {
+    let (topology, peers) = (three(), healthy(1));
     let text = |when_down, call| {
         let routing = view(&topology, &peers).routing(State::Fail, when_down);
         assert_eq!(routing.state(), State::Fail);
-        route(&routing, &[slot(1)], call, HERE)
+        route(&routing, &[slot(1)], call, PRESENT)
     };
     let write = Call {
         is_write: true,
@@ -237,9 +237,9 @@ fn a_cluster_that_is_down_serves_what_it_is_allowed_to() {
         allow_shard_pubsub: false,
     };
     let down = "Down(Cluster)";
-    assert_eq!(text(DOWN_FOR_ALL, READ), down);
-    assert_eq!(text(DOWN_FOR_ALL, write), down);
-    assert_eq!(text(DOWN_FOR_ALL, pubsub), "OK");
+    assert_eq!(text(PUBSUB_ONLY, READ), down);
+    assert_eq!(text(PUBSUB_ONLY, write), down);
+    assert_eq!(text(PUBSUB_ONLY, pubsub), "OK");
     assert_eq!(text(reads, READ), "OK");
     assert_eq!(text(reads, write), "Down(ReadsOnly)");
     assert_eq!(text(reads, pubsub), down);
@@ -248,8 +248,8 @@ fn a_cluster_that_is_down_serves_what_it_is_allowed_to() {
 #[test]
 fn keys_are_counted_as_redis_counts_them() {
     let of = |keys: &[(&'static [u8], bool)]| Presence::of(keys.iter().copied());
-    assert_eq!(of(&[(b"k", true)]), HERE);
+    assert_eq!(of(&[(b"k", true)]), PRESENT);
     assert_eq!(of(&[(b"k", false), (b"k", false)]), MISSING);
-    assert_eq!(of(&[(b"k", false), (b"l", true)]), SOME);
+    assert_eq!(of(&[(b"k", false), (b"l", true)]), PARTLY_PRESENT);
     assert_eq!(of(&[]), Presence::default());
 }

@@ -7,7 +7,7 @@ use crate::Description;
 const NAME_MAX: usize = 32;
 
 /// An open-addressing map from name to ID, with a load factor of at most 25%.
-pub(super) struct Names {
+pub(super) struct NameTable {
     slots: Box<[Slot]>,
     shift: u32,
 }
@@ -30,15 +30,15 @@ const EMPTY: Slot = Slot {
     id: CommandId(0),
 };
 
-impl Names {
-    pub(super) fn build(named: &[(&'static str, CommandId)]) -> Names {
+impl NameTable {
+    pub(super) fn build(named: &[(&'static str, CommandId)]) -> NameTable {
         let size = (named.len().max(1) * 4).next_power_of_two();
         let shift = 64 - size.trailing_zeros();
         let mut slots = vec![EMPTY; size].into_boxed_slice();
         for &(name, id) in named {
             assert!(!name.is_empty() && name.len() <= NAME_MAX, "{name}");
             let (head, tail) = words(name.as_bytes());
-            let mut at = place(head, tail, shift);
+            let mut at = home_slot(head, tail, shift);
             while slots[at].length != 0 {
                 at = (at + 1) & (size - 1);
             }
@@ -49,14 +49,14 @@ impl Names {
                 id,
             };
         }
-        Names { slots, shift }
+        NameTable { slots, shift }
     }
 
     /// Looks up a zero-padded name of up to eight bytes. Probes only its home slot.
     #[inline]
     pub(super) fn find_word(&self, word: u64, length: u32) -> Option<CommandId> {
         let head = lower(word);
-        let slot = &self.slots[place(head, 0, self.shift) & (self.slots.len() - 1)];
+        let slot = &self.slots[home_slot(head, 0, self.shift) & (self.slots.len() - 1)];
         (slot.head == head && u32::from(slot.length) == length).then_some(slot.id)
     }
 
@@ -67,7 +67,7 @@ impl Names {
         }
         let (head, tail) = words(name);
         let mask = self.slots.len() - 1;
-        let mut at = place(head, tail, self.shift);
+        let mut at = home_slot(head, tail, self.shift);
         loop {
             let slot = &self.slots[at & mask];
             if slot.length == 0 {
@@ -86,12 +86,12 @@ impl Names {
 /// Returns whether the command's full name ends with `name`, which also matches a subcommand's short name.
 fn ends_with(command: &Description, name: &[u8]) -> bool {
     let full = command.name.as_bytes();
-    let own = &full[full.len().saturating_sub(name.len())..];
-    own.eq_ignore_ascii_case(name)
+    let suffix = &full[full.len().saturating_sub(name.len())..];
+    suffix.eq_ignore_ascii_case(name)
 }
 
 #[inline]
-fn place(head: u64, tail: u64, shift: u32) -> usize {
+fn home_slot(head: u64, tail: u64, shift: u32) -> usize {
     // Fibonacci hashing.
     ((head ^ tail.rotate_left(29)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> shift) as usize
 }
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lower_case_of_a_word_agrees_with_the_standard_library() {
+    fn lowercase_matches_std() {
         for byte in 0..=255_u8 {
             for at in 0..8 {
                 let mut bytes = *b"Az@[`{~\x80";

@@ -11,7 +11,7 @@ use almandine_storage::glob;
 use crate::params::text::{column, decoded, lines};
 
 /// Maximum file size in bytes. Anything larger is probably a device or a log.
-const MAX_FILE: u64 = 16 << 20;
+const MAX_FILE_SIZE: u64 = 16 << 20;
 /// Maximum include depth, which catches cycles.
 const MAX_DEPTH: usize = 16;
 /// Maximum number of included files. A cycle of glob patterns fans out long before it reaches the depth limit.
@@ -21,7 +21,7 @@ const MAX_FILES: usize = 1000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Directive {
     /// Source location, for error messages.
-    pub place: Place,
+    pub location: Location,
     /// The directive name in its original case.
     pub name: Vec<u8>,
     /// The arguments.
@@ -30,7 +30,7 @@ pub struct Directive {
 
 /// The location and text of a config line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct Location {
     /// `None` for the file named on the command line; an included file otherwise.
     pub included: Option<PathBuf>,
     /// One-based line number.
@@ -45,7 +45,7 @@ pub enum ConfError {
     /// The file cannot be read.
     Unreadable(PathBuf, io::Error),
     /// An invalid line, and the reason.
-    Line(Place, String),
+    Line(Location, String),
 }
 
 impl fmt::Display for ConfError {
@@ -55,7 +55,7 @@ impl fmt::Display for ConfError {
                 let path = path.display();
                 write!(out, "Fatal error, can't open config file '{path}': {error}")
             }
-            ConfError::Line(place, reason) => {
+            ConfError::Line(location, reason) => {
                 let version = crate::VERSION;
                 writeln!(
                     out,
@@ -64,12 +64,12 @@ impl fmt::Display for ConfError {
                 write!(
                     out,
                     "Reading the configuration file, at line {}",
-                    place.line
+                    location.line
                 )?;
-                if let Some(file) = &place.included {
+                if let Some(file) = &location.included {
                     write!(out, " of {}", file.display())?;
                 }
-                writeln!(out, "\n>>> '{}'", Shortened(&place.text))?;
+                writeln!(out, "\n>>> '{}'", LinePreview(&location.text))?;
                 out.write_str(reason)
             }
         }
@@ -79,19 +79,19 @@ impl fmt::Display for ConfError {
 impl std::error::Error for ConfError {}
 
 /// Displays a line truncated and with control characters escaped.
-struct Shortened<'a>(&'a [u8]);
+struct LinePreview<'a>(&'a [u8]);
 
-impl fmt::Display for Shortened<'_> {
+impl fmt::Display for LinePreview<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const LONGEST: usize = 200;
-        let text = String::from_utf8_lossy(&self.0[..self.0.len().min(LONGEST)]);
+        const MAX_LEN: usize = 200;
+        let text = String::from_utf8_lossy(&self.0[..self.0.len().min(MAX_LEN)]);
         for c in text.chars() {
             match c {
                 c if c.is_control() => write!(out, "{}", c.escape_default())?,
                 c => write!(out, "{c}")?,
             }
         }
-        if self.0.len() > LONGEST {
+        if self.0.len() > MAX_LEN {
             out.write_str("...")?;
         }
         Ok(())
@@ -133,28 +133,28 @@ struct Reader {
 
 impl Reader {
     fn text(&mut self, text: &[u8], file: Option<&Path>, depth: usize) -> Result<(), ConfError> {
-        let place = |line, text: &[u8]| Place {
+        let location = |line, text: &[u8]| Location {
             included: file.map(Path::to_path_buf),
             line,
             text: text.to_vec(),
         };
         let text = decoded(text).map_err(|error| {
             let (line, before) = error.line();
-            ConfError::Line(place(line, before), error.to_string())
+            ConfError::Line(location(line, before), error.to_string())
         })?;
-        for (number, whole) in (1..).zip(lines(&text)) {
-            let line = whole.trim_ascii();
+        for (number, raw_line) in (1..).zip(lines(&text)) {
+            let line = raw_line.trim_ascii();
             if line.is_empty() || line.starts_with(b"#") {
                 continue;
             }
-            let place = place(number, line);
-            let mut words = match split(whole) {
+            let location = location(number, line);
+            let mut words = match split(raw_line) {
                 Ok(words) => words,
                 Err(quote) => {
-                    let column = column(&whole[..quote]);
+                    let column = column(&raw_line[..quote]);
                     let reason =
                         format!("Unbalanced quotes in configuration line, see column {column}");
-                    return Err(ConfError::Line(place, reason));
+                    return Err(ConfError::Line(location, reason));
                 }
             };
             if words.is_empty() {
@@ -162,28 +162,39 @@ impl Reader {
             }
             let name = words.remove(0);
             if name.eq_ignore_ascii_case(b"include") {
-                self.include(place, &words, depth)?;
+                self.include(location, &words, depth)?;
             } else {
-                self.directives.push(Directive { place, name, words });
+                self.directives.push(Directive {
+                    location,
+                    name,
+                    words,
+                });
             }
         }
         Ok(())
     }
 
-    fn include(&mut self, place: Place, words: &[Vec<u8>], depth: usize) -> Result<(), ConfError> {
+    fn include(
+        &mut self,
+        location: Location,
+        words: &[Vec<u8>],
+        depth: usize,
+    ) -> Result<(), ConfError> {
         let [pattern] = words else {
             let reason = "Bad directive or wrong number of arguments".to_owned();
-            return Err(ConfError::Line(place, reason));
+            return Err(ConfError::Line(location, reason));
         };
         if depth >= MAX_DEPTH {
-            let reason = format!("files include each other more than {MAX_DEPTH} deep");
-            return Err(ConfError::Line(place, reason));
+            let reason = format!(
+                "includes are nested more than {MAX_DEPTH} deep; check whether files include each other"
+            );
+            return Err(ConfError::Line(location, reason));
         }
         for path in expand(pattern) {
             self.files += 1;
             if self.files > MAX_FILES {
                 let reason = format!("more than {MAX_FILES} files are included");
-                return Err(ConfError::Line(place, reason));
+                return Err(ConfError::Line(location, reason));
             }
             self.text(&read_text(&path)?, Some(&path), depth + 1)?;
         }
@@ -218,23 +229,23 @@ fn expand(pattern: &[u8]) -> Vec<PathBuf> {
 }
 
 fn read_text(path: &Path) -> Result<Vec<u8>, ConfError> {
-    read_whole(path).map_err(|error| ConfError::Unreadable(path.to_path_buf(), error))
+    read_bytes(path).map_err(|error| ConfError::Unreadable(path.to_path_buf(), error))
 }
 
 /// Reads a config or ACL file into memory.
 ///
 /// # Errors
 /// Fails if the file is unreadable or exceeds the size limit.
-pub fn read_whole(path: &Path) -> io::Result<Vec<u8>> {
+pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     read_bounded(File::open(path)?)
 }
 
 fn read_bounded(source: impl Read) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
-    source.take(MAX_FILE + 1).read_to_end(&mut text)?;
-    match text.len() as u64 > MAX_FILE {
+    source.take(MAX_FILE_SIZE + 1).read_to_end(&mut text)?;
+    match text.len() as u64 > MAX_FILE_SIZE {
         true => Err(io::Error::other(format!(
-            "it is larger than {MAX_FILE} bytes"
+            "file is larger than {MAX_FILE_SIZE} bytes"
         ))),
         false => Ok(text),
     }
@@ -283,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn words_stand_between_blanks_and_in_quotes() {
+    fn splits_on_whitespace_and_honors_quotes() {
         let expect = |line, expect: &[&str]| {
             let expect: Vec<String> = expect.iter().map(ToString::to_string).collect();
             assert_eq!(words(line), Ok(expect), "{line}");
@@ -310,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn every_word_is_read_back_as_it_was_written() {
+    fn quoting_round_trips() {
         for length in 0..3_usize {
             for bits in 0..256_u32.pow(length as u32) {
                 let word = &bits.to_le_bytes()[..length];
@@ -326,13 +337,13 @@ mod tests {
     fn comments_and_empty_lines_count_as_lines() {
         let found = directives(b"# a\n\n  port 7000\r\n#b\nHZ 5").unwrap();
         assert_eq!(found.len(), 2);
-        assert_eq!((found[0].place.line, found[1].place.line), (3, 5));
+        assert_eq!((found[0].location.line, found[1].location.line), (3, 5));
         assert_eq!(found[0].words, [b"7000".to_vec()]);
         assert_eq!(found[1].name, b"HZ");
     }
 
     #[test]
-    fn the_error_names_line_and_reason_as_redis_does() {
+    fn error_format_matches_redis() {
         let error = directives(b"port 1\n \thz \"unbal")
             .unwrap_err()
             .to_string();
@@ -347,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_text_is_cut_into_words_or_refused() {
+    fn malformed_input_does_not_panic() {
         let long = [b"port ".as_slice(), &vec![b'x'; 1 << 20]].concat();
         assert_eq!(directives(&long).unwrap()[0].words[0].len(), 1 << 20);
         let open = [b"port \"".as_slice(), &vec![b'x'; 1 << 20]].concat();
@@ -369,17 +380,17 @@ mod tests {
     }
 
     #[test]
-    fn includes_are_read_in_place_and_a_circle_ends() {
+    fn expands_includes_and_detects_cycles() {
         let dir = std::env::temp_dir().join(format!("almandine-conf-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
         let path = |name: &str| dir.join(name);
         let write = |name: &str, text: String| std::fs::write(path(name), text).unwrap();
-        let show = dir.display();
+        let dir_path = dir.display();
         write("b.inc", "hz 2\n".into());
         write("c.inc", "hz 3\n".into());
         write(
             "a.conf",
-            format!("hz 1\ninclude {show}/*.inc\ninclude {show}/*.none\nhz 4\n"),
+            format!("hz 1\ninclude {dir_path}/*.inc\ninclude {dir_path}/*.none\nhz 4\n"),
         );
         let found = read_file(&path("a.conf")).unwrap();
         let values: Vec<_> = found
@@ -387,21 +398,21 @@ mod tests {
             .map(|found| found.words[0].as_slice())
             .collect();
         assert_eq!(values, [b"1", b"2", b"3", b"4"]);
-        assert_eq!(found[1].place.included, Some(path("b.inc")));
+        assert_eq!(found[1].location.included, Some(path("b.inc")));
         write(
             "loop.conf",
-            format!("include {show}/loop.conf\ninclude {show}/loop.conf\n"),
+            format!("include {dir_path}/loop.conf\ninclude {dir_path}/loop.conf\n"),
         );
         let error = read_file(&path("loop.conf")).unwrap_err().to_string();
         assert!(error.contains("include each other"), "{error}");
-        write("missing.conf", format!("include {show}/nowhere\n"));
+        write("missing.conf", format!("include {dir_path}/nowhere\n"));
         let error = read_file(&path("missing.conf")).unwrap_err().to_string();
         assert!(error.contains("can't open config file"), "{error}");
         std::fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]
-    fn a_file_without_end_is_refused() {
+    fn rejects_oversized_file() {
         let error = read_file(Path::new("/dev/zero")).unwrap_err().to_string();
         assert!(error.contains("larger than"), "{error}");
     }

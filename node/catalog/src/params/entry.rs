@@ -20,7 +20,7 @@ pub struct Param {
     /// When the value may be changed.
     pub change: Change,
     /// Whether the parameter is implemented, ignored or rejected.
-    pub effect: Effect,
+    pub effect: Support,
     /// The description in `--help` and the manual.
     pub doc: &'static str,
     /// Whether the value is redacted in logs.
@@ -47,7 +47,7 @@ pub enum Change {
 
 /// The level of support for a parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Effect {
+pub enum Support {
     /// Behaves as documented.
     Works,
     /// Accepted and reported for compatibility, but ignored for the given reason.
@@ -78,11 +78,11 @@ impl Param {
     /// Fails if the value is rejected, possibly leaving this parameter partly updated.
     pub fn set(&self, params: &mut Params, words: &[&[u8]]) -> Result<(), ParamError> {
         match words {
-            [word] if self.several_words => (self.read)(params, &cut(word))?,
+            [word] if self.several_words => (self.read)(params, &split_words(word))?,
             words => (self.read)(params, words)?,
         }
         match self.effect {
-            Effect::Refused(reason) if !self.is_default(params) => Err(ParamError::new(reason)),
+            Support::Refused(reason) if !self.is_default(params) => Err(ParamError::new(reason)),
             _ => Ok(()),
         }
     }
@@ -115,7 +115,7 @@ impl fmt::Debug for Param {
 }
 
 /// Splits a value at spaces. An empty value has no words.
-fn cut(text: &[u8]) -> Vec<&[u8]> {
+fn split_words(text: &[u8]) -> Vec<&[u8]> {
     let words = text.split(|byte| *byte == b' ');
     words
         .take(if text.is_empty() { 0 } else { usize::MAX })
@@ -125,14 +125,14 @@ fn cut(text: &[u8]) -> Vec<&[u8]> {
 /// Parses a default value. Panics if it is invalid, which any test would catch.
 pub(super) fn default_of<K: Kind>(kind: &K, text: &str) -> K::Value {
     let mut value = K::Value::default();
-    let words = if K::SEVERAL_WORDS {
-        cut(text.as_bytes())
+    let words = if K::MULTI_WORD {
+        split_words(text.as_bytes())
     } else {
         vec![text.as_bytes()]
     };
     match kind.read(&words, &mut value) {
         Ok(()) => {
-            K::forget_who_said_it(&mut value);
+            K::mark_default(&mut value);
             value
         }
         Err(error) => panic!("default {text:?}: {error}"),
@@ -140,7 +140,7 @@ pub(super) fn default_of<K: Kind>(kind: &K, text: &str) -> K::Value {
 }
 
 pub(super) const fn several_words<K: Kind>(_: &K) -> bool {
-    K::SEVERAL_WORDS
+    K::MULTI_WORD
 }
 
 pub(super) const fn is_secret<K: Kind>(_: &K) -> bool {
@@ -148,7 +148,7 @@ pub(super) const fn is_secret<K: Kind>(_: &K) -> bool {
 }
 
 pub(super) const fn alone<K: Kind>(_: &K) -> Option<&'static str> {
-    K::ALONE
+    K::IMPLICIT_VALUE
 }
 
 /// Converts a field name to a parameter name by replacing underscores with dashes.

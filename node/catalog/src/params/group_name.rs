@@ -13,7 +13,7 @@ pub struct GroupName;
 
 impl Kind for GroupName {
     type Value = String;
-    const ALONE: Option<&'static str> = Some(DEFAULT);
+    const IMPLICIT_VALUE: Option<&'static str> = Some(DEFAULT);
 
     fn read(&self, words: &[&[u8]], slot: &mut String) -> Result<(), ParamError> {
         let name = match words {
@@ -26,10 +26,10 @@ impl Kind for GroupName {
         let name = std::str::from_utf8(name).ok();
         let name = name.filter(|name| name.bytes().all(|byte| is_plain(&byte)));
         let name = name.filter(|name| name.len() <= LENGTH_MAX);
-        let wrong = ParamError::new(
-            "the name of a group has up to 64 letters, digits, dashes, underscores and dots",
+        let error = ParamError::new(
+            "group name must be at most 64 letters, digits, dashes, underscores or dots",
         );
-        name.ok_or(wrong)?.clone_into(slot);
+        name.ok_or(error)?.clone_into(slot);
         Ok(())
     }
 

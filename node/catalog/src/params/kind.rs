@@ -15,13 +15,13 @@ pub trait Kind {
     type Value: Default;
 
     /// Whether the value has multiple words, as in `bind a b`. Within a single argument they are space-separated.
-    const SEVERAL_WORDS: bool = false;
+    const MULTI_WORD: bool = false;
 
     /// Whether the value is a credential that must be redacted in logs.
     const IS_SECRET: bool = false;
 
     /// The value implied by a bare flag, or `None` if a value is required.
-    const ALONE: Option<&'static str> = None;
+    const IMPLICIT_VALUE: Option<&'static str> = None;
 
     /// Parses `words` into `slot`.
     ///
@@ -41,7 +41,7 @@ pub trait Kind {
     fn synopsis(&self) -> String;
 
     /// Marks a value as the default rather than explicitly configured.
-    fn forget_who_said_it(_: &mut Self::Value) {}
+    fn mark_default(_: &mut Self::Value) {}
 }
 
 /// Returns the only word, or an error if there is not exactly one.
@@ -54,7 +54,7 @@ fn single<'a>(words: &[&'a [u8]]) -> Result<&'a [u8], ParamError> {
 
 /// Appends formatted text; writing into a vector cannot fail.
 pub(super) fn append(out: &mut Vec<u8>, text: impl fmt::Display) {
-    write!(out, "{text}").expect("a vector grows");
+    write!(out, "{text}").expect("writing to a Vec cannot fail");
 }
 
 /// `yes` or `no`.
@@ -63,7 +63,7 @@ pub struct YesNo;
 impl Kind for YesNo {
     type Value = bool;
     /// A bare boolean flag means `yes`, as in Garnet.
-    const ALONE: Option<&'static str> = Some("yes");
+    const IMPLICIT_VALUE: Option<&'static str> = Some("yes");
 
     fn read(&self, words: &[&[u8]], slot: &mut bool) -> Result<(), ParamError> {
         *slot = match single(words)? {
@@ -168,13 +168,13 @@ impl<T> Int<T> {
                     .ok_or_else(|| ParamError::new("argument must be a memory value"))?;
                 i64::try_from(value).map_err(|_| match self.notation {
                     Notation::Memory => ParamError::NEGATIVE,
-                    _ => self.range(),
+                    _ => self.range_error(),
                 })
             }
         }
     }
 
-    fn range(&self) -> ParamError {
+    fn range_error(&self) -> ParamError {
         let (min, max) = (self.min, self.max);
         ParamError::text(if self.notation == Notation::Octal {
             format!("argument must be between {min:o} and {max:o} inclusive")
@@ -190,12 +190,12 @@ impl<T: TryFrom<i64> + fmt::Display + fmt::Octal + Default> Kind for Int<T> {
     fn read(&self, words: &[&[u8]], slot: &mut T) -> Result<(), ParamError> {
         let mut value = self.number(single(words)?)?;
         if value < self.min || value > self.max {
-            return Err(self.range());
+            return Err(self.range_error());
         }
         if let Some((min, max)) = self.clamp {
             value = value.clamp(min, max);
         }
-        *slot = T::try_from(value).map_err(|_| self.range())?;
+        *slot = T::try_from(value).map_err(|_| self.range_error())?;
         Ok(())
     }
 
@@ -252,7 +252,7 @@ pub enum MemoryOrPercent {
 
 impl MemoryOrPercent {
     /// Returns the limit in bytes, or `None` if unlimited.
-    pub fn of(self, maxmemory: u64) -> Option<u64> {
+    pub fn to_bytes(self, maxmemory: u64) -> Option<u64> {
         let bytes = match self {
             MemoryOrPercent::Bytes(bytes) => bytes,
             MemoryOrPercent::Percent(percent) => maxmemory / 100 * u64::from(percent),
@@ -274,13 +274,13 @@ impl Kind for MemoryShare {
     type Value = MemoryOrPercent;
 
     fn read(&self, words: &[&[u8]], slot: &mut MemoryOrPercent) -> Result<(), ParamError> {
-        let neither = || ParamError::new("argument must be a memory or percent value");
+        let invalid = || ParamError::new("argument must be a memory or percent value");
         let word = single(words)?;
         *slot = match word.strip_suffix(b"%") {
             Some(digits) => {
                 let percent = number::parse_i64(digits)
                     .filter(|percent| *percent >= 0)
-                    .ok_or_else(neither)?;
+                    .ok_or_else(invalid)?;
                 match u8::try_from(percent) {
                     Ok(0) => MemoryOrPercent::Bytes(0),
                     Ok(percent) if percent <= 100 => MemoryOrPercent::Percent(percent),
@@ -292,7 +292,7 @@ impl Kind for MemoryShare {
                 }
             }
             None => {
-                let bytes = memory(word).ok_or_else(neither)?;
+                let bytes = memory(word).ok_or_else(invalid)?;
                 i64::try_from(bytes).map_err(|_| ParamError::NEGATIVE)?;
                 MemoryOrPercent::Bytes(bytes)
             }
@@ -313,9 +313,9 @@ impl Kind for MemoryShare {
 }
 
 /// An enum that is configured by keyword.
-pub trait Words: Copy + Default + PartialEq + 'static {
+pub trait Keywords: Copy + Default + PartialEq + 'static {
     /// All keywords, in the order that errors list them. If a value has several, the first is printed.
-    const WORDS: &'static [(&'static str, Self)];
+    const KEYWORDS: &'static [(&'static str, Self)];
 }
 
 /// Parses one of the keywords of `T`.
@@ -326,26 +326,26 @@ impl<T> OneOf<T> {
     pub const ANY: Self = OneOf(PhantomData);
 }
 
-impl<T: Words> Kind for OneOf<T> {
+impl<T: Keywords> Kind for OneOf<T> {
     type Value = T;
 
     fn read(&self, words: &[&[u8]], slot: &mut T) -> Result<(), ParamError> {
         let word = single(words)?;
-        let found = T::WORDS
+        let found = T::KEYWORDS
             .iter()
             .find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(word));
-        let all = || T::WORDS.iter().map(|(name, _)| *name);
+        let all = || T::KEYWORDS.iter().map(|(name, _)| *name);
         *slot = found.ok_or_else(|| ParamError::not_one_of(all()))?.1;
         Ok(())
     }
 
     fn print(&self, value: &T, out: &mut Vec<u8>) {
-        let word = T::WORDS.iter().find(|(_, other)| other == value);
+        let word = T::KEYWORDS.iter().find(|(_, other)| other == value);
         out.extend_from_slice(word.map_or("", |(name, _)| name).as_bytes());
     }
 
     fn synopsis(&self) -> String {
-        let words: Vec<&str> = T::WORDS.iter().map(|(name, _)| *name).collect();
+        let words: Vec<&str> = T::KEYWORDS.iter().map(|(name, _)| *name).collect();
         words.join("|")
     }
 }
@@ -379,7 +379,7 @@ impl Kind for Choice {
 #[derive(Clone, Default)]
 pub struct Bytes {
     bytes: Vec<u8>,
-    is_said: bool,
+    is_explicit: bool,
 }
 
 impl PartialEq for Bytes {
@@ -401,8 +401,8 @@ impl Bytes {
     }
 
     /// Returns whether the value was set explicitly, even if to the empty string.
-    pub fn is_said(&self) -> bool {
-        self.is_said
+    pub fn is_explicit(&self) -> bool {
+        self.is_explicit
     }
 }
 
@@ -422,7 +422,7 @@ impl Kind for AnyBytes {
 
     fn read(&self, words: &[&[u8]], slot: &mut Bytes) -> Result<(), ParamError> {
         slot.bytes = single(words)?.to_vec();
-        slot.is_said = true;
+        slot.is_explicit = true;
         Ok(())
     }
 
@@ -434,8 +434,8 @@ impl Kind for AnyBytes {
         "text".into()
     }
 
-    fn forget_who_said_it(value: &mut Bytes) {
-        value.is_said = false;
+    fn mark_default(value: &mut Bytes) {
+        value.is_explicit = false;
     }
 }
 
@@ -446,15 +446,15 @@ impl Text {
     /// Any text.
     pub const ANY: Text = Text(|_| Ok(()));
     /// A directory that exists.
-    pub const DIRECTORY: Text = Text(is_directory);
+    pub const DIRECTORY: Text = Text(check_directory);
     /// A DNS host name.
-    pub const HOSTNAME: Text = Text(is_hostname);
+    pub const HOSTNAME: Text = Text(check_hostname);
     /// A name without characters that would break CLUSTER NODES output.
-    pub const NODE_NAME: Text = Text(is_node_name);
+    pub const NODE_NAME: Text = Text(check_node_name);
     /// A template that uses only known `{variables}`.
-    pub const PROCESS_TITLE: Text = Text(is_process_title);
+    pub const PROCESS_TITLE: Text = Text(check_process_title);
     /// A supported collation locale.
-    pub const LOCALE: Text = Text(is_locale);
+    pub const LOCALE: Text = Text(check_locale);
 }
 
 impl Kind for Text {
@@ -515,7 +515,7 @@ impl Kind for FileName {
     }
 }
 
-fn is_directory(text: &str) -> Result<(), ParamError> {
+fn check_directory(text: &str) -> Result<(), ParamError> {
     let reason = match Path::new(text).metadata() {
         Ok(found) if found.is_dir() => return Ok(()),
         Ok(_) => "Not a directory".to_owned(),
@@ -528,7 +528,7 @@ fn is_directory(text: &str) -> Result<(), ParamError> {
     Err(ParamError::text(reason))
 }
 
-fn is_hostname(text: &str) -> Result<(), ParamError> {
+fn check_hostname(text: &str) -> Result<(), ParamError> {
     if text.len() >= 256 {
         return Err(ParamError::new(
             "Hostnames must be less than 256 characters",
@@ -543,7 +543,7 @@ fn is_hostname(text: &str) -> Result<(), ParamError> {
     ))
 }
 
-fn is_node_name(text: &str) -> Result<(), ParamError> {
+fn check_node_name(text: &str) -> Result<(), ParamError> {
     const FORBIDDEN: &[u8] = b"!#$%&()*+:;<>?@[]^{|}~,='\"\\";
     if text.bytes().any(|byte| FORBIDDEN.contains(&byte)) {
         return Err(ParamError::new(
@@ -553,7 +553,7 @@ fn is_node_name(text: &str) -> Result<(), ParamError> {
     Ok(())
 }
 
-fn is_process_title(text: &str) -> Result<(), ParamError> {
+fn check_process_title(text: &str) -> Result<(), ParamError> {
     const VARIABLES: &[&str] = &[
         "title",
         "listen-addr",
@@ -566,16 +566,16 @@ fn is_process_title(text: &str) -> Result<(), ParamError> {
     let invalid = || ParamError::new("template format is invalid or contains unknown variables");
     let mut rest = text;
     while let Some((_, after)) = rest.split_once('{') {
-        let (variable, behind) = after.split_once('}').ok_or_else(invalid)?;
+        let (variable, tail) = after.split_once('}').ok_or_else(invalid)?;
         if !VARIABLES.contains(&variable) {
             return Err(invalid());
         }
-        rest = behind;
+        rest = tail;
     }
     Ok(())
 }
 
-fn is_locale(text: &str) -> Result<(), ParamError> {
+fn check_locale(text: &str) -> Result<(), ParamError> {
     match text {
         "" | "C" | "POSIX" => Ok(()),
         _ => Err(ParamError::new("Invalid locale name")),

@@ -5,15 +5,15 @@ use almandine_protocol::quoting;
 use std::fmt;
 use std::path::Path;
 
-use crate::params::conf::{self, ConfError, Directive, Place};
-use crate::params::orders::{self, AccountKind, Order};
-use crate::params::{Effect, ParamError, Params, TABLE};
+use crate::params::conf::{self, ConfError, Directive, Location};
+use crate::params::directives::{self, AccountKind, DirectiveKind};
+use crate::params::{ParamError, Params, Support, TABLE};
 use crate::{CommandNames, Renames};
 
 /// Prefix of configuration environment variables, as in `ALMANDINE_MAXMEMORY_POLICY`.
 pub const ENV_PREFIX: &str = "ALMANDINE_";
 /// Hint appended to errors about unknown or unsupported settings.
-const LEAVE_OUT: &str = "start without it";
+const REMOVE_HINT: &str = "remove this setting";
 
 /// Builds the parameters by applying each configuration source over the previous ones.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub struct Layers {
     /// Index of the current layer.
     layer: usize,
     renames: Renames,
-    notes: Vec<String>,
+    warnings: Vec<String>,
 }
 
 /// A `user name rule...` or `role name rule...` directive, with unparsed rules.
@@ -35,7 +35,7 @@ pub struct Account {
     /// The name, then the rules.
     pub words: Vec<Vec<u8>>,
     /// The config file location, or `None` for a flag or environment variable.
-    pub place: Option<Place>,
+    pub location: Option<Location>,
     layer: usize,
 }
 
@@ -54,8 +54,8 @@ impl Layers {
             saves: Vec::new(),
             accounts: Vec::new(),
             layer: 0,
-            renames: Renames::of(commands),
-            notes: Vec::new(),
+            renames: Renames::new(commands),
+            warnings: Vec::new(),
         }
     }
 
@@ -95,16 +95,21 @@ impl Layers {
     /// Reports the first invalid line.
     pub fn directives(&mut self, directives: Vec<Directive>) -> Result<(), ConfError> {
         self.begin_layer();
-        for Directive { place, name, words } in directives {
+        for Directive {
+            location,
+            name,
+            words,
+        } in directives
+        {
             let name = String::from_utf8_lossy(&name).to_lowercase();
             let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
             if let Err(reason) = self.set(&name, &words) {
-                return Err(ConfError::Line(place, reason));
+                return Err(ConfError::Line(location, reason));
             }
-            if let (Some(Order::Account(_)), Some(account)) =
-                (orders::find(&name), self.accounts.last_mut())
+            if let (Some(DirectiveKind::Account(_)), Some(account)) =
+                (directives::find(&name), self.accounts.last_mut())
             {
-                account.place = Some(place);
+                account.location = Some(location);
             }
         }
         Ok(())
@@ -125,22 +130,22 @@ impl Layers {
             };
             let name = name.to_lowercase().replace('_', "-");
             if is_service_link(&name, &value) {
-                self.notes.push(format!(
-                    "{variable} is taken for a service link of Kubernetes and not for a parameter"
+                self.warnings.push(format!(
+                    "Ignoring {variable}, which looks like a Kubernetes service link"
                 ));
                 continue;
             }
-            let in_error = |reason| EnvError {
+            let env_error = |reason| EnvError {
                 variable: variable.clone(),
                 reason,
             };
             let words = conf::split(value.as_bytes())
-                .map_err(|_| in_error("Unbalanced quotes".to_owned()))?;
+                .map_err(|_| env_error("Unbalanced quotes".to_owned()))?;
             let mut words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
             if words.is_empty() {
                 words.push(b"");
             }
-            self.set(&name, &words).map_err(in_error)?;
+            self.set(&name, &words).map_err(env_error)?;
         }
         Ok(())
     }
@@ -179,23 +184,24 @@ impl Layers {
     /// Fails if parameters conflict.
     pub fn finish(mut self) -> Result<(Params, Vec<String>), ParamError> {
         self.params.resolve()?;
-        for (name, why) in self.params.without_effect() {
-            self.notes.push(format!("'{name}' has no effect: {why}"));
+        for (name, reason) in self.params.without_effect() {
+            self.warnings
+                .push(format!("'{name}' has no effect: {reason}"));
         }
-        Ok((self.params, self.notes))
+        Ok((self.params, self.warnings))
     }
 
     fn set(&mut self, name: &str, words: &[&[u8]]) -> Result<(), String> {
         let Some((param, _)) = Params::find(name.as_bytes()) else {
-            return match orders::find(name) {
-                Some(order) => self.obey(name, order, words),
-                None => Err(unknown(name)),
+            return match directives::find(name) {
+                Some(directive) => self.apply_directive(name, directive, words),
+                None => Err(unknown_parameter(name)),
             };
         };
-        let outcome = if param.name == "save" && words != [b""] {
-            let blanks = |byte: &u8| *byte == b' ';
-            let cut = words.iter().flat_map(|word| word.split(blanks));
-            self.saves.extend(cut.map(<[u8]>::to_vec));
+        let result = if param.name == "save" && words != [b""] {
+            let is_space = |byte: &u8| *byte == b' ';
+            let split = words.iter().flat_map(|word| word.split(is_space));
+            self.saves.extend(split.map(<[u8]>::to_vec));
             let all: Vec<&[u8]> = self.saves.iter().map(Vec::as_slice).collect();
             param.set(&mut self.params, &all)
         } else {
@@ -204,17 +210,19 @@ impl Layers {
             }
             param.set(&mut self.params, words)
         };
-        if outcome.is_ok() && ["requirepass", "requirepass-sha256"].contains(&param.name) {
-            self.overrule_default_user();
+        if result.is_ok() && ["requirepass", "requirepass-sha256"].contains(&param.name) {
+            self.override_default_password();
         }
-        outcome.map_err(|error| match param.effect {
-            Effect::Refused(why) if error == ParamError::new(why) => format!("{why}; {LEAVE_OUT}"),
+        result.map_err(|error| match param.effect {
+            Support::Refused(reason) if error == ParamError::new(reason) => {
+                format!("{reason}; {REMOVE_HINT}")
+            }
             _ => error.to_string(),
         })
     }
 
     /// Makes this layer's password override any `user default` directive from an earlier layer.
-    fn overrule_default_user(&mut self) {
+    fn override_default_password(&mut self) {
         let rules = match self.params.default_password() {
             Some(hash) => ["resetpass".to_owned(), format!("#{hash}")],
             None => ["resetpass".to_owned(), "nopass".to_owned()],
@@ -235,7 +243,7 @@ impl Layers {
             return Err(ParamError::UNKNOWN.to_string());
         };
         let is_same = |account: &Account| account.kind == kind && account.words[0] == *name;
-        let word = kind.word();
+        let word = kind.keyword();
         if let Some(known) = self.accounts.iter().find(|account| is_same(account)) {
             if known.layer == self.layer {
                 return Err(format!(
@@ -248,25 +256,33 @@ impl Layers {
         self.accounts.push(Account {
             kind,
             words: words.iter().map(|word| word.to_vec()).collect(),
-            place: None,
+            location: None,
             layer: self.layer,
         });
         Ok(())
     }
 
-    fn obey(&mut self, name: &str, order: Order, words: &[&[u8]]) -> Result<(), String> {
-        let why = match (order, words) {
-            (Order::Include, paths) => {
+    fn apply_directive(
+        &mut self,
+        name: &str,
+        directive: DirectiveKind,
+        words: &[&[u8]],
+    ) -> Result<(), String> {
+        let reason = match (directive, words) {
+            (DirectiveKind::Include, paths) => {
                 return self.include(paths).map_err(|error| error.to_string());
             }
-            (Order::RenameCommand, [command, new]) => return self.renames.add(command, new),
-            (Order::RenameCommand, _) => return Err(ParamError::WORD_COUNT.to_string()),
-            (Order::Account(kind), words) => return self.add_account(kind, words),
-            (Order::LoadModule, words) => orders::load_module(words)?,
-            (Order::Nothing(why), _) => why.to_owned(),
-            (Order::Refused(why), _) => return Err(why.to_owned()),
+            (DirectiveKind::RenameCommand, [command, new]) => {
+                return self.renames.add(command, new);
+            }
+            (DirectiveKind::RenameCommand, _) => return Err(ParamError::WORD_COUNT.to_string()),
+            (DirectiveKind::Account(kind), words) => return self.add_account(kind, words),
+            (DirectiveKind::LoadModule, words) => directives::load_module(words)?,
+            (DirectiveKind::Ignored(reason), _) => reason.to_owned(),
+            (DirectiveKind::Refused(reason), _) => return Err(reason.to_owned()),
         };
-        self.notes.push(format!("'{name}' has no effect: {why}"));
+        self.warnings
+            .push(format!("'{name}' has no effect: {reason}"));
         Ok(())
     }
 }
@@ -288,17 +304,17 @@ fn is_service_link(name: &str, value: &str) -> bool {
 }
 
 /// Formats the error for an unknown parameter, with a suggested fix.
-fn unknown(name: &str) -> String {
-    let foreign = name.chars().find(|character| !character.is_ascii());
-    match (foreign, closest(name)) {
-        (Some(foreign), _) => format!(
-            "{}; the name holds the character U+{:04X}: type the line anew",
+fn unknown_parameter(name: &str) -> String {
+    let non_ascii = name.chars().find(|character| !character.is_ascii());
+    match (non_ascii, closest(name)) {
+        (Some(non_ascii), _) => format!(
+            "{}; the name contains the non-ASCII character U+{:04X}, so retype the line",
             ParamError::UNKNOWN,
-            u32::from(foreign)
+            u32::from(non_ascii)
         ),
         (None, Some(known)) => format!("{}; did you mean '{known}'?", ParamError::UNKNOWN),
         (None, None) => format!(
-            "{}; {LEAVE_OUT}: --help lists every parameter",
+            "{}; {REMOVE_HINT} (--help lists all parameters)",
             ParamError::UNKNOWN
         ),
     }
@@ -327,11 +343,11 @@ fn distance(left: &str, right: &str) -> usize {
                 i + j
             } else {
                 let replaced = rows[i - 1][j - 1] + usize::from(left[i - 1] != right[j - 1]);
-                let mut least = replaced.min(rows[i - 1][j] + 1).min(rows[i][j - 1] + 1);
+                let mut best = replaced.min(rows[i - 1][j] + 1).min(rows[i][j - 1] + 1);
                 if i > 1 && j > 1 && left[i - 1] == right[j - 2] && left[i - 2] == right[j - 1] {
-                    least = least.min(rows[i - 2][j - 2] + 1);
+                    best = best.min(rows[i - 2][j - 2] + 1);
                 }
-                least
+                best
             };
         }
     }
@@ -341,10 +357,10 @@ fn distance(left: &str, right: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::named;
+    use crate::testing::lookup_command;
 
     fn from_text(text: &str) -> Result<Layers, String> {
-        let mut layers = Layers::new(named);
+        let mut layers = Layers::new(lookup_command);
         let directives = conf::directives(text.as_bytes()).map_err(|error| error.to_string())?;
         layers
             .directives(directives)
@@ -374,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn save_adds_up_within_a_layer_and_replaces_the_layer_below() {
+    fn save_accumulates_only_within_a_layer() {
         let mut layers = from_text("save 60 1\nsave 300 10 5 5").unwrap();
         assert_eq!(get(&layers, "save"), "60 1 300 10 5 5");
         layers.begin_flags();
@@ -404,38 +420,38 @@ mod tests {
     }
 
     #[test]
-    fn old_names_work_and_obsolete_ones_are_noted() {
+    fn accepts_aliases_and_warns_about_obsolete_names() {
         let layers = from_text("hash-max-ziplist-entries 9\nlist-max-ziplist-value 1").unwrap();
         assert_eq!(get(&layers, "hash-max-listpack-entries"), "9");
         assert_eq!(
-            layers.notes,
+            layers.warnings,
             ["'list-max-ziplist-value' has no effect: see list-max-listpack-size"]
         );
     }
 
     #[test]
-    fn what_needs_no_parameter_here_is_noted_or_obeyed() {
+    fn handles_non_parameter_directives() {
         let text = "io-threads-do-reads yes\nloadmodule /usr/lib/rejson.so x\nsearch-workers 4\n\
                     requirepass secret\nrole r +get\nuser default on >secret ~* &* +@all\n\
                     rename-command FLUSHALL ''\nrename-command config hidden";
         let layers = from_text(text).unwrap();
-        assert_eq!(layers.notes.len(), 3);
-        assert!(layers.notes[1].ends_with("so the commands of rejson.so are unknown"));
+        assert_eq!(layers.warnings.len(), 3);
+        assert!(layers.warnings[1].ends_with("so the commands of rejson.so are unavailable"));
         assert_eq!(get(&layers, "requirepass"), "secret");
         assert_eq!(layers.renames().name_of("flushall"), Some(&b""[..]));
         assert_eq!(layers.renames().name_of("config"), Some(&b"hidden"[..]));
     }
 
     #[test]
-    fn users_are_collected_and_a_later_password_is_that_of_the_default_user() {
+    fn collects_users_and_overrides_default_password() {
         let mut layers =
             from_text("user default on >secret ~* +@all\nrequirepass x\nuser bob off\nrole bob ~a")
                 .unwrap();
-        let places = layers
+        let locations = layers
             .accounts()
             .iter()
-            .map(|account| account.place.clone());
-        let lines: Vec<usize> = places.map(|place| place.unwrap().line).collect();
+            .map(|account| account.location.clone());
+        let lines: Vec<usize> = locations.map(|location| location.unwrap().line).collect();
         assert_eq!(lines, [1, 3, 4]);
         assert_eq!(layers.accounts()[0].words.len(), 5);
         layers.begin_flags();
@@ -465,16 +481,16 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_line_says_why() {
+    fn invalid_line_reports_reason() {
         for (text, reason) in [
             ("maxmemry 1gb", "did you mean 'maxmemory'?"),
             (
                 "xyzzy 1",
-                "Bad directive or wrong number of arguments; start without it: --help lists every parameter",
+                "Bad directive or wrong number of arguments; remove this setting (--help lists all parameters)",
             ),
             (
                 "sentinel monitor a 127.0.0.1 6379 2",
-                "not in sentinel mode; start without it: a replication group needs no separate Sentinel, use --replication-group NAME --sentinel-port 26379 on the data nodes",
+                "not in sentinel mode; remove this setting: a replication group needs no separate Sentinel, use --replication-group NAME --sentinel-port 26379 on the data nodes",
             ),
             ("rdma-port x", "argument couldn't be parsed into an integer"),
             ("port", "wrong number of arguments"),
@@ -487,16 +503,16 @@ mod tests {
             ("rename-command gte x", "No such command in rename-command"),
             (
                 "port\u{a0}1",
-                "holds the character U+00A0: type the line anew",
+                "contains the non-ASCII character U+00A0, so retype the line",
             ),
             ("user", "Bad directive or wrong number of arguments"),
             (
                 "loadmodule /a/auth.so",
-                "remove the line if nobody needs auth.so",
+                "remove the line if you do not need auth.so",
             ),
             (
                 "tls-dh-params-file dh.pem",
-                "there are no Diffie-Hellman parameters; start without it",
+                "Diffie-Hellman is not supported; remove this setting",
             ),
         ] {
             let error = from_text(&format!("\n{text}")).unwrap_err();
@@ -506,9 +522,9 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_variable_is_named_and_a_service_link_is_none() {
+    fn rejects_invalid_env_vars_but_ignores_service_links() {
         let env = |name: &str, value: &str| {
-            let mut layers = Layers::new(named);
+            let mut layers = Layers::new(lookup_command);
             let variables = [(name.to_owned(), value.to_owned())].into_iter();
             layers
                 .environment(variables)
@@ -525,7 +541,7 @@ mod tests {
             ("ALMANDINE_PORT_6379_TCP_ADDR", "10.0.0.1"),
         ] {
             let layers = env(name, value).unwrap();
-            assert_eq!((layers.params.port, layers.notes.len()), (6379, 1));
+            assert_eq!((layers.params.port, layers.warnings.len()), (6379, 1));
         }
         assert_eq!(
             env("ALMANDINE_BIND", "127.0.0.1 -::1")
@@ -538,14 +554,14 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_together_is_refused() {
+    fn finish_rejects_conflicts_and_collects_warnings() {
         let error = from_text("port 0").unwrap().finish().unwrap_err();
         assert!(error.to_string().contains("nothing to listen on"));
-        let (params, notes) = from_text("activedefrag yes").unwrap().finish().unwrap();
+        let (params, warnings) = from_text("activedefrag yes").unwrap().finish().unwrap();
         assert!(params.activedefrag && Path::new(&params.dir).is_absolute());
         assert_eq!(
-            notes,
-            ["'activedefrag' has no effect: the allocator keeps itself compact"]
+            warnings,
+            ["'activedefrag' has no effect: active defragmentation is not implemented"]
         );
     }
 }

@@ -11,22 +11,22 @@
 //!
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.
 
-mod access;
+pub mod compound;
 pub mod conf;
+pub mod directives;
 mod entry;
+pub mod enums;
 pub mod group_name;
 pub mod kind;
 pub mod layers;
 pub mod node_timeout;
-pub mod orders;
+mod password;
 pub mod rewrite;
 mod sentinel_port;
-pub mod shapes;
 mod table;
 #[cfg(test)]
 mod tests;
 pub mod text;
-pub mod words;
 
 use std::borrow::Cow;
 use std::fmt;
@@ -36,28 +36,28 @@ use std::sync::LazyLock;
 use std::thread::available_parallelism;
 
 use almandine_protocol::Limits;
-use almandine_storage::rdb::{Compression, Family, Sum, Trust, Verify, Versions};
+use almandine_storage::rdb::{ChecksumMode, Compression, Family, LoadChecks, Verify, Versions};
 use almandine_storage::{Access, Thresholds};
 
-pub use crate::params::access::{PasswordHash, sha256_hex};
-pub use crate::params::entry::{Change, Effect, Param};
-pub use crate::params::kind::{Bytes, MemoryOrPercent};
-pub use crate::params::shapes::{OutputLimit, OutputLimits, SavePoint, ShutdownOptions};
-pub use crate::params::table::{Params, TABLE};
-pub use crate::params::words::{
+pub use crate::params::compound::{OutputLimit, OutputLimits, SavePoint, ShutdownOptions};
+pub use crate::params::entry::{Change, Param, Support};
+pub use crate::params::enums::{
     Fsync, IoUring, LogFormat, LogLevel, Permission, Policy, Supervised,
 };
+pub use crate::params::kind::{Bytes, MemoryOrPercent};
+pub use crate::params::password::{PasswordHash, sha256_hex};
+pub use crate::params::table::{Params, TABLE};
 
 /// Offset from the client port to the default cluster bus port, as in Redis.
 pub const BUS_OFFSET: u16 = 10_000;
 
 /// Number of CPUs available to this process. Cached because counting them reads system files.
-static PROCESSORS: LazyLock<usize> =
+static CPU_COUNT: LazyLock<usize> =
     LazyLock::new(|| available_parallelism().map_or(1, usize::from));
 
 /// Memory limits of the journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Bounds {
+pub struct JournalLimits {
     /// Backlog size in bytes (`repl-backlog-size`).
     pub backlog: usize,
     /// Maximum bytes retained for a lagging reader before it is dropped.
@@ -66,7 +66,7 @@ pub struct Bounds {
 
 /// How durable a batch of writes must be before its replies are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Demand {
+pub enum AofDurability {
     /// Replies do not wait for the AOF.
     Nothing,
     /// Written to the page cache; survives a process crash.
@@ -95,8 +95,8 @@ impl Params {
     /// matched.
     pub fn find(name: &[u8]) -> Option<(&'static Param, &'static str)> {
         TABLE.iter().find_map(|param| {
-            let is_it = |spelling: &&str| spelling.as_bytes().eq_ignore_ascii_case(name);
-            Some((param, param.names().find(is_it)?))
+            let is_match = |spelling: &&str| spelling.as_bytes().eq_ignore_ascii_case(name);
+            Some((param, param.names().find(is_match)?))
         })
     }
 
@@ -134,15 +134,15 @@ impl Params {
         }
         if self.cluster_enabled && self.is_in_group() {
             return Err(ParamError::new(
-                "a node is of a cluster or of a replication group: leave out cluster-enabled or replication-group",
+                "cluster-enabled and replication-group are mutually exclusive; remove one of them",
             ));
         }
         self.check_sentinel_port()?;
         match self.has_peers() {
-            true => self.resolve_peers()?,
+            true => self.check_peer_settings()?,
             false if self.ack_mode == "durable" => {
                 return Err(ParamError::new(
-                    "ack-mode durable needs replication-group or cluster-enabled: others must agree who has everything",
+                    "ack-mode durable needs replication-group or cluster-enabled, because the in-sync set is stored in the Raft log",
                 ));
             }
             false => {}
@@ -165,30 +165,30 @@ impl Params {
         Ok(())
     }
 
-    fn resolve_peers(&self) -> Result<(), ParamError> {
+    fn check_peer_settings(&self) -> Result<(), ParamError> {
         if self.replicaof.is_some() {
             return Err(ParamError::new(match self.is_in_group() {
                 true => {
-                    "the group decides whom a node follows: leave out replicaof, and say REPLICAOF to the primary of the group"
+                    "replicaof cannot be combined with replication-group; remove it, and run REPLICAOF on the group's primary to replicate from an external server"
                 }
                 false => "replicaof directive not allowed in cluster mode",
             }));
         }
         if self.port == 0 && self.tls_port == 0 {
             return Err(ParamError::new(
-                "a node of a cluster needs a port for its clients",
+                "a cluster or replication group node needs port or tls-port",
             ));
         }
         if self.cluster_enabled && self.shards > self.worker_threads() {
             return Err(ParamError::text(format!(
-                "shards is {}, but there are {} threads: a shard has a thread of its own, see threads",
+                "shards is {}, but there are {} threads; each shard needs a dedicated thread, so raise threads or lower shards",
                 self.shards,
                 self.worker_threads()
             )));
         }
         if self.cluster_port == 0 && self.client_port().checked_add(BUS_OFFSET).is_none() {
             return Err(ParamError::new(
-                "port + 10000 is no port: set cluster-port, the port between nodes",
+                "the default cluster bus port (port + 10000) exceeds 65535; set cluster-port",
             ));
         }
         if self
@@ -205,7 +205,7 @@ impl Params {
     /// Returns the name of each non-default parameter that has no effect, and the reason.
     pub fn without_effect(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         TABLE.iter().filter_map(|param| match param.effect {
-            Effect::Inert(why) if !param.is_default(self) => Some((param.name, why)),
+            Support::Inert(reason) if !param.is_default(self) => Some((param.name, reason)),
             _ if NEED_PEERS.contains(&param.name)
                 && !self.has_peers()
                 && !param.is_default(self) =>
@@ -228,7 +228,7 @@ impl Params {
     /// Returns the number of threads that serve connections.
     pub fn worker_threads(&self) -> usize {
         match self.threads {
-            0 => *PROCESSORS,
+            0 => *CPU_COUNT,
             threads => threads,
         }
     }
@@ -260,23 +260,23 @@ impl Params {
     /// Returns whether certificates must be loaded. A cluster node loads them before it enables TLS itself, because its
     /// peers may already use TLS.
     pub fn uses_tls(&self) -> bool {
-        let is_ready = self.cluster_enabled && !self.tls_cert_file.is_empty();
-        self.tls_port != 0 || self.tls_replication || self.tls_cluster || is_ready
+        let preload = self.cluster_enabled && !self.tls_cert_file.is_empty();
+        self.tls_port != 0 || self.tls_replication || self.tls_cluster || preload
     }
 
     /// Returns the AOF durability that a write needs before its reply is sent.
-    pub fn durability(&self) -> Demand {
+    pub fn durability(&self) -> AofDurability {
         match (self.appendonly, self.appendfsync) {
-            (false, _) => Demand::Nothing,
-            (true, Fsync::Always) => Demand::Synced,
-            (true, Fsync::EverySecond | Fsync::No) => Demand::Written,
+            (false, _) => AofDurability::Nothing,
+            (true, Fsync::Always) => AofDurability::Synced,
+            (true, Fsync::EverySecond | Fsync::No) => AofDurability::Written,
         }
     }
 
     /// Returns the journal's memory limits. The per-replica limit is never below the backlog size.
-    pub fn journal_bounds(&self) -> Bounds {
+    pub fn journal_limits(&self) -> JournalLimits {
         let backlog = self.repl_backlog_size;
-        Bounds {
+        JournalLimits {
             backlog: usize::try_from(backlog).unwrap_or(usize::MAX),
             reader: match self.client_output_buffer_limit.replica.hard {
                 0 => u64::MAX,
@@ -286,7 +286,7 @@ impl Params {
     }
 
     /// Returns how key accesses are recorded under the current eviction policy.
-    pub fn access(&self, now_ms: i64, dice: u32) -> Access {
+    pub fn access(&self, now_ms: i64, random: u32) -> Access {
         let now_s = u64::try_from(now_ms / 1000).unwrap_or(0);
         match self.maxmemory_policy {
             policy if policy.is_lrm() => Access::Lrm { now_s },
@@ -295,7 +295,7 @@ impl Params {
                 now_s,
                 log_factor: self.lfu_log_factor,
                 decay_minutes: self.lfu_decay_time,
-                dice,
+                random,
             },
         }
     }
@@ -309,7 +309,7 @@ impl Params {
     }
 
     /// Returns the RDB variant selected by `rdb-family`.
-    pub fn rdb_readers(&self) -> Family {
+    pub fn rdb_target_family(&self) -> Family {
         match self.rdb_family {
             "valkey" => Family::Valkey,
             _ => Family::Redis,
@@ -317,8 +317,8 @@ impl Params {
     }
 
     /// Returns the RDB load checks selected by `rdbchecksum` and `rdb-version-check`.
-    pub fn rdb_trust(&self) -> Trust {
-        Trust {
+    pub fn rdb_load_checks(&self) -> LoadChecks {
+        LoadChecks {
             verify: match self.rdbchecksum {
                 true => Verify::Yes,
                 false => Verify::No,
@@ -331,10 +331,10 @@ impl Params {
     }
 
     /// Returns the checksum mode for writing RDB files.
-    pub fn rdb_sum(&self) -> Sum {
+    pub fn rdb_checksum(&self) -> ChecksumMode {
         match self.rdbchecksum {
-            true => Sum::Crc64,
-            false => Sum::Zeros,
+            true => ChecksumMode::Crc64,
+            false => ChecksumMode::Zeros,
         }
     }
 

@@ -13,11 +13,9 @@ impl Params {
         }
         Err(ParamError::new(match self.cluster_enabled {
             true => {
-                "sentinel-port tells who leads a replication group: clients of a cluster ask it for CLUSTER SLOTS"
+                "sentinel-port is not supported in cluster mode; cluster clients discover primaries with CLUSTER SLOTS"
             }
-            false => {
-                "sentinel-port needs replication-group: a node without others is a group of one"
-            }
+            false => "sentinel-port needs replication-group; a group may consist of a single node",
         }))
     }
 }

@@ -11,7 +11,7 @@ fn set(name: &str, value: &str) -> Result<String, String> {
 }
 
 #[test]
-fn a_default_is_printed_as_it_stands_in_the_table() {
+fn defaults_are_in_canonical_form() {
     let params = Params::default();
     for param in TABLE {
         let text = String::from_utf8(param.source(&params)).unwrap();
@@ -20,7 +20,7 @@ fn a_default_is_printed_as_it_stands_in_the_table() {
 }
 
 #[test]
-fn what_get_prints_set_takes_back() {
+fn set_accepts_get_output() {
     let defaults = Params::default();
     for param in TABLE {
         let mut params = defaults.clone();
@@ -123,7 +123,7 @@ fn sizes_have_units_and_numbers_have_ranges() {
 }
 
 #[test]
-fn shapes_print_as_redis_prints_them() {
+fn compound_values_print_like_redis() {
     for (name, value, expect) in [
         ("save", "60 1 300 10", "60 1 300 10"),
         ("save", "", ""),
@@ -156,7 +156,7 @@ fn shapes_print_as_redis_prints_them() {
 }
 
 #[test]
-fn shapes_refuse_in_redis_words() {
+fn compound_value_errors_match_redis() {
     for (name, value, error) in [
         ("save", "1", "Invalid save parameters"),
         ("save", " 60   1 ", "Invalid save parameters"),
@@ -224,7 +224,7 @@ fn shapes_refuse_in_redis_words() {
 }
 
 #[test]
-fn what_would_mislead_is_refused_and_what_does_nothing_is_named() {
+fn rejects_unsupported_and_reports_inert_parameters() {
     assert!(set("tls-dh-params-file", "dh.pem").is_err());
     assert_eq!(set("tls-dh-params-file", ""), Ok(String::new()));
     let mut params = Params::default();
@@ -240,7 +240,7 @@ fn what_would_mislead_is_refused_and_what_does_nothing_is_named() {
 }
 
 #[test]
-fn every_shard_needs_a_thread_of_its_own_where_there_is_a_cluster() {
+fn cluster_mode_needs_one_thread_per_shard() {
     let resolved = |is_cluster: &[u8], shards: &[u8]| {
         let mut params = Params::default();
         params.set("cluster-enabled", &[is_cluster]).unwrap();

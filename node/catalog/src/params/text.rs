@@ -5,29 +5,29 @@ use std::fmt;
 
 /// An encoding error. Its message includes the column.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Unreadable {
+pub struct EncodingError {
     /// The text decoded before the error.
     before: Vec<u8>,
     reason: &'static str,
 }
 
-const NO_TEXT: &str =
-    "a zero byte: save the file as UTF-8; if it was cut off by a crash, restore it";
-const HALF: &str = "half a character of UTF-16: save the file as UTF-8";
-const UTF_32: &str = "the file is in UTF-32: save it as UTF-8";
+const NUL_BYTE: &str =
+    "unexpected NUL byte; save the file as UTF-8, or restore it if a crash corrupted it";
+const INCOMPLETE_UTF_16: &str = "incomplete UTF-16 character; save the file as UTF-8";
+const UTF_32: &str = "UTF-32 is not supported; save the file as UTF-8";
 
 /// Strips the byte order mark and converts UTF-16 to UTF-8. Invalid UTF-8 is preserved, because passwords may contain
 /// it.
 ///
 /// # Errors
 /// Fails on NUL bytes, invalid UTF-16 and UTF-32.
-pub fn decoded(text: &[u8]) -> Result<Cow<'_, [u8]>, Unreadable> {
-    let at_once = |reason| Unreadable {
+pub fn decoded(text: &[u8]) -> Result<Cow<'_, [u8]>, EncodingError> {
+    let error_at_start = |reason| EncodingError {
         before: Vec::new(),
         reason,
     };
     let text = match text {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(at_once(UTF_32)),
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(error_at_start(UTF_32)),
         [0xff, 0xfe, units @ ..] => Cow::Owned(from_utf16(units, u16::from_le_bytes)?),
         [0xfe, 0xff, units @ ..] => Cow::Owned(from_utf16(units, u16::from_be_bytes)?),
         [0xef, 0xbb, 0xbf, rest @ ..] => Cow::Borrowed(rest),
@@ -35,32 +35,32 @@ pub fn decoded(text: &[u8]) -> Result<Cow<'_, [u8]>, Unreadable> {
     };
     match text.iter().position(|byte| *byte == 0) {
         None => Ok(text),
-        Some(zero) => Err(Unreadable {
+        Some(zero) => Err(EncodingError {
             before: text[..zero].to_vec(),
-            reason: NO_TEXT,
+            reason: NUL_BYTE,
         }),
     }
 }
 
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Vec<u8>, Unreadable> {
-    let (units, half) = bytes.as_chunks::<2>();
+fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Vec<u8>, EncodingError> {
+    let (units, odd_byte) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(units.len());
     for character in char::decode_utf16(units.iter().copied().map(unit)) {
         match character {
             Ok(character) => text.push(character),
-            Err(_) => return Err(half_a_character(text)),
+            Err(_) => return Err(incomplete_utf16(text)),
         }
     }
-    match half {
+    match odd_byte {
         [] => Ok(text.into_bytes()),
-        _ => Err(half_a_character(text)),
+        _ => Err(incomplete_utf16(text)),
     }
 }
 
-fn half_a_character(before: String) -> Unreadable {
-    Unreadable {
+fn incomplete_utf16(before: String) -> EncodingError {
+    EncodingError {
         before: before.into_bytes(),
-        reason: HALF,
+        reason: INCOMPLETE_UTF_16,
     }
 }
 
@@ -77,7 +77,7 @@ pub fn column(before: &[u8]) -> usize {
     String::from_utf8_lossy(before).chars().count() + 1
 }
 
-impl Unreadable {
+impl EncodingError {
     /// Returns the error's line number and the part of that line before the error.
     pub fn line(&self) -> (usize, &[u8]) {
         let last = lines(&self.before).last().unwrap_or_default();
@@ -85,7 +85,7 @@ impl Unreadable {
     }
 }
 
-impl fmt::Display for Unreadable {
+impl fmt::Display for EncodingError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (_, before) = self.line();
         write!(out, "At column {}: {}", column(before), self.reason)
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mark_of_the_byte_order_is_understood() {
+    fn handles_byte_order_marks() {
         let text = "port 7000\r\n# \u{e4}\u{1f600}\n";
         for bytes in [
             text.as_bytes().to_vec(),
@@ -118,33 +118,39 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_refused_with_its_place() {
-        let place = |text: &[u8]| {
-            let error = decoded(text).expect_err("it is no text");
+    fn encoding_errors_include_position() {
+        let decode_error = |text: &[u8]| {
+            let error = decoded(text).expect_err("decoding fails");
             (error.line().0, error.to_string())
         };
-        let (line, said) = place(b"a\r\n\xc3\xa4b\0");
-        assert_eq!((line, said), (2, format!("At column 3: {NO_TEXT}")));
-        assert_eq!(place(b"p\0o\0").0, 1);
-        let mut cut = utf16("a\nb", u16::to_le_bytes);
-        cut.push(b'c');
-        assert_eq!(place(&cut), (2, format!("At column 2: {HALF}")));
+        let (line, message) = decode_error(b"a\r\n\xc3\xa4b\0");
+        assert_eq!((line, message), (2, format!("At column 3: {NUL_BYTE}")));
+        assert_eq!(decode_error(b"p\0o\0").0, 1);
+        let mut truncated = utf16("a\nb", u16::to_le_bytes);
+        truncated.push(b'c');
+        assert_eq!(
+            decode_error(&truncated),
+            (2, format!("At column 2: {INCOMPLETE_UTF_16}"))
+        );
         let lone = [0xff, 0xfe, b'a', 0, 0x00, 0xd8, b'b', 0];
-        assert_eq!(place(&lone), (1, format!("At column 2: {HALF}")));
-        let (line, said) = place(&[0xff, 0xfe, 0, 0, b'a', 0, 0, 0]);
-        assert_eq!((line, said), (1, format!("At column 1: {UTF_32}")));
+        assert_eq!(
+            decode_error(&lone),
+            (1, format!("At column 2: {INCOMPLETE_UTF_16}"))
+        );
+        let (line, message) = decode_error(&[0xff, 0xfe, 0, 0, b'a', 0, 0, 0]);
+        assert_eq!((line, message), (1, format!("At column 1: {UTF_32}")));
     }
 
     #[test]
-    fn lines_end_as_on_any_system() {
-        let of = |text: &'static str| {
+    fn splits_on_all_line_endings() {
+        let split = |text: &'static str| {
             let lines = lines(text.as_bytes()).map(|line| std::str::from_utf8(line).unwrap());
             lines.collect::<Vec<_>>()
         };
         for text in ["a\nb\n\nc", "a\r\nb\r\n\r\nc", "a\rb\r\rc"] {
-            assert_eq!(of(text), ["a", "b", "", "c"], "{text:?}");
+            assert_eq!(split(text), ["a", "b", "", "c"], "{text:?}");
         }
-        assert_eq!(of("a\r\r\nb"), ["a", "b"]);
-        assert_eq!(of(""), [""]);
+        assert_eq!(split("a\r\r\nb"), ["a", "b"]);
+        assert_eq!(split(""), [""]);
     }
 }

@@ -19,12 +19,12 @@ pub struct Accounts {
     version: AtomicU64,
     /// Denied requests and failed authentication attempts.
     pub log: Log,
-    denied: Denied,
+    denied: DenialCounters,
 }
 
 #[derive(Debug, Default)]
-struct Denied {
-    log_ins: AtomicU64,
+struct DenialCounters {
+    auth: AtomicU64,
     /// Indexed by [`Reason`].
     requests: [AtomicU64; 4],
 }
@@ -32,15 +32,15 @@ struct Denied {
 impl Accounts {
     /// Creates an ACL with only the default user.
     pub fn new(params: &Params, commands: &'static CommandIndex) -> Self {
-        Accounts::of(AclSnapshot::new(params, commands))
+        Accounts::from_snapshot(AclSnapshot::new(params, commands))
     }
 
-    pub fn of(acl: AclSnapshot) -> Self {
+    pub fn from_snapshot(acl: AclSnapshot) -> Self {
         Accounts {
             acl: Mutex::new(Arc::new(acl)),
             version: AtomicU64::new(1),
             log: Log::default(),
-            denied: Denied::default(),
+            denied: DenialCounters::default(),
         }
     }
 
@@ -87,18 +87,19 @@ impl Accounts {
     }
 
     /// Counts a denial and adds it to the ACL log.
-    pub fn refused(&self, event: Event, most: i64) {
+    pub fn record_denial(&self, event: Event, max_entries: i64) {
         let counter = match event.reason {
             Some(reason) => &self.denied.requests[reason as usize],
-            None => &self.denied.log_ins,
+            None => &self.denied.auth,
         };
         counter.fetch_add(1, Ordering::Relaxed);
-        self.log.add(event, usize::try_from(most).unwrap_or(0));
+        self.log
+            .add(event, usize::try_from(max_entries).unwrap_or(0));
     }
 
     /// Returns the number of failed authentication attempts since the last [`Accounts::reset_stats`].
-    pub fn denied_log_ins(&self) -> u64 {
-        self.denied.log_ins.load(Ordering::Relaxed)
+    pub fn auth_failures(&self) -> u64 {
+        self.denied.auth.load(Ordering::Relaxed)
     }
 
     /// Returns the number of requests denied for `reason`.
@@ -107,8 +108,8 @@ impl Accounts {
     }
 
     /// Resets the denial counters, for CONFIG RESETSTAT.
-    pub fn forget_counts(&self) {
-        let counters = self.denied.requests.iter().chain([&self.denied.log_ins]);
+    pub fn reset_stats(&self) {
+        let counters = self.denied.requests.iter().chain([&self.denied.auth]);
         counters.for_each(|counter| counter.store(0, Ordering::Relaxed));
     }
 

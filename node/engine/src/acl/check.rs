@@ -3,13 +3,13 @@
 use almandine_catalog::channels::Kind;
 use almandine_catalog::databases::{self, Database};
 use almandine_catalog::{
-    Args, Channels as Places, Command, CommandId, Description, Fault, OwnedRequest, conditions,
-    keys,
+    Args, Channels as Places, Command, CommandError, CommandId, Description, OwnedRequest,
+    conditions, keys,
 };
 
 use super::databases::Databases;
 use super::decisions::Decisions;
-use super::keys::Rights;
+use super::keys::Permissions;
 use super::selector::Selector;
 use super::user::User;
 
@@ -37,7 +37,7 @@ pub enum Reason {
 pub struct Denial {
     pub reason: Reason,
     /// Index of the offending argument, or 0 if there is none.
-    pub at: usize,
+    pub arg_index: usize,
 }
 
 impl User {
@@ -49,8 +49,8 @@ impl User {
     pub fn check(&self, request: &Request<'_>) -> Result<(), Denial> {
         let decisions = self
             .decisions
-            .get_or_init(|| Decisions::new(self.commands(), &self.all));
-        match decisions.allow(&self.all, request.id, request.args) {
+            .get_or_init(|| Decisions::new(self.commands(), &self.effective_selectors));
+        match decisions.allows(&self.effective_selectors, request.id, request.args) {
             true => Ok(()),
             false => self.check_selectors(request),
         }
@@ -58,14 +58,14 @@ impl User {
 
     #[inline(never)]
     pub(super) fn check_selectors(&self, request: &Request<'_>) -> Result<(), Denial> {
-        let mut told = None;
-        for selector in &self.all {
+        let mut most_specific = None;
+        for selector in &self.effective_selectors {
             match selector.check(request) {
                 Ok(()) => return Ok(()),
-                Err(denial) => told = told.max(Some(denial)),
+                Err(denial) => most_specific = most_specific.max(Some(denial)),
             }
         }
-        Err(told.unwrap_or(denied(Reason::Command, 0)))
+        Err(most_specific.unwrap_or(denied(Reason::Command, 0)))
     }
 
     /// Returns whether the user may run the keyless command `words`.
@@ -85,22 +85,26 @@ impl User {
     /// Returns whether the user may run `request` and also read every key. SORT derives key names that are not among
     /// its arguments.
     pub fn may_read_all_keys(&self, request: &Request<'_>) -> bool {
-        let is_enough = |selector: &Selector| {
-            selector.keys.allow_all(Rights::READ) && selector.check(request).is_ok()
+        let is_sufficient = |selector: &Selector| {
+            selector.keys.allows_all(Permissions::READ) && selector.check(request).is_ok()
         };
-        self.may_all() || self.all.iter().any(|selector| is_enough(selector))
+        self.is_unrestricted()
+            || self
+                .effective_selectors
+                .iter()
+                .any(|selector| is_sufficient(selector))
     }
 
     /// Builds the NOPERM reply for `denial`.
-    pub fn refusal<H>(&self, denial: Denial, command: &Command<H>) -> Fault {
+    pub fn denial_error<H>(&self, denial: Denial, command: &Command<H>) -> CommandError {
         match denial.reason {
             Reason::Command => {
                 let end = format!(" has no permissions to run the '{}' command", command.name);
-                Fault::quoting("NOPERM User ", &self.name, &end)
+                CommandError::quoting("NOPERM User ", &self.name, &end)
             }
-            Reason::Key => Fault::new("NOPERM No permissions to access a key"),
-            Reason::Channel => Fault::new("NOPERM No permissions to access a channel"),
-            Reason::Database => Fault::new("NOPERM No permissions to access database"),
+            Reason::Key => CommandError::new("NOPERM No permissions to access a key"),
+            Reason::Channel => CommandError::new("NOPERM No permissions to access a channel"),
+            Reason::Database => CommandError::new("NOPERM No permissions to access database"),
         }
     }
 }
@@ -115,12 +119,14 @@ impl Selector {
         if !self.commands.allows(id, args) {
             return Err(denied(Reason::Command, 0));
         }
-        if !self.keys.are_all {
+        if !self.keys.all_allowed {
             let mut forbidden = None;
             // If the keys cannot be extracted, the handler rejects the request.
-            let _ = keys::each(command, args, |key| {
+            let _ = keys::for_each(command, args, |key| {
                 if forbidden.is_none()
-                    && !self.keys.allow(args.at(key.at), Rights::needed(key.flags))
+                    && !self
+                        .keys
+                        .allows(args.at(key.at), Permissions::needed(key.flags))
                 {
                     forbidden = Some(key.at);
                 }
@@ -128,14 +134,14 @@ impl Selector {
             // The keys of EXEC are in its conditions, which key specs cannot describe.
             if command.runs_transaction() {
                 let mut keys = conditions::keys(args);
-                let unseen = keys.find(|(_, key)| !self.keys.allow(key, Rights::READ));
-                forbidden = forbidden.or(unseen.map(|(at, _)| at));
+                let unreadable = keys.find(|(_, key)| !self.keys.allows(key, Permissions::READ));
+                forbidden = forbidden.or(unreadable.map(|(at, _)| at));
             }
             if let Some(at) = forbidden {
                 return Err(denied(Reason::Key, at));
             }
         }
-        if !self.channels.are_all && command.channels != Places::None {
+        if !self.channels.all_allowed && command.channels != Places::None {
             self.check_channels(command.channels, args)?;
         }
         Ok(())
@@ -143,16 +149,16 @@ impl Selector {
 
     #[cold]
     fn check_databases(&self, command: &Description, request: &Request<'_>) -> Result<(), Denial> {
-        let is_allowed = |db: usize| u32::try_from(db).is_ok_and(|db| self.databases.allow(db));
+        let is_allowed = |db: usize| u32::try_from(db).is_ok_and(|db| self.databases.allows(db));
         let mut forbidden = None;
-        databases::each(command, request.args, |database| {
+        databases::for_each(command, request.args, |database| {
             let (at, is_allowed) = match database {
                 Database::Selected => (0, is_allowed(request.db)),
                 Database::All => (0, (0..request.db_count).all(is_allowed)),
                 // The handler rejects databases that do not exist.
                 Database::Named { at, number } => {
                     let exists = usize::try_from(number).is_ok_and(|db| db < request.db_count);
-                    (at, !exists || self.databases.allow(number))
+                    (at, !exists || self.databases.allows(number))
                 }
             };
             if !is_allowed {
@@ -166,21 +172,21 @@ impl Selector {
     }
 
     #[cold]
-    fn check_channels(&self, places: Places, args: Args<'_>) -> Result<(), Denial> {
-        let (count, kind) = match places {
+    fn check_channels(&self, channel_args: Places, args: Args<'_>) -> Result<(), Denial> {
+        let (count, kind) = match channel_args {
             Places::None => (0, Kind::Channel),
             Places::First => (1, Kind::Channel),
             Places::All => (usize::MAX, Kind::Channel),
             Places::Patterns => (usize::MAX, Kind::Pattern),
         };
         let mut named = args.from(1).take(count);
-        match named.position(|name| !self.channels.allow(kind, name)) {
-            Some(place) => Err(denied(Reason::Channel, 1 + place)),
+        match named.position(|name| !self.channels.allows(kind, name)) {
+            Some(index) => Err(denied(Reason::Channel, 1 + index)),
             None => Ok(()),
         }
     }
 }
 
-fn denied(reason: Reason, at: usize) -> Denial {
-    Denial { reason, at }
+fn denied(reason: Reason, arg_index: usize) -> Denial {
+    Denial { reason, arg_index }
 }

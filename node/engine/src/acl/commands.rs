@@ -13,7 +13,7 @@ pub(super) struct Commands {
     /// One bit per command ID.
     bits: Vec<u64>,
     /// Whether the rules start with `+@all` rather than `-@all`.
-    begins_with_all: bool,
+    starts_with_all: bool,
     /// The rules after `+@all` or `-@all`, as shown by ACL LIST.
     rules: Vec<String>,
     /// Commands that are allowed only with specific first arguments (lowercase).
@@ -26,7 +26,7 @@ impl Commands {
         Commands {
             index,
             bits: vec![0; index.count().div_ceil(64)],
-            begins_with_all: false,
+            starts_with_all: false,
             rules: Vec::new(),
             first_arguments: BTreeMap::new(),
         }
@@ -35,7 +35,7 @@ impl Commands {
     /// Applies `+@all` or `-@all`, discarding all other rules.
     pub(super) fn set_all(&mut self, is_allowed: bool) {
         *self = Commands::none(self.index);
-        self.begins_with_all = is_allowed;
+        self.starts_with_all = is_allowed;
         if is_allowed {
             for id in self.index.ids() {
                 self.set_bit(id, true);
@@ -44,24 +44,24 @@ impl Commands {
     }
 
     pub(super) fn allows_all(&self) -> bool {
-        self.begins_with_all && self.index.ids().all(|id| self.has(id))
+        self.starts_with_all && self.index.ids().all(|id| self.has(id))
     }
 
     /// Returns whether command `id` is allowed, regardless of keys and channels. `NO_AUTH` commands always are, or the
     /// client could not authenticate.
     #[inline]
     pub(super) fn allows(&self, id: CommandId, args: Args<'_>) -> bool {
-        self.has(id) || self.allows_at_second_sight(id, args)
+        self.has(id) || self.allows_slow(id, args)
     }
 
     #[inline(never)]
-    fn allows_at_second_sight(&self, id: CommandId, args: Args<'_>) -> bool {
-        let is_known = || {
+    fn allows_slow(&self, id: CommandId, args: Args<'_>) -> bool {
+        let matches_first_arg = || {
             let words = self.first_arguments.get(&id)?;
             let first = args.get(1)?;
             Some(words.iter().any(|word| first.eq_ignore_ascii_case(word)))
         };
-        self.index[id].flags.contains(Flags::NO_AUTH) || is_known().unwrap_or(false)
+        self.index[id].flags.contains(Flags::NO_AUTH) || matches_first_arg().unwrap_or(false)
     }
 
     /// Applies `+name`, `-name`, `+container|subcommand` or `+name|first-argument`.
@@ -69,7 +69,7 @@ impl Commands {
         if let (true, Some(bar)) = (is_allowed, name.iter().rposition(|byte| *byte == b'|')) {
             let command = self
                 .index
-                .find_own(&name[..bar])
+                .find_canonical(&name[..bar])
                 .ok_or(RuleError::Unknown)?;
             if self.index[command].name.contains('|') {
                 return Err(RuleError::FirstArgumentOfSubcommand);
@@ -83,32 +83,32 @@ impl Commands {
                 if !known.contains(&first) {
                     known.push(first);
                 }
-                self.note(&String::from_utf8_lossy(name).to_lowercase(), true);
+                self.push_rule(&String::from_utf8_lossy(name).to_lowercase(), true);
                 return Ok(());
             }
         }
-        let id = self.index.find_own(name).ok_or(RuleError::Unknown)?;
+        let id = self.index.find_canonical(name).ok_or(RuleError::Unknown)?;
         self.set_with_subcommands(id, is_allowed);
-        self.note(self.index[id].name, is_allowed);
+        self.push_rule(self.index[id].name, is_allowed);
         Ok(())
     }
 
     /// Applies `+@category` or `-@category`.
     pub(super) fn set_category(&mut self, name: &[u8], is_allowed: bool) -> Result<(), RuleError> {
-        let category = Acl::named(name).ok_or(RuleError::Unknown)?;
+        let category = Acl::by_name(name).ok_or(RuleError::Unknown)?;
         for id in self.index.ids() {
             if self.index[id].categories().contains(category) {
                 self.set_with_subcommands(id, is_allowed);
             }
         }
         let name = String::from_utf8_lossy(name).to_lowercase();
-        self.note(&format!("@{name}"), is_allowed);
+        self.push_rule(&format!("@{name}"), is_allowed);
         Ok(())
     }
 
     /// Returns the rules that would give a new user these permissions, such as `+@all -get`.
     pub(super) fn describe(&self) -> String {
-        let mut text = match self.begins_with_all {
+        let mut text = match self.starts_with_all {
             true => "+@all".to_owned(),
             false => "-@all".to_owned(),
         };
@@ -120,7 +120,7 @@ impl Commands {
     }
 
     /// Appends a rule and drops the ones it supersedes: those for the same name or one of its subcommands.
-    fn note(&mut self, name: &str, is_allowed: bool) {
+    fn push_rule(&mut self, name: &str, is_allowed: bool) {
         self.rules.retain(|rule| {
             let rest = rule[1..].strip_prefix(name);
             !rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))

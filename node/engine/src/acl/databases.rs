@@ -14,7 +14,7 @@ pub(super) enum Databases {
 
 impl Databases {
     /// Parses the comma-separated numbers after `db=`.
-    pub(super) fn read(text: &[u8]) -> Result<Self, RuleError> {
+    pub(super) fn parse(text: &[u8]) -> Result<Self, RuleError> {
         let numbers = text.split(|byte| *byte == b',').map(|digits| {
             let digits = digits.strip_prefix(b"+").unwrap_or(digits);
             let is_number =
@@ -34,7 +34,7 @@ impl Databases {
         Ok(Databases::Only(numbers))
     }
 
-    pub(super) fn allow(&self, number: u32) -> bool {
+    pub(super) fn allows(&self, number: u32) -> bool {
         match self {
             Databases::All => true,
             Databases::Only(numbers) => numbers.binary_search(&number).is_ok(),

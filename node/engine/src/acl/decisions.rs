@@ -6,7 +6,7 @@ use std::sync::Arc;
 use almandine_catalog::{Args, Channels, CommandId, CommandIndex, keys};
 
 use super::databases::Databases;
-use super::keys::Rights;
+use super::keys::Permissions;
 use super::selector::Selector;
 
 /// Indexed by command ID.
@@ -19,9 +19,9 @@ enum Decision {
     /// No check is needed.
     Allowed,
     /// The selector at this index must grant these permissions on the key in the first argument.
-    FirstArgument(u8, Rights),
+    FirstArgument(u8, Permissions),
     /// All selectors must be evaluated.
-    Open,
+    FullCheck,
 }
 
 impl Decisions {
@@ -32,14 +32,19 @@ impl Decisions {
     /// Returns `true` if the request is certainly allowed, and `false` if it needs the full check. `selectors` must be
     /// the ones that the cache was built from.
     #[inline]
-    pub(super) fn allow(&self, selectors: &[Arc<Selector>], id: CommandId, args: Args<'_>) -> bool {
+    pub(super) fn allows(
+        &self,
+        selectors: &[Arc<Selector>],
+        id: CommandId,
+        args: Args<'_>,
+    ) -> bool {
         match self.0.get(id.index()) {
             Some(Decision::Allowed) => true,
-            Some(Decision::FirstArgument(number, rights)) => {
-                let keys = &selectors[usize::from(*number)].keys;
-                args.get(1).is_some_and(|key| keys.allow(key, *rights))
+            Some(Decision::FirstArgument(index, rights)) => {
+                let keys = &selectors[usize::from(*index)].keys;
+                args.get(1).is_some_and(|key| keys.allows(key, *rights))
             }
-            Some(Decision::Open) | None => false,
+            Some(Decision::FullCheck) | None => false,
         }
     }
 }
@@ -47,25 +52,25 @@ impl Decisions {
 /// Returns the cheapest decision among all selectors.
 fn decide(id: CommandId, selectors: &[Arc<Selector>]) -> Decision {
     let numbered = (0..=u8::MAX).zip(selectors);
-    let decisions = numbered.map(|(number, selector)| decide_by(id, number, selector));
+    let decisions = numbered.map(|(index, selector)| decide_for_selector(id, index, selector));
     let best = decisions.reduce(|best, next| match (best, next) {
-        (_, Decision::Allowed) | (Decision::Open, _) => next,
+        (_, Decision::Allowed) | (Decision::FullCheck, _) => next,
         _ => best,
     });
-    best.unwrap_or(Decision::Open)
+    best.unwrap_or(Decision::FullCheck)
 }
 
-fn decide_by(id: CommandId, number: u8, selector: &Selector) -> Decision {
+fn decide_for_selector(id: CommandId, index: u8, selector: &Selector) -> Decision {
     let command = &selector.commands.index[id];
-    let is_settled = selector.databases == Databases::All
+    let only_keys_matter = selector.databases == Databases::All
         && selector.commands.has(id)
-        && (selector.channels.are_all || command.channels == Channels::None);
+        && (selector.channels.all_allowed || command.channels == Channels::None);
     // The conditions of EXEC name keys that its key specs do not cover.
     let has_keys = keys::has_keys(command) || command.runs_transaction();
-    match keys::only_first(command) {
-        _ if !is_settled => Decision::Open,
-        _ if selector.keys.are_all || !has_keys => Decision::Allowed,
-        Some(flags) => Decision::FirstArgument(number, Rights::needed(flags)),
-        None => Decision::Open,
+    match keys::single_key_flags(command) {
+        _ if !only_keys_matter => Decision::FullCheck,
+        _ if selector.keys.all_allowed || !has_keys => Decision::Allowed,
+        Some(flags) => Decision::FirstArgument(index, Permissions::needed(flags)),
+        None => Decision::FullCheck,
     }
 }

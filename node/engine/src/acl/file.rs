@@ -6,77 +6,78 @@ use std::path::Path;
 use std::{fs, io};
 
 use almandine_catalog::CommandIndex;
-use almandine_catalog::params::conf::{self, ConfError, Place};
+use almandine_catalog::params::conf::{self, ConfError, Location};
+use almandine_catalog::params::directives::AccountKind;
 use almandine_catalog::params::layers::Account;
-use almandine_catalog::params::orders::AccountKind;
 use almandine_catalog::params::rewrite::{self, AccountLine};
 use almandine_catalog::params::{Params, text};
 use almandine_protocol::quoting;
 
-use super::rules::{join_selectors, without_password};
-use super::selector::Reader;
+use super::rules::{join_selectors, redact_passwords};
+use super::selector::RuleFormat;
 use super::snapshot::{AclSnapshot, ChangeError};
 use super::{DEFAULT_USER, Defaults, RuleError};
 
 /// Mode of a newly created ACL file, which contains password hashes.
-const RIGHTS: u32 = 0o600;
+const FILE_MODE: u32 = 0o600;
 
 /// Loads the users at startup. Also returns a warning for the operator, if any.
 ///
 /// # Errors
 /// Returns a message for the operator if the definitions are invalid.
-pub fn begin(
+pub fn load_at_startup(
     params: &Params,
     commands: &'static CommandIndex,
     accounts: &[Account],
 ) -> Result<(AclSnapshot, Option<String>), String> {
     if params.aclfile.is_empty() {
-        return configured(params, commands, accounts).map(|acl| (acl, None));
+        return from_config(params, commands, accounts).map(|acl| (acl, None));
     }
     if !accounts.is_empty() {
         return Err(
-            "there are users in the configuration and an aclfile: move all of them to one of both"
+            "users are defined in the configuration and aclfile is also set: define all users in one of the two"
                 .to_owned(),
         );
     }
     let acl =
-        read(params, commands).map_err(|errors| format!("the ACL file is not taken: {errors}"))?;
-    let note = (!is_of_requirepass(&acl, params)).then(|| {
-        "the default user of the ACL file does not take the password of requirepass: the file counts".to_owned()
+        read(params, commands).map_err(|errors| format!("cannot load the ACL file: {errors}"))?;
+    let warning = (!matches_requirepass(&acl, params)).then(|| {
+        "Ignoring requirepass: the ACL file sets different credentials for the default user"
+            .to_owned()
     });
-    Ok((acl, note))
+    Ok((acl, warning))
 }
 
 /// Returns whether `requirepass` is unset or is one of the default user's passwords.
-fn is_of_requirepass(acl: &AclSnapshot, params: &Params) -> bool {
+fn matches_requirepass(acl: &AclSnapshot, params: &Params) -> bool {
     params.default_password().is_none_or(|password| {
         let user = acl.user(DEFAULT_USER);
-        user.is_some_and(|user| !user.is_free && user.takes(&password))
+        user.is_some_and(|user| !user.is_nopass && user.accepts_password(&password))
     })
 }
 
 /// Builds the ACL from `user` and `role` directives.
-fn configured(
+fn from_config(
     params: &Params,
     commands: &'static CommandIndex,
     accounts: &[Account],
 ) -> Result<AclSnapshot, String> {
     let (mut acl, defaults) = (
         AclSnapshot::new(params, commands),
-        Defaults::of(params, commands),
+        Defaults::from_params(params, commands),
     );
     for kind in [AccountKind::Role, AccountKind::User] {
         for account in accounts.iter().filter(|account| account.kind == kind) {
             let added = add(&mut acl, kind, &account.words, defaults);
-            added.map_err(|reason| in_place(account, &reason))?;
+            added.map_err(|reason| error_at_line(account, &reason))?;
         }
     }
     let is_default =
         |account: &&Account| account.kind == AccountKind::User && account.words[0] == DEFAULT_USER;
     match accounts.iter().find(is_default) {
-        Some(account) if !is_of_requirepass(&acl, params) => Err(in_place(
+        Some(account) if !matches_requirepass(&acl, params) => Err(error_at_line(
             account,
-            "the user line and requirepass name different passwords for the default user: remove one of them",
+            "the user directive and requirepass set different passwords for the default user: remove one of them",
         )),
         _ => Ok(acl),
     }
@@ -92,36 +93,36 @@ fn add(
     let added = match kind {
         AccountKind::Role => acl.set_role(&words[0], rules, defaults),
         AccountKind::User => {
-            acl.forget_user(&words[0]);
+            acl.discard_user(&words[0]);
             acl.set_user(&words[0], rules, defaults)
         }
     };
     added.map_err(|error| {
-        let (what, reason) = match error {
+        let (token, reason) = match error {
             ChangeError::Name(reason) => (words[0].clone(), reason.to_owned()),
-            ChangeError::Open(word) => (word, "Unmatched parenthesis".to_owned()),
+            ChangeError::UnclosedSelector(word) => (word, "Unmatched parenthesis".to_owned()),
             ChangeError::Rule(rule, error) => (rule, error.to_string()),
         };
-        let (word, what) = (kind.word(), what.escape_ascii());
-        format!("Error in {word} declaration '{what}': {reason}")
+        let (word, token) = (kind.keyword(), token.escape_ascii());
+        format!("Error in {word} declaration '{token}': {reason}")
     })
 }
 
 /// Formats an error with its config line, with passwords redacted.
-fn in_place(account: &Account, reason: &str) -> String {
-    let Some(place) = &account.place else {
-        return format!("--{}: {reason}", account.kind.word());
+fn error_at_line(account: &Account, reason: &str) -> String {
+    let Some(location) = &account.location else {
+        return format!("--{}: {reason}", account.kind.keyword());
     };
-    let words = account.words.iter().map(|word| without_password(word));
-    let text: Vec<Vec<u8>> = [account.kind.word().into()]
+    let words = account.words.iter().map(|word| redact_passwords(word));
+    let text: Vec<Vec<u8>> = [account.kind.keyword().into()]
         .into_iter()
         .chain(words)
         .collect();
-    let place = Place {
+    let location = Location {
         text: text.join(&b' '),
-        ..place.clone()
+        ..location.clone()
     };
-    ConfError::Line(place, reason.to_owned()).to_string()
+    ConfError::Line(location, reason.to_owned()).to_string()
 }
 
 /// Reads `aclfile`. The result has only the users in the file, plus a default user based on `requirepass` if the file
@@ -131,7 +132,7 @@ fn in_place(account: &Account, reason: &str) -> String {
 /// Returns all errors in the file, worded as in Redis.
 pub fn read(params: &Params, commands: &'static CommandIndex) -> Result<AclSnapshot, String> {
     let name = &params.aclfile;
-    let bytes = conf::read_whole(Path::new(name)).map_err(|error| {
+    let bytes = conf::read_bytes(Path::new(name)).map_err(|error| {
         let error = error.to_string();
         let reason = error.split(" (os error").next().unwrap_or_default();
         format!("Error loading ACLs, opening file '{name}': {reason}")
@@ -151,22 +152,22 @@ pub fn read_text(
     let mut reader = FileReader {
         name: &params.aclfile,
         acl: AclSnapshot::new(params, commands),
-        defaults: Defaults::of(params, commands),
+        defaults: Defaults::from_params(params, commands),
         errors: Vec::new(),
     };
     match text::decoded(bytes) {
         Ok(text) => reader.read(&text),
-        Err(error) => reader.refuse(error.line().0, &format!(": {error}")),
+        Err(error) => reader.add_error(error.line().0, &format!(": {error}")),
     }
     if reader.errors.is_empty() {
         return Ok(reader.acl);
     }
     reader.errors.sort_by_key(|(line, _)| *line);
-    let mut told: String = reader.errors.into_iter().map(|(_, error)| error).collect();
-    told.push_str(
+    let mut message: String = reader.errors.into_iter().map(|(_, error)| error).collect();
+    message.push_str(
         "WARNING: ACL errors detected, no change to the previously active ACL rules was performed",
     );
-    Err(told)
+    Err(message)
 }
 
 struct FileReader<'a> {
@@ -190,23 +191,23 @@ impl FileReader<'_> {
         for kind in [AccountKind::Role, AccountKind::User] {
             for (number, words) in &lines {
                 match words.as_slice() {
-                    [word, name, rules @ ..] if *word == kind.word().as_bytes() => {
-                        if !seen.insert((kind.word(), *name)) {
-                            let (word, name) = (kind.word(), name.escape_ascii());
+                    [word, name, rules @ ..] if *word == kind.keyword().as_bytes() => {
+                        if !seen.insert((kind.keyword(), *name)) {
+                            let (word, name) = (kind.keyword(), name.escape_ascii());
                             let text = format!(
                                 "WARNING: Duplicate {word} '{name}' found on line {number}. "
                             );
                             self.errors.push((*number, text));
                             continue;
                         }
-                        self.account(*number, kind, name, rules);
+                        self.load_account(*number, kind, name, rules);
                     }
                     [] | [[b'#', ..], ..] | [b"role" | b"user", _, ..] => {}
                     [b"role"] if kind == AccountKind::Role => {
-                        self.refuse(*number, " requires a role name");
+                        self.add_error(*number, " requires a role name");
                     }
                     [b"role"] => {}
-                    _ if kind == AccountKind::User => self.refuse(
+                    _ if kind == AccountKind::User => self.add_error(
                         *number,
                         " should start with user keyword followed by the username",
                     ),
@@ -218,42 +219,42 @@ impl FileReader<'_> {
 
     /// Loads one user or role. Reports every unknown command, but only the first error of any other kind, since it may
     /// cause the later ones.
-    fn account(&mut self, number: usize, kind: AccountKind, name: &[u8], rules: &[&[u8]]) {
+    fn load_account(&mut self, number: usize, kind: AccountKind, name: &[u8], rules: &[&[u8]]) {
         let Ok(rules) = join_selectors(rules.iter().copied()) else {
-            return self.refuse(number, ": Unmatched parenthesis in selector definition");
+            return self.add_error(number, ": Unmatched parenthesis in selector definition");
         };
         if kind == AccountKind::User {
-            self.acl.forget_user(name);
+            self.acl.discard_user(name);
         }
         let all = rules.iter().map(Vec::as_slice);
         if self.set(kind, name, all).is_ok() {
             return;
         }
-        let mut has_other = false;
+        let mut has_other_error = false;
         // Keep valid rules applied while checking the rest. Any error discards the result.
         for rule in std::iter::once(&Vec::new()).chain(&rules) {
             match self.set(kind, name, std::iter::once(rule.as_slice())) {
                 Ok(()) => {}
                 Err(ChangeError::Rule(rule, RuleError::Unknown)) => {
                     let (rule, error) = (rule.escape_ascii(), RuleError::Unknown);
-                    self.refuse(
+                    self.add_error(
                         number,
                         &format!(": Error in applying operation '{rule}': {error}"),
                     );
                 }
                 Err(ChangeError::Name(reason)) => {
-                    let (word, name) = (kind.word(), name.escape_ascii());
+                    let (word, name) = (kind.keyword(), name.escape_ascii());
                     return self
-                        .refuse(number, &format!(": invalid {word} name '{name}': {reason}"));
+                        .add_error(number, &format!(": invalid {word} name '{name}': {reason}"));
                 }
-                Err(_) if has_other => {}
+                Err(_) if has_other_error => {}
                 Err(ChangeError::Rule(_, error)) => {
-                    has_other = true;
-                    self.refuse(number, &format!(": {error}"));
+                    has_other_error = true;
+                    self.add_error(number, &format!(": {error}"));
                 }
-                Err(ChangeError::Open(_)) => {
-                    has_other = true;
-                    self.refuse(number, ": Unmatched parenthesis in selector definition");
+                Err(ChangeError::UnclosedSelector(_)) => {
+                    has_other_error = true;
+                    self.add_error(number, ": Unmatched parenthesis in selector definition");
                 }
             }
         }
@@ -271,7 +272,7 @@ impl FileReader<'_> {
         }
     }
 
-    fn refuse(&mut self, number: usize, reason: &str) {
+    fn add_error(&mut self, number: usize, reason: &str) {
         let mut text = String::new();
         // Writing to a String cannot fail.
         let _ = write!(text, "{}:{number}{reason}. ", self.name);
@@ -284,7 +285,7 @@ impl FileReader<'_> {
 /// # Errors
 /// Fails if the temporary file cannot be written or the existing file is read-only.
 pub fn save(params: &Params, acl: &AclSnapshot) -> io::Result<()> {
-    let lines = acl.lines(Reader::File).flat_map(|mut line| {
+    let lines = acl.lines(RuleFormat::File).flat_map(|mut line| {
         line.push(b'\n');
         line
     });
@@ -294,7 +295,7 @@ pub fn save(params: &Params, acl: &AclSnapshot) -> io::Result<()> {
     if fs::metadata(&path).is_ok_and(|file| file.permissions().readonly()) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
-    rewrite::replace(&path, &lines.collect::<Vec<u8>>(), RIGHTS)
+    rewrite::replace(&path, &lines.collect::<Vec<u8>>(), FILE_MODE)
 }
 
 /// Rewrites the config file, including the users unless `aclfile` is set.
@@ -306,33 +307,33 @@ pub fn rewrite_configuration(
     params: &Params,
     commands: &'static CommandIndex,
     acl: &AclSnapshot,
-    extent: rewrite::Extent,
+    extent: rewrite::RewriteScope,
 ) -> io::Result<()> {
     let mut params = params.clone();
-    if !is_of_requirepass(acl, &params) {
+    if !matches_requirepass(acl, &params) {
         // The default user's password has changed since; its `user` line has the current one.
         let empty = Params::default();
         params.requirepass = empty.requirepass;
         params.requirepass_sha256 = empty.requirepass_sha256;
     }
-    let in_own_file = !params.aclfile.is_empty();
-    let lines: Vec<Vec<u8>> = match in_own_file {
+    let uses_aclfile = !params.aclfile.is_empty();
+    let lines: Vec<Vec<u8>> = match uses_aclfile {
         true => Vec::new(),
-        false => acl.lines(Reader::File).collect(),
+        false => acl.lines(RuleFormat::File).collect(),
     };
     let implied = AclSnapshot::new(&params, commands);
     let implied = implied
         .user(DEFAULT_USER)
-        .map(|user| user.line(Reader::File));
-    let told = lines.iter().map(|line| AccountLine {
+        .map(|user| user.line(RuleFormat::File));
+    let account_lines = lines.iter().map(|line| AccountLine {
         line: quoted(line),
         is_implied: Some(line) == implied.as_ref(),
     });
     let accounts = rewrite::Accounts {
-        told: told.collect(),
+        entries: account_lines.collect(),
         find: &|words| {
-            let said = said(acl, &params, commands, words)?;
-            lines.iter().position(|line| *line == said)
+            let canonical = canonical_line(acl, &params, commands, words)?;
+            lines.iter().position(|line| *line == canonical)
         },
     };
     rewrite::rewrite(path, &params, &accounts, extent)
@@ -351,23 +352,23 @@ fn quoted(line: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the canonical form of a `user` or `role` directive.
-fn said(
+fn canonical_line(
     acl: &AclSnapshot,
     params: &Params,
     commands: &'static CommandIndex,
     words: &[Vec<u8>],
 ) -> Option<Vec<u8>> {
     let (word, words) = words.split_first()?;
-    let (name, defaults) = (words.first()?, Defaults::of(params, commands));
+    let (name, defaults) = (words.first()?, Defaults::from_params(params, commands));
     if word.eq_ignore_ascii_case(b"role") {
-        let mut alone = AclSnapshot::new(params, commands);
-        add(&mut alone, AccountKind::Role, words, defaults).ok()?;
-        return alone.role(name).map(|role| role.line(Reader::File));
+        let mut scratch = AclSnapshot::new(params, commands);
+        add(&mut scratch, AccountKind::Role, words, defaults).ok()?;
+        return scratch.role(name).map(|role| role.line(RuleFormat::File));
     }
     // Start from the current ACL so that role references resolve.
     let mut acl = acl.clone();
     add(&mut acl, AccountKind::User, words, defaults).ok()?;
-    acl.user(name).map(|user| user.line(Reader::File))
+    acl.user(name).map(|user| user.line(RuleFormat::File))
 }
 
 #[cfg(test)]
@@ -389,15 +390,15 @@ mod tests {
             table::index(),
             text.as_bytes(),
         )?;
-        let lines = acl.lines(Reader::File);
+        let lines = acl.lines(RuleFormat::File);
         Ok(lines
             .map(|line| String::from_utf8_lossy(&line).into_owned())
             .collect())
     }
 
     #[test]
-    fn a_file_is_read_as_editors_leave_it() {
-        let text = "\u{feff}# who may what\r\n\r\n\tuser bob\ton  nopass ~a*\r\nuser eve off role=r\r\nrole r +get";
+    fn accepts_bom_crlf_tabs_and_comments() {
+        let text = "\u{feff}# a comment\r\n\r\n\tuser bob\ton  nopass ~a*\r\nuser eve off role=r\r\nrole r +get";
         let lines = read(text).unwrap();
         assert_eq!(
             lines,
@@ -411,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_wrong_is_told_with_its_line() {
+    fn reports_all_errors_with_line_numbers() {
         for (text, error) in [
             (
                 "user a +x >p <q +y zz",
@@ -445,38 +446,40 @@ mod tests {
             ),
             ("user a\0", "u.acl:1: At column 7: a zero byte"),
         ] {
-            let told = read(text).expect_err(text);
-            assert!(told.starts_with(error), "{text}: {told}");
-            assert!(told.ends_with("no change to the previously active ACL rules was performed"));
+            let message = read(text).expect_err(text);
+            assert!(message.starts_with(error), "{text}: {message}");
+            assert!(
+                message.ends_with("no change to the previously active ACL rules was performed")
+            );
         }
     }
 
     #[test]
-    fn the_default_user_needs_the_password_of_requirepass_unless_the_file_tells_of_it() {
+    fn requirepass_applies_unless_file_defines_default_user() {
         let params = params(&[("requirepass", "secret")]);
         assert!(
             !read_text(&params, table::index(), b"user bob on")
                 .unwrap()
-                .is_open()
+                .allows_anonymous()
         );
         assert!(
             read_text(&params, table::index(), b"user default on nopass")
                 .unwrap()
-                .is_open()
+                .allows_anonymous()
         );
     }
 
     #[test]
-    fn lines_of_the_configuration_are_refused_without_their_passwords() {
-        let begin = |text: &str| {
+    fn config_errors_redact_passwords() {
+        let load = |text: &str| {
             let mut layers = almandine_catalog::params::layers::Layers::new(table::named);
             let lines = conf::directives(text.as_bytes()).unwrap();
             layers.directives(lines).unwrap();
             let accounts = layers.accounts().to_vec();
             let (params, _) = layers.finish().unwrap();
-            begin(&params, table::index(), &accounts).map(|(acl, _)| acl)
+            load_at_startup(&params, table::index(), &accounts).map(|(acl, _)| acl)
         };
-        for (text, place, reason) in [
+        for (text, location, reason) in [
             (
                 "user bob on >secret +x",
                 "'user bob on >(redacted) +x'",
@@ -490,26 +493,29 @@ mod tests {
             (
                 "user default on nopass\nrequirepass x",
                 "'user default on nopass'",
-                "name different passwords",
+                "set different passwords",
             ),
             (
                 "user default on >y\nrequirepass x",
                 "'user default on >(redacted)'",
-                "name different passwords",
+                "set different passwords",
             ),
             (
                 "aclfile x\nuser a on",
                 "",
-                "move all of them to one of both",
+                "define all users in one of the two",
             ),
         ] {
-            let error = begin(text).expect_err(text);
-            assert!(error.contains(place) && error.contains(reason), "{error}");
+            let error = load(text).expect_err(text);
+            assert!(
+                error.contains(location) && error.contains(reason),
+                "{error}"
+            );
             assert!(!error.contains("secret"), "{error}");
         }
         let acl =
-            begin("user bob on role=r\nrole r +get\nrequirepass x\nuser default on >x ~* +@all")
+            load("user bob on role=r\nrole r +get\nrequirepass x\nuser default on >x ~* +@all")
                 .unwrap();
-        assert!(!acl.is_open() && acl.log_in(DEFAULT_USER, b"x").is_some());
+        assert!(!acl.allows_anonymous() && acl.authenticate(DEFAULT_USER, b"x").is_some());
     }
 }

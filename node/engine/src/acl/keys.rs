@@ -8,57 +8,57 @@ use almandine_storage::glob;
 
 /// Read and write permissions granted by a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Rights(u8);
+pub(super) struct Permissions(u8);
 
-impl Rights {
-    pub(super) const NONE: Rights = Rights(0);
-    pub(super) const READ: Rights = Rights(1);
-    pub(super) const WRITE: Rights = Rights(2);
-    pub(super) const BOTH: Rights = Rights(3);
+impl Permissions {
+    pub(super) const NONE: Permissions = Permissions(0);
+    pub(super) const READ: Permissions = Permissions(1);
+    pub(super) const WRITE: Permissions = Permissions(2);
+    pub(super) const BOTH: Permissions = Permissions(3);
 
-    pub(super) fn with(self, other: Rights) -> Rights {
-        Rights(self.0 | other.0)
+    pub(super) fn with(self, other: Permissions) -> Permissions {
+        Permissions(self.0 | other.0)
     }
 
     #[inline]
-    pub(super) fn contains(self, other: Rights) -> bool {
+    pub(super) fn contains(self, other: Permissions) -> bool {
         self.0 & other.0 == other.0
     }
 
     /// Returns the permissions that a key with these flags requires. An existence check needs neither read nor write.
     #[inline]
-    pub(super) fn needed(flags: KeyFlags) -> Rights {
+    pub(super) fn needed(flags: KeyFlags) -> Permissions {
         const WRITES: KeyFlags = KeyFlags::INSERT
             .union(KeyFlags::DELETE)
             .union(KeyFlags::UPDATE);
         let read = flags.contains(KeyFlags::ACCESS);
         let write = flags.intersects(WRITES);
-        Rights(u8::from(read) | u8::from(write) << 1)
+        Permissions(u8::from(read) | u8::from(write) << 1)
     }
 }
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Keys {
     /// Set by `~*`.
-    pub(super) are_all: bool,
+    pub(super) all_allowed: bool,
     patterns: Vec<Pattern>,
     /// Longest common prefix of the patterns in `prefixes`.
     common: Vec<u8>,
     /// Filters for the patterns that are `prefix*` or a literal key.
-    beginnings: Vec<KeyPrefix>,
+    prefixes: Vec<KeyPrefix>,
     /// Index into `patterns` for each entry of `prefixes`.
-    numbers: Vec<usize>,
+    prefix_indexes: Vec<usize>,
     /// Indexes of the patterns that need glob matching.
-    others: Vec<usize>,
+    glob_indexes: Vec<usize>,
 }
 
 #[derive(Debug, Clone)]
 struct Pattern {
     text: Vec<u8>,
-    rights: Rights,
+    permissions: Permissions,
     /// Number of bytes before the first glob metacharacter.
     length: usize,
-    is_whole: bool,
+    is_literal: bool,
 }
 
 /// Up to eight bytes after the common prefix, little-endian, with a mask of the significant bits.
@@ -71,11 +71,11 @@ struct KeyPrefix {
 impl Keys {
     /// Returns whether `needed` is granted on `key`.
     #[inline]
-    pub(super) fn allow(&self, key: &[u8], needed: Rights) -> bool {
-        self.are_all || self.match_any(key, needed)
+    pub(super) fn allows(&self, key: &[u8], needed: Permissions) -> bool {
+        self.all_allowed || self.match_any(key, needed)
     }
 
-    fn match_any(&self, key: &[u8], needed: Rights) -> bool {
+    fn match_any(&self, key: &[u8], needed: Permissions) -> bool {
         // An empty vector has a dangling pointer, and a masked load from it costs 60 ns in glibc's AVX-512 memcmp.
         let rest = match self.common.is_empty() {
             true => Some(key),
@@ -83,53 +83,58 @@ impl Keys {
         };
         if let Some(rest) = rest {
             let word = word(rest);
-            for (place, beginning) in self.beginnings.iter().enumerate() {
-                if word & beginning.mask == beginning.word
-                    && self.patterns[self.numbers[place]].begins(key, needed)
+            for (position, prefix) in self.prefixes.iter().enumerate() {
+                if word & prefix.mask == prefix.word
+                    && self.patterns[self.prefix_indexes[position]].matches_plain(key, needed)
                 {
                     return true;
                 }
             }
         }
-        self.others.iter().any(|other| {
-            let Pattern { text, rights, .. } = &self.patterns[*other];
-            rights.contains(needed) && glob::matches(text, key)
+        self.glob_indexes.iter().any(|index| {
+            let Pattern {
+                text, permissions, ..
+            } = &self.patterns[*index];
+            permissions.contains(needed) && glob::matches(text, key)
         })
     }
 
     /// Returns whether `needed` is granted on every key.
-    pub(super) fn allow_all(&self, needed: Rights) -> bool {
-        let is_star = |pattern: &Pattern| pattern.text == b"*" && pattern.rights.contains(needed);
-        self.are_all || self.patterns.iter().any(is_star)
+    pub(super) fn allows_all(&self, needed: Permissions) -> bool {
+        let is_star =
+            |pattern: &Pattern| pattern.text == b"*" && pattern.permissions.contains(needed);
+        self.all_allowed || self.patterns.iter().any(is_star)
     }
 
     /// Clears the patterns and allows either all keys or none.
-    pub(super) fn reset(&mut self, are_all: bool) {
+    pub(super) fn reset(&mut self, all_allowed: bool) {
         *self = Keys {
-            are_all,
+            all_allowed,
             ..Keys::default()
         };
     }
 
     /// Adds a pattern, or extends its permissions if it already exists.
-    pub(super) fn add(&mut self, text: &[u8], rights: Rights) {
+    pub(super) fn add(&mut self, text: &[u8], permissions: Permissions) {
         let known = self.patterns.iter_mut().find(|known| known.text == text);
         match known {
-            Some(known) => known.rights = known.rights.with(rights),
-            None => self.patterns.push(Pattern::new(text, rights)),
+            Some(known) => known.permissions = known.permissions.with(permissions),
+            None => self.patterns.push(Pattern::new(text, permissions)),
         }
-        self.prepare();
+        self.rebuild_index();
     }
 
     /// Returns the equivalent rules, such as `~a* %R~b`.
     pub(super) fn rules(&self) -> Vec<Vec<u8>> {
-        if self.are_all {
+        if self.all_allowed {
             return vec![b"~*".to_vec()];
         }
-        let rule = |Pattern { text, rights, .. }: &Pattern| {
-            let sign: &[u8] = match *rights {
-                Rights::READ => b"%R~",
-                Rights::WRITE => b"%W~",
+        let rule = |Pattern {
+                        text, permissions, ..
+                    }: &Pattern| {
+            let sign: &[u8] = match *permissions {
+                Permissions::READ => b"%R~",
+                Permissions::WRITE => b"%W~",
                 _ => b"~",
             };
             [sign, text].concat()
@@ -137,45 +142,46 @@ impl Keys {
         self.patterns.iter().map(rule).collect()
     }
 
-    fn prepare(&mut self) {
-        let numbers = 0..self.patterns.len();
-        (self.numbers, self.others) = numbers.partition(|number| self.patterns[*number].is_plain());
-        let beginnings = self.numbers.iter().map(|number| {
-            let Pattern { text, length, .. } = &self.patterns[*number];
+    fn rebuild_index(&mut self) {
+        let indexes = 0..self.patterns.len();
+        (self.prefix_indexes, self.glob_indexes) =
+            indexes.partition(|index| self.patterns[*index].is_plain());
+        let prefixes = self.prefix_indexes.iter().map(|index| {
+            let Pattern { text, length, .. } = &self.patterns[*index];
             &text[..*length]
         });
-        let common = beginnings.clone().reduce(|common, text| {
+        let common = prefixes.clone().reduce(|common, text| {
             let same = common.iter().zip(text).take_while(|(a, b)| a == b);
             &common[..same.count()]
         });
         let common = common.unwrap_or_default().to_vec();
-        let rests = beginnings.map(|text| &text[common.len()..]);
-        self.beginnings = rests.map(KeyPrefix::new).collect();
+        let suffixes = prefixes.map(|text| &text[common.len()..]);
+        self.prefixes = suffixes.map(KeyPrefix::new).collect();
         self.common = common;
     }
 }
 
 impl Pattern {
-    fn new(text: &[u8], rights: Rights) -> Pattern {
+    fn new(text: &[u8], permissions: Permissions) -> Pattern {
         let special = text.iter().position(|byte| b"*?[\\".contains(byte));
         Pattern {
             text: text.to_vec(),
-            rights,
+            permissions,
             length: special.unwrap_or(text.len()),
-            is_whole: special.is_none(),
+            is_literal: special.is_none(),
         }
     }
 
     /// Returns whether the pattern is `prefix*` or a literal key.
     fn is_plain(&self) -> bool {
-        self.is_whole || self.text[self.length..] == *b"*"
+        self.is_literal || self.text[self.length..] == *b"*"
     }
 
     /// Returns whether this plain pattern grants `needed` on `key`. As in `glob`, `*` does not match the empty key.
-    fn begins(&self, key: &[u8], needed: Rights) -> bool {
-        self.rights.contains(needed)
+    fn matches_plain(&self, key: &[u8], needed: Permissions) -> bool {
+        self.permissions.contains(needed)
             && key.starts_with(&self.text[..self.length])
-            && match self.is_whole {
+            && match self.is_literal {
                 true => key.len() == self.length,
                 false => !key.is_empty(),
             }
@@ -214,17 +220,19 @@ mod tests {
     use super::*;
 
     /// Reference implementation: tries each pattern in turn, as Redis does.
-    fn slowly(keys: &Keys, key: &[u8], needed: Rights) -> bool {
+    fn match_naive(keys: &Keys, key: &[u8], needed: Permissions) -> bool {
         let mut patterns = keys.patterns.iter();
-        patterns.any(|pattern| pattern.rights.contains(needed) && glob::matches(&pattern.text, key))
+        patterns.any(|pattern| {
+            pattern.permissions.contains(needed) && glob::matches(&pattern.text, key)
+        })
     }
 
     #[test]
-    fn prepared_patterns_decide_as_each_alone() {
+    fn prefix_index_agrees_with_glob_matching() {
         const LETTERS: &[u8] = b"ab*?:\0";
         let mut rng = Rng::new(5);
-        let word = |rng: &mut Rng, most: usize| -> Vec<u8> {
-            let length = rng.below(most);
+        let word = |rng: &mut Rng, max_len: usize| -> Vec<u8> {
+            let length = rng.below(max_len);
             (0..length)
                 .map(|_| LETTERS[rng.below(LETTERS.len())])
                 .collect()
@@ -242,16 +250,18 @@ mod tests {
                 if rng.below(2) == 0 {
                     pattern.push(b'*');
                 }
-                let rights = [Rights::READ, Rights::WRITE, Rights::BOTH][rng.below(3)];
-                keys.add(&pattern, rights);
+                let permissions =
+                    [Permissions::READ, Permissions::WRITE, Permissions::BOTH][rng.below(3)];
+                keys.add(&pattern, permissions);
             }
             for _ in 0..5 {
                 let key = [common.clone(), word(&mut rng, 12)].concat();
-                let needed = [Rights::NONE, Rights::READ, Rights::BOTH][rng.below(3)];
+                let needed =
+                    [Permissions::NONE, Permissions::READ, Permissions::BOTH][rng.below(3)];
                 let is_allowed = keys.match_any(&key, needed);
                 assert_eq!(
                     is_allowed,
-                    slowly(&keys, &key, needed),
+                    match_naive(&keys, &key, needed),
                     "round {round}: {} {:?}",
                     key.escape_ascii(),
                     keys.rules()

@@ -6,9 +6,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use super::Reason;
 
 /// Number of recent entries searched for a match, as in Redis.
-const COMPARED: usize = 10;
+const GROUPING_MAX_ENTRIES: usize = 10;
 /// Maximum gap between two events that share an entry.
-const TOGETHER_MS: i64 = 60_000;
+const GROUPING_WINDOW_MS: i64 = 60_000;
 /// Names are truncated to this many bytes, because clients may send large ones.
 const NAME_MAX: usize = 1024;
 
@@ -84,10 +84,10 @@ impl Event {
         }
     }
 
-    fn is_like(&self, other: &Event) -> bool {
+    fn is_similar(&self, other: &Event) -> bool {
         self.reason == other.reason
             && self.context == other.context
-            && self.at_ms - other.at_ms <= TOGETHER_MS
+            && self.at_ms - other.at_ms <= GROUPING_WINDOW_MS
             && self.object == other.object
             && self.user == other.user
     }
@@ -95,15 +95,15 @@ impl Event {
 
 impl Log {
     /// Records a denial and trims the log to `max_entries`.
-    pub(super) fn add(&self, mut event: Event, most: usize) {
+    pub(super) fn add(&self, mut event: Event, max_entries: usize) {
         for name in [&mut event.object, &mut event.user] {
             name.truncate(NAME_MAX);
             name.shrink_to_fit();
         }
         let mut log = self.lock();
-        let mut compared = log.entries.iter().take(COMPARED);
-        let known = compared.position(|entry| event.is_like(&entry.last));
-        let entry = match known.and_then(|known| log.entries.remove(known)) {
+        let mut recent = log.entries.iter().take(GROUPING_MAX_ENTRIES);
+        let existing = recent.position(|entry| event.is_similar(&entry.last));
+        let entry = match existing.and_then(|existing| log.entries.remove(existing)) {
             Some(entry) => Entry {
                 count: entry.count + 1,
                 last: event,
@@ -120,12 +120,17 @@ impl Log {
             }
         };
         log.entries.push_front(entry);
-        log.entries.truncate(most);
+        log.entries.truncate(max_entries);
     }
 
     /// Returns up to `max_entries` entries, newest first.
-    pub fn newest(&self, most: usize) -> Vec<Entry> {
-        self.lock().entries.iter().take(most).cloned().collect()
+    pub fn newest(&self, max_entries: usize) -> Vec<Entry> {
+        self.lock()
+            .entries
+            .iter()
+            .take(max_entries)
+            .cloned()
+            .collect()
     }
 
     pub fn clear(&self) {
@@ -153,24 +158,24 @@ mod tests {
     }
 
     #[test]
-    fn what_is_alike_is_one_entry_for_a_minute() {
+    fn groups_similar_events_within_a_minute() {
         let log = Log::default();
         for (object, at_ms) in [("a", 0), ("b", 1), ("a", 60_000), ("a", 130_000)] {
             log.add(event(object, at_ms), 128);
         }
-        let told: Vec<_> = log
+        let entries: Vec<_> = log
             .newest(9)
             .iter()
             .map(|entry| (entry.id, entry.count))
             .collect();
-        assert_eq!(told, [(2, 1), (0, 2), (1, 1)]);
+        assert_eq!(entries, [(2, 1), (0, 2), (1, 1)]);
         log.clear();
         log.add(event("a", 0), 128);
         assert_eq!(log.newest(9)[0].id, 3);
     }
 
     #[test]
-    fn neither_entries_nor_names_grow_without_end() {
+    fn bounds_entry_count_and_name_length() {
         let log = Log::default();
         for number in 0..100 {
             log.add(event(&format!("{number}{}", "x".repeat(5000)), 0), 3);

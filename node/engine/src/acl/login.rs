@@ -13,7 +13,7 @@ use super::{DEFAULT_USER, Defaults};
 pub struct Login {
     user: Arc<User>,
     /// Whether the client has authenticated, or connected while no password was required.
-    is_proven: bool,
+    has_authenticated: bool,
     /// Version of [`Accounts`] at the last refresh, or `None` for an internal client.
     version: Option<u64>,
     access: Access,
@@ -37,66 +37,66 @@ impl Login {
         let user = acl.user(DEFAULT_USER).cloned();
         let mut login = Login {
             user: user.unwrap_or_else(|| Login::internal().user),
-            is_proven: acl.is_open(),
+            has_authenticated: acl.allows_anonymous(),
             version: Some(version),
             access: Access::None,
         };
-        login.settle(acl.is_open());
+        login.update_access(acl.allows_anonymous());
         login
     }
 
     /// Creates the state of an internal client, which bypasses all checks.
     pub fn internal() -> Self {
-        static NONE: LazyLock<CommandIndex> = LazyLock::new(CommandIndex::empty);
+        static NO_COMMANDS: LazyLock<CommandIndex> = LazyLock::new(CommandIndex::empty);
         let defaults = Defaults {
-            commands: &NONE,
+            commands: &NO_COMMANDS,
             all_channels: true,
         };
-        let nobody = User::new(DEFAULT_USER, 0, defaults);
+        let placeholder = User::new(DEFAULT_USER, 0, defaults);
         Login {
-            user: Arc::new(nobody),
-            is_proven: true,
+            user: Arc::new(placeholder),
+            has_authenticated: true,
             version: None,
             access: Access::Full,
         }
     }
 
     /// Marks the connection as authenticated as `user`, which must come from the current ACL.
-    pub fn enter(&mut self, user: Arc<User>) {
-        (self.user, self.is_proven) = (user, true);
-        self.settle(true);
+    pub fn set_user(&mut self, user: Arc<User>) {
+        (self.user, self.has_authenticated) = (user, true);
+        self.update_access(true);
     }
 
     /// Picks up ACL changes. Returns `false` if the user was deleted and the connection must be closed.
     #[inline]
-    pub fn look(&mut self, accounts: &Accounts) -> bool {
-        self.version == Some(accounts.version()) || self.look_again(accounts)
+    pub fn refresh(&mut self, accounts: &Accounts) -> bool {
+        self.version == Some(accounts.version()) || self.refresh_slow(accounts)
     }
 
     #[cold]
-    fn look_again(&mut self, accounts: &Accounts) -> bool {
+    fn refresh_slow(&mut self, accounts: &Accounts) -> bool {
         if self.version.is_none() {
             return true;
         }
         let (acl, version) = accounts.versioned();
         self.version = Some(version);
-        match acl.same(&self.user) {
+        match acl.current_version_of(&self.user) {
             Some(user) => {
                 self.user = user.clone();
-                self.settle(acl.is_open());
+                self.update_access(acl.allows_anonymous());
                 true
             }
             None => {
-                (self.is_proven, self.access) = (false, Access::None);
+                (self.has_authenticated, self.access) = (false, Access::None);
                 false
             }
         }
     }
 
-    fn settle(&mut self, is_open: bool) {
-        self.access = match self.is_proven || is_open {
+    fn update_access(&mut self, allows_anonymous: bool) {
+        self.access = match self.has_authenticated || allows_anonymous {
             false => Access::None,
-            true if self.user.may_all() => Access::Full,
+            true if self.user.is_unrestricted() => Access::Full,
             true => Access::Limited,
         };
     }
@@ -108,7 +108,7 @@ impl Login {
 
     /// Returns whether the client can run commands without further authentication.
     #[inline]
-    pub fn is_in(&self) -> bool {
+    pub fn is_authenticated(&self) -> bool {
         self.access != Access::None
     }
 

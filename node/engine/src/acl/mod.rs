@@ -36,7 +36,7 @@ pub use login::{Access, Login};
 pub use role::Role;
 use rules::join_selectors;
 pub use rules::{Defaults, RuleError};
-pub use selector::{Reader, Selector};
+pub use selector::{RuleFormat, Selector};
 pub use snapshot::{AclSnapshot, ChangeError};
 pub use user::User;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::rules::is_selector;
-use super::selector::{Reader, Selector};
+use super::selector::{RuleFormat, Selector};
 use super::{Defaults, RuleError};
 
 /// A named set of selectors. Each role adds to the permissions of its users.
@@ -31,9 +31,9 @@ impl Role {
         apply(&mut self.selectors, rule, defaults)
     }
 
-    pub(super) fn line(&self, reader: Reader) -> Vec<u8> {
+    pub(super) fn line(&self, format: RuleFormat) -> Vec<u8> {
         let mut line = [b"role ", self.name.as_slice()].concat();
-        write_selectors(&self.selectors, reader, &mut line);
+        write_selectors(&self.selectors, format, &mut line);
         line
     }
 }
@@ -45,7 +45,7 @@ pub(super) fn apply(
     defaults: Defaults,
 ) -> Result<(), RuleError> {
     if is_selector(rule) {
-        selectors.push(Arc::new(Selector::read(rule, defaults)?));
+        selectors.push(Arc::new(Selector::parse(rule, defaults)?));
         return Ok(());
     }
     if rule.eq_ignore_ascii_case(b"clearselectors") {
@@ -53,18 +53,18 @@ pub(super) fn apply(
         return Ok(());
     }
     match selectors.first_mut() {
-        Some(own) => Arc::make_mut(own).apply(rule),
+        Some(root) => Arc::make_mut(root).apply(rule),
         None => Err(RuleError::Syntax),
     }
 }
 
 /// Appends ` rule... (rule...)`.
-pub(super) fn write_selectors(selectors: &[Arc<Selector>], reader: Reader, line: &mut Vec<u8>) {
-    for (number, selector) in selectors.iter().enumerate() {
+pub(super) fn write_selectors(selectors: &[Arc<Selector>], format: RuleFormat, line: &mut Vec<u8>) {
+    for (index, selector) in selectors.iter().enumerate() {
         line.push(b' ');
-        line.extend(match number {
+        line.extend(match index {
             0 => selector.line(),
-            _ => selector.line_in_parentheses(reader),
+            _ => selector.line_in_parentheses(format),
         });
     }
 }

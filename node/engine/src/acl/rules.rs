@@ -6,7 +6,7 @@ use almandine_catalog::CommandIndex;
 use almandine_catalog::params::{Params, conf};
 
 use super::databases::Databases;
-use super::keys::Rights;
+use super::keys::Permissions;
 use super::selector::Selector;
 
 /// The reason that a rule was rejected. Displays the same text as Redis.
@@ -16,13 +16,13 @@ pub enum RuleError {
     Unknown,
     Syntax,
     /// A key pattern was added after `allkeys`.
-    KeysAreAll,
+    PatternAfterAllKeys,
     /// A channel pattern was added after `allchannels`.
-    ChannelsAreAll,
+    PatternAfterAllChannels,
     /// The user does not have the password to be removed.
     NoSuchPassword,
     /// The password hash is not a hex-encoded SHA-256.
-    Hash,
+    InvalidHash,
     /// `+config|get|x`
     FirstArgumentOfSubcommand,
     /// `db=-1`
@@ -36,18 +36,18 @@ impl fmt::Display for RuleError {
         out.write_str(match self {
             RuleError::Unknown => "Unknown command or category name in ACL",
             RuleError::Syntax => "Syntax error",
-            RuleError::KeysAreAll => {
+            RuleError::PatternAfterAllKeys => {
                 "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. \
                  Try 'resetkeys' to start with an empty list of patterns"
             }
-            RuleError::ChannelsAreAll => {
+            RuleError::PatternAfterAllChannels => {
                 "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any effect. \
                  Try 'resetchannels' to start with an empty list of channels"
             }
             RuleError::NoSuchPassword => {
                 "The password you are trying to remove from the user does not exist"
             }
-            RuleError::Hash => {
+            RuleError::InvalidHash => {
                 "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
             }
             RuleError::FirstArgumentOfSubcommand => {
@@ -71,7 +71,7 @@ pub struct Defaults {
 }
 
 impl Defaults {
-    pub fn of(params: &Params, commands: &'static CommandIndex) -> Self {
+    pub fn from_params(params: &Params, commands: &'static CommandIndex) -> Self {
         Defaults {
             commands,
             all_channels: params.acl_pubsub_default == "allchannels",
@@ -95,20 +95,22 @@ impl Selector {
             b"resetdbs" => self.databases = Databases::Only(Vec::new()),
             b"allcommands" | b"+@all" => self.commands.set_all(true),
             b"nocommands" | b"-@all" => self.commands.set_all(false),
-            [b'd', b'b', b'=', ..] => self.databases = Databases::read(&rule[3..])?,
+            [b'd', b'b', b'=', ..] => self.databases = Databases::parse(&rule[3..])?,
             [sign @ (b'+' | b'-'), b'@', ..] => {
                 self.commands.set_category(&rule[2..], *sign == b'+')?;
             }
             [sign @ (b'+' | b'-'), ..] => self.commands.set(&rule[1..], *sign == b'+')?,
-            [b'~', ..] => self.add_keys(&rule[1..], Rights::BOTH)?,
+            [b'~', ..] => self.add_keys(&rule[1..], Permissions::BOTH)?,
             [b'%', ..] => {
-                if self.keys.are_all {
-                    return Err(RuleError::KeysAreAll);
+                if self.keys.all_allowed {
+                    return Err(RuleError::PatternAfterAllKeys);
                 }
-                let (rights, pattern) = rights(&rule[1..])?;
-                self.add_keys(pattern, rights)?;
+                let (permissions, pattern) = permissions(&rule[1..])?;
+                self.add_keys(pattern, permissions)?;
             }
-            [b'&', ..] if self.channels.are_all => return Err(RuleError::ChannelsAreAll),
+            [b'&', ..] if self.channels.all_allowed => {
+                return Err(RuleError::PatternAfterAllChannels);
+            }
             [b'&', ..] if has_blanks(rule) => return Err(RuleError::Syntax),
             [b'&', ..] => self.channels.add(&rule[1..]),
             _ => return Err(RuleError::Syntax),
@@ -116,14 +118,14 @@ impl Selector {
         Ok(())
     }
 
-    fn add_keys(&mut self, pattern: &[u8], rights: Rights) -> Result<(), RuleError> {
-        if self.keys.are_all {
-            return Err(RuleError::KeysAreAll);
+    fn add_keys(&mut self, pattern: &[u8], permissions: Permissions) -> Result<(), RuleError> {
+        if self.keys.all_allowed {
+            return Err(RuleError::PatternAfterAllKeys);
         }
         if has_blanks(pattern) {
             return Err(RuleError::Syntax);
         }
-        self.keys.add(pattern, rights);
+        self.keys.add(pattern, permissions);
         Ok(())
     }
 
@@ -131,7 +133,7 @@ impl Selector {
     ///
     /// # Errors
     /// Fails on unbalanced quotes or at the first invalid rule.
-    pub(super) fn read(rule: &[u8], defaults: Defaults) -> Result<Selector, RuleError> {
+    pub(super) fn parse(rule: &[u8], defaults: Defaults) -> Result<Selector, RuleError> {
         let inside = &rule[1..rule.len() - 1];
         let rules = conf::split(inside).map_err(|_| RuleError::Syntax)?;
         let mut selector = Selector::new(defaults);
@@ -143,27 +145,27 @@ impl Selector {
 }
 
 /// Parses the text after `%` into permissions (each letter at most once) and the pattern after `~`.
-fn rights(rule: &[u8]) -> Result<(Rights, &[u8]), RuleError> {
+fn permissions(rule: &[u8]) -> Result<(Permissions, &[u8]), RuleError> {
     let end = rule.iter().position(|byte| *byte == b'~');
     let (letters, pattern) = match end {
         Some(tilde) => (&rule[..tilde], &rule[tilde + 1..]),
         None => (rule, &[][..]),
     };
-    let mut rights = Rights::NONE;
+    let mut permissions = Permissions::NONE;
     for letter in letters {
-        let right = match letter.to_ascii_lowercase() {
-            b'r' => Rights::READ,
-            b'w' => Rights::WRITE,
+        let permission = match letter.to_ascii_lowercase() {
+            b'r' => Permissions::READ,
+            b'w' => Permissions::WRITE,
             _ => return Err(RuleError::Syntax),
         };
-        if rights.contains(right) {
+        if permissions.contains(permission) {
             return Err(RuleError::Syntax);
         }
-        rights = rights.with(right);
+        permissions = permissions.with(permission);
     }
-    match rights {
-        Rights::NONE => Err(RuleError::Syntax),
-        rights => Ok((rights, pattern)),
+    match permissions {
+        Permissions::NONE => Err(RuleError::Syntax),
+        permissions => Ok((permissions, pattern)),
     }
 }
 
@@ -185,7 +187,7 @@ pub(super) fn join_selectors<'a>(
     words: impl Iterator<Item = &'a [u8]>,
 ) -> Result<Vec<Vec<u8>>, usize> {
     let (mut rules, mut open) = (Vec::<Vec<u8>>::new(), None);
-    for (number, word) in words.enumerate() {
+    for (index, word) in words.enumerate() {
         match (open, rules.last_mut()) {
             (Some(_), Some(selector)) => {
                 selector.push(b' ');
@@ -196,7 +198,7 @@ pub(super) fn join_selectors<'a>(
             }
             _ => {
                 if word.starts_with(b"(") && !word.ends_with(b")") {
-                    open = Some(number);
+                    open = Some(index);
                 }
                 rules.push(word.to_vec());
             }
@@ -204,12 +206,12 @@ pub(super) fn join_selectors<'a>(
     }
     match open {
         None => Ok(rules),
-        Some(number) => Err(number),
+        Some(index) => Err(index),
     }
 }
 
 /// Redacts passwords in `rule` for error messages, even in positions where a password is invalid.
-pub(super) fn without_password(rule: &[u8]) -> Vec<u8> {
+pub(super) fn redact_passwords(rule: &[u8]) -> Vec<u8> {
     let shown = |word: &[u8]| match word {
         [sign @ (b'>' | b'<' | b'#' | b'!'), ..] => [&[*sign], b"(redacted)".as_slice()].concat(),
         word => word.to_vec(),
@@ -225,10 +227,10 @@ pub(super) fn without_password(rule: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::without_password;
+    use super::redact_passwords;
 
     #[test]
-    fn errors_repeat_rules_but_no_passwords() {
+    fn redacts_passwords_in_rules() {
         for (rule, shown) in [
             (">secret", ">(redacted)"),
             ("!secret", "!(redacted)"),
@@ -236,7 +238,7 @@ mod tests {
             ("(+get >secret ~a)", "(+get >(redacted) ~a)"),
             ("(>secret", "(>(redacted)"),
         ] {
-            assert_eq!(without_password(rule.as_bytes()), shown.as_bytes());
+            assert_eq!(redact_passwords(rule.as_bytes()), shown.as_bytes());
         }
     }
 }

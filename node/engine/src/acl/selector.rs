@@ -18,9 +18,9 @@ pub struct Selector {
 
 /// Output format for the rules of a user or role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reader {
+pub enum RuleFormat {
     /// For ACL LIST.
-    People,
+    Display,
     /// For a file. Words in parentheses are quoted because they are parsed twice on load.
     File,
 }
@@ -39,8 +39,8 @@ impl Selector {
     }
 
     pub(super) fn allows_all(&self) -> bool {
-        self.keys.are_all
-            && self.channels.are_all
+        self.keys.all_allowed
+            && self.channels.all_allowed
             && self.databases == Databases::All
             && self.commands.allows_all()
     }
@@ -71,15 +71,15 @@ impl Selector {
     }
 
     /// Returns all rules on one line, in parentheses.
-    pub(super) fn line_in_parentheses(&self, reader: Reader) -> Vec<u8> {
+    pub(super) fn line_in_parentheses(&self, format: RuleFormat) -> Vec<u8> {
         let mut line = b"(".to_vec();
-        for (number, word) in self.words().iter().enumerate() {
-            if number > 0 {
+        for (index, word) in self.words().iter().enumerate() {
+            if index > 0 {
                 line.push(b' ');
             }
-            match reader {
-                Reader::People => line.extend_from_slice(word),
-                Reader::File => quoting::write_word(&mut line, word),
+            match format {
+                RuleFormat::Display => line.extend_from_slice(word),
+                RuleFormat::File => quoting::write_word(&mut line, word),
             }
         }
         line.push(b')');
@@ -88,7 +88,7 @@ impl Selector {
 
     fn words(&self) -> Vec<Vec<u8>> {
         let mut words = self.keys.rules();
-        if !self.channels.are_all {
+        if !self.channels.all_allowed {
             words.push(b"resetchannels".to_vec());
         }
         words.extend(self.channels.rules());

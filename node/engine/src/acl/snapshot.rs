@@ -7,8 +7,8 @@ use almandine_catalog::CommandIndex;
 use almandine_catalog::params::{Params, PasswordHash, sha256_hex};
 
 use super::role::Role;
-use super::rules::{has_blanks, without_password};
-use super::selector::Reader;
+use super::rules::{has_blanks, redact_passwords};
+use super::selector::RuleFormat;
 use super::user::User;
 use super::{DEFAULT_USER, Defaults, RuleError, join_selectors};
 
@@ -26,7 +26,7 @@ pub enum ChangeError {
     /// The name is invalid for the given reason.
     Name(&'static str),
     /// The selector that starts with this word has no closing parenthesis.
-    Open(Vec<u8>),
+    UnclosedSelector(Vec<u8>),
     /// An invalid rule, with passwords redacted.
     Rule(Vec<u8>, RuleError),
 }
@@ -34,7 +34,7 @@ pub enum ChangeError {
 impl AclSnapshot {
     /// Creates an ACL with only the default user, which is unrestricted and has the password from `requirepass`.
     pub fn new(params: &Params, commands: &'static CommandIndex) -> Self {
-        let defaults = Defaults::of(params, commands);
+        let defaults = Defaults::from_params(params, commands);
         let mut acl = AclSnapshot {
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
@@ -46,8 +46,8 @@ impl AclSnapshot {
             debug_assert!(applied.is_ok(), "{rule:?}");
         }
         set_password(&mut user, params.default_password());
-        let settled = acl.put(user);
-        debug_assert!(settled.is_ok(), "it has no roles");
+        let resolved = acl.insert_user(user);
+        debug_assert!(resolved.is_ok(), "the initial default user has no roles");
         acl
     }
 
@@ -60,8 +60,8 @@ impl AclSnapshot {
     ///
     /// # Errors
     /// Fails if the user has a role that does not exist.
-    pub(super) fn put(&mut self, mut user: User) -> Result<(), RuleError> {
-        user.settle(&self.roles)?;
+    pub(super) fn insert_user(&mut self, mut user: User) -> Result<(), RuleError> {
+        user.resolve_roles(&self.roles)?;
         self.users.insert(user.name.clone(), Arc::new(user));
         Ok(())
     }
@@ -71,9 +71,9 @@ impl AclSnapshot {
     }
 
     /// Returns the current version of `user`, or `None` if it was deleted, even if its name has been reused.
-    pub fn same(&self, user: &User) -> Option<&Arc<User>> {
+    pub fn current_version_of(&self, user: &User) -> Option<&Arc<User>> {
         self.user(&user.name)
-            .filter(|known| known.serial == user.serial)
+            .filter(|existing| existing.serial == user.serial)
     }
 
     /// Iterates over the users in name order.
@@ -92,27 +92,29 @@ impl AclSnapshot {
 
     /// Returns the names of the users that have `role`.
     pub fn users_of<'a>(&'a self, role: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
-        let has_it = move |user: &&Arc<User>| user.roles.iter().any(|name| name == role);
-        self.users().filter(has_it).map(|user| user.name.as_slice())
+        let has_role = move |user: &&Arc<User>| user.roles.iter().any(|name| name == role);
+        self.users()
+            .filter(has_role)
+            .map(|user| user.name.as_slice())
     }
 
     /// Returns whether clients need not authenticate: the default user is enabled and has `nopass`.
-    pub fn is_open(&self) -> bool {
+    pub fn allows_anonymous(&self) -> bool {
         self.user(DEFAULT_USER)
-            .is_some_and(|user| user.is_on && user.is_free)
+            .is_some_and(|user| user.is_enabled && user.is_nopass)
     }
 
     /// Returns whether the user `name` accepts any password.
-    pub fn is_free(&self, name: &[u8]) -> bool {
-        self.user(name).is_some_and(|user| user.is_free)
+    pub fn is_nopass(&self, name: &[u8]) -> bool {
+        self.user(name).is_some_and(|user| user.is_nopass)
     }
 
     /// Returns the user with these credentials. Hashes the password first, so that timing does not reveal whether the
     /// user exists.
-    pub fn log_in(&self, name: &[u8], password: &[u8]) -> Option<&Arc<User>> {
+    pub fn authenticate(&self, name: &[u8], password: &[u8]) -> Option<&Arc<User>> {
         let given = PasswordHash::of(password);
-        let user = self.user(name).filter(|user| user.is_on)?;
-        user.takes(&given).then_some(user)
+        let user = self.user(name).filter(|user| user.is_enabled)?;
+        user.accepts_password(&given).then_some(user)
     }
 
     /// Replaces the default user's passwords. `None` sets `nopass`.
@@ -123,7 +125,7 @@ impl AclSnapshot {
     }
 
     /// Drops a user, even the default one, so that the next rules for its name start from scratch.
-    pub(super) fn forget_user(&mut self, name: &[u8]) {
+    pub(super) fn discard_user(&mut self, name: &[u8]) {
         self.users.remove(name);
     }
 
@@ -146,12 +148,12 @@ impl AclSnapshot {
         let mut last_roles = &[][..];
         for rule in &rules {
             let applied = user.apply(rule, defaults);
-            applied.map_err(|error| ChangeError::Rule(without_password(rule), error))?;
+            applied.map_err(|error| ChangeError::Rule(redact_passwords(rule), error))?;
             if rule.len() > 5 && rule[..5].eq_ignore_ascii_case(b"role=") {
                 last_roles = rule;
             }
         }
-        self.put(user)
+        self.insert_user(user)
             .map_err(|error| ChangeError::Rule(last_roles.to_vec(), error))
     }
 
@@ -173,14 +175,14 @@ impl AclSnapshot {
         };
         for rule in &rules {
             let applied = role.apply(rule, defaults);
-            applied.map_err(|error| ChangeError::Rule(without_password(rule), error))?;
+            applied.map_err(|error| ChangeError::Rule(redact_passwords(rule), error))?;
         }
         self.roles.insert(name.to_vec(), Arc::new(role));
         let holders: Vec<Vec<u8>> = self.users_of(name).map(<[u8]>::to_vec).collect();
         for holder in holders {
             if let Some(user) = self.users.get_mut(&holder) {
-                let settled = Arc::make_mut(user).settle(&self.roles);
-                debug_assert!(settled.is_ok(), "roles in use stay");
+                let resolved = Arc::make_mut(user).resolve_roles(&self.roles);
+                debug_assert!(resolved.is_ok(), "roles in use cannot be removed");
             }
         }
         Ok(())
@@ -198,25 +200,26 @@ impl AclSnapshot {
 
     /// Replaces the ACL with one loaded from a file. Existing users keep their identity, so their clients stay
     /// authenticated.
-    pub fn replace_by(&mut self, mut read: AclSnapshot) {
-        for (name, user) in &mut read.users {
-            let known = self.users.get(name);
+    pub fn replace_with(&mut self, mut loaded: AclSnapshot) {
+        for (name, user) in &mut loaded.users {
+            let existing = self.users.get(name);
             self.next_serial += 1;
-            Arc::make_mut(user).serial = known.map_or(self.next_serial, |known| known.serial);
+            Arc::make_mut(user).serial =
+                existing.map_or(self.next_serial, |existing| existing.serial);
         }
-        read.next_serial = self.next_serial;
-        *self = read;
+        loaded.next_serial = self.next_serial;
+        *self = loaded;
     }
 
     /// Returns one line per role, then one per user.
-    pub fn lines(&self, reader: Reader) -> impl Iterator<Item = Vec<u8>> {
-        let roles = self.roles().map(move |role| role.line(reader));
-        roles.chain(self.users().map(move |user| user.line(reader)))
+    pub fn lines(&self, format: RuleFormat) -> impl Iterator<Item = Vec<u8>> {
+        let roles = self.roles().map(move |role| role.line(format));
+        roles.chain(self.users().map(move |user| user.line(format)))
     }
 
     /// Returns the hex-encoded SHA-256 of [`AclSnapshot::lines`].
     pub fn digest(&self) -> String {
-        let lines: Vec<Vec<u8>> = self.lines(Reader::People).collect();
+        let lines: Vec<Vec<u8>> = self.lines(RuleFormat::Display).collect();
         sha256_hex(&lines.join(&b'\n'))
     }
 }
@@ -226,20 +229,20 @@ fn set_password(user: &mut User, password: Option<PasswordHash>) {
         Some(hash) => format!("#{hash}"),
         None => "nopass".to_owned(),
     };
-    let none = Defaults {
+    let defaults = Defaults {
         commands: user.commands(),
         all_channels: false,
     };
     for rule in ["resetpass", &rule] {
-        let applied = user.apply(rule.as_bytes(), none);
-        debug_assert!(applied.is_ok(), "a rule about passwords");
+        let applied = user.apply(rule.as_bytes(), defaults);
+        debug_assert!(applied.is_ok(), "generated password rules are valid");
     }
 }
 
 fn joined<'a>(rules: impl Iterator<Item = &'a [u8]>) -> Result<Vec<Vec<u8>>, ChangeError> {
     let rules: Vec<&[u8]> = rules.collect();
     join_selectors(rules.iter().copied())
-        .map_err(|number| ChangeError::Open(without_password(rules[number])))
+        .map_err(|index| ChangeError::UnclosedSelector(redact_passwords(rules[index])))
 }
 
 /// Rejects usernames that an ACL file could not represent.

@@ -30,7 +30,7 @@ fn acl(lines: &[&str]) -> AclSnapshot {
 }
 
 /// Builds an ACL request in database 0.
-fn wanted(id: CommandId, request: &OwnedRequest) -> Request<'_> {
+fn acl_request(id: CommandId, request: &OwnedRequest) -> Request<'_> {
     Request {
         id,
         args: request.args(),
@@ -40,22 +40,27 @@ fn wanted(id: CommandId, request: &OwnedRequest) -> Request<'_> {
 }
 
 /// Checks whether `user` may run `line` in database 0. Returns `yes` or the denial.
-fn asked(acl: &AclSnapshot, user: &str, line: &str) -> String {
+fn check(acl: &AclSnapshot, user: &str, line: &str) -> String {
     let words = words(line);
     let request = OwnedRequest::new(words.iter().map(Vec::as_slice));
-    let id = table::index().resolve(request.args()).expect("a command");
-    let user = acl.user(user.as_bytes()).expect("a user");
-    let request = wanted(id, &request);
+    let id = table::index()
+        .resolve(request.args())
+        .expect("command exists");
+    let user = acl.user(user.as_bytes()).expect("user exists");
+    let request = acl_request(id, &request);
     match user.check(&request) {
         Ok(()) => "yes".to_owned(),
-        Err(Denial { reason, at }) => format!("{reason:?} {at}"),
+        Err(Denial {
+            reason,
+            arg_index: at,
+        }) => format!("{reason:?} {at}"),
     }
 }
 
 #[test]
-fn what_one_selector_allows_in_part_is_not_allowed() {
+fn one_selector_must_allow_entire_request() {
     let acl = acl(&["user bob on +get ~a* (+set ~b*) (+@all ~c &news)"]);
-    for (line, answer) in [
+    for (line, expected) in [
         ("GET a1", "yes"),
         ("SET b1 x", "yes"),
         ("GET b1", "Key 1"),
@@ -69,14 +74,14 @@ fn what_one_selector_allows_in_part_is_not_allowed() {
         ("PSUBSCRIBE n*", "Channel 1"),
         ("UNSUBSCRIBE other", "yes"),
     ] {
-        assert_eq!(asked(&acl, "bob", line), answer, "{line}");
+        assert_eq!(check(&acl, "bob", line), expected, "{line}");
     }
 }
 
 #[test]
-fn reading_and_writing_are_different_rights() {
+fn read_and_write_permissions_are_separate() {
     let acl = acl(&["user bob on +@all %R~r* %W~w* ~b*"]);
-    for (line, answer) in [
+    for (line, expected) in [
         ("GET r", "yes"),
         ("SET r x", "Key 1"),
         ("SET w x", "yes"),
@@ -93,30 +98,30 @@ fn reading_and_writing_are_different_rights() {
         ("BITFIELD r GET u8 0", "yes"),
         ("BITFIELD r SET u8 0 1", "Key 1"),
     ] {
-        assert_eq!(asked(&acl, "bob", line), answer, "{line}");
+        assert_eq!(check(&acl, "bob", line), expected, "{line}");
     }
 }
 
 #[test]
-fn a_role_adds_to_the_rules_of_its_users_and_changes_with_all() {
+fn role_changes_apply_to_all_its_users() {
     let mut acl = acl(&[
         "role reader +get ~a* (+set ~b*)",
         "user bob on role=reader -@admin +del ~c",
         "user eve on role=reader",
     ]);
-    assert_eq!(asked(&acl, "bob", "GET a"), "yes");
-    assert_eq!(asked(&acl, "eve", "SET b x"), "yes");
-    assert_eq!(asked(&acl, "bob", "DEL c"), "yes");
-    assert_eq!(asked(&acl, "eve", "DEL c"), "Command 0");
+    assert_eq!(check(&acl, "bob", "GET a"), "yes");
+    assert_eq!(check(&acl, "eve", "SET b x"), "yes");
+    assert_eq!(check(&acl, "bob", "DEL c"), "yes");
+    assert_eq!(check(&acl, "eve", "DEL c"), "Command 0");
     let none = std::iter::empty;
     let rules = [b"resetkeys".as_slice(), b"~z"];
     acl.set_role(b"reader", rules.into_iter(), defaults())
         .unwrap();
-    assert_eq!(asked(&acl, "eve", "GET a"), "Key 1");
-    assert_eq!(asked(&acl, "eve", "GET z"), "yes");
+    assert_eq!(check(&acl, "eve", "GET a"), "Key 1");
+    assert_eq!(check(&acl, "eve", "GET z"), "yes");
     assert!(!acl.remove_role(b"reader"));
-    let wrong = acl.set_user(b"bob", [b"role=nobody".as_slice()].into_iter(), defaults());
-    let expected = ChangeError::Rule(b"role=nobody".to_vec(), RuleError::NoSuchRole);
+    let wrong = acl.set_user(b"bob", [b"role=absent".as_slice()].into_iter(), defaults());
+    let expected = ChangeError::Rule(b"role=absent".to_vec(), RuleError::NoSuchRole);
     assert_eq!(wrong, Err(expected));
     for user in [b"bob", b"eve"] {
         let rules = [b"resetroles".as_slice()];
@@ -155,26 +160,26 @@ fn a_role_adds_to_the_rules_of_its_users_and_changes_with_all() {
 
 /// `+@category` allows exactly the commands that COMMAND reports in that category.
 #[test]
-fn each_category_allows_its_commands_and_no_others() {
+fn category_allows_exactly_its_commands() {
     for (name, category) in Acl::all().iter_names() {
         let acl = acl(&[&format!("user bob on allkeys allchannels +@{name}")]);
         for id in table::index().ids() {
             let command = table::entry(id);
             let container = command.name.split('|').next().unwrap_or_default();
             let container = table::index()
-                .find_own(container.as_bytes())
-                .expect("a container");
-            let is_in =
+                .find_canonical(container.as_bytes())
+                .expect("container exists");
+            let in_category =
                 |command: &crate::commands::Command| command.categories().contains(category);
-            let is_expected = is_in(command)
-                || is_in(table::entry(container))
+            let is_expected = in_category(command)
+                || in_category(table::entry(container))
                 || command.flags.contains(Flags::NO_AUTH);
             let count = command.arity.unsigned_abs() as usize;
             let mut line: Vec<&[u8]> = command.name.split('|').map(str::as_bytes).collect();
             line.resize(count.max(line.len()), b"1");
             let request = OwnedRequest::new(line.into_iter());
-            let request = wanted(id, &request);
-            let user = acl.user(b"bob").expect("a user");
+            let request = acl_request(id, &request);
+            let user = acl.user(b"bob").expect("user exists");
             assert_eq!(
                 user.check(&request).is_ok(),
                 is_expected,
@@ -185,7 +190,7 @@ fn each_category_allows_its_commands_and_no_others() {
     }
 }
 
-const NEARLY_RIGHT: &[&str] = &[
+const FUZZ_RULES: &[&str] = &[
     "on",
     "off",
     "nopass",
@@ -235,33 +240,36 @@ const NEARLY_RIGHT: &[&str] = &[
 
 /// Fuzzes with valid and almost valid rules. Accepted rules must survive a round trip through an ACL file.
 #[test]
-fn whatever_rules_are_taken_files_hold_them() {
+fn accepted_rules_round_trip_through_file() {
     let params = Params::default();
-    let (mut rng, mut taken) = (Rng::new(3), 0);
+    let (mut rng, mut accepted) = (Rng::new(3), 0);
     for round in 0..20_000 {
         let mut acl = acl(&["role r +@all ~role*"]);
         let rules: Vec<&[u8]> = (0..rng.below(8))
-            .map(|_| NEARLY_RIGHT[rng.below(NEARLY_RIGHT.len())].as_bytes())
+            .map(|_| FUZZ_RULES[rng.below(FUZZ_RULES.len())].as_bytes())
             .collect();
         let set = acl.set_user(b"b'ob", rules.iter().copied(), defaults());
         if set.is_err() {
             continue;
         }
-        taken += 1;
-        let line = acl.user(b"b'ob").expect("a user").line(Reader::File);
+        accepted += 1;
+        let line = acl
+            .user(b"b'ob")
+            .expect("user exists")
+            .line(RuleFormat::File);
         let text = [b"role r +@all ~role*\n", line.as_slice()].concat();
-        let again = file::read_text(&params, table::index(), &text);
-        let again =
-            again.unwrap_or_else(|error| panic!("{round}: {error} {}", line.escape_ascii()));
-        let told = |acl: &AclSnapshot| acl.lines(Reader::People).collect::<Vec<_>>();
-        assert_eq!(told(&again), told(&acl), "{round}");
-        assert_eq!(again.digest(), acl.digest());
+        let reloaded = file::read_text(&params, table::index(), &text);
+        let reloaded =
+            reloaded.unwrap_or_else(|error| panic!("{round}: {error} {}", line.escape_ascii()));
+        let lines = |acl: &AclSnapshot| acl.lines(RuleFormat::Display).collect::<Vec<_>>();
+        assert_eq!(lines(&reloaded), lines(&acl), "{round}");
+        assert_eq!(reloaded.digest(), acl.digest());
     }
-    assert!(taken > 2_000, "{taken}");
+    assert!(accepted > 2_000, "{accepted}");
 }
 
 #[test]
-fn prepared_decisions_are_those_of_the_rules() {
+fn cached_decisions_match_full_check() {
     const RULES: &[&str] = &[
         "+@all",
         "+@read",
@@ -283,7 +291,7 @@ fn prepared_decisions_are_those_of_the_rules() {
         "(~* &* +@all -get)",
         "role=r",
     ];
-    let (mut rng, mut allowed, mut asked) = (Rng::new(8), 0, 0);
+    let (mut rng, mut allowed, mut checked) = (Rng::new(8), 0, 0);
     for _ in 0..300 {
         let rules: Vec<&str> = (0..1 + rng.below(6))
             .map(|_| RULES[rng.below(RULES.len())])
@@ -293,7 +301,7 @@ fn prepared_decisions_are_those_of_the_rules() {
         if acl.set_user(b"bob", rules, defaults()).is_err() {
             continue;
         }
-        let user = acl.user(b"bob").expect("a user");
+        let user = acl.user(b"bob").expect("user exists");
         for id in table::index().ids() {
             let count = table::entry(id).arity.unsigned_abs() as usize;
             let mut line: Vec<&[u8]> = table::entry(id)
@@ -305,7 +313,7 @@ fn prepared_decisions_are_those_of_the_rules() {
                 line.push(["a", "b", "bc", "role", "nx"][rng.below(5)].as_bytes());
             }
             let request = OwnedRequest::new(line.into_iter());
-            let request = wanted(id, &request);
+            let request = acl_request(id, &request);
             let is_allowed = user.check_selectors(&request).is_ok();
             assert_eq!(
                 user.check(&request).is_ok(),
@@ -313,65 +321,75 @@ fn prepared_decisions_are_those_of_the_rules() {
                 "{}",
                 table::entry(id).name
             );
-            (allowed, asked) = (allowed + usize::from(is_allowed), asked + 1);
+            (allowed, checked) = (allowed + usize::from(is_allowed), checked + 1);
         }
     }
     assert!(
-        (asked / 10..asked * 9 / 10).contains(&allowed),
-        "{allowed} of {asked}"
+        (checked / 10..checked * 9 / 10).contains(&allowed),
+        "{allowed} of {checked}"
     );
 }
 
 #[test]
-fn a_connection_is_who_it_was_until_its_user_is_gone() {
-    let accounts = Accounts::of(acl(&["user bob on >p +@all ~* &*"]));
+fn connection_stays_authenticated_until_user_is_deleted() {
+    let accounts = Accounts::from_snapshot(acl(&["user bob on >p +@all ~* &*"]));
     let mut login = Login::new(&accounts);
     assert_eq!(login.access(), Access::Full);
-    let user = accounts.acl().log_in(b"bob", b"p").cloned();
-    assert!(accounts.acl().log_in(b"bob", b"q").is_none());
-    assert!(accounts.acl().log_in(b"bo", b"p").is_none());
-    login.enter(user.expect("the password is right"));
+    let user = accounts.acl().authenticate(b"bob", b"p").cloned();
+    assert!(accounts.acl().authenticate(b"bob", b"q").is_none());
+    assert!(accounts.acl().authenticate(b"bo", b"p").is_none());
+    login.set_user(user.expect("the password is right"));
     let change = |rule: &'static str| {
         let rules = [rule.as_bytes()];
         let change = |acl: &mut AclSnapshot| acl.set_user(b"bob", rules.into_iter(), defaults());
-        accounts.change(change).expect("a rule");
+        accounts.change(change).expect("rule is valid");
     };
     change("-get");
-    assert_eq!(login.access(), Access::Full, "until it looks");
-    assert!(login.look(&accounts));
+    assert_eq!(
+        login.access(),
+        Access::Full,
+        "access is cached until the next refresh"
+    );
+    assert!(login.refresh(&accounts));
     assert_eq!(login.access(), Access::Limited);
     // Disabling a user keeps its clients authenticated but rejects new logins.
     change("off");
-    assert!(login.look(&accounts) && login.is_in());
-    assert!(accounts.acl().log_in(b"bob", b"p").is_none());
+    assert!(login.refresh(&accounts) && login.is_authenticated());
+    assert!(accounts.acl().authenticate(b"bob", b"p").is_none());
     let removed = accounts.change(|acl| match acl.remove_user(b"bob") {
         true => Ok(()),
         false => Err(()),
     });
     assert!(removed.is_ok());
     change("on");
-    assert!(!login.look(&accounts), "another user has the name");
+    assert!(
+        !login.refresh(&accounts),
+        "a recreated user is a different user"
+    );
     assert_eq!(login.access(), Access::None);
 }
 
 #[test]
-fn a_password_is_asked_while_the_default_user_has_one() {
+fn requires_auth_while_default_user_has_password() {
     let accounts = Accounts::new(&Params::default(), table::index());
     let mut early = Login::new(&accounts);
     let mut params = Params::default();
     params.set("requirepass", &[b"secret"]).unwrap();
     accounts.set_default_password(&params);
     let mut late = Login::new(&accounts);
-    assert!(early.look(&accounts) && early.is_in(), "it came before");
-    assert!(!late.is_in());
+    assert!(
+        early.refresh(&accounts) && early.is_authenticated(),
+        "connected before the password was set"
+    );
+    assert!(!late.is_authenticated());
     accounts.set_default_password(&Params::default());
-    assert!(late.look(&accounts) && late.is_in());
+    assert!(late.refresh(&accounts) && late.is_authenticated());
 }
 
 #[test]
-fn conditions_of_exec_tell_of_keys_that_may_be_read_alone() {
+fn exec_conditions_require_read_permission() {
     let acl = acl(&["user bob on >p +@all ~own:* %W~others:*"]);
-    let bob = acl.user(b"bob").expect("a user");
+    let bob = acl.user(b"bob").expect("user exists");
     assert!(bob.may_call(&[b"exec"]));
     assert!(bob.may_call(&[b"exec", b"nx", b"own:1", b"ifeq", b"own:2", b"x"]));
     for key in [&b"others:1"[..], b"secret"] {

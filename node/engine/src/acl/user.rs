@@ -8,9 +8,9 @@ use almandine_catalog::channels::Kind;
 use almandine_catalog::params::PasswordHash;
 
 use super::decisions::Decisions;
-use super::keys::Rights;
+use super::keys::Permissions;
 use super::role::{self, Role, write_selectors};
-use super::selector::{Reader, Selector};
+use super::selector::{RuleFormat, Selector};
 use super::{Defaults, RuleError};
 
 #[derive(Debug, Clone)]
@@ -18,9 +18,9 @@ pub struct User {
     pub name: Vec<u8>,
     /// Unique ID, never reused even by a later user with the same name.
     pub(super) serial: u64,
-    pub is_on: bool,
+    pub is_enabled: bool,
     /// Whether any password is accepted.
-    pub is_free: bool,
+    pub is_nopass: bool,
     /// Kept only to be written back to files: RESTORE payloads are always validated.
     skips_sanitizing: bool,
     passwords: Vec<PasswordHash>,
@@ -29,10 +29,10 @@ pub struct User {
     /// Names of roles.
     pub roles: Vec<Vec<u8>>,
     /// The selectors of the user and of its roles. A request is allowed if any one allows it.
-    pub(super) all: Vec<Arc<Selector>>,
+    pub(super) effective_selectors: Vec<Arc<Selector>>,
     /// Built lazily, because most users in a large ACL file are not connected.
     pub(super) decisions: OnceLock<Decisions>,
-    may_all: bool,
+    is_unrestricted: bool,
 }
 
 impl User {
@@ -41,15 +41,15 @@ impl User {
         User {
             name: name.to_vec(),
             serial,
-            is_on: false,
-            is_free: false,
+            is_enabled: false,
+            is_nopass: false,
             skips_sanitizing: false,
             passwords: Vec::new(),
             selectors: vec![Arc::new(Selector::new(defaults))],
             roles: Vec::new(),
-            all: Vec::new(),
+            effective_selectors: Vec::new(),
             decisions: OnceLock::new(),
-            may_all: false,
+            is_unrestricted: false,
         }
     }
 
@@ -64,10 +64,10 @@ impl User {
     /// Fails if the rule is invalid.
     pub(super) fn apply(&mut self, rule: &[u8], defaults: Defaults) -> Result<(), RuleError> {
         match rule.to_ascii_lowercase().as_slice() {
-            b"on" => self.is_on = true,
-            b"off" => self.is_on = false,
-            b"nopass" => (self.is_free, self.passwords) = (true, Vec::new()),
-            b"resetpass" => (self.is_free, self.passwords) = (false, Vec::new()),
+            b"on" => self.is_enabled = true,
+            b"off" => self.is_enabled = false,
+            b"nopass" => (self.is_nopass, self.passwords) = (true, Vec::new()),
+            b"resetpass" => (self.is_nopass, self.passwords) = (false, Vec::new()),
             b"skip-sanitize-payload" => self.skips_sanitizing = true,
             b"sanitize-payload" => self.skips_sanitizing = false,
             b"resetroles" => self.roles.clear(),
@@ -87,11 +87,15 @@ impl User {
             }
             [b'>', ..] => self.add_password(PasswordHash::of(&rule[1..])),
             [b'#', ..] => {
-                self.add_password(PasswordHash::read(&rule[1..]).ok_or(RuleError::Hash)?);
+                self.add_password(
+                    PasswordHash::from_hex(&rule[1..]).ok_or(RuleError::InvalidHash)?,
+                );
             }
             [b'<', ..] => self.remove_password(PasswordHash::of(&rule[1..]))?,
             [b'!', ..] => {
-                self.remove_password(PasswordHash::read(&rule[1..]).ok_or(RuleError::Hash)?)?;
+                self.remove_password(
+                    PasswordHash::from_hex(&rule[1..]).ok_or(RuleError::InvalidHash)?,
+                )?;
             }
             _ => role::apply(&mut self.selectors, rule, defaults)?,
         }
@@ -99,16 +103,16 @@ impl User {
     }
 
     fn add_password(&mut self, hash: PasswordHash) {
-        self.is_free = false;
+        self.is_nopass = false;
         if !self.passwords.contains(&hash) {
             self.passwords.push(hash);
         }
     }
 
     fn remove_password(&mut self, hash: PasswordHash) -> Result<(), RuleError> {
-        let place = self.passwords.iter().position(|known| *known == hash);
+        let index = self.passwords.iter().position(|known| *known == hash);
         self.passwords
-            .remove(place.ok_or(RuleError::NoSuchPassword)?);
+            .remove(index.ok_or(RuleError::NoSuchPassword)?);
         Ok(())
     }
 
@@ -116,45 +120,53 @@ impl User {
     ///
     /// # Errors
     /// Fails if a role does not exist.
-    pub(super) fn settle(&mut self, roles: &BTreeMap<Vec<u8>, Arc<Role>>) -> Result<(), RuleError> {
-        self.all = self.selectors.clone();
+    pub(super) fn resolve_roles(
+        &mut self,
+        roles: &BTreeMap<Vec<u8>, Arc<Role>>,
+    ) -> Result<(), RuleError> {
+        self.effective_selectors = self.selectors.clone();
         for name in &self.roles {
             let role = roles.get(name).ok_or(RuleError::NoSuchRole)?;
-            self.all.extend(role.selectors.iter().cloned());
+            self.effective_selectors
+                .extend(role.selectors.iter().cloned());
         }
         self.decisions = OnceLock::new();
-        self.may_all = self.all.iter().any(|selector| selector.allows_all());
+        self.is_unrestricted = self
+            .effective_selectors
+            .iter()
+            .any(|selector| selector.allows_all());
         Ok(())
     }
 
     /// Returns whether the user is allowed everything, so that checks can be skipped.
     #[inline]
-    pub fn may_all(&self) -> bool {
-        self.may_all
+    pub fn is_unrestricted(&self) -> bool {
+        self.is_unrestricted
     }
 
     /// Returns whether `given` authenticates this user. Compares against every password, each in constant time.
-    pub fn takes(&self, given: &PasswordHash) -> bool {
-        let is_known = |found: bool, known: &PasswordHash| found | known.is_same(given);
-        self.is_free || self.passwords.iter().fold(false, is_known)
+    pub fn accepts_password(&self, given: &PasswordHash) -> bool {
+        let is_known = |found: bool, known: &PasswordHash| found | known.constant_time_eq(given);
+        self.is_nopass || self.passwords.iter().fold(false, is_known)
     }
 
     /// Returns whether the user may subscribe or publish to this channel or pattern.
-    pub fn may_hear(&self, kind: Kind, name: &[u8]) -> bool {
-        let mut selectors = self.all.iter();
-        selectors.any(|selector| selector.channels.allow(kind, name))
+    pub fn may_access_channel(&self, kind: Kind, name: &[u8]) -> bool {
+        let mut selectors = self.effective_selectors.iter();
+        selectors.any(|selector| selector.channels.allows(kind, name))
     }
 
     /// Returns whether the user has read permission on `key`.
     pub fn may_read(&self, key: &[u8]) -> bool {
-        let mut selectors = self.all.iter();
-        self.may_all || selectors.any(|selector| selector.keys.allow(key, Rights::READ))
+        let mut selectors = self.effective_selectors.iter();
+        self.is_unrestricted
+            || selectors.any(|selector| selector.keys.allows(key, Permissions::READ))
     }
 
     /// Returns flags such as `on` and `nopass`.
     pub fn flags(&self) -> Vec<&'static str> {
-        let mut flags = vec![if self.is_on { "on" } else { "off" }];
-        if self.is_free {
+        let mut flags = vec![if self.is_enabled { "on" } else { "off" }];
+        if self.is_nopass {
             flags.push("nopass");
         }
         flags.push(match self.skips_sanitizing {
@@ -170,7 +182,7 @@ impl User {
     }
 
     /// Formats the user as `user name rule...`.
-    pub fn line(&self, reader: Reader) -> Vec<u8> {
+    pub fn line(&self, format: RuleFormat) -> Vec<u8> {
         let mut line = [b"user ", self.name.as_slice()].concat();
         for flag in self.flags() {
             line.push(b' ');
@@ -183,7 +195,7 @@ impl User {
             line.extend_from_slice(b" role=");
             line.extend(self.roles.join(&b','));
         }
-        write_selectors(&self.selectors, reader, &mut line);
+        write_selectors(&self.selectors, format, &mut line);
         line
     }
 }

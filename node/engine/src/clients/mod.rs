@@ -16,7 +16,7 @@ use almandine_protocol::Version;
 
 pub use self::payload::Payload;
 use crate::acl::DEFAULT_USER;
-use crate::journal::Awaited;
+use crate::journal::WriteBarrier;
 use crate::process::moment::now_ms;
 
 /// The state of a connection that is visible to all threads.
@@ -51,7 +51,7 @@ pub struct Client {
     /// Bytes allocated for the two buffers and for replies that wait for the journal.
     pub buffer_memory: AtomicU64,
     /// Unix time in milliseconds at which the output buffer exceeded its soft limit, or 0 while it is below.
-    pub backlog_since_ms: AtomicI64,
+    pub over_soft_limit_since_ms: AtomicI64,
     /// For a TLS connection, the candidate usernames from its certificate, according to `tls-auth-clients-user`.
     pub tls: Option<Vec<String>>,
     pub profile: Mutex<Profile>,
@@ -95,7 +95,7 @@ pub struct Profile {
     /// READONLY.
     pub is_readonly: bool,
     /// MONITOR.
-    pub monitors: bool,
+    pub is_monitor: bool,
     pub peer: Peer,
     /// CLIENT TRACKING.
     pub tracking: Option<Tracking>,
@@ -109,7 +109,7 @@ pub struct Tracking {
     /// BCAST.
     pub broadcast: bool,
     /// The redirect target has disconnected.
-    pub is_broken: bool,
+    pub is_redirect_broken: bool,
 }
 
 /// The role of the remote end of a connection.
@@ -125,7 +125,7 @@ pub enum Peer {
 pub trait Mailbox: fmt::Debug + Send + Sync {
     /// Sends a push message or the reply to a blocked command. If `awaits` is set, the bytes are held until the journal
     /// is durable up to that point.
-    fn deliver(&self, bytes: Payload, next: Next, awaits: Option<Awaited>);
+    fn deliver(&self, bytes: Payload, next: AfterDelivery, awaits: Option<WriteBarrier>);
     /// Closes the connection.
     fn kill(&self);
     /// Moves the connection to thread `worker` once it is idle. Replication links do not move.
@@ -186,16 +186,16 @@ impl Client {
             query_buffer: AtomicU64::default(),
             output_buffer: AtomicU64::default(),
             buffer_memory: AtomicU64::default(),
-            backlog_since_ms: AtomicI64::default(),
+            over_soft_limit_since_ms: AtomicI64::default(),
             tls: None,
-            profile: Mutex::new(Profile::fresh()),
+            profile: Mutex::new(Profile::initial()),
             mailbox: Mutex::new(mailbox),
         }
     }
 
     /// Sets [`Client::tls`].
     #[must_use]
-    pub fn over_tls(self, tls: Option<Vec<String>>) -> Self {
+    pub fn with_tls(self, tls: Option<Vec<String>>) -> Self {
         Client { tls, ..self }
     }
 
@@ -208,7 +208,7 @@ impl Client {
 
     /// Records that another actor, on thread `worker`, now owns the connection. `mailbox` is `None` while it has no
     /// owner.
-    pub fn settle(&self, worker: usize, fd: i32, mailbox: Option<Box<dyn Mailbox>>) {
+    pub fn set_owner(&self, worker: usize, fd: i32, mailbox: Option<Box<dyn Mailbox>>) {
         self.fd.store(fd, Ordering::Relaxed);
         self.worker.store(worker, Ordering::Relaxed);
         *self.mailbox() = mailbox;
@@ -227,9 +227,9 @@ impl Client {
     }
 
     /// Records the command shown by CLIENT LIST.
-    pub fn runs(&self, command: CommandId) {
-        let number = u32::try_from(command.index()).unwrap_or(u32::MAX);
-        self.last_command.store(number, Ordering::Relaxed);
+    pub fn set_last_command(&self, command: CommandId) {
+        let index = u32::try_from(command.index()).unwrap_or(u32::MAX);
+        self.last_command.store(index, Ordering::Relaxed);
     }
 
     /// Returns whether the client connected over a Unix socket.
@@ -244,7 +244,7 @@ impl Client {
     }
 
     /// Sends `bytes` to the client. See [`Mailbox::deliver`].
-    pub fn deliver(&self, bytes: Payload, next: Next, awaits: Option<Awaited>) {
+    pub fn deliver(&self, bytes: Payload, next: AfterDelivery, awaits: Option<WriteBarrier>) {
         if let Some(mailbox) = &*self.mailbox() {
             mailbox.deliver(bytes, next, awaits);
         }
@@ -276,7 +276,7 @@ impl Client {
 
 impl Profile {
     /// Returns the profile of a new connection.
-    pub fn fresh() -> Self {
+    pub fn initial() -> Self {
         Profile {
             resp: 2,
             user: DEFAULT_USER.to_vec(),
@@ -363,11 +363,11 @@ pub(crate) mod testing {
 
 /// The action that a connection takes after a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Next {
+pub enum AfterDelivery {
     /// No action: the payload was a push message.
     Nothing,
     /// The payload was the reply to a blocked command; continue with the next request.
-    Request,
+    Resume,
     /// Close the connection.
-    End,
+    Close,
 }

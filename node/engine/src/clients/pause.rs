@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
 /// Deadline of a pause that lasts until it is ended explicitly.
-pub const FOR_EVER_MS: i64 = i64::MAX;
+pub const FOREVER_MS: i64 = i64::MAX;
 
 /// The reason for a pause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,15 +16,15 @@ pub enum Purpose {
     /// FAILOVER is in progress, so new writes would be lost.
     Failover,
     /// The node is shutting down.
-    Ending,
+    Shutdown,
     /// The node has been designated primary but may not accept writes yet.
-    Accession,
+    Promotion,
     /// The node has loaded its data, but the cluster has not assigned it a role yet.
     Startup,
 }
 
 /// One pause for each [`Purpose`].
-type ByPurpose = [Running; Purpose::Startup as usize + 1];
+type ByPurpose = [ActivePause; Purpose::Startup as usize + 1];
 
 /// The commands that a pause blocks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub enum PauseScope {
 /// The node's active pauses and the clients waiting on them.
 #[derive(Debug, Default)]
 pub struct Pause {
-    running: Mutex<ByPurpose>,
+    active: Mutex<ByPurpose>,
     /// Deadlines for writes and for all commands, in Unix milliseconds. Derived from `active`.
     writers_until_ms: AtomicI64,
     all_until_ms: AtomicI64,
@@ -49,9 +49,9 @@ pub struct Pause {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Running {
+struct ActivePause {
     until_ms: i64,
-    whom: PauseScope,
+    scope: PauseScope,
 }
 
 /// Registers a client as waiting on a pause until dropped.
@@ -65,30 +65,30 @@ pub struct Paused {
 
 impl Pause {
     /// Pauses until `until_ms` (Unix time). Never shortens or narrows an active pause with the same purpose.
-    pub fn begin(&self, purpose: Purpose, until_ms: i64, whom: PauseScope, now_ms: i64) {
-        self.change(|running| {
-            let running = &mut running[purpose as usize];
-            let keeps_all = running.until_ms > now_ms && running.whom == PauseScope::All;
-            running.whom = if keeps_all { PauseScope::All } else { whom };
-            running.until_ms = running.until_ms.max(until_ms);
+    pub fn start(&self, purpose: Purpose, until_ms: i64, scope: PauseScope, now_ms: i64) {
+        self.change(|active| {
+            let active = &mut active[purpose as usize];
+            let keeps_all = active.until_ms > now_ms && active.scope == PauseScope::All;
+            active.scope = if keeps_all { PauseScope::All } else { scope };
+            active.until_ms = active.until_ms.max(until_ms);
         });
     }
 
     /// Ends the pause for `purpose` and wakes all waiting clients so that they retry.
     pub fn end(&self, purpose: Purpose) {
-        self.change(|running| running[purpose as usize] = Running::default());
+        self.change(|active| active[purpose as usize] = ActivePause::default());
         self.ended.fetch_add(1, Ordering::AcqRel);
         lock(&self.waiting).values().for_each(Waker::wake_by_ref);
     }
 
     fn change(&self, change: impl FnOnce(&mut ByPurpose)) {
-        let mut running = lock(&self.running);
-        change(&mut running);
-        let until_ms = |counts: fn(&Running) -> bool| {
-            let counted = running.iter().filter(|running| counts(running));
-            counted.map(|running| running.until_ms).max().unwrap_or(0)
+        let mut active = lock(&self.active);
+        change(&mut active);
+        let until_ms = |filter: fn(&ActivePause) -> bool| {
+            let matching = active.iter().filter(|active| filter(active));
+            matching.map(|active| active.until_ms).max().unwrap_or(0)
         };
-        let all_until_ms = until_ms(|running| running.whom == PauseScope::All);
+        let all_until_ms = until_ms(|active| active.scope == PauseScope::All);
         self.all_until_ms.store(all_until_ms, Ordering::Release);
         let writers_until_ms = until_ms(|_| true);
         self.writers_until_ms
@@ -96,21 +96,21 @@ impl Pause {
     }
 
     /// Returns whether a pause for `purpose` is active.
-    pub fn is_on(&self, purpose: Purpose, now_ms: i64) -> bool {
-        lock(&self.running)[purpose as usize].until_ms > now_ms
+    pub fn is_active(&self, purpose: Purpose, now_ms: i64) -> bool {
+        lock(&self.active)[purpose as usize].until_ms > now_ms
     }
 
     /// Returns the earliest pause deadline, or `now_ms` if no pause is active.
     fn next_end_ms(&self, now_ms: i64) -> i64 {
-        let ends = lock(&self.running).map(|running| running.until_ms);
+        let ends = lock(&self.active).map(|active| active.until_ms);
         let ends = ends.into_iter().filter(|until_ms| *until_ms > now_ms);
         ends.min().unwrap_or(now_ms)
     }
 
     /// Returns whether a command must wait. `may_write` is called only during a write-only pause.
     #[inline]
-    pub fn stops(&self, now_ms: i64, may_write: impl FnOnce() -> bool) -> bool {
-        self.holds_expiry(now_ms)
+    pub fn blocks(&self, now_ms: i64, may_write: impl FnOnce() -> bool) -> bool {
+        self.suspends_expiry(now_ms)
             && (self.all_until_ms.load(Ordering::Acquire) > now_ms || may_write())
     }
 
@@ -121,7 +121,7 @@ impl Pause {
 
     /// Returns whether expiry and eviction are suspended.
     #[inline]
-    pub fn holds_expiry(&self, now_ms: i64) -> bool {
+    pub fn suspends_expiry(&self, now_ms: i64) -> bool {
         self.writers_until_ms.load(Ordering::Acquire) > now_ms
     }
 }
@@ -142,7 +142,7 @@ impl Paused {
     }
 
     /// Returns the milliseconds until the earliest pause deadline.
-    pub fn left_ms(&self, now_ms: i64) -> u64 {
+    pub fn remaining_ms(&self, now_ms: i64) -> u64 {
         u64::try_from(self.until_ms.saturating_sub(now_ms)).unwrap_or(0)
     }
 
@@ -167,35 +167,46 @@ mod tests {
     use super::*;
 
     /// Returns whether a write and a read, respectively, must wait.
-    fn stopped(pause: &Pause, now_ms: i64) -> (bool, bool) {
-        (pause.stops(now_ms, || true), pause.stops(now_ms, || false))
+    fn blocked(pause: &Pause, now_ms: i64) -> (bool, bool) {
+        (
+            pause.blocks(now_ms, || true),
+            pause.blocks(now_ms, || false),
+        )
     }
 
     #[test]
-    fn every_purpose_has_its_own_end() {
+    fn pauses_end_independently() {
         let pause = Pause::default();
-        assert_eq!(stopped(&pause, 0), (false, false));
-        pause.begin(Purpose::Failover, FOR_EVER_MS, PauseScope::Writers, 0);
-        pause.begin(Purpose::Client, 100, PauseScope::All, 0);
-        assert_eq!(stopped(&pause, 99), (true, true));
-        assert_eq!(stopped(&pause, 100), (true, false));
-        assert_eq!(pause.next_end_ms(99), 100, "readers go on before writers");
-        assert_eq!(pause.next_end_ms(100), FOR_EVER_MS);
-        assert!(pause.is_on(Purpose::Client, 99) && !pause.is_on(Purpose::Client, 100));
+        assert_eq!(blocked(&pause, 0), (false, false));
+        pause.start(Purpose::Failover, FOREVER_MS, PauseScope::Writers, 0);
+        pause.start(Purpose::Client, 100, PauseScope::All, 0);
+        assert_eq!(blocked(&pause, 99), (true, true));
+        assert_eq!(blocked(&pause, 100), (true, false));
+        assert_eq!(pause.next_end_ms(99), 100, "reads resume before writes");
+        assert_eq!(pause.next_end_ms(100), FOREVER_MS);
+        assert!(pause.is_active(Purpose::Client, 99) && !pause.is_active(Purpose::Client, 100));
         pause.end(Purpose::Client);
-        assert!(!pause.is_on(Purpose::Client, 50) && pause.is_on(Purpose::Failover, 50));
-        assert_eq!(stopped(&pause, 50), (true, false), "the failover goes on");
+        assert!(!pause.is_active(Purpose::Client, 50) && pause.is_active(Purpose::Failover, 50));
+        assert_eq!(
+            blocked(&pause, 50),
+            (true, false),
+            "the failover pause is still active"
+        );
         pause.end(Purpose::Failover);
-        assert_eq!(stopped(&pause, 50), (false, false));
+        assert_eq!(blocked(&pause, 50), (false, false));
     }
 
     #[test]
-    fn a_running_pause_becomes_neither_shorter_nor_weaker() {
+    fn active_pause_is_never_shortened_or_narrowed() {
         let pause = Pause::default();
-        pause.begin(Purpose::Client, 100, PauseScope::All, 0);
-        pause.begin(Purpose::Client, 50, PauseScope::Writers, 10);
-        assert_eq!(stopped(&pause, 99), (true, true));
-        pause.begin(Purpose::Client, 300, PauseScope::Writers, 200);
-        assert_eq!(stopped(&pause, 299), (true, false), "that one was over");
+        pause.start(Purpose::Client, 100, PauseScope::All, 0);
+        pause.start(Purpose::Client, 50, PauseScope::Writers, 10);
+        assert_eq!(blocked(&pause, 99), (true, true));
+        pause.start(Purpose::Client, 300, PauseScope::Writers, 200);
+        assert_eq!(
+            blocked(&pause, 299),
+            (true, false),
+            "the first pause had expired"
+        );
     }
 }

@@ -7,22 +7,22 @@ use crate::process::buffers::{Account, Charge};
 
 /// Messages of at least this size are shared between subscribers. Shorter ones are copied, so that many fit in one
 /// write.
-const SHARE_FROM: usize = 8 << 10;
+const SHARE_THRESHOLD: usize = 8 << 10;
 
 /// Encoded messages, or the reply to a blocked command.
 #[derive(Debug, Clone)]
 pub enum Payload {
     /// For one connection, which accounts for the memory.
-    Own(Vec<u8>),
+    Owned(Vec<u8>),
     /// One message for many connections, accounted for once.
     Shared(Arc<(Vec<u8>, Charge)>),
 }
 
 impl Payload {
     /// Wraps a message that may go to many subscribers.
-    pub(crate) fn for_many(mut bytes: Vec<u8>) -> Payload {
-        if bytes.len() < SHARE_FROM {
-            return Payload::Own(bytes);
+    pub(crate) fn broadcast(mut bytes: Vec<u8>) -> Payload {
+        if bytes.len() < SHARE_THRESHOLD {
+            return Payload::Owned(bytes);
         }
         bytes.shrink_to_fit();
         let charge = Charge::new(Account::Clients, bytes.len());
@@ -30,9 +30,9 @@ impl Payload {
     }
 
     /// Returns the allocated bytes that are not shared with other connections.
-    pub fn own_memory(&self) -> usize {
+    pub fn owned_memory(&self) -> usize {
         match self {
-            Payload::Own(bytes) => bytes.capacity(),
+            Payload::Owned(bytes) => bytes.capacity(),
             Payload::Shared(_) => 0,
         }
     }
@@ -43,7 +43,7 @@ impl Deref for Payload {
 
     fn deref(&self) -> &[u8] {
         match self {
-            Payload::Own(bytes) => bytes,
+            Payload::Owned(bytes) => bytes,
             Payload::Shared(shared) => &shared.0,
         }
     }

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use almandine_catalog::{CommandId, OwnedRequest};
 use almandine_protocol::Version;
-use almandine_storage::Shared;
+use almandine_storage::SharedBytes;
 
 use crate::acl::{Accounts, Login};
 use crate::clients::Client;
-use crate::replication::{Announced, Attachment};
+use crate::replication::{ReplconfOptions, SyncRequest};
 
 /// The state of one connection that commands read and change.
 #[derive(Debug, Clone)]
@@ -25,7 +25,7 @@ pub struct Session {
     /// Authentication state.
     pub login: Login,
     /// CLIENT REPLY.
-    pub replies: Replies,
+    pub replies: ReplyMode,
     /// CLIENT NO-TOUCH: reads do not update LRU/LFU data.
     pub no_touch: bool,
     /// CLIENT NO-EVICT.
@@ -42,7 +42,7 @@ pub struct Session {
     /// ASKING: the next command may access a slot that is being imported.
     pub is_asking: bool,
     /// CLIENT TRACKING.
-    pub tracking: Tracks,
+    pub tracking: TrackingMode,
     /// Between MULTI and EXEC.
     pub transaction: Option<Transaction>,
     /// Number of watched keys.
@@ -54,23 +54,23 @@ pub struct Session {
     /// Close the connection after sending the reply.
     pub closing: bool,
     /// Set while the first request of the batch has an argument large enough to be stored without copying.
-    pub whole: Option<Whole>,
+    pub large_request: Option<LargeRequest>,
     /// Zero-copy values in the replies of the current batch.
-    pub attached: Attached,
+    pub spliced: SplicedValues,
     /// Journal offset after this connection's last write batch.
-    pub written: u64,
+    pub last_write_offset: u64,
     /// HIMPORT PREPARE.
     pub field_sets: Option<Box<FieldSets>>,
     /// Options received with REPLCONF.
-    pub announced: Option<Box<Announced>>,
+    pub replconf: Option<Box<ReplconfOptions>>,
     /// Set by PSYNC, together with `closing`: the connection becomes a replica link.
-    pub attachment: Option<Box<Attachment>>,
+    pub sync_request: Option<Box<SyncRequest>>,
 }
 
 /// A request in a dedicated buffer, rearranged so that its largest argument comes first: `argument \r\n | bytes before
 /// it | bytes after it`.
 #[derive(Debug, Clone)]
-pub struct Whole {
+pub struct LargeRequest {
     pub block: Arc<Vec<u8>>,
     /// Length of the large argument.
     pub length: usize,
@@ -80,11 +80,11 @@ pub struct Whole {
 
 /// Large values that are spliced into replies without copying, with their positions in the reply buffer.
 #[derive(Debug, Clone, Default)]
-pub struct Attached(Vec<(usize, Shared)>);
+pub struct SplicedValues(Vec<(usize, SharedBytes)>);
 
 /// CLIENT REPLY ON, OFF, SKIP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Replies {
+pub enum ReplyMode {
     /// Every reply is sent.
     On,
     /// No reply is sent.
@@ -121,7 +121,7 @@ impl Session {
             db: 0,
             version: Version::Resp2,
             login,
-            replies: Replies::On,
+            replies: ReplyMode::On,
             no_touch: false,
             no_evict: false,
             is_readonly: false,
@@ -129,28 +129,28 @@ impl Session {
             has_seen_primary: false,
             has_published: false,
             is_asking: false,
-            tracking: Tracks::Nothing,
+            tracking: TrackingMode::Off,
             transaction: None,
             watched: 0,
             subscriptions: 0,
             shows_multi: false,
             closing: false,
-            whole: None,
-            attached: Attached::default(),
-            written: 0,
+            large_request: None,
+            spliced: SplicedValues::default(),
+            last_write_offset: 0,
             field_sets: None,
-            announced: None,
-            attachment: None,
+            replconf: None,
+            sync_request: None,
         }
     }
 
     /// Authenticates as the first enabled user named by the client's TLS certificate, if any.
-    pub fn log_in_by_certificate(&mut self, accounts: &Accounts) {
+    pub fn authenticate_by_certificate(&mut self, accounts: &Accounts) {
         let acl = accounts.acl();
         let names = self.client.tls.iter().flatten();
         let mut users = names.filter_map(|name| acl.user(name.as_bytes()));
-        if let Some(user) = users.find(|user| user.is_on) {
-            self.login.enter(user.clone());
+        if let Some(user) = users.find(|user| user.is_enabled) {
+            self.login.set_user(user.clone());
             self.client.profile().user.clone_from(&user.name);
         }
     }
@@ -166,14 +166,14 @@ impl Session {
     }
 
     /// Returns whether the connection can move to another thread, which requires that the shard holds no state for it.
-    pub fn is_plain(&self) -> bool {
+    pub fn is_relocatable(&self) -> bool {
         self.transaction.is_none()
             && self.watched == 0
             && self.subscriptions == 0
-            && self.tracking == Tracks::Nothing
-            && self.attachment.is_none()
+            && self.tracking == TrackingMode::Off
+            && self.sync_request.is_none()
             && !self.closing
-            && !self.client.profile().monitors
+            && !self.client.profile().is_monitor
     }
 
     /// Returns whether only subscriber commands are allowed: RESP2 cannot distinguish a message from a reply.
@@ -183,25 +183,25 @@ impl Session {
     }
 }
 
-impl Whole {
+impl LargeRequest {
     /// Returns a zero-copy handle to `argument` if it is the large argument.
-    pub fn share(&self, argument: &[u8]) -> Option<Shared> {
+    pub fn share(&self, argument: &[u8]) -> Option<SharedBytes> {
         let is_first = std::ptr::eq(argument.as_ptr(), self.block.as_ptr());
         (is_first && argument.len() == self.length)
-            .then(|| Shared::beginning_of(&self.block, self.length))?
+            .then(|| SharedBytes::from_prefix(&self.block, self.length))?
     }
 
     /// Returns the first `end` bytes in their original order.
-    pub fn in_order(&self, end: usize) -> Vec<u8> {
-        let (argument, others) = self.block[..end].split_at(self.length + 2);
-        let (before, after) = others.split_at(self.before);
+    pub fn to_wire_order(&self, end: usize) -> Vec<u8> {
+        let (argument, rest) = self.block[..end].split_at(self.length + 2);
+        let (before, after) = rest.split_at(self.before);
         [before, argument, after].concat()
     }
 }
 
-impl Attached {
+impl SplicedValues {
     /// Splices `bytes` in at `position` in the reply buffer.
-    pub fn push(&mut self, position: usize, bytes: Shared) {
+    pub fn push(&mut self, position: usize, bytes: SharedBytes) {
         self.0.push((position, bytes));
     }
 
@@ -213,8 +213,8 @@ impl Attached {
     /// Returns the number of bytes spliced in at or after `position`.
     #[inline]
     pub fn len_from(&self, position: usize) -> usize {
-        let behind = self.0.iter().filter(|(at, _)| *at >= position);
-        behind.map(|(_, bytes)| bytes.len()).sum()
+        let following = self.0.iter().filter(|(at, _)| *at >= position);
+        following.map(|(_, bytes)| bytes.len()).sum()
     }
 
     /// Drops the values at or after `position`.
@@ -223,31 +223,31 @@ impl Attached {
     }
 
     /// Splits `out` at `start` and returns the tail with its spliced values copied in.
-    pub fn cut_off(&mut self, out: &mut Vec<u8>, start: usize) -> Vec<u8> {
-        let (mut whole, mut from) = (Vec::new(), start);
+    pub fn split_off(&mut self, out: &mut Vec<u8>, start: usize) -> Vec<u8> {
+        let (mut tail, mut from) = (Vec::new(), start);
         for (at, bytes) in self.0.iter().filter(|(at, _)| *at >= start) {
-            whole.extend_from_slice(&out[from..*at]);
-            whole.extend_from_slice(bytes);
+            tail.extend_from_slice(&out[from..*at]);
+            tail.extend_from_slice(bytes);
             from = *at;
         }
-        whole.extend_from_slice(&out[from..]);
+        tail.extend_from_slice(&out[from..]);
         self.truncate(start);
         out.truncate(start);
-        whole
+        tail
     }
 
     /// Removes and returns all values in order.
     #[inline]
-    pub fn take(&mut self) -> Vec<(usize, Shared)> {
+    pub fn take(&mut self) -> Vec<(usize, SharedBytes)> {
         std::mem::take(&mut self.0)
     }
 }
 
 /// A session's CLIENT TRACKING mode.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Tracks {
+pub enum TrackingMode {
     #[default]
-    Nothing,
+    Off,
     /// Tracks every key that the client reads.
     Reads,
     /// Tracks only the command after CLIENT CACHING YES, which sets the flag.
@@ -255,24 +255,24 @@ pub enum Tracks {
     /// Tracks all but the command after CLIENT CACHING NO, which sets the flag.
     OptOut(bool),
     /// BCAST: tracks keys by prefix, whether or not the client has read them.
-    Prefixes,
+    Broadcast,
 }
 
-impl Tracks {
+impl TrackingMode {
     /// Returns whether the keys read by the current command are tracked.
-    pub(crate) fn remembers(self) -> bool {
+    pub(crate) fn tracks_reads(self) -> bool {
         match self {
-            Tracks::Nothing | Tracks::Prefixes => false,
-            Tracks::Reads => true,
-            Tracks::OptIn(is_said) => is_said,
-            Tracks::OptOut(is_said) => !is_said,
+            TrackingMode::Off | TrackingMode::Broadcast => false,
+            TrackingMode::Reads => true,
+            TrackingMode::OptIn(is_set) => is_set,
+            TrackingMode::OptOut(is_set) => !is_set,
         }
     }
 
     /// Clears the flag set by CLIENT CACHING.
-    pub(crate) fn forget_caching(&mut self) {
+    pub(crate) fn reset_caching(&mut self) {
         match self {
-            Tracks::OptIn(is_said) | Tracks::OptOut(is_said) => *is_said = false,
+            TrackingMode::OptIn(is_set) | TrackingMode::OptOut(is_set) => *is_set = false,
             _ => {}
         }
     }

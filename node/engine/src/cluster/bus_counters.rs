@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The reason that a frame or connection was dropped. The lowercased variant names are exported as metric labels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
+pub enum DropReason {
     /// The connection did not start with a bus handshake.
     Greeting,
     /// Unsupported protocol version.
@@ -23,13 +23,13 @@ pub enum Fault {
     /// The frame is from another cluster. The link stays open.
     Cluster,
     /// The peer has an unexpected node ID.
-    Stranger,
+    UnexpectedNode,
     /// The node connected to itself.
-    Itself,
+    SelfConnection,
     /// The link was idle for too long.
-    Silence,
+    IdleTimeout,
     /// Too many connections are waiting to authenticate.
-    Crowd,
+    TooManyConnections,
     /// The send queue is full. The link stays open.
     Queue,
     /// There is no link to the destination.
@@ -37,43 +37,52 @@ pub enum Fault {
     /// The peer is on another host and no `cluster-secret` is set.
     Protected,
     /// The peer did not use TLS, which is required.
-    Plain,
+    Plaintext,
     /// Another running process has the same node ID.
     Duplicate,
 }
 
-impl Fault {
+impl DropReason {
     /// Every reason with its human-readable description.
-    pub const ALL: [(Fault, &'static str); 17] = [
-        (Fault::Greeting, "it does not speak as a node"),
-        (Fault::Version, "it speaks a version that we do not know"),
-        (Fault::Length, "a frame is too short or too long"),
-        (Fault::Kind, "a frame is of a kind that we do not know"),
-        (Fault::Tag, "a frame is not made with our secret"),
-        (Fault::Replay, "a frame is not the next one"),
-        (Fault::Truncated, "it has ended within a frame"),
-        (Fault::Cluster, "a frame is from another cluster"),
+    pub const ALL: [(DropReason, &'static str); 17] = [
+        (DropReason::Greeting, "invalid cluster bus handshake"),
+        (DropReason::Version, "unsupported protocol version"),
+        (DropReason::Length, "invalid frame length"),
+        (DropReason::Kind, "unknown frame type"),
         (
-            Fault::Stranger,
-            "it is another node than the one expected there",
+            DropReason::Tag,
+            "frame authentication failed; check cluster-secret",
         ),
-        (Fault::Itself, "it is this node itself"),
-        (Fault::Silence, "nothing was heard for too long"),
-        (Fault::Crowd, "too many wait to show who they are"),
-        (Fault::Queue, "too much waits to be sent"),
-        (Fault::NoLink, "there is no link"),
+        (DropReason::Replay, "frame is replayed or out of sequence"),
         (
-            Fault::Protected,
-            "it is on another machine, and there is no cluster-secret",
+            DropReason::Truncated,
+            "connection closed in the middle of a frame",
         ),
-        (Fault::Plain, "it does not speak TLS"),
-        (Fault::Duplicate, "another process has the same node ID"),
+        (DropReason::Cluster, "frame is from another cluster"),
+        (DropReason::UnexpectedNode, "peer has an unexpected node ID"),
+        (DropReason::SelfConnection, "node connected to itself"),
+        (DropReason::IdleTimeout, "link timed out"),
+        (
+            DropReason::TooManyConnections,
+            "too many unauthenticated connections",
+        ),
+        (DropReason::Queue, "send queue is full"),
+        (DropReason::NoLink, "no link to the destination"),
+        (
+            DropReason::Protected,
+            "peer is on another host and cluster-secret is not set",
+        ),
+        (DropReason::Plaintext, "peer does not use TLS"),
+        (
+            DropReason::Duplicate,
+            "another process has the same node ID",
+        ),
     ];
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for DropReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let found = Fault::ALL.iter().find(|(fault, _)| fault == self);
+        let found = DropReason::ALL.iter().find(|(reason, _)| reason == self);
         f.write_str(found.map_or("", |(_, text)| text))
     }
 }
@@ -84,13 +93,13 @@ pub struct BusCounters {
     received: AtomicU64,
     sent_bytes: AtomicU64,
     received_bytes: AtomicU64,
-    faults: [AtomicU64; Fault::ALL.len()],
+    drops: [AtomicU64; DropReason::ALL.len()],
 }
 
 impl BusCounters {
     /// Returns the number of drops for `reason`.
-    pub fn dropped(&self, fault: Fault) -> u64 {
-        self.faults[fault as usize].load(Ordering::Relaxed)
+    pub fn dropped(&self, reason: DropReason) -> u64 {
+        self.drops[reason as usize].load(Ordering::Relaxed)
     }
 
     /// Returns the number of frames and bytes sent, including keepalives.
@@ -105,16 +114,16 @@ impl BusCounters {
         (self.received.load(Ordering::Relaxed), bytes)
     }
 
-    pub fn drop_for(&self, fault: Fault) {
-        self.faults[fault as usize].fetch_add(1, Ordering::Relaxed);
+    pub fn record_drop(&self, reason: DropReason) {
+        self.drops[reason as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    pub fn send(&self, bytes: usize) {
+    pub fn record_sent(&self, bytes: usize) {
         self.sent.fetch_add(1, Ordering::Relaxed);
         self.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    pub fn receive(&self, bytes: usize) {
+    pub fn record_received(&self, bytes: usize) {
         self.received.fetch_add(1, Ordering::Relaxed);
         self.received_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed);

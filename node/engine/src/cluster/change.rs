@@ -7,7 +7,7 @@ use almandine_cluster::machine;
 #[derive(Debug, Clone)]
 pub enum ClusterChange {
     /// Applied in order, stopping at the first rejection. Earlier proposals are not rolled back.
-    Orders(Vec<machine::Order>),
+    Proposals(Vec<machine::Proposal>),
     /// CLUSTER MEET.
     Meet { ip: IpAddr, bus_port: u16 },
     /// CLUSTER MEET with a hostname, which is resolved off the command thread.
@@ -22,10 +22,10 @@ pub enum ClusterChange {
         /// Whether the node gets a new ID.
         is_hard: bool,
         /// Whether to flush the keys afterwards. A replica that leaves its shard does not own them.
-        gives_keys_up: bool,
+        flush_keys: bool,
     },
     /// CLUSTER FAILOVER.
-    FailOver(Force),
+    Failover(Force),
     /// CLUSTER FAILOVER ABORT.
     AbortFailover,
     /// CLUSTER SAVECONFIG. Committed state is already on disk, so this only rewrites the human-readable copy.

@@ -1,31 +1,33 @@
 //! Error replies for cluster redirections and rejected changes. The text matches Redis wherever Redis has the same
 //! error.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::view::{Down, Redirection, Target};
 
 /// The error for a cluster that spans several hosts without a `cluster-secret`.
-pub const BUS_PROTECTED: &str = "Nodes on other machines are kept out, as nothing says who may be one: start all nodes with the \
-    same cluster-secret, or say that whoever reaches the bus may be a node: --cluster-secret ''";
+pub const BUS_PROTECTED: &str = "Nodes on other hosts are rejected because the cluster bus has no authentication: start all nodes with the same \
+ cluster-secret, or allow any host that can reach the bus port to join with --cluster-secret ''";
 
 /// Returns the reply to a request that this node does not serve. TLS clients are redirected to the TLS port.
 #[cold]
-pub(crate) fn redirected<'a>(redirection: Redirection<'a>, over_tls: bool) -> Fault {
+pub(crate) fn redirection_error<'a>(redirection: Redirection<'a>, over_tls: bool) -> CommandError {
     let endpoint = |to: &'a Target| match over_tls {
         true => &to.tls_endpoint,
         false => &to.endpoint,
     };
     match redirection {
-        Redirection::Moved { slot, to } => Fault::text(format!("MOVED {slot} {}", endpoint(to))),
-        Redirection::Ask { slot, to } => Fault::text(format!("ASK {slot} {}", endpoint(to))),
+        Redirection::Moved { slot, to } => {
+            CommandError::text(format!("MOVED {slot} {}", endpoint(to)))
+        }
+        Redirection::Ask { slot, to } => CommandError::text(format!("ASK {slot} {}", endpoint(to))),
         Redirection::CrossSlot => {
-            Fault::new("CROSSSLOT Keys in request don't hash to the same slot")
+            CommandError::new("CROSSSLOT Keys in request don't hash to the same slot")
         }
         Redirection::TryAgain => {
-            Fault::new("TRYAGAIN Multiple keys request during rehashing of slot")
+            CommandError::new("TRYAGAIN Multiple keys request during rehashing of slot")
         }
-        Redirection::Down(down) => Fault::new(match down {
+        Redirection::Down(down) => CommandError::new(match down {
             Down::NotServed => "CLUSTERDOWN Hash slot not served",
             Down::Cluster => "CLUSTERDOWN The cluster is down",
             Down::ReadsOnly => "CLUSTERDOWN The cluster is down and only accepts read commands",
@@ -36,8 +38,8 @@ pub(crate) fn redirected<'a>(redirection: Redirection<'a>, over_tls: bool) -> Fa
 /// Returns the reply to a rejected cluster change.
 #[cold]
 #[rustfmt::skip]
-#[expect(clippy::too_many_lines, reason = "a table: one line a reply")]
-pub(crate) fn refused(refusal: Refusal) -> Fault {
+#[expect(clippy::too_many_lines, reason = "a table with one line per reply")]
+pub(crate) fn refusal_error(refusal: Refusal) -> CommandError {
     use Refusal::*;
     let text: String = match refusal {
         SlotBusy(slot) => format!("ERR Slot {slot} is already busy"),
@@ -60,60 +62,60 @@ pub(crate) fn refused(refusal: Refusal) -> Fault {
         ForgetsPrimary => "ERR Can't forget my master!".into(),
         LastNode => "ERR The last node can't be forgotten".into(),
         OwnsSlots(node) => format!("ERR Node {node} still owns slots"),
-        HostTooLong => "ERR The name of the host is too long".into(),
+        HostTooLong => "ERR Hostname is too long".into(),
         BadHostname => "ERR Hostnames may only contain alphanumeric characters, hyphens or dots".into(),
         InvalidEpoch(epoch) => format!("ERR Invalid config epoch specified: {epoch}"),
-        EpochOfMember => "ERR The user can assign a config epoch only when the node does not know any other node.".into(),
+        EpochWithPeers => "ERR The user can assign a config epoch only when the node does not know any other node.".into(),
         EpochIsSet => "ERR Node config epoch is already non-zero".into(),
-        EpochsExhausted => "ERR No epoch is left".into(),
+        EpochsExhausted => "ERR Config epochs are exhausted".into(),
         StaleEpoch { shard, epoch, expected } => format!("ERR Shard {shard} is at epoch {epoch}, not {expected}"),
         StaleRevision { id, known, expected } => format!("ERR Shard {id} is at revision {}.{}, not {}.{}", known.0, known.1, expected.0, expected.1),
         NotInShard(candidate, shard) => format!("ERR Node {candidate} is not in shard {shard}"),
-        NotReplicaOf(stranger, id) => format!("ERR Node {stranger} is no replica in shard {id}"),
-        InSyncWithoutAcks => "ERR Without acknowledgements of replicas nobody knows who is in sync".into(),
+        NotReplicaOf(node, id) => format!("ERR Node {node} is not a replica in shard {id}"),
+        InSyncWithoutAcks => "ERR An in-sync set requires replica acknowledgements".into(),
         CandidateNotInSync(candidate, shard) => format!("NOGOODREPLICA Node {candidate} may lack writes that shard {shard} has acknowledged"),
         NotReplica => "ERR You should send CLUSTER FAILOVER to a replica".into(),
         UnknownPrimary => "ERR I'm a replica but my master is unknown to me".into(),
         PrimaryDown => "ERR Master is down or failed, please use CLUSTER FAILOVER FORCE".into(),
         NotInSync => "NOGOODREPLICA This replica may lack writes that were acknowledged".into(),
         FailoverInProgress => "TRYAGAIN A failover is in progress".into(),
-        PrimaryDeclined => "TRYAGAIN The primary can't hand over at the moment".into(),
-        PrimaryAborted => "ERR The primary has given the failover up".into(),
+        PrimaryDeclined => "TRYAGAIN The primary can't start a switchover right now".into(),
+        PrimaryAborted => "ERR The primary aborted the failover".into(),
         Aborted => "ERR Failover manually aborted".into(),
         PrimaryChanged => "ERR Another node has become the primary".into(),
         PauseTimedOut => "TIMEOUT The primary did not pause in time".into(),
         CatchUpTimedOut => "TIMEOUT The replica did not catch up with its primary in time".into(),
-        PromotionTimedOut => "TIMEOUT The failover is proposed, but not decided yet".into(),
+        PromotionTimedOut => "TIMEOUT The failover was proposed but is not committed yet".into(),
         NothingToAbort => "ERR No failover in progress.".into(),
-        AlreadyProposed => "ERR The failover is being decided already".into(),
-        AlreadyPromoted => "ERR Another node leads already".into(),
-        AlreadyForcing => "ERR A failover is under way already".into(),
-        NotMember => "ERR The cluster does not know this node".into(),
-        Removed => "ERR The cluster has let this node go".into(),
-        JustJoined => "ERR The node has just been taken in, and knows nothing of its cluster yet: there is nothing to take over".into(),
-        NoSlotsToTake => "ERR The shard owns no slots, and no majority answers: there is nothing to take over".into(),
-        Superseded => "ERR The cluster has gone on without this node, and does not answer now; CLUSTER FAILOVER TAKEOVER goes on without that".into(),
-        NoQuorum(count) => format!("CLUSTERDOWN No majority of the {count} voters answers, and they may have decided what this node does not know; CLUSTER FAILOVER TAKEOVER goes on without that"),
-        NotVoter => "CLUSTERDOWN No majority answers, and this node does not vote: it may not know what was decided; CLUSTER FAILOVER TAKEOVER goes on without that".into(),
-        ForcedNotInSync => "ERR This replica may lack writes that were acknowledged; CLUSTER FAILOVER TAKEOVER goes on without that".into(),
-        AdoptionIncomplete => "CLUSTERDOWN Not all nodes of the cluster that nodes.conf describes are here; CLUSTER FAILOVER TAKEOVER goes on without them".into(),
-        ForceUncommitted => "CLUSTERDOWN No majority has confirmed the failover; it may still be made".into(),
-        UnknownEntry => "ERR The cluster's log has an entry that this version does not understand".into(),
+        AlreadyProposed => "ERR The failover has already been proposed".into(),
+        AlreadyPromoted => "ERR Another node has already been promoted".into(),
+        AlreadyForcing => "ERR A failover is already in progress".into(),
+        NotMember => "ERR This node is not a member of the cluster".into(),
+        Removed => "ERR This node has been removed from the cluster".into(),
+        JustJoined => "ERR This node has just joined and has not received the cluster state yet: there is nothing to take over".into(),
+        NoSlotsToTake => "ERR The shard owns no slots and no majority is reachable: there is nothing to take over".into(),
+        Superseded => "ERR This node's cluster state is outdated and the cluster is unreachable; use CLUSTER FAILOVER TAKEOVER to proceed anyway".into(),
+        NoQuorum(count) => format!("CLUSTERDOWN No majority of the {count} voters is reachable, and this node may have missed committed changes; use CLUSTER FAILOVER TAKEOVER to proceed anyway"),
+        NotVoter => "CLUSTERDOWN No majority is reachable, and this node is not a voter, so it may have missed committed changes; use CLUSTER FAILOVER TAKEOVER to proceed anyway".into(),
+        ForcedNotInSync => "ERR This replica may lack writes that were acknowledged; use CLUSTER FAILOVER TAKEOVER to proceed anyway".into(),
+        AdoptionIncomplete => "CLUSTERDOWN Not all nodes listed in nodes.conf have joined; use CLUSTER FAILOVER TAKEOVER to proceed without them".into(),
+        ForceUncommitted => "CLUSTERDOWN No majority has confirmed the failover; it may still be committed".into(),
+        UnknownEntry => "ERR The Raft log has an entry that this version does not support".into(),
         Disabled => "ERR This instance has cluster support disabled".into(),
         BusProtected => format!("ERR {BUS_PROTECTED}"),
-        TooManyMeets => "TRYAGAIN Too many nodes are being met".into(),
-        Incompatible(obstacle) => format!("ERR The node cannot be met: {obstacle}"),
+        TooManyMeets => "TRYAGAIN Too many CLUSTER MEET handshakes are in progress".into(),
+        Incompatible(obstacle) => format!("ERR The node is incompatible: {obstacle}"),
         MergeConflict => "ERR The two clusters cannot be merged: a slot is assigned in both, or is being migrated".into(),
         UnknownHost(address) => format!("ERR Invalid node address specified: {address}"),
         JoinTimedOut => "CLUSTERDOWN The node was not admitted within 20 seconds: joining needs a quorum, and merging two clusters needs all their nodes up and upgraded".into(),
-        BusUnreachable => "ERR The node does not answer at its bus port".into(),
-        AlreadyResetting => "ERR The node is being reset already".into(),
-        TooManyChanges => "TRYAGAIN Too many changes of the cluster wait".into(),
-        DiskBehind => "TRYAGAIN The node has too much to write down".into(),
-        NotProposed => "CLUSTERDOWN The cluster could not be asked for the change; it was not made".into(),
-        Uncommitted => "CLUSTERDOWN No majority has confirmed the change; it may still be made".into(),
-        OutcomeUnknown => "CLUSTERDOWN The cluster has dealt with the change, and what became of it is not known here".into(),
-        Unconfirmed => "CLUSTERDOWN No majority has confirmed that the change is made".into(),
+        BusUnreachable => "ERR The node is unreachable on its cluster bus port".into(),
+        AlreadyResetting => "ERR A reset is already in progress".into(),
+        TooManyChanges => "TRYAGAIN Too many cluster changes are pending".into(),
+        DiskBehind => "TRYAGAIN Too many cluster events are waiting for the disk".into(),
+        NotProposed => "CLUSTERDOWN The change could not be proposed and was not applied".into(),
+        Uncommitted => "CLUSTERDOWN No majority has confirmed the change; it may still be committed".into(),
+        OutcomeUnknown => "CLUSTERDOWN The cluster processed the change, but this node does not know the result".into(),
+        Unconfirmed => "CLUSTERDOWN No majority has confirmed that the change is in effect".into(),
     };
-    Fault::text(text)
+    CommandError::text(text)
 }

@@ -12,7 +12,7 @@ pub mod bus_counters;
 pub mod change;
 pub mod errors;
 pub mod relay;
-pub mod spread;
+pub mod slot_distribution;
 mod state;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -20,11 +20,11 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use almandine_cluster::dataset::Contents;
-use almandine_cluster::failover::{Availability, Succession};
+use almandine_cluster::failover::{Availability, FailoverRecord};
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::machine::Voters;
 use almandine_cluster::topology::{Shard, Topology};
-use almandine_cluster::view::{Link, Peer, Preferred, Routing, Traffic, View};
+use almandine_cluster::view::{EndpointType, Link, Peer, Routing, Traffic, View};
 use arc_swap::ArcSwap;
 
 use self::bus_counters::BusCounters;
@@ -34,24 +34,24 @@ use crate::replication::Replication;
 
 /// Values of `Cluster::completeness`.
 const UNKNOWN: u8 = 0;
-const NOT_WHOLE: u8 = 1;
-const WHOLE: u8 = 2;
+const INCOMPLETE: u8 = 1;
+const COMPLETE: u8 = 2;
 
 /// The current cluster view, this node's lease and its local observations of peers.
 #[derive(Debug)]
 pub struct Cluster {
     cluster_view: ArcSwap<ClusterView>,
-    heard: Mutex<Heard>,
+    observations: Mutex<Observations>,
     holds_keys: AtomicBool,
     /// How many FAILOVER commands the shard has sent to `ConfigActor`.
     switchovers_requested: AtomicU64,
     /// Expiry of this node's primary lease on the [`Node::uptime_ms`](crate::node::Node::uptime_ms) clock, or 0 without
     /// a lease.
-    lease_ms: AtomicU64,
+    lease_until_ms: AtomicU64,
     /// See [`Cluster::set_awaits_bootstrap`].
-    awaits_company: AtomicBool,
+    awaits_bootstrap: AtomicBool,
     /// See [`Cluster::is_complete`].
-    wholeness: AtomicU8,
+    completeness: AtomicU8,
     /// This is the node's first start, so it has never acknowledged a write.
     pub is_new: bool,
     /// Cluster bus traffic and drop counters.
@@ -70,7 +70,7 @@ pub struct ClusterView {
     /// The slot routing table.
     pub routing: Routing,
     /// The endpoint type reported to clients.
-    pub preferred: Preferred,
+    pub preferred: EndpointType,
     /// Raft membership and status.
     pub voters: Voters,
     /// Whether a quorum has confirmed, since this node started, that its copy of the Raft log is up to date.
@@ -83,7 +83,7 @@ pub struct ClusterView {
 
 /// This node's local, unreplicated knowledge of its peers.
 #[derive(Debug, Clone, Default)]
-pub struct Heard {
+pub struct Observations {
     /// Contains only the peers that this node has received information about.
     pub peers: BTreeMap<NodeId, Peer>,
     /// Cluster bus connections.
@@ -93,19 +93,19 @@ pub struct Heard {
     /// Members of this primary's in-sync set that lag. They stay in it while it would be smaller than `min-insync` without them.
     pub lagging: BTreeSet<NodeId>,
     /// Whether a majority of the voters is reachable.
-    pub hears_majority: bool,
+    pub has_quorum: bool,
     /// The failure detector's status, for probes and INFO.
     pub availability: Availability,
     /// The availability zones that nodes have announced.
     pub zones: BTreeMap<NodeId, String>,
     /// Redis's name for the state of a switchover involving this node; empty if not known yet.
-    pub hand_over_state: &'static str,
+    pub switchover_state: &'static str,
     /// This primary of a replication group has received FAILOVER, and no replica has been promoted yet.
     pub is_switching: bool,
     /// How many FAILOVER commands `ConfigActor` has received.
     pub switchovers_received: u64,
     /// The last known failover of each shard.
-    pub successions: BTreeMap<ShardId, Succession>,
+    pub last_failovers: BTreeMap<ShardId, FailoverRecord>,
     /// The Sentinel port of each peer.
     pub sentinel_ports: BTreeMap<NodeId, u16>,
     pub failovers: Failovers,
@@ -115,7 +115,7 @@ pub struct Heard {
 #[derive(Debug, Clone, Default)]
 pub struct Failovers {
     /// Recent failovers and their shards, newest first.
-    pub last: VecDeque<(ShardId, Succession)>,
+    pub recent: VecDeque<(ShardId, FailoverRecord)>,
     /// Number of failovers since startup, by cause.
     pub counts: BTreeMap<&'static str, u64>,
 }
@@ -123,15 +123,15 @@ pub struct Failovers {
 /// Maximum length of the failover history.
 const FAILOVERS_MAX: usize = 32;
 
-impl Heard {
+impl Observations {
     /// Records a change of primary. Failovers before `started_ms` (Unix time) are listed but not counted, because the
     /// processes running at that time counted them.
-    pub fn note_failover(&mut self, shard: ShardId, succession: Succession, started_ms: i64) {
-        self.successions.insert(shard, succession);
-        self.failovers.last.push_front((shard, succession));
-        self.failovers.last.truncate(FAILOVERS_MAX);
-        if i64::try_from(succession.at_ms).is_ok_and(|at_ms| at_ms >= started_ms) {
-            let cause = succession.cause.name();
+    pub fn record_failover(&mut self, shard: ShardId, failover: FailoverRecord, started_ms: i64) {
+        self.last_failovers.insert(shard, failover);
+        self.failovers.recent.push_front((shard, failover));
+        self.failovers.recent.truncate(FAILOVERS_MAX);
+        if i64::try_from(failover.at_ms).is_ok_and(|at_ms| at_ms >= started_ms) {
+            let cause = failover.cause.name();
             *self.failovers.counts.entry(cause).or_default() += 1;
         }
     }
@@ -145,11 +145,11 @@ impl ClusterView {
     }
 
     /// Returns whether this node is the primary of a replication group that replicates from an external server.
-    pub fn leads_copy(&self) -> bool {
-        self.topology.leads(self.myself)
+    pub fn replicates_external(&self) -> bool {
+        self.topology.is_primary(self.myself)
             && self
                 .own_shard()
-                .is_some_and(|shard| shard.outside.is_some())
+                .is_some_and(|shard| shard.external_primary.is_some())
     }
 
     /// The member that this node replicates from, if it is a replica.
@@ -159,12 +159,12 @@ impl ClusterView {
     }
 
     /// Returns the view from which CLUSTER commands build their replies.
-    pub fn view<'a>(&'a self, heard: &'a Heard) -> View<'a> {
+    pub fn view<'a>(&'a self, observations: &'a Observations) -> View<'a> {
         View {
             topology: &self.topology,
             myself: self.myself,
-            peers: &heard.peers,
-            preferred: self.preferred,
+            peers: &observations.peers,
+            endpoint_type: self.preferred,
             over_tls: false,
         }
     }
@@ -175,12 +175,12 @@ impl Cluster {
     pub fn new(cluster_view: ClusterView, is_new: bool) -> Self {
         Cluster {
             cluster_view: ArcSwap::from_pointee(cluster_view),
-            heard: Mutex::default(),
+            observations: Mutex::default(),
             holds_keys: AtomicBool::new(false),
-            lease_ms: AtomicU64::new(0),
+            lease_until_ms: AtomicU64::new(0),
             switchovers_requested: AtomicU64::new(0),
-            awaits_company: AtomicBool::new(false),
-            wholeness: AtomicU8::new(UNKNOWN),
+            awaits_bootstrap: AtomicBool::new(false),
+            completeness: AtomicU8::new(UNKNOWN),
             is_new,
             bus: Arc::default(),
             relay: Arc::default(),
@@ -204,24 +204,27 @@ impl Cluster {
     }
 
     /// Locks and returns the local observations.
-    pub fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn observations(&self) -> MutexGuard<'_, Observations> {
+        self.observations
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether this node may act as primary at `now_ms` on the
     /// [`Node::uptime_ms`](crate::node::Node::uptime_ms) clock: it holds a lease, its dataset is not known to be
     /// incomplete, and it is not waiting to join its peers.
     #[inline]
-    pub fn may_lead(&self, now_ms: u64) -> bool {
-        now_ms < self.lease_ms.load(Ordering::Acquire)
-            && self.is_whole() != Some(false)
-            && !self.awaits_company.load(Ordering::Acquire)
+    pub fn may_act_as_primary(&self, now_ms: u64) -> bool {
+        now_ms < self.lease_until_ms.load(Ordering::Acquire)
+            && self.is_complete() != Some(false)
+            && !self.awaits_bootstrap.load(Ordering::Acquire)
     }
 
     /// Sets whether the node must join its peers before it acts as primary. Must be called before the first lease is
     /// granted.
-    pub fn set_awaits_company(&self, awaits_company: bool) {
-        self.awaits_company.store(awaits_company, Ordering::Release);
+    pub fn set_awaits_bootstrap(&self, awaits_bootstrap: bool) {
+        self.awaits_bootstrap
+            .store(awaits_bootstrap, Ordering::Release);
     }
 
     /// Records that a FAILOVER command is on its way to `ConfigActor`.
@@ -229,38 +232,38 @@ impl Cluster {
         self.switchovers_requested.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Whether a switchover is requested or in progress. `status` is the locked result of [`Cluster::heard`].
-    pub(crate) fn has_switchover(&self, status: &Heard) -> bool {
+    /// Whether a switchover is requested or in progress. `status` is the locked result of [`Cluster::observations`].
+    pub(crate) fn has_switchover(&self, status: &Observations) -> bool {
         status.is_switching
             || self.switchovers_requested.load(Ordering::Relaxed) > status.switchovers_received
     }
 
     /// Sets the lease expiry; 0 revokes the lease.
     pub fn set_lease(&self, until_ms: u64) {
-        self.lease_ms.store(until_ms, Ordering::Release);
+        self.lease_until_ms.store(until_ms, Ordering::Release);
     }
 
     /// Returns whether the node has every write that it ever acknowledged or replicated, or `None` until loading
     /// finishes.
-    pub fn is_whole(&self) -> Option<bool> {
-        match self.wholeness.load(Ordering::Acquire) {
+    pub fn is_complete(&self) -> Option<bool> {
+        match self.completeness.load(Ordering::Acquire) {
             UNKNOWN => None,
-            wholeness => Some(wholeness == WHOLE),
+            completeness => Some(completeness == COMPLETE),
         }
     }
 
     /// Only the shard that owns the keys calls this.
-    pub(crate) fn set_whole(&self, is_whole: bool) {
-        let wholeness = match is_whole {
-            true => WHOLE,
-            false => NOT_WHOLE,
+    pub(crate) fn set_complete(&self, is_complete: bool) {
+        let completeness = match is_complete {
+            true => COMPLETE,
+            false => INCOMPLETE,
         };
-        self.wholeness.store(wholeness, Ordering::Release);
+        self.completeness.store(completeness, Ordering::Release);
     }
 
     /// Returns how much of its dataset the node has, or `None` until loading finishes.
     pub fn contents(&self, replication: &Replication) -> Option<Contents> {
-        Some(match self.is_whole()? {
+        Some(match self.is_complete()? {
             true => Contents::Complete,
             false if replication.is_emptied() => Contents::Flushed,
             false => Contents::Partial,
@@ -319,11 +322,11 @@ pub(crate) mod testing {
                 tls_port: 0,
             },
         };
-        let mut topology = Topology::alone(ClusterId::new([9; 20]), shard(1), admission(1));
+        let mut topology = Topology::single_node(ClusterId::new([9; 20]), shard(1), admission(1));
         for number in 2..=4 {
             topology.admit(shard(number), admission(number));
         }
-        let mut apply = |change| topology.apply(&change).expect("a change that may be made");
+        let mut apply = |change| topology.apply(&change).expect("change is valid");
         for (number, slots) in [(1, 0..=5460), (2, 5461..=10922), (3, 10923..=16382)] {
             let node = node(number);
             let slots = Slot::all().filter(|slot| slots.contains(&u16::from(*slot)));
@@ -349,7 +352,7 @@ pub(crate) mod testing {
             topology: &topology,
             myself: node(myself),
             peers: &BTreeMap::new(),
-            preferred: Preferred::Ip,
+            endpoint_type: EndpointType::Ip,
             over_tls: false,
         };
         let when_down = WhenDown {
@@ -361,14 +364,14 @@ pub(crate) mod testing {
             myself: node(myself),
             topology,
             routing,
-            preferred: Preferred::Ip,
+            preferred: EndpointType::Ip,
             is_current: true,
             in_sync: BTreeSet::new(),
             in_sync_count: None,
             voters: Voters {
                 generation: Generation {
                     counter: 1,
-                    maker: node(1),
+                    creator: node(1),
                 },
                 term: 1,
                 leader: Some(node(1)),
@@ -389,10 +392,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failovers_before_the_start_are_told_and_not_counted() {
-        let mut heard = Heard::default();
+    fn failovers_before_startup_are_listed_but_not_counted() {
+        let mut observations = Observations::default();
         for at_ms in [900, 1000, 1100] {
-            let succession = Succession {
+            let failover = FailoverRecord {
                 epoch: at_ms,
                 cause: Cause::Forced,
                 from: node(1),
@@ -400,10 +403,14 @@ mod tests {
                 at_ms,
                 took_ms: 5,
             };
-            heard.note_failover(ShardId::new([1; 20]), succession, 1000);
+            observations.record_failover(ShardId::new([1; 20]), failover, 1000);
         }
-        let told = heard.failovers.last.iter().map(|(_, last)| last.at_ms);
-        assert_eq!(told.collect::<Vec<_>>(), [1100, 1000, 900]);
-        assert_eq!(heard.failovers.counts["forced"], 2);
+        let times = observations
+            .failovers
+            .recent
+            .iter()
+            .map(|(_, last)| last.at_ms);
+        assert_eq!(times.collect::<Vec<_>>(), [1100, 1000, 900]);
+        assert_eq!(observations.failovers.counts["forced"], 2);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use almandine_cluster::id::NodeId;
-use almandine_cluster::machine::Order;
+use almandine_cluster::machine::Proposal;
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{Applied, Change, ForgetAction, Topology};
@@ -23,23 +23,23 @@ pub struct ClusterState {
     /// The node is its shard's primary but may not act as one, because another node may have been promoted.
     pub(crate) is_fenced: bool,
     /// The equivalent of `is_fenced` in a replication group, where only writes are rejected.
-    pub(crate) bars_writes: bool,
+    pub(crate) rejects_writes: bool,
     /// See [`ClusterState::lacks_lease`].
     pub(crate) lacks_lease: bool,
     /// Slots that have moved to another shard and whose keys are not deleted yet.
-    pub(crate) lost: SlotSet,
+    pub(crate) lost_slots: SlotSet,
 }
 
 impl ClusterState {
     /// Creates the state from the current view. `shows_slots` is whether slots are exposed to clients.
-    pub fn of(cluster: Option<&Cluster>, shows_slots: bool) -> ClusterState {
+    pub fn new(cluster: Option<&Cluster>, shows_slots: bool) -> ClusterState {
         let mut state = ClusterState::default();
-        state.look(cluster, shows_slots);
+        state.refresh(cluster, shows_slots);
         state
     }
 
     /// Loads the current view and returns the previous one.
-    pub(crate) fn look(
+    pub(crate) fn refresh(
         &mut self,
         cluster: Option<&Cluster>,
         shows_slots: bool,
@@ -81,47 +81,49 @@ impl ClusterState {
 
     /// Returns the topology including the pending changes of the current command or transaction.
     pub fn topology(&self) -> Option<&Topology> {
-        let drawn = self
+        let committed = self
             .cluster_view
             .as_ref()
             .map(|cluster_view| &*cluster_view.topology);
-        self.draft.as_ref().or(drawn)
+        self.draft.as_ref().or(committed)
     }
 
     /// Validates `change` against the draft and, if valid, queues a proposal. The result holds unless a concurrent
     /// change commits first.
     pub fn propose(&mut self, change: Change) -> Result<Applied, Refusal> {
         let applied = self.draft_mut()?.apply(&change)?;
-        self.order(Order::Change(change));
+        self.push_proposal(Proposal::Change(change));
         Ok(applied)
     }
 
     /// Queues a proposal to forget `node`.
     pub fn forget(&mut self, by: NodeId, node: NodeId) -> Result<(), Refusal> {
         let draft = self.draft_mut()?;
-        if draft.may_forget(by, node)? == ForgetAction::Due {
-            draft.dismiss(node)?;
-            self.order(Order::Forget(node));
+        if draft.may_forget(by, node)? == ForgetAction::Remove {
+            draft.remove_member(node)?;
+            self.push_proposal(Proposal::Forget(node));
         }
         Ok(())
     }
 
     /// Queues a change that cannot be applied to the draft.
-    pub fn want(&mut self, change: ClusterChange) {
+    pub fn request(&mut self, change: ClusterChange) {
         self.changes.push(change);
     }
 
     fn draft_mut(&mut self) -> Result<&mut Topology, Refusal> {
         let cluster_view = self.cluster_view.as_ref().ok_or(Refusal::Disabled)?;
-        let drawn = || Topology::clone(&cluster_view.topology);
-        Ok(self.draft.get_or_insert_with(drawn))
+        let committed = || Topology::clone(&cluster_view.topology);
+        Ok(self.draft.get_or_insert_with(committed))
     }
 
     /// Queues a proposal. Consecutive proposals form one request.
-    fn order(&mut self, order: Order) {
+    fn push_proposal(&mut self, push_proposal: Proposal) {
         match self.changes.last_mut() {
-            Some(ClusterChange::Orders(orders)) => orders.push(order),
-            _ => self.changes.push(ClusterChange::Orders(vec![order])),
+            Some(ClusterChange::Proposals(proposals)) => proposals.push(push_proposal),
+            _ => self
+                .changes
+                .push(ClusterChange::Proposals(vec![push_proposal])),
         }
     }
 
@@ -132,8 +134,8 @@ impl ClusterState {
     }
 
     /// Returns whether there are no pending changes and no keys of lost slots to delete.
-    pub(crate) fn is_quiet(&self) -> bool {
-        self.is_idle() && self.lost.is_empty()
+    pub(crate) fn has_no_pending_work(&self) -> bool {
+        self.is_idle() && self.lost_slots.is_empty()
     }
 
     /// Discards the draft and returns the queued changes in order.
@@ -143,7 +145,7 @@ impl ClusterState {
     }
 
     #[cfg(test)]
-    pub(crate) fn wanted(&self) -> &[ClusterChange] {
+    pub(crate) fn pending_changes(&self) -> &[ClusterChange] {
         &self.changes
     }
 }

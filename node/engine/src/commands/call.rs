@@ -1,22 +1,22 @@
 //! The context passed to a command handler.
 
 use almandine_catalog::params::Params;
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 use almandine_storage::{Databases, Db, Rng, Thresholds};
 
 use crate::clients::session::Session;
 use crate::cluster::ClusterState;
 use crate::commands::{Command, Services};
+use crate::interests::ClientInterests;
+use crate::interests::wait::{NullReply, Wait};
 use crate::journal::Changes;
-use crate::others::OtherClients;
-use crate::others::wait::{Nothing, Wait};
-use crate::scripting::{Program, Scripting};
+use crate::scripting::{Compound, Scripting};
 use crate::stats::Stats;
 
 /// The result of a handler. `Ok` means that the reply was written or the client is blocked (see [`Call::wait`]). `Err`
 /// discards any partial reply.
-pub type Outcome = Result<(), Fault>;
+pub type CommandResult = Result<(), CommandError>;
 
 /// One command being executed. The fields are separate borrows, so a handler may hold a value of `dbs` while it writes
 /// into `reply`.
@@ -42,7 +42,7 @@ pub struct Call<'a> {
     /// Set by [`Call::wait`].
     pub waiting: &'a mut Option<Wait>,
     /// A script or transaction for the shard to run after the handler returns.
-    pub program: &'a mut Option<Program>,
+    pub program: &'a mut Option<Compound>,
     /// Whether EXEC or a script runs this command.
     pub in_exec: bool,
     /// The connection's state.
@@ -54,7 +54,7 @@ pub struct Call<'a> {
     /// The configuration at the start of the batch.
     pub params: &'a Params,
     /// Blocked clients, watched keys, subscriptions and pending messages to other clients.
-    pub others: &'a mut OtherClients,
+    pub interests: &'a mut ClientInterests,
     /// The cluster view and the changes requested by this command.
     pub cluster: &'a mut ClusterState,
     /// The shard's statistics.
@@ -80,37 +80,37 @@ impl<'a> Call<'a> {
         if args.len() <= first + step {
             return each(self, args.at(first), first);
         }
-        let mut hashes = [0; Db::TOGETHER];
+        let mut hashes = [0; Db::PREFETCH_BATCH];
         for (nth, i) in (first..args.len()).step_by(step).enumerate() {
-            let at = nth % Db::TOGETHER;
+            let at = nth % Db::PREFETCH_BATCH;
             if at == 0 {
                 hashes = self.dbs[db].prefetch(args.from(i).step_by(step));
             }
             let key = args.at(i);
-            self.dbs.remember_hash(db, key, hashes[at]);
+            self.dbs.cache_hash(db, key, hashes[at]);
             each(self, key, i);
         }
-        self.dbs.forget_hash(db);
+        self.dbs.clear_cached_hash(db);
     }
 
     /// Parses argument `i` as a database index.
-    pub fn database(&self, i: usize) -> Result<usize, Fault> {
-        let index = i32::try_from(self.args.integer(i)?).map_err(|_| Fault::NOT_INT32)?;
+    pub fn database(&self, i: usize) -> Result<usize, CommandError> {
+        let index = i32::try_from(self.args.integer(i)?).map_err(|_| CommandError::NOT_INT32)?;
         let db = usize::try_from(index)
             .ok()
             .filter(|db| *db < self.dbs.count());
-        db.ok_or(Fault::DB_OUT_OF_RANGE)
+        db.ok_or(CommandError::DB_OUT_OF_RANGE)
     }
 
     /// Blocks the client until one of the awaited keys is ready, which reruns the handler, or until the timeout. The
     /// handler must not write a reply.
     ///
     /// Inside a transaction or script, replies with null instead of blocking.
-    pub fn wait(&mut self, wait: Wait) -> Outcome {
+    pub fn wait(&mut self, wait: Wait) -> CommandResult {
         if self.in_exec {
             match wait.in_exec {
-                Nothing::Array => self.reply.null_array(),
-                Nothing::Value => self.reply.null(),
+                NullReply::Array => self.reply.null_array(),
+                NullReply::Bulk => self.reply.null(),
             }
         } else {
             *self.waiting = Some(wait);

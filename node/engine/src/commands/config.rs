@@ -1,18 +1,18 @@
 //! CONFIG: gets and sets parameters and rewrites the configuration file.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::params::{Change, Param, Params, TABLE, rewrite as conf};
 use almandine_storage::glob::Glob;
 use almandine_tls::Credentials;
 
 use super::help::help;
-use super::{Call, Outcome};
+use super::{Call, CommandResult};
 use crate::acl::file;
 use crate::commands::table;
 use crate::process::open_files;
 
 /// Handles CONFIG GET. As in Redis, a name without wildcards is echoed as the client spelled it.
-pub fn get(call: &mut Call<'_>) -> Outcome {
+pub fn get(call: &mut Call<'_>) -> CommandResult {
     let params = call.services.latest_params();
     let mut found: Vec<(&str, &[u8], &Param)> = Vec::new();
     for pattern in call.args.from(2) {
@@ -38,9 +38,9 @@ pub fn get(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Handles CONFIG SET atomically. Errors detected before values are parsed use the client's spelling of the name.
-pub fn set(call: &mut Call<'_>) -> Outcome {
+pub fn set(call: &mut Call<'_>) -> CommandResult {
     if !call.args.len().is_multiple_of(2) {
-        return Err(Fault::SYNTAX);
+        return Err(CommandError::SYNTAX);
     }
     let pairs = (2..call.args.len()).step_by(2);
     let mut chosen = Vec::new();
@@ -48,7 +48,7 @@ pub fn set(call: &mut Call<'_>) -> Outcome {
         let (param, name) =
             Params::find(call.args.at(i)).ok_or_else(|| unknown(call.args.at(i)))?;
         let spelling = String::from_utf8_lossy(call.args.at(i));
-        refuse_fixed(call, param, &spelling)?;
+        check_settable(call, param, &spelling)?;
         if chosen.iter().any(|(_, other, _)| *other == name) {
             return Err(failed(&spelling, "duplicate parameter"));
         }
@@ -65,10 +65,10 @@ pub fn set(call: &mut Call<'_>) -> Outcome {
         resolved.map_err(|error| failed("dir", &error.to_string()))?;
     }
     if after.maxclients > before.maxclients {
-        let room = open_files::make_room(&after).map_or(0, |room| room.clients);
-        if room < after.maxclients {
+        let capacity = open_files::raise_limit(&after).map_or(0, |capacity| capacity.clients);
+        if capacity < after.maxclients {
             let reason = format!(
-                "The operating system is not able to handle the specified number of clients, try with {room}"
+                "The operating system is not able to handle the specified number of clients, try with {capacity}"
             );
             return Err(failed("maxclients", &reason));
         }
@@ -76,7 +76,7 @@ pub fn set(call: &mut Call<'_>) -> Outcome {
     if after.ack_mode == "durable" && call.services.cluster().is_none() {
         return Err(failed(
             "ack-mode",
-            "it needs a cluster whose nodes agree who has everything",
+            "durable mode requires a cluster or replication group",
         ));
     }
     let mut changed: Vec<String> = chosen
@@ -94,8 +94,8 @@ pub fn set(call: &mut Call<'_>) -> Outcome {
                 )
             })
         };
-        let of_tls = changed.iter().find(|name| name.starts_with("tls-"));
-        let credentials = of_tls.map(load).transpose()?;
+        let tls_param = changed.iter().find(|name| name.starts_with("tls-"));
+        let credentials = tls_param.map(load).transpose()?;
         // The last step that can fail, because it releases the locks of the old file names.
         switch_files(call, &after, &changed)?;
         if let Some(credentials) = credentials {
@@ -111,10 +111,10 @@ pub fn set(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Locks the data files named by the new configuration `after`. `changed` lists the modified parameters.
-fn switch_files(call: &Call<'_>, after: &Params, changed: &[String]) -> Outcome {
+fn switch_files(call: &Call<'_>, after: &Params, changed: &[String]) -> CommandResult {
     let first_of = |names: &[&str]| changed.iter().find(|name| names.contains(&name.as_str()));
     if let Some(name) = first_of(&["dir", "dbfilename"])
-        && call.services.saving().is_loading()
+        && call.services.persistence().is_loading()
     {
         return Err(failed(
             name,
@@ -123,7 +123,7 @@ fn switch_files(call: &Call<'_>, after: &Params, changed: &[String]) -> Outcome 
     }
     match first_of(&["dir", "dbfilename", "save", "appendonly"]) {
         // A node without actors writes no files.
-        Some(name) if call.services.orders().are_carried_out() => {
+        Some(name) if call.services.effects().has_handler() => {
             let locked = call.services.file_locks().acquire_configured(after);
             locked.map_err(|error| failed(name, &error.to_string()))
         }
@@ -132,9 +132,9 @@ fn switch_files(call: &Call<'_>, after: &Params, changed: &[String]) -> Outcome 
 }
 
 /// Handles CONFIG REWRITE. Blocks until the file is on disk, as in Redis, so that OK means it survives a power loss.
-pub fn rewrite(call: &mut Call<'_>) -> Outcome {
+pub fn rewrite(call: &mut Call<'_>) -> CommandResult {
     let Some(path) = &call.services.origin().config_file else {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR The server is running without a config file",
         ));
     };
@@ -142,7 +142,13 @@ pub fn rewrite(call: &mut Call<'_>) -> Outcome {
         call.services.latest_params(),
         call.services.accounts().acl(),
     );
-    match file::rewrite_configuration(path, &params, table::index(), &acl, conf::Extent::Changed) {
+    match file::rewrite_configuration(
+        path,
+        &params,
+        table::index(),
+        &acl,
+        conf::RewriteScope::Changed,
+    ) {
         Ok(()) => {
             tracing::info!("CONFIG REWRITE executed with success.");
             call.reply.ok();
@@ -150,22 +156,24 @@ pub fn rewrite(call: &mut Call<'_>) -> Outcome {
         }
         Err(error) => {
             tracing::warn!(%error, "CONFIG REWRITE failed");
-            Err(Fault::text(format!("ERR Rewriting config file: {error}")))
+            Err(CommandError::text(format!(
+                "ERR Rewriting config file: {error}"
+            )))
         }
     }
 }
 
 /// CONFIG RESETSTAT.
-pub fn resetstat(call: &mut Call<'_>) -> Outcome {
+pub fn resetstat(call: &mut Call<'_>) -> CommandResult {
     let baseline = call.services.counter_baseline();
-    call.services.accounts().forget_counts();
+    call.services.accounts().reset_stats();
     call.stats.reset(baseline, call.dbs);
     call.reply.ok();
     Ok(())
 }
 
 /// CONFIG HELP.
-pub fn help_text(call: &mut Call<'_>) -> Outcome {
+pub fn help_text(call: &mut Call<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "CONFIG",
@@ -189,7 +197,7 @@ pub fn help_text(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Rejects a parameter that is immutable, or protected from this client.
-fn refuse_fixed(call: &Call<'_>, param: &Param, name: &str) -> Outcome {
+fn check_settable(call: &Call<'_>, param: &Param, name: &str) -> CommandResult {
     let permission = call.params.enable_protected_configs;
     match param.change {
         Change::Startup => Err(failed(name, "can't set immutable config")),
@@ -200,41 +208,41 @@ fn refuse_fixed(call: &Call<'_>, param: &Param, name: &str) -> Outcome {
     }
 }
 
-fn unknown(name: &[u8]) -> Fault {
-    Fault::quoting(
+fn unknown(name: &[u8]) -> CommandError {
+    CommandError::quoting(
         "ERR Unknown option or number of arguments for CONFIG SET - '",
         name,
         "'",
     )
 }
 
-fn failed(name: &str, reason: &str) -> Fault {
-    Fault::text(format!(
+fn failed(name: &str, reason: &str) -> CommandError {
+    CommandError::text(format!(
         "ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}"
     ))
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::commands::testing::Bench;
+    use crate::commands::testing::Fixture;
 
     #[test]
-    fn all_pairs_are_set_or_none() {
-        let mut bench = Bench::new();
-        assert_eq!(bench.run("config set HZ 15 Maxmemory 3mb"), "+OK\r\n");
+    fn set_is_atomic() {
+        let mut fixture = Fixture::new();
+        assert_eq!(fixture.run("config set HZ 15 Maxmemory 3mb"), "+OK\r\n");
         assert_eq!(
-            bench.run("config set maxmemory 7 hz foo"),
+            fixture.run("config set maxmemory 7 hz foo"),
             "-ERR CONFIG SET failed (possibly related to argument 'hz') - argument couldn't be parsed into an integer\r\n"
         );
-        assert_eq!(bench.node.params().maxmemory, 3 << 20);
-        assert_eq!(bench.node.params().hz, 15);
+        assert_eq!(fixture.node.params().maxmemory, 3 << 20);
+        assert_eq!(fixture.node.params().hz, 15);
     }
 
     #[test]
-    fn the_first_fault_in_order_is_told_before_any_value_is_read() {
-        let mut bench = Bench::new();
+    fn set_validates_names_before_values() {
+        let mut fixture = Fixture::new();
         let mut refuses = |line: &str, reason: &str| {
-            assert_eq!(bench.run(line), format!("-ERR {reason}\r\n"), "{line}");
+            assert_eq!(fixture.run(line), format!("-ERR {reason}\r\n"), "{line}");
         };
         let unknown = "Unknown option or number of arguments for CONFIG SET - ";
         let failed = |name: &str, reason: &str| {
@@ -265,23 +273,23 @@ mod tests {
     }
 
     #[test]
-    fn get_takes_globs_and_aliases_and_tells_each_once() {
-        let mut bench = Bench::new();
+    fn get_accepts_globs_and_aliases_without_duplicates() {
+        let mut fixture = Fixture::new();
         assert_eq!(
-            bench.run("config get HASH-max-ziplist-entries port PORT nothing"),
+            fixture.run("config get HASH-max-ziplist-entries port PORT nothing"),
             "*4\r\n$24\r\nHASH-max-ziplist-entries\r\n$3\r\n512\r\n$4\r\nport\r\n$4\r\n6379\r\n"
         );
         assert_eq!(
-            bench.run("config get MAXMEMORY-p* maxmemory-polic?"),
+            fixture.run("config get MAXMEMORY-p* maxmemory-polic?"),
             "*2\r\n$16\r\nmaxmemory-policy\r\n$10\r\nnoeviction\r\n"
         );
-        assert_eq!(bench.run("config get no*thing"), "*0\r\n");
+        assert_eq!(fixture.run("config get no*thing"), "*0\r\n");
     }
 
     #[test]
-    fn without_a_file_there_is_nothing_to_rewrite() {
+    fn rewrite_requires_config_file() {
         assert_eq!(
-            Bench::new().run("config rewrite"),
+            Fixture::new().run("config rewrite"),
             "-ERR The server is running without a config file\r\n"
         );
     }

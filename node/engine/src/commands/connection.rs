@@ -1,52 +1,52 @@
 //! Connection commands: authentication, protocol negotiation, database selection, PING, RESET and QUIT.
 
 use almandine_catalog::databases::DatabaseSpec;
-use almandine_catalog::{Acl, Deprecated, Fault, Flags, Group, Note, Secrets, Traits};
+use almandine_catalog::{Acl, CommandError, Deprecated, Flags, Group, Note, Secrets, Traits};
 use almandine_protocol::{Version, number};
 
-use super::{Call, Command, Outcome, Run, client, table};
+use super::{Call, Command, CommandResult, Run, client, table};
 use crate::acl::{Context, DEFAULT_USER, Event, Login};
 use crate::clients::Profile;
-use crate::clients::session::{Replies, Tracks};
+use crate::clients::session::{ReplyMode, TrackingMode};
 
-fn auth(call: &mut Call<'_>) -> Outcome {
+fn auth(call: &mut Call<'_>) -> CommandResult {
     let (user, password) = match call.args.len() {
-        2 if call.services.accounts().acl().is_free(DEFAULT_USER) => {
-            return Err(Fault::new(
+        2 if call.services.accounts().acl().is_nopass(DEFAULT_USER) => {
+            return Err(CommandError::new(
                 "ERR AUTH <password> called without any password configured for the default user. \
                  Are you sure your configuration is correct?",
             ));
         }
         2 => (DEFAULT_USER, call.args.at(1)),
         3 => (call.args.at(1), call.args.at(2)),
-        _ => return Err(Fault::SYNTAX),
+        _ => return Err(CommandError::SYNTAX),
     };
-    log_in(call, user, password)?;
+    authenticate(call, user, password)?;
     call.reply.ok();
     Ok(())
 }
 
 /// Authenticates the session, for AUTH and HELLO AUTH.
-fn log_in(call: &mut Call<'_>, name: &[u8], password: &[u8]) -> Result<(), Fault> {
+fn authenticate(call: &mut Call<'_>, name: &[u8], password: &[u8]) -> Result<(), CommandError> {
     let acl = call.services.accounts().acl();
-    let Some(user) = acl.log_in(name, password) else {
-        note_stranger(call, name);
-        return Err(Fault::new(
+    let Some(user) = acl.authenticate(name, password) else {
+        record_auth_failure(call, name);
+        return Err(CommandError::new(
             "WRONGPASS invalid username-password pair or user is disabled.",
         ));
     };
-    call.session.login.enter(user.clone());
+    call.session.login.set_user(user.clone());
     call.session.client.profile().user.clone_from(&user.name);
     Ok(())
 }
 
 /// Counts a failed authentication and adds it to the ACL log, without the password.
 #[cold]
-fn note_stranger(call: &Call<'_>, name: &[u8]) {
+fn record_auth_failure(call: &Call<'_>, name: &[u8]) {
     let bytes = call.args.from(0).map(<[u8]>::len).sum();
     let client = &call.session.client;
-    if let Some(id) = table::index().find_own(call.command.name.as_bytes()) {
-        client.runs(id);
+    if let Some(id) = table::index().find_canonical(call.command.name.as_bytes()) {
+        client.set_last_command(id);
     }
     let event = Event {
         reason: None,
@@ -61,20 +61,20 @@ fn note_stranger(call: &Call<'_>, name: &[u8]) {
     };
     call.services
         .accounts()
-        .refused(event, call.params.acllog_max_len);
+        .record_denial(event, call.params.acllog_max_len);
 }
 
 /// Handles HELLO. Changes nothing unless all options are valid.
-fn hello(call: &mut Call<'_>) -> Outcome {
+fn hello(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let version = match args.get(1) {
         None => call.session.version,
         Some(version) => match number::parse_i64(version) {
             Some(2) => Version::Resp2,
             Some(3) => Version::Resp3,
-            Some(_) => return Err(Fault::new("NOPROTO unsupported protocol version")),
+            Some(_) => return Err(CommandError::new("NOPROTO unsupported protocol version")),
             None => {
-                return Err(Fault::new(
+                return Err(CommandError::new(
                     "ERR Protocol version is not an integer or out of range",
                 ));
             }
@@ -86,13 +86,13 @@ fn hello(call: &mut Call<'_>) -> Outcome {
             (Some(user), Some(password)) if args.is(i, "auth") => {
                 (login, i) = (Some((user, password)), i + 3)
             }
-            (Some(wanted), _) if args.is(i, "setname") => {
-                client::check_name(wanted)?;
-                (name, i) = (Some(wanted), i + 2);
+            (Some(new_name), _) if args.is(i, "setname") => {
+                client::check_name(new_name)?;
+                (name, i) = (Some(new_name), i + 2);
             }
             _ => {
                 let option = args.at(i);
-                return Err(Fault::quoting(
+                return Err(CommandError::quoting(
                     "ERR Syntax error in HELLO option '",
                     option,
                     "'",
@@ -101,10 +101,10 @@ fn hello(call: &mut Call<'_>) -> Outcome {
         }
     }
     if let Some((user, password)) = login {
-        log_in(call, user, password)?;
+        authenticate(call, user, password)?;
     }
-    if !call.session.login.is_in() {
-        return Err(Fault::new(
+    if !call.session.login.is_authenticated() {
+        return Err(CommandError::new(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> \
              <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
         ));
@@ -112,16 +112,16 @@ fn hello(call: &mut Call<'_>) -> Outcome {
     if let Some(name) = name {
         client::rename(call, name)?;
     }
-    speak(call, version);
-    introduce(call);
+    set_protocol(call, version);
+    write_hello(call);
     Ok(())
 }
 
 /// Switches the protocol version, starting with the current reply.
-fn speak(call: &mut Call<'_>, version: Version) {
+fn set_protocol(call: &mut Call<'_>, version: Version) {
     call.session.version = version;
     call.session.client.profile().resp = version.number();
-    call.others
+    call.interests
         .pubsub
         .borrow_mut()
         .set_version(call.session.id(), version);
@@ -129,7 +129,7 @@ fn speak(call: &mut Call<'_>, version: Version) {
 }
 
 /// Writes the HELLO reply. It identifies the server as Redis because clients select features by these fields.
-fn introduce(call: &mut Call<'_>) {
+fn write_hello(call: &mut Call<'_>) {
     let (id, version) = (call.session.id() as i64, call.session.version);
     let has_role = call.services.mode().has_role();
     call.reply.map(6 + usize::from(has_role));
@@ -157,9 +157,9 @@ fn introduce(call: &mut Call<'_>) {
     call.reply.array(0);
 }
 
-fn ping(call: &mut Call<'_>) -> Outcome {
+fn ping(call: &mut Call<'_>) -> CommandResult {
     if call.args.len() > 2 {
-        return Err(Fault::arity("ping"));
+        return Err(CommandError::arity("ping"));
     }
     let message = call.args.get(1);
     if call.session.is_subscriber() {
@@ -175,29 +175,29 @@ fn ping(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn echo(call: &mut Call<'_>) -> Outcome {
+fn echo(call: &mut Call<'_>) -> CommandResult {
     call.reply.bulk(call.args.at(1));
     Ok(())
 }
 
-fn quit(call: &mut Call<'_>) -> Outcome {
+fn quit(call: &mut Call<'_>) -> CommandResult {
     call.session.closing = true;
     call.reply.ok();
     Ok(())
 }
 
 /// Restores the state of a new connection, keeping only the client ID and the library name and version.
-fn reset(call: &mut Call<'_>) -> Outcome {
+fn reset(call: &mut Call<'_>) -> CommandResult {
     call.session.transaction = None;
-    super::transactions::forget_watched(call);
+    super::transactions::unwatch_all(call);
     let id = call.session.id();
-    call.others.pubsub.borrow_mut().drop_client(id);
-    call.others.tracking.disable(id);
-    call.others.outgoing.monitors.remove(id);
-    call.session.tracking = Tracks::Nothing;
+    call.interests.pubsub.borrow_mut().drop_client(id);
+    call.interests.tracking.disable(id);
+    call.interests.outgoing.monitors.remove(id);
+    call.session.tracking = TrackingMode::Off;
     call.session.subscriptions = 0;
     call.session.field_sets = None;
-    call.session.replies = Replies::On;
+    call.session.replies = ReplyMode::On;
     (call.session.no_touch, call.session.no_evict) = (false, false);
     (call.session.is_readonly, call.session.is_asking) = (false, false);
     call.dbs.set_touches(true);
@@ -211,28 +211,30 @@ fn reset(call: &mut Call<'_>) -> Outcome {
         *profile = Profile {
             lib_name,
             lib_ver,
-            ..Profile::fresh()
+            ..Profile::initial()
         };
     }
-    speak(call, Version::Resp2);
+    set_protocol(call, Version::Resp2);
     call.reply.simple("RESET");
     Ok(())
 }
 
-fn select(call: &mut Call<'_>) -> Outcome {
+fn select(call: &mut Call<'_>) -> CommandResult {
     let index = call.args.integer(1)?;
     if i32::try_from(index).is_err() {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR value is out of range, value must between -2147483648 and 2147483647",
         ));
     }
     if index != 0 && call.services.mode().shows_slots() {
-        return Err(Fault::new("ERR SELECT is not allowed in cluster mode"));
+        return Err(CommandError::new(
+            "ERR SELECT is not allowed in cluster mode",
+        ));
     }
     let db = usize::try_from(index)
         .ok()
         .filter(|db| *db < call.dbs.count());
-    call.session.db = db.ok_or(Fault::DB_OUT_OF_RANGE)?;
+    call.session.db = db.ok_or(CommandError::DB_OUT_OF_RANGE)?;
     call.session.client.profile().db = call.session.db;
     call.reply.ok();
     Ok(())
@@ -251,7 +253,7 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::CONNECTION,
         group: Group::Connection,
         since: "1.0.0",
-        summary: "Logs the connection in.",
+        summary: "Authenticates the connection.",
         complexity: "O(N) where N is the length of the password",
         args: "[username] password",
         traits: Traits::LIGHT,
@@ -287,7 +289,7 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::CONNECTION,
         group: Group::Connection,
         since: "6.0.0",
-        summary: "Chooses the version of the protocol, logs in, names the connection.",
+        summary: "Selects the protocol version and optionally authenticates and names the connection.",
         complexity: "O(1)",
         args: "[arguments=(protover:integer [AUTH auth=(username password)] [SETNAME clientname])]",
         traits: Traits::LIGHT,
@@ -302,7 +304,7 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::CONNECTION,
         group: Group::Connection,
         since: "1.0.0",
-        summary: "Answers, if the server is alive.",
+        summary: "Checks that the server is responding.",
         complexity: "O(1)",
         args: "[message]",
         traits: Traits::LIGHT
@@ -345,7 +347,7 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::CONNECTION,
         group: Group::Connection,
         since: "6.2.0",
-        summary: "Makes the connection as good as new.",
+        summary: "Resets the connection to its initial state.",
         complexity: "O(1)",
         traits: Traits::NEVER_QUEUED.union(Traits::FOR_SUBSCRIBERS),
         run: Run::Session(reset),
@@ -359,7 +361,7 @@ pub static COMMANDS: &[Command] = &[
         databases: DatabaseSpec::Selects,
         group: Group::Connection,
         since: "1.0.0",
-        summary: "Chooses the database of the connection.",
+        summary: "Selects the database for the connection.",
         complexity: "O(1)",
         args: "index:integer",
         traits: Traits::LIGHT,

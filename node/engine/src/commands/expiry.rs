@@ -1,10 +1,10 @@
 //! Parses the expiry options EX, PX, EXAT and PXAT and converts them to Unix time.
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 
 /// The unit of an expiry argument and whether it is relative or absolute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum ExpiryUnit {
     /// EX
     Seconds,
     /// PX
@@ -15,31 +15,31 @@ pub(super) enum Form {
     UnixMillis,
 }
 
-impl Form {
+impl ExpiryUnit {
     /// Parses the option at argument `i`, ignoring case.
-    pub(super) fn parse(args: Args<'_>, i: usize) -> Option<Form> {
-        let forms = [
-            ("ex", Form::Seconds),
-            ("px", Form::Millis),
-            ("exat", Form::UnixSeconds),
-            ("pxat", Form::UnixMillis),
+    pub(super) fn parse(args: Args<'_>, i: usize) -> Option<ExpiryUnit> {
+        let units = [
+            ("ex", ExpiryUnit::Seconds),
+            ("px", ExpiryUnit::Millis),
+            ("exat", ExpiryUnit::UnixSeconds),
+            ("pxat", ExpiryUnit::UnixMillis),
         ];
-        forms
+        units
             .into_iter()
             .find(|(word, _)| args.is(i, word))
-            .map(|(_, form)| form)
+            .map(|(_, unit)| unit)
     }
 
     /// Returns whether the value is a Unix timestamp.
     pub(super) fn is_absolute(self) -> bool {
-        matches!(self, Form::UnixSeconds | Form::UnixMillis)
+        matches!(self, ExpiryUnit::UnixSeconds | ExpiryUnit::UnixMillis)
     }
 
     /// Converts `value` to Unix time in milliseconds, or returns `None` on overflow.
     pub(super) fn unix_ms(self, value: i64, now_ms: i64) -> Option<i64> {
         let millis = match self {
-            Form::Seconds | Form::UnixSeconds => value.checked_mul(1000)?,
-            Form::Millis | Form::UnixMillis => value,
+            ExpiryUnit::Seconds | ExpiryUnit::UnixSeconds => value.checked_mul(1000)?,
+            ExpiryUnit::Millis | ExpiryUnit::UnixMillis => value,
         };
         if self.is_absolute() {
             Some(millis)
@@ -50,18 +50,18 @@ impl Form {
 }
 
 /// Parses argument `i` as a positive expiry and returns it in Unix milliseconds. `command` is used in the error text.
-pub(super) fn positive(
+pub(super) fn parse_positive(
     args: Args<'_>,
     i: usize,
-    form: Form,
+    unit: ExpiryUnit,
     now_ms: i64,
     command: &str,
-) -> Result<i64, Fault> {
+) -> Result<i64, CommandError> {
     let value = args.integer(i)?;
     let at = if value > 0 {
-        form.unix_ms(value, now_ms)
+        unit.unix_ms(value, now_ms)
     } else {
         None
     };
-    at.ok_or_else(|| Fault::invalid_expire(command))
+    at.ok_or_else(|| CommandError::invalid_expire(command))
 }

@@ -9,7 +9,7 @@ use almandine_catalog::{KeyFlags, OwnedRequest, index, keys};
 use almandine_protocol::Version;
 use almandine_storage::Rng;
 
-use super::testing::Bench;
+use super::testing::Fixture;
 use super::{Command, table};
 use crate::cluster::testing::cluster_view;
 
@@ -17,11 +17,11 @@ use crate::cluster::testing::cluster_view;
 const REQUESTS_PER_KEYSPACE: u64 = 300;
 
 /// Commands that exit or sleep by design, or are slow and take no arguments.
-const LEFT_OUT: &[&str] = &["debug", "pfselftest", "shutdown"];
+const EXCLUDED: &[&str] = &["debug", "pfselftest", "shutdown"];
 
 /// Commands that modify keys they do not declare as written: EXEC deletes expired watched keys and PFCOUNT caches its
 /// result.
-const UNASKED: &[&str] = &["exec", "pfcount"];
+const IMPLICIT_WRITERS: &[&str] = &["exec", "pfcount"];
 
 /// Boundary values for the parsers. None causes a huge allocation.
 const NUMBERS: &[&str] = &[
@@ -164,34 +164,34 @@ const KEYS: &[&str] = &[
 
 /// Builds a populated fixture. The seed selects the table layout and whether the node is standalone, a primary or a
 /// replica.
-fn lay(seed: u64) -> Bench {
-    let mut bench = match seed % 4 {
-        0 => Bench::by_slot(),
-        2 => Bench::in_cluster(cluster_view([1, 4][seed as usize / 4 % 2])),
-        _ => Bench::new(),
+fn populated_fixture(seed: u64) -> Fixture {
+    let mut fixture = match seed % 4 {
+        0 => Fixture::by_slot(),
+        2 => Fixture::in_cluster(cluster_view([1, 4][seed as usize / 4 % 2])),
+        _ => Fixture::new(),
     };
-    bench.changes.watched = true;
+    fixture.changes.watched = true;
     for line in KEYSPACE {
-        assert!(!bench.run(line).starts_with('-'), "{line}");
+        assert!(!fixture.run(line).starts_with('-'), "{line}");
     }
     for name in WORDS {
         let group: [&[u8]; 5] = [b"XGROUP", b"CREATE", b"stream", name, b"0"];
-        bench.request(&group.map(<[u8]>::to_vec));
+        fixture.request(&group.map(<[u8]>::to_vec));
     }
     for program in [
         [b"SCRIPT".as_slice(), b"LOAD", b"return 1"],
         [b"FUNCTION", b"LOAD", LIBRARY],
     ] {
-        let reply = bench.request(&program.map(<[u8]>::to_vec));
+        let reply = fixture.request(&program.map(<[u8]>::to_vec));
         assert_eq!(reply.first(), Some(&b'$'));
     }
     for number in 0..200 {
-        bench.run(&format!("RPUSH large-list value:{number}"));
-        bench.run(&format!("SADD large-set value:{number}"));
-        bench.run(&format!("HSET large-hash field:{number} value:{number}"));
-        bench.run(&format!("ZADD large-zset {number} value:{number}"));
+        fixture.run(&format!("RPUSH large-list value:{number}"));
+        fixture.run(&format!("SADD large-set value:{number}"));
+        fixture.run(&format!("HSET large-hash field:{number} value:{number}"));
+        fixture.run(&format!("ZADD large-zset {number} value:{number}"));
     }
-    bench
+    fixture
 }
 
 /// Collects the keywords in an argument tree.
@@ -211,11 +211,11 @@ struct Target {
 
 fn targets() -> Vec<Target> {
     let commands = table::index().ids().map(|id| table::entry(id));
-    let wanted =
-        commands.filter(|command| command.handler().is_some() && !LEFT_OUT.contains(&command.name));
-    wanted
+    let fuzzed =
+        commands.filter(|command| command.handler().is_some() && !EXCLUDED.contains(&command.name));
+    fuzzed
         .map(|command| {
-            let arguments = docs::arguments(command.args).expect("a synopsis");
+            let arguments = docs::arguments(command.args).expect("synopsis should parse");
             let mut found = Vec::new();
             tokens(&arguments, &mut found);
             Target {
@@ -231,27 +231,27 @@ fn targets() -> Vec<Target> {
 fn request(target: &Target, rng: &mut Rng) -> Vec<Vec<u8>> {
     let name = target.command.name.split('|');
     let mut words: Vec<Vec<u8>> = name.map(|word| word.as_bytes().to_vec()).collect();
-    let named = words.len();
+    let name_len = words.len();
     if rng.below(4) > 0 {
-        speak(&target.arguments, rng, &mut words);
+        generate_args(&target.arguments, rng, &mut words);
     } else {
-        let least = target.command.arity.unsigned_abs() as usize;
-        let length = least + rng.below(7);
-        words.resize_with(length.max(named), || any(target, rng));
+        let min_len = target.command.arity.unsigned_abs() as usize;
+        let length = min_len + rng.below(7);
+        words.resize_with(length.max(name_len), || random_arg(target, rng));
     }
     for _ in 0..rng.below(3) {
-        let at = named + rng.below(words.len() - named + 1);
+        let at = name_len + rng.below(words.len() - name_len + 1);
         match rng.below(3) {
             0 if at < words.len() => drop(words.remove(at)),
-            1 if at < words.len() => words[at] = any(target, rng),
-            _ => words.insert(at, any(target, rng)),
+            1 if at < words.len() => words[at] = random_arg(target, rng),
+            _ => words.insert(at, random_arg(target, rng)),
         }
     }
     words
 }
 
 /// Appends random arguments that follow the synopsis.
-fn speak(arguments: &[Argument], rng: &mut Rng, words: &mut Vec<Vec<u8>>) {
+fn generate_args(arguments: &[Argument], rng: &mut Rng, words: &mut Vec<Vec<u8>>) {
     for argument in arguments {
         if argument.optional && rng.below(2) == 0 {
             continue;
@@ -270,10 +270,10 @@ fn speak(arguments: &[Argument], rng: &mut Rng, words: &mut Vec<Vec<u8>>) {
             }
             match argument.kind {
                 Kind::PureToken => {}
-                Kind::Block => speak(&argument.parts, rng, words),
+                Kind::Block => generate_args(&argument.parts, rng, words),
                 Kind::OneOf => {
                     let choice = rng.below(argument.parts.len());
-                    speak(&argument.parts[choice..=choice], rng, words);
+                    generate_args(&argument.parts[choice..=choice], rng, words);
                 }
                 Kind::Key => words.push(pick(KEYS, rng)),
                 Kind::Integer | Kind::UnixTime if rng.below(3) > 0 => {
@@ -289,7 +289,7 @@ fn speak(arguments: &[Argument], rng: &mut Rng, words: &mut Vec<Vec<u8>>) {
     }
 }
 
-fn any(target: &Target, rng: &mut Rng) -> Vec<u8> {
+fn random_arg(target: &Target, rng: &mut Rng) -> Vec<u8> {
     match rng.below(100) {
         0..30 => pick(KEYS, rng),
         30..55 => pick(NUMBERS, rng),
@@ -310,7 +310,7 @@ fn pick(words: &[&str], rng: &mut Rng) -> Vec<u8> {
 }
 
 /// Skips the first RESP value in `reply` and returns the remaining bytes.
-fn behind_value(reply: &[u8]) -> Option<&[u8]> {
+fn skip_value(reply: &[u8]) -> Option<&[u8]> {
     let end = reply.windows(2).position(|two| two == b"\r\n")?;
     let (line, mut rest) = (&reply[1..end], &reply[end + 2..]);
     let number = || std::str::from_utf8(line).ok()?.parse::<i64>().ok();
@@ -325,7 +325,7 @@ fn behind_value(reply: &[u8]) -> Option<&[u8]> {
         kind @ (b'*' | b'~' | b'>' | b'%') => {
             let count = number()?.max(0) * if kind == b'%' { 2 } else { 1 };
             for _ in 0..count {
-                rest = behind_value(rest)?;
+                rest = skip_value(rest)?;
             }
             Some(rest)
         }
@@ -334,9 +334,9 @@ fn behind_value(reply: &[u8]) -> Option<&[u8]> {
 }
 
 /// Returns whether `reply` consists only of complete RESP values. It is empty if the command blocked.
-fn is_whole(mut reply: &[u8]) -> bool {
+fn is_complete(mut reply: &[u8]) -> bool {
     while !reply.is_empty() {
-        match behind_value(reply) {
+        match skip_value(reply) {
             Some(rest) => reply = rest,
             None => return false,
         }
@@ -358,12 +358,12 @@ fn changeable(words: &[Vec<u8>], selected: usize) -> impl Fn(usize, &[u8]) -> bo
         if index::check_arity(command, args.len()).is_ok() {
             has_keys = keys::has_keys(command);
             // If key extraction fails, no key may be modified.
-            let _ = keys::each(command, args, |key| {
+            let _ = keys::for_each(command, args, |key| {
                 if key.flags.intersects(WRITTEN) {
                     written.push(args.at(key.at).to_vec());
                 }
             });
-            databases::each(command, args, |database| match database {
+            databases::for_each(command, args, |database| match database {
                 Database::Selected => dbs.push(selected),
                 Database::All => all_dbs = true,
                 Database::Named { number, .. } => dbs.push(number as usize),
@@ -375,28 +375,28 @@ fn changeable(words: &[Vec<u8>], selected: usize) -> impl Fn(usize, &[u8]) -> bo
     }
 }
 
-fn number_from(variable: &str, usual: u64) -> u64 {
-    std::env::var(variable).map_or(usual, |text| text.parse().expect(variable))
+fn env_number(variable: &str, default: u64) -> u64 {
+    std::env::var(variable).map_or(default, |text| text.parse().expect(variable))
 }
 
 #[test]
-fn no_arguments_break_a_handler() {
+fn handlers_survive_arbitrary_arguments() {
     let targets = targets();
-    let first = number_from("FUZZ_SEED", 1);
-    let keyspaces = number_from("FUZZ_INPUTS", 200_000).div_ceil(REQUESTS_PER_KEYSPACE);
+    let first = env_number("FUZZ_SEED", 1);
+    let keyspaces = env_number("FUZZ_INPUTS", 200_000).div_ceil(REQUESTS_PER_KEYSPACE);
     let mut accepted = vec![0_u64; targets.len()];
     for seed in first..first + keyspaces {
-        let (mut bench, mut rng) = (lay(seed), Rng::new(seed));
+        let (mut fixture, mut rng) = (populated_fixture(seed), Rng::new(seed));
         for _ in 0..REQUESTS_PER_KEYSPACE {
             let number = rng.below(targets.len());
             let words = request(&targets[number], &mut rng);
-            bench.now_ms += rng.below(20) as i64;
+            fixture.now_ms += rng.below(20) as i64;
             if rng.below(50) == 0 {
-                bench.version = [Version::Resp2, Version::Resp3][rng.below(2)];
+                fixture.version = [Version::Resp2, Version::Resp3][rng.below(2)];
             }
-            let may_change = changeable(&words, bench.db);
-            let run = std::panic::AssertUnwindSafe(|| bench.request(&words));
-            let shown = || {
+            let may_change = changeable(&words, fixture.db);
+            let run = std::panic::AssertUnwindSafe(|| fixture.request(&words));
+            let printable = || {
                 words
                     .iter()
                     .map(|word| word.escape_ascii().to_string())
@@ -404,23 +404,23 @@ fn no_arguments_break_a_handler() {
                     .join(" ")
             };
             let Ok(reply) = std::panic::catch_unwind(run) else {
-                panic!("seed {seed}: {}", shown());
+                panic!("seed {seed}: {}", printable());
             };
             assert!(
-                is_whole(&reply),
+                is_complete(&reply),
                 "seed {seed}: {}: {}",
-                shown(),
+                printable(),
                 reply.escape_ascii()
             );
             accepted[number] += u64::from(!reply.starts_with(b"-"));
-            for (db, key) in &bench.changes.touched {
-                if UNASKED.contains(&targets[number].command.name) {
+            for (db, key) in &fixture.changes.touched {
+                if IMPLICIT_WRITERS.contains(&targets[number].command.name) {
                     break;
                 }
                 assert!(
                     may_change(*db, key),
-                    "seed {seed}: {}: no rule about keys would have kept it from {} in {db}",
-                    shown(),
+                    "seed {seed}: {}: modified key {} in database {db}, which ACL checks do not cover",
+                    printable(),
                     key.escape_ascii()
                 );
             }
@@ -435,6 +435,6 @@ fn no_arguments_break_a_handler() {
     // event.
     assert!(
         never.len() * 12 < targets.len(),
-        "nothing was right for {never:?}"
+        "no generated request was accepted by {never:?}"
     );
 }

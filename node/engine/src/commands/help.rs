@@ -5,8 +5,8 @@ use almandine_protocol::Reply;
 /// Writes the synopsis and description of each subcommand, followed by HELP itself. `container` is the uppercase
 /// command name.
 pub fn help(reply: &mut Reply<'_>, container: &str, subcommands: &[(&str, &[&str])]) {
-    let explained: usize = subcommands.iter().map(|(_, lines)| 1 + lines.len()).sum();
-    reply.array(1 + explained + 2);
+    let line_count: usize = subcommands.iter().map(|(_, lines)| 1 + lines.len()).sum();
+    reply.array(1 + line_count + 2);
     reply.simple(&format!(
         "{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
     ));

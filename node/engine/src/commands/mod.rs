@@ -33,11 +33,11 @@ pub mod array;
 pub mod bitmap;
 pub mod connection;
 mod expiry;
+mod field_ttl;
 pub mod generic;
 pub mod geo;
 pub mod hash;
 pub mod hyperloglog;
-mod lifetimes;
 pub mod list;
 pub mod path_hash;
 pub mod pubsub;
@@ -54,11 +54,11 @@ pub mod transactions;
 pub mod vector;
 mod wait;
 
-pub use call::{Call, Outcome};
+pub use call::{Call, CommandResult};
 pub use services::Services;
 
 /// A command handler. Writes its reply to `call.reply` or returns an error.
-pub type Handler = fn(&mut Call<'_>) -> Outcome;
+pub type Handler = fn(&mut Call<'_>) -> CommandResult;
 /// One command or subcommand.
 pub type Command = almandine_catalog::Command<Handler>;
 /// A command's handler and where it runs.

@@ -2,65 +2,65 @@
 
 use almandine_catalog::channels::Kind;
 use almandine_catalog::index::wrong_subcommand_syntax;
-use almandine_catalog::{Channels, Fault, Flags, Group, KeyFlags, KeySpec, Traits};
+use almandine_catalog::{Channels, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
 use almandine_cluster::frame::Publish;
 use almandine_protocol::Reply;
 use almandine_storage::glob::Glob;
 
 use super::help::help;
-use super::{Call, Command, Outcome, Run};
-use crate::clients::session::Replies;
+use super::{Call, Command, CommandResult, Run};
+use crate::clients::session::ReplyMode;
 
-fn subscribe(call: &mut Call<'_>) -> Outcome {
-    add(call, Kind::Channel);
+fn subscribe(call: &mut Call<'_>) -> CommandResult {
+    add_subscriptions(call, Kind::Channel);
     Ok(())
 }
 
-fn psubscribe(call: &mut Call<'_>) -> Outcome {
-    add(call, Kind::Pattern);
+fn psubscribe(call: &mut Call<'_>) -> CommandResult {
+    add_subscriptions(call, Kind::Pattern);
     Ok(())
 }
 
 /// Rejected in a transaction. Redis allows plain SUBSCRIBE there only for backward compatibility.
-fn ssubscribe(call: &mut Call<'_>) -> Outcome {
+fn ssubscribe(call: &mut Call<'_>) -> CommandResult {
     if call.in_exec {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client",
         ));
     }
-    add(call, Kind::Shard);
+    add_subscriptions(call, Kind::Shard);
     Ok(())
 }
 
-fn unsubscribe(call: &mut Call<'_>) -> Outcome {
-    take_away(call, Kind::Channel);
+fn unsubscribe(call: &mut Call<'_>) -> CommandResult {
+    remove_subscriptions(call, Kind::Channel);
     Ok(())
 }
 
-fn punsubscribe(call: &mut Call<'_>) -> Outcome {
-    take_away(call, Kind::Pattern);
+fn punsubscribe(call: &mut Call<'_>) -> CommandResult {
+    remove_subscriptions(call, Kind::Pattern);
     Ok(())
 }
 
-fn sunsubscribe(call: &mut Call<'_>) -> Outcome {
-    take_away(call, Kind::Shard);
+fn sunsubscribe(call: &mut Call<'_>) -> CommandResult {
+    remove_subscriptions(call, Kind::Shard);
     Ok(())
 }
 
-fn publish(call: &mut Call<'_>) -> Outcome {
+fn publish(call: &mut Call<'_>) -> CommandResult {
     send(call, Kind::Channel)
 }
 
-fn spublish(call: &mut Call<'_>) -> Outcome {
+fn spublish(call: &mut Call<'_>) -> CommandResult {
     send(call, Kind::Shard)
 }
 
-fn send(call: &mut Call<'_>, kind: Kind) -> Outcome {
+fn send(call: &mut Call<'_>, kind: Kind) -> CommandResult {
     let (channel, message) = (call.args.at(1), call.args.at(2));
     if call.cluster.cluster_view().is_some() && !call.cluster.shows_slots() {
         refuse_if_demoted(call)?;
     }
-    let receivers = call.others.publish(kind, channel, message);
+    let receivers = call.interests.publish(kind, channel, message);
     let has_peers = call
         .cluster
         .cluster_view()
@@ -70,13 +70,13 @@ fn send(call: &mut Call<'_>, kind: Kind) -> Outcome {
         // message.
         if call.session.id() != 0 {
             call.session.has_published = true;
-            call.others.outgoing.broadcast(Publish {
+            call.interests.outgoing.broadcast(Publish {
                 is_shard: kind == Kind::Shard,
                 channel: channel.to_vec(),
                 message: message.to_vec(),
             });
         }
-    } else if has_peers || call.services.replication().is_heard() {
+    } else if has_peers || call.services.replication().has_recent_replicas() {
         // The replicas of a group's new primary may not have connected yet.
         let words: Vec<&[u8]> = call.args.from(0).collect();
         call.changes.journal(&words);
@@ -86,22 +86,24 @@ fn send(call: &mut Call<'_>, kind: Kind) -> Outcome {
 }
 
 /// A replica of a group reaches only its own subscribers, so a client that has published while it was the primary must reconnect.
-fn refuse_if_demoted(call: &mut Call<'_>) -> Outcome {
+fn refuse_if_demoted(call: &mut Call<'_>) -> CommandResult {
     if !call.services.replication().is_replica() {
         call.session.has_published = call.session.id() != 0;
     } else if call.session.has_published {
         call.session.closing = true;
-        return Err(Fault::new("READONLY This node is no longer the primary."));
+        return Err(CommandError::new(
+            "READONLY This node is no longer the primary.",
+        ));
     }
     Ok(())
 }
 
 /// Subscribes to each name and confirms it with the updated subscription count.
-fn add(call: &mut Call<'_>, kind: Kind) {
+fn add_subscriptions(call: &mut Call<'_>, kind: Kind) {
     for name in call.args.from(1) {
         let session = &mut *call.session;
         let (client, user) = (&session.client, session.login.user());
-        let mut pubsub = call.others.pubsub.borrow_mut();
+        let mut pubsub = call.interests.pubsub.borrow_mut();
         pubsub.subscribe(client, user, session.version, kind, name);
         drop(pubsub);
         confirm(call, kind, true, Some(name));
@@ -110,18 +112,24 @@ fn add(call: &mut Call<'_>, kind: Kind) {
 
 /// Unsubscribes from the given names, or from all of this kind if none are given. Always sends at least one
 /// confirmation.
-fn take_away(call: &mut Call<'_>, kind: Kind) {
+fn remove_subscriptions(call: &mut Call<'_>, kind: Kind) {
     let id = call.session.id();
     if call.args.len() > 1 {
         for name in call.args.from(1) {
-            call.others.pubsub.borrow_mut().unsubscribe(id, kind, name);
+            call.interests
+                .pubsub
+                .borrow_mut()
+                .unsubscribe(id, kind, name);
             confirm(call, kind, false, Some(name));
         }
         return;
     }
-    let names = call.others.pubsub.borrow().names(id, kind);
+    let names = call.interests.pubsub.borrow().names(id, kind);
     for name in &names {
-        call.others.pubsub.borrow_mut().unsubscribe(id, kind, name);
+        call.interests
+            .pubsub
+            .borrow_mut()
+            .unsubscribe(id, kind, name);
         confirm(call, kind, false, Some(name));
     }
     if names.is_empty() {
@@ -130,7 +138,7 @@ fn take_away(call: &mut Call<'_>, kind: Kind) {
 }
 
 fn confirm(call: &mut Call<'_>, kind: Kind, is_added: bool, name: Option<&[u8]>) {
-    let counts = call.others.pubsub.borrow().counts(call.session.id());
+    let counts = call.interests.pubsub.borrow().counts(call.session.id());
     let [channels, patterns, shards] = counts;
     call.session.subscriptions = counts.iter().sum();
     call.session.client.profile().subscriptions = counts;
@@ -157,64 +165,67 @@ fn confirm(call: &mut Call<'_>, kind: Kind, is_added: bool, name: Option<&[u8]>)
     };
     // A confirmation is a message rather than a reply: CLIENT REPLY OFF and SKIP do not silence it.
     match call.session.replies {
-        Replies::On | Replies::SkipNext => write(&mut call.reply),
-        Replies::Off | Replies::SkipThis => {
+        ReplyMode::On | ReplyMode::SkipNext => write(&mut call.reply),
+        ReplyMode::Off | ReplyMode::SkipThis => {
             let version = call.session.version;
-            write(&mut Reply::new(call.others.outgoing.own(), version));
+            write(&mut Reply::new(
+                call.interests.outgoing.current_messages(),
+                version,
+            ));
         }
     }
 }
 
-fn pubsub_channels(call: &mut Call<'_>) -> Outcome {
+fn pubsub_channels(call: &mut Call<'_>) -> CommandResult {
     list_active(call, Kind::Channel)
 }
 
-fn pubsub_shardchannels(call: &mut Call<'_>) -> Outcome {
+fn pubsub_shardchannels(call: &mut Call<'_>) -> CommandResult {
     list_active(call, Kind::Shard)
 }
 
-fn list_active(call: &mut Call<'_>, kind: Kind) -> Outcome {
+fn list_active(call: &mut Call<'_>, kind: Kind) -> CommandResult {
     if call.args.len() > 3 {
         return Err(wrong_subcommand_syntax(call.args));
     }
-    let (pattern, place, mut count) = (call.args.get(2).map(Glob::new), call.reply.reserve(), 0);
-    for name in call.others.pubsub.borrow().active(kind) {
+    let (pattern, header, mut count) = (call.args.get(2).map(Glob::new), call.reply.reserve(), 0);
+    for name in call.interests.pubsub.borrow().active(kind) {
         if pattern.as_ref().is_none_or(|pattern| pattern.matches(name)) {
             call.reply.bulk(name);
             count += 1;
         }
     }
-    call.reply.fill_array(place, count);
+    call.reply.fill_array(header, count);
     Ok(())
 }
 
-fn pubsub_numsub(call: &mut Call<'_>) -> Outcome {
-    count_listeners(call, Kind::Channel);
+fn pubsub_numsub(call: &mut Call<'_>) -> CommandResult {
+    count_subscribers(call, Kind::Channel);
     Ok(())
 }
 
-fn pubsub_shardnumsub(call: &mut Call<'_>) -> Outcome {
-    count_listeners(call, Kind::Shard);
+fn pubsub_shardnumsub(call: &mut Call<'_>) -> CommandResult {
+    count_subscribers(call, Kind::Shard);
     Ok(())
 }
 
-fn count_listeners(call: &mut Call<'_>, kind: Kind) {
+fn count_subscribers(call: &mut Call<'_>, kind: Kind) {
     let names = call.args.from(2);
     call.reply.array(names.len() * 2);
     for name in names {
         call.reply.bulk(name);
         call.reply
-            .length(call.others.pubsub.borrow().listener_count(kind, name));
+            .length(call.interests.pubsub.borrow().listener_count(kind, name));
     }
 }
 
-fn pubsub_numpat(call: &mut Call<'_>) -> Outcome {
+fn pubsub_numpat(call: &mut Call<'_>) -> CommandResult {
     call.reply
-        .length(call.others.pubsub.borrow().pattern_count());
+        .length(call.interests.pubsub.borrow().pattern_count());
     Ok(())
 }
 
-fn pubsub_help(call: &mut Call<'_>) -> Outcome {
+fn pubsub_help(call: &mut Call<'_>) -> CommandResult {
     help(&mut call.reply, "PUBSUB", HELP);
     Ok(())
 }
@@ -254,7 +265,7 @@ pub static COMMANDS: &[Command] = &[
         channels: Channels::Patterns,
         group: Group::Pubsub,
         since: "2.0.0",
-        summary: "Listens to all channels that match patterns.",
+        summary: "Subscribes to the channels that match the given patterns.",
         complexity: "O(N) where N is the number of patterns",
         args: "pattern:pattern...",
         traits: Traits::LIGHT.union(Traits::FOR_SUBSCRIBERS),
@@ -285,7 +296,7 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::empty(),
         group: Group::Pubsub,
         since: "2.8.0",
-        summary: "Who listens to what.",
+        summary: "Groups the subcommands that inspect pub/sub subscriptions.",
         complexity: "Depends on the subcommand.",
         run: Run::Container(&[
             Command {
@@ -306,7 +317,7 @@ pub static COMMANDS: &[Command] = &[
                 flags: Flags::LOADING.union(Flags::STALE),
                 group: Group::Pubsub,
                 since: "6.2.0",
-                summary: "Lists the subcommands.",
+                summary: "Describes the subcommands.",
                 complexity: "O(1)",
                 run: Run::Shard(pubsub_help),
                 ..Command::PLAIN
@@ -370,7 +381,7 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::STALE),
         group: Group::Pubsub,
         since: "2.0.0",
-        summary: "Stops listening to patterns.",
+        summary: "Unsubscribes from patterns.",
         complexity: "O(N) where N is the number of patterns",
         args: "[pattern:pattern...]",
         traits: Traits::LIGHT.union(Traits::FOR_SUBSCRIBERS),
@@ -407,7 +418,7 @@ pub static COMMANDS: &[Command] = &[
         channels: Channels::All,
         group: Group::Pubsub,
         since: "7.0.0",
-        summary: "Listens to shard channels.",
+        summary: "Subscribes to shard channels.",
         complexity: "O(N) where N is the number of channels",
         args: "shardchannel...",
         traits: Traits::FOR_SUBSCRIBERS,
@@ -425,7 +436,7 @@ pub static COMMANDS: &[Command] = &[
         channels: Channels::All,
         group: Group::Pubsub,
         since: "2.0.0",
-        summary: "Listens to channels.",
+        summary: "Subscribes to channels.",
         complexity: "O(N) where N is the number of channels",
         args: "channel...",
         traits: Traits::LIGHT.union(Traits::FOR_SUBSCRIBERS),
@@ -442,7 +453,7 @@ pub static COMMANDS: &[Command] = &[
         keys: &[KeySpec::keys(1, -1, KeyFlags::NOT_KEY)],
         group: Group::Pubsub,
         since: "7.0.0",
-        summary: "Stops listening to shard channels.",
+        summary: "Unsubscribes from shard channels.",
         complexity: "O(N) where N is the number of channels",
         args: "[shardchannel...]",
         traits: Traits::FOR_SUBSCRIBERS,
@@ -458,7 +469,7 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::STALE),
         group: Group::Pubsub,
         since: "2.0.0",
-        summary: "Stops listening to channels.",
+        summary: "Unsubscribes from channels.",
         complexity: "O(N) where N is the number of channels",
         args: "[channel...]",
         traits: Traits::LIGHT.union(Traits::FOR_SUBSCRIBERS),

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 use almandine_storage::Rng;
 
@@ -21,14 +21,15 @@ const REPEATS_MAX_BYTES: usize = 1 << 30;
 /// Encoded size of an empty bulk string.
 const ELEMENT_MIN_BYTES: usize = 6;
 
-const REPLY_TOO_LONG: Fault = Fault::new("ERR value is out of range, the reply would exceed 1 GiB");
+const REPLY_TOO_LONG: CommandError =
+    CommandError::new("ERR value is out of range, the reply would exceed 1 GiB");
 
 impl Count {
     /// Parses argument `i`. A negative count allows repeats.
-    pub fn parse(args: Args<'_>, i: usize) -> Result<Self, Fault> {
+    pub fn parse(args: Args<'_>, i: usize) -> Result<Self, CommandError> {
         let count = args.integer(i)?;
         if count == i64::MIN {
-            return Err(Fault::NOT_NEGATABLE);
+            return Err(CommandError::NOT_NEGATABLE);
         }
         let size = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
         Ok(if count < 0 {
@@ -68,7 +69,7 @@ pub fn repeat<'r>(
     reply: &mut Reply<'r>,
     count: usize,
     mut draw: impl FnMut(&mut Reply<'r>),
-) -> Result<(), Fault> {
+) -> Result<(), CommandError> {
     let start = reply.position();
     if count > REPEATS_MAX_BYTES / ELEMENT_MIN_BYTES {
         return Err(REPLY_TOO_LONG);
@@ -81,7 +82,7 @@ pub fn repeat<'r>(
 }
 
 /// Fails if the reply written since `start` exceeds the size limit.
-pub fn check_length(reply: &Reply<'_>, start: usize) -> Result<(), Fault> {
+pub fn check_length(reply: &Reply<'_>, start: usize) -> Result<(), CommandError> {
     match reply.position() - start > REPEATS_MAX_BYTES {
         true => Err(REPLY_TOO_LONG),
         false => Ok(()),

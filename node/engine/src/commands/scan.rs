@@ -9,14 +9,14 @@
 //! });
 //! ```
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::{Reply, number};
 use almandine_storage::Kind;
 use almandine_storage::glob::Glob;
 
 /// The kind of scan, which determines the valid options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Subject {
+pub enum ScanKind {
     /// SCAN, which accepts TYPE.
     Keys,
     /// SSCAN.
@@ -46,23 +46,24 @@ pub struct Page<'p, 'r> {
     written: usize,
 }
 
-pub const INVALID_CURSOR: Fault = Fault::new("ERR invalid cursor");
-const NO_VALUES_ONLY_IN_HSCAN: Fault = Fault::new("ERR NOVALUES option can only be used in HSCAN");
+pub const INVALID_CURSOR: CommandError = CommandError::new("ERR invalid cursor");
+const NO_VALUES_ONLY_IN_HSCAN: CommandError =
+    CommandError::new("ERR NOVALUES option can only be used in HSCAN");
 
 /// Parses a cursor.
-pub fn cursor(text: &[u8]) -> Result<u64, Fault> {
+pub fn cursor(text: &[u8]) -> Result<u64, CommandError> {
     number::parse_u64(text).ok_or(INVALID_CURSOR)
 }
 
 /// Writes an empty final page, the reply for a missing key.
-pub fn no_page(reply: &mut Reply<'_>) {
-    let place = reply.reserve();
-    reply.fill_page(place, "0", 0);
+pub fn empty_page(reply: &mut Reply<'_>) {
+    let header = reply.reserve();
+    reply.fill_page(header, "0", 0);
 }
 
 impl<'a> Options<'a> {
     /// Creates options with only COUNT set.
-    pub fn by(count: usize) -> Self {
+    pub fn with_count(count: usize) -> Self {
         Options {
             pattern: None,
             count,
@@ -83,18 +84,18 @@ impl<'a> Options<'a> {
     }
 
     /// Parses the options starting at argument `at`.
-    pub fn parse(args: Args<'a>, at: usize, subject: Subject) -> Result<Self, Fault> {
-        Options::parse_with(args, at, subject, |_| Err(Fault::SYNTAX))
+    pub fn parse(args: Args<'a>, at: usize, scan_kind: ScanKind) -> Result<Self, CommandError> {
+        Options::parse_with(args, at, scan_kind, |_| Err(CommandError::SYNTAX))
     }
 
     /// Like [`Options::parse`], but calls `other` with the index of each unrecognized option that has a value.
     pub fn parse_with(
         args: Args<'a>,
         mut at: usize,
-        subject: Subject,
-        mut other: impl FnMut(usize) -> Result<(), Fault>,
-    ) -> Result<Self, Fault> {
-        let mut options = Options::by(10);
+        scan_kind: ScanKind,
+        mut other: impl FnMut(usize) -> Result<(), CommandError>,
+    ) -> Result<Self, CommandError> {
+        let mut options = Options::with_count(10);
         while at < args.len() {
             let value = args.get(at + 1);
             match value {
@@ -103,19 +104,19 @@ impl<'a> Options<'a> {
                     options.count = usize::try_from(count)
                         .ok()
                         .filter(|count| *count > 0)
-                        .ok_or(Fault::SYNTAX)?;
+                        .ok_or(CommandError::SYNTAX)?;
                     at += 2;
                 }
                 Some(pattern) if args.is(at, "match") => {
                     options = options.matching(Some(pattern));
                     at += 2;
                 }
-                Some(_) if args.is(at, "type") && subject == Subject::Keys => {
+                Some(_) if args.is(at, "type") && scan_kind == ScanKind::Keys => {
                     options.kind = value;
                     at += 2;
                 }
                 _ if args.is(at, "novalues") => {
-                    if subject != Subject::Fields {
+                    if scan_kind != ScanKind::Fields {
                         return Err(NO_VALUES_ONLY_IN_HSCAN);
                     }
                     options.no_values = true;
@@ -125,7 +126,7 @@ impl<'a> Options<'a> {
                     other(at)?;
                     at += 2;
                 }
-                None => return Err(Fault::SYNTAX),
+                None => return Err(CommandError::SYNTAX),
             }
         }
         Ok(options)
@@ -142,12 +143,12 @@ impl<'a> Options<'a> {
         mut cursor: u64,
         mut step: impl FnMut(u64, &mut Page<'_, 'r>) -> u64,
     ) {
-        let place = reply.reserve();
+        let header = reply.reserve();
         let written = self.fill(reply, |page| {
             cursor = step(cursor, page);
             cursor != 0
         });
-        reply.fill_page(place, itoa::Buffer::new().format(cursor), written);
+        reply.fill_page(header, itoa::Buffer::new().format(cursor), written);
     }
 
     /// Writes the elements of a page without its header and returns their number. `step` returns whether more may
@@ -219,8 +220,8 @@ mod tests {
 
     fn parsed<T>(
         line: &str,
-        use_them: impl FnOnce(Result<Options<'_>, Fault>) -> T,
-        subject: Subject,
+        check: impl FnOnce(Result<Options<'_>, CommandError>) -> T,
+        scan_kind: ScanKind,
     ) -> T {
         let mut spans = Vec::new();
         let mut start = 0;
@@ -231,38 +232,41 @@ mod tests {
             });
             start += word.len() as u32 + 1;
         }
-        use_them(Options::parse(
+        check(Options::parse(
             Args::new(line.as_bytes(), &spans),
             0,
-            subject,
+            scan_kind,
         ))
     }
 
-    fn refused(line: &str, subject: Subject) -> Option<Fault> {
-        parsed(line, |options| options.err(), subject)
+    fn parse_error(line: &str, scan_kind: ScanKind) -> Option<CommandError> {
+        parsed(line, |options| options.err(), scan_kind)
     }
 
     #[test]
     fn options_are_checked_from_left_to_right() {
-        assert_eq!(refused("match a count 3", Subject::Members), None);
-        assert_eq!(refused("type set", Subject::Keys), None);
-        assert_eq!(refused("NoValues", Subject::Fields), None);
+        assert_eq!(parse_error("match a count 3", ScanKind::Members), None);
+        assert_eq!(parse_error("type set", ScanKind::Keys), None);
+        assert_eq!(parse_error("NoValues", ScanKind::Fields), None);
         for line in ["count 0", "count -1", "count", "match", "foo", "type set"] {
             assert_eq!(
-                refused(line, Subject::Members),
-                Some(Fault::SYNTAX),
+                parse_error(line, ScanKind::Members),
+                Some(CommandError::SYNTAX),
                 "{line}"
             );
         }
-        assert_eq!(refused("count x", Subject::Keys), Some(Fault::NOT_INTEGER));
         assert_eq!(
-            refused("novalues count 0", Subject::Scores),
+            parse_error("count x", ScanKind::Keys),
+            Some(CommandError::NOT_INTEGER)
+        );
+        assert_eq!(
+            parse_error("novalues count 0", ScanKind::Scores),
             Some(NO_VALUES_ONLY_IN_HSCAN)
         );
     }
 
     #[test]
-    fn a_page_ends_when_enough_elements_were_shown_or_nothing_comes() {
+    fn page_ends_at_count_or_step_limit() {
         let page = |line: &str, empty: u64| {
             let mut out = Vec::new();
             parsed(
@@ -279,7 +283,7 @@ mod tests {
                         },
                     );
                 },
-                Subject::Fields,
+                ScanKind::Fields,
             );
             String::from_utf8(out).unwrap()
         };

@@ -13,14 +13,14 @@ use crate::acl::Accounts;
 use crate::clients::Clients;
 use crate::clients::pause::Pause;
 use crate::cluster::Cluster;
-use crate::cluster::spread::Spread;
+use crate::cluster::slot_distribution::SlotDistribution;
 use crate::journal::Journal;
+use crate::node::effects::{Effect, EffectSink};
 use crate::node::file_locks::FileLocks;
 use crate::node::lazyfree::Lazyfree;
-use crate::node::orders::{Order, Orders};
+use crate::node::persistence::PersistenceStatus;
 use crate::node::role::RoleChange;
-use crate::node::saving::Saving;
-use crate::node::{Mode, Node, Origin, Switches};
+use crate::node::{DebugFlags, Mode, Node, ProcessContext};
 use crate::replication::Replication;
 use crate::report::{Shared, Source};
 use crate::stats::Baseline;
@@ -31,13 +31,13 @@ pub struct Services<'a>(&'a Node);
 
 impl<'a> Services<'a> {
     #[inline]
-    pub(crate) fn of(node: &'a Node) -> Self {
+    pub(crate) fn new(node: &'a Node) -> Self {
         Services(node)
     }
 
     /// The sink for effects: work that needs a socket, file or thread and is done by actors.
-    pub(crate) fn orders(self) -> &'a Orders {
-        &self.0.orders
+    pub(crate) fn effects(self) -> &'a EffectSink {
+        &self.0.effects
     }
 
     /// Frees large values on another thread.
@@ -71,8 +71,8 @@ impl<'a> Services<'a> {
     }
 
     /// The state of snapshots, rewrites and backups.
-    pub(crate) fn saving(self) -> &'a Saving {
-        &self.0.saving
+    pub(crate) fn persistence(self) -> &'a PersistenceStatus {
+        &self.0.persistence
     }
 
     /// The locks of the files that the node writes.
@@ -86,18 +86,18 @@ impl<'a> Services<'a> {
     }
 
     /// The assignment of slots to shard threads.
-    pub(crate) fn spread(self) -> &'a Spread {
-        &self.0.spread
+    pub(crate) fn slot_distribution(self) -> &'a SlotDistribution {
+        &self.0.slot_distribution
     }
 
     /// The configuration file and the allocator of the process.
-    pub(crate) fn origin(self) -> &'a Origin {
-        &self.0.origin
+    pub(crate) fn origin(self) -> &'a ProcessContext {
+        &self.0.process
     }
 
     /// The switches set by DEBUG.
-    pub(crate) fn switches(self) -> &'a Switches {
-        &self.0.switches
+    pub(crate) fn switches(self) -> &'a DebugFlags {
+        &self.0.debug_flags
     }
 
     /// The server mode presented to clients.
@@ -111,8 +111,8 @@ impl<'a> Services<'a> {
     }
 
     /// Whether a shutdown is under way.
-    pub(crate) fn is_ending(self) -> bool {
-        self.0.is_ending()
+    pub(crate) fn is_shutting_down(self) -> bool {
+        self.0.is_shutting_down()
     }
 
     /// Returns the current configuration. Unlike [`Call::params`], it includes changes made since the batch started.
@@ -128,7 +128,7 @@ impl<'a> Services<'a> {
     /// Applies a new configuration and notifies the actors of the changed parameters.
     pub(crate) fn publish_params(self, params: Params, changed: Vec<String>) {
         self.0.publish(params);
-        self.0.orders.give(Order::ParametersChanged(changed));
+        self.0.effects.emit(Effect::ParametersChanged(changed));
     }
 
     /// Returns the current values of other threads' counters, as a baseline for CONFIG RESETSTAT.
@@ -144,11 +144,11 @@ impl Call<'_> {
     /// Returns the data source for INFO and MEMORY.
     pub(crate) fn report(&mut self) -> Source<'_> {
         Source {
-            shared: Shared::of(self.services.0, self.params, self.cluster.cluster_view()),
+            shared: Shared::new(self.services.0, self.params, self.cluster.cluster_view()),
             dbs: self.dbs,
             changes: self.changes.total,
             rng: self.rng,
-            others: self.others,
+            interests: self.interests,
             scripting: self.scripting,
             stats: self.stats,
             now_ms: self.now_ms,
@@ -161,7 +161,7 @@ impl Call<'_> {
             node: self.services.0,
             dbs: self.dbs,
             changes: self.changes,
-            others: self.others,
+            interests: self.interests,
             stats: self.stats,
             rng: self.rng,
             now_ms: self.now_ms,

@@ -5,7 +5,7 @@ mod keys;
 
 use std::sync::OnceLock;
 
-use almandine_catalog::{Args, CommandId, CommandIndex, Fault, Renames};
+use almandine_catalog::{Args, CommandError, CommandId, CommandIndex, Renames};
 
 use crate::commands::Command;
 
@@ -20,13 +20,13 @@ pub static FAMILIES: &[&[Command]] = &[
     super::geo::COMMANDS,
     super::hash::COMMANDS,
     super::hash::import::COMMANDS,
-    super::hash::times::COMMANDS,
+    super::hash::ttl::COMMANDS,
     super::hyperloglog::COMMANDS,
     super::list::blocking::COMMANDS,
     super::list::ends::COMMANDS,
-    super::list::places::COMMANDS,
+    super::list::access::COMMANDS,
     super::list::search::COMMANDS,
-    super::list::several::COMMANDS,
+    super::list::multi_move::COMMANDS,
     super::path_hash::COMMANDS,
     super::pubsub::COMMANDS,
     super::replication::COMMANDS,
@@ -35,12 +35,12 @@ pub static FAMILIES: &[&[Command]] = &[
     super::scripting::script::COMMANDS,
     super::server::COMMANDS,
     super::set::COMMANDS,
-    super::set::times::COMMANDS,
+    super::set::ttl::COMMANDS,
     super::sorted_set::add::COMMANDS,
-    super::sorted_set::between::COMMANDS,
+    super::sorted_set::range_ops::COMMANDS,
     super::sorted_set::combine::COMMANDS,
     super::sorted_set::members::COMMANDS,
-    super::sorted_set::moving::COMMANDS,
+    super::sorted_set::moves::COMMANDS,
     super::sorted_set::pop::COMMANDS,
     super::sorted_set::random::COMMANDS,
     super::sorted_set::range::COMMANDS,
@@ -60,8 +60,8 @@ pub static FAMILIES: &[&[Command]] = &[
 
 /// Finds a command by its original lowercase name. Bypasses the index, which is built from the renamed commands.
 pub fn named(name: &[u8]) -> Option<&'static str> {
-    let is_it = |command: &&Command| command.name.as_bytes() == name;
-    all().find(is_it).map(|command| command.name)
+    let has_name = |command: &&Command| command.name.as_bytes() == name;
+    all().find(has_name).map(|command| command.name)
 }
 
 /// All commands, without subcommands.
@@ -89,7 +89,7 @@ pub fn entry(id: CommandId) -> &'static Command {
 
 /// Like [`CommandIndex::resolve`], but also returns the entry, saving a second table access.
 #[inline]
-pub fn resolve_entry(args: Args<'_>) -> Result<(CommandId, &'static Command), Fault> {
+pub fn resolve_entry(args: Args<'_>) -> Result<(CommandId, &'static Command), CommandError> {
     let (index, entries) = table();
     let id = index.resolve(args)?;
     Ok((id, entries[id.index()]))
@@ -102,7 +102,7 @@ static TABLE: OnceLock<Table> = OnceLock::new();
 
 #[inline]
 fn table() -> &'static Table {
-    TABLE.get_or_init(|| CommandIndex::build(all(), &Renames::of(named)))
+    TABLE.get_or_init(|| CommandIndex::build(all(), &Renames::new(named)))
 }
 
 #[cfg(test)]
@@ -125,11 +125,11 @@ mod tests {
         index()
             .resolve(Args::new(&buffer, &spans))
             .map(|id| entry(id).name)
-            .map_err(|fault| String::from_utf8_lossy(fault.text_bytes()).into_owned())
+            .map_err(|error| String::from_utf8_lossy(error.text_bytes()).into_owned())
     }
 
     #[test]
-    fn every_command_and_subcommand_is_found_in_any_letter_case() {
+    fn lookup_is_case_insensitive() {
         for id in index().ids() {
             let name = entry(id).name;
             let mixed: String = name
@@ -158,7 +158,10 @@ mod tests {
         for command in all() {
             assert_eq!(command.name, command.name.to_ascii_lowercase());
             for sub in command.subcommands() {
-                let (container, own) = sub.name.split_once('|').expect("a bar");
+                let (container, own) = sub
+                    .name
+                    .split_once('|')
+                    .expect("subcommand name should contain '|'");
                 assert_eq!(container, command.name);
                 assert!(!own.is_empty() && !own.contains('|'), "{}", sub.name);
             }
@@ -184,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_read_as_a_word_resolves_as_by_its_bytes() {
+    fn word_sized_lookup_matches_bytewise_lookup() {
         for id in index().ids().filter(|id| !entry(*id).name.contains('|')) {
             let (name, more) = (entry(id).name.to_uppercase(), [b'|'; 8]);
             if entry(id).subcommands().is_empty() {
@@ -194,10 +197,10 @@ mod tests {
             let longer = format!("{name}\0");
             assert!(resolved(&[longer.as_bytes(), &more]).is_err(), "{name}");
         }
-        for nobody in ["", "\0", "g", "gets", "ge\0", "xxxxxxxx", "xxxxxxxxx"] {
+        for unknown in ["", "\0", "g", "gets", "ge\0", "xxxxxxxx", "xxxxxxxxx"] {
             assert!(
-                resolved(&[nobody.as_bytes(), &[b'|'; 8]]).is_err(),
-                "{nobody}"
+                resolved(&[unknown.as_bytes(), &[b'|'; 8]]).is_err(),
+                "{unknown}"
             );
         }
     }
@@ -212,17 +215,17 @@ mod tests {
 
     #[test]
     fn unknown_names_are_quoted_as_redis_does() {
-        let fault = |words: &[&[u8]]| resolved(words).expect_err("an unknown name");
+        let error = |words: &[&[u8]]| resolved(words).expect_err("name should be unknown");
         assert_eq!(
-            fault(&[b"foo", b"a", b"b"]),
+            error(&[b"foo", b"a", b"b"]),
             "ERR unknown command 'foo', with args beginning with: 'a' 'b' "
         );
-        assert_eq!(fault(&[b"fo\0o"]), "ERR unknown command 'fo'");
+        assert_eq!(error(&[b"fo\0o"]), "ERR unknown command 'fo'");
         assert_eq!(
-            fault(&[b"fo\0o", b"a\0b"]),
+            error(&[b"fo\0o", b"a\0b"]),
             "ERR unknown command 'fo', with args beginning with: 'a' "
         );
-        let long = fault(&[&[b'F'; 200], &[b'a'; 100], &[b'b'; 100], b"c"]);
+        let long = error(&[&[b'F'; 200], &[b'a'; 100], &[b'b'; 100], b"c"]);
         assert_eq!(
             long,
             format!(
@@ -233,7 +236,7 @@ mod tests {
             )
         );
         assert_eq!(
-            fault(&[b"ClieNT", b"nope", b"x"]),
+            error(&[b"ClieNT", b"nope", b"x"]),
             "ERR unknown subcommand 'nope'. Try CLIENT HELP."
         );
     }
@@ -243,17 +246,17 @@ mod tests {
         let lookup = |name: &[u8]| index().find(name).map(entry);
         let get = lookup(b"get").expect("GET");
         assert!(check_arity(get, 2).is_ok());
-        assert_eq!(check_arity(get, 3), Err(Fault::arity("get")));
+        assert_eq!(check_arity(get, 3), Err(CommandError::arity("get")));
         let mget = lookup(b"mget").expect("MGET");
-        assert_eq!(check_arity(mget, 1), Err(Fault::arity("mget")));
+        assert_eq!(check_arity(mget, 1), Err(CommandError::arity("mget")));
         assert!(check_arity(mget, 200).is_ok());
     }
 
     #[test]
-    fn every_entry_says_what_has_no_default() {
+    fn entries_set_required_fields() {
         for command in index().ids().map(entry) {
-            let is_run = command.handler().is_some() || !command.subcommands().is_empty();
-            assert!(is_run && command.arity != 0, "{}", command.name);
+            let is_runnable = command.handler().is_some() || !command.subcommands().is_empty();
+            assert!(is_runnable && command.arity != 0, "{}", command.name);
             let texts = [command.since, command.summary, command.complexity];
             assert!(
                 texts.iter().all(|text| !text.is_empty()),
@@ -264,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn the_synopsis_of_every_command_is_read() {
+    fn every_synopsis_parses() {
         for id in index().ids() {
             let command = entry(id);
             let read = docs::arguments(command.args);
@@ -274,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_are_about_arguments_of_the_synopsis() {
+    fn notes_refer_to_existing_arguments() {
         fn has(arguments: &[Argument], path: &str) -> bool {
             let (name, inner) = path.split_once('/').unwrap_or((path, ""));
             arguments.iter().any(|argument| {

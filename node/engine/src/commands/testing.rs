@@ -17,15 +17,15 @@ use crate::clients::session::Session;
 use crate::clients::{Client, Identity};
 use crate::cluster::{ClusterState, ClusterView};
 use crate::commands::Services;
+use crate::interests::ClientInterests;
+use crate::interests::wait::Wait;
 use crate::journal::Changes;
 use crate::node::Node;
-use crate::others::OtherClients;
-use crate::others::wait::Wait;
-use crate::scripting::{Program, Scripting};
+use crate::scripting::{Compound, Scripting};
 use crate::stats::Stats;
 
 /// Runs commands sequentially against private databases.
-pub(crate) struct Bench {
+pub(crate) struct Fixture {
     pub dbs: Databases,
     /// The changes made by the last command.
     pub changes: Changes,
@@ -41,47 +41,49 @@ pub(crate) struct Bench {
     /// Set if the last command blocked.
     pub waiting: Option<Wait>,
     /// The script or transaction left by the last command for the shard to run.
-    pub program: Option<Program>,
+    pub program: Option<Compound>,
     pub scripting: Scripting,
     /// The client's session. Its database and protocol are synchronized with `db` and `version`.
     pub session: Session,
     /// Node-wide shared state.
     pub node: Node,
-    pub others: OtherClients,
+    pub interests: ClientInterests,
     pub cluster: ClusterState,
     pub stats: Stats,
 }
 
 /// Maps a key to a slot. This is not the cluster's hash function; the keyspace works with any.
-pub(crate) fn some_slot(key: &[u8]) -> u16 {
+pub(crate) fn test_slot(key: &[u8]) -> u16 {
     let sum = key.iter().fold(1, |sum: usize, &byte| {
         sum.wrapping_mul(257).wrapping_add(byte.into())
     });
     (sum % SLOTS) as u16
 }
 
-impl Bench {
+impl Fixture {
     /// Creates 16 empty databases, with the clock fixed in 2001.
     pub(crate) fn new() -> Self {
-        Bench::with_peer("127.0.0.1:50000")
+        Fixture::with_peer("127.0.0.1:50000")
     }
 
     /// Creates a fixture with one database that is partitioned by slot.
     pub(crate) fn by_slot() -> Self {
-        let mut bench = Bench::new();
-        bench.node = bench.node.by_slot(some_slot);
-        bench.dbs = bench.node.empty_databases(1);
-        bench
+        let mut fixture = Fixture::new();
+        fixture.node = fixture.node.by_slot(test_slot);
+        fixture.dbs = fixture.node.empty_databases(1);
+        fixture
     }
 
     /// Creates a fixture for a cluster node.
     pub(crate) fn in_cluster(cluster_view: ClusterView) -> Self {
-        let mut bench = Bench::new();
-        bench.node = bench.node.in_cluster(cluster_view, true);
-        bench.dbs = bench.node.empty_databases(1);
-        bench.cluster =
-            ClusterState::of(bench.node.cluster.as_ref(), bench.node.mode().shows_slots());
-        bench
+        let mut fixture = Fixture::new();
+        fixture.node = fixture.node.in_cluster(cluster_view, true);
+        fixture.dbs = fixture.node.empty_databases(1);
+        fixture.cluster = ClusterState::new(
+            fixture.node.cluster.as_ref(),
+            fixture.node.mode().shows_slots(),
+        );
+        fixture
     }
 
     /// Creates a fixture whose client has the given address.
@@ -95,7 +97,7 @@ impl Bench {
             worker: 0,
         };
         let node = Node::new(Params::default(), table::index(), 1);
-        Bench {
+        Fixture {
             dbs: node.empty_databases(1),
             changes: Changes::default(),
             thresholds: Thresholds::default(),
@@ -108,7 +110,7 @@ impl Bench {
             scripting: Scripting::default(),
             session: Session::new(Arc::new(Client::new(identity, None)), Login::internal()),
             node,
-            others: OtherClients::default(),
+            interests: ClientInterests::default(),
             cluster: ClusterState::default(),
             stats: Stats::new(&Params::default(), table::index()),
         }
@@ -122,31 +124,38 @@ impl Bench {
 
     /// Runs a command line and returns `dirty count | events | propagated commands`. The last part appears only if the
     /// request was rewritten for the journal.
-    pub(crate) fn told(&mut self, line: &str) -> String {
+    pub(crate) fn side_effects(&mut self, line: &str) -> String {
         // Exclude the overwrite events, which accompany many commands and are tested separately.
-        let beside = Class::OVERWRITTEN.union(Class::TYPE_CHANGED);
-        self.changes.classes = Class::all().difference(beside);
+        let excluded = Class::OVERWRITTEN.union(Class::TYPE_CHANGED);
+        self.changes.classes = Class::all().difference(excluded);
         self.run(line);
         let events = self.changes.notifications.iter();
         let events: Vec<_> = events
-            .map(|told| format!("{} {}", told.event, told.key.escape_ascii()))
+            .map(|summary| format!("{} {}", summary.event, summary.key.escape_ascii()))
             .collect();
-        let mut told = format!("{} | {}", self.changes.dirty, events.join(", "));
+        let mut summary = format!("{} | {}", self.changes.dirty, events.join(", "));
         for command in self.journalled() {
             let words = command.iter().map(|word| word.escape_ascii().to_string());
-            told += &format!(" | {}", words.collect::<Vec<_>>().join(" "));
+            summary += &format!(" | {}", words.collect::<Vec<_>>().join(" "));
         }
-        told
+        summary
     }
 
     /// Returns the commands that were propagated in place of the last request.
     pub(crate) fn journalled(&self) -> Vec<Vec<Vec<u8>>> {
-        let (mut rest, mut commands) = (&self.changes.instead[..], Vec::new());
+        let (mut rest, mut commands) = (&self.changes.rewritten[..], Vec::new());
         while let Some((command, length)) = almandine_protocol::decode(rest).expect("RESP") {
-            let words = command.elements().expect("a request").into_iter();
+            let words = command
+                .elements()
+                .expect("journalled command should be an array")
+                .into_iter();
             commands.push(
                 words
-                    .map(|word| word.bytes().expect("a word").to_vec())
+                    .map(|word| {
+                        word.bytes()
+                            .expect("argument should be a bulk string")
+                            .to_vec()
+                    })
                     .collect(),
             );
             rest = &rest[length..];
@@ -166,7 +175,7 @@ impl Bench {
         self.changes = Changes {
             classes: self.changes.classes,
             watched: self.changes.watched,
-            effects: Some(self.changes.effects.take().unwrap_or_default()),
+            writes: Some(self.changes.writes.take().unwrap_or_default()),
             ..Changes::default()
         };
         self.waiting = None;
@@ -180,7 +189,7 @@ impl Bench {
             index::check_arity(table::entry(id), args.len())?;
             let handler = table::entry(id)
                 .handler()
-                .expect("a handler, not a container");
+                .expect("command should have a handler");
             handler(&mut Call {
                 command: table::entry(id),
                 args,
@@ -196,17 +205,17 @@ impl Bench {
                 scripting: &mut self.scripting,
                 in_exec: false,
                 session: &mut self.session,
-                services: Services::of(&self.node),
+                services: Services::new(&self.node),
                 params: &params,
-                others: &mut self.others,
+                interests: &mut self.interests,
                 cluster: &mut self.cluster,
                 stats: &mut self.stats,
             })
         });
         (self.db, self.version) = (self.session.db, self.session.version);
-        if let Err(fault) = outcome {
+        if let Err(error) = outcome {
             out.clear();
-            Reply::new(&mut out, self.version).error(fault.text_bytes());
+            Reply::new(&mut out, self.version).error(error.text_bytes());
         }
         out
     }

@@ -1,67 +1,67 @@
 //! Transactions: MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 
-use almandine_catalog::{Acl, Fault, Flags, Group, KeyFlags, KeySpec, Traits, conditions};
+use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec, Traits, conditions};
 
-use super::{Call, Command, Outcome, Run};
+use super::{Call, Command, CommandResult, Run};
 use crate::clients::session::Transaction;
-use crate::scripting::Program;
+use crate::scripting::Compound;
 
-fn multi(call: &mut Call<'_>) -> Outcome {
+fn multi(call: &mut Call<'_>) -> CommandResult {
     if call.session.transaction.is_some() {
-        return Err(Fault::new("ERR MULTI calls can not be nested"));
+        return Err(CommandError::new("ERR MULTI calls can not be nested"));
     }
     call.session.transaction = Some(Transaction::default());
     call.reply.ok();
     Ok(())
 }
 
-fn discard(call: &mut Call<'_>) -> Outcome {
+fn discard(call: &mut Call<'_>) -> CommandResult {
     if call.session.transaction.take().is_none() {
-        return Err(Fault::new("ERR DISCARD without MULTI"));
+        return Err(CommandError::new("ERR DISCARD without MULTI"));
     }
-    forget_watched(call);
+    unwatch_all(call);
     call.reply.ok();
     Ok(())
 }
 
 /// Hands the queued commands to the shard, which runs them atomically and journals their writes as one transaction.
-fn exec(call: &mut Call<'_>) -> Outcome {
-    let is_sound = conditions::are_whole(call.args);
-    if is_sound && call.session.transaction.is_none() {
-        return Err(Fault::new("ERR EXEC without MULTI"));
+fn exec(call: &mut Call<'_>) -> CommandResult {
+    let is_valid = conditions::are_valid(call.args);
+    if is_valid && call.session.transaction.is_none() {
+        return Err(CommandError::new("ERR EXEC without MULTI"));
     }
-    look_at_watched(call);
-    let is_broken = forget_watched(call);
+    expire_watched(call);
+    let is_dirty = unwatch_all(call);
     let transaction = call.session.transaction.take();
-    let transaction = transaction.filter(|_| is_sound).ok_or(Fault::new(
+    let transaction = transaction.filter(|_| is_valid).ok_or(CommandError::new(
         "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command",
     ))?;
     if transaction.aborted {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "EXECABORT Transaction discarded because of previous errors.",
         ));
     }
-    if is_broken || !conditions_hold(call)? {
+    if is_dirty || !conditions_hold(call)? {
         call.reply.null_array();
         return Ok(());
     }
-    *call.program = Some(Program::Transaction(transaction.queued));
+    *call.program = Some(Compound::Transaction(transaction.queued));
     Ok(())
 }
 
 /// Returns whether all of EXEC's conditions hold (Valkey 9.2): `IFEQ key value`, `IFNE key value`, `NX key` and `XX
 /// key`.
-fn conditions_hold(call: &mut Call<'_>) -> Result<bool, Fault> {
-    const NO_STRING: Fault = Fault::new(
-        "EXECABORT Transaction discarded because of: a condition compares a key that is no string",
+fn conditions_hold(call: &mut Call<'_>) -> Result<bool, CommandError> {
+    const NOT_STRING: CommandError = CommandError::new(
+        "EXECABORT Transaction discarded because of: a condition compares a key that is not a string",
     );
     let (args, mut i, mut hold) = (call.args, 1, true);
-    while let Some((key, width)) = conditions::at(args, i) {
+    while let Some((key, width)) = conditions::parse_at(args, i) {
         let db = &mut call.dbs[call.db];
         hold &= if width == 2 {
             db.contains(key) == args.is(i, "xx")
         } else {
-            let value = db.string(key).map_err(|_| NO_STRING)?;
+            let value = db.string(key).map_err(|_| NOT_STRING)?;
             let mut digits = itoa::Buffer::new();
             let is_equal = value.is_some_and(|value| value.bytes(&mut digits) == args.at(i + 2));
             is_equal == args.is(i, "ifeq")
@@ -71,14 +71,17 @@ fn conditions_hold(call: &mut Call<'_>) -> Result<bool, Fault> {
     Ok(hold)
 }
 
-fn watch(call: &mut Call<'_>) -> Outcome {
+fn watch(call: &mut Call<'_>) -> CommandResult {
     if call.session.transaction.is_some() {
-        return Err(Fault::new("ERR WATCH inside MULTI is not allowed"));
+        return Err(CommandError::new("ERR WATCH inside MULTI is not allowed"));
     }
     for key in call.args.from(1) {
         // Delete an already expired key now, so that its removal does not invalidate the watch later.
         call.dbs[call.db].contains(key);
-        call.session.watched = call.others.watches.watch(call.session.id(), call.db, key);
+        call.session.watched = call
+            .interests
+            .watches
+            .watch(call.session.id(), call.db, key);
     }
     call.session.client.profile().watched = call.session.watched;
     // The batch may have started with no watchers, and its later commands may modify these keys.
@@ -87,32 +90,32 @@ fn watch(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn unwatch(call: &mut Call<'_>) -> Outcome {
-    forget_watched(call);
+fn unwatch(call: &mut Call<'_>) -> CommandResult {
+    unwatch_all(call);
     call.reply.ok();
     Ok(())
 }
 
 /// Lazily expires the client's watched keys, because expiry counts as a modification.
-fn look_at_watched(call: &mut Call<'_>) {
-    for (db, key) in call.others.watches.keys_of_client(call.session.id()) {
+fn expire_watched(call: &mut Call<'_>) {
+    for (db, key) in call.interests.watches.keys_of_client(call.session.id()) {
         call.dbs[db].contains(&key);
     }
-    call.changes.note_expired(call.dbs);
+    call.changes.record_expired(call.dbs);
     // Invalidate watches now. Other notifications are sent with the transaction's changes.
     for (db, key) in &call.changes.touched {
-        call.others.watches.touch(*db, key.clone());
+        call.interests.watches.touch(*db, key.clone());
     }
 }
 
 /// Removes all of the client's watches. Returns whether a watched key was modified.
-pub(super) fn forget_watched(call: &mut Call<'_>) -> bool {
+pub(super) fn unwatch_all(call: &mut Call<'_>) -> bool {
     if call.session.watched == 0 {
         return false;
     }
     call.session.watched = 0;
     call.session.client.profile().watched = 0;
-    call.others.watches.unwatch(call.session.id())
+    call.interests.watches.unwatch(call.session.id())
 }
 
 pub static COMMANDS: &[Command] = &[
@@ -127,7 +130,7 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::TRANSACTION,
         group: Group::Transactions,
         since: "2.0.0",
-        summary: "Forgets the queued commands.",
+        summary: "Cancels a transaction and discards its queued commands.",
         complexity: "O(N) where N is the number of queued commands",
         traits: Traits::NEVER_QUEUED.union(Traits::ENDS_TRANSACTION),
         run: Run::Session(discard),
@@ -143,7 +146,7 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::TRANSACTION,
         group: Group::Transactions,
         since: "1.2.0",
-        summary: "Runs the queued commands as one.",
+        summary: "Runs the queued commands of a transaction atomically.",
         complexity: "Depends on the commands.",
         args: "[condition=<ifeq=(IFEQ ifeq-key ifeq-value)|ifne=(IFNE ifne-key ifne-value)|NX nx-key|XX xx-key>...]",
         traits: Traits::NEVER_QUEUED
@@ -163,7 +166,7 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::TRANSACTION,
         group: Group::Transactions,
         since: "1.2.0",
-        summary: "Queues the commands that follow.",
+        summary: "Starts a transaction; later commands are queued until EXEC.",
         complexity: "O(1)",
         traits: Traits::LIGHT
             .union(Traits::NEVER_QUEUED)
@@ -182,7 +185,7 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::TRANSACTION,
         group: Group::Transactions,
         since: "2.2.0",
-        summary: "Watches no key any more.",
+        summary: "Stops watching all keys.",
         complexity: "O(1)",
         run: Run::Session(unwatch),
         ..Command::PLAIN
@@ -199,7 +202,7 @@ pub static COMMANDS: &[Command] = &[
         keys: &[KeySpec::keys(1, -1, KeyFlags::RO)],
         group: Group::Transactions,
         since: "2.2.0",
-        summary: "Lets the next transaction fail if one of these keys changes.",
+        summary: "Watches keys so that the next transaction aborts if any of them changes.",
         complexity: "O(1) for each key",
         args: "key:key...",
         traits: Traits::BEYOND_KEYS.union(Traits::NEVER_QUEUED),

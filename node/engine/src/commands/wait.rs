@@ -1,29 +1,30 @@
 //! Timeout and multi-key argument parsing shared by the blocking commands.
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::number::{self, LongDouble};
 use almandine_storage::Kind;
 
-use super::{Call, Outcome};
-use crate::others::wait::{Nothing, Wait};
+use super::{Call, CommandResult};
+use crate::interests::wait::{NullReply, Wait};
 
 /// Converts the timeout at argument `i`, in fractional seconds, to a deadline. Returns `None` for 0, which blocks
 /// indefinitely.
-pub(super) fn deadline(args: Args<'_>, i: usize, now_ms: i64) -> Result<Option<i64>, Fault> {
-    let millis =
-        millis(args.at(i)).ok_or(Fault::new("ERR timeout is not a float or out of range"))?;
-    after(millis, now_ms)
+pub(super) fn deadline(args: Args<'_>, i: usize, now_ms: i64) -> Result<Option<i64>, CommandError> {
+    let millis = millis(args.at(i)).ok_or(CommandError::new(
+        "ERR timeout is not a float or out of range",
+    ))?;
+    deadline_after(millis, now_ms)
 }
 
 /// Returns the deadline `millis` from now, or `None` for 0.
-pub(super) fn after(millis: i64, now_ms: i64) -> Result<Option<i64>, Fault> {
+pub(super) fn deadline_after(millis: i64, now_ms: i64) -> Result<Option<i64>, CommandError> {
     match millis {
         0 => Ok(None),
-        ..0 => Err(Fault::new("ERR timeout is negative")),
+        ..0 => Err(CommandError::new("ERR timeout is negative")),
         1.. => now_ms
             .checked_add(millis)
             .map(Some)
-            .ok_or(Fault::new("ERR timeout is out of range")),
+            .ok_or(CommandError::new("ERR timeout is out of range")),
     }
 }
 
@@ -45,8 +46,8 @@ pub(super) fn wait_for<'a>(
     kind: Kind,
     keys: impl Iterator<Item = &'a [u8]>,
     deadline_ms: Option<i64>,
-    in_exec: Nothing,
-) -> Outcome {
+    in_exec: NullReply,
+) -> CommandResult {
     let mut keys: Vec<Vec<u8>> = keys.map(<[u8]>::to_vec).collect();
     let mut seen = std::collections::HashSet::new();
     keys.retain(|key| seen.insert(key.clone()));
@@ -56,23 +57,23 @@ pub(super) fn wait_for<'a>(
         deadline_ms,
         in_exec,
         acknowledgements: None,
-        reading: None,
+        stream: None,
     })
 }
 
 /// Parses `numkeys key [key ...]` at argument `at`. Returns the number of keys and the index after the last one.
-pub(super) fn counted_keys(args: Args<'_>, at: usize) -> Result<(usize, usize), Fault> {
-    let wrong = Fault::new("ERR numkeys should be greater than 0");
+pub(super) fn counted_keys(args: Args<'_>, at: usize) -> Result<(usize, usize), CommandError> {
+    let invalid = CommandError::new("ERR numkeys should be greater than 0");
     let count = args
         .integer(at)
         .ok()
         .filter(|count| *count > 0)
-        .ok_or(wrong)?;
-    let count = usize::try_from(count).map_err(|_| Fault::SYNTAX)?;
+        .ok_or(invalid)?;
+    let count = usize::try_from(count).map_err(|_| CommandError::SYNTAX)?;
     let end = count
         .checked_add(at + 1)
         .filter(|end| *end < args.len())
-        .ok_or(Fault::SYNTAX)?;
+        .ok_or(CommandError::SYNTAX)?;
     Ok((count, end))
 }
 
@@ -84,7 +85,7 @@ pub(super) struct PopQuery<End> {
     keys: usize,
     /// The end to pop from.
     pub(super) end: End,
-    pub(super) most: usize,
+    pub(super) max_count: usize,
 }
 
 impl<End> PopQuery<End> {
@@ -92,14 +93,14 @@ impl<End> PopQuery<End> {
     pub(super) fn parse(
         args: Args<'_>,
         at: usize,
-        end_at: fn(Args<'_>, usize) -> Result<End, Fault>,
-    ) -> Result<Self, Fault> {
+        parse_end: fn(Args<'_>, usize) -> Result<End, CommandError>,
+    ) -> Result<Self, CommandError> {
         let (keys, side) = counted_keys(args, at)?;
         Ok(PopQuery {
             first: at + 1,
             keys,
-            end: end_at(args, side)?,
-            most: pop_count(args, side + 1, 1)?,
+            end: parse_end(args, side)?,
+            max_count: pop_count(args, side + 1, 1)?,
         })
     }
 
@@ -109,20 +110,20 @@ impl<End> PopQuery<End> {
 }
 
 /// Parses a trailing `[COUNT count]` at argument `at`. Returns `default` if it is absent.
-pub(super) fn pop_count(args: Args<'_>, at: usize, most: usize) -> Result<usize, Fault> {
+pub(super) fn pop_count(args: Args<'_>, at: usize, default: usize) -> Result<usize, CommandError> {
     let words = args.len().saturating_sub(at);
     if words == 0 {
-        return Ok(most);
+        return Ok(default);
     }
     if words == 1 || !args.is(at, "count") {
-        return Err(Fault::SYNTAX);
+        return Err(CommandError::SYNTAX);
     }
     // An invalid count is reported before any trailing arguments.
-    let wrong = Fault::new("ERR count should be greater than 0");
+    let invalid = CommandError::new("ERR count should be greater than 0");
     let count = args.integer(at + 1).ok().filter(|count| *count > 0);
-    let count = usize::try_from(count.ok_or(wrong)?).unwrap_or(usize::MAX);
+    let count = usize::try_from(count.ok_or(invalid)?).unwrap_or(usize::MAX);
     match words {
         2 => Ok(count),
-        _ => Err(Fault::SYNTAX),
+        _ => Err(CommandError::SYNTAX),
     }
 }

@@ -50,11 +50,11 @@ impl Backlog {
                 self.chunks.push_back(Vec::with_capacity(CHUNK));
             }
             let Some(chunk) = self.chunks.back_mut() else {
-                unreachable!("one was just made");
+                unreachable!("a chunk was just pushed");
             };
-            let (now, later) = rest.split_at(rest.len().min(CHUNK - chunk.len()));
-            chunk.extend_from_slice(now);
-            rest = later;
+            let (head, tail) = rest.split_at(rest.len().min(CHUNK - chunk.len()));
+            chunk.extend_from_slice(head);
+            rest = tail;
         }
         self.end = end;
         self.trim(floor);
@@ -150,13 +150,13 @@ mod tests {
             let offset = rng.below(all.len() + 2);
             let max = rng.below(2 * CHUNK);
             let mut read = b"x".to_vec();
-            let is_here = offset >= self.start && offset <= all.len();
+            let in_range = offset >= self.start && offset <= all.len();
             assert_eq!(
                 backlog.read(offset as u64, max, &mut read),
-                is_here,
+                in_range,
                 "seed {seed}"
             );
-            let expected = match is_here {
+            let expected = match in_range {
                 true => &all[offset..(offset + max).min(all.len())],
                 false => &[],
             };
@@ -164,9 +164,9 @@ mod tests {
         }
     }
 
-    fn play(seed: u64, sizes: usize, capacities: usize) {
+    fn run_model(seed: u64, max_size: usize, max_capacity: usize) {
         let mut rng = Rng::new(seed);
-        let capacity = 1 + rng.below(capacities);
+        let capacity = 1 + rng.below(max_capacity);
         let mut model = Model {
             backlog: Backlog::new(capacity, 7),
             all: vec![0; 7],
@@ -175,7 +175,7 @@ mod tests {
             floor: NO_FLOOR,
         };
         for _ in 0..100 {
-            let bytes: Vec<u8> = (0..rng.below(sizes)).map(|_| rng.bits() as u8).collect();
+            let bytes: Vec<u8> = (0..rng.below(max_size)).map(|_| rng.bits() as u8).collect();
             if rng.below(5) == 0 {
                 let kept = model.all.len() - rng.below(model.all.len() - model.start + 1);
                 model.floor = if rng.below(2) == 0 {
@@ -188,7 +188,7 @@ mod tests {
             model.all.extend(&bytes);
             model.trim();
             if rng.below(10) == 0 {
-                model.capacity = 1 + rng.below(capacities);
+                model.capacity = 1 + rng.below(max_capacity);
                 model.backlog.resize(model.capacity, model.floor);
                 model.trim();
             }
@@ -197,17 +197,17 @@ mod tests {
     }
 
     #[test]
-    fn it_holds_the_end_of_whatever_was_appended_and_what_is_needed() {
+    fn matches_reference_model() {
         for seed in 0..200 {
-            play(seed, 40, 50);
+            run_model(seed, 40, 50);
         }
         for seed in 0..10 {
-            play(seed, 50_000, 300_000);
+            run_model(seed, 50_000, 300_000);
         }
     }
 
     #[test]
-    fn memory_that_nobody_needs_is_given_up() {
+    fn frees_unneeded_chunks() {
         let mut backlog = Backlog::new(2 * CHUNK, 0);
         for _ in 0..100 {
             backlog.append(&vec![1; CHUNK / 3], NO_FLOOR);
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_forgets() {
+    fn restart_discards_data() {
         let mut backlog = Backlog::new(10, 0);
         backlog.append(b"abc", NO_FLOOR);
         backlog.restart(100);

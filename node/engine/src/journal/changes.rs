@@ -17,7 +17,7 @@ pub struct Notification {
     pub event: &'static str,
     pub key: Vec<u8>,
     /// The affected hash fields, if subkey notifications are enabled.
-    pub parts: Vec<Vec<u8>>,
+    pub subkeys: Vec<Vec<u8>>,
 }
 
 /// Collects the changes of one command. The dispatcher drains it after each command.
@@ -36,39 +36,39 @@ pub struct Changes {
     /// In chronological order.
     pub notifications: Vec<Notification>,
     /// Index of the current command's first notification.
-    pub own: usize,
+    pub command_start: usize,
     /// Keys expired since this counter was last drained.
     pub expired: u64,
     /// Hash fields and set members expired since this counter was last drained.
     pub expired_fields: u64,
     /// Commands to journal instead of the request itself, in RESP.
-    pub instead: Vec<u8>,
+    pub rewritten: Vec<u8>,
     /// Number of commands in `rewritten`.
-    pub instead_count: usize,
+    pub rewritten_count: usize,
     /// The writes of the batch, or `None` while the journal is disabled.
-    pub effects: Option<Effects>,
+    pub writes: Option<WriteBuffer>,
 }
 
 /// Writes encoded as a Redis replication stream: RESP requests, with a SELECT whenever the database changes.
 #[derive(Debug, Default)]
-pub struct Effects {
+pub struct WriteBuffer {
     bytes: Vec<u8>,
     /// The capacity of `bytes` at the end of the last batch.
     charge: Option<Charge>,
     db: Option<usize>,
     /// Inside EXEC: whether MULTI has been written.
     transaction: Option<bool>,
-    is_awaited: bool,
+    has_client_writes: bool,
 }
 
 /// Maximum capacity that a [`WriteBuffer`] retains between batches.
-const EFFECTS_KEPT: usize = 1 << 20;
+const WRITES_RETAINED_CAPACITY: usize = 1 << 20;
 /// Maximum capacity that [`Changes::rewritten`] retains between commands.
-const INSTEAD_KEPT: usize = 16 << 10;
+const REWRITTEN_RETAINED_CAPACITY: usize = 16 << 10;
 
 impl Changes {
     /// Sets the notification classes and the WATCH flag for a new batch.
-    pub fn begin(&mut self, classes: Class, watched: bool) {
+    pub fn start_batch(&mut self, classes: Class, watched: bool) {
         self.classes = classes;
         self.watched = watched;
     }
@@ -112,24 +112,24 @@ impl Changes {
                 db,
                 event,
                 key: key.to_vec(),
-                parts: Vec::new(),
+                subkeys: Vec::new(),
             });
         }
     }
 
     /// Returns whether subkey notifications for hashes are enabled.
     #[inline]
-    pub fn names_fields(&self) -> bool {
+    pub fn notifies_subkeys(&self) -> bool {
         self.classes.intersects(Class::PARTS) && self.classes.contains(Class::HASH)
     }
 
     /// Attaches `fields` to the most recent hash notification.
     #[inline]
-    pub fn about<'f>(&mut self, fields: impl Iterator<Item = &'f [u8]>) {
-        if self.names_fields()
+    pub fn set_subkeys<'f>(&mut self, fields: impl Iterator<Item = &'f [u8]>) {
+        if self.notifies_subkeys()
             && let Some(last) = self.notifications.last_mut()
         {
-            last.parts = fields.map(<[u8]>::to_vec).collect();
+            last.subkeys = fields.map(<[u8]>::to_vec).collect();
         }
     }
 
@@ -137,70 +137,70 @@ impl Changes {
     /// times; all are journalled, in MULTI/EXEC if more than one.
     pub fn journal(&mut self, command: &[&[u8]]) {
         if self.is_journalled() {
-            write_request(command.iter().copied(), &mut self.instead);
-            self.instead_count += 1;
+            write_request(command.iter().copied(), &mut self.rewritten);
+            self.rewritten_count += 1;
         }
     }
 
     /// Returns whether the journal is enabled. If not, callers can skip building arguments for [`Changes::journal`].
     #[inline]
     pub fn is_journalled(&self) -> bool {
-        self.effects.is_some()
+        self.writes.is_some()
     }
 
     /// Returns whether the current command changed nothing.
     #[inline]
-    pub fn is_quiet(&self) -> bool {
+    pub fn is_unchanged(&self) -> bool {
         self.dirty == 0
             && self.touched.is_empty()
             && self.notifications.is_empty()
-            && self.instead_count == 0
+            && self.rewritten_count == 0
     }
 
     /// Finishes the current command and appends its writes for database `db` to the buffer.
-    pub fn settle(&mut self, db: usize, args: Args<'_>) {
-        self.own = self.notifications.len();
-        let replacements = mem::take(&mut self.instead_count);
+    pub fn finish_command(&mut self, db: usize, args: Args<'_>) {
+        self.command_start = self.notifications.len();
+        let replacements = mem::take(&mut self.rewritten_count);
         let dirty = mem::take(&mut self.dirty);
         self.total += dirty;
-        if let Some(effects) = &mut self.effects {
-            effects.is_awaited |= dirty > 0 || replacements > 0;
+        if let Some(writes) = &mut self.writes {
+            writes.has_client_writes |= dirty > 0 || replacements > 0;
             if replacements > 0 {
-                effects.append_encoded(db, &self.instead, replacements);
+                writes.append_encoded(db, &self.rewritten, replacements);
             } else if dirty > 0 {
-                effects.append_request(db, args);
+                writes.append_request(db, args);
             }
         }
-        self.instead.clear();
-        self.instead.shrink_to(INSTEAD_KEPT);
+        self.rewritten.clear();
+        self.rewritten.shrink_to(REWRITTEN_RETAINED_CAPACITY);
     }
 
     pub fn take_notifications(&mut self) -> Vec<Notification> {
-        self.own = 0;
+        self.command_start = 0;
         mem::take(&mut self.notifications)
     }
 
     /// Journals and notifies the keys that the current command expired lazily. Must precede
     /// [`Changes::finish_command`], so that the DEL comes before a write to the same key.
     #[inline]
-    pub fn note_expired(&mut self, dbs: &mut Databases) {
-        if dbs.may_have_expired() {
-            self.note_expired_of_lent(dbs);
+    pub fn record_expired(&mut self, dbs: &mut Databases) {
+        if dbs.may_have_events() {
+            self.record_expired_in_accessed_dbs(dbs);
         }
     }
 
     #[inline(never)]
-    fn note_expired_of_lent(&mut self, dbs: &mut Databases) {
-        for db in dbs.take_lent() {
-            if dbs[db].has_expired() {
-                self.note_expired_of(db, &mut dbs[db]);
+    fn record_expired_in_accessed_dbs(&mut self, dbs: &mut Databases) {
+        for db in dbs.take_borrowed() {
+            if dbs[db].has_events() {
+                self.record_expired_in_db(db, &mut dbs[db]);
             }
         }
     }
 
     #[cold]
-    fn note_expired_of(&mut self, db: usize, keys: &mut Db) {
-        let later = self.notifications.split_off(self.own);
+    fn record_expired_in_db(&mut self, db: usize, keys: &mut Db) {
+        let later = self.notifications.split_off(self.command_start);
         for fields in keys.drain_expired_fields() {
             self.removed_fields(db, &fields);
         }
@@ -208,44 +208,49 @@ impl Changes {
             self.expired += 1;
             self.removed(db, &key, Class::EXPIRED, "expired");
         }
-        self.own = self.notifications.len();
+        self.command_start = self.notifications.len();
         self.notifications.extend(later);
-        for key in keys.drain_made() {
-            self.made(db, key);
+        for key in keys.drain_created() {
+            self.notify_new(db, key);
         }
     }
 
     /// Queues a `new` event ahead of the current command's other events for `key`.
-    fn made(&mut self, db: usize, key: Vec<u8>) {
+    fn notify_new(&mut self, db: usize, key: Vec<u8>) {
         if !self.classes.intersects(Class::NEW) {
             return;
         }
-        let own = &self.notifications[self.own..];
-        let first = own.iter().position(|told| told.db == db && told.key == key);
+        let current = &self.notifications[self.command_start..];
+        let first = current
+            .iter()
+            .position(|notification| notification.db == db && notification.key == key);
         let at = match first {
             // Insert before the preceding `rename_from` or `move_from` event of the source key.
-            Some(at) if matches!(own[at].event, "rename_to" | "move_to") => at.saturating_sub(1),
+            Some(at) if matches!(current[at].event, "rename_to" | "move_to") => {
+                at.saturating_sub(1)
+            }
             Some(at) => at,
-            None => own.len(),
+            None => current.len(),
         };
-        let told = Notification {
+        let notification = Notification {
             db,
             event: "new",
             key,
-            parts: Vec::new(),
+            subkeys: Vec::new(),
         };
-        self.notifications.insert(self.own + at, told);
+        self.notifications
+            .insert(self.command_start + at, notification);
     }
 
     #[inline]
-    fn tells_overwritten(&self) -> bool {
+    fn notifies_overwrites(&self) -> bool {
         let either = Class::OVERWRITTEN.union(Class::TYPE_CHANGED);
         self.classes.intersects(either)
     }
 
     /// Returns the type of `key` for [`Changes::overwritten`], or `None` if those events are disabled.
     pub fn kind_before(&self, keys: &mut Db, key: &[u8]) -> Option<Kind> {
-        match self.tells_overwritten() {
+        match self.notifies_overwrites() {
             true => keys.kind(key),
             false => None,
         }
@@ -263,8 +268,8 @@ impl Changes {
     /// Queues the overwrite events for `key`. Call it before storing a value of type `new` and before any other
     /// notification.
     #[inline]
-    pub fn overwrites(&mut self, dbs: &mut Databases, db: usize, key: &[u8], new: Kind) {
-        if self.tells_overwritten() {
+    pub fn before_overwrite(&mut self, dbs: &mut Databases, db: usize, key: &[u8], new: Kind) {
+        if self.notifies_overwrites() {
             let old = dbs[db].kind(key);
             self.overwritten(db, key, old, new);
         }
@@ -275,8 +280,8 @@ impl Changes {
         self.total += 1;
         self.touch(db, key);
         self.notify(db, key, class, event);
-        if let Some(effects) = &mut self.effects {
-            effects.append(db, [b"DEL".as_slice(), key].into_iter());
+        if let Some(writes) = &mut self.writes {
+            writes.append(db, [b"DEL".as_slice(), key].into_iter());
         }
     }
 
@@ -291,34 +296,34 @@ impl Changes {
         };
         self.notify(db, key, class, event);
         if class == Class::HASH {
-            self.about(expired.fields.iter().map(Vec::as_slice));
+            self.set_subkeys(expired.fields.iter().map(Vec::as_slice));
         }
-        if expired.were_last {
+        if expired.key_deleted {
             self.notify(db, key, Class::GENERIC, "del");
         }
-        if let Some(effects) = &mut self.effects {
+        if let Some(writes) = &mut self.writes {
             let fields = expired.fields.iter().map(Vec::as_slice);
             let command: Vec<&[u8]> = [command, key].into_iter().chain(fields).collect();
-            effects.append(db, command.into_iter());
+            writes.append(db, command.into_iter());
         }
     }
 
     /// Wraps all writes until [`Changes::end_transaction`] in MULTI/EXEC.
     pub fn begin_transaction(&mut self) {
-        if let Some(effects) = &mut self.effects {
-            effects.open();
+        if let Some(writes) = &mut self.writes {
+            writes.open_transaction();
         }
     }
 
     /// Appends EXEC if the transaction wrote anything.
     pub fn end_transaction(&mut self) {
-        if let Some(effects) = &mut self.effects {
-            effects.close();
+        if let Some(writes) = &mut self.writes {
+            writes.close_transaction();
         }
     }
 }
 
-impl Effects {
+impl WriteBuffer {
     /// Returns the bytes collected since [`WriteBuffer::clear`].
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
@@ -331,15 +336,15 @@ impl Effects {
 
     /// Returns whether the buffer holds client writes, whose replies must wait until they are durable. Expiry and
     /// eviction do not count, because they are simply repeated after a crash.
-    pub fn is_awaited(&self) -> bool {
-        self.is_awaited
+    pub fn has_client_writes(&self) -> bool {
+        self.has_client_writes
     }
 
     /// Empties the buffer and releases the excess capacity left by a large batch.
     pub fn clear(&mut self) {
-        self.is_awaited = false;
+        self.has_client_writes = false;
         self.bytes.clear();
-        self.bytes.shrink_to(EFFECTS_KEPT);
+        self.bytes.shrink_to(WRITES_RETAINED_CAPACITY);
         let new = || Charge::new(Account::Replication, 0);
         let capacity = self.bytes.capacity();
         self.charge.get_or_insert_with(new).set(capacity);
@@ -367,23 +372,23 @@ impl Effects {
     }
 
     /// Appends bytes from the primary's stream verbatim.
-    pub fn pass_on(&mut self, bytes: &[u8]) {
-        self.is_awaited = true;
+    pub fn append_raw(&mut self, bytes: &[u8]) {
+        self.has_client_writes = true;
         self.bytes.extend_from_slice(bytes);
     }
 
-    fn open(&mut self) {
+    fn open_transaction(&mut self) {
         self.transaction = Some(false);
     }
 
-    fn close(&mut self) {
+    fn close_transaction(&mut self) {
         if self.transaction.take() == Some(true) {
             self.write([b"EXEC".as_slice()].into_iter());
         }
     }
 
     fn append<'a>(&mut self, db: usize, command: impl ExactSizeIterator<Item = &'a [u8]>) {
-        self.introduce(db);
+        self.write_prelude(db);
         self.write(command);
     }
 
@@ -391,25 +396,25 @@ impl Effects {
     fn append_encoded(&mut self, db: usize, commands: &[u8], count: usize) {
         let opens = count > 1 && self.transaction.is_none();
         if opens {
-            self.open();
+            self.open_transaction();
         }
-        self.introduce(db);
+        self.write_prelude(db);
         self.bytes.extend_from_slice(commands);
         if opens {
-            self.close();
+            self.close_transaction();
         }
     }
 
     fn append_request(&mut self, db: usize, args: Args<'_>) {
-        self.introduce(db);
-        match args.as_written() {
+        self.write_prelude(db);
+        match args.as_resp() {
             Some(bytes) => self.bytes.extend_from_slice(bytes),
             None => self.write(args.from(0)),
         }
     }
 
     /// Writes the SELECT and MULTI, if any, that must precede a write to `db`.
-    fn introduce(&mut self, db: usize) {
+    fn write_prelude(&mut self, db: usize) {
         if self.db != Some(db) {
             self.db = Some(db);
             self.write([b"SELECT".as_slice(), db.to_string().as_bytes()].into_iter());
@@ -438,37 +443,42 @@ impl Notification {
                 &self.key,
             );
         }
-        if !self.parts.is_empty() && classes.intersects(Class::PARTS) {
-            self.publish_parts(classes, deliver);
+        if !self.subkeys.is_empty() && classes.intersects(Class::PARTS) {
+            self.publish_subkeys(classes, deliver);
         }
     }
 
     /// Publishes subkey notifications. Names are length-prefixed because they may contain any byte.
-    fn publish_parts(&self, classes: Class, deliver: &mut dyn FnMut(&[u8], &[u8])) {
-        let counted = |name: &[u8]| [name.len().to_string().as_bytes(), b":", name].concat();
+    fn publish_subkeys(&self, classes: Class, deliver: &mut dyn FnMut(&[u8], &[u8])) {
+        let length_prefixed =
+            |name: &[u8]| [name.len().to_string().as_bytes(), b":", name].concat();
         let (db, event, key) = (self.db, self.event, self.key.as_slice());
-        let parts: Vec<Vec<u8>> = self.parts.iter().map(|part| counted(part)).collect();
-        let parts = parts.join(&b',');
+        let subkeys: Vec<Vec<u8>> = self
+            .subkeys
+            .iter()
+            .map(|subkey| length_prefixed(subkey))
+            .collect();
+        let subkeys = subkeys.join(&b',');
         if classes.contains(Class::PARTS_BY_KEY) {
             let channel = [format!("__subkeyspace@{db}__:").as_bytes(), key].concat();
-            deliver(&channel, &[event.as_bytes(), b"|", &parts].concat());
+            deliver(&channel, &[event.as_bytes(), b"|", &subkeys].concat());
         }
         if classes.contains(Class::PARTS_BY_EVENT) {
             let channel = format!("__subkeyevent@{db}__:{event}");
             deliver(
                 channel.as_bytes(),
-                &[&counted(key)[..], b"|", &parts].concat(),
+                &[&length_prefixed(key)[..], b"|", &subkeys].concat(),
             );
         }
         if classes.contains(Class::EVENT_BY_PART) {
             let channel = [format!("__subkeyspaceitem@{db}__:").as_bytes(), key, b"\n"].concat();
-            for part in &self.parts {
-                deliver(&[&channel, &part[..]].concat(), event.as_bytes());
+            for subkey in &self.subkeys {
+                deliver(&[&channel, &subkey[..]].concat(), event.as_bytes());
             }
         }
         if classes.contains(Class::PARTS_BY_BOTH) {
             let channel = format!("__subkeyspaceevent@{db}__:{event}|");
-            deliver(&[channel.as_bytes(), key].concat(), &parts);
+            deliver(&[channel.as_bytes(), key].concat(), &subkeys);
         }
     }
 }

@@ -13,7 +13,7 @@ use super::{Id, Journal};
 
 /// An incremental AOF file and its position in the stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct AofSegment {
     pub path: PathBuf,
     /// Stream offset of the first byte after the preamble.
     pub start: u64,
@@ -24,7 +24,7 @@ pub struct Place {
 /// An open incremental file. It stays readable after a rewrite unlinks it.
 #[derive(Debug)]
 struct Increment {
-    place: Place,
+    segment: AofSegment,
     file: File,
 }
 
@@ -47,17 +47,17 @@ pub struct FileCursor {
 
 impl Increment {
     fn start(&self) -> u64 {
-        self.place.start
+        self.segment.start
     }
 
     fn end(&self) -> io::Result<u64> {
         let length = self.file.metadata()?.len();
-        Ok(self.start() + length.saturating_sub(self.place.preamble))
+        Ok(self.start() + length.saturating_sub(self.segment.preamble))
     }
 
     /// Converts a stream offset, at or after `start`, to a file position.
     fn position(&self, offset: u64) -> u64 {
-        offset - self.start() + self.place.preamble
+        offset - self.start() + self.segment.preamble
     }
 }
 
@@ -79,10 +79,10 @@ impl Files {
     fn file_cursor(&self, offset: u64) -> Option<FileCursor> {
         let restarts = self.restarts.load(Ordering::Acquire);
         let increments = self.list().clone();
-        let reaches_back = increments
+        let covers_offset = increments
             .first()
             .is_some_and(|first| first.start() <= offset);
-        reaches_back.then_some(FileCursor {
+        covers_offset.then_some(FileCursor {
             increments,
             restarts,
         })
@@ -95,18 +95,18 @@ impl Journal {
     ///
     /// # Errors
     /// Fails if a file cannot be read, leaving the list empty.
-    pub fn set_files(&self, places: Vec<Place>) -> io::Result<()> {
+    pub fn set_files(&self, segments: Vec<AofSegment>) -> io::Result<()> {
         let mut list = self.files.list();
         let known = std::mem::take(&mut *list);
         let were_retired = self.files.retired.swap(0, Ordering::Relaxed);
         let mut found: Vec<Arc<Increment>> = Vec::new();
-        for place in places {
-            let increment = known.iter().find(|known| known.place == place);
+        for segment in segments {
+            let increment = known.iter().find(|known| known.segment == segment);
             let increment = match increment {
                 Some(known) => known.clone(),
                 None => Arc::new(Increment {
-                    file: spare::open(|| File::open(&place.path))?,
-                    place,
+                    file: spare::open(|| File::open(&segment.path))?,
+                    segment,
                 }),
             };
             if let Some(last) = found.last()
@@ -141,27 +141,28 @@ impl Journal {
     /// ID and a cursor.
     pub fn resume_from_files(&self, id: Id, offset: u64) -> Option<(Id, FileCursor)> {
         let history = self.history();
-        let is_ours = self.is_on() && history.allows(id, offset) && offset <= self.offset();
-        let file_cursor = is_ours.then(|| self.files.file_cursor(offset))??;
+        let is_in_history =
+            self.is_enabled() && history.has_prefix(id, offset) && offset <= self.offset();
+        let file_cursor = is_in_history.then(|| self.files.file_cursor(offset))??;
         Some((history.id(), file_cursor))
     }
 
     /// Detaches `reader` from the backlog and returns a cursor, if the files cover `offset`.
-    pub fn let_go(&self, reader: u64, offset: u64) -> Option<FileCursor> {
+    pub fn switch_to_files(&self, reader: u64, offset: u64) -> Option<FileCursor> {
         let file_cursor = self.files.file_cursor(offset)?;
         self.detach(reader);
         Some(file_cursor)
     }
 
     /// Reattaches `reader` to the backlog if that now covers `offset`. Returns whether it did.
-    pub fn catch_up(&self, reader: u64, offset: u64, file_cursor: &FileCursor) -> bool {
+    pub fn switch_to_backlog(&self, reader: u64, offset: u64, file_cursor: &FileCursor) -> bool {
         let mut inner = self.lock();
-        let is_here = (inner.backlog.start()..=inner.backlog.end()).contains(&offset);
-        let is_same = self.files.restarts.load(Ordering::Acquire) == file_cursor.restarts;
-        if is_here && is_same {
+        let in_backlog = (inner.backlog.start()..=inner.backlog.end()).contains(&offset);
+        let is_same_stream = self.files.restarts.load(Ordering::Acquire) == file_cursor.restarts;
+        if in_backlog && is_same_stream {
             inner.readers.attach(reader, offset);
         }
-        is_here && is_same
+        in_backlog && is_same_stream
     }
 }
 
@@ -178,7 +179,7 @@ impl FileCursor {
         into: &mut Vec<u8>,
     ) -> io::Result<()> {
         let (written, _) = journal.watermarks();
-        self.keep_up(journal)?;
+        self.refresh(journal)?;
         let next = self
             .increments
             .partition_point(|increment| increment.start() <= offset);
@@ -207,7 +208,7 @@ impl FileCursor {
     ///
     /// # Errors
     /// Fails if the stream has restarted.
-    pub fn keep_up(&mut self, journal: &Journal) -> io::Result<()> {
+    pub fn refresh(&mut self, journal: &Journal) -> io::Result<()> {
         if journal.files.restarts.load(Ordering::Acquire) != self.restarts {
             return Err(io::ErrorKind::StaleNetworkFileHandle.into());
         }
@@ -223,7 +224,7 @@ impl FileCursor {
 mod tests {
     use std::path::Path;
 
-    use almandine_catalog::params::Bounds;
+    use almandine_catalog::params::JournalLimits;
 
     use super::*;
     use crate::journal::History;
@@ -231,20 +232,20 @@ mod tests {
     const PREAMBLE: &[u8] = b"not of the stream";
 
     /// A temporary directory, removed on drop.
-    struct Directory(PathBuf);
+    struct TempDir(PathBuf);
 
-    impl Directory {
-        fn new(name: &str) -> Directory {
+    impl TempDir {
+        fn new(name: &str) -> TempDir {
             let name = format!("almandine-{name}-{}", std::process::id());
             let path = std::env::temp_dir().join(name);
-            std::fs::create_dir_all(&path).expect("a directory");
-            Directory(path)
+            std::fs::create_dir_all(&path).expect("create directory");
+            TempDir(path)
         }
 
-        fn file(&self, start: u64, bytes: &[u8]) -> Place {
+        fn file(&self, start: u64, bytes: &[u8]) -> AofSegment {
             let path = self.0.join(start.to_string());
-            std::fs::write(&path, [PREAMBLE, bytes].concat()).expect("a file");
-            Place {
+            std::fs::write(&path, [PREAMBLE, bytes].concat()).expect("write file");
+            AofSegment {
                 path,
                 start,
                 preamble: PREAMBLE.len() as u64,
@@ -252,7 +253,7 @@ mod tests {
         }
     }
 
-    impl Drop for Directory {
+    impl Drop for TempDir {
         fn drop(&mut self) {
             // Best effort: a leftover in the temp directory is harmless.
             let _ = std::fs::remove_dir_all(&self.0);
@@ -260,45 +261,45 @@ mod tests {
     }
 
     /// Creates a journal with the last 4 bytes in the backlog and everything from offset 3 in files.
-    fn journal(dir: &Directory) -> Journal {
-        let bounds = Bounds {
+    fn journal(dir: &TempDir) -> Journal {
+        let bounds = JournalLimits {
             backlog: 4,
             reader: u64::MAX,
         };
         let journal = Journal::new(Id::new(1), bounds);
-        journal.set_written(true);
+        journal.set_aof_enabled(true);
         journal.append(b"0123456789ab");
         journal.advance(12, false);
-        let places = vec![
+        let segments = vec![
             dir.file(0, b"0"),
             dir.file(3, b"3456"),
             dir.file(7, b"789ab"),
         ];
-        journal.set_files(places).expect("sound");
+        journal.set_files(segments).expect("sound");
         journal
     }
 
     fn read(journal: &Journal, mut file_cursor: FileCursor, mut offset: u64) -> String {
         let mut all = Vec::new();
-        while !journal.catch_up(9, offset, &file_cursor) {
+        while !journal.switch_to_backlog(9, offset, &file_cursor) {
             let before = all.len();
             let read = file_cursor.read(journal, offset, 3, &mut all);
             read.expect("sound");
-            assert!(all.len() > before, "it comes to an end");
+            assert!(all.len() > before, "every read makes progress");
             offset += (all.len() - before) as u64;
         }
-        assert!(journal.read_on(9, offset, 100, &mut all).is_ok());
+        assert!(journal.read_next(9, offset, 100, &mut all).is_ok());
         String::from_utf8(all).expect("text")
     }
 
     #[test]
-    fn whoever_is_far_behind_reads_the_files_and_then_the_backlog() {
-        let dir = Directory::new("files");
+    fn lagging_reader_reads_files_then_backlog() {
+        let dir = TempDir::new("files");
         let journal = journal(&dir);
         for offset in 3..=12 {
             let (id, file_cursor) = journal
                 .resume_from_files(Id::new(1), offset)
-                .expect("it reaches back");
+                .expect("files cover the offset");
             assert_eq!(id, Id::new(1));
             let expected = &"0123456789ab"[offset as usize..];
             assert_eq!(read(&journal, file_cursor, offset), expected);
@@ -311,21 +312,23 @@ mod tests {
         }
         assert!(
             journal.resume_from_files(Id::new(2), 5).is_none(),
-            "a stranger"
+            "unknown replication ID"
         );
     }
 
     #[test]
-    fn a_file_that_was_removed_is_read_by_who_has_begun() {
-        let dir = Directory::new("removed");
+    fn open_cursor_reads_unlinked_file() {
+        let dir = TempDir::new("removed");
         let journal = journal(&dir);
-        let file_cursor = journal.let_go(9, 4).expect("it reaches back");
+        let file_cursor = journal
+            .switch_to_files(9, 4)
+            .expect("files cover the offset");
         let rest = dir.file(12, b"cd");
         journal.append(b"cd");
         journal.advance(14, false);
         std::fs::remove_file(Path::new(&dir.0).join("3")).expect("removed");
-        let places = vec![dir.file(7, b"789ab"), rest];
-        journal.set_files(places).expect("sound");
+        let segments = vec![dir.file(7, b"789ab"), rest];
+        journal.set_files(segments).expect("sound");
         assert!(journal.resume_from_files(Id::new(1), 4).is_some());
         journal.close_retired_files();
         assert!(journal.resume_from_files(Id::new(1), 4).is_none());
@@ -333,12 +336,14 @@ mod tests {
     }
 
     #[test]
-    fn another_stream_is_not_mistaken_for_this_one() {
-        let dir = Directory::new("another");
+    fn restart_invalidates_cursors() {
+        let dir = TempDir::new("another");
         let journal = journal(&dir);
-        let mut file_cursor = journal.let_go(9, 4).expect("it reaches back");
+        let mut file_cursor = journal
+            .switch_to_files(9, 4)
+            .expect("files cover the offset");
         journal.restart(History::new(Id::new(5)), 12);
-        assert!(!journal.catch_up(9, 12, &file_cursor));
+        assert!(!journal.switch_to_backlog(9, 12, &file_cursor));
         let read = file_cursor.read(&journal, 4, 3, &mut Vec::new());
         assert!(read.is_err());
         assert!(journal.resume_from_files(Id::new(5), 4).is_none());

@@ -33,9 +33,9 @@ pub struct RdbImport {
     /// Earlier replication IDs; present only in files written by Almandine.
     pub history: Option<History>,
     /// Declared key count per database, kept until its table has reached that size.
-    pub announced: BTreeMap<usize, usize>,
+    pub size_hints: BTreeMap<usize, usize>,
     /// Sum of the declared key counts.
-    pub announced_keys: u64,
+    pub declared_keys: u64,
 }
 
 impl RdbImport {
@@ -43,14 +43,14 @@ impl RdbImport {
     ///
     /// # Errors
     /// Returns the file offset of the rejected item and the reason.
-    pub fn take_batch(
+    pub fn load_batch(
         &mut self,
         mut batch: Batch,
         dbs: &mut Databases,
     ) -> Result<(), (u64, String)> {
-        let (mut items, mut group) = (batch.drain(), Vec::with_capacity(Db::TOGETHER));
+        let (mut items, mut group) = (batch.drain(), Vec::with_capacity(Db::PREFETCH_BATCH));
         loop {
-            group.extend(items.by_ref().take(Db::TOGETHER));
+            group.extend(items.by_ref().take(Db::PREFETCH_BATCH));
             match group.first() {
                 None => break,
                 Some((_, Item::Entry(first))) if first.db < dbs.count() as u64 => {
@@ -64,10 +64,11 @@ impl RdbImport {
                 Some(_) => {}
             }
             for (offset, item) in group.drain(..) {
-                self.take(item, dbs).map_err(|reason| (offset, reason))?;
+                self.load_item(item, dbs)
+                    .map_err(|reason| (offset, reason))?;
             }
         }
-        self.announced.retain(|&db, &mut keys| {
+        self.size_hints.retain(|&db, &mut keys| {
             let trusted = dbs[db].len() * RESERVE_FACTOR;
             dbs[db].reserve(keys.min(trusted));
             trusted < keys
@@ -79,24 +80,27 @@ impl RdbImport {
     ///
     /// # Errors
     /// Fails on a duplicate key or an out-of-range database.
-    pub fn take(&mut self, item: Item<'_>, dbs: &mut Databases) -> Result<(), String> {
+    pub fn load_item(&mut self, item: Item<'_>, dbs: &mut Databases) -> Result<(), String> {
         match item {
-            Item::Entry(entry) => return self.take_entry(entry, dbs),
-            Item::Aux { name, value } => self.describe(name, value),
+            Item::Entry(entry) => return self.load_entry(entry, dbs),
+            Item::Aux { name, value } => self.apply_aux_field(name, value),
             Item::Function(code) => self.functions.push(code.to_vec()),
             Item::SlotImport { job, .. } => warn!(
                 job = %job.escape_ascii(),
-                "the file was written while slots were imported: the keys of the import may be incomplete"
+                "RDB file was written during a slot import; the imported keys may be incomplete"
             ),
             Item::Dropped(Dropped { metadata }) => {
-                warn!(metadata, "what modules have attached to keys is not kept");
+                warn!(
+                    metadata,
+                    "Discarding module metadata attached to keys in the RDB file"
+                );
             }
             Item::Sizes { db, keys, .. } => {
-                self.announced_keys = self.announced_keys.saturating_add(keys);
+                self.declared_keys = self.declared_keys.saturating_add(keys);
                 if let (Ok(db), Ok(keys)) = (usize::try_from(db), usize::try_from(keys))
                     && db < dbs.count()
                 {
-                    self.announced.insert(db, keys);
+                    self.size_hints.insert(db, keys);
                 }
             }
         }
@@ -107,18 +111,18 @@ impl RdbImport {
     ///
     /// # Errors
     /// See [`RdbImport::load_item`].
-    pub fn examine(&self, item: &Item<'_>, dbs: &mut Databases) -> Result<(), String> {
+    pub fn validate(&self, item: &Item<'_>, dbs: &mut Databases) -> Result<(), String> {
         let Item::Entry(entry) = item else {
             return Ok(());
         };
-        let db = number(entry, dbs.count())?;
-        match !self.replaces && !self.leaves_out(entry) && dbs[db].contains(entry.key) {
-            true => Err(twice(entry.key)),
+        let db = db_index(entry, dbs.count())?;
+        match !self.replaces && !self.is_expired(entry) && dbs[db].contains(entry.key) {
+            true => Err(duplicate_key_error(entry.key)),
             false => Ok(()),
         }
     }
 
-    fn leaves_out(&self, entry: &Entry<'_>) -> bool {
+    fn is_expired(&self, entry: &Entry<'_>) -> bool {
         let times = entry.expire_at.zip(self.expired_before);
         times.is_some_and(|(at, now)| at < now)
     }
@@ -130,7 +134,7 @@ impl RdbImport {
         Some((history.unwrap_or_else(|| History::new(id)), offset))
     }
 
-    fn describe(&mut self, name: &[u8], value: &[u8]) {
+    fn apply_aux_field(&mut self, name: &[u8], value: &[u8]) {
         let text = String::from_utf8_lossy(value);
         match name {
             b"redis-ver" => info!("Loading RDB produced by version {text}"),
@@ -149,21 +153,21 @@ impl RdbImport {
         }
     }
 
-    fn take_entry(&mut self, entry: Entry<'_>, dbs: &mut Databases) -> Result<(), String> {
-        if self.leaves_out(&entry) {
+    fn load_entry(&mut self, entry: Entry<'_>, dbs: &mut Databases) -> Result<(), String> {
+        if self.is_expired(&entry) {
             self.keys.1 += 1;
             return Ok(());
         }
-        let (db, key) = (number(&entry, dbs.count())?, entry.key);
+        let (db, key) = (db_index(&entry, dbs.count())?, entry.key);
         let db = &mut dbs[db];
         if self.replaces {
             db.delete(key);
         }
         if !db.load(key, entry.value, entry.expire_at, entry.usage) {
-            return Err(twice(key));
+            return Err(duplicate_key_error(key));
         }
-        if entry.is_kept {
-            db.set_kept(key, true);
+        if entry.is_no_evict {
+            db.set_no_evict(key, true);
         }
         self.keys.0 += 1;
         Ok(())
@@ -171,13 +175,13 @@ impl RdbImport {
 }
 
 /// Returns the entry's database index if it is below `count`.
-fn number(entry: &Entry<'_>, count: usize) -> Result<usize, String> {
+fn db_index(entry: &Entry<'_>, count: usize) -> Result<usize, String> {
     let db = usize::try_from(entry.db).ok().filter(|db| *db < count);
     db.ok_or_else(|| {
         format!("it was created with a server configured to handle more than {count} databases")
     })
 }
 
-fn twice(key: &[u8]) -> String {
+fn duplicate_key_error(key: &[u8]) -> String {
     format!("it holds the key '{}' twice", key.escape_ascii())
 }

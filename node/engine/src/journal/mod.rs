@@ -13,9 +13,9 @@
 //! Readers (replica links) pull. Each registers the next offset that it needs, so that the backlog retains it, and a
 //! waker for new data. A reader that is far behind reads the AOF instead (files.rs).
 
+mod acks;
 mod backlog;
 pub mod changes;
-mod confirming;
 mod files;
 pub mod import;
 mod readers;
@@ -24,12 +24,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
-use almandine_catalog::params::{Bounds, Demand};
+pub use acks::{ReplyStatus, WriteBarrier};
+use almandine_catalog::params::{AofDurability, JournalLimits};
 pub use almandine_cluster::history::{History, Id};
-use almandine_storage::aof::Beginning;
+use almandine_storage::aof::StartPosition;
 pub use backlog::Backlog;
-pub use confirming::{Awaited, Verdict};
-pub use files::{FileCursor, Place};
+pub use files::{AofSegment, FileCursor};
 pub use readers::OffsetUnavailable;
 use readers::Readers;
 
@@ -43,29 +43,29 @@ pub struct Journal {
     published_history: Mutex<History>,
     files: files::Files,
     /// Whether writes are recorded at all: the AOF is enabled, or a replica has attached.
-    is_on: AtomicBool,
-    is_written: AtomicBool,
+    is_enabled: AtomicBool,
+    aof_enabled: AtomicBool,
     offset: AtomicU64,
     written: AtomicU64,
     synced: AtomicU64,
     /// Whether the AOF's disk has been full for so long that replies have stopped waiting for it.
-    is_stuck: AtomicBool,
+    is_disk_full: AtomicBool,
     /// Offset written to the sockets of all caught-up replicas, or `u64::MAX` if there are none.
-    handed: AtomicU64,
+    sent: AtomicU64,
     /// Offset acknowledged by all replicas that replies wait for, or `u64::MAX` if they wait for none.
     confirmed: AtomicU64,
     /// See [`Journal::ack_epoch`].
     ack_epoch: AtomicU64,
     /// Whether the AOF writer has a pending wakeup.
-    is_called: AtomicBool,
+    writer_notified: AtomicBool,
     /// Incremented when a reader starts mid-stream, so that the next write is preceded by SELECT.
     reselections: AtomicU64,
     /// Number of times that the replication IDs have changed.
     term_changes: AtomicU64,
     /// Whether a reader has registered a waker since the last [`Journal::wake_readers`].
-    is_awaited: AtomicBool,
+    has_waiting_readers: AtomicBool,
     /// Whether a task is waiting for AOF progress.
-    is_file_awaited: AtomicBool,
+    has_aof_waiters: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -73,127 +73,127 @@ struct Inner {
     backlog: Backlog,
     unwritten: Vec<u8>,
     /// Capacity of the buffer held by the AOF writer.
-    taken: usize,
+    writer_capacity: usize,
     /// Position in `unwritten` where a new incremental AOF file starts, and the database selected there.
-    cut: Option<(usize, usize)>,
+    rotation: Option<(usize, usize)>,
     history: History,
     readers: Readers,
     wakers: Vec<Waker>,
     /// Tasks waiting for AOF progress.
-    file_wakers: Vec<Waker>,
-    last_write: confirming::LastWrite,
+    aof_wakers: Vec<Waker>,
+    last_write: acks::LastWrite,
 }
 
 /// Maximum capacity that the AOF buffer retains between writes.
-const BUFFER_KEPT: usize = 1 << 20;
+const RETAINED_CAPACITY: usize = 1 << 20;
 
 /// The next unit of work for the AOF writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Taken {
+pub enum AofChunk {
     /// The buffer, which may be empty, holds the stream up to this offset.
     Bytes(u64),
     /// A new incremental file starts here.
-    Cut(Beginning),
+    Rotate(StartPosition),
 }
 
 impl Journal {
     /// Creates an empty journal with replication ID `id`.
-    pub fn new(id: Id, bounds: Bounds) -> Self {
+    pub fn new(id: Id, bounds: JournalLimits) -> Self {
         Journal {
             inner: Mutex::new(Inner {
                 backlog: Backlog::new(bounds.backlog, 0),
                 unwritten: Vec::new(),
-                taken: 0,
-                cut: None,
+                writer_capacity: 0,
+                rotation: None,
                 history: History::new(id),
                 readers: Readers::new(bounds.reader),
                 wakers: Vec::new(),
-                file_wakers: Vec::new(),
-                last_write: confirming::LastWrite::default(),
+                aof_wakers: Vec::new(),
+                last_write: acks::LastWrite::default(),
             }),
             published_history: Mutex::new(History::new(id)),
             files: files::Files::default(),
-            is_on: AtomicBool::new(false),
-            is_written: AtomicBool::new(false),
+            is_enabled: AtomicBool::new(false),
+            aof_enabled: AtomicBool::new(false),
             offset: AtomicU64::new(0),
             written: AtomicU64::new(0),
             synced: AtomicU64::new(0),
-            is_stuck: AtomicBool::new(false),
-            handed: AtomicU64::new(u64::MAX),
+            is_disk_full: AtomicBool::new(false),
+            sent: AtomicU64::new(u64::MAX),
             confirmed: AtomicU64::new(u64::MAX),
             ack_epoch: AtomicU64::new(0),
-            is_called: AtomicBool::new(false),
+            writer_notified: AtomicBool::new(false),
             reselections: AtomicU64::new(0),
             term_changes: AtomicU64::new(0),
-            is_awaited: AtomicBool::new(false),
-            is_file_awaited: AtomicBool::new(false),
+            has_waiting_readers: AtomicBool::new(false),
+            has_aof_waiters: AtomicBool::new(false),
         }
     }
 
     /// Returns whether shards record their writes.
     #[inline]
-    pub fn is_on(&self) -> bool {
-        self.is_on.load(Ordering::Acquire)
+    pub fn is_enabled(&self) -> bool {
+        self.is_enabled.load(Ordering::Acquire)
     }
 
     /// Starts recording writes.
-    pub fn turn_on(&self) {
-        self.is_on.store(true, Ordering::Release);
+    pub fn enable(&self) {
+        self.is_enabled.store(true, Ordering::Release);
     }
 
     /// Stops recording writes, unless the AOF is enabled or a reader is attached. Unrecorded writes leave a gap, so the
     /// stream gets the new replication ID `id`.
-    pub fn turn_off(&self, id: Id) {
+    pub fn disable(&self, id: Id) {
         let mut inner = self.lock();
-        if self.is_written.load(Ordering::Acquire) || !inner.readers.is_empty() {
+        if self.aof_enabled.load(Ordering::Acquire) || !inner.readers.is_empty() {
             return;
         }
-        self.is_on.store(false, Ordering::Release);
+        self.is_enabled.store(false, Ordering::Release);
         inner.history = History::new(id);
-        self.note_term_change(&inner);
+        self.publish_history(&inner);
         let offset = inner.backlog.end();
         inner.backlog.restart(offset);
     }
 
     /// Starts or stops buffering writes for the AOF. Stopping discards pending bytes.
-    pub fn set_written(&self, is_written: bool) {
+    pub fn set_aof_enabled(&self, aof_enabled: bool) {
         let mut inner = self.lock();
-        self.is_written.store(is_written, Ordering::Release);
-        if is_written {
-            self.begin_log(self.offset());
+        self.aof_enabled.store(aof_enabled, Ordering::Release);
+        if aof_enabled {
+            self.start_aof(self.offset());
         } else {
             inner.unwritten = Vec::new();
-            inner.cut = None;
+            inner.rotation = None;
         }
     }
 
     /// Starts a new incremental AOF file at the current offset, where `db` is selected, and returns that offset.
     /// Enables the AOF if needed. The caller must snapshot the dataset at this same point.
-    pub fn cut(&self, db: usize) -> u64 {
+    pub fn rotate_aof(&self, db: usize) -> u64 {
         let mut inner = self.lock();
         let offset = self.offset();
-        inner.cut = Some((inner.unwritten.len(), db));
-        if !self.is_written.swap(true, Ordering::AcqRel) {
-            self.begin_log(offset);
+        inner.rotation = Some((inner.unwritten.len(), db));
+        if !self.aof_enabled.swap(true, Ordering::AcqRel) {
+            self.start_aof(offset);
         }
         offset
     }
 
     /// Starts the AOF watermarks at `offset`, so that no reply waits for earlier writes.
-    fn begin_log(&self, offset: u64) {
-        self.turn_on();
+    fn start_aof(&self, offset: u64) {
+        self.enable();
         self.written.store(offset, Ordering::Release);
         self.synced.store(offset, Ordering::Release);
     }
 
     /// Appends the writes of a batch and returns the new end offset.
-    pub fn append(&self, effects: &[u8]) -> u64 {
+    pub fn append(&self, writes: &[u8]) -> u64 {
         let mut inner = self.lock();
-        let end = inner.backlog.end() + effects.len() as u64;
+        let end = inner.backlog.end() + writes.len() as u64;
         let floor = self.floor(&mut inner, end);
-        inner.backlog.append(effects, floor);
-        if self.is_written.load(Ordering::Acquire) {
-            inner.unwritten.extend_from_slice(effects);
+        inner.backlog.append(writes, floor);
+        if self.aof_enabled.load(Ordering::Acquire) {
+            inner.unwritten.extend_from_slice(writes);
         }
         let offset = inner.backlog.end();
         self.offset.store(offset, Ordering::Release);
@@ -202,51 +202,52 @@ impl Journal {
 
     /// Returns `true` if the caller must wake the AOF writer: the AOF is enabled and no wakeup was pending.
     #[inline]
-    pub fn calls_writer(&self) -> bool {
-        self.is_written.load(Ordering::Acquire) && !self.is_called.swap(true, Ordering::AcqRel)
+    pub fn claim_writer_wakeup(&self) -> bool {
+        self.aof_enabled.load(Ordering::Acquire)
+            && !self.writer_notified.swap(true, Ordering::AcqRel)
     }
 
     /// Clears the pending wakeup. The writer must then take everything appended so far.
-    pub fn answer_call(&self) {
-        self.is_called.store(false, Ordering::Release);
+    pub fn clear_writer_wakeup(&self) {
+        self.writer_notified.store(false, Ordering::Release);
     }
 
     /// Replaces the contents of `into` with the bytes pending for the AOF, up to the next rotation.
     ///
     /// The buffer's capacity is exempt from `maxmemory` until the next call. The caller must not shrink it, or keys
     /// would use the freed memory.
-    pub fn take_unwritten(&self, into: &mut Vec<u8>) -> Taken {
+    pub fn take_unwritten(&self, into: &mut Vec<u8>) -> AofChunk {
         into.clear();
         let mut inner = self.lock();
-        if into.capacity() > BUFFER_KEPT {
-            *into = Vec::with_capacity(BUFFER_KEPT);
+        if into.capacity() > RETAINED_CAPACITY {
+            *into = Vec::with_capacity(RETAINED_CAPACITY);
         }
-        let taken = match inner.cut {
+        let chunk = match inner.rotation {
             None => {
                 std::mem::swap(into, &mut inner.unwritten);
-                Taken::Bytes(inner.backlog.end())
+                AofChunk::Bytes(inner.backlog.end())
             }
             Some((0, db)) => {
-                inner.cut = None;
+                inner.rotation = None;
                 let offset = inner.backlog.end() - inner.unwritten.len() as u64;
-                Taken::Cut(Beginning { offset, db })
+                AofChunk::Rotate(StartPosition { offset, db })
             }
-            Some((cut, db)) => {
-                let rest = inner.unwritten.split_off(cut);
+            Some((position, db)) => {
+                let rest = inner.unwritten.split_off(position);
                 std::mem::swap(into, &mut inner.unwritten);
                 inner.unwritten = rest;
-                inner.cut = Some((0, db));
-                Taken::Bytes(inner.backlog.end() - inner.unwritten.len() as u64)
+                inner.rotation = Some((0, db));
+                AofChunk::Bytes(inner.backlog.end() - inner.unwritten.len() as u64)
             }
         };
-        inner.taken = into.capacity();
-        taken
+        inner.writer_capacity = into.capacity();
+        chunk
     }
 
     /// Returns the number of bytes not yet written to the AOF.
     pub fn unwritten_len(&self) -> usize {
         let (written, _) = self.watermarks();
-        match self.has_log() {
+        match self.has_aof() {
             true => self.offset().saturating_sub(written) as usize,
             false => 0,
         }
@@ -256,7 +257,7 @@ impl Journal {
     /// read under the lock, because the disk thread frees buffers.
     pub fn used_and_exempt(&self) -> (usize, usize) {
         let inner = self.lock();
-        let exempt = inner.unwritten.capacity() + inner.taken + inner.backlog.surplus();
+        let exempt = inner.unwritten.capacity() + inner.writer_capacity + inner.backlog.surplus();
         let (used, charged) = Account::Replication.with_used();
         (used, exempt + charged)
     }
@@ -279,7 +280,7 @@ impl Journal {
     }
 
     /// Applies new size limits.
-    pub fn resize(&self, bounds: Bounds) {
+    pub fn resize(&self, bounds: JournalLimits) {
         let mut inner = self.lock();
         inner.readers.limit = bounds.reader;
         let end = inner.backlog.end();
@@ -293,48 +294,48 @@ impl Journal {
         if is_synced {
             self.synced.fetch_max(offset, Ordering::AcqRel);
         }
-        self.wake_for_file();
+        self.wake_aof_waiters();
     }
 
     /// Sets whether replies give up waiting for AOF writes because the disk is full.
-    pub fn set_stuck(&self, is_stuck: bool) {
-        self.is_stuck.store(is_stuck, Ordering::Release);
+    pub fn set_disk_full(&self, is_disk_full: bool) {
+        self.is_disk_full.store(is_disk_full, Ordering::Release);
     }
 
     /// Returns whether the stream up to `offset` is confirmed, sent to all caught-up replicas, and in the AOF (if
     /// enabled) as `demand` requires.
     #[inline]
-    pub fn meets(&self, demand: Demand, offset: u64) -> bool {
-        let is_in = |mark: &AtomicU64| mark.load(Ordering::Acquire) >= offset;
-        if !is_in(&self.confirmed) || !is_in(&self.handed) {
+    pub fn meets(&self, demand: AofDurability, offset: u64) -> bool {
+        let has_reached = |mark: &AtomicU64| mark.load(Ordering::Acquire) >= offset;
+        if !has_reached(&self.confirmed) || !has_reached(&self.sent) {
             return false;
         }
         let mark = match demand {
-            Demand::Nothing => return true,
-            Demand::Written => &self.written,
-            Demand::Synced => &self.synced,
+            AofDurability::Nothing => return true,
+            AofDurability::Written => &self.written,
+            AofDurability::Synced => &self.synced,
         };
-        is_in(mark) || !self.has_log()
+        has_reached(mark) || !self.has_aof()
     }
 
     /// Returns the lowest offset that any reader needs when the stream ends at `end`.
     fn floor(&self, inner: &mut Inner, end: u64) -> u64 {
-        let (floor, lets_go) = inner.readers.floor(end);
-        if lets_go {
+        let (floor, evicted_reader) = inner.readers.floor(end);
+        if evicted_reader {
             // Replies that waited for the evicted reader are woken once this append reaches the AOF.
-            self.look_at_handed(inner);
+            self.update_sent(inner);
         }
         floor
     }
 
     /// Returns whether writes are buffered for the AOF.
-    pub fn has_log(&self) -> bool {
-        self.is_written.load(Ordering::Acquire)
+    pub fn has_aof(&self) -> bool {
+        self.aof_enabled.load(Ordering::Acquire)
     }
 
     /// Returns whether the AOF is enabled and fsynced up to `offset`.
     pub fn is_synced(&self, offset: u64) -> bool {
-        self.is_written.load(Ordering::Acquire) && self.synced.load(Ordering::Acquire) >= offset
+        self.aof_enabled.load(Ordering::Acquire) && self.synced.load(Ordering::Acquire) >= offset
     }
 
     /// Returns the written and fsynced offsets of the AOF.
@@ -363,7 +364,7 @@ impl Journal {
         self.term_changes.load(Ordering::Acquire)
     }
 
-    fn note_term_change(&self, inner: &Inner) {
+    fn publish_history(&self, inner: &Inner) {
         let published = self.published_history.lock();
         *published.unwrap_or_else(PoisonError::into_inner) = inner.history.clone();
         self.term_changes.fetch_add(1, Ordering::AcqRel);
@@ -381,11 +382,11 @@ impl Journal {
         inner.history = history;
         inner.backlog.restart(offset);
         inner.unwritten.clear();
-        inner.cut = None;
+        inner.rotation = None;
         inner.readers.clear();
-        self.look_at_handed(&inner);
+        self.update_sent(&inner);
         self.files.restart();
-        self.note_term_change(&inner);
+        self.publish_history(&inner);
         for mark in [&self.offset, &self.written, &self.synced] {
             mark.store(offset, Ordering::Release);
         }
@@ -393,12 +394,12 @@ impl Journal {
 
     /// Starts a new term with replication ID `id` at the current offset. This node is the source of the stream from
     /// here on.
-    pub fn begin_term(&self, id: Id) {
+    pub fn start_term(&self, id: Id) {
         let mut inner = self.lock();
         let offset = inner.backlog.end();
         if id != inner.history.id() {
-            inner.history.begin(id, offset);
-            self.note_term_change(&inner);
+            inner.history.start_term(id, offset);
+            self.publish_history(&inner);
         }
     }
 
@@ -407,20 +408,20 @@ impl Journal {
         let mut inner = self.lock();
         if inner.history != history {
             inner.history = history;
-            self.note_term_change(&inner);
+            self.publish_history(&inner);
         }
     }
 
     /// Replaces all replication IDs with `id`, so that no replica can do a partial resync.
-    pub fn rename(&self, id: Id) {
+    pub fn reset_id(&self, id: Id) {
         let mut inner = self.lock();
         inner.history = History::new(id);
-        self.note_term_change(&inner);
+        self.publish_history(&inner);
     }
 
     /// Refills the backlog with `bytes` from disk, which end at the current offset, so that replicas can do a partial
     /// resync.
-    pub fn recall(&self, bytes: &[u8]) {
+    pub fn restore_backlog(&self, bytes: &[u8]) {
         let mut inner = self.lock();
         let offset = inner.backlog.end();
         let floor = self.floor(&mut inner, offset);
@@ -441,7 +442,7 @@ mod tests {
     use super::*;
 
     pub(super) fn journal() -> Journal {
-        let bounds = Bounds {
+        let bounds = JournalLimits {
             backlog: 64,
             reader: 300,
         };
@@ -451,100 +452,102 @@ mod tests {
     #[test]
     fn watermarks_follow_the_offset() {
         let journal = journal();
-        journal.set_written(true);
+        journal.set_aof_enabled(true);
         assert_eq!(journal.append(b"12345"), 5);
-        assert!(!journal.meets(Demand::Written, 5));
+        assert!(!journal.meets(AofDurability::Written, 5));
         let mut bytes = b"old".to_vec();
-        assert_eq!(journal.take_unwritten(&mut bytes), Taken::Bytes(5));
+        assert_eq!(journal.take_unwritten(&mut bytes), AofChunk::Bytes(5));
         assert_eq!(bytes, b"12345");
         journal.advance(5, false);
-        assert!(journal.meets(Demand::Written, 5));
-        assert!(!journal.meets(Demand::Synced, 5));
+        assert!(journal.meets(AofDurability::Written, 5));
+        assert!(!journal.meets(AofDurability::Synced, 5));
         journal.advance(5, true);
-        assert!(journal.meets(Demand::Synced, 5));
-        assert!(!journal.meets(Demand::Written, 6));
+        assert!(journal.meets(AofDurability::Synced, 5));
+        assert!(!journal.meets(AofDurability::Written, 6));
     }
 
     #[test]
-    fn nothing_is_kept_for_a_file_that_is_not_there() {
+    fn buffers_nothing_without_aof() {
         let journal = journal();
         journal.append(b"12345");
         let mut bytes = Vec::new();
-        assert_eq!(journal.take_unwritten(&mut bytes), Taken::Bytes(5));
+        assert_eq!(journal.take_unwritten(&mut bytes), AofChunk::Bytes(5));
         assert_eq!(bytes, b"");
         assert!(
-            journal.meets(Demand::Synced, 99),
-            "nobody would ever write it"
+            journal.meets(AofDurability::Synced, 99),
+            "the AOF is disabled"
         );
-        journal.set_written(true);
+        journal.set_aof_enabled(true);
         assert!(
-            journal.meets(Demand::Synced, 5),
-            "what was before is not waited for"
+            journal.meets(AofDurability::Synced, 5),
+            "writes from before the AOF was enabled are not awaited"
         );
     }
 
     #[test]
-    fn an_increment_ends_at_the_cut_and_the_next_one_begins_there() {
+    fn rotation_splits_pending_bytes() {
         let (journal, mut bytes) = (journal(), Vec::new());
-        journal.set_written(true);
+        journal.set_aof_enabled(true);
         journal.append(b"12345");
-        assert_eq!(journal.cut(3), 5);
+        assert_eq!(journal.rotate_aof(3), 5);
         journal.append(b"678");
-        assert_eq!(journal.take_unwritten(&mut bytes), Taken::Bytes(5));
+        assert_eq!(journal.take_unwritten(&mut bytes), AofChunk::Bytes(5));
         assert_eq!(bytes, b"12345");
         journal.append(b"9");
-        let beginning = Beginning { offset: 5, db: 3 };
-        assert_eq!(journal.take_unwritten(&mut bytes), Taken::Cut(beginning));
+        let start = StartPosition { offset: 5, db: 3 };
+        assert_eq!(journal.take_unwritten(&mut bytes), AofChunk::Rotate(start));
         assert_eq!(bytes, b"");
-        assert_eq!(journal.take_unwritten(&mut bytes), Taken::Bytes(9));
+        assert_eq!(journal.take_unwritten(&mut bytes), AofChunk::Bytes(9));
         assert_eq!(bytes, b"6789");
     }
 
     #[test]
-    fn a_file_that_begins_in_the_middle_holds_what_follows_its_cut() {
+    fn aof_enabled_mid_stream_starts_at_rotation() {
         let (journal, mut bytes) = (journal(), Vec::new());
         journal.append(b"12345");
-        assert!(!journal.has_log());
-        assert_eq!(journal.cut(0), 5);
-        assert!(journal.has_log() && journal.is_on());
+        assert!(!journal.has_aof());
+        assert_eq!(journal.rotate_aof(0), 5);
+        assert!(journal.has_aof() && journal.is_enabled());
         journal.append(b"678");
-        assert!(journal.meets(Demand::Written, 5) && !journal.meets(Demand::Written, 8));
-        let beginning = Beginning { offset: 5, db: 0 };
-        assert_eq!(journal.take_unwritten(&mut bytes), Taken::Cut(beginning));
-        assert_eq!(journal.take_unwritten(&mut bytes), Taken::Bytes(8));
+        assert!(
+            journal.meets(AofDurability::Written, 5) && !journal.meets(AofDurability::Written, 8)
+        );
+        let start = StartPosition { offset: 5, db: 0 };
+        assert_eq!(journal.take_unwritten(&mut bytes), AofChunk::Rotate(start));
+        assert_eq!(journal.take_unwritten(&mut bytes), AofChunk::Bytes(8));
         assert_eq!(bytes, b"678");
     }
 
     #[test]
-    fn what_was_not_collected_is_in_no_stream() {
+    fn disabling_resets_id_and_backlog() {
         let journal = journal();
-        journal.turn_on();
+        journal.enable();
         journal.append(b"abc");
-        journal.turn_off(Id::new(9));
-        assert!(!journal.is_on());
+        journal.disable(Id::new(9));
+        assert!(!journal.is_enabled());
         assert_eq!(journal.history(), History::new(Id::new(9)));
         assert_eq!(journal.backlog(), (3, 0));
     }
 
     #[test]
-    fn bytes_found_on_the_disk_come_before_the_present_offset() {
+    fn restored_backlog_ends_at_current_offset() {
         let journal = journal();
         journal.restart(History::new(Id::new(1)), 10);
-        journal.turn_on();
-        journal.recall(b"abc");
+        journal.enable();
+        journal.restore_backlog(b"abc");
         let mut bytes = Vec::new();
         assert!(journal.read(7, 10, &mut bytes));
         assert_eq!((bytes.as_slice(), journal.offset()), (&b"abc"[..], 10));
     }
 
     #[test]
-    fn a_term_begins_where_the_last_one_ends() {
+    fn new_term_starts_at_current_offset() {
         let journal = journal();
         journal.append(b"12345");
-        journal.begin_term(Id::new(2));
+        journal.start_term(Id::new(2));
         let history = journal.history();
         assert_eq!(history.id(), Id::new(2));
-        assert!(history.allows(Id::new(1), 5));
-        assert!(!history.allows(Id::new(1), 6));
+        assert!(history.has_prefix(Id::new(1), 5));
+        assert!(!history.has_prefix(Id::new(1), 6));
     }
 }

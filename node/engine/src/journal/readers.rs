@@ -15,13 +15,13 @@ use super::{Id, Inner, Journal};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetUnavailable {
     /// The reader's stream is a different one, or is ahead of this one.
-    Stranger,
+    Diverged,
     /// The offset is no longer in the backlog.
-    Gone,
+    Trimmed,
 }
 
 /// A reader within this many bytes of the end counts as caught up.
-const NEAR: u64 = 64 << 10;
+const CAUGHT_UP_MAX_LAG: u64 = 64 << 10;
 
 #[derive(Debug)]
 struct Reader {
@@ -29,14 +29,14 @@ struct Reader {
     needed: Option<u64>,
     /// End of the stream when the reader caught up, or `None` while it lags. Replies to earlier writes do not wait for
     /// it: some may be about to be sent, and nothing would wake them again.
-    keeps_up_from: Option<u64>,
+    caught_up_at: Option<u64>,
 }
 
 /// Positions of the attached readers.
 #[derive(Debug)]
 pub(super) struct Readers {
     /// By reader ID.
-    all: BTreeMap<u64, Reader>,
+    by_id: BTreeMap<u64, Reader>,
     /// Maximum bytes retained for one reader.
     pub(super) limit: u64,
 }
@@ -44,38 +44,38 @@ pub(super) struct Readers {
 impl Readers {
     pub(super) fn new(limit: u64) -> Self {
         Readers {
-            all: BTreeMap::new(),
+            by_id: BTreeMap::new(),
             limit,
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.by_id.is_empty()
     }
 
     pub(super) fn clear(&mut self) {
-        self.all.clear();
+        self.by_id.clear();
     }
 
     /// Evicts readers more than `limit` bytes behind `end`. Returns the lowest offset still needed and whether a reader
     /// was evicted.
     pub(super) fn floor(&mut self, end: u64) -> (u64, bool) {
-        let (mut floor, mut lets_go) = (NO_FLOOR, false);
-        for reader in self.all.values_mut() {
+        let (mut floor, mut evicted) = (NO_FLOOR, false);
+        for reader in self.by_id.values_mut() {
             let needed = reader.needed;
             if needed.is_some_and(|offset| end.saturating_sub(offset) > self.limit) {
                 reader.needed = None;
-                lets_go = true;
+                evicted = true;
             }
             floor = floor.min(reader.needed.unwrap_or(NO_FLOOR));
         }
-        (floor, lets_go)
+        (floor, evicted)
     }
 
     /// Returns the offset sent by all caught-up readers, or `u64::MAX` if there are none.
-    pub(super) fn handed(&self) -> u64 {
-        let marks = self.all.values();
-        let marks = marks.filter_map(|reader| Some(reader.needed?.max(reader.keeps_up_from?)));
+    pub(super) fn sent(&self) -> u64 {
+        let marks = self.by_id.values();
+        let marks = marks.filter_map(|reader| Some(reader.needed?.max(reader.caught_up_at?)));
         marks.min().unwrap_or(u64::MAX)
     }
 
@@ -83,29 +83,29 @@ impl Readers {
     pub(super) fn attach(&mut self, reader: u64, offset: u64) {
         let fresh = Reader {
             needed: Some(offset),
-            keeps_up_from: None,
+            caught_up_at: None,
         };
-        self.all.insert(reader, fresh);
+        self.by_id.insert(reader, fresh);
     }
 
     /// Returns the reader unless it was detached or evicted.
-    fn kept(&mut self, reader: u64) -> Result<&mut Reader, OffsetUnavailable> {
+    fn attached_mut(&mut self, reader: u64) -> Result<&mut Reader, OffsetUnavailable> {
         let reader = self
-            .all
+            .by_id
             .get_mut(&reader)
-            .ok_or(OffsetUnavailable::Stranger)?;
+            .ok_or(OffsetUnavailable::Diverged)?;
         match reader.needed {
             Some(_) => Ok(reader),
-            None => Err(OffsetUnavailable::Gone),
+            None => Err(OffsetUnavailable::Trimmed),
         }
     }
 
     /// Records that the reader has sent everything before `offset`; the stream ends at `end`.
-    fn go_on(&mut self, reader: u64, offset: u64, end: u64) -> Result<(), OffsetUnavailable> {
-        let reader = self.kept(reader)?;
+    fn advance(&mut self, reader: u64, offset: u64, end: u64) -> Result<(), OffsetUnavailable> {
+        let reader = self.attached_mut(reader)?;
         reader.needed = Some(offset);
-        if end.saturating_sub(offset) <= NEAR {
-            reader.keeps_up_from.get_or_insert(end);
+        if end.saturating_sub(offset) <= CAUGHT_UP_MAX_LAG {
+            reader.caught_up_at.get_or_insert(end);
         }
         Ok(())
     }
@@ -115,11 +115,14 @@ impl Journal {
     /// Attaches a reader at `offset` of stream `id` for a partial resync. Returns the current replication ID.
     pub fn attach(&self, reader: u64, id: Id, offset: u64) -> Result<Id, OffsetUnavailable> {
         let mut inner = self.lock();
-        if !self.is_on() || !inner.history.allows(id, offset) || offset > inner.backlog.end() {
-            return Err(OffsetUnavailable::Stranger);
+        if !self.is_enabled()
+            || !inner.history.has_prefix(id, offset)
+            || offset > inner.backlog.end()
+        {
+            return Err(OffsetUnavailable::Diverged);
         }
         if offset < inner.backlog.start() {
-            return Err(OffsetUnavailable::Gone);
+            return Err(OffsetUnavailable::Trimmed);
         }
         inner.readers.attach(reader, offset);
         Ok(inner.history.id())
@@ -127,9 +130,9 @@ impl Journal {
 
     /// Attaches a reader at the current offset, enables the journal and forces a SELECT. Returns the replication ID and
     /// the offset.
-    pub fn attach_here(&self, reader: u64) -> (Id, u64) {
+    pub fn attach_at_end(&self, reader: u64) -> (Id, u64) {
         let mut inner = self.lock();
-        self.turn_on();
+        self.enable();
         self.reselections.fetch_add(1, Ordering::AcqRel);
         let offset = inner.backlog.end();
         inner.readers.attach(reader, offset);
@@ -139,8 +142,8 @@ impl Journal {
     /// Detaches a reader, which may unblock replies.
     pub fn detach(&self, reader: u64) {
         let mut inner = self.lock();
-        inner.readers.all.remove(&reader);
-        self.look_at_handed(&inner);
+        inner.readers.by_id.remove(&reader);
+        self.update_sent(&inner);
     }
 
     /// Frees the backlog before `offset` for a reader that does not stream yet. Replies do not start to wait for it.
@@ -148,27 +151,27 @@ impl Journal {
     /// # Errors
     /// See [`Journal::read_next`].
     pub fn release_before(&self, reader: u64, offset: u64) -> Result<(), OffsetUnavailable> {
-        self.lock().readers.kept(reader)?.needed = Some(offset);
+        self.lock().readers.attached_mut(reader)?.needed = Some(offset);
         Ok(())
     }
 
     /// Marks a reader whose socket is full as lagging. Replies do not wait for it until it catches up.
-    pub fn falls_behind(&self, reader: u64) {
+    pub fn mark_lagging(&self, reader: u64) {
         let mut inner = self.lock();
-        if let Some(reader) = inner.readers.all.get_mut(&reader) {
-            reader.keeps_up_from = None;
+        if let Some(reader) = inner.readers.by_id.get_mut(&reader) {
+            reader.caught_up_at = None;
         }
-        self.look_at_handed(&inner);
+        self.update_sent(&inner);
     }
 
     /// Publishes the `sent` watermark. Returns whether this may unblock replies.
-    pub(super) fn look_at_handed(&self, inner: &Inner) -> bool {
-        let handed = inner.readers.handed();
-        let before = self.handed.load(Ordering::Relaxed);
-        self.handed.store(handed, Ordering::Release);
+    pub(super) fn update_sent(&self, inner: &Inner) -> bool {
+        let sent = inner.readers.sent();
+        let before = self.sent.load(Ordering::Relaxed);
+        self.sent.store(sent, Ordering::Release);
         // Ensures that a thread advancing another watermark sees this store, or that we see theirs.
         fence(Ordering::SeqCst);
-        before < handed && before < inner.backlog.end()
+        before < sent && before < inner.backlog.end()
     }
 
     /// Like [`Journal::read`], for an attached reader that has sent everything before `offset`. Returns whether this
@@ -176,7 +179,7 @@ impl Journal {
     ///
     /// # Errors
     /// Fails if the reader was evicted or the stream has restarted.
-    pub fn read_on(
+    pub fn read_next(
         &self,
         reader: u64,
         offset: u64,
@@ -185,11 +188,11 @@ impl Journal {
     ) -> Result<bool, OffsetUnavailable> {
         let mut inner = self.lock();
         let end = inner.backlog.end();
-        inner.readers.go_on(reader, offset, end)?;
-        let is_news = self.look_at_handed(&inner);
+        inner.readers.advance(reader, offset, end)?;
+        let may_unblock = self.update_sent(&inner);
         match inner.backlog.read(offset, max, into) {
-            true => Ok(is_news),
-            false => Err(OffsetUnavailable::Stranger),
+            true => Ok(may_unblock),
+            false => Err(OffsetUnavailable::Diverged),
         }
     }
 
@@ -197,8 +200,8 @@ impl Journal {
     ///
     /// # Errors
     /// See [`Journal::read_next`].
-    pub fn keeps_for(&self, reader: u64) -> Result<(), OffsetUnavailable> {
-        self.lock().readers.kept(reader).map(drop)
+    pub fn check_attached(&self, reader: u64) -> Result<(), OffsetUnavailable> {
+        self.lock().readers.attached_mut(reader).map(drop)
     }
 
     /// Returns whether there is data after `offset`. If not, `waker` is woken when some arrives.
@@ -213,40 +216,40 @@ impl Journal {
         if !inner.wakers.iter().any(|known| known.will_wake(waker)) {
             inner.wakers.push(waker.clone());
         }
-        self.is_awaited.store(true, Ordering::Release);
+        self.has_waiting_readers.store(true, Ordering::Release);
         false
     }
 
     /// Returns whether `condition` holds. If not, `waker` is woken when the AOF advances.
-    pub fn is_so_or_wakes(&self, waker: &Waker, is_so: impl Fn() -> bool) -> bool {
-        if is_so() {
+    pub fn poll_aof(&self, waker: &Waker, condition: impl Fn() -> bool) -> bool {
+        if condition() {
             return true;
         }
         let mut inner = self.lock();
-        inner.file_wakers.push(waker.clone());
-        self.is_file_awaited.store(true, Ordering::SeqCst);
+        inner.aof_wakers.push(waker.clone());
+        self.has_aof_waiters.store(true, Ordering::SeqCst);
         drop(inner);
         // Check again: the condition may have become true before the waker was visible.
         fence(Ordering::SeqCst);
-        is_so()
+        condition()
     }
 
     /// Wakes the tasks that wait for AOF progress.
-    pub(super) fn wake_for_file(&self) {
+    pub(super) fn wake_aof_waiters(&self) {
         fence(Ordering::SeqCst);
-        if self.is_file_awaited.load(Ordering::Relaxed) {
+        if self.has_aof_waiters.load(Ordering::Relaxed) {
             let mut inner = self.lock();
-            self.is_file_awaited.store(false, Ordering::Relaxed);
-            inner.file_wakers.drain(..).for_each(Waker::wake);
+            self.has_aof_waiters.store(false, Ordering::Relaxed);
+            inner.aof_wakers.drain(..).for_each(Waker::wake);
         }
     }
 
     /// Wakes the readers that wait for data. The appender calls this once for many appends.
     #[inline]
     pub fn wake_readers(&self) {
-        if self.is_awaited.load(Ordering::Acquire) {
+        if self.has_waiting_readers.load(Ordering::Acquire) {
             let mut inner = self.lock();
-            self.is_awaited.store(false, Ordering::Release);
+            self.has_waiting_readers.store(false, Ordering::Release);
             inner.wakers.drain(..).for_each(Waker::wake);
         }
     }
@@ -256,13 +259,13 @@ impl Journal {
 mod tests {
     use std::sync::atomic::AtomicU64;
 
-    use almandine_catalog::params::{Bounds, Demand};
+    use almandine_catalog::params::{AofDurability, JournalLimits};
 
     use super::*;
 
     /// Creates a journal with a 64-byte backlog and a 300-byte reader limit.
     fn journal() -> Journal {
-        let bounds = Bounds {
+        let bounds = JournalLimits {
             backlog: 64,
             reader: 300,
         };
@@ -270,62 +273,68 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_goes_on_where_it_was_and_what_it_needs_is_kept() {
+    fn backlog_retains_bytes_for_attached_reader() {
         let journal = journal();
         assert_eq!(
             journal.attach(1, Id::new(1), 0),
-            Err(OffsetUnavailable::Stranger),
-            "nothing was collected"
+            Err(OffsetUnavailable::Diverged),
+            "the journal is disabled"
         );
-        journal.turn_on();
+        journal.enable();
         journal.append(&[b'a'; 100]);
         assert_eq!(
             journal.attach(1, Id::new(1), 35),
-            Err(OffsetUnavailable::Gone)
+            Err(OffsetUnavailable::Trimmed)
         );
         assert_eq!(
             journal.attach(1, Id::new(1), 101),
-            Err(OffsetUnavailable::Stranger)
+            Err(OffsetUnavailable::Diverged)
         );
         assert_eq!(
             journal.attach(1, Id::new(2), 100),
-            Err(OffsetUnavailable::Stranger)
+            Err(OffsetUnavailable::Diverged)
         );
         assert_eq!(journal.attach(1, Id::new(1), 36), Ok(Id::new(1)));
         journal.append(&[b'b'; 100]);
         let mut bytes = Vec::new();
-        assert!(journal.read_on(1, 36, 1000, &mut bytes).is_ok());
+        assert!(journal.read_next(1, 36, 1000, &mut bytes).is_ok());
         assert_eq!(bytes.len(), 164);
         journal.detach(1);
         journal.append(b"c");
         assert_eq!(journal.backlog(), (137, 64));
-        let detached = journal.read_on(1, 200, 1000, &mut bytes);
-        assert_eq!(detached, Err(OffsetUnavailable::Stranger));
+        let detached = journal.read_next(1, 200, 1000, &mut bytes);
+        assert_eq!(detached, Err(OffsetUnavailable::Diverged));
     }
 
     #[test]
     fn replies_wait_for_readers_that_keep_up() {
-        let (journal, nothing) = (journal(), &mut Vec::new());
-        journal.set_written(true);
-        let (_, first) = journal.attach_here(1);
+        let (journal, scratch) = (journal(), &mut Vec::new());
+        journal.set_aof_enabled(true);
+        let (_, first) = journal.attach_at_end(1);
         let end = journal.append(&[b'a'; 10]);
         journal.advance(end, false);
-        let is_safe = |offset| journal.meets(Demand::Written, offset);
-        assert!(is_safe(end), "it may be busy with a copy");
-        assert_eq!(journal.read_on(1, first, 10, nothing), Ok(false));
-        assert!(is_safe(end), "what may leave is never held back again");
+        let is_safe = |offset| journal.meets(AofDurability::Written, offset);
+        assert!(is_safe(end), "the reader may still be in a full resync");
+        assert_eq!(journal.read_next(1, first, 10, scratch), Ok(false));
+        assert!(is_safe(end), "a released reply is never held again");
         let end = journal.append(b"b");
         journal.advance(end, false);
-        assert!(!is_safe(end), "it is near, and has not handed this on");
-        assert_eq!(journal.read_on(1, end, 10, nothing), Ok(true));
+        assert!(
+            !is_safe(end),
+            "the reader is caught up but has not sent this write"
+        );
+        assert_eq!(journal.read_next(1, end, 10, scratch), Ok(true));
         assert!(is_safe(end));
         let end = journal.append(b"b");
-        assert!(!journal.meets(Demand::Nothing, end), "also without an AOF");
+        assert!(
+            !journal.meets(AofDurability::Nothing, end),
+            "also without an AOF"
+        );
         journal.advance(end, false);
         assert!(!is_safe(end));
-        journal.falls_behind(1);
+        journal.mark_lagging(1);
         assert!(is_safe(end));
-        assert_eq!(journal.read_on(1, end, 10, nothing), Ok(false));
+        assert_eq!(journal.read_next(1, end, 10, scratch), Ok(false));
         let end = journal.append(b"c");
         journal.advance(end, false);
         assert!(!is_safe(end));
@@ -334,58 +343,62 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_a_reader_that_is_let_go() {
+    fn replies_do_not_wait_for_evicted_reader() {
         let journal = journal();
-        journal.set_written(true);
-        let (_, first) = journal.attach_here(1);
-        assert!(journal.read_on(1, first, 10, &mut Vec::new()).is_ok());
+        journal.set_aof_enabled(true);
+        let (_, first) = journal.attach_at_end(1);
+        assert!(journal.read_next(1, first, 10, &mut Vec::new()).is_ok());
         let end = journal.append(&[b'a'; 301]);
         journal.advance(end, false);
-        assert!(journal.meets(Demand::Written, end));
+        assert!(journal.meets(AofDurability::Written, end));
     }
 
     #[test]
-    fn readers_hear_of_more_once() {
-        struct Bell(AtomicU64);
-        impl std::task::Wake for Bell {
+    fn wakes_readers_once() {
+        struct WakeCounter(AtomicU64);
+        impl std::task::Wake for WakeCounter {
             fn wake(self: std::sync::Arc<Self>) {
                 self.0.fetch_add(1, Ordering::Relaxed);
             }
         }
-        let bell = std::sync::Arc::new(Bell(AtomicU64::new(0)));
-        let waker = Waker::from(bell.clone());
+        let counter = std::sync::Arc::new(WakeCounter(AtomicU64::new(0)));
+        let waker = Waker::from(counter.clone());
         let journal = journal();
-        let (_, offset) = journal.attach_here(1);
+        let (_, offset) = journal.attach_at_end(1);
         assert!(!journal.has_more(offset, &waker));
         journal.append(b"a");
         journal.wake_readers();
         journal.wake_readers();
-        assert_eq!(bell.0.load(Ordering::Relaxed), 1);
+        assert_eq!(counter.0.load(Ordering::Relaxed), 1);
         assert!(journal.has_more(offset, &waker));
     }
 
     #[test]
-    fn whoever_needs_too_much_is_let_go_and_hears_why() {
+    fn evicts_reader_over_limit() {
         let journal = journal();
-        let (_, first) = journal.attach_here(1);
+        let (_, first) = journal.attach_at_end(1);
         journal.append(&[b'a'; 200]);
-        let (_, second) = journal.attach_here(2);
+        let (_, second) = journal.attach_at_end(2);
         journal.append(&[b'b'; 100]);
         assert_eq!(journal.backlog(), (0, 300), "all of it is needed");
-        let nothing = &mut Vec::new();
-        assert!(journal.read_on(1, first, 0, nothing).is_ok());
+        let scratch = &mut Vec::new();
+        assert!(journal.read_next(1, first, 0, scratch).is_ok());
         journal.append(b"c");
-        assert_eq!(journal.keeps_for(1), Err(OffsetUnavailable::Gone));
-        assert_eq!(journal.backlog(), (200, 101), "the other one needs no more");
-        assert_eq!(journal.keeps_for(2), Ok(()));
-        journal.resize(Bounds {
+        assert_eq!(journal.check_attached(1), Err(OffsetUnavailable::Trimmed));
+        assert_eq!(
+            journal.backlog(),
+            (200, 101),
+            "only the second reader's bytes are retained"
+        );
+        assert_eq!(journal.check_attached(2), Ok(()));
+        journal.resize(JournalLimits {
             backlog: 64,
             reader: 100,
         });
-        let gone = journal.read_on(2, second, 1000, nothing);
-        assert_eq!(gone, Err(OffsetUnavailable::Gone));
+        let gone = journal.read_next(2, second, 1000, scratch);
+        assert_eq!(gone, Err(OffsetUnavailable::Trimmed));
         assert_eq!(journal.backlog(), (237, 64));
         journal.detach(1);
-        assert_eq!(journal.keeps_for(1), Err(OffsetUnavailable::Stranger));
+        assert_eq!(journal.check_attached(1), Err(OffsetUnavailable::Diverged));
     }
 }

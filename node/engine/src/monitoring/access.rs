@@ -20,7 +20,7 @@ pub enum Access {
 }
 
 /// Commands that a user must be allowed to run to get access.
-const CALLS: [&[&[u8]]; 2] = [&[b"info"], &[b"slowlog", b"get"]];
+const REQUIRED_COMMANDS: [&[&[u8]]; 2] = [&[b"info"], &[b"slowlog", b"get"]];
 
 /// Authorizes a request. `credentials` is the Authorization header; an empty username means the default user.
 pub fn access(
@@ -29,29 +29,31 @@ pub fn access(
     peer: IpAddr,
     credentials: Option<&[u8]>,
 ) -> Access {
-    if users.is_open() {
-        let is_near = peer.to_canonical().is_loopback() || !params.protected_mode;
-        return if is_near {
+    if users.allows_anonymous() {
+        let is_allowed = peer.to_canonical().is_loopback() || !params.protected_mode;
+        return if is_allowed {
             Access::Granted
         } else {
             Access::Protected
         };
     }
-    let user = credentials.and_then(basic).and_then(|(name, password)| {
-        let name = match name.as_slice() {
-            [] => DEFAULT_USER,
-            name => name,
-        };
-        users.log_in(name, &password)
-    });
-    match user.is_some_and(|user| CALLS.iter().all(|call| user.may_call(call))) {
+    let user = credentials
+        .and_then(parse_basic_auth)
+        .and_then(|(name, password)| {
+            let name = match name.as_slice() {
+                [] => DEFAULT_USER,
+                name => name,
+            };
+            users.authenticate(name, &password)
+        });
+    match user.is_some_and(|user| REQUIRED_COMMANDS.iter().all(|call| user.may_call(call))) {
         true => Access::Granted,
         false => Access::NeedsPassword,
     }
 }
 
 /// Parses `Basic` credentials into a username and password.
-fn basic(credentials: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+fn parse_basic_auth(credentials: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let at = credentials.iter().position(|byte| *byte == b' ')?;
     let (scheme, rest) = credentials.split_at(at);
     let decoded = STANDARD.decode(rest.trim_ascii()).ok()?;
@@ -64,7 +66,7 @@ fn basic(credentials: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
 
 /// Returns whether the Host header is an IP address or one of this node's names. This prevents DNS rebinding, in which
 /// a third-party page points its hostname at the node.
-pub fn is_our_name(host: &str, params: &Params) -> bool {
+pub fn is_allowed_host(host: &str, params: &Params) -> bool {
     let Some(name) = without_port(host) else {
         return false;
     };
@@ -79,15 +81,20 @@ pub fn is_our_name(host: &str, params: &Params) -> bool {
     ];
     let is_announced = announced
         .iter()
-        .any(|own| !own.is_empty() && own.eq_ignore_ascii_case(&name));
-    name == "localhost" || is_announced || params.http_hosts.iter().any(|own| fits(own, &name))
+        .any(|configured| !configured.is_empty() && configured.eq_ignore_ascii_case(&name));
+    name == "localhost"
+        || is_announced
+        || params
+            .http_hosts
+            .iter()
+            .any(|configured| matches_host(configured, &name))
 }
 
 /// Matches a hostname. `*` matches any name and `*.example.com` any subdomain.
-fn fits(pattern: &str, name: &str) -> bool {
+fn matches_host(pattern: &str, name: &str) -> bool {
     let pattern = pattern.to_ascii_lowercase();
     match pattern.strip_prefix('*') {
-        Some(end) => name.ends_with(end) && name.len() > end.len(),
+        Some(suffix) => name.ends_with(suffix) && name.len() > suffix.len(),
         None => pattern == name,
     }
 }
@@ -97,8 +104,8 @@ fn without_port(host: &str) -> Option<&str> {
     let is_port = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     if let Some(rest) = host.strip_prefix('[') {
         let (address, port) = rest.split_once(']')?;
-        let is_good = port.is_empty() || port.strip_prefix(':').is_some_and(is_port);
-        return is_good.then_some(address);
+        let is_valid = port.is_empty() || port.strip_prefix(':').is_some_and(is_port);
+        return is_valid.then_some(address);
     }
     match host.split_once(':') {
         Some((name, port)) => is_port(port).then_some(name),
@@ -114,25 +121,25 @@ mod tests {
     use crate::acl::Defaults;
     use crate::commands::table;
 
-    const FAR: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 7));
-    const NEAR: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+    const REMOTE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 7));
+    const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
     #[test]
-    fn without_a_password_others_see_nothing_while_the_node_is_protected() {
+    fn protected_mode_rejects_remote_requests() {
         let mut params = Params::default();
         let users = AclSnapshot::new(&params, table::index());
-        assert_eq!(access(&params, &users, NEAR, None), Access::Granted);
-        assert_eq!(access(&params, &users, FAR, None), Access::Protected);
+        assert_eq!(access(&params, &users, LOOPBACK, None), Access::Granted);
+        assert_eq!(access(&params, &users, REMOTE, None), Access::Protected);
         params.protected_mode = false;
-        assert_eq!(access(&params, &users, FAR, None), Access::Granted);
+        assert_eq!(access(&params, &users, REMOTE, None), Access::Granted);
     }
 
     #[test]
-    fn the_password_opens_with_or_without_the_name_of_the_user() {
+    fn accepts_password_with_or_without_username() {
         let mut params = Params::default();
         params
             .set("requirepass", &[b"se:cret"])
-            .expect("a password");
+            .expect("password is valid");
         let mut users = AclSnapshot::new(&params, table::index());
         for (name, rules) in [
             (
@@ -145,32 +152,35 @@ mod tests {
                 commands: table::index(),
                 all_channels: false,
             };
-            let made = users.set_user(name, rules.into_iter(), defaults);
-            made.expect("a user");
+            let created = users.set_user(name, rules.into_iter(), defaults);
+            created.expect("rules are valid");
         }
-        let ask = |text: &str| access(&params, &users, FAR, Some(text.as_bytes()));
-        let with = |text: &str| ask(&format!("Basic {}", STANDARD.encode(text)));
-        assert_eq!(access(&params, &users, NEAR, None), Access::NeedsPassword);
-        assert_eq!(with("monitor:p"), Access::Granted);
-        assert_eq!(with("app:p"), Access::NeedsPassword);
-        assert_eq!(with("default:se:cret"), Access::Granted);
-        assert_eq!(with(":se:cret"), Access::Granted);
+        let with_header = |text: &str| access(&params, &users, REMOTE, Some(text.as_bytes()));
+        let with_basic = |text: &str| with_header(&format!("Basic {}", STANDARD.encode(text)));
+        assert_eq!(
+            access(&params, &users, LOOPBACK, None),
+            Access::NeedsPassword
+        );
+        assert_eq!(with_basic("monitor:p"), Access::Granted);
+        assert_eq!(with_basic("app:p"), Access::NeedsPassword);
+        assert_eq!(with_basic("default:se:cret"), Access::Granted);
+        assert_eq!(with_basic(":se:cret"), Access::Granted);
         for wrong in ["default:secret", "other:se:cret", "se:cret", "", ":"] {
-            assert_eq!(with(wrong), Access::NeedsPassword, "{wrong}");
+            assert_eq!(with_basic(wrong), Access::NeedsPassword, "{wrong}");
         }
         for wrong in ["", "Basic", "Basic !", "Bearer c2U6Y3JldA==", "Basic  "] {
-            assert_eq!(ask(wrong), Access::NeedsPassword, "{wrong}");
+            assert_eq!(with_header(wrong), Access::NeedsPassword, "{wrong}");
         }
     }
 
     #[test]
-    fn addresses_and_names_of_the_node_are_ours_and_no_others() {
+    fn allows_only_addresses_and_configured_hosts() {
         let params = Params {
             cluster_announce_hostname: "Node-1.example.com".into(),
             http_hosts: vec!["db.internal".into(), "*.svc.cluster.local".into()],
             ..Params::default()
         };
-        for ours in [
+        for allowed in [
             "127.0.0.1",
             "10.0.0.5:9121",
             "[::1]:9121",
@@ -181,7 +191,7 @@ mod tests {
             "db.internal",
             "almandine-0.almandine.prod.svc.cluster.local:9121",
         ] {
-            assert!(is_our_name(ours, &params), "{ours}");
+            assert!(is_allowed_host(allowed, &params), "{allowed}");
         }
         for other in [
             "",
@@ -195,12 +205,12 @@ mod tests {
             "localhost:x",
             "xdb.internal",
         ] {
-            assert!(!is_our_name(other, &params), "{other}");
+            assert!(!is_allowed_host(other, &params), "{other}");
         }
         let all = Params {
             http_hosts: vec!["*".into()],
             ..Params::default()
         };
-        assert!(is_our_name("evil.example", &all) && !is_our_name("", &all));
+        assert!(is_allowed_host("evil.example", &all) && !is_allowed_host("", &all));
     }
 }

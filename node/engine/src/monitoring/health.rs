@@ -26,7 +26,7 @@ pub enum HealthCheck {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Answer {
+pub struct HealthResult {
     pub ok: bool,
     /// A one-line explanation.
     pub reason: String,
@@ -37,18 +37,18 @@ pub struct Answer {
 pub enum Phase {
     Loading,
     Serving,
-    Ending,
+    ShuttingDown,
 }
 
 /// The node's role as seen by health checks.
-enum Part<'a> {
+enum EffectiveRole<'a> {
     /// A primary that may accept writes.
     Primary,
     /// A cluster primary that owns no slots.
-    Idle,
+    WithoutSlots,
     /// A primary that may not accept writes.
     Fenced {
-        hears_majority: bool,
+        has_quorum: bool,
     },
     /// A replica, with its lag in bytes if known.
     Replica {
@@ -65,7 +65,7 @@ impl HealthCheck {
     pub fn parse(path: &str, query: &str) -> Option<Result<HealthCheck, &'static str>> {
         Some(match path {
             "/primary" => Ok(HealthCheck::Primary),
-            "/replica" => lag(query).map(|lag_max| HealthCheck::Replica { lag_max }),
+            "/replica" => parse_lag(query).map(|lag_max| HealthCheck::Replica { lag_max }),
             "/healthz" => Ok(HealthCheck::Alive),
             "/readyz" => Ok(HealthCheck::Ready),
             _ => return None,
@@ -73,82 +73,87 @@ impl HealthCheck {
     }
 
     /// Evaluates the check against `report`.
-    pub fn answer(self, phase: Phase, report: &NodeReport) -> Answer {
+    pub fn evaluate(self, phase: Phase, report: &NodeReport) -> HealthResult {
         if self == HealthCheck::Alive {
             return match report.is_stuck && phase == Phase::Serving {
-                true => no(Impairment::Stalled.describe()),
-                false => yes("the process serves"),
+                true => fail(Impairment::Stalled.describe()),
+                false => pass("the process is running"),
             };
         }
         if phase == Phase::Loading {
-            return no("the node reads its files");
+            return fail("the node is loading its dataset");
         }
-        if phase == Phase::Ending && self == HealthCheck::Ready {
-            return no("the node is about to end");
+        if phase == Phase::ShuttingDown && self == HealthCheck::Ready {
+            return fail("the node is shutting down");
         }
         if let Some(impairment) = report.impairment {
-            return no(impairment.describe());
+            return fail(impairment.describe());
         }
-        let answer = self.answer_by_role(report);
+        let result = self.evaluate_role(report);
         match report
             .members
             .as_ref()
-            .filter(|_| answer.ok && self == HealthCheck::Ready)
+            .filter(|_| result.ok && self == HealthCheck::Ready)
         {
-            Some(members) if members.is_out_of_sync => no("this replica is not in the in-sync set"),
+            Some(members) if members.is_out_of_sync => {
+                fail("this replica is not in the in-sync set")
+            }
             Some(members) if !members.availability.has_been_redundant => {
-                no("stopping another node would not be safe yet; see CLUSTER VOTERS")
+                fail("stopping another node would not be safe yet; see CLUSTER VOTERS")
             }
-            _ => answer,
+            _ => result,
         }
     }
 
-    fn answer_by_role(self, report: &NodeReport) -> Answer {
-        match (self, part(report)) {
-            (HealthCheck::Primary | HealthCheck::Ready, Part::Primary) => yes("primary"),
-            (HealthCheck::Ready, Part::Idle) => yes("primary without slots"),
-            (HealthCheck::Primary, Part::Idle) => no("this is a primary without slots"),
-            (_, Part::Primary | Part::Idle) => no("this is a primary"),
-            (_, Part::Fenced { hears_majority }) => no(match hears_majority {
-                true => "this is a primary that may not act yet",
-                false => "this is a primary that may not act: it does not hear most of the voters",
+    fn evaluate_role(self, report: &NodeReport) -> HealthResult {
+        match (self, effective_role(report)) {
+            (HealthCheck::Primary | HealthCheck::Ready, EffectiveRole::Primary) => pass("primary"),
+            (HealthCheck::Ready, EffectiveRole::WithoutSlots) => pass("primary without slots"),
+            (HealthCheck::Primary, EffectiveRole::WithoutSlots) => {
+                fail("this is a primary without slots")
+            }
+            (_, EffectiveRole::Primary | EffectiveRole::WithoutSlots) => fail("this is a primary"),
+            (_, EffectiveRole::Fenced { has_quorum }) => fail(match has_quorum {
+                true => "this primary cannot accept writes yet",
+                false => "this primary is fenced: it cannot reach a quorum of voters",
             }),
-            (HealthCheck::Ready, Part::Witness) => yes("witness"),
-            (_, Part::Witness) => no("this is a witness, which has no data"),
-            (HealthCheck::Primary, Part::Replica { upstream, .. }) => {
-                no(format!("this is a replica of {}", place(upstream)))
+            (HealthCheck::Ready, EffectiveRole::Witness) => pass("witness"),
+            (_, EffectiveRole::Witness) => fail("this is a witness, which has no data"),
+            (HealthCheck::Primary, EffectiveRole::Replica { upstream, .. }) => fail(format!(
+                "this is a replica of {}",
+                primary_address(upstream)
+            )),
+            (HealthCheck::Replica { lag_max }, EffectiveRole::Replica { upstream, lag }) => {
+                check_replica(upstream, lag, lag_max)
             }
-            (HealthCheck::Replica { lag_max }, Part::Replica { upstream, lag }) => {
-                following(upstream, lag, lag_max)
-            }
-            (_, Part::Replica { upstream, lag }) => following(upstream, lag, None),
-            (_, Part::Alone) => no("this node of a cluster has met no other one and has no slots"),
+            (_, EffectiveRole::Replica { upstream, lag }) => check_replica(upstream, lag, None),
+            (_, EffectiveRole::Alone) => fail("this cluster node has no peers and no slots"),
         }
     }
 }
 
-impl Answer {
+impl HealthResult {
     pub fn json(&self) -> String {
-        serde_json::to_string(self).expect("two plain fields are JSON")
+        serde_json::to_string(self).expect("a health result serializes to JSON")
     }
 }
 
-fn yes(reason: impl Into<String>) -> Answer {
-    Answer {
+fn pass(reason: impl Into<String>) -> HealthResult {
+    HealthResult {
         ok: true,
         reason: reason.into(),
     }
 }
 
-fn no(reason: impl Into<String>) -> Answer {
-    Answer {
+fn fail(reason: impl Into<String>) -> HealthResult {
+    HealthResult {
         ok: false,
         reason: reason.into(),
     }
 }
 
 /// Parses `lag=10MB` from a query string, ignoring other parameters.
-fn lag(query: &str) -> Result<Option<u64>, &'static str> {
+fn parse_lag(query: &str) -> Result<Option<u64>, &'static str> {
     let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
     let Some((_, value)) = pairs.find(|(name, _)| *name == "lag") else {
         return Ok(None);
@@ -157,23 +162,23 @@ fn lag(query: &str) -> Result<Option<u64>, &'static str> {
     let bytes = memory(value.as_bytes()).filter(|_| is_size);
     bytes
         .map(Some)
-        .ok_or("lag is a number of bytes, with or without a unit: 1048576, 1MB")
+        .ok_or("lag must be a number of bytes with an optional unit, such as 1048576 or 1MB")
 }
 
-fn part(report: &NodeReport) -> Part<'_> {
+fn effective_role(report: &NodeReport) -> EffectiveRole<'_> {
     let upstream = report.replication.upstream.as_ref();
     let Some(members) = &report.members else {
         return match upstream {
-            None => Part::Primary,
+            None => EffectiveRole::Primary,
             // The offset of a primary outside the cluster is unknown.
-            Some(upstream) => Part::Replica {
+            Some(upstream) => EffectiveRole::Replica {
                 upstream,
                 lag: None,
             },
         };
     };
     let Some(shard) = members.own_shard() else {
-        return Part::Witness;
+        return EffectiveRole::Witness;
     };
     if let Some(upstream) = upstream {
         let me = shard
@@ -181,14 +186,14 @@ fn part(report: &NodeReport) -> Part<'_> {
             .iter()
             .find(|member| member.id == members.myself);
         let lag = me.and_then(|me| shard.lag(me));
-        return Part::Replica { upstream, lag };
+        return EffectiveRole::Replica { upstream, lag };
     }
-    match members.may_lead {
-        _ if is_alone(members) => Part::Alone,
-        true if shard.slots == 0 => Part::Idle,
-        true => Part::Primary,
-        false => Part::Fenced {
-            hears_majority: members.hears_majority,
+    match members.may_act_as_primary {
+        _ if is_alone(members) => EffectiveRole::Alone,
+        true if shard.slots == 0 => EffectiveRole::WithoutSlots,
+        true => EffectiveRole::Primary,
+        false => EffectiveRole::Fenced {
+            has_quorum: members.has_quorum,
         },
     }
 }
@@ -199,27 +204,27 @@ fn is_alone(members: &Members) -> bool {
     !has_slots && members.witnesses.is_empty() && count.sum::<usize>() == 1
 }
 
-fn following(upstream: &Upstream, lag: Option<u64>, lag_max: Option<u64>) -> Answer {
-    let primary = place(upstream);
+fn check_replica(upstream: &Upstream, lag: Option<u64>, lag_max: Option<u64>) -> HealthResult {
+    let primary = primary_address(upstream);
     match upstream.state {
         LinkState::Connected => {}
-        LinkState::Sync => return no(format!("the data of {primary} are being copied")),
+        LinkState::Sync => return fail(format!("full resync from {primary} in progress")),
         _ => {
-            let why = upstream.failure.as_ref();
-            let why = why.map_or(String::new(), |(why, _)| format!(": {}", one_line(why)));
-            return no(format!("there is no link to {primary}{why}"));
+            let cause = upstream.failure.as_ref();
+            let cause = cause.map_or(String::new(), |(cause, _)| format!(": {}", one_line(cause)));
+            return fail(format!("there is no link to {primary}{cause}"));
         }
     }
     match (lag, lag_max) {
         (Some(lag), Some(max)) if lag > max => {
-            no(format!("{lag} bytes behind {primary}, more than {max}"))
+            fail(format!("{lag} bytes behind {primary}, more than {max}"))
         }
-        (Some(lag), _) => yes(format!("replica of {primary}, {lag} bytes behind")),
-        (None, _) => yes(format!("replica of {primary}")),
+        (Some(lag), _) => pass(format!("replica of {primary}, {lag} bytes behind")),
+        (None, _) => pass(format!("replica of {primary}")),
     }
 }
 
-fn place(upstream: &Upstream) -> String {
+fn primary_address(upstream: &Upstream) -> String {
     match upstream.host.as_str() {
         Upstream::UNKNOWN => "a primary that is not known yet".into(),
         host => format!("{}:{}", one_line(host), upstream.port),
@@ -259,70 +264,80 @@ mod tests {
         node().in_cluster(cluster_view(number), true)
     }
 
-    fn ask(node: &Node, question: &str) -> (bool, String) {
-        ask_in(Phase::Serving, node, question)
+    fn check(node: &Node, endpoint: &str) -> (bool, String) {
+        check_in_phase(Phase::Serving, node, endpoint)
     }
 
-    fn ask_in(phase: Phase, node: &Node, question: &str) -> (bool, String) {
-        let (path, query) = question.split_once('?').unwrap_or((question, ""));
-        let question = HealthCheck::parse(path, query).expect("a question");
-        let question = question.expect("a good query");
-        let Answer { ok, reason } = question.answer(phase, &NodeReport::take(node));
+    fn check_in_phase(phase: Phase, node: &Node, endpoint: &str) -> (bool, String) {
+        let (path, query) = endpoint.split_once('?').unwrap_or((endpoint, ""));
+        let endpoint = HealthCheck::parse(path, query).expect("path is a health check");
+        let endpoint = endpoint.expect("query is valid");
+        let HealthResult { ok, reason } = endpoint.evaluate(phase, &NodeReport::collect(node));
         (ok, reason)
     }
 
     #[test]
-    fn a_lone_node_is_a_primary_once_it_has_read_its_files() {
+    fn standalone_node_is_primary_after_loading() {
         let node = node();
-        assert_eq!(ask(&node, "/primary"), (true, "primary".into()));
-        assert_eq!(ask(&node, "/replica"), (false, "this is a primary".into()));
-        assert!(!ask_in(Phase::Loading, &node, "/primary").0);
-        assert!(ask_in(Phase::Loading, &node, "/healthz").0);
-        assert!(!ask_in(Phase::Ending, &node, "/readyz").0);
-        assert!(ask_in(Phase::Ending, &node, "/primary").0);
+        assert_eq!(check(&node, "/primary"), (true, "primary".into()));
+        assert_eq!(
+            check(&node, "/replica"),
+            (false, "this is a primary".into())
+        );
+        assert!(!check_in_phase(Phase::Loading, &node, "/primary").0);
+        assert!(check_in_phase(Phase::Loading, &node, "/healthz").0);
+        assert!(!check_in_phase(Phase::ShuttingDown, &node, "/readyz").0);
+        assert!(check_in_phase(Phase::ShuttingDown, &node, "/primary").0);
     }
 
     #[test]
-    fn a_replica_is_ready_when_the_stream_flows() {
+    fn replica_is_ready_once_connected() {
         let node = node();
-        node.replication.follow("h\nx", 7, 0);
-        let changes = node.replication.changes();
+        node.replication.become_replica("h\nx", 7, 0);
+        let changes = node.replication.role_epoch();
         assert_eq!(
-            ask(&node, "/readyz"),
+            check(&node, "/readyz"),
             (false, "there is no link to h x:7".into())
         );
-        node.replication.link(changes, LinkState::Sync, 1);
-        assert!(!ask(&node, "/replica").0);
-        node.replication.link(changes, LinkState::Connected, 1);
+        node.replication.set_link_state(changes, LinkState::Sync, 1);
+        assert!(!check(&node, "/replica").0);
+        node.replication
+            .set_link_state(changes, LinkState::Connected, 1);
         assert_eq!(
-            ask(&node, "/replica?lag=0"),
+            check(&node, "/replica?lag=0"),
             (true, "replica of h x:7".into())
         );
-        assert!(!ask(&node, "/primary").0);
+        assert!(!check(&node, "/primary").0);
     }
 
     #[test]
-    fn a_primary_of_a_cluster_needs_a_lease() {
+    fn cluster_primary_needs_lease() {
         let node = member(1);
-        assert!(!ask(&node, "/primary").0);
-        assert!(!ask(&node, "/readyz").0);
-        let cluster = node.cluster.as_ref().expect("a cluster");
+        assert!(!check(&node, "/primary").0);
+        assert!(!check(&node, "/readyz").0);
+        let cluster = node.cluster.as_ref().expect("node is in a cluster");
         cluster.set_lease(u64::MAX);
-        assert_eq!(ask(&node, "/primary"), (true, "primary".into()));
+        assert_eq!(check(&node, "/primary"), (true, "primary".into()));
     }
 
     #[test]
-    fn a_replica_of_a_cluster_knows_how_far_it_is_behind() {
+    fn cluster_replica_reports_lag() {
         let node = member(4);
-        node.replication.follow("127.0.0.1", 7000, 0);
-        let changes = node.replication.changes();
-        node.replication.link(changes, LinkState::Connected, 1);
-        let cluster = node.cluster.as_ref().expect("a cluster");
-        cluster.heard().peers.entry(id(1)).or_default().offset = 1500;
-        assert!(ask(&node, "/replica").0);
-        assert!(ask(&node, "/replica?lag=1500").0);
+        node.replication.become_replica("127.0.0.1", 7000, 0);
+        let changes = node.replication.role_epoch();
+        node.replication
+            .set_link_state(changes, LinkState::Connected, 1);
+        let cluster = node.cluster.as_ref().expect("node is in a cluster");
+        cluster
+            .observations()
+            .peers
+            .entry(id(1))
+            .or_default()
+            .offset = 1500;
+        assert!(check(&node, "/replica").0);
+        assert!(check(&node, "/replica?lag=1500").0);
         assert_eq!(
-            ask(&node, "/replica?x&lag=1k"),
+            check(&node, "/replica?x&lag=1k"),
             (
                 false,
                 "1500 bytes behind 127.0.0.1:7000, more than 1000".into()
@@ -331,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lag_is_a_size() {
+    fn parses_lag_as_size() {
         let lag = |query: &str| match HealthCheck::parse("/replica", query) {
             Some(Ok(HealthCheck::Replica { lag_max })) => Ok(lag_max),
             _ => Err(()),

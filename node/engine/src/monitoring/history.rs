@@ -52,11 +52,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sample_is_a_rate_and_the_oldest_goes_first() {
+    fn samples_rates_and_drops_oldest() {
         let (mut history, start) = (History::default(), Instant::now());
         let at = |second: u64| start + Duration::from_secs(second);
         history.sample(at(0), 1000, 5);
-        assert_eq!(history.samples().len(), 0, "a rate takes two looks");
+        assert_eq!(history.samples().len(), 0, "a rate needs two readings");
         history.sample(at(2), 1500, 6);
         history.sample(at(3), 40, 7);
         let rates: Vec<u64> = history.samples().map(|sample| sample.commands).collect();
@@ -64,10 +64,10 @@ mod tests {
         (4..400).for_each(|second| history.sample(at(second), 40, second));
         assert_eq!(history.samples().len(), SAMPLES);
         let last = history.samples().next_back().copied();
-        let wanted = Sample {
+        let expected = Sample {
             commands: 0,
             memory: 399,
         };
-        assert_eq!(last, Some(wanted));
+        assert_eq!(last, Some(expected));
     }
 }

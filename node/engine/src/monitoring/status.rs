@@ -7,11 +7,11 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::view::Verdict;
 use serde::Serialize;
 
-use super::health::{self, Answer, HealthCheck, Phase};
+use super::health::{self, HealthCheck, HealthResult, Phase};
 use super::history::History;
 use crate::replication::{LinkState, ReplicaState, Upstream};
-use crate::report::members::{Group, Member, Members};
-use crate::report::replication::Follower;
+use crate::report::members::{Member, Members, ShardMembers};
+use crate::report::replication::ReplicaInfo;
 use crate::report::{NodeReport, ShardReport};
 use crate::stats::commandlog::Entry;
 
@@ -24,18 +24,18 @@ const COMMAND_MAX: usize = 240;
 struct Status {
     node: Identity,
     /// Result of the readiness check.
-    ready: Answer,
+    ready: HealthResult,
     /// Age of `load`, `memory`, `keys` and `slow`, or `None` before the first shard report.
     age_ms: Option<u64>,
     load: Option<Load>,
     memory: Option<Memory>,
     keys: Option<Keys>,
     shards: Vec<Shard>,
-    witnesses: Vec<Place>,
+    witnesses: Vec<MemberStatus>,
     /// `None` on a standalone node.
     failovers: Option<Vec<Failover>>,
-    slow: Vec<Slow>,
-    history: Curve,
+    slow: Vec<SlowCommand>,
+    history: TimeSeries,
 }
 
 #[derive(Serialize)]
@@ -86,11 +86,11 @@ struct Shard {
     /// Number of slots, or `None` outside cluster mode.
     slots: Option<u64>,
     is_own: bool,
-    members: Vec<Place>,
+    members: Vec<MemberStatus>,
 }
 
 #[derive(Serialize)]
-struct Place {
+struct MemberStatus {
     address: String,
     id: Option<String>,
     is_self: bool,
@@ -113,7 +113,7 @@ struct Failover {
 }
 
 #[derive(Serialize)]
-struct Slow {
+struct SlowCommand {
     at_s: i64,
     micros: u64,
     command: String,
@@ -123,7 +123,7 @@ struct Slow {
 
 /// Samples for the charts, oldest first.
 #[derive(Serialize)]
-struct Curve {
+struct TimeSeries {
     step_ms: u64,
     commands: Vec<u64>,
     memory: Vec<u64>,
@@ -139,7 +139,7 @@ pub fn render(
     let report = shard.map(|(report, _)| report);
     let status = Status {
         node: identity(node),
-        ready: HealthCheck::Ready.answer(phase, node),
+        ready: HealthCheck::Ready.evaluate(phase, node),
         age_ms: shard.map(|(_, age)| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
         load: report.map(load),
         memory: report.map(memory),
@@ -148,13 +148,13 @@ pub fn render(
         witnesses: witnesses(node),
         failovers: node.members.as_ref().map(failovers),
         slow: report.map(slow).unwrap_or_default(),
-        history: Curve {
+        history: TimeSeries {
             step_ms: u64::try_from(History::INTERVAL.as_millis()).unwrap_or(u64::MAX),
             commands: history.samples().map(|sample| sample.commands).collect(),
             memory: history.samples().map(|sample| sample.memory).collect(),
         },
     };
-    serde_json::to_string(&status).expect("plain fields are JSON")
+    serde_json::to_string(&status).expect("the status serializes to JSON")
 }
 
 fn identity(node: &NodeReport) -> Identity {
@@ -194,7 +194,7 @@ fn memory(shard: &ShardReport) -> Memory {
         peak: memory.peak,
         limit: Some(memory.limit).filter(|limit| *limit > 0),
         resident: memory.resident,
-        machine: memory.machine,
+        machine: memory.system_total,
     }
 }
 
@@ -212,24 +212,25 @@ fn shards(node: &NodeReport) -> Vec<Shard> {
     match &node.members {
         Some(members) => {
             let shards = members.shards.iter();
-            let slots = |group: &Group| Some(group.slots).filter(|_| node.server.shows_slots);
+            let slots =
+                |group: &ShardMembers| Some(group.slots).filter(|_| node.server.shows_slots);
             let shards = shards.map(|group| Shard {
                 slots: slots(group),
-                ..of_cluster(group, members)
+                ..cluster_shard(group, members)
             });
             shards.collect()
         }
-        None => vec![alone(node)],
+        None => vec![standalone_shard(node)],
     }
 }
 
-fn of_cluster(group: &Group, members: &Members) -> Shard {
-    let places = group.members.iter().enumerate().map(|(index, member)| {
+fn cluster_shard(group: &ShardMembers, members: &Members) -> Shard {
+    let statuses = group.members.iter().enumerate().map(|(index, member)| {
         let is_primary = index == 0;
-        Place {
+        MemberStatus {
             is_primary,
             lag: group.lag(member).filter(|_| !is_primary),
-            ..place(member, members)
+            ..member_status(member, members)
         }
     });
     Shard {
@@ -238,19 +239,21 @@ fn of_cluster(group: &Group, members: &Members) -> Shard {
             .members
             .iter()
             .any(|member| member.id == members.myself),
-        members: places.collect(),
+        members: statuses.collect(),
     }
 }
 
-fn witnesses(node: &NodeReport) -> Vec<Place> {
+fn witnesses(node: &NodeReport) -> Vec<MemberStatus> {
     let members = node.members.iter();
     let witnesses =
         members.flat_map(|members| members.witnesses.iter().map(move |it| (it, members)));
-    witnesses.map(|(it, members)| place(it, members)).collect()
+    witnesses
+        .map(|(it, members)| member_status(it, members))
+        .collect()
 }
 
-fn place(member: &Member, members: &Members) -> Place {
-    Place {
+fn member_status(member: &Member, members: &Members) -> MemberStatus {
+    MemberStatus {
         address: health::address(&member.address),
         id: Some(member.id.to_hex()),
         is_self: member.id == members.myself,
@@ -265,11 +268,11 @@ fn place(member: &Member, members: &Members) -> Place {
     }
 }
 
-fn alone(node: &NodeReport) -> Shard {
+fn standalone_shard(node: &NodeReport) -> Shard {
     let replication = &node.replication;
     let upstream = replication.upstream.as_ref();
     let link = upstream.map_or(LinkState::Connected, |upstream| upstream.state);
-    let own = Place {
+    let own = MemberStatus {
         address: format!(":{}", node.server.port),
         id: None,
         is_self: true,
@@ -283,7 +286,7 @@ fn alone(node: &NodeReport) -> Shard {
         is_awaited: false,
     };
     let replicas = replication.replicas.iter();
-    let replicas = replicas.map(|replica| follower(replica, replication.stream.offset));
+    let replicas = replicas.map(|replica| replica_status(replica, replication.stream.offset));
     Shard {
         slots: None,
         is_own: true,
@@ -296,9 +299,9 @@ fn alone(node: &NodeReport) -> Shard {
     }
 }
 
-fn primary(upstream: &Upstream) -> Place {
+fn primary(upstream: &Upstream) -> MemberStatus {
     let is_up = matches!(upstream.state, LinkState::Connected | LinkState::Sync);
-    Place {
+    MemberStatus {
         address: format!("{}:{}", upstream.host, upstream.port),
         id: None,
         is_self: false,
@@ -309,9 +312,9 @@ fn primary(upstream: &Upstream) -> Place {
     }
 }
 
-fn follower(replica: &Follower, offset: u64) -> Place {
+fn replica_status(replica: &ReplicaInfo, offset: u64) -> MemberStatus {
     let is_online = replica.state == ReplicaState::Online;
-    Place {
+    MemberStatus {
         address: match replica.port {
             0 => replica.ip.clone(),
             port => format!("{}:{port}", replica.ip),
@@ -341,15 +344,15 @@ fn failovers(members: &Members) -> Vec<Failover> {
     .collect()
 }
 
-fn slow(shard: &ShardReport) -> Vec<Slow> {
-    let one = |entry: &Entry| Slow {
+fn slow(shard: &ShardReport) -> Vec<SlowCommand> {
+    let convert = |entry: &Entry| SlowCommand {
         at_s: entry.time_s,
         micros: entry.value,
         command: command(&entry.args),
         client: entry.peer.clone(),
         name: String::from_utf8_lossy(&entry.name).into_owned(),
     };
-    shard.slow.newest.iter().map(one).collect()
+    shard.slow.newest.iter().map(convert).collect()
 }
 
 /// Formats a command, quoting arguments that would otherwise be ambiguous.
@@ -367,8 +370,8 @@ fn command(args: &[Vec<u8>]) -> String {
 }
 
 fn is_plain(text: &str) -> bool {
-    let is_odd = |c: char| c.is_whitespace() || c.is_control() || c == '"';
-    !text.is_empty() && !text.contains(is_odd)
+    let needs_quotes = |c: char| c.is_whitespace() || c.is_control() || c == '"';
+    !text.is_empty() && !text.contains(needs_quotes)
 }
 
 #[cfg(test)]
@@ -376,7 +379,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_words_of_a_slow_command_can_be_told_apart() {
+    fn quotes_ambiguous_arguments() {
         let shown =
             |args: &[&[u8]]| command(&args.iter().map(|arg| arg.to_vec()).collect::<Vec<_>>());
         assert_eq!(shown(&[b"SET", b"k", b"<b>x</b>"]), "SET k <b>x</b>");

@@ -16,7 +16,7 @@ use almandine_storage::disk::spare;
 use tracing::warn;
 
 /// The `appendfilename` of the temporary append-only file that BACKUP uses with `appendonly no`.
-pub const BACKUP_LOG_NAME: &str = "backup.aof";
+pub const BACKUP_AOF_NAME: &str = "backup.aof";
 
 /// A file, or a set of files, that only one node may write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,11 +24,11 @@ pub enum DataFile {
     /// `dbfilename`.
     Snapshot,
     /// The files of `appendfilename` in `appenddirname`.
-    Log,
+    Aof,
     /// `backupdirname`.
     Backup,
     /// The files of [`BACKUP_AOF_NAME`] in `appenddirname`.
-    BackupLog,
+    BackupAof,
 }
 
 /// Another process holds the lock of a file.
@@ -46,9 +46,9 @@ impl DataFile {
     fn lock_path(self, params: &Params) -> PathBuf {
         let name = match self {
             DataFile::Snapshot => params.dbfilename.clone(),
-            DataFile::Log => format!("{}.{}", params.appenddirname, params.appendfilename),
+            DataFile::Aof => format!("{}.{}", params.appenddirname, params.appendfilename),
             DataFile::Backup => params.backupdirname.clone(),
-            DataFile::BackupLog => format!("{}.{BACKUP_LOG_NAME}", params.appenddirname),
+            DataFile::BackupAof => format!("{}.{BACKUP_AOF_NAME}", params.appenddirname),
         };
         Path::new(&params.dir).join(format!("{name}.lock"))
     }
@@ -58,9 +58,9 @@ impl fmt::Display for Locked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (what, parameter) = match self.file {
             DataFile::Snapshot => ("snapshot", "dbfilename"),
-            DataFile::Log => ("append-only file", "appendfilename"),
+            DataFile::Aof => ("append-only file", "appendfilename"),
             DataFile::Backup => ("backup directory", "backupdirname"),
-            DataFile::BackupLog => ("append-only file for backups", "appenddirname"),
+            DataFile::BackupAof => ("append-only file for backups", "appenddirname"),
         };
         write!(
             f,
@@ -80,8 +80,8 @@ impl FileLocks {
     /// Fails if another process holds one of the locks, leaving this node's locks unchanged.
     pub fn acquire_configured(&self, params: &Params) -> Result<(), Locked> {
         let snapshot = (!params.save.is_empty()).then_some(DataFile::Snapshot);
-        let log = params.appendonly.then_some(DataFile::Log);
-        self.acquire_all(log.into_iter().chain(snapshot), params)
+        let aof = params.appendonly.then_some(DataFile::Aof);
+        self.acquire_all(aof.into_iter().chain(snapshot), params)
     }
 
     /// Locks `file`, unless this node holds its lock already.
@@ -103,24 +103,24 @@ impl FileLocks {
         params: &Params,
     ) -> Result<(), Locked> {
         let mut held = self.held();
-        let mut taken = Vec::new();
+        let mut acquired = Vec::new();
         for file in files {
             let lock = file.lock_path(params);
             if held.contains_key(&lock) {
                 continue;
             }
             match try_lock(&lock) {
-                Ok(handle) => taken.push((lock, file, handle)),
+                Ok(handle) => acquired.push((lock, file, handle)),
                 Err(TryLockError::WouldBlock) => return Err(Locked { file, lock }),
                 // A read-only directory or a full disk must not keep the node from serving. The next write tries again.
                 Err(TryLockError::Error(error)) => {
-                    warn!(%error, lock = %lock.display(), "cannot take a file lock; continuing without it");
+                    warn!(%error, lock = %lock.display(), "Cannot acquire a file lock; continuing without it");
                 }
             }
         }
-        for (lock, file, handle) in taken {
+        for (lock, file, handle) in acquired {
             // An append-only file that is open keeps being written after `dir` has changed, so its old lock stays.
-            if file != DataFile::Log {
+            if file != DataFile::Aof {
                 held.retain(|_, (other, _)| *other != file);
             }
             held.insert(lock, (file, handle));

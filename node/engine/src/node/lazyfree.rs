@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::orders::{Order, Orders};
+use super::effects::{Effect, EffectSink};
 
-struct Parcel {
+struct Job {
     value: Box<dyn Any + Send>,
     objects: u64,
     /// Called after the value is dropped.
@@ -18,14 +18,14 @@ struct Parcel {
 /// The sending side of the lazy-free queue. The thread is started on first use.
 #[derive(Debug)]
 pub struct Lazyfree {
-    orders: Orders,
-    queue: Mutex<Option<Sender<Parcel>>>,
+    effects: EffectSink,
+    queue: Mutex<Option<Sender<Job>>>,
     counts: Arc<Counts>,
 }
 
 /// The receiving side of the lazy-free queue.
 pub struct Garbage {
-    parcels: Receiver<Parcel>,
+    jobs: Receiver<Job>,
     counts: Arc<Counts>,
 }
 
@@ -36,9 +36,9 @@ struct Counts {
 }
 
 impl Lazyfree {
-    pub fn new(orders: Orders) -> Self {
+    pub fn new(effects: EffectSink) -> Self {
         Lazyfree {
-            orders,
+            effects,
             queue: Mutex::default(),
             counts: Arc::default(),
         }
@@ -59,20 +59,20 @@ impl Lazyfree {
         self.counts.pending.fetch_add(objects, Ordering::Relaxed);
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         if queue.is_none() {
-            *queue = self.begin();
+            *queue = self.start_worker();
         }
-        let parcel = Parcel {
+        let job = Job {
             value: Box::new(value),
             objects,
             then: Box::new(then),
         };
         let unsent = match &*queue {
-            Some(sender) => sender.send(parcel).err().map(|error| error.0),
-            None => Some(parcel),
+            Some(sender) => sender.send(job).err().map(|error| error.0),
+            None => Some(job),
         };
         drop(queue);
-        if let Some(parcel) = unsent {
-            parcel.open(&self.counts);
+        if let Some(job) = unsent {
+            job.run(&self.counts);
         }
     }
 
@@ -84,19 +84,21 @@ impl Lazyfree {
         )
     }
 
-    fn begin(&self) -> Option<Sender<Parcel>> {
-        let (sender, parcels) = mpsc::channel::<Parcel>();
+    fn start_worker(&self) -> Option<Sender<Job>> {
+        let (sender, jobs) = mpsc::channel::<Job>();
         let counts = self.counts.clone();
-        let garbage = Garbage { parcels, counts };
-        self.orders.give(Order::Free(garbage)).then_some(sender)
+        let garbage = Garbage { jobs, counts };
+        self.effects
+            .emit(Effect::StartLazyfree(garbage))
+            .then_some(sender)
     }
 }
 
 impl Garbage {
     /// Drops queued values until the node shuts down. Run it on a dedicated thread.
     pub fn drop_all(self) {
-        for parcel in self.parcels {
-            parcel.open(&self.counts);
+        for job in self.jobs {
+            job.run(&self.counts);
         }
     }
 }
@@ -107,8 +109,8 @@ impl fmt::Debug for Garbage {
     }
 }
 
-impl Parcel {
-    fn open(self, counts: &Counts) {
+impl Job {
+    fn run(self, counts: &Counts) {
         drop(self.value);
         counts.finish(self.objects);
         (self.then)();

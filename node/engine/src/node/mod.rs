@@ -1,11 +1,11 @@
 //! State shared by all threads of a node: parameters, clients and identity. Nothing here is written per command.
 
+pub mod effects;
 pub mod file_locks;
 pub mod lazyfree;
-pub mod orders;
+pub mod persistence;
 mod progress;
 pub mod role;
-pub mod saving;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,15 +22,15 @@ use almandine_storage::{Databases, Layout, Rng, SlotOf};
 use almandine_tls::Tls;
 use arc_swap::ArcSwap;
 
+use self::effects::{Effect, EffectSink, Shutdown};
 use self::file_locks::FileLocks;
 use self::lazyfree::Lazyfree;
-use self::orders::{Order, Orders, Shutdown};
+use self::persistence::PersistenceStatus;
 use self::progress::Progress;
-use self::saving::Saving;
 use crate::acl::{Accounts, AclSnapshot};
 use crate::clients::Clients;
 use crate::clients::pause::Pause;
-use crate::cluster::spread::Spread;
+use crate::cluster::slot_distribution::SlotDistribution;
 use crate::cluster::{Cluster, ClusterView};
 use crate::journal::{Id, Journal};
 use crate::process::moment::now_ms;
@@ -43,22 +43,22 @@ pub struct Node {
     /// ACL users and roles.
     pub accounts: Accounts,
     /// How the process was started.
-    pub origin: Origin,
+    pub process: ProcessContext,
     pub pause: Arc<Pause>,
     /// Frees large values in the background.
     pub lazyfree: Lazyfree,
     pub journal: Journal,
     /// Sends effects to the actors.
-    pub orders: Orders,
+    pub effects: EffectSink,
     /// Snapshot and AOF status.
-    pub saving: Saving,
+    pub persistence: PersistenceStatus,
     /// The locks of the files that the node writes.
     pub file_locks: FileLocks,
-    refusal: Refusal,
+    write_errors: WriteErrors,
     /// Network and connection counters.
     pub traffic: Traffic,
     /// Flags set by DEBUG.
-    pub switches: Switches,
+    pub debug_flags: DebugFlags,
     snapshots: AtomicU64,
     /// Seed for all of the node's RNGs.
     pub seed: u64,
@@ -76,9 +76,9 @@ pub struct Node {
     /// Cluster or replication group state, or `None` on a standalone node.
     pub cluster: Option<Cluster>,
     /// How the slots are divided among its shards.
-    pub spread: Spread,
+    pub slot_distribution: SlotDistribution,
     progress: Progress,
-    is_ending: AtomicBool,
+    is_shutting_down: AtomicBool,
     /// Whether clients are served by io_uring rather than epoll.
     pub uses_io_uring: AtomicBool,
     /// Certificates and keys.
@@ -128,28 +128,28 @@ impl Mode {
 
 /// The errors with which writes are currently rejected.
 #[derive(Debug, Default)]
-struct Refusal {
-    is_on: AtomicBool,
+struct WriteErrors {
+    is_set: AtomicBool,
     /// Indexed by [`PersistenceFailure`]; the first one that is set is reported.
     reasons: Mutex<[Option<String>; 2]>,
 }
 
 /// A persistence failure that makes the node reject writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cause {
+pub enum PersistenceFailure {
     /// Snapshots fail.
     Snapshot,
     /// The append-only file cannot be written.
-    Log,
+    Aof,
 }
 
 /// Startup information and process-level hooks provided by `main`.
-pub struct Origin {
+pub struct ProcessContext {
     /// Absolute path of the config file, for CONFIG REWRITE.
     pub config_file: Option<PathBuf>,
     pub set_log_level: Box<dyn Fn(LogLevel) + Send + Sync>,
     /// Reports lifecycle stages to the supervisor, each at least once.
-    pub tell_stage: Box<dyn Fn(Stage) + Send + Sync>,
+    pub report_stage: Box<dyn Fn(Stage) + Send + Sync>,
     pub allocator: Allocator,
 }
 
@@ -159,12 +159,12 @@ pub enum Stage {
     Loading,
     Ready,
     /// A shutdown has started. It may still fail or be aborted.
-    Ending,
+    ShuttingDown,
 }
 
 impl Stage {
     /// Interval at which `Loading` and `ShuttingDown` are reported again. `Ready` is reported once.
-    pub const REPEAT: Duration = Duration::from_secs(5);
+    pub const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 }
 
 /// The allocator of the process, which `main` has chosen.
@@ -180,7 +180,7 @@ pub struct Allocator {
 
 /// Test hooks set by DEBUG.
 #[derive(Debug, Default)]
-pub struct Switches {
+pub struct DebugFlags {
     /// SET-ACTIVE-EXPIRE 0: keys expire only on access.
     pub expiry_is_off: AtomicBool,
     /// PAUSE-CRON 1: no periodic work.
@@ -193,8 +193,8 @@ impl Node {
     /// Creates a standalone node. The run ID is derived from `seed`.
     pub fn new(params: Params, commands: &'static CommandIndex, seed: u64) -> Self {
         let mut rng = Rng::new(seed);
-        let bounds = params.journal_bounds();
-        let orders = Orders::default();
+        let bounds = params.journal_limits();
+        let effects = EffectSink::default();
         Node {
             run_id: new_id(&mut rng),
             replication: Replication::default(),
@@ -202,32 +202,32 @@ impl Node {
             accounts: Accounts::new(&params, commands),
             params: ArcSwap::from_pointee(params),
             clients: Clients::default(),
-            origin: Origin::default(),
+            process: ProcessContext::default(),
             pause: Arc::default(),
-            lazyfree: Lazyfree::new(orders.clone()),
+            lazyfree: Lazyfree::new(effects.clone()),
             journal: Journal::new(Id::new(rng.bits()), bounds),
-            orders,
-            saving: Saving::new(now_ms()),
+            effects,
+            persistence: PersistenceStatus::new(now_ms()),
             file_locks: FileLocks::default(),
-            refusal: Refusal::default(),
-            switches: Switches::default(),
+            write_errors: WriteErrors::default(),
+            debug_flags: DebugFlags::default(),
             snapshots: AtomicU64::new(0),
             seed,
             started: Instant::now(),
             started_ms: now_ms(),
-            layout: Layout::Whole,
+            layout: Layout::Single,
             mode: Mode::Standalone,
             cluster: None,
-            spread: Spread::new(1),
+            slot_distribution: SlotDistribution::new(1),
             progress: Progress::new(1),
-            is_ending: AtomicBool::new(false),
+            is_shutting_down: AtomicBool::new(false),
             uses_io_uring: AtomicBool::new(false),
             tls: Tls::default(),
         }
     }
 
     /// Creates the keyless node that serves another node's Sentinel port.
-    pub(crate) fn of_sentinel_port(
+    pub(crate) fn for_sentinel_port(
         params: Params,
         commands: &'static CommandIndex,
         seed: u64,
@@ -241,13 +241,13 @@ impl Node {
     }
 
     #[must_use]
-    pub fn with_origin(self, origin: Origin) -> Self {
-        Node { origin, ..self }
+    pub fn with_process(self, process: ProcessContext) -> Self {
+        Node { process, ..self }
     }
 
     #[must_use]
     pub fn with_users(self, users: AclSnapshot) -> Self {
-        let accounts = Accounts::of(users);
+        let accounts = Accounts::from_snapshot(users);
         Node { accounts, ..self }
     }
 
@@ -264,7 +264,7 @@ impl Node {
         Node {
             mode: Mode::Cluster,
             cluster: Some(Cluster::new(cluster_view, is_new)),
-            spread: Spread::new(self.params().shard_count()),
+            slot_distribution: SlotDistribution::new(self.params().shard_count()),
             progress: Progress::new(self.params().shard_count()),
             ..self.by_slot(|key| Slot::of(key).into())
         }
@@ -283,7 +283,7 @@ impl Node {
     /// Creates an empty keyspace with this node's layout.
     pub fn empty_databases(&self, seed: u64) -> Databases {
         let count = match self.layout {
-            Layout::Whole => self.params.load().databases,
+            Layout::Single => self.params.load().databases,
             Layout::BySlot(_) => 1,
         };
         Databases::new(count, self.layout, seed)
@@ -306,7 +306,7 @@ impl Node {
     pub fn broadcast(&self, messages: Vec<Publish>) {
         if let Some(cluster) = self.cluster.as_ref().filter(|_| !messages.is_empty()) {
             let reservation = cluster.relay.reserve(&messages);
-            self.orders.give(Order::Broadcast(messages, reservation));
+            self.effects.emit(Effect::Broadcast(messages, reservation));
         }
     }
 
@@ -323,16 +323,16 @@ impl Node {
     }
 
     /// Wakes the replica links and, if the AOF is enabled, its writer.
-    pub fn call_writer(&self) {
+    pub fn wake_journal_consumers(&self) {
         self.journal.wake_readers();
-        if self.journal.calls_writer() {
+        if self.journal.claim_writer_wakeup() {
             // If the writer has not started yet, it picks up everything when it does.
-            self.orders.give(Order::WriteJournal);
+            self.effects.emit(Effect::WriteJournal);
         }
     }
 
     /// Returns whether the shard's primary may wait for this node's acknowledgements.
-    pub fn is_awaited(&self) -> bool {
+    pub fn primary_awaits_acks(&self) -> bool {
         let cluster = self.cluster.as_ref();
         cluster.is_some_and(|cluster| cluster.cluster_view().in_sync_count.is_some())
     }
@@ -343,26 +343,26 @@ impl Node {
     }
 
     /// Sets or clears the error with which writes are rejected for `cause`.
-    pub fn refuse_writes(&self, cause: Cause, reason: Option<String>) {
-        let reasons = self.refusal.reasons.lock();
+    pub fn set_write_error(&self, cause: PersistenceFailure, reason: Option<String>) {
+        let reasons = self.write_errors.reasons.lock();
         let mut reasons = reasons.unwrap_or_else(PoisonError::into_inner);
         reasons[cause as usize] = reason;
-        let is_on = reasons.iter().any(Option::is_some);
-        self.refusal.is_on.store(is_on, Ordering::Release);
+        let is_set = reasons.iter().any(Option::is_some);
+        self.write_errors.is_set.store(is_set, Ordering::Release);
     }
 
     /// Returns the error with which writes are currently rejected, if any.
     #[inline]
-    pub fn write_refusal(&self) -> Option<String> {
-        if !self.refusal.is_on.load(Ordering::Acquire) {
+    pub fn write_error(&self) -> Option<String> {
+        if !self.write_errors.is_set.load(Ordering::Acquire) {
             return None;
         }
-        self.first_refusal()
+        self.first_write_error()
     }
 
     #[cold]
-    fn first_refusal(&self) -> Option<String> {
-        let reasons = self.refusal.reasons.lock();
+    fn first_write_error(&self) -> Option<String> {
+        let reasons = self.write_errors.reasons.lock();
         let reasons = reasons.unwrap_or_else(PoisonError::into_inner);
         reasons.iter().flatten().next().cloned()
     }
@@ -370,11 +370,11 @@ impl Node {
     /// Whether memory holds less than the files do: the node is reading them, or has dropped its keys for a full resync. No file
     /// may be written from memory meanwhile.
     pub fn lacks_dataset(&self) -> bool {
-        self.saving.is_loading() || self.replication.is_emptied()
+        self.persistence.is_loading() || self.replication.is_emptied()
     }
 
     /// Allocates a unique snapshot ID.
-    pub fn next_snapshot(&self) -> u64 {
+    pub fn next_snapshot_id(&self) -> u64 {
         self.snapshots.fetch_add(1, Ordering::Relaxed)
     }
 
@@ -398,26 +398,27 @@ impl Node {
 
 impl Node {
     /// Starts or aborts a shutdown. Returns `false` if no actor can handle the request yet.
-    pub fn end(&self, order: Shutdown) -> bool {
-        self.orders.give(Order::Shutdown(order))
+    pub fn request_shutdown(&self, request: Shutdown) -> bool {
+        self.effects.emit(Effect::Shutdown(request))
     }
 
-    pub fn is_ending(&self) -> bool {
-        self.is_ending.load(Ordering::Acquire)
+    pub fn is_shutting_down(&self) -> bool {
+        self.is_shutting_down.load(Ordering::Acquire)
     }
 
-    pub fn set_ending(&self, is_ending: bool) {
-        self.is_ending.store(is_ending, Ordering::Release);
+    pub fn set_shutting_down(&self, is_shutting_down: bool) {
+        self.is_shutting_down
+            .store(is_shutting_down, Ordering::Release);
     }
 }
 
-impl Default for Origin {
+impl Default for ProcessContext {
     /// Has no config file, no-op hooks and no allocator statistics.
     fn default() -> Self {
-        Origin {
+        ProcessContext {
             config_file: None,
             set_log_level: Box::new(|_| {}),
-            tell_stage: Box::new(|_| {}),
+            report_stage: Box::new(|_| {}),
             allocator: Allocator {
                 name: "libc".into(),
                 report: None,
@@ -427,9 +428,9 @@ impl Default for Origin {
     }
 }
 
-impl Switches {
+impl DebugFlags {
     /// Returns whether active expiry is enabled.
-    pub fn allow_expiry(&self) -> bool {
+    pub fn allows_active_expiry(&self) -> bool {
         !self.expiry_is_off.load(Ordering::Relaxed) && !self.cron_is_off.load(Ordering::Relaxed)
     }
 }

@@ -48,13 +48,13 @@ impl Progress {
 
 impl Node {
     /// Records that shard `number` is free to execute commands.
-    pub fn note_progress(&self, number: usize) {
+    pub fn record_progress(&self, number: usize) {
         let (progress, now) = (&self.progress, self.uptime_ms());
         if number == 0 {
             let (end, safe) = (self.journal.offset(), self.safe_offset());
             let has_advanced = progress.safe_offset.swap(safe, Ordering::Relaxed) != safe;
             if self.lacks_dataset()
-                || ((has_advanced || safe >= end) && self.write_refusal().is_none())
+                || ((has_advanced || safe >= end) && self.write_error().is_none())
             {
                 progress.disk_ms.store(now, Ordering::Relaxed);
             }
@@ -67,7 +67,7 @@ impl Node {
     }
 
     /// Records that a script occupies shard `number`. Unlike a command, it may never end.
-    pub fn note_script(&self, number: usize) {
+    pub fn record_script(&self, number: usize) {
         *self.progress.cpu(number) = None;
     }
 
@@ -103,7 +103,7 @@ impl Node {
         let is_isolated = self
             .cluster
             .as_ref()
-            .is_some_and(|cluster| cluster.heard().availability.is_isolated);
+            .is_some_and(|cluster| cluster.observations().availability.is_isolated);
         self.impairment(REPORT_MS)
             .or(is_isolated.then_some(Impairment::Isolated))
     }

@@ -8,12 +8,12 @@ use almandine_storage::{Databases, Rng};
 use tracing::info;
 
 use super::Node;
-use super::orders::{ClusterRequest, NOBODY, Order};
-use crate::clients::pause::{FOR_EVER_MS, PauseScope, Purpose};
-use crate::clients::session::Replies;
+use super::effects::{ClusterRequest, Effect, NO_TICKET};
+use crate::clients::pause::{FOREVER_MS, PauseScope, Purpose};
+use crate::clients::session::ReplyMode;
 use crate::cluster::change::ClusterChange;
+use crate::interests::ClientInterests;
 use crate::journal::{Changes, Id};
-use crate::others::OtherClients;
 use crate::replication::{Failover, Plan, Upstream};
 use crate::stats::Stats;
 
@@ -40,7 +40,7 @@ pub(crate) struct RoleChange<'a> {
     pub(crate) node: &'a Node,
     pub(crate) dbs: &'a mut Databases,
     pub(crate) changes: &'a mut Changes,
-    pub(crate) others: &'a mut OtherClients,
+    pub(crate) interests: &'a mut ClientInterests,
     pub(crate) stats: &'a mut Stats,
     pub(crate) rng: &'a mut Rng,
     pub(crate) now_ms: i64,
@@ -50,45 +50,47 @@ impl RoleChange<'_> {
     /// Changes the role. No other code does once the node has started.
     pub(crate) fn apply(&mut self, message: &RoleMessage) {
         match message {
-            RoleMessage::BecomePrimary => self.lead(),
-            RoleMessage::FollowPrimary { host, port } => self.follow(host, *port),
-            RoleMessage::StandBy => self.follow(Upstream::UNKNOWN, 0),
+            RoleMessage::BecomePrimary => self.promote(),
+            RoleMessage::FollowPrimary { host, port } => self.become_replica(host, *port),
+            RoleMessage::StandBy => self.become_replica(Upstream::UNKNOWN, 0),
         }
     }
 
     /// Makes the node a replica of `host:port`. Unblocks blocked clients, which only a primary could serve.
-    fn follow(&mut self, host: &str, port: u16) {
+    fn become_replica(&mut self, host: &str, port: u16) {
         if !self.node.replication.is_replica() {
             self.release_blocked();
         }
-        self.node.replication.follow(host, port, self.now_ms);
-        self.tell(Some((host.to_owned(), port)));
+        self.node
+            .replication
+            .become_replica(host, port, self.now_ms);
+        self.publish_role(Some((host.to_owned(), port)));
     }
 
     /// Promotes the node and starts a new term of the replication stream.
-    fn lead(&mut self) {
-        if !self.node.replication.lead() {
+    fn promote(&mut self) {
+        if !self.node.replication.promote() {
             return;
         }
         let (journal, id) = (&self.node.journal, Id::new(self.rng.bits()));
         let was_emptied = self.node.replication.set_emptied(false);
         match was_emptied && self.node.cluster.is_some() {
             // Members that still have the keys must not find them in this history, or they would drop them without a quarantine.
-            true => journal.rename(id),
-            false => journal.begin_term(id),
+            true => journal.reset_id(id),
+            false => journal.start_term(id),
         }
-        if self.node.journal.is_on() {
+        if self.node.journal.is_enabled() {
             // Later writes in this same batch must already be journalled.
-            let effects = self.changes.effects.get_or_insert_default();
+            let writes = self.changes.writes.get_or_insert_default();
             if was_emptied {
-                effects.pass_on(FLUSHALL);
+                writes.append_raw(FLUSHALL);
             }
         }
-        self.tell(None);
+        self.publish_role(None);
     }
 
     /// Pauses writes until a replica has caught up.
-    pub(crate) fn begin_failover(&mut self, plan: Plan) {
+    pub(crate) fn start_failover(&mut self, plan: Plan) {
         let to = plan
             .target
             .as_ref()
@@ -96,15 +98,15 @@ impl RoleChange<'_> {
         info!(to, is_forced = plan.is_forced, "FAILOVER requested");
         self.node.replication.set_failover(Failover::Waiting(plan));
         let pause = &self.node.pause;
-        pause.begin(
+        pause.start(
             Purpose::Failover,
-            FOR_EVER_MS,
+            FOREVER_MS,
             PauseScope::Writers,
             self.now_ms,
         );
     }
 
-    pub(crate) fn hand_over(&mut self, host: String, port: u16) {
+    pub(crate) fn switch_over(&mut self, host: String, port: u16) {
         info!(host, port, "Failover target is synced, failing over");
         let in_progress = Failover::InProgress(host.clone(), port);
         self.node.replication.set_failover(in_progress);
@@ -112,23 +114,26 @@ impl RoleChange<'_> {
             host: host.clone(),
             port,
         });
-        self.tell_group(Some(ExternalPrimary { host, port }));
+        self.propose_external_primary(Some(ExternalPrimary { host, port }));
     }
 
     /// Proposes setting or clearing the replication group's external primary, so that all members know the source of
     /// their data.
-    pub(crate) fn tell_group(&self, outside: Option<ExternalPrimary>) {
+    pub(crate) fn propose_external_primary(&self, external: Option<ExternalPrimary>) {
         let cluster = self.node.cluster.as_ref();
         let Some(cluster) = cluster.filter(|_| self.node.mode().is_in_group()) else {
             return;
         };
         let node = cluster.cluster_view().myself;
-        let change = Change::FollowOutside { node, outside };
-        let request = ClusterRequest {
-            ticket: NOBODY,
-            change: ClusterChange::Orders(vec![machine::Order::Change(change)]),
+        let change = Change::SetExternalPrimary {
+            node,
+            external_primary: external,
         };
-        self.node.orders.give(Order::ChangeCluster(request));
+        let request = ClusterRequest {
+            ticket: NO_TICKET,
+            change: ClusterChange::Proposals(vec![machine::Proposal::Change(change)]),
+        };
+        self.node.effects.emit(Effect::ChangeCluster(request));
     }
 
     pub(crate) fn clear_failover(&mut self) -> Failover {
@@ -144,13 +149,13 @@ impl RoleChange<'_> {
         info!(state, reason, "Failover aborted");
         if let Failover::InProgress(..) = failover {
             self.apply(&RoleMessage::BecomePrimary);
-            self.tell_group(None);
+            self.propose_external_primary(None);
         }
     }
 
     /// Propagates the new role to the parameters, the AOF writer and the replication links.
-    fn tell(&mut self, replicaof: Option<(String, u16)>) {
-        self.node.call_writer();
+    fn publish_role(&mut self, replicaof: Option<(String, u16)>) {
+        self.node.wake_journal_consumers();
         // In a cluster the role is not a parameter: the cluster assigns it again on restart.
         if self.node.cluster.is_none() {
             self.node.publish(Params {
@@ -158,29 +163,29 @@ impl RoleChange<'_> {
                 ..Params::clone(&self.node.params())
             });
         }
-        self.node.orders.give(Order::RoleChanged);
+        self.node.effects.emit(Effect::RoleChanged);
     }
 
     pub(crate) fn release_blocked(&mut self) {
         const REASON: &[u8] = b"UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
-        for client in self.others.blocked.who_wait_for_data() {
-            let Some(waiter) = self.others.blocked.remove(client) else {
+        for client in self.interests.blocked.cancellable_clients() {
+            let Some(waiter) = self.interests.blocked.remove(client) else {
                 continue;
             };
             waiter.stop_waiting(self.dbs);
-            let mut answer = Vec::new();
+            let mut reply = Vec::new();
             // In a group, just close the connection as if the primary had died. All clients recover from that, whereas
             // Celery workers exit on an error.
-            if matches!(waiter.session.replies, Replies::On) && !self.node.mode().is_in_group() {
-                Reply::new(&mut answer, waiter.session.version).error(REASON);
+            if matches!(waiter.session.replies, ReplyMode::On) && !self.node.mode().is_in_group() {
+                Reply::new(&mut reply, waiter.session.version).error(REASON);
             }
-            waiter.count(self.stats, answer.len(), Some("UNBLOCKED"), self.now_ms);
-            self.others
+            waiter.record_stats(self.stats, reply.len(), Some("UNBLOCKED"), self.now_ms);
+            self.interests
                 .outgoing
-                .send_off(&waiter.session.client, answer);
+                .unblock_and_close(&waiter.session.client, reply);
         }
         self.node
             .replication
-            .set_waiting(self.others.blocked.acknowledgement_count());
+            .set_ack_waiters(self.interests.blocked.acknowledgement_count());
     }
 }

@@ -10,21 +10,22 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
 
 /// Number of threads that get a dedicated cell. All later threads share one more.
-const OWN: usize = 63;
+const DEDICATED_CELLS: usize = 63;
 
 #[repr(align(64))]
 struct ThreadCell(AtomicIsize);
 
-static COUNTS: [ThreadCell; OWN + 1] = [const { ThreadCell(AtomicIsize::new(0)) }; OWN + 1];
+static COUNTS: [ThreadCell; DEDICATED_CELLS + 1] =
+    [const { ThreadCell(AtomicIsize::new(0)) }; DEDICATED_CELLS + 1];
 static NEXT: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    static MINE: Cell<usize> = const { Cell::new(usize::MAX) };
+    static CELL_INDEX: Cell<usize> = const { Cell::new(usize::MAX) };
 }
 
 /// Returns the bytes currently allocated.
 pub fn used() -> usize {
-    let threads = NEXT.load(Ordering::Relaxed).min(OWN + 1);
+    let threads = NEXT.load(Ordering::Relaxed).min(DEDICATED_CELLS + 1);
     let sum: isize = COUNTS[..threads]
         .iter()
         .map(|cell| cell.0.load(Ordering::Relaxed))
@@ -33,9 +34,9 @@ pub fn used() -> usize {
 }
 
 /// Returns this thread's net allocations, to measure what it frees regardless of other threads.
-pub fn used_here() -> isize {
-    let mine = COUNTS.get(MINE.get());
-    mine.map_or(0, |cell| cell.0.load(Ordering::Relaxed))
+pub fn used_by_thread() -> isize {
+    let thread_cell = COUNTS.get(CELL_INDEX.get());
+    thread_cell.map_or(0, |cell| cell.0.load(Ordering::Relaxed))
 }
 
 /// An allocator wrapper that counts allocated bytes.
@@ -67,11 +68,11 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Counting<A> {
 
 #[inline]
 fn count(bytes: isize) {
-    let mine = MINE.get();
-    if mine >= OWN {
+    let index = CELL_INDEX.get();
+    if index >= DEDICATED_CELLS {
         return count_first_or_shared(bytes);
     }
-    let cell = &COUNTS[mine].0;
+    let cell = &COUNTS[index].0;
     // A plain add, not an atomic one: the cell has one writer.
     cell.store(
         cell.load(Ordering::Relaxed).wrapping_add(bytes),
@@ -81,10 +82,12 @@ fn count(bytes: isize) {
 
 #[cold]
 fn count_first_or_shared(bytes: isize) {
-    if MINE.get() == usize::MAX {
-        MINE.set(NEXT.fetch_add(1, Ordering::Relaxed).min(OWN));
+    if CELL_INDEX.get() == usize::MAX {
+        CELL_INDEX.set(NEXT.fetch_add(1, Ordering::Relaxed).min(DEDICATED_CELLS));
     }
-    COUNTS[MINE.get()].0.fetch_add(bytes, Ordering::Relaxed);
+    COUNTS[CELL_INDEX.get()]
+        .0
+        .fetch_add(bytes, Ordering::Relaxed);
 }
 
 #[cfg(test)]
@@ -94,8 +97,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_lost_however_many_threads_count() {
-        let (threads, times) = (2 * OWN, 50_000);
+    fn total_is_exact_with_more_threads_than_cells() {
+        let (threads, times) = (2 * DEDICATED_CELLS, 50_000);
         let count_all = || (0..times).for_each(|_| count(3));
         let before = used();
         thread::scope(|scope| {

@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Maximum age of an anchor, which bounds the delay before a change of the system clock is noticed.
-const FRESH: Duration = Duration::from_millis(10);
+const ANCHOR_MAX_AGE: Duration = Duration::from_millis(10);
 /// Maximum gap between the two clock reads of a valid anchor.
-const TOGETHER: Duration = Duration::from_micros(100);
+const ANCHOR_MAX_SKEW: Duration = Duration::from_micros(100);
 
 /// A point in time on both clocks.
 #[derive(Debug, Clone, Copy)]
@@ -32,7 +32,7 @@ thread_local! {
 impl Moment {
     /// Returns the current instant with `ms` as its wall-clock time.
     #[cfg(test)]
-    pub fn of_day(ms: i64) -> Moment {
+    pub fn with_unix_ms(ms: i64) -> Moment {
         let at = Instant::now();
         Moment { at, ms }
     }
@@ -49,8 +49,8 @@ impl Moment {
     #[cold]
     fn anchored(at: Instant) -> Moment {
         let micros = unix_micros();
-        let is_good = at.elapsed() < TOGETHER;
-        ANCHOR.set(is_good.then_some(Anchor { at, micros }));
+        let is_valid = at.elapsed() < ANCHOR_MAX_SKEW;
+        ANCHOR.set(is_valid.then_some(Anchor { at, micros }));
         let ms = micros / 1000;
         Moment { at, ms }
     }
@@ -60,7 +60,8 @@ impl Anchor {
     /// Returns the Unix time in milliseconds at `at`, or `None` if the anchor is too old.
     fn derive(self, at: Instant) -> Option<i64> {
         let elapsed = at.saturating_duration_since(self.at);
-        (elapsed < FRESH).then(|| (self.micros + i64::from(elapsed.subsec_micros())) / 1000)
+        (elapsed < ANCHOR_MAX_AGE)
+            .then(|| (self.micros + i64::from(elapsed.subsec_micros())) / 1000)
     }
 }
 
@@ -82,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_derived_time_of_day_follows_the_clock_until_it_is_too_old() {
+    fn anchor_derives_wall_time_until_it_expires() {
         let at = Instant::now();
         let anchor = Anchor {
             at,
@@ -93,20 +94,20 @@ mod tests {
             anchor.derive(at + Duration::from_micros(1)),
             Some(1_000_001)
         );
-        let last = at + FRESH - Duration::from_nanos(1);
+        let last = at + ANCHOR_MAX_AGE - Duration::from_nanos(1);
         assert_eq!(anchor.derive(last), Some(1_000_010));
-        assert_eq!(anchor.derive(at + FRESH), None);
+        assert_eq!(anchor.derive(at + ANCHOR_MAX_AGE), None);
     }
 
     #[test]
-    fn moments_agree_with_the_time_of_day() {
-        let end = Instant::now() + FRESH * 3;
-        let mut widest = 0;
+    fn agrees_with_system_clock() {
+        let end = Instant::now() + ANCHOR_MAX_AGE * 3;
+        let mut max_error = 0;
         while Instant::now() < end {
             let (before, moment, after) = (now_ms(), Moment::now(), now_ms());
             // The system clock may be slewed between two reads.
-            widest = widest.max(before - moment.ms).max(moment.ms - after);
+            max_error = max_error.max(before - moment.ms).max(moment.ms - after);
         }
-        assert!(widest <= 1, "{widest} ms apart");
+        assert!(max_error <= 1, "{max_error} ms apart");
     }
 }

@@ -2,7 +2,7 @@
 //! instead of getting an error.
 #![expect(
     unsafe_code,
-    reason = "the calls of the system have no safe form in std"
+    reason = "std has no safe wrapper for getrlimit and setrlimit"
 )]
 
 use std::io;
@@ -21,7 +21,7 @@ const PER_THREAD: u64 = 8;
 
 /// The result of raising the open file limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Room {
+pub struct FileLimit {
     /// Number of clients that fit, at most `maxclients`.
     pub clients: usize,
     /// The previous limit.
@@ -32,18 +32,18 @@ pub struct Room {
 
 /// Returns the number of descriptors that are not available for clients.
 fn reserved(params: &Params) -> u64 {
-    let by_http = match params.http_port {
+    let http = match params.http_port {
         0 => 0,
         _ => HTTP_CONNECTIONS_MAX as u64 + PER_THREAD,
     };
-    RESERVED + by_http + PER_THREAD * params.worker_threads() as u64
+    RESERVED + http + PER_THREAD * params.worker_threads() as u64
 }
 
 /// Raises the soft limit to fit `maxclients`, up to the hard limit.
 ///
 /// # Errors
 /// Fails if `getrlimit` does.
-pub fn make_room(params: &Params) -> io::Result<Room> {
+pub fn raise_limit(params: &Params) -> io::Result<FileLimit> {
     let (clients, reserved) = (params.maxclients, reserved(params));
     let wanted = (clients as u64).saturating_add(reserved);
     let mut limit = libc::rlimit {
@@ -62,13 +62,13 @@ pub fn make_room(params: &Params) -> io::Result<Room> {
             limit.rlim_cur = before;
         }
     }
-    Ok(room(clients, before, limit.rlim_cur, reserved))
+    Ok(capacity(clients, before, limit.rlim_cur, reserved))
 }
 
-fn room(clients: usize, before: u64, files: u64, reserved: u64) -> Room {
-    let room = usize::try_from(files.saturating_sub(reserved)).unwrap_or(usize::MAX);
-    Room {
-        clients: clients.min(room),
+fn capacity(clients: usize, before: u64, files: u64, reserved: u64) -> FileLimit {
+    let capacity = usize::try_from(files.saturating_sub(reserved)).unwrap_or(usize::MAX);
+    FileLimit {
+        clients: clients.min(capacity),
         before,
         files,
     }
@@ -78,10 +78,10 @@ fn room(clients: usize, before: u64, files: u64, reserved: u64) -> Room {
 ///
 /// # Errors
 /// Fails if not even one client fits.
-pub fn fit(params: &mut Params) -> Result<Option<String>, String> {
+pub fn fit_maxclients(params: &mut Params) -> Result<Option<String>, String> {
     let wanted = params.maxclients;
-    let room = match make_room(params) {
-        Ok(room) => room,
+    let capacity = match raise_limit(params) {
+        Ok(capacity) => capacity,
         Err(error) => {
             return Ok(Some(format!(
                 "Unable to obtain the current NOFILE limit ({error})"
@@ -89,22 +89,22 @@ pub fn fit(params: &mut Params) -> Result<Option<String>, String> {
         }
     };
     let needed = wanted as u64 + reserved(params);
-    if room.clients == 0 {
+    if capacity.clients == 0 {
         return Err(format!(
             "Your current 'ulimit -n' of {} is not enough for the server to start. Please increase your open file limit to \
              at least {needed}. Exiting.",
-            room.files,
+            capacity.files,
         ));
     }
     // If fewer descriptors are available than the limit suggests, that is reported when the first client is rejected.
-    spare::keep();
-    params.maxclients = room.clients;
-    Ok((room.clients < wanted).then(|| {
+    spare::refill();
+    params.maxclients = capacity.clients;
+    Ok((capacity.clients < wanted).then(|| {
         format!(
             "You requested maxclients of {wanted} requiring at least {needed} max file descriptors. Current maximum open files \
              is {}. maxclients has been reduced to {} to compensate for low ulimit. If you need higher maxclients increase \
              'ulimit -n'.",
-            room.files, room.clients
+            capacity.files, capacity.clients
         )
     }))
 }
@@ -114,15 +114,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_is_room_for_as_many_as_files_are_left() {
-        assert_eq!(room(10, 1024, 1024, 128).clients, 10);
-        assert_eq!(room(10_000, 1024, 1024, 128).clients, 1024 - 128);
-        assert_eq!(room(10_000, 100, 100, 128).clients, 0);
+    fn clients_are_capped_by_available_descriptors() {
+        assert_eq!(capacity(10, 1024, 1024, 128).clients, 10);
+        assert_eq!(capacity(10_000, 1024, 1024, 128).clients, 1024 - 128);
+        assert_eq!(capacity(10_000, 100, 100, 128).clients, 0);
         let mut few = Params {
             maxclients: 1,
             ..Params::default()
         };
-        assert_eq!(fit(&mut few), Ok(None), "every system permits so many");
+        assert_eq!(
+            fit_maxclients(&mut few),
+            Ok(None),
+            "every system allows one client"
+        );
         assert_eq!(few.maxclients, 1);
     }
 }

@@ -10,7 +10,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Copy)]
 pub struct Progress {
     /// When the work started.
-    pub began: Instant,
+    pub started: Instant,
     /// Units that are done.
     pub done: u64,
     /// All units; 0 if unknown.
@@ -20,24 +20,24 @@ pub struct Progress {
 
 impl Progress {
     /// Creates a tracker for work that started at `started`.
-    pub fn since(began: Instant) -> Self {
+    pub fn since(started: Instant) -> Self {
         Progress {
-            began,
+            started,
             done: 0,
             total: 0,
-            logged: began,
+            logged: started,
         }
     }
 
     /// Records the progress and logs it with `message` every two seconds.
-    pub fn advance(&mut self, done: u64, total: u64, what: &str) {
+    pub fn advance(&mut self, done: u64, total: u64, message: &str) {
         (self.done, self.total) = (done, total);
         if self.logged.elapsed() >= LOG_INTERVAL {
             self.logged = Instant::now();
             info!(
                 percent = self.percent() as u64,
                 eta_seconds = self.eta_seconds(),
-                "{what}"
+                "{message}"
             );
         }
     }
@@ -53,6 +53,6 @@ impl Progress {
     /// The remaining time at the rate so far.
     pub fn eta_seconds(&self) -> u64 {
         let left = self.total.saturating_sub(self.done) as f64;
-        (self.began.elapsed().as_secs_f64() * left / self.done.max(1) as f64).ceil() as u64
+        (self.started.elapsed().as_secs_f64() * left / self.done.max(1) as f64).ceil() as u64
     }
 }

@@ -10,8 +10,8 @@
 //! Files are named `NODE-TERM-FROM-TO-TIME.resp` or `.rdb`. The fields are hex or decimal digits, so a client-supplied
 //! name cannot escape the directory.
 
-mod keep;
 mod requests;
+mod writer;
 
 use std::fs;
 use std::io;
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 use almandine_storage::disk::sync_parent;
 
-pub use self::keep::{Outcome, PendingFile};
+pub use self::writer::{Outcome, PendingFile};
 use crate::journal::Id;
 
 /// A part of the stream that only this node has.
@@ -37,9 +37,9 @@ pub struct Suffix {
 
 /// Metadata of a quarantine file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kept {
+pub struct QuarantineFile {
     pub suffix: Suffix,
-    pub form: Form,
+    pub format: FileFormat,
     /// Creation time in Unix milliseconds.
     pub time_ms: u64,
     /// File size.
@@ -54,28 +54,28 @@ pub struct Quarantine {
 
 /// The format of a quarantine file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum FileFormat {
     /// The commands of the suffix.
     Commands,
     /// All keys and functions as of the end of the suffix.
     Snapshot,
 }
 
-impl Form {
-    const ALL: [Form; 2] = [Form::Commands, Form::Snapshot];
+impl FileFormat {
+    const ALL: [FileFormat; 2] = [FileFormat::Commands, FileFormat::Snapshot];
 
     fn extension(self) -> &'static str {
         match self {
-            Form::Commands => "resp",
-            Form::Snapshot => "rdb",
+            FileFormat::Commands => "resp",
+            FileFormat::Snapshot => "rdb",
         }
     }
 }
 
 /// Number of hex digits in a node ID.
-const HEX: usize = 40;
+const NODE_ID_LEN: usize = 40;
 
-impl Kept {
+impl QuarantineFile {
     /// The name of the file.
     pub fn name(&self) -> String {
         let Suffix {
@@ -84,34 +84,34 @@ impl Kept {
             from,
             to,
         } = &self.suffix;
-        let (time_ms, extension) = (self.time_ms, self.form.extension());
+        let (time_ms, extension) = (self.time_ms, self.format.extension());
         format!("{node}-{term}-{from}-{to}-{time_ms}.{extension}")
     }
 
     /// Parses a file name. Returns `None` if it is not a quarantine file.
-    fn parse(name: &str, bytes: u64) -> Option<Kept> {
+    fn parse(name: &str, bytes: u64) -> Option<QuarantineFile> {
         let (stem, extension) = name.rsplit_once('.')?;
-        let form = Form::ALL
+        let format = FileFormat::ALL
             .into_iter()
-            .find(|form| form.extension() == extension)?;
+            .find(|format| format.extension() == extension)?;
         let mut parts = stem.split('-');
         let node = parts.next()?;
-        let is_hex = node.len() == HEX && node.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_hex = node.len() == NODE_ID_LEN && node.bytes().all(|byte| byte.is_ascii_hexdigit());
         let term = parts.next()?.parse().ok()?;
         let mut number = || parts.next()?.parse::<u64>().ok();
-        let kept = Kept {
+        let file = QuarantineFile {
             suffix: Suffix {
                 node: node.to_owned(),
                 term,
                 from: number()?,
                 to: number()?,
             },
-            form,
+            format,
             time_ms: number()?,
             bytes,
         };
         // The round trip rejects non-canonical numbers and trailing fields.
-        (is_hex && kept.name() == name).then_some(kept)
+        (is_hex && file.name() == name).then_some(file)
     }
 }
 
@@ -133,7 +133,7 @@ impl Quarantine {
     ///
     /// # Errors
     /// The directory cannot be read.
-    pub fn list(&self) -> io::Result<Vec<Kept>> {
+    pub fn list(&self) -> io::Result<Vec<QuarantineFile>> {
         let entries = match fs::read_dir(&self.dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries?,
@@ -142,12 +142,15 @@ impl Quarantine {
         for entry in entries {
             let entry = entry?;
             let name = entry.file_name();
-            found.extend(name.to_str().and_then(|name| Kept::parse(name, 0)));
+            found.extend(
+                name.to_str()
+                    .and_then(|name| QuarantineFile::parse(name, 0)),
+            );
         }
-        for kept in &mut found {
-            kept.bytes = fs::metadata(self.path(kept))?.len();
+        for file in &mut found {
+            file.bytes = fs::metadata(self.path(file))?.len();
         }
-        found.sort_by_key(|kept| (kept.time_ms, kept.name()));
+        found.sort_by_key(|file| (file.time_ms, file.name()));
         Ok(found)
     }
 
@@ -155,17 +158,17 @@ impl Quarantine {
     ///
     /// # Errors
     /// The directory cannot be read.
-    pub fn find(&self, name: &[u8]) -> io::Result<Option<Kept>> {
+    pub fn find(&self, name: &[u8]) -> io::Result<Option<QuarantineFile>> {
         let mut files = self.list()?.into_iter();
-        Ok(files.find(|kept| kept.name().as_bytes() == name))
+        Ok(files.find(|file| file.name().as_bytes() == name))
     }
 
     /// Removes a file durably.
     ///
     /// # Errors
     /// Returns any I/O error.
-    pub fn remove(&self, kept: &Kept) -> io::Result<()> {
-        let path = self.path(kept);
+    pub fn remove(&self, file: &QuarantineFile) -> io::Result<()> {
+        let path = self.path(file);
         fs::remove_file(&path)?;
         sync_parent(&path)
     }
@@ -175,25 +178,25 @@ impl Quarantine {
     ///
     /// # Errors
     /// Returns any I/O error.
-    pub fn shrink(&self, form: Form, most: u64) -> io::Result<Vec<Kept>> {
+    pub fn shrink(&self, format: FileFormat, max_bytes: u64) -> io::Result<Vec<QuarantineFile>> {
         let mut files = self.list()?;
-        files.retain(|kept| kept.form == form);
-        let mut bytes: u64 = files.iter().map(|kept| kept.bytes).sum();
+        files.retain(|file| file.format == format);
+        let mut bytes: u64 = files.iter().map(|file| file.bytes).sum();
         let older = files.len().saturating_sub(1);
-        let mut gone = Vec::new();
-        for kept in files.into_iter().take(older) {
-            if bytes <= most {
+        let mut removed = Vec::new();
+        for file in files.into_iter().take(older) {
+            if bytes <= max_bytes {
                 break;
             }
-            bytes -= kept.bytes;
-            self.remove(&kept)?;
-            gone.push(kept);
+            bytes -= file.bytes;
+            self.remove(&file)?;
+            removed.push(file);
         }
-        Ok(gone)
+        Ok(removed)
     }
 
-    fn path(&self, kept: &Kept) -> PathBuf {
-        self.dir.join(kept.name())
+    fn path(&self, file: &QuarantineFile) -> PathBuf {
+        self.dir.join(file.name())
     }
 }
 

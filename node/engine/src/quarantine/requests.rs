@@ -6,11 +6,11 @@ use std::io::{self, Read};
 use almandine_catalog::Args;
 use almandine_protocol::{Batch, Parser};
 
-use super::{Kept, Quarantine};
+use super::{Quarantine, QuarantineFile};
 use crate::replication::STREAM_LIMITS;
 
 /// Read size in bytes.
-const STEP: usize = 256 << 10;
+const READ_SIZE: usize = 256 << 10;
 
 #[derive(Default)]
 pub(super) struct RequestSplitter {
@@ -22,18 +22,18 @@ pub(super) struct RequestSplitter {
 /// Whether to continue with the next request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
-    More,
-    Enough,
+    Continue,
+    Stop,
 }
 
 impl RequestSplitter {
     /// Appends `chunk` and calls `visit` with each complete request and its raw bytes, until it returns `Stop`.
     pub(super) fn add(
         &mut self,
-        piece: &[u8],
-        mut take: impl FnMut(Args<'_>, &[u8]) -> io::Result<Next>,
+        chunk: &[u8],
+        mut visit: impl FnMut(Args<'_>, &[u8]) -> io::Result<Next>,
     ) -> io::Result<Next> {
-        self.unread.extend_from_slice(piece);
+        self.unread.extend_from_slice(chunk);
         loop {
             self.batch.clear();
             let parsed = self
@@ -43,8 +43,8 @@ impl RequestSplitter {
             for i in 0..self.batch.requests.len() {
                 let end = self.batch.requests[i].end as usize;
                 let (buffer, spans) = self.batch.slices(&self.unread, i);
-                if take(Args::new(buffer, spans), &self.unread[start..end])? == Next::Enough {
-                    return Ok(Next::Enough);
+                if visit(Args::new(buffer, spans), &self.unread[start..end])? == Next::Stop {
+                    return Ok(Next::Stop);
                 }
                 start = end;
             }
@@ -54,7 +54,7 @@ impl RequestSplitter {
                 })?;
             }
             if start == 0 {
-                return Ok(Next::More);
+                return Ok(Next::Continue);
             }
             self.unread.drain(..start);
         }
@@ -73,27 +73,27 @@ impl Quarantine {
     /// The file cannot be read.
     pub fn requests(
         &self,
-        kept: &Kept,
+        saved: &QuarantineFile,
         skipped: usize,
         count: usize,
     ) -> io::Result<Vec<Vec<Vec<u8>>>> {
-        let mut file = File::open(self.path(kept))?;
-        let (mut cutter, mut piece) = (RequestSplitter::default(), vec![0; STEP]);
+        let mut file = File::open(self.path(saved))?;
+        let (mut splitter, mut chunk) = (RequestSplitter::default(), vec![0; READ_SIZE]);
         let (mut requests, mut number) = (Vec::new(), 0);
         while requests.len() < count {
-            let length = file.read(&mut piece)?;
+            let length = file.read(&mut chunk)?;
             if length == 0 {
                 break;
             }
-            cutter.add(&piece[..length], |args, _| {
+            splitter.add(&chunk[..length], |args, _| {
                 number += 1;
                 if number > skipped {
                     let words = (0..args.len()).map(|i| args.at(i).to_vec());
                     requests.push(words.collect());
                 }
                 Ok(match requests.len() < count {
-                    true => Next::More,
-                    false => Next::Enough,
+                    true => Next::Continue,
+                    false => Next::Stop,
                 })
             })?;
         }

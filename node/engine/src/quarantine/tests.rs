@@ -4,30 +4,30 @@ use std::slice::from_ref;
 use super::*;
 
 /// A quarantine in a temporary directory, removed on drop.
-struct Stage {
+struct Fixture {
     parent: PathBuf,
     quarantine: Quarantine,
 }
 
-impl Stage {
-    fn new(name: &str) -> Stage {
+impl Fixture {
+    fn new(name: &str) -> Fixture {
         let name = format!("almandine-quarantine-{name}-{}", std::process::id());
         let parent = std::env::temp_dir().join(name);
-        fs::create_dir_all(&parent).expect("a directory");
+        fs::create_dir_all(&parent).expect("create directory");
         let quarantine = Quarantine::new(parent.join("quarantine"));
-        Stage { parent, quarantine }
+        Fixture { parent, quarantine }
     }
 
     /// Quarantines `stream`, which starts at offset `from`, reading `step` bytes at a time.
-    fn keep(&self, stream: &str, from: u64, time_ms: u64, step: usize) -> Outcome {
+    fn save(&self, stream: &str, from: u64, time_ms: u64, step: usize) -> Outcome {
         let stream = stream.replace(';', "\r\n").into_bytes();
         let suffix = suffix(from, from + stream.len() as u64);
-        let kept = self.quarantine.keep(suffix, time_ms, |at, into| {
+        let saved = self.quarantine.save(suffix, time_ms, |at, into| {
             let rest = &stream[(at - from) as usize..];
             into.extend_from_slice(&rest[..rest.len().min(step)]);
             Ok(())
         });
-        kept.expect("a disk")
+        saved.expect("save suffix")
     }
 
     fn names(&self) -> Vec<String> {
@@ -35,14 +35,14 @@ impl Stage {
         let entries = entries
             .into_iter()
             .flatten()
-            .map(|entry| entry.expect("an entry"));
+            .map(|entry| entry.expect("read directory entry"));
         entries
             .map(|entry| entry.file_name().into_string().expect("text"))
             .collect()
     }
 }
 
-impl Drop for Stage {
+impl Drop for Fixture {
     fn drop(&mut self) {
         // Best effort: a leftover in the temp directory is harmless.
         let _ = fs::remove_dir_all(&self.parent);
@@ -62,22 +62,25 @@ const STREAM: &str =
     "*1;$4;PING;*3;$3;SET;$1;a;$2;\r\0;*3;$8;REPLCONF;$6;GETACK;$1;*;*2;$3;DEL;$1;b;";
 
 #[test]
-fn what_changes_something_is_kept_as_it_stands_and_shown_in_parts() {
+fn saves_writes_verbatim_and_pages_through_them() {
     for step in [1, 7, 1000] {
-        let stage = Stage::new("kept");
-        let Outcome::Kept(kept, 2) = stage.keep(STREAM, 100, 5000, step) else {
-            panic!("two requests are kept");
+        let fixture = Fixture::new("kept");
+        let Outcome::Saved(saved, 2) = fixture.save(STREAM, 100, 5000, step) else {
+            panic!("expected two saved requests");
         };
-        let file = fs::read(stage.quarantine.path(&kept)).expect("a file");
+        let file = fs::read(fixture.quarantine.path(&saved)).expect("read file");
         assert_eq!(
             String::from_utf8_lossy(&file),
             "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$2\r\n\r\0\r\n*2\r\n$3\r\nDEL\r\n$1\r\nb\r\n"
         );
-        assert_eq!(kept.bytes, file.len() as u64);
-        assert_eq!(stage.quarantine.list().expect("a disk"), from_ref(&kept));
+        assert_eq!(saved.bytes, file.len() as u64);
+        assert_eq!(
+            fixture.quarantine.list().expect("list files"),
+            from_ref(&saved)
+        );
         let shown = |skipped, count| {
-            let requests = stage.quarantine.requests(&kept, skipped, count);
-            let requests = requests.expect("a file").into_iter();
+            let requests = fixture.quarantine.requests(&saved, skipped, count);
+            let requests = requests.expect("read requests").into_iter();
             let joined = requests.map(|words: Vec<Vec<u8>>| words.join(&b' '));
             joined.collect::<Vec<_>>()
         };
@@ -90,87 +93,93 @@ fn what_changes_something_is_kept_as_it_stands_and_shown_in_parts() {
 }
 
 #[test]
-fn the_same_suffix_is_kept_once_and_signs_of_life_are_not() {
-    let stage = Stage::new("once");
-    let first = stage.keep(STREAM, 100, 5000, 1000);
-    let Outcome::Kept(kept, _) = first else {
+fn skips_duplicate_and_keepalive_only_suffixes() {
+    let fixture = Fixture::new("once");
+    let first = fixture.save(STREAM, 100, 5000, 1000);
+    let Outcome::Saved(saved, _) = first else {
         panic!("{first:?}");
     };
     assert_eq!(
-        stage.keep(STREAM, 100, 6000, 1000),
-        Outcome::Known(kept.clone())
+        fixture.save(STREAM, 100, 6000, 1000),
+        Outcome::AlreadySaved(saved.clone())
     );
-    assert_eq!(stage.keep("*1;$4;ping;", 100, 6000, 1000), Outcome::Idle);
-    assert_eq!(stage.names(), [kept.name()]);
+    assert_eq!(
+        fixture.save("*1;$4;ping;", 100, 6000, 1000),
+        Outcome::NoWrites
+    );
+    assert_eq!(fixture.names(), [saved.name()]);
 }
 
 #[test]
-fn what_cannot_be_read_to_its_end_leaves_nothing() {
-    let stage = Stage::new("broken");
+fn read_error_leaves_no_file() {
+    let fixture = Fixture::new("broken");
     let lost = |_: u64, _: &mut Vec<u8>| Err(ErrorKind::NotFound.into());
-    let error = stage.quarantine.keep(suffix(1, 9), 1, lost);
+    let error = fixture.quarantine.save(suffix(1, 9), 1, lost);
     assert_eq!(error.expect_err("lost").kind(), ErrorKind::NotFound);
-    assert_eq!(stage.names(), Vec::<String>::new());
+    assert_eq!(fixture.names(), Vec::<String>::new());
 }
 
 #[test]
-fn what_nobody_understands_is_kept_as_it_is() {
+fn saves_unparseable_bytes_verbatim() {
     for step in [1, 1000] {
-        for (stream, understood) in [("*1;$4;PING;*2;$3;", ""), ("*1;$1;a;*2;?;*1;$1;b;", "a")] {
-            let stage = Stage::new("foreign");
-            let Outcome::Kept(kept, requests) = stage.keep(stream, 1, 1, step) else {
-                panic!("it is kept");
+        for (stream, parsed) in [("*1;$4;PING;*2;$3;", ""), ("*1;$1;a;*2;?;*1;$1;b;", "a")] {
+            let fixture = Fixture::new("foreign");
+            let Outcome::Saved(saved, requests) = fixture.save(stream, 1, 1, step) else {
+                panic!("expected a saved file");
             };
-            assert_eq!(requests, 1 + understood.len() as u64);
-            let file = fs::read(stage.quarantine.path(&kept)).expect("a file");
+            assert_eq!(requests, 1 + parsed.len() as u64);
+            let file = fs::read(fixture.quarantine.path(&saved)).expect("read file");
             let expected = stream.replace("*1;$4;PING;", "").replace(';', "\r\n");
             assert_eq!(String::from_utf8_lossy(&file), expected);
-            assert_eq!(kept.bytes, file.len() as u64);
+            assert_eq!(saved.bytes, file.len() as u64);
         }
     }
 }
 
 #[test]
-fn the_oldest_files_go_and_the_newest_one_stays() {
-    let stage = Stage::new("bound");
-    let files: Vec<Kept> = [30, 10, 20]
+fn shrink_removes_oldest_and_keeps_newest() {
+    let fixture = Fixture::new("bound");
+    let files: Vec<QuarantineFile> = [30, 10, 20]
         .into_iter()
-        .map(|time| match stage.keep(STREAM, time, time, 1000) {
-            Outcome::Kept(kept, _) => kept,
+        .map(|time| match fixture.save(STREAM, time, time, 1000) {
+            Outcome::Saved(saved, _) => saved,
             other => panic!("{other:?}"),
         })
         .collect();
     let [newest, oldest, middle] = &files[..] else {
-        panic!("three files");
+        panic!("expected three files");
     };
     let size = newest.bytes;
-    let shrink = |most| {
-        stage
+    let shrink = |max_bytes| {
+        fixture
             .quarantine
-            .shrink(Form::Commands, most)
-            .expect("a disk")
+            .shrink(FileFormat::Commands, max_bytes)
+            .expect("shrink quarantine")
     };
     assert_eq!(shrink(3 * size), []);
     assert_eq!(shrink(3 * size - 1), from_ref(oldest));
     assert_eq!(shrink(0), from_ref(middle));
     assert_eq!(shrink(0), []);
-    assert_eq!(stage.quarantine.list().expect("a disk"), from_ref(newest));
-    stage.quarantine.remove(newest).expect("a disk");
-    assert_eq!(stage.names(), Vec::<String>::new());
+    assert_eq!(
+        fixture.quarantine.list().expect("list files"),
+        from_ref(newest)
+    );
+    fixture.quarantine.remove(newest).expect("remove file");
+    assert_eq!(fixture.names(), Vec::<String>::new());
 }
 
 #[test]
-fn only_our_own_names_are_found() {
-    let stage = Stage::new("names");
-    let Outcome::Kept(kept, _) = stage.keep(STREAM, 7, 8, 1000) else {
-        panic!("it is kept");
+fn finds_only_canonical_names() {
+    let fixture = Fixture::new("names");
+    let Outcome::Saved(saved, _) = fixture.save(STREAM, 7, 8, 1000) else {
+        panic!("expected a saved file");
     };
-    let name = kept.name();
-    let find = |name: &str| stage.quarantine.find(name.as_bytes()).expect("a disk");
-    assert_eq!(find(&name), Some(kept));
-    let outside = stage.parent.join("outside.resp");
-    fs::write(outside, "*1\r\n$4\r\nPING\r\n").expect("a file");
-    fs::write(stage.parent.join("quarantine/notes"), "mine").expect("a file");
+    let name = saved.name();
+    let find = |name: &str| fixture.quarantine.find(name.as_bytes()).expect("find file");
+    assert_eq!(find(&name), Some(saved));
+    let outside = fixture.parent.join("outside.resp");
+    fs::write(outside, "*1\r\n$4\r\nPING\r\n").expect("write file");
+    fs::write(fixture.parent.join("quarantine/notes"), "mine").expect("write file");
     for other in [
         "../outside.resp",
         "notes",
@@ -184,5 +193,5 @@ fn only_our_own_names_are_found() {
     ] {
         assert_eq!(find(other), None, "{other}");
     }
-    assert_eq!(stage.quarantine.list().expect("a disk").len(), 1);
+    assert_eq!(fixture.quarantine.list().expect("list files").len(), 1);
 }

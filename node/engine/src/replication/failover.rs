@@ -37,9 +37,9 @@ pub enum Failover {
 pub enum Step {
     Wait,
     /// Promote the replica at this address.
-    HandOver(String, u16),
+    Promote(String, u16),
     /// The deadline has passed.
-    GiveUp,
+    Abort,
 }
 
 impl Failover {
@@ -58,19 +58,19 @@ impl Plan {
     pub fn step(&self, replicas: &[Arc<Replica>], offset: u64, now_ms: i64) -> Step {
         if self.deadline_ms.is_some_and(|deadline| now_ms >= deadline) {
             return match &self.target {
-                Some((host, port)) if self.is_forced => Step::HandOver(host.clone(), *port),
-                _ => Step::GiveUp,
+                Some((host, port)) if self.is_forced => Step::Promote(host.clone(), *port),
+                _ => Step::Abort,
             };
         }
-        let may_lead = |replica: &&Arc<Replica>| {
-            let is_meant = match &self.target {
+        let is_eligible = |replica: &&Arc<Replica>| {
+            let is_target = match &self.target {
                 Some((host, port)) => replica.is_at(host, *port),
                 None => true,
             };
-            is_meant && replica.has(offset, false)
+            is_target && replica.has_reached(offset, false)
         };
-        match replicas.iter().find(may_lead) {
-            Some(replica) => Step::HandOver(replica.ip.clone(), replica.port),
+        match replicas.iter().find(is_eligible) {
+            Some(replica) => Step::Promote(replica.ip.clone(), replica.port),
             None => Step::Wait,
         }
     }
@@ -88,7 +88,7 @@ mod tests {
 
     fn replica(id: u64, acknowledged: u64) -> Arc<Replica> {
         let replica = Replica::new(id, "Host".into(), id as u16, None);
-        replica.enter(ReplicaState::Online);
+        replica.set_state(ReplicaState::Online);
         replica.acknowledge(acknowledged, None, 1);
         Arc::new(replica)
     }
@@ -101,19 +101,19 @@ mod tests {
         }
     }
 
-    fn to(port: u16, host: &str) -> Step {
-        Step::HandOver(host.to_owned(), port)
+    fn promote(port: u16, host: &str) -> Step {
+        Step::Promote(host.to_owned(), port)
     }
 
     #[test]
-    fn the_first_replica_that_has_everything_takes_over_unless_one_is_named() {
+    fn promotes_target_or_first_caught_up_replica() {
         let replicas = [replica(1, 90), replica(2, 100), replica(3, 100)];
         let any = plan(None, None, false);
-        assert_eq!(any.step(&replicas, 100, 0), to(2, "Host"));
+        assert_eq!(any.step(&replicas, 100, 0), promote(2, "Host"));
         assert_eq!(any.step(&replicas, 101, 0), Step::Wait);
         assert_eq!(
             plan(Some(3), None, false).step(&replicas, 100, 0),
-            to(3, "Host")
+            promote(3, "Host")
         );
         assert_eq!(
             plan(Some(1), None, false).step(&replicas, 100, 0),
@@ -122,20 +122,20 @@ mod tests {
         assert_eq!(
             plan(Some(4), None, false).step(&replicas, 100, 0),
             Step::Wait,
-            "it may come back"
+            "the target may reconnect"
         );
-        replicas[1].enter(ReplicaState::Copying);
-        assert_eq!(any.step(&replicas, 100, 0), to(3, "Host"));
+        replicas[1].set_state(ReplicaState::SendingSnapshot);
+        assert_eq!(any.step(&replicas, 100, 0), promote(3, "Host"));
     }
 
     #[test]
-    fn at_the_deadline_it_is_given_up_or_forced() {
+    fn aborts_or_forces_at_deadline() {
         let replicas = [replica(1, 90)];
-        let patient = plan(Some(1), Some(50), false);
-        assert_eq!(patient.step(&replicas, 100, 49), Step::Wait);
-        assert_eq!(patient.step(&replicas, 100, 50), Step::GiveUp);
+        let unforced = plan(Some(1), Some(50), false);
+        assert_eq!(unforced.step(&replicas, 100, 49), Step::Wait);
+        assert_eq!(unforced.step(&replicas, 100, 50), Step::Abort);
         let forced = plan(Some(1), Some(50), true);
         assert_eq!(forced.step(&replicas, 100, 49), Step::Wait);
-        assert_eq!(forced.step(&[], 100, 50), to(1, "host"));
+        assert_eq!(forced.step(&[], 100, 50), promote(1, "host"));
     }
 }

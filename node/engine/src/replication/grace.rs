@@ -33,7 +33,7 @@ struct State {
 struct Period {
     /// The period ends early when this offset is confirmed.
     offset: u64,
-    began: Instant,
+    started: Instant,
     until: Instant,
 }
 
@@ -75,27 +75,27 @@ impl Period {
 
 impl Grace {
     /// Starts or extends a period if a shard was slow between two ticks.
-    pub fn note(&self, previous: Tick, tick: Tick, journal: &Journal) {
+    pub fn record_tick(&self, previous: Tick, tick: Tick, journal: &Journal) {
         let allowance = tick.allowance_since(previous);
         if allowance.is_zero() {
             return;
         }
         let period = &mut lock(&self.0).period;
-        let (began, until) = match period.filter(|it| it.is_unconfirmed(journal)) {
+        let (started, until) = match period.filter(|it| it.is_unconfirmed(journal)) {
             // The replicas have used up their time.
             Some(current) if current.until < previous.at => return,
-            Some(current) => (current.began, current.until.max(tick.at)),
+            Some(current) => (current.started, current.until.max(tick.at)),
             None => (tick.at, tick.at),
         };
         *period = Some(Period {
             offset: tick.offset,
-            began,
-            until: (until + allowance).min(began + PERIOD_MAX),
+            started,
+            until: (until + allowance).min(started + PERIOD_MAX),
         });
     }
 
     /// Records that the thread which reads the acknowledgements is running.
-    pub fn note_progress(&self, tick: Tick) {
+    pub fn record_progress(&self, tick: Tick) {
         lock(&self.0).ticked = Some(tick.at);
     }
 

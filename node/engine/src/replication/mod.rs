@@ -10,11 +10,11 @@
 //! Architecture invariant: no socket here. The role changes only on the shard's thread, so a batch never sees half a
 //! change. Each change increments the role epoch, which invalidates links started for an earlier role.
 
-mod awaited;
-mod copy_end;
 mod failover;
 mod grace;
+mod rdb_framing;
 mod replica;
+mod required_acks;
 mod upstream;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,11 +25,11 @@ use std::time::{Duration, Instant};
 use almandine_cluster::id::NodeId;
 use almandine_protocol::Limits;
 
-pub use copy_end::CopyEnd;
 pub use failover::{Failover, Plan, Step};
 pub use grace::{Grace, Tick};
-pub use replica::{Announced, Attachment, Replica, ReplicaState, Start};
-pub use upstream::{LinkState, Obstacle, Upstream};
+pub use rdb_framing::RdbFraming;
+pub use replica::{ReplconfOptions, Replica, ReplicaState, SyncKind, SyncRequest};
+pub use upstream::{Incompatibility, LinkState, Upstream};
 
 /// Parser limits for the replication stream. A replica must accept whatever its primary sends.
 pub const STREAM_LIMITS: Limits = Limits {
@@ -41,7 +41,7 @@ pub const STREAM_LIMITS: Limits = Limits {
 };
 
 /// How long a replica that has disconnected is expected back.
-const RETURN_TIME: Duration = Duration::from_secs(600);
+const RECONNECT_WINDOW: Duration = Duration::from_secs(600);
 
 /// The node's role, its primary and its replicas.
 #[derive(Debug, Default)]
@@ -50,21 +50,21 @@ pub struct Replication {
     is_connected: AtomicBool,
     is_emptied: AtomicBool,
     /// Incremented on every role change.
-    changes: AtomicU64,
+    role_epoch: AtomicU64,
     upstream: Mutex<Option<Upstream>>,
     replicas: Mutex<BTreeMap<u64, Arc<Replica>>>,
     count: AtomicUsize,
     /// Whether a replica is attached, or was recently.
-    is_heard: AtomicBool,
-    good: AtomicUsize,
+    has_recent_replicas: AtomicBool,
+    good_replicas: AtomicUsize,
     /// The replicas that replies wait for.
     awaited: Mutex<BTreeSet<NodeId>>,
     /// Number of clients in WAIT or WAITAOF.
-    waiting: AtomicUsize,
+    ack_waiters: AtomicUsize,
     failover: Mutex<Failover>,
     is_failing_over: AtomicBool,
     /// When a replica last disconnected, or this node was promoted.
-    departed: Mutex<Option<Instant>>,
+    last_disconnect: Mutex<Option<Instant>>,
     /// Extra time for replicas after a slow write.
     pub grace: Grace,
     /// INFO stats.
@@ -79,9 +79,9 @@ pub struct Counters {
     /// `sync_partial_ok`
     pub partial: AtomicU64,
     /// `sync_partial_err`
-    pub refused: AtomicU64,
+    pub partial_errors: AtomicU64,
     /// Commands from the primary that returned an error.
-    pub unexpected: AtomicU64,
+    pub unexpected_errors: AtomicU64,
     /// Bytes received from the primary.
     pub received: AtomicU64,
     /// Bytes sent to replicas.
@@ -90,10 +90,10 @@ pub struct Counters {
 
 /// A snapshot of the role that stays constant during a batch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct RoleStatus {
     pub is_replica: bool,
     /// Whether the node is a replica whose link to the primary is down.
-    pub is_cut_off: bool,
+    pub is_link_down: bool,
 }
 
 impl Replication {
@@ -103,36 +103,36 @@ impl Replication {
     }
 
     #[inline]
-    pub fn standing(&self) -> Standing {
+    pub fn role_status(&self) -> RoleStatus {
         let is_replica = self.is_replica();
-        Standing {
+        RoleStatus {
             is_replica,
-            is_cut_off: is_replica && !self.is_connected.load(Ordering::Acquire),
+            is_link_down: is_replica && !self.is_connected.load(Ordering::Acquire),
         }
     }
 
     /// Makes the node a replica of `host:port`.
-    pub fn follow(&self, host: &str, port: u16, now_ms: i64) {
+    pub fn become_replica(&self, host: &str, port: u16, now_ms: i64) {
         let mut upstream = self.upstream();
         *upstream = Some(Upstream::new(host, port, now_ms));
-        self.changed(true);
+        self.set_role(true);
     }
 
     /// Makes the node a primary. Returns `false` if it already was one.
-    pub fn lead(&self) -> bool {
+    pub fn promote(&self) -> bool {
         let mut upstream = self.upstream();
         let was_replica = upstream.take().is_some();
         if was_replica {
-            self.changed(false);
-            *lock(&self.departed) = Some(Instant::now());
+            self.set_role(false);
+            *lock(&self.last_disconnect) = Some(Instant::now());
         }
         was_replica
     }
 
-    fn changed(&self, is_replica: bool) {
+    fn set_role(&self, is_replica: bool) {
         self.is_connected.store(false, Ordering::Release);
         self.is_replica.store(is_replica, Ordering::Release);
-        self.changes.fetch_add(1, Ordering::AcqRel);
+        self.role_epoch.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Returns whether the keys were flushed for a full resync that has not completed. The files and replicas still
@@ -147,8 +147,8 @@ impl Replication {
     }
 
     /// Returns the number of role changes so far.
-    pub fn changes(&self) -> u64 {
-        self.changes.load(Ordering::Acquire)
+    pub fn role_epoch(&self) -> u64 {
+        self.role_epoch.load(Ordering::Acquire)
     }
 
     /// Locks the state of the link to the primary, which is `None` on a primary.
@@ -157,12 +157,15 @@ impl Replication {
     }
 
     /// Updates the link state, unless the link belongs to an outdated `role_epoch`.
-    pub fn link(&self, changes: u64, state: LinkState, now_ms: i64) {
+    pub fn set_link_state(&self, role_epoch: u64, state: LinkState, now_ms: i64) {
         let mut upstream = self.upstream();
-        let Some(upstream) = upstream.as_mut().filter(|_| self.changes() == changes) else {
+        let Some(upstream) = upstream
+            .as_mut()
+            .filter(|_| self.role_epoch() == role_epoch)
+        else {
             return;
         };
-        upstream.enter(state, now_ms);
+        upstream.set_state(state, now_ms);
         let is_connected = state == LinkState::Connected;
         self.is_connected.store(is_connected, Ordering::Release);
     }
@@ -172,7 +175,7 @@ impl Replication {
         let mut replicas = lock(&self.replicas);
         replicas.insert(replica.id, replica);
         self.count.store(replicas.len(), Ordering::Release);
-        self.is_heard.store(true, Ordering::Release);
+        self.has_recent_replicas.store(true, Ordering::Release);
     }
 
     /// Unregisters a replica.
@@ -180,12 +183,12 @@ impl Replication {
         let mut replicas = lock(&self.replicas);
         replicas.remove(&id);
         self.count.store(replicas.len(), Ordering::Release);
-        *lock(&self.departed) = Some(Instant::now());
+        *lock(&self.last_disconnect) = Some(Instant::now());
     }
 
     /// Returns whether a replica or former primary may soon request a partial resync.
-    pub fn expects_return(&self) -> bool {
-        lock(&self.departed).is_some_and(|at| at.elapsed() < RETURN_TIME)
+    pub fn expects_reconnect(&self) -> bool {
+        lock(&self.last_disconnect).is_some_and(|at| at.elapsed() < RECONNECT_WINDOW)
     }
 
     /// Returns whether any replica is attached.
@@ -196,13 +199,14 @@ impl Replication {
 
     /// Returns whether PUBLISH must be propagated: a replica is attached, or may reconnect for a partial resync.
     #[inline]
-    pub fn is_heard(&self) -> bool {
-        self.is_heard.load(Ordering::Acquire)
+    pub fn has_recent_replicas(&self) -> bool {
+        self.has_recent_replicas.load(Ordering::Acquire)
     }
 
     /// Stops expecting disconnected replicas to reconnect.
-    pub fn expect_nobody(&self) {
-        self.is_heard.store(self.has_replicas(), Ordering::Release);
+    pub fn stop_expecting_replicas(&self) {
+        self.has_recent_replicas
+            .store(self.has_replicas(), Ordering::Release);
     }
 
     /// All replicas, oldest first.
@@ -213,33 +217,33 @@ impl Replication {
     /// Counts the replicas that have acknowledged `offset`, or have fsynced it to their AOF if `on_disk`.
     pub fn count_acknowledged(&self, offset: u64, on_disk: bool) -> usize {
         let replicas = lock(&self.replicas);
-        let has = |replica: &&Arc<Replica>| replica.has(offset, on_disk);
-        replicas.values().filter(has).count()
+        let has_reached = |replica: &&Arc<Replica>| replica.has_reached(offset, on_disk);
+        replicas.values().filter(has_reached).count()
     }
 
     /// Counts the replicas whose lag is at most `max_lag_s` and caches the result.
     pub fn count_good(&self, max_lag_s: u32, now_ms: i64) -> usize {
         let replicas = lock(&self.replicas);
         let is_good = |replica: &&Arc<Replica>| replica.is_good(max_lag_s, now_ms);
-        let good = replicas.values().filter(is_good).count();
-        self.good.store(good, Ordering::Release);
-        good
+        let good_replicas = replicas.values().filter(is_good).count();
+        self.good_replicas.store(good_replicas, Ordering::Release);
+        good_replicas
     }
 
     /// Returns the last result of [`Replication::count_good`].
     #[inline]
-    pub fn good(&self) -> usize {
-        self.good.load(Ordering::Acquire)
+    pub fn good_replicas(&self) -> usize {
+        self.good_replicas.load(Ordering::Acquire)
     }
 
     /// Whether clients wait for acknowledgements.
-    pub fn is_awaited(&self) -> bool {
-        self.waiting.load(Ordering::Acquire) > 0
+    pub fn has_ack_waiters(&self) -> bool {
+        self.ack_waiters.load(Ordering::Acquire) > 0
     }
 
     /// Sets the number of clients that wait for acknowledgements.
-    pub fn set_waiting(&self, count: usize) {
-        self.waiting.store(count, Ordering::Release);
+    pub fn set_ack_waiters(&self, count: usize) {
+        self.ack_waiters.store(count, Ordering::Release);
     }
 
     /// Returns the state of the replica at `host:port`, if any.
@@ -254,8 +258,8 @@ impl Replication {
 
     /// Sets the FAILOVER state and returns the old one. Call only on the shard's thread.
     pub fn set_failover(&self, failover: Failover) -> Failover {
-        let is_on = failover != Failover::None;
-        self.is_failing_over.store(is_on, Ordering::Release);
+        let is_active = failover != Failover::None;
+        self.is_failing_over.store(is_active, Ordering::Release);
         std::mem::replace(&mut lock(&self.failover), failover)
     }
 
@@ -275,23 +279,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_of_an_earlier_role_is_not_heard() {
+    fn ignores_link_from_earlier_role() {
         let replication = Replication::default();
-        replication.follow("a", 1, 0);
-        let first = replication.changes();
-        replication.link(first, LinkState::Connected, 10);
+        replication.become_replica("a", 1, 0);
+        let first = replication.role_epoch();
+        replication.set_link_state(first, LinkState::Connected, 10);
         assert_eq!(
-            replication.standing(),
-            Standing {
+            replication.role_status(),
+            RoleStatus {
                 is_replica: true,
-                is_cut_off: false
+                is_link_down: false
             }
         );
-        replication.follow("b", 2, 20);
-        replication.link(first, LinkState::Connected, 30);
-        assert!(replication.standing().is_cut_off);
-        assert!(replication.lead() && !replication.lead());
-        assert_eq!(replication.standing(), Standing::default());
+        replication.become_replica("b", 2, 20);
+        replication.set_link_state(first, LinkState::Connected, 30);
+        assert!(replication.role_status().is_link_down);
+        assert!(replication.promote() && !replication.promote());
+        assert_eq!(replication.role_status(), RoleStatus::default());
     }
 
     #[test]
@@ -302,7 +306,7 @@ mod tests {
         }
         assert_eq!(replication.count_acknowledged(0, false), 0, "not online");
         for replica in replication.replicas() {
-            replica.enter(ReplicaState::Online);
+            replica.set_state(ReplicaState::Online);
             replica.acknowledge(100 * replica.id, Some(50), 1000);
         }
         assert_eq!(replication.count_acknowledged(100, false), 2);

@@ -13,7 +13,7 @@ pub enum ReplicaState {
     /// Waiting for the snapshot to start.
     Waiting,
     /// Receiving the snapshot.
-    Copying,
+    SendingSnapshot,
     /// Receiving the replication stream.
     Online,
 }
@@ -32,33 +32,33 @@ pub struct Replica {
     acknowledged: AtomicU64,
     synced: AtomicU64,
     confirmed: AtomicU64,
-    heard_ms: AtomicI64,
+    last_io_ms: AtomicI64,
     is_leaving: AtomicBool,
     is_detached: AtomicBool,
 }
 
 /// The options that a replica sent with REPLCONF before PSYNC.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Announced {
+pub struct ReplconfOptions {
     /// `listening-port`
     pub port: u16,
     /// `ip-address`, or `None` to use the peer address.
     pub ip: Option<String>,
     /// `capa eof`: supports an RDB payload of unknown length.
-    pub finds_end: bool,
+    pub capa_eof: bool,
     /// `capa psync2`: accepts a new replication ID with +CONTINUE.
-    pub takes_id: bool,
+    pub capa_psync2: bool,
     /// `node-id`
     pub node: Option<NodeId>,
     /// `rdb-only`: wants the snapshot without the stream.
-    pub only_copy: bool,
+    pub rdb_only: bool,
     /// `version`: can load RDB files of Valkey 9 or later.
     pub reads_valkey: bool,
     /// `capa rdb-redis`: can also load Redis RDB files. Sent only by Almandine.
     pub reads_redis: bool,
 }
 
-impl Announced {
+impl ReplconfOptions {
     /// Returns the RDB format to send. Prefers that of Redis if the replica loads both, because it keeps the file and
     /// other servers may start from it.
     pub fn family(&self) -> Family {
@@ -71,20 +71,20 @@ impl Announced {
 
 /// The kind of sync that a replica requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Start {
+pub enum SyncKind {
     /// Legacy SYNC, whose reply is just the snapshot.
-    Plain,
+    Legacy,
     /// PSYNC for a full resync.
-    Copy,
+    Full,
     /// PSYNC for a partial resync from this replication ID and offset.
-    At(Id, u64),
+    Partial(Id, u64),
 }
 
 /// Stored in the session by PSYNC to turn the connection into a replica link.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Attachment {
-    pub announced: Announced,
-    pub start: Start,
+pub struct SyncRequest {
+    pub replconf: ReplconfOptions,
+    pub kind: SyncKind,
 }
 
 impl ReplicaState {
@@ -92,7 +92,7 @@ impl ReplicaState {
     pub fn name(self) -> &'static str {
         match self {
             ReplicaState::Waiting => "wait_bgsave",
-            ReplicaState::Copying => "send_bulk",
+            ReplicaState::SendingSnapshot => "send_bulk",
             ReplicaState::Online => "online",
         }
     }
@@ -109,7 +109,7 @@ impl Replica {
             acknowledged: AtomicU64::new(0),
             synced: AtomicU64::new(0),
             confirmed: AtomicU64::new(0),
-            heard_ms: AtomicI64::new(0),
+            last_io_ms: AtomicI64::new(0),
             is_leaving: AtomicBool::new(false),
             is_detached: AtomicBool::new(false),
         }
@@ -138,12 +138,12 @@ impl Replica {
     pub fn state(&self) -> ReplicaState {
         match self.state.load(Ordering::Acquire) {
             0 => ReplicaState::Waiting,
-            1 => ReplicaState::Copying,
+            1 => ReplicaState::SendingSnapshot,
             _ => ReplicaState::Online,
         }
     }
 
-    pub fn enter(&self, state: ReplicaState) {
+    pub fn set_state(&self, state: ReplicaState) {
         self.state.store(state as u8, Ordering::Release);
     }
 
@@ -153,7 +153,7 @@ impl Replica {
         if let Some(synced) = synced {
             self.synced.fetch_max(synced, Ordering::AcqRel);
         }
-        self.hear(now_ms);
+        self.record_io(now_ms);
     }
 
     /// Like [`Replica::acknowledge`], for an explicit ACK. The offset that a replica attaches with is not confirmed,
@@ -170,8 +170,8 @@ impl Replica {
     }
 
     /// Records that data was received from the replica.
-    pub fn hear(&self, now_ms: i64) {
-        self.heard_ms.store(now_ms, Ordering::Release);
+    pub fn record_io(&self, now_ms: i64) {
+        self.last_io_ms.store(now_ms, Ordering::Release);
     }
 
     /// Returns the offset that the replica has reached.
@@ -180,7 +180,7 @@ impl Replica {
     }
 
     /// Returns whether the replica is online and has reached `offset`, or has fsynced it if `on_disk`.
-    pub fn has(&self, offset: u64, on_disk: bool) -> bool {
+    pub fn has_reached(&self, offset: u64, on_disk: bool) -> bool {
         let mark = match on_disk {
             true => &self.synced,
             false => &self.acknowledged,
@@ -195,15 +195,15 @@ impl Replica {
 
     /// Returns the seconds since data was last received from the replica.
     pub fn lag_s(&self, now_ms: i64) -> i64 {
-        match self.heard_ms.load(Ordering::Acquire) {
+        match self.last_io_ms.load(Ordering::Acquire) {
             0 => 0,
-            heard => (now_ms / 1000 - heard / 1000).max(0),
+            last_io => (now_ms / 1000 - last_io / 1000).max(0),
         }
     }
 
     /// Returns the Unix time in milliseconds at which data was last received.
-    pub fn heard_ms(&self) -> i64 {
-        self.heard_ms.load(Ordering::Acquire)
+    pub fn last_io_ms(&self) -> i64 {
+        self.last_io_ms.load(Ordering::Acquire)
     }
 
     /// Whether it counts for `min-replicas-to-write`.

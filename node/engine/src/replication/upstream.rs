@@ -19,11 +19,11 @@ pub enum LinkState {
 
 /// A key or command from the primary that this node cannot apply.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Obstacle {
+pub struct Incompatibility {
     /// A description that is the same on every attempt.
-    pub what: String,
+    pub reason: String,
     /// The offset in the stream or the snapshot.
-    pub place: String,
+    pub location: String,
 }
 
 #[derive(Debug, Clone)]
@@ -33,13 +33,13 @@ pub struct Upstream {
     pub port: u16,
     pub state: LinkState,
     /// Time at which data was last received, in Unix milliseconds.
-    pub heard_ms: i64,
+    pub last_io_ms: i64,
     /// Time at which the link last went up or down.
     pub since_ms: i64,
     /// Total duration of past outages.
     pub down_ms: i64,
     /// Total size of the snapshot, if known, and bytes received.
-    pub copy: (Option<u64>, u64),
+    pub transfer: (Option<u64>, u64),
     /// Progress in keys while the snapshot is loading.
     pub keys: Option<Progress>,
     /// Connection attempts since the link was last up, and in total.
@@ -48,9 +48,9 @@ pub struct Upstream {
     pub failure: Option<(String, i64)>,
 }
 
-impl std::fmt::Display for Obstacle {
+impl std::fmt::Display for Incompatibility {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}, at {}", self.what, self.place)
+        write!(f, "{}, at {}", self.reason, self.location)
     }
 }
 
@@ -76,10 +76,10 @@ impl Upstream {
             host: host.to_owned(),
             port,
             state: LinkState::Connect,
-            heard_ms: now_ms,
+            last_io_ms: now_ms,
             since_ms: now_ms,
             down_ms: 0,
-            copy: (None, 0),
+            transfer: (None, 0),
             keys: None,
             attempts: (0, 0),
             failure: None,
@@ -91,7 +91,7 @@ impl Upstream {
         self.host.eq_ignore_ascii_case(host) && self.port == port
     }
 
-    pub(super) fn enter(&mut self, state: LinkState, now_ms: i64) {
+    pub(super) fn set_state(&mut self, state: LinkState, now_ms: i64) {
         let was_up = self.state == LinkState::Connected;
         let is_up = state == LinkState::Connected;
         if is_up && !was_up {
@@ -107,10 +107,10 @@ impl Upstream {
             self.attempts.1 += 1;
         }
         if state == LinkState::Sync && self.state != LinkState::Sync {
-            (self.copy, self.keys) = ((None, 0), None);
+            (self.transfer, self.keys) = ((None, 0), None);
         }
         self.state = state;
-        self.heard_ms = now_ms;
+        self.last_io_ms = now_ms;
     }
 }
 
@@ -119,15 +119,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_without_a_link_is_counted() {
+    fn accumulates_downtime() {
         let mut upstream = Upstream::new("h", 1, 1000);
-        upstream.enter(LinkState::Connecting, 2000);
+        upstream.set_state(LinkState::Connecting, 2000);
         assert_eq!((upstream.since_ms, upstream.attempts), (1000, (1, 1)));
-        upstream.enter(LinkState::Connected, 4000);
+        upstream.set_state(LinkState::Connected, 4000);
         assert_eq!((upstream.down_ms, upstream.since_ms), (3000, 4000));
-        upstream.enter(LinkState::Connect, 9000);
-        upstream.enter(LinkState::Connecting, 9000);
-        upstream.enter(LinkState::Connected, 10_000);
+        upstream.set_state(LinkState::Connect, 9000);
+        upstream.set_state(LinkState::Connecting, 9000);
+        upstream.set_state(LinkState::Connected, 10_000);
         assert_eq!((upstream.down_ms, upstream.attempts), (4000, (0, 2)));
     }
 }

@@ -20,18 +20,18 @@ pub struct Clients {
     /// CLIENT TRACKING.
     pub tracking: u64,
     /// Clients with subscriptions.
-    pub listening: u64,
+    pub subscribed: u64,
     /// Number of watching clients and of watched keys.
     pub watching: (u64, u64),
     /// Clients blocked with a timeout.
     pub with_deadline: u64,
     /// Keys that have blocked clients.
-    pub awaited_keys: u64,
+    pub blocking_keys: u64,
 }
 
 impl Clients {
-    pub fn take(source: &Source<'_>) -> Clients {
-        let (node, others) = (source.shared.node, source.others);
+    pub fn collect(source: &Source<'_>) -> Clients {
+        let (node, others) = (source.shared.node, source.interests);
         let all = node.clients.all();
         let longest = |buffer: fn(&Client) -> &AtomicU64| {
             let sizes = all
@@ -47,16 +47,16 @@ impl Clients {
             longest_output: longest(|client| &client.output_buffer),
             blocked: (others.blocked.count() + node.pause.waiting()) as u64,
             tracking: others.tracking.client_count() as u64,
-            listening: others.pubsub.borrow().subscriber_count() as u64,
+            subscribed: others.pubsub.borrow().subscriber_count() as u64,
             watching: (watching as u64, watched as u64),
             with_deadline: others.blocked.deadline_count() as u64,
-            awaited_keys: others.blocked.key_count() as u64,
+            blocking_keys: others.blocked.key_count() as u64,
         }
     }
 
     /// Writes the INFO fields.
-    pub fn fields(&self, to: &mut dyn Fields) {
-        to.numbers(&[
+    pub fn fields(&self, out: &mut dyn Fields) {
+        out.numbers(&[
             ("connected_clients", self.connected),
             ("cluster_connections", 0),
             ("maxclients", self.limit),
@@ -64,11 +64,11 @@ impl Clients {
             ("client_recent_max_output_buffer", self.longest_output),
             ("blocked_clients", self.blocked),
             ("tracking_clients", self.tracking),
-            ("pubsub_clients", self.listening),
+            ("pubsub_clients", self.subscribed),
             ("watching_clients", self.watching.0),
             ("clients_in_timeout_table", self.with_deadline),
             ("total_watched_keys", self.watching.1),
-            ("total_blocking_keys", self.awaited_keys),
+            ("total_blocking_keys", self.blocking_keys),
             ("total_blocking_keys_on_nokey", 0),
         ]);
     }

@@ -13,17 +13,17 @@ const SLOW_MAX: usize = 10;
 
 /// Statistics of the commands that have been used, in command table order.
 #[derive(Debug, Clone, Default)]
-pub struct Commands(pub Vec<Asked>);
+pub struct Commands(pub Vec<CommandStat>);
 
 /// Statistics of one command.
 #[derive(Debug, Clone, Copy)]
-pub struct Asked {
+pub struct CommandStat {
     pub name: &'static str,
     pub calls: u64,
     /// Total execution time.
     pub micros: u64,
     /// Mean execution time.
-    pub micros_each: f64,
+    pub micros_per_call: f64,
     /// Calls rejected before execution.
     pub rejected: u64,
     /// Calls that returned an error.
@@ -71,44 +71,44 @@ pub struct SlowLog {
 }
 
 impl Commands {
-    pub fn take(source: &Source<'_>) -> Commands {
+    pub fn collect(source: &Source<'_>) -> Commands {
         let rows = source
             .stats
             .index
             .ids()
             .map(|id| (source.stats.index[id].name, source.stats.commands.row(id)));
         let rows = rows.filter(|(_, row)| !row.is_empty());
-        let asked = rows.map(|(name, row)| Asked {
+        let stats = rows.map(|(name, row)| CommandStat {
             name,
             calls: row.calls,
             micros: row.micros(),
-            micros_each: row.micros_each(),
+            micros_per_call: row.micros_per_call(),
             rejected: row.rejected,
             failed: row.failed,
         });
-        Commands(asked.collect())
+        Commands(stats.collect())
     }
 
     /// Writes the INFO fields.
-    pub fn fields(&self, to: &mut dyn Fields) {
-        for asked in &self.0 {
+    pub fn fields(&self, out: &mut dyn Fields) {
+        for stat in &self.0 {
             let text = format_args!(
                 "calls={},usec={},usec_per_call={:.2},rejected_calls={},failed_calls={}",
-                asked.calls, asked.micros, asked.micros_each, asked.rejected, asked.failed
+                stat.calls, stat.micros, stat.micros_per_call, stat.rejected, stat.failed
             );
-            to.field(&format!("cmdstat_{}", asked.name), Value::Composed(text));
+            out.field(&format!("cmdstat_{}", stat.name), Value::Formatted(text));
         }
     }
 }
 
 impl Latencies {
-    pub fn take(source: &Source<'_>) -> Latencies {
+    pub fn collect(source: &Source<'_>) -> Latencies {
         let params = source.shared.params;
         if !params.latency_tracking {
             return Latencies::default();
         }
         let wanted = &params.latency_tracking_info_percentiles;
-        let of = |id: CommandId| {
+        let latency_of = |id: CommandId| {
             let row = source.stats.commands.row(id);
             let distribution = row.distribution()?;
             let times = wanted
@@ -123,26 +123,26 @@ impl Latencies {
                 distribution,
             })
         };
-        Latencies(source.stats.index.ids().filter_map(of).collect())
+        Latencies(source.stats.index.ids().filter_map(latency_of).collect())
     }
 
     /// Writes the INFO fields.
-    pub fn fields(&self, to: &mut dyn Fields) {
+    pub fn fields(&self, out: &mut dyn Fields) {
         for latency in &self.0 {
             let times = latency.percentiles.iter();
             let times = times.map(|(percentile, micros)| format!("p{percentile}={micros:.3}"));
             let times: Vec<String> = times.collect();
             let name = format!("latency_percentiles_usec_{}", latency.name);
-            to.text(&name, &times.join(","));
+            out.text(&name, &times.join(","));
         }
     }
 }
 
 impl Errors {
     /// Collects the counts. Protocol errors, which the connections reply to directly, are added under ERR.
-    pub fn take(source: &Source<'_>) -> Errors {
+    pub fn collect(source: &Source<'_>) -> Errors {
         let traffic = source.shared.node.traffic.totals();
-        let unparsed = traffic.since(source.stats.zero.traffic).protocol_errors;
+        let unparsed = traffic.since(source.stats.baseline.traffic).protocol_errors;
         let mut errors = source.stats.errors.clone();
         if unparsed > 0 {
             errors.count_many("ERR", unparsed);
@@ -151,16 +151,16 @@ impl Errors {
     }
 
     /// Writes the INFO fields.
-    pub fn fields(&self, to: &mut dyn Fields) {
+    pub fn fields(&self, out: &mut dyn Fields) {
         for (code, count) in self.0.iter() {
             let count = format_args!("count={count}");
-            to.field(&format!("errorstat_{code}"), Value::Composed(count));
+            out.field(&format!("errorstat_{code}"), Value::Formatted(count));
         }
     }
 }
 
 impl Events {
-    pub fn take(source: &Source<'_>) -> Events {
+    pub fn collect(source: &Source<'_>) -> Events {
         let events = source.stats.latency.events().filter_map(|(name, series)| {
             let last = series.samples().next_back()?;
             Some(Event {
@@ -174,7 +174,7 @@ impl Events {
 }
 
 impl SlowLog {
-    pub fn take(source: &Source<'_>) -> SlowLog {
+    pub fn collect(source: &Source<'_>) -> SlowLog {
         let entries = source.stats.log.entries(Kind::Slow);
         SlowLog {
             len: entries.len() as u64,

@@ -23,10 +23,10 @@ pub struct Counters {
     /// Total command execution time.
     pub commands_micros: u64,
     pub rates: Rates,
-    pub replication: Replicated,
+    pub replication: ReplicationCounters,
     pub keyspace: stats::Keyspace,
     /// Time for which memory has currently been over `maxmemory`.
-    pub excess_ms: u64,
+    pub over_limit_ms: u64,
     /// Percentage of sampled keys with a TTL that have already expired.
     pub stale: f64,
     /// Keys that are never evicted.
@@ -41,7 +41,7 @@ pub struct Counters {
     pub tracked: [u64; 3],
     /// Error replies.
     pub errors: u64,
-    pub denied: Denied,
+    pub denied: AclDenials,
     /// Batches that the shards have run.
     pub batches: Batches,
     /// `None` on a single-shard node.
@@ -50,9 +50,9 @@ pub struct Counters {
 
 /// ACL denials by reason.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Denied {
+pub struct AclDenials {
     /// AUTH with a wrong name or password.
-    pub log_ins: u64,
+    pub auth: u64,
     pub commands: u64,
     pub keys: u64,
     pub channels: u64,
@@ -61,15 +61,15 @@ pub struct Denied {
 
 /// Resync and replication traffic counters.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Replicated {
+pub struct ReplicationCounters {
     /// `sync_full`
     pub full: u64,
     /// `sync_partial_ok`
     pub partial: u64,
     /// `sync_partial_err`
-    pub refused: u64,
+    pub partial_errors: u64,
     /// Commands from the primary that returned an error.
-    pub unexpected: u64,
+    pub unexpected_errors: u64,
     /// Bytes received from the primary.
     pub received: u64,
     /// Bytes sent to replicas.
@@ -81,18 +81,18 @@ pub struct Replicated {
 pub struct Shards {
     pub count: u64,
     /// Number of times that the slots were distributed over the shards.
-    pub spread: u64,
+    pub distributions: u64,
     /// Batches run by shards other than the first.
-    pub batches_of_others: u64,
+    pub secondary_batches: u64,
 }
 
 impl Counters {
-    pub fn take(source: &mut Source<'_>) -> Counters {
-        source.stats.gather(source.dbs);
+    pub fn collect(source: &mut Source<'_>) -> Counters {
+        source.stats.collect_lookups(source.dbs);
         let stale = stale_percentage(source);
-        let (node, stats, others) = (source.shared.node, &*source.stats, source.others);
-        let traffic = node.traffic.totals().since(stats.zero.traffic);
-        let excess_since = stats.keyspace.excess_since_ms;
+        let (node, stats, others) = (source.shared.node, &*source.stats, source.interests);
+        let traffic = node.traffic.totals().since(stats.baseline.traffic);
+        let over_limit_since = stats.keyspace.over_limit_since_ms;
         let pubsub = others.pubsub.borrow();
         let (keys, items, prefixes) = others.tracking.counts();
         Counters {
@@ -100,12 +100,12 @@ impl Counters {
             commands: stats.commands.calls(),
             commands_micros: stats.commands.micros(),
             rates: stats.rates.clone(),
-            replication: Replicated::read(&node.replication.counters),
+            replication: ReplicationCounters::read(&node.replication.counters),
             keyspace: stats.keyspace,
-            excess_ms: excess_since
+            over_limit_ms: over_limit_since
                 .map_or(0, |since| u64::try_from(source.now_ms - since).unwrap_or(0)),
             stale,
-            blessed: source.dbs.iter().map(Db::kept).sum::<usize>() as u64,
+            blessed: source.dbs.iter().map(Db::no_evict_count).sum::<usize>() as u64,
             evicted_clients: stats.evicted_clients,
             evicted_scripts: source.scripting.scripts.evicted(),
             channels: [
@@ -116,26 +116,26 @@ impl Counters {
             .map(|count| count as u64),
             tracked: [keys, items, prefixes].map(|count| count as u64),
             errors: stats.errors.total() + traffic.protocol_errors,
-            denied: Denied::read(&node.accounts),
+            denied: AclDenials::read(&node.accounts),
             batches: stats.meter.batches,
             shards: Shards::of(source, stats),
         }
     }
 
     /// Writes the INFO fields.
-    pub fn fields(&self, to: &mut dyn Fields) {
-        self.rates(to);
-        self.keys(to);
+    pub fn fields(&self, out: &mut dyn Fields) {
+        self.rates(out);
+        self.keys(out);
         let [channels, patterns, shard_channels] = self.channels;
-        to.numbers(&[
+        out.numbers(&[
             ("pubsub_channels", channels),
             ("pubsub_patterns", patterns),
             ("pubsubshard_channels", shard_channels),
         ]);
-        defragmentation(to);
-        self.replies(to);
+        defragmentation(out);
+        self.replies(out);
         // A shard has no event loop, so one batch is reported as one cycle.
-        to.numbers(&[
+        out.numbers(&[
             ("eventloop_cycles", self.batches.count),
             ("eventloop_duration_sum", self.batches.micros()),
             ("eventloop_duration_cmd_sum", self.commands_micros),
@@ -149,17 +149,17 @@ impl Counters {
             ),
         ]);
         if let Some(shards) = self.shards {
-            to.numbers(&[
+            out.numbers(&[
                 ("shards", shards.count),
-                ("shards_spread_count", shards.spread),
-                ("shards_batches_of_others", shards.batches_of_others),
+                ("shards_spread_count", shards.distributions),
+                ("shards_batches_of_others", shards.secondary_batches),
             ]);
         }
     }
 
-    fn rates(&self, to: &mut dyn Fields) {
+    fn rates(&self, out: &mut dyn Fields) {
         let (traffic, rates, replication) = (&self.traffic, &self.rates, &self.replication);
-        to.numbers(&[
+        out.numbers(&[
             ("total_connections_received", traffic.accepted),
             ("total_commands_processed", self.commands),
             ("instantaneous_ops_per_sec", rates.commands()),
@@ -174,26 +174,29 @@ impl Counters {
             ("instantaneous_input_repl_kbps", 0.0),
             ("instantaneous_output_repl_kbps", 0.0),
         ] {
-            to.field(name, Value::Ratio(rate));
+            out.field(name, Value::Ratio(rate));
         }
-        to.numbers(&[
+        out.numbers(&[
             ("rejected_connections", traffic.refused),
             ("sync_full", replication.full),
             ("sync_partial_ok", replication.partial),
-            ("sync_partial_err", replication.refused),
+            ("sync_partial_err", replication.partial_errors),
         ]);
     }
 
-    fn keys(&self, to: &mut dyn Fields) {
+    fn keys(&self, out: &mut dyn Fields) {
         let keyspace = &self.keyspace;
-        to.numbers(&[
+        out.numbers(&[
             ("expired_subkeys", keyspace.expired_fields),
-            ("expired_subkeys_active", keyspace.expired_fields_unseen),
+            ("expired_subkeys_active", keyspace.expired_fields_active),
             ("expired_keys", keyspace.expired),
         ]);
-        to.field("expired_stale_perc", Value::Ratio(self.stale));
-        to.numbers(&[
-            ("expired_time_cap_reached_count", keyspace.expiry_cut_short),
+        out.field("expired_stale_perc", Value::Ratio(self.stale));
+        out.numbers(&[
+            (
+                "expired_time_cap_reached_count",
+                keyspace.expiry_time_cap_reached,
+            ),
             (
                 "expire_cycle_cpu_milliseconds",
                 u64::try_from(keyspace.expiry_time.as_millis()).unwrap_or(u64::MAX),
@@ -204,22 +207,25 @@ impl Counters {
             ("evicted_scripts", self.evicted_scripts),
             (
                 "total_eviction_exceeded_time",
-                keyspace.excess_ms + self.excess_ms,
+                keyspace.over_limit_ms + self.over_limit_ms,
             ),
-            ("current_eviction_exceeded_time", self.excess_ms),
+            ("current_eviction_exceeded_time", self.over_limit_ms),
             ("keyspace_hits", keyspace.hits),
             ("keyspace_misses", keyspace.misses),
         ]);
     }
 
-    fn replies(&self, to: &mut dyn Fields) {
+    fn replies(&self, out: &mut dyn Fields) {
         let traffic = &self.traffic;
         let [keys, items, prefixes] = self.tracked;
-        to.numbers(&[
+        out.numbers(&[
             ("tracking_total_keys", keys),
             ("tracking_total_items", items),
             ("tracking_total_prefixes", prefixes),
-            ("unexpected_error_replies", self.replication.unexpected),
+            (
+                "unexpected_error_replies",
+                self.replication.unexpected_errors,
+            ),
             ("total_error_replies", self.errors),
             ("dump_payload_sanitizations", 0),
             ("total_reads_processed", traffic.reads),
@@ -236,7 +242,7 @@ impl Counters {
             ),
             ("reply_buffer_shrinks", 0),
             ("reply_buffer_expands", 0),
-            ("acl_access_denied_auth", self.denied.log_ins),
+            ("acl_access_denied_auth", self.denied.auth),
             ("acl_access_denied_cmd", self.denied.commands),
             ("acl_access_denied_key", self.denied.keys),
             ("acl_access_denied_channel", self.denied.channels),
@@ -245,24 +251,24 @@ impl Counters {
     }
 }
 
-impl Replicated {
-    fn read(counters: &replication::Counters) -> Replicated {
+impl ReplicationCounters {
+    fn read(counters: &replication::Counters) -> ReplicationCounters {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        Replicated {
+        ReplicationCounters {
             full: read(&counters.full),
             partial: read(&counters.partial),
-            refused: read(&counters.refused),
-            unexpected: read(&counters.unexpected),
+            partial_errors: read(&counters.partial_errors),
+            unexpected_errors: read(&counters.unexpected_errors),
             received: read(&counters.received),
             sent: read(&counters.sent),
         }
     }
 }
 
-impl Denied {
-    fn read(accounts: &Accounts) -> Denied {
-        Denied {
-            log_ins: accounts.denied_log_ins(),
+impl AclDenials {
+    fn read(accounts: &Accounts) -> AclDenials {
+        AclDenials {
+            auth: accounts.auth_failures(),
             commands: accounts.denied(Reason::Command),
             keys: accounts.denied(Reason::Key),
             channels: accounts.denied(Reason::Channel),
@@ -273,29 +279,29 @@ impl Denied {
 
 impl Shards {
     fn of(source: &Source<'_>, stats: &Stats) -> Option<Shards> {
-        let spread = &source.shared.node.spread;
-        (spread.shards() > 1).then(|| Shards {
-            count: spread.shards() as u64,
-            spread: spread.times(),
-            batches_of_others: stats.batches_of_others,
+        let distribution = &source.shared.node.slot_distribution;
+        (distribution.shards() > 1).then(|| Shards {
+            count: distribution.shards() as u64,
+            distributions: distribution.distributions(),
+            secondary_batches: stats.secondary_batches,
         })
     }
 }
 
 /// Estimates the percentage of keys with a TTL that have expired but are not deleted yet.
 fn stale_percentage(source: &mut Source<'_>) -> f64 {
-    let (mut over, mut seen) = (0u32, 0u32);
+    let (mut expired, mut seen) = (0u32, 0u32);
     for db in source.dbs.iter() {
-        for at in super::keyspace::sampled_ends(db, source.rng) {
-            over += u32::from(at <= source.now_ms);
+        for at in super::keyspace::sample_expiry_times(db, source.rng) {
+            expired += u32::from(at <= source.now_ms);
             seen += 1;
         }
     }
-    f64::from(over) * 100.0 / f64::from(seen.max(1))
+    f64::from(expired) * 100.0 / f64::from(seen.max(1))
 }
 
 /// Writes zeros for the fork and defragmentation fields, since Almandine does neither.
-fn defragmentation(to: &mut dyn Fields) {
+fn defragmentation(out: &mut dyn Fields) {
     for name in [
         "latest_fork_usec",
         "total_forks",
@@ -308,6 +314,6 @@ fn defragmentation(to: &mut dyn Fields) {
         "total_active_defrag_time",
         "current_active_defrag_time",
     ] {
-        to.number(name, 0);
+        out.number(name, 0);
     }
 }

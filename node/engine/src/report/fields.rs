@@ -45,7 +45,7 @@ pub enum Value<'a> {
     Status(bool),
     Text(&'a str),
     /// Lazily formatted text.
-    Composed(fmt::Arguments<'a>),
+    Formatted(fmt::Arguments<'a>),
 }
 
 impl Value<'_> {
@@ -57,8 +57,8 @@ impl Value<'_> {
             Value::Ratio(number) | Value::Percentage(number) | Value::Seconds(number) => {
                 Some(number)
             }
-            Value::Status(is_good) => Some(f64::from(u8::from(is_good))),
-            Value::Text(_) | Value::Composed(_) => None,
+            Value::Status(is_ok) => Some(f64::from(u8::from(is_ok))),
+            Value::Text(_) | Value::Formatted(_) => None,
         }
     }
 }
@@ -71,9 +71,9 @@ impl fmt::Display for Value<'_> {
             Value::Ratio(number) => write!(f, "{number:.2}"),
             Value::Percentage(number) => write!(f, "{number:.2}%"),
             Value::Seconds(number) => write!(f, "{number:.6}"),
-            Value::Status(is_good) => f.write_str(if *is_good { "ok" } else { "err" }),
+            Value::Status(is_ok) => f.write_str(if *is_ok { "ok" } else { "err" }),
             Value::Text(text) => f.write_str(text),
-            Value::Composed(text) => write!(f, "{text}"),
+            Value::Formatted(text) => write!(f, "{text}"),
         }
     }
 }
@@ -94,7 +94,7 @@ mod tests {
     use super::human;
 
     #[test]
-    fn sizes_for_people_have_two_digits_behind_the_point() {
+    fn human_sizes_have_two_decimals() {
         for (bytes, text) in [
             (0, "0B"),
             (1023, "1023B"),

@@ -4,7 +4,7 @@ use almandine_storage::{Db, Rng};
 
 use super::Source;
 use super::fields::{Fields, Value};
-use crate::cluster::spread::Holding;
+use crate::cluster::slot_distribution::KeyspaceSize;
 
 /// Number of keys with a TTL sampled per database.
 const TTL_SAMPLES: usize = 32;
@@ -27,17 +27,17 @@ pub struct Database {
 }
 
 impl Keyspace {
-    pub fn take(source: &mut Source<'_>) -> Keyspace {
+    pub fn collect(source: &mut Source<'_>) -> Keyspace {
         let mut databases = Vec::new();
         for number in 0..source.dbs.count() {
-            let held = held(source, number);
-            if held.keys > 0 {
+            let size = total_size(source, number);
+            if size.keys > 0 {
                 databases.push(Database {
                     number,
-                    keys: held.keys,
-                    expires: held.expires,
+                    keys: size.keys,
+                    expires: size.expires,
                     mean_ttl_ms: mean_ttl(&source.dbs[number], source.rng, source.now_ms),
-                    timed_keys: held.timed_keys,
+                    timed_keys: size.timed_keys,
                 });
             }
         }
@@ -45,33 +45,33 @@ impl Keyspace {
     }
 
     /// Writes the INFO fields.
-    pub fn fields(&self, to: &mut dyn Fields) {
+    pub fn fields(&self, out: &mut dyn Fields) {
         for db in &self.0 {
             let text = format_args!(
                 "keys={},expires={},avg_ttl={},subexpiry={}",
                 db.keys, db.expires, db.mean_ttl_ms, db.timed_keys
             );
-            to.field(&format!("db{}", db.number), Value::Composed(text));
+            out.field(&format!("db{}", db.number), Value::Formatted(text));
         }
     }
 }
 
-impl std::ops::Sub for Holding {
-    type Output = Holding;
+impl std::ops::Sub for KeyspaceSize {
+    type Output = KeyspaceSize;
 
-    fn sub(self, other: Holding) -> Holding {
-        Holding {
+    fn sub(self, other: KeyspaceSize) -> KeyspaceSize {
+        KeyspaceSize {
             keys: self.keys - other.keys,
             expires: self.expires - other.expires,
             timed_keys: self.timed_keys - other.timed_keys,
-            tables: self.tables - other.tables,
+            table_bytes: self.table_bytes - other.table_bytes,
         }
     }
 }
 
 /// Estimates the mean TTL in milliseconds from a sample, as Redis does.
 fn mean_ttl(db: &Db, rng: &mut Rng, now_ms: i64) -> i64 {
-    let left = sampled_ends(db, rng).map(|at| (at - now_ms).max(0));
+    let left = sample_expiry_times(db, rng).map(|at| (at - now_ms).max(0));
     let (sum, count) = left.fold((0i128, 0), |(sum, count), ttl| {
         (sum + i128::from(ttl), count + 1)
     });
@@ -79,15 +79,15 @@ fn mean_ttl(db: &Db, rng: &mut Rng, now_ms: i64) -> i64 {
 }
 
 /// Samples expiry times in Unix milliseconds, with replacement.
-pub(super) fn sampled_ends(db: &Db, rng: &mut Rng) -> impl Iterator<Item = i64> {
+pub(super) fn sample_expiry_times(db: &Db, rng: &mut Rng) -> impl Iterator<Item = i64> {
     std::iter::from_fn(|| db.candidate(rng, true)?.expire_at()).take(TTL_SAMPLES)
 }
 
 /// Returns the size of a database summed over all shards.
-pub(super) fn held(source: &Source<'_>, number: usize) -> Holding {
-    let first = Holding::of(&source.dbs[number]);
+pub(super) fn total_size(source: &Source<'_>, number: usize) -> KeyspaceSize {
+    let first = KeyspaceSize::of(&source.dbs[number]);
     match number {
-        0 => first + source.shared.node.spread.held(),
+        0 => first + source.shared.node.slot_distribution.secondary_size(),
         _ => first,
     }
 }

@@ -2,15 +2,15 @@
 
 use std::sync::atomic::Ordering;
 
-use almandine_cluster::failover::{Availability, Succession};
+use almandine_cluster::failover::{Availability, FailoverRecord};
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::topology::{self, Address, Kind, Shard};
 use almandine_cluster::view::{State, Verdict};
 
 use super::Shared;
 use super::fields::Fields;
-use crate::cluster::bus_counters::Fault;
-use crate::cluster::{ClusterView, Failovers, Heard};
+use crate::cluster::bus_counters::DropReason;
+use crate::cluster::{ClusterView, Failovers, Observations};
 
 /// The cluster's members as seen by this node.
 #[derive(Debug, Clone)]
@@ -18,9 +18,9 @@ pub struct Members {
     /// This node.
     pub myself: NodeId,
     /// Whether this node may act as primary if it has that role.
-    pub may_lead: bool,
+    pub may_act_as_primary: bool,
     /// Whether a majority of the voters is reachable.
-    pub hears_majority: bool,
+    pub has_quorum: bool,
     /// The state of the quorum and of this node's shard.
     pub availability: Availability,
     /// Whether this node is a replica in a durable shard and is not in the in-sync set.
@@ -28,9 +28,9 @@ pub struct Members {
     /// Whether `cluster_state` is `ok`.
     pub is_up: bool,
     /// The numeric fields of CLUSTER INFO.
-    pub figures: Vec<(String, u64)>,
+    pub info_fields: Vec<(String, u64)>,
     /// Data nodes by shard.
-    pub shards: Vec<Group>,
+    pub shards: Vec<ShardMembers>,
     /// Nodes that vote but hold no data.
     pub witnesses: Vec<Member>,
     /// Failovers observed since this node started.
@@ -39,7 +39,7 @@ pub struct Members {
 
 /// A shard of the cluster.
 #[derive(Debug, Clone)]
-pub struct Group {
+pub struct ShardMembers {
     pub id: ShardId,
     /// Number of slots owned.
     pub slots: u64,
@@ -66,7 +66,7 @@ pub struct Member {
 #[derive(Debug, Clone)]
 pub struct Bus {
     /// Drop counts by reason.
-    pub dropped: [(Fault, u64); Fault::ALL.len()],
+    pub dropped: [(DropReason, u64); DropReason::ALL.len()],
     /// Pub/sub bytes that wait for other nodes.
     pub pubsub_queued_bytes: u64,
     /// Pub/sub messages that other nodes did not get.
@@ -75,70 +75,80 @@ pub struct Bus {
 
 impl Members {
     /// Collects the section, or returns `None` on a standalone node.
-    pub fn take(shared: Shared<'_>) -> Option<Members> {
+    pub fn collect(shared: Shared<'_>) -> Option<Members> {
         let (node, cluster_view) = (shared.node, shared.cluster_view?);
         let cluster = node.cluster.as_ref()?;
-        let may_lead = cluster.may_lead(node.uptime_ms());
-        let mut heard = cluster.heard().clone();
-        let own = heard.peers.entry(cluster_view.myself).or_default();
+        let may_act_as_primary = cluster.may_act_as_primary(node.uptime_ms());
+        let mut observations = cluster.observations().clone();
+        let own = observations.peers.entry(cluster_view.myself).or_default();
         own.offset = node.journal.offset();
-        let leads = cluster_view.topology.leads(cluster_view.myself);
+        let is_primary = cluster_view.topology.is_primary(cluster_view.myself);
         let members = cluster_view.topology.members().iter();
         let witnesses = members.filter(|(_, member)| member.kind == Kind::Witness);
-        let witnesses =
-            witnesses.map(|(id, member)| Member::of(*id, member, None, cluster_view, &heard));
+        let witnesses = witnesses
+            .map(|(id, member)| Member::new(*id, member, None, cluster_view, &observations));
         let shards = cluster_view.topology.shards().iter();
         Some(Members {
             myself: cluster_view.myself,
-            may_lead,
-            hears_majority: heard.hears_majority,
-            availability: heard.availability,
-            is_out_of_sync: !leads
+            may_act_as_primary,
+            has_quorum: observations.has_quorum,
+            availability: observations.availability,
+            is_out_of_sync: !is_primary
                 && cluster_view
                     .own_shard()
-                    .is_some_and(|shard| !shard.may_succeed(cluster_view.myself)),
-            is_up: cluster_view.routing.state() == State::Ok && (may_lead || !leads),
-            figures: cluster_view.view(&heard).figures(&heard.traffic),
+                    .is_some_and(|shard| !shard.may_promote(cluster_view.myself)),
+            is_up: cluster_view.routing.state() == State::Ok && (may_act_as_primary || !is_primary),
+            info_fields: cluster_view
+                .view(&observations)
+                .info_fields(&observations.traffic),
             shards: shards
-                .map(|(id, shard)| Group::of(*id, shard, cluster_view, &heard))
+                .map(|(id, shard)| ShardMembers::new(*id, shard, cluster_view, &observations))
                 .collect(),
             witnesses: witnesses.collect(),
-            failovers: heard.failovers,
+            failovers: observations.failovers,
         })
     }
 
     /// The shard of this node, unless it is a witness.
-    pub fn own_shard(&self) -> Option<&Group> {
-        let is_own = |group: &&Group| group.members.iter().any(|member| member.id == self.myself);
+    pub fn own_shard(&self) -> Option<&ShardMembers> {
+        let is_own =
+            |shard: &&ShardMembers| shard.members.iter().any(|member| member.id == self.myself);
         self.shards.iter().find(is_own)
     }
 
     /// The last failovers, newest first.
-    pub fn last_failovers(&self) -> impl Iterator<Item = &(ShardId, Succession)> {
-        self.failovers.last.iter()
+    pub fn last_failovers(&self) -> impl Iterator<Item = &(ShardId, FailoverRecord)> {
+        self.failovers.recent.iter()
     }
 
     /// Returns the address of `node` if it is still a member.
     pub fn address(&self, node: NodeId) -> Option<&Address> {
-        let data = self.shards.iter().flat_map(|group| &group.members);
+        let data = self.shards.iter().flat_map(|shard| &shard.members);
         let mut all = data.chain(&self.witnesses);
         all.find(|member| member.id == node)
             .map(|member| &member.address)
     }
 }
 
-impl Group {
-    fn of(id: ShardId, shard: &Shard, cluster_view: &ClusterView, heard: &Heard) -> Group {
+impl ShardMembers {
+    fn new(
+        id: ShardId,
+        shard: &Shard,
+        cluster_view: &ClusterView,
+        observations: &Observations,
+    ) -> ShardMembers {
         let topology = &cluster_view.topology;
         let primary = topology.member(shard.primary);
         let primary = primary.map(|member| (shard.primary, member));
         let members = primary.into_iter().chain(topology.replicas(id));
-        Group {
+        ShardMembers {
             id,
             slots: shard.slots.len() as u64,
             epoch: shard.epoch,
             members: members
-                .map(|(id, member)| Member::of(id, member, Some(shard), cluster_view, heard))
+                .map(|(id, member)| {
+                    Member::new(id, member, Some(shard), cluster_view, observations)
+                })
                 .collect(),
         }
     }
@@ -151,14 +161,14 @@ impl Group {
 }
 
 impl Member {
-    fn of(
+    fn new(
         id: NodeId,
         member: &topology::Member,
         shard: Option<&Shard>,
         cluster_view: &ClusterView,
-        heard: &Heard,
+        observations: &Observations,
     ) -> Member {
-        let peer = heard.peers.get(&id);
+        let peer = observations.peers.get(&id);
         // A node never suspects itself.
         let verdict = peer.filter(|_| id != cluster_view.myself);
         Member {
@@ -173,9 +183,9 @@ impl Member {
 
 impl Bus {
     /// Collects the section, or returns `None` on a standalone node.
-    pub fn take(shared: Shared<'_>) -> Option<Bus> {
+    pub fn collect(shared: Shared<'_>) -> Option<Bus> {
         let cluster = shared.node.cluster.as_ref()?;
-        let dropped = Fault::ALL.map(|(fault, _)| (fault, cluster.bus.dropped(fault)));
+        let dropped = DropReason::ALL.map(|(reason, _)| (reason, cluster.bus.dropped(reason)));
         Some(Bus {
             dropped,
             pubsub_queued_bytes: cluster.relay.queued_bytes() as u64,
@@ -184,39 +194,42 @@ impl Bus {
     }
 
     /// Writes the INFO fields: the total and the count per reason. Redis has no such fields.
-    pub fn fields(&self, to: &mut dyn Fields) {
-        to.number("cluster_pubsub_queued_bytes", self.pubsub_queued_bytes);
-        to.number("cluster_pubsub_dropped", self.pubsub_dropped);
+    pub fn fields(&self, out: &mut dyn Fields) {
+        out.number("cluster_pubsub_queued_bytes", self.pubsub_queued_bytes);
+        out.number("cluster_pubsub_dropped", self.pubsub_dropped);
         let all = self.dropped.iter().map(|(_, count)| count).sum();
-        to.number("cluster_bus_dropped", all);
-        for (fault, count) in &self.dropped {
+        out.number("cluster_bus_dropped", all);
+        for (reason, count) in &self.dropped {
             if *count > 0 {
-                to.number(&format!("cluster_bus_dropped_{}", name(*fault)), *count);
+                out.number(
+                    &format!("cluster_bus_dropped_{}", drop_reason_name(*reason)),
+                    *count,
+                );
             }
         }
     }
 }
 
 /// Returns the name of `reason` in INFO fields and metric labels.
-pub fn name(fault: Fault) -> String {
-    let name = match fault {
-        Fault::Greeting => "greeting",
-        Fault::Version => "version",
-        Fault::Length => "length",
-        Fault::Kind => "kind",
-        Fault::Tag => "tag",
-        Fault::Replay => "replay",
-        Fault::Truncated => "truncated",
-        Fault::Cluster => "cluster",
-        Fault::Stranger => "stranger",
-        Fault::Itself => "itself",
-        Fault::Silence => "silence",
-        Fault::Crowd => "crowd",
-        Fault::Queue => "queue",
-        Fault::NoLink => "nolink",
-        Fault::Protected => "protected",
-        Fault::Plain => "plain",
-        Fault::Duplicate => "duplicate",
+pub fn drop_reason_name(reason: DropReason) -> String {
+    let drop_reason_name = match reason {
+        DropReason::Greeting => "greeting",
+        DropReason::Version => "version",
+        DropReason::Length => "length",
+        DropReason::Kind => "kind",
+        DropReason::Tag => "tag",
+        DropReason::Replay => "replay",
+        DropReason::Truncated => "truncated",
+        DropReason::Cluster => "cluster",
+        DropReason::UnexpectedNode => "stranger",
+        DropReason::SelfConnection => "itself",
+        DropReason::IdleTimeout => "silence",
+        DropReason::TooManyConnections => "crowd",
+        DropReason::Queue => "queue",
+        DropReason::NoLink => "nolink",
+        DropReason::Protected => "protected",
+        DropReason::Plaintext => "plain",
+        DropReason::Duplicate => "duplicate",
     };
-    name.to_owned()
+    drop_reason_name.to_owned()
 }

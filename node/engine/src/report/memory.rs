@@ -2,7 +2,7 @@
 
 use super::fields::{Fields, Value, human};
 use super::{Source, keyspace};
-use crate::cluster::spread::Holding;
+use crate::cluster::slot_distribution::KeyspaceSize;
 use crate::stats::process;
 
 /// A breakdown of memory usage. Sizes are in bytes.
@@ -31,12 +31,12 @@ pub struct Memory {
     pub unwritten: u64,
     /// Bytes exempt from `maxmemory`.
     pub uncounted: u64,
-    pub scripts: Programs,
-    pub functions: Programs,
+    pub scripts: LuaMemory,
+    pub functions: LuaMemory,
     /// Number of function libraries.
     pub libraries: u64,
     /// Physical memory of the host, or 0 if unknown.
-    pub machine: u64,
+    pub system_total: u64,
     /// `maxmemory`; 0 means no limit.
     pub limit: u64,
     /// `maxmemory-policy`.
@@ -49,40 +49,40 @@ pub struct Memory {
 
 /// Memory used by either scripts or functions.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Programs {
+pub struct LuaMemory {
     pub count: u64,
     /// Size of the source code.
     pub code: u64,
     /// Memory of the Lua VM.
-    pub machine: u64,
+    pub vm: u64,
 }
 
 impl Memory {
-    pub fn take(source: &mut Source<'_>) -> Memory {
+    pub fn collect(source: &mut Source<'_>) -> Memory {
         let (node, params) = (source.shared.node, source.shared.params);
         let (used, exempt) = node.journal.used_and_exempt();
-        source.stats.note_memory(used, source.now_ms);
+        source.stats.update_peak(used, source.now_ms);
         let used = used as u64;
         let clients = node.clients.all();
-        let held = clients
+        let usage = clients
             .iter()
             .map(|client| client.memory(&client.profile()));
         let numbers = 0..source.dbs.count();
-        let databases = numbers.map(|number| (number, keyspace::held(source, number)));
-        let databases = databases.filter(|(_, held)| held.keys > 0);
-        let databases: Vec<(usize, Holding)> = databases.collect();
+        let databases = numbers.map(|number| (number, keyspace::total_size(source, number)));
+        let databases = databases.filter(|(_, usage)| usage.keys > 0);
+        let databases: Vec<(usize, KeyspaceSize)> = databases.collect();
         let scripts = &mut source.scripting.scripts;
-        let scripts = Programs {
+        let scripts = LuaMemory {
             count: scripts.len() as u64,
             code: scripts.source_memory() as u64,
-            machine: scripts.machine_memory() as u64,
+            vm: scripts.vm_memory() as u64,
         };
         let libraries = source.scripting.functions.libraries().len() as u64;
         let functions = &mut source.scripting.functions;
-        let functions = Programs {
+        let functions = LuaMemory {
             count: functions.count() as u64,
             code: functions.source_memory() as u64,
-            machine: functions.machine_memory() as u64,
+            vm: functions.vm_memory() as u64,
         };
         let policy = params.get("maxmemory-policy").unwrap_or_default();
         let (pending, freed) = node.lazyfree.counts();
@@ -95,21 +95,21 @@ impl Memory {
             peak_time_s: source.stats.peak.1 / 1000,
             startup: source.stats.startup_memory as u64,
             resident: process::resident_memory().map_or(used, |bytes| bytes as u64),
-            clients: held.sum(),
+            clients: usage.sum(),
             client_count: clients.len() as u64,
             tables: databases
                 .iter()
-                .map(|(number, held)| (*number, held.tables))
+                .map(|(number, usage)| (*number, usage.table_bytes))
                 .collect(),
-            keys: databases.iter().map(|(_, held)| held.keys).sum(),
+            keys: databases.iter().map(|(_, usage)| usage.keys).sum(),
             backlog: node.journal.backlog().1 as u64,
             unwritten: node.journal.unwritten_len() as u64,
             uncounted: exempt as u64,
-            machine: process::total_memory().unwrap_or(0),
+            system_total: process::total_memory().unwrap_or(0),
             limit: params.maxmemory,
             policy: String::from_utf8_lossy(&policy).into_owned(),
-            allocator: node.origin.allocator.name.clone(),
-            lazily_freed: (pending, freed - source.stats.zero.lazyfreed),
+            allocator: node.process.allocator.name.clone(),
+            lazily_freed: (pending, freed - source.stats.baseline.lazyfreed),
         }
     }
 
@@ -154,36 +154,36 @@ impl Memory {
     }
 
     /// Writes the INFO fields.
-    pub fn fields(&self, to: &mut dyn Fields) {
-        to.size("used_memory", self.used);
-        to.size("used_memory_rss", self.resident);
-        to.size("used_memory_peak", self.peak);
-        to.field("used_memory_peak_time", Value::Integer(self.peak_time_s));
-        to.field(
+    pub fn fields(&self, out: &mut dyn Fields) {
+        out.size("used_memory", self.used);
+        out.size("used_memory_rss", self.resident);
+        out.size("used_memory_peak", self.peak);
+        out.field("used_memory_peak_time", Value::Integer(self.peak_time_s));
+        out.field(
             "used_memory_peak_perc",
             Value::Percentage(self.peak_percentage()),
         );
-        to.numbers(&[
+        out.numbers(&[
             ("used_memory_overhead", self.overhead()),
             ("used_memory_startup", self.startup),
             ("used_memory_dataset", self.dataset()),
         ]);
-        to.field(
+        out.field(
             "used_memory_dataset_perc",
             Value::Percentage(self.dataset_percentage()),
         );
-        to.numbers(&[
+        out.numbers(&[
             ("allocator_allocated", self.used),
             ("allocator_active", self.resident),
             ("allocator_resident", self.resident),
             ("allocator_muzzy", 0),
         ]);
-        to.size("total_system_memory", self.machine);
-        self.script_fields(to);
-        to.size("maxmemory", self.limit);
-        to.text("maxmemory_policy", &self.policy);
-        self.ratio_fields(to);
-        to.numbers(&[
+        out.size("total_system_memory", self.system_total);
+        self.script_fields(out);
+        out.size("maxmemory", self.limit);
+        out.text("maxmemory_policy", &self.policy);
+        self.ratio_fields(out);
+        out.numbers(&[
             ("mem_not_counted_for_evict", self.uncounted),
             ("mem_replication_backlog", self.backlog),
             ("mem_total_replication_buffers", self.backlog),
@@ -193,9 +193,9 @@ impl Memory {
             ("mem_cluster_links", 0),
             ("mem_aof_buffer", self.unwritten),
         ]);
-        to.text("mem_allocator", &self.allocator);
+        out.text("mem_allocator", &self.allocator);
         let (pending, freed) = self.lazily_freed;
-        to.numbers(&[
+        out.numbers(&[
             ("mem_overhead_db_hashtable_rehashing", 0),
             ("active_defrag_running", 0),
             ("lazyfree_pending_objects", pending),
@@ -203,35 +203,35 @@ impl Memory {
         ]);
     }
 
-    fn script_fields(&self, to: &mut dyn Fields) {
+    fn script_fields(&self, out: &mut dyn Fields) {
         let (scripts, functions) = (&self.scripts, &self.functions);
-        to.number("used_memory_lua", scripts.machine);
-        to.number("used_memory_vm_eval", scripts.machine);
-        to.text("used_memory_lua_human", &human(scripts.machine));
-        to.numbers(&[
+        out.number("used_memory_lua", scripts.vm);
+        out.number("used_memory_vm_eval", scripts.vm);
+        out.text("used_memory_lua_human", &human(scripts.vm));
+        out.numbers(&[
             ("used_memory_scripts_eval", scripts.code),
             ("number_of_cached_scripts", scripts.count),
             ("number_of_functions", functions.count),
             ("number_of_libraries", self.libraries),
-            ("used_memory_vm_functions", functions.machine),
+            ("used_memory_vm_functions", functions.vm),
         ]);
-        to.size("used_memory_vm_total", scripts.machine + functions.machine);
-        to.number("used_memory_functions", functions.code + functions.machine);
-        to.size("used_memory_scripts", scripts.code + functions.code);
+        out.size("used_memory_vm_total", scripts.vm + functions.vm);
+        out.number("used_memory_functions", functions.code + functions.vm);
+        out.size("used_memory_scripts", scripts.code + functions.code);
     }
 
     /// Writes the fragmentation fields. There are no allocator statistics, so the entire difference from RSS goes into
     /// `mem_fragmentation_*`.
-    fn ratio_fields(&self, to: &mut dyn Fields) {
+    fn ratio_fields(&self, out: &mut dyn Fields) {
         for name in ["allocator_frag", "allocator_rss", "rss_overhead"] {
-            to.field(&format!("{name}_ratio"), Value::Ratio(1.0));
-            to.number(&format!("{name}_bytes"), 0);
+            out.field(&format!("{name}_ratio"), Value::Ratio(1.0));
+            out.number(&format!("{name}_bytes"), 0);
         }
-        to.field(
+        out.field(
             "mem_fragmentation_ratio",
             Value::Ratio(self.fragmentation()),
         );
-        to.field(
+        out.field(
             "mem_fragmentation_bytes",
             Value::Integer(self.fragmentation_bytes()),
         );

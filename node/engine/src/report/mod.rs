@@ -40,8 +40,8 @@ use self::progress::Progress;
 use self::replication::Replication;
 use self::server::Server;
 use crate::cluster::{Cluster, ClusterView};
+use crate::interests::ClientInterests;
 use crate::node::Node;
-use crate::others::OtherClients;
 use crate::process::moment::now_ms;
 use crate::scripting::Scripting;
 use crate::stats::Stats;
@@ -64,7 +64,7 @@ pub struct Source<'a> {
     /// Keyspace changes since startup.
     pub changes: u64,
     pub rng: &'a mut Rng,
-    pub others: &'a OtherClients,
+    pub interests: &'a ClientInterests,
     pub scripting: &'a mut Scripting,
     pub stats: &'a mut Stats,
     /// Unix time in milliseconds.
@@ -123,29 +123,29 @@ pub struct NodeReport {
 /// Whether a report includes latency distributions, which are expensive to collect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    Plain,
+    Basic,
     Latencies,
 }
 
 impl ShardReport {
-    pub fn take(source: &mut Source<'_>, detail: Detail) -> ShardReport {
+    pub fn collect(source: &mut Source<'_>, detail: Detail) -> ShardReport {
         ShardReport {
-            clients: Clients::take(source),
-            memory: Memory::take(source),
-            counters: Counters::take(source),
-            commands: Commands::take(source),
-            latencies: (detail == Detail::Latencies).then(|| Latencies::take(source)),
-            errors: Errors::take(source),
-            keyspace: Keyspace::take(source),
-            events: Events::take(source),
-            slow: SlowLog::take(source),
+            clients: Clients::collect(source),
+            memory: Memory::collect(source),
+            counters: Counters::collect(source),
+            commands: Commands::collect(source),
+            latencies: (detail == Detail::Latencies).then(|| Latencies::collect(source)),
+            errors: Errors::collect(source),
+            keyspace: Keyspace::collect(source),
+            events: Events::collect(source),
+            slow: SlowLog::collect(source),
             thread: CpuTime::of_thread(),
         }
     }
 }
 
 impl NodeReport {
-    pub fn take(node: &Node) -> NodeReport {
+    pub fn collect(node: &Node) -> NodeReport {
         let params = node.params();
         let cluster_view: Option<Arc<ClusterView>> =
             node.cluster.as_ref().map(Cluster::cluster_view);
@@ -156,22 +156,22 @@ impl NodeReport {
         };
         let now_ms = now_ms();
         NodeReport {
-            server: Server::take(shared, now_ms),
-            persistence: Persistence::take(shared, node.saving.changes()),
-            replication: Replication::take(shared, now_ms),
+            server: Server::collect(shared, now_ms),
+            persistence: Persistence::collect(shared, node.persistence.changes()),
+            replication: Replication::collect(shared, now_ms),
             cpu: CpuTime::of_process(),
-            bus: Bus::take(shared),
-            members: Members::take(shared),
+            bus: Bus::collect(shared),
+            members: Members::collect(shared),
             impairment: node.reported_impairment(),
             is_stuck: node.is_stuck(),
-            progress: Progress::take(shared),
+            progress: Progress::collect(shared),
             params: params.clone(),
         }
     }
 }
 
 impl<'a> Shared<'a> {
-    pub(crate) fn of(
+    pub(crate) fn new(
         node: &'a Node,
         params: &'a Params,
         cluster_view: Option<&'a Arc<ClusterView>>,

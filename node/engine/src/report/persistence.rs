@@ -2,7 +2,7 @@
 
 use super::Shared;
 use super::fields::{Fields, Value};
-use crate::node::saving::{Job, Stage, State};
+use crate::node::persistence::{Job, Stage, State};
 use crate::process::moment::now_ms;
 
 #[derive(Debug, Clone)]
@@ -18,11 +18,11 @@ pub struct Persistence {
 
 impl Persistence {
     /// Collects the section. `changes` is the number of keyspace changes since startup.
-    pub fn take(shared: Shared<'_>, changes: u64) -> Persistence {
-        let saving = &shared.node.saving;
-        let state = saving.lock().clone();
+    pub fn collect(shared: Shared<'_>, changes: u64) -> Persistence {
+        let status = &shared.node.persistence;
+        let state = status.lock().clone();
         Persistence {
-            is_loading: saving.is_loading(),
+            is_loading: status.is_loading(),
             unsaved: changes.saturating_sub(state.saved_changes),
             unwritten: shared.node.journal.unwritten_len() as u64,
             state,
@@ -30,14 +30,14 @@ impl Persistence {
     }
 
     /// Writes the INFO fields.
-    pub fn fields(&self, to: &mut dyn Fields) {
+    pub fn fields(&self, out: &mut dyn Fields) {
         let State {
             snapshot,
             saved_ms,
             loaded: (loaded, expired),
             ..
         } = &self.state;
-        to.numbers(&[
+        out.numbers(&[
             ("loading", u64::from(self.is_loading)),
             ("async_loading", 0),
             // Snapshots do not fork, so there is no copy-on-write memory.
@@ -45,79 +45,83 @@ impl Persistence {
             ("current_cow_size", 0),
             ("current_cow_size_age", 0),
         ]);
-        to.field("current_fork_perc", Value::Ratio(0.0));
-        to.numbers(&[
+        out.field("current_fork_perc", Value::Ratio(0.0));
+        out.numbers(&[
             ("current_save_keys_processed", 0),
             ("current_save_keys_total", 0),
             ("rdb_changes_since_last_save", self.unsaved),
             (
                 "rdb_bgsave_in_progress",
-                u64::from(snapshot.began.is_some()),
+                u64::from(snapshot.started.is_some()),
             ),
         ]);
-        to.field("rdb_last_save_time", Value::Integer(saved_ms / 1000));
-        to.field(
+        out.field("rdb_last_save_time", Value::Integer(saved_ms / 1000));
+        out.field(
             "rdb_last_bgsave_status",
             Value::Status(!snapshot.has_failed),
         );
-        to.field("rdb_last_bgsave_time_sec", last(snapshot));
-        to.field("rdb_current_bgsave_time_sec", current(snapshot));
-        to.numbers(&[
+        out.field("rdb_last_bgsave_time_sec", last_duration(snapshot));
+        out.field("rdb_current_bgsave_time_sec", current_duration(snapshot));
+        out.numbers(&[
             ("rdb_saves", snapshot.count - snapshot.failed),
             ("rdb_last_cow_size", 0),
             ("rdb_last_load_keys_expired", *expired),
             ("rdb_last_load_keys_loaded", *loaded),
         ]);
-        self.log_fields(to);
+        self.aof_fields(out);
         if let Some(progress) = &self.state.loading {
-            let began_ms = now_ms() - progress.began.elapsed().as_millis() as i64;
-            to.field("loading_start_time", Value::Integer(began_ms / 1000));
-            to.number("loading_total_bytes", progress.total);
-            to.number("loading_loaded_bytes", progress.done);
-            to.field("loading_loaded_perc", Value::Ratio(progress.percent()));
-            to.number("loading_eta_seconds", progress.eta_seconds());
+            let started_ms = now_ms() - progress.started.elapsed().as_millis() as i64;
+            out.field("loading_start_time", Value::Integer(started_ms / 1000));
+            out.number("loading_total_bytes", progress.total);
+            out.number("loading_loaded_bytes", progress.done);
+            out.field("loading_loaded_perc", Value::Ratio(progress.percent()));
+            out.number("loading_eta_seconds", progress.eta_seconds());
         }
     }
 
-    fn log_fields(&self, to: &mut dyn Fields) {
-        let State { rewrite, log, .. } = &self.state;
-        let is_backup_late = self.state.backup.stage == Stage::Pending && rewrite.began.is_none();
-        to.numbers(&[
-            ("aof_enabled", u64::from(log.is_some())),
+    fn aof_fields(&self, out: &mut dyn Fields) {
+        let State { rewrite, aof, .. } = &self.state;
+        let is_backup_pending =
+            self.state.backup.stage == Stage::Pending && rewrite.started.is_none();
+        out.numbers(&[
+            ("aof_enabled", u64::from(aof.is_some())),
             (
                 "aof_rewrite_in_progress",
-                u64::from(rewrite.began.is_some()),
+                u64::from(rewrite.started.is_some()),
             ),
             (
                 "aof_rewrite_scheduled",
-                u64::from(rewrite.is_late() || is_backup_late),
+                u64::from(rewrite.is_pending() || is_backup_pending),
             ),
         ]);
-        to.field("aof_last_rewrite_time_sec", last(rewrite));
-        to.field("aof_current_rewrite_time_sec", current(rewrite));
-        to.field(
+        out.field("aof_last_rewrite_time_sec", last_duration(rewrite));
+        out.field("aof_current_rewrite_time_sec", current_duration(rewrite));
+        out.field(
             "aof_last_bgrewrite_status",
             Value::Status(!rewrite.has_failed),
         );
-        to.numbers(&[
+        out.numbers(&[
             ("aof_rewrites", rewrite.count),
-            ("aof_rewrites_consecutive_failures", rewrite.failures),
+            (
+                "aof_rewrites_consecutive_failures",
+                rewrite.consecutive_failures,
+            ),
         ]);
-        let is_stuck = log.is_some_and(|log| log.is_stuck);
-        to.field("aof_last_write_status", Value::Status(!is_stuck));
-        to.numbers(&[
+        let is_disk_full = aof.is_some_and(|aof| aof.is_disk_full);
+        out.field("aof_last_write_status", Value::Status(!is_disk_full));
+        out.numbers(&[
             ("aof_last_cow_size", 0),
             (
                 "backup_in_progress",
-                u64::from(self.state.backup.is_under_way()),
+                u64::from(self.state.backup.is_in_progress()),
             ),
             ("module_fork_in_progress", 0),
             ("module_fork_last_cow_size", 0),
         ]);
-        if let Some(log) = log {
-            to.numbers(&[
-                ("aof_current_size", log.size),
-                ("aof_base_size", log.base_size),
+        if let Some(aof) = aof {
+            out.numbers(&[
+                ("aof_current_size", aof.size),
+                ("aof_base_size", aof.base_size),
                 ("aof_pending_rewrite", 0),
                 ("aof_buffer_length", self.unwritten),
                 ("aof_pending_bio_fsync", 0),
@@ -128,14 +132,14 @@ impl Persistence {
 }
 
 /// Returns the duration of the last run in seconds, or -1 if there was none.
-fn last(job: &Job) -> Value<'static> {
+fn last_duration(job: &Job) -> Value<'static> {
     Value::Integer(job.took.map_or(-1, |took| took.as_secs() as i64))
 }
 
 /// Returns the elapsed seconds of the current run, or -1 if there is none.
-fn current(job: &Job) -> Value<'static> {
+fn current_duration(job: &Job) -> Value<'static> {
     let seconds = job
-        .began
+        .started
         .map_or(-1, |began| began.elapsed().as_secs() as i64);
     Value::Integer(seconds)
 }

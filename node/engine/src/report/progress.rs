@@ -8,7 +8,7 @@ pub struct Progress {
     /// The end of the journal.
     pub appended: u64,
     /// Written and fsynced offsets of the AOF, if it is enabled.
-    pub log: Option<(u64, u64)>,
+    pub aof: Option<(u64, u64)>,
     /// Offset acknowledged by all required replicas, or `None` if none are required.
     pub confirmed: Option<u64>,
     /// Offset up to which replies may be sent.
@@ -18,7 +18,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub fn take(shared: Shared<'_>) -> Progress {
+    pub fn collect(shared: Shared<'_>) -> Progress {
         let (node, journal) = (shared.node, &shared.node.journal);
         // Read the watermarks first, so that none exceeds `appended`.
         let (marks, confirmed, safe) = (
@@ -30,10 +30,10 @@ impl Progress {
         let safe = confirmed.map_or(safe, |confirmed| confirmed.min(safe));
         Progress {
             appended,
-            log: journal.has_log().then_some(marks),
+            aof: journal.has_aof().then_some(marks),
             confirmed,
             safe: safe.min(appended),
-            refuses_writes: node.write_refusal().is_some(),
+            refuses_writes: node.write_error().is_some(),
         }
     }
 }

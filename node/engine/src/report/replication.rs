@@ -1,6 +1,6 @@
 //! INFO replication: the primary, the replicas, the backlog and the last failover.
 
-use almandine_cluster::failover::Succession;
+use almandine_cluster::failover::FailoverRecord;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Role, Topology};
 
@@ -18,17 +18,17 @@ pub struct Replication {
     /// `None` on a primary.
     pub upstream: Option<Upstream>,
     /// Attached replicas, oldest first.
-    pub replicas: Vec<Follower>,
+    pub replicas: Vec<ReplicaInfo>,
     /// Number of replicas within `min-replicas-max-lag`, if `min-replicas-to-write` is in effect.
     pub good_replicas: Option<u64>,
     /// `None` on a standalone node or a witness.
-    pub shard: Option<Acknowledging>,
+    pub shard: Option<AckStatus>,
     /// The value of `master_failover_state`.
-    pub handing_over: &'static str,
+    pub failover_state: &'static str,
     /// Whether the node is in a cluster.
     pub is_member: bool,
     /// The last failover of this node's shard, if it is in one.
-    pub last_failover: Option<Succession>,
+    pub last_failover: Option<FailoverRecord>,
     /// The replication group of the node, if it is in one.
     pub group: Option<Group>,
     pub stream: Stream,
@@ -42,7 +42,7 @@ pub struct Replication {
 
 /// An attached replica.
 #[derive(Debug, Clone)]
-pub struct Follower {
+pub struct ReplicaInfo {
     pub ip: String,
     /// The announced port, or 0 if there is none.
     pub port: u16,
@@ -78,7 +78,7 @@ pub struct Group {
 
 /// A shard's write acknowledgement mode and status.
 #[derive(Debug, Clone, Copy)]
-pub struct Acknowledging {
+pub struct AckStatus {
     /// `async` or `durable`.
     pub mode: &'static str,
     /// Number of replicas that have every acknowledged write.
@@ -95,17 +95,17 @@ pub struct Stream {
     /// The end offset.
     pub offset: u64,
     /// Whether the backlog is active.
-    pub is_on: bool,
+    pub is_active: bool,
     /// The first offset in the backlog.
     pub start: u64,
     /// Bytes in the backlog.
-    pub held: u64,
+    pub backlog_len: u64,
     /// `repl-backlog-size`
     pub size: u64,
 }
 
 impl Replication {
-    pub fn take(shared: Shared<'_>, now_ms: i64) -> Replication {
+    pub fn collect(shared: Shared<'_>, now_ms: i64) -> Replication {
         let Shared {
             node,
             params,
@@ -116,9 +116,9 @@ impl Replication {
         let replicas = replication.replicas();
         let replicas = replicas
             .iter()
-            .map(|replica| Follower::of(replica, cluster_view, now_ms));
+            .map(|replica| ReplicaInfo::new(replica, cluster_view, now_ms));
         let needs_replicas = params.min_replicas_to_write > 0 && params.min_replicas_max_lag > 0;
-        let (handing_over, last_failover) = match &node.cluster {
+        let (failover_state, last_failover) = match &node.cluster {
             None => (replication.failover().name(), None),
             Some(cluster) => failovers(node, cluster, cluster_view),
         };
@@ -126,18 +126,18 @@ impl Replication {
             now_ms,
             upstream: replication.upstream().clone(),
             replicas: replicas.collect(),
-            good_replicas: needs_replicas.then(|| replication.good() as u64),
-            shard: shard.map(|shard| Acknowledging {
+            good_replicas: needs_replicas.then(|| replication.good_replicas() as u64),
+            shard: shard.map(|shard| AckStatus {
                 mode: shard.ack_mode.name(),
                 in_sync: cluster_view.map_or(0, |view| view.in_sync.len() as u64),
             }),
-            handing_over,
+            failover_state,
             is_member: node.cluster.is_some(),
             last_failover,
             group: cluster_view
                 .filter(|_| node.mode().is_in_group())
-                .and_then(|cluster_view| Group::of(node, cluster_view)),
-            stream: Stream::of(&node.journal, params.repl_backlog_size),
+                .and_then(|cluster_view| Group::new(node, cluster_view)),
+            stream: Stream::new(&node.journal, params.repl_backlog_size),
             priority: params.replica_priority,
             is_read_only: params.replica_read_only,
             is_announced: params.replica_announced,
@@ -145,18 +145,18 @@ impl Replication {
     }
 
     /// Writes the INFO fields.
-    pub fn fields(&self, to: &mut dyn Fields) {
+    pub fn fields(&self, out: &mut dyn Fields) {
         match &self.upstream {
-            None => to.text("role", "master"),
-            Some(upstream) => self.upstream_fields(upstream, to),
+            None => out.text("role", "master"),
+            Some(upstream) => self.upstream_fields(upstream, out),
         }
-        to.number("connected_slaves", self.replicas.len() as u64);
+        out.number("connected_slaves", self.replicas.len() as u64);
         if let Some(good) = self.good_replicas {
-            to.number("min_slaves_good_slaves", good);
+            out.number("min_slaves_good_slaves", good);
         }
         if let Some(shard) = self.shard {
-            to.text("ack_mode", shard.mode);
-            to.number("insync_replicas", shard.in_sync);
+            out.text("ack_mode", shard.mode);
+            out.number("insync_replicas", shard.in_sync);
         }
         for (number, replica) in self.replicas.iter().enumerate() {
             let in_sync = match replica.is_in_sync {
@@ -164,7 +164,7 @@ impl Replication {
                 Some(true) => ",insync=yes",
                 Some(false) => ",insync=no",
             };
-            let Follower {
+            let ReplicaInfo {
                 ip,
                 port,
                 offset,
@@ -175,35 +175,35 @@ impl Replication {
             let text = format_args!(
                 "ip={ip},port={port},state={state},offset={offset},lag={lag_s}{in_sync}"
             );
-            to.field(&format!("slave{number}"), Value::Composed(text));
+            out.field(&format!("slave{number}"), Value::Formatted(text));
         }
-        to.text("master_failover_state", self.handing_over);
+        out.text("master_failover_state", self.failover_state);
         if self.is_member {
-            failover_fields(self.last_failover, to);
+            failover_fields(self.last_failover, out);
         }
         if let Some(group) = &self.group {
-            group.fields(to);
+            group.fields(out);
         }
-        self.stream.fields(to);
+        self.stream.fields(out);
     }
 
     /// Writes a replica's fields about its primary.
-    fn upstream_fields(&self, upstream: &Upstream, to: &mut dyn Fields) {
+    fn upstream_fields(&self, upstream: &Upstream, out: &mut dyn Fields) {
         let now_ms = self.now_ms;
         let seconds = |since_ms: i64| Value::Integer((now_ms - since_ms).max(0) / 1000);
         let is_up = upstream.state == LinkState::Connected;
-        let is_copying = upstream.state == LinkState::Sync;
-        to.text("role", "slave");
-        to.text("master_host", &upstream.host);
-        to.number("master_port", upstream.port.into());
-        to.text("master_link_status", if is_up { "up" } else { "down" });
-        let heard = match is_up {
-            true => seconds(upstream.heard_ms),
+        let is_syncing = upstream.state == LinkState::Sync;
+        out.text("role", "slave");
+        out.text("master_host", &upstream.host);
+        out.number("master_port", upstream.port.into());
+        out.text("master_link_status", if is_up { "up" } else { "down" });
+        let last_io = match is_up {
+            true => seconds(upstream.last_io_ms),
             false => Value::Integer(-1),
         };
-        to.field("master_last_io_seconds_ago", heard);
-        to.numbers(&[
-            ("master_sync_in_progress", u64::from(is_copying)),
+        out.field("master_last_io_seconds_ago", last_io);
+        out.numbers(&[
+            ("master_sync_in_progress", u64::from(is_syncing)),
             ("slave_read_repl_offset", self.stream.offset),
             ("slave_repl_offset", self.stream.offset),
             ("replica_full_sync_buffer_size", 0),
@@ -213,29 +213,29 @@ impl Replication {
         ]);
         if let Some((reason, next_ms)) = &upstream.failure {
             let wait_s = (next_ms - now_ms).max(0) / 1000;
-            to.text("master_link_error", reason);
-            to.field(
+            out.text("master_link_error", reason);
+            out.field(
                 "master_link_next_attempt_in_seconds",
                 Value::Integer(wait_s),
             );
         }
-        if is_copying {
-            copy_fields(upstream, seconds(upstream.heard_ms), to);
+        if is_syncing {
+            sync_fields(upstream, seconds(upstream.last_io_ms), out);
         }
         let since = match is_up {
             true => "master_link_up_since_seconds",
             false => "master_link_down_since_seconds",
         };
-        to.field(since, seconds(upstream.since_ms));
+        out.field(since, seconds(upstream.since_ms));
         let down_ms = match is_up {
             true => upstream.down_ms,
             false => upstream.down_ms + now_ms - upstream.since_ms,
         };
-        to.field(
+        out.field(
             "total_disconnect_time_sec",
             Value::Integer(down_ms.max(0) / 1000),
         );
-        to.numbers(&[
+        out.numbers(&[
             ("slave_priority", self.priority.into()),
             ("slave_read_only", self.is_read_only.into()),
             ("replica_announced", self.is_announced.into()),
@@ -244,11 +244,11 @@ impl Replication {
 }
 
 impl Group {
-    fn of(node: &Node, cluster_view: &ClusterView) -> Option<Group> {
+    fn new(node: &Node, cluster_view: &ClusterView) -> Option<Group> {
         let cluster = node.cluster.as_ref()?;
         let voters = &cluster_view.voters;
-        let lacks_majority = voters.voters.len() > 2 && !cluster.heard().hears_majority;
-        let availability = cluster.heard().availability;
+        let lacks_majority = voters.voters.len() > 2 && !cluster.observations().has_quorum;
+        let availability = cluster.observations().availability;
         let lacks_replicas = cluster_view
             .in_sync_count
             .is_some_and(|count| count < node.params().min_insync as usize);
@@ -259,11 +259,12 @@ impl Group {
             _ if node.reported_impairment().is_some() => "impaired",
             Some(Role::Replica(_)) if availability.lacks_primary => "no-primary",
             Some(Role::Primary(_))
-                if !cluster.may_lead(node.uptime_ms()) && !cluster_view.leads_copy() =>
+                if !cluster.may_act_as_primary(node.uptime_ms())
+                    && !cluster_view.replicates_external() =>
             {
                 "waiting"
             }
-            _ if shard.is_some_and(|shard| shard.outside.is_some()) => "following",
+            _ if shard.is_some_and(|shard| shard.external_primary.is_some()) => "following",
             _ if lacks_replicas => "no-replicas",
             _ => "ok",
         };
@@ -279,13 +280,13 @@ impl Group {
         })
     }
 
-    fn fields(&self, to: &mut dyn Fields) {
-        to.text("replication_group", &self.name);
-        to.text("group_state", self.state);
-        to.text("group_node_id", &self.node.to_hex());
+    fn fields(&self, out: &mut dyn Fields) {
+        out.text("replication_group", &self.name);
+        out.text("group_state", self.state);
+        out.text("group_node_id", &self.node.to_hex());
         let leader = self.leader.map(NodeId::to_hex).unwrap_or_default();
-        to.text("group_leader", &leader);
-        to.numbers(&[
+        out.text("group_leader", &leader);
+        out.numbers(&[
             ("group_epoch", self.epoch),
             ("group_nodes", self.nodes),
             ("group_voters", self.voters),
@@ -294,56 +295,56 @@ impl Group {
     }
 }
 
-impl Follower {
-    fn of(replica: &Replica, view: Option<&ClusterView>, now_ms: i64) -> Follower {
-        let is_in = |view: &ClusterView| {
+impl ReplicaInfo {
+    fn new(replica: &Replica, view: Option<&ClusterView>, now_ms: i64) -> ReplicaInfo {
+        let is_in_sync = |view: &ClusterView| {
             replica
                 .node
                 .is_some_and(|node| view.in_sync.contains(&node))
         };
-        Follower {
+        ReplicaInfo {
             ip: replica.ip.clone(),
             port: replica.port,
             state: replica.state(),
             offset: replica.acknowledged(),
             lag_s: replica.lag_s(now_ms),
-            is_in_sync: view.map(is_in),
+            is_in_sync: view.map(is_in_sync),
         }
     }
 }
 
 impl Stream {
-    fn of(journal: &Journal, size: u64) -> Stream {
+    fn new(journal: &Journal, size: u64) -> Stream {
         let history = journal.history();
-        let (start, held) = journal.backlog();
+        let (start, backlog_len) = journal.backlog();
         Stream {
             id: history.id().to_string(),
             previous: history.previous().map(|(id, end)| (id.to_string(), end)),
             offset: journal.offset(),
-            is_on: journal.is_on(),
+            is_active: journal.is_enabled(),
             start,
-            held: held as u64,
+            backlog_len: backlog_len as u64,
             size,
         }
     }
 
     /// Writes the replication IDs and offsets. Redis numbers bytes from 1.
-    fn fields(&self, to: &mut dyn Fields) {
-        to.text("master_replid", &self.id);
+    fn fields(&self, out: &mut dyn Fields) {
+        out.text("master_replid", &self.id);
         let previous = self.previous.as_ref();
-        let nobody = "0".repeat(40);
-        to.text("master_replid2", previous.map_or(&nobody, |(id, _)| id));
-        to.number("master_repl_offset", self.offset);
+        let zero_id = "0".repeat(40);
+        out.text("master_replid2", previous.map_or(&zero_id, |(id, _)| id));
+        out.number("master_repl_offset", self.offset);
         let end = previous.map_or(-1, |(_, end)| *end as i64 + 1);
-        to.field("second_repl_offset", Value::Integer(end));
-        to.numbers(&[
-            ("repl_backlog_active", u64::from(self.is_on)),
+        out.field("second_repl_offset", Value::Integer(end));
+        out.numbers(&[
+            ("repl_backlog_active", u64::from(self.is_active)),
             ("repl_backlog_size", self.size),
             (
                 "repl_backlog_first_byte_offset",
-                if self.is_on { self.start + 1 } else { 0 },
+                if self.is_active { self.start + 1 } else { 0 },
             ),
-            ("repl_backlog_histlen", self.held),
+            ("repl_backlog_histlen", self.backlog_len),
         ]);
     }
 }
@@ -353,31 +354,31 @@ fn failovers(
     node: &Node,
     cluster: &Cluster,
     cluster_view: Option<&ClusterView>,
-) -> (&'static str, Option<Succession>) {
-    let heard = cluster.heard();
-    let state = match heard.hand_over_state {
+) -> (&'static str, Option<FailoverRecord>) {
+    let observations = cluster.observations();
+    let state = match observations.switchover_state {
         // A FAILOVER to a server outside the group.
         _ if node.replication.is_failing_over() => node.replication.failover().name(),
-        "" | "no-failover" if cluster.has_switchover(&heard) => "waiting-for-sync",
+        "" | "no-failover" if cluster.has_switchover(&observations) => "waiting-for-sync",
         "" => "no-failover",
         state => state,
     };
-    let role = |topology: &Topology, node| topology.role(node)?.shard();
+    let shard_of = |topology: &Topology, node| topology.role(node)?.shard();
     let shard =
-        cluster_view.and_then(|cluster_view| role(&cluster_view.topology, cluster_view.myself));
-    let last = shard.and_then(|shard| heard.successions.get(&shard).copied());
+        cluster_view.and_then(|cluster_view| shard_of(&cluster_view.topology, cluster_view.myself));
+    let last = shard.and_then(|shard| observations.last_failovers.get(&shard).copied());
     (state, last)
 }
 
-fn failover_fields(last: Option<Succession>, to: &mut dyn Fields) {
+fn failover_fields(last: Option<FailoverRecord>, out: &mut dyn Fields) {
     let name = |node: Option<NodeId>| node.map(NodeId::to_hex).unwrap_or_default();
-    to.text(
+    out.text(
         "last_failover_cause",
         last.map_or("none", |last| last.cause.name()),
     );
-    to.text("last_failover_from", &name(last.map(|last| last.from)));
-    to.text("last_failover_to", &name(last.map(|last| last.to)));
-    to.numbers(&[
+    out.text("last_failover_from", &name(last.map(|last| last.from)));
+    out.text("last_failover_to", &name(last.map(|last| last.to)));
+    out.numbers(&[
         ("last_failover_epoch", last.map_or(0, |last| last.epoch)),
         (
             "last_failover_time",
@@ -391,19 +392,19 @@ fn failover_fields(last: Option<Succession>, to: &mut dyn Fields) {
 }
 
 /// Writes the progress of a full resync, whose total size may be unknown.
-fn copy_fields(upstream: &Upstream, heard: Value<'_>, to: &mut dyn Fields) {
-    let (total, read) = upstream.copy;
+fn sync_fields(upstream: &Upstream, last_io: Value<'_>, out: &mut dyn Fields) {
+    let (total, read) = upstream.transfer;
     let percent = total.filter(|total| *total > 0);
     let percent = percent.map_or(0.0, |total| read as f64 / total as f64 * 100.0);
-    to.number("master_sync_total_bytes", total.unwrap_or(0));
-    to.number("master_sync_read_bytes", read);
+    out.number("master_sync_total_bytes", total.unwrap_or(0));
+    out.number("master_sync_read_bytes", read);
     let left = total.map_or(-1, |total| (total - read) as i64);
-    to.field("master_sync_left_bytes", Value::Integer(left));
-    to.field("master_sync_perc", Value::Ratio(percent));
-    to.field("master_sync_last_io_seconds_ago", heard);
+    out.field("master_sync_left_bytes", Value::Integer(left));
+    out.field("master_sync_perc", Value::Ratio(percent));
+    out.field("master_sync_last_io_seconds_ago", last_io);
     if let Some(keys) = &upstream.keys {
-        to.number("master_sync_total_keys", keys.total);
-        to.number("master_sync_loaded_keys", keys.done);
-        to.number("master_sync_eta_seconds", keys.eta_seconds());
+        out.number("master_sync_total_keys", keys.total);
+        out.number("master_sync_loaded_keys", keys.done);
+        out.number("master_sync_eta_seconds", keys.eta_seconds());
     }
 }

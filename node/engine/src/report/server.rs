@@ -12,7 +12,7 @@ use super::fields::{Fields, Value};
 use crate::stats::process::{self, CpuTime};
 
 /// The platform's I/O multiplexing API.
-const POLLING: &str = if cfg!(target_os = "linux") {
+const MULTIPLEXING_API: &str = if cfg!(target_os = "linux") {
     "epoll"
 } else {
     "kqueue"
@@ -39,7 +39,7 @@ pub struct Server {
     /// Frequency of periodic tasks.
     pub hz: u32,
     /// The 24-bit LRU clock.
-    pub clock_s: i64,
+    pub lru_clock: i64,
     pub config_file: Option<PathBuf>,
     /// Number of worker threads.
     pub threads: usize,
@@ -48,7 +48,7 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn take(shared: Shared<'_>, now_ms: i64) -> Server {
+    pub fn collect(shared: Shared<'_>, now_ms: i64) -> Server {
         let Shared { node, params, .. } = shared;
         let time = SystemTime::now().duration_since(UNIX_EPOCH);
         Server {
@@ -66,51 +66,51 @@ impl Server {
             time: time.unwrap_or_default(),
             uptime: node.started.elapsed(),
             hz: params.hz,
-            clock_s: (now_ms / 1000) & 0xff_ffff,
-            config_file: node.origin.config_file.clone(),
+            lru_clock: (now_ms / 1000) & 0xff_ffff,
+            config_file: node.process.config_file.clone(),
             threads: params.worker_threads(),
             listeners: listeners(params),
         }
     }
 
     /// Writes the INFO fields.
-    pub fn fields(&self, to: &mut dyn Fields) {
-        to.text("redis_version", REDIS_VERSION);
-        to.text("almandine_version", VERSION);
+    pub fn fields(&self, out: &mut dyn Fields) {
+        out.text("redis_version", REDIS_VERSION);
+        out.text("almandine_version", VERSION);
         // These fields describe a Redis build, so they hold placeholders.
-        to.text("redis_git_sha1", "00000000");
-        to.numbers(&[("redis_git_dirty", 0), ("redis_build_id", 0)]);
-        to.text("redis_mode", self.mode);
-        to.text("os", &process::system_name());
-        to.number("arch_bits", usize::BITS.into());
-        to.text("monotonic_clock", "POSIX clock_gettime");
-        to.text("multiplexing_api", POLLING);
+        out.text("redis_git_sha1", "00000000");
+        out.numbers(&[("redis_git_dirty", 0), ("redis_build_id", 0)]);
+        out.text("redis_mode", self.mode);
+        out.text("os", &process::system_name());
+        out.number("arch_bits", usize::BITS.into());
+        out.text("monotonic_clock", "POSIX clock_gettime");
+        out.text("multiplexing_api", MULTIPLEXING_API);
         let transport = match self.uses_io_uring {
             true => "io_uring",
-            false => POLLING,
+            false => MULTIPLEXING_API,
         };
-        to.text("client_transport", transport);
-        to.text("atomicvar_api", "rust-core");
-        to.text("gcc_version", "0.0.0");
-        to.number("process_id", std::process::id().into());
-        to.text("process_supervised", "no");
-        to.text("run_id", &self.run_id);
-        to.number("tcp_port", self.port.into());
+        out.text("client_transport", transport);
+        out.text("atomicvar_api", "rust-core");
+        out.text("gcc_version", "0.0.0");
+        out.number("process_id", std::process::id().into());
+        out.text("process_supervised", "no");
+        out.text("run_id", &self.run_id);
+        out.number("tcp_port", self.port.into());
         let time = self.time.as_micros();
-        to.field("server_time_usec", Value::Composed(format_args!("{time}")));
+        out.field("server_time_usec", Value::Formatted(format_args!("{time}")));
         let uptime = self.uptime.as_secs();
-        to.numbers(&[
+        out.numbers(&[
             ("uptime_in_seconds", uptime),
             ("uptime_in_days", uptime / (24 * 3600)),
             ("hz", self.hz.into()),
             ("configured_hz", self.hz.into()),
         ]);
-        to.field("lru_clock", Value::Integer(self.clock_s));
-        to.text("executable", &path(std::env::current_exe().ok().as_ref()));
-        to.text("config_file", &path(self.config_file.as_ref()));
-        to.number("io_threads_active", u64::from(self.threads > 1));
+        out.field("lru_clock", Value::Integer(self.lru_clock));
+        out.text("executable", &path(std::env::current_exe().ok().as_ref()));
+        out.text("config_file", &path(self.config_file.as_ref()));
+        out.number("io_threads_active", u64::from(self.threads > 1));
         for (number, listener) in self.listeners.iter().enumerate() {
-            to.text(&format!("listener{number}"), listener);
+            out.text(&format!("listener{number}"), listener);
         }
     }
 }
@@ -134,11 +134,11 @@ fn listeners(params: &Params) -> Vec<String> {
 }
 
 /// Writes INFO cpu for the process and the first shard's thread.
-pub fn cpu_fields(process: CpuTime, thread: Option<CpuTime>, to: &mut dyn Fields) {
+pub fn cpu_fields(process: CpuTime, thread: Option<CpuTime>, out: &mut dyn Fields) {
     let mut times = |suffix: &str, time: CpuTime| {
         for (name, time) in [("sys", time.system), ("user", time.user)] {
             let seconds = Value::Seconds(time.as_secs_f64());
-            to.field(&format!("used_cpu_{name}{suffix}"), seconds);
+            out.field(&format!("used_cpu_{name}{suffix}"), seconds);
         }
     };
     times("", process);

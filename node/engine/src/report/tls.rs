@@ -13,32 +13,32 @@ pub struct Tls(Option<[Certificate; 3]>);
 struct Certificate {
     /// `None` if the certificate is not configured.
     serial: Option<String>,
-    left: Duration,
+    expires_in: Duration,
 }
 
 impl Tls {
-    pub fn take(shared: Shared<'_>) -> Tls {
+    pub fn collect(shared: Shared<'_>) -> Tls {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default();
         let credentials = shared.node.tls.current();
         Tls(credentials.map(|credentials| {
-            credentials.in_use.each_ref().map(|shown| Certificate {
-                serial: shown.as_ref().map(|shown| shown.serial.clone()),
-                left: shown
+            credentials.in_use.each_ref().map(|info| Certificate {
+                serial: info.as_ref().map(|info| info.serial.clone()),
+                expires_in: info
                     .as_ref()
-                    .map_or(Duration::ZERO, |shown| shown.until.saturating_sub(now)),
+                    .map_or(Duration::ZERO, |info| info.not_after.saturating_sub(now)),
             })
         }))
     }
 
     /// Writes the INFO fields.
-    pub fn fields(&self, to: &mut dyn Fields) {
-        let whose = ["server", "client", "ca"];
-        for (whose, certificate) in whose.into_iter().zip(self.0.iter().flatten()) {
+    pub fn fields(&self, out: &mut dyn Fields) {
+        let kind = ["server", "client", "ca"];
+        for (kind, certificate) in kind.into_iter().zip(self.0.iter().flatten()) {
             let serial = certificate.serial.as_deref().unwrap_or("none");
-            to.text(&format!("tls_{whose}_cert_serial"), serial);
-            let left = certificate.left.as_secs();
-            to.number(&format!("tls_{whose}_cert_expires_in_seconds"), left);
+            out.text(&format!("tls_{kind}_cert_serial"), serial);
+            let expires_in = certificate.expires_in.as_secs();
+            out.number(&format!("tls_{kind}_cert_expires_in_seconds"), expires_in);
         }
     }
 }

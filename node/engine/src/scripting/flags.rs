@@ -1,12 +1,12 @@
 //! Shebang lines, such as `#!lua name=library flags=no-writes,allow-stale`.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::params::conf;
 
 bitflags::bitflags! {
     /// Flags declared by a script or function.
     #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-    pub struct ProgramFlags: u8 {
+    pub struct ScriptFlags: u8 {
         /// Never writes, so it may run where writes are rejected.
         const NO_WRITES = 1 << 0;
         /// May run when memory is over `maxmemory`.
@@ -23,17 +23,17 @@ bitflags::bitflags! {
 }
 
 /// Flag names as written in scripts.
-const NAMES: [(&[u8], ProgramFlags); 5] = [
-    (b"no-writes", ProgramFlags::NO_WRITES),
-    (b"allow-oom", ProgramFlags::ALLOW_OOM),
-    (b"allow-stale", ProgramFlags::ALLOW_STALE),
-    (b"no-cluster", ProgramFlags::NO_CLUSTER),
-    (b"allow-cross-slot-keys", ProgramFlags::ALLOW_CROSS_SLOT),
+const NAMES: [(&[u8], ScriptFlags); 5] = [
+    (b"no-writes", ScriptFlags::NO_WRITES),
+    (b"allow-oom", ScriptFlags::ALLOW_OOM),
+    (b"allow-stale", ScriptFlags::ALLOW_STALE),
+    (b"no-cluster", ScriptFlags::NO_CLUSTER),
+    (b"allow-cross-slot-keys", ScriptFlags::ALLOW_CROSS_SLOT),
 ];
 
-impl ProgramFlags {
+impl ScriptFlags {
     /// Looks up a flag by name.
-    pub fn named(name: &[u8]) -> Option<ProgramFlags> {
+    pub fn named(name: &[u8]) -> Option<ScriptFlags> {
         let found = NAMES.iter().find(|(known, _)| *known == name);
         found.map(|(_, flag)| *flag)
     }
@@ -41,7 +41,7 @@ impl ProgramFlags {
 
 /// Splits `source` into the words of its first line and the rest. The rest keeps the newline, so line numbers are
 /// preserved.
-pub(super) fn first_line(source: &[u8]) -> Option<(Vec<Vec<u8>>, &[u8])> {
+pub(super) fn split_shebang(source: &[u8]) -> Option<(Vec<Vec<u8>>, &[u8])> {
     let end = source.iter().position(|byte| *byte == b'\n')?;
     let words = conf::split(&source[..end]).unwrap_or_default();
     Some((words, &source[end..]))
@@ -51,27 +51,27 @@ pub(super) fn first_line(source: &[u8]) -> Option<(Vec<Vec<u8>>, &[u8])> {
 ///
 /// # Errors
 /// Fails if the shebang is invalid.
-pub fn of_script(source: &[u8]) -> Result<(ProgramFlags, &[u8]), Fault> {
+pub fn parse_script(source: &[u8]) -> Result<(ScriptFlags, &[u8]), CommandError> {
     if !source.starts_with(b"#!") {
-        return Ok((ProgramFlags::UNDECLARED, source));
+        return Ok((ScriptFlags::UNDECLARED, source));
     }
-    let Some((words, body)) = first_line(source) else {
-        return Err(Fault::new("ERR Invalid script shebang"));
+    let Some((words, body)) = split_shebang(source) else {
+        return Err(CommandError::new("ERR Invalid script shebang"));
     };
     let Some((engine, options)) = words.split_first() else {
-        return Err(Fault::new("ERR Invalid engine in script shebang"));
+        return Err(CommandError::new("ERR Invalid engine in script shebang"));
     };
     if engine != b"#!lua" {
-        return Err(Fault::quoting(
+        return Err(CommandError::quoting(
             "ERR Unexpected engine in script shebang: ",
             engine,
             "",
         ));
     }
-    let mut flags = ProgramFlags::empty();
+    let mut flags = ScriptFlags::empty();
     for option in options {
         let Some(names) = option.strip_prefix(b"flags=") else {
-            return Err(Fault::quoting(
+            return Err(CommandError::quoting(
                 "ERR Unknown lua shebang option: ",
                 option,
                 "",
@@ -81,8 +81,8 @@ pub fn of_script(source: &[u8]) -> Result<(ProgramFlags, &[u8]), Fault> {
             .split(|byte| *byte == b',')
             .filter(|_| !names.is_empty())
         {
-            flags |= ProgramFlags::named(name).ok_or_else(|| {
-                Fault::quoting("ERR Unexpected flag in script shebang: ", name, "")
+            flags |= ScriptFlags::named(name).ok_or_else(|| {
+                CommandError::quoting("ERR Unexpected flag in script shebang: ", name, "")
             })?;
         }
     }

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use almandine_lua::{Chunk, Declared, Dialect, Failure, is_name};
+use almandine_lua::{Chunk, Dialect, LoadError, RegisteredFunction, is_valid_name};
 
-use super::flags::{self, ProgramFlags};
-use super::machine::Lua;
-use almandine_catalog::Fault;
+use super::flags::{self, ScriptFlags};
+use super::vm::Lua;
+use almandine_catalog::CommandError;
 
 pub struct Functions {
     pub(super) lua: Lua,
@@ -31,7 +31,7 @@ pub struct Function {
     /// Name of the owning library.
     pub library: Vec<u8>,
     pub description: Option<Vec<u8>>,
-    pub flags: ProgramFlags,
+    pub flags: ScriptFlags,
     /// The flags as they were declared.
     pub flag_names: Vec<Vec<u8>>,
     pub chunk: Chunk,
@@ -39,7 +39,7 @@ pub struct Function {
 
 /// The FUNCTION RESTORE policy for existing libraries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Policy {
+pub enum RestorePolicy {
     /// Keep existing libraries and fail on a name conflict.
     Append,
     /// Keep existing libraries, but replace those with the same name.
@@ -49,7 +49,7 @@ pub enum Policy {
 }
 
 /// A library's name from its shebang, and its Lua body.
-struct Head<'a> {
+struct LibrarySource<'a> {
     name: Vec<u8>,
     body: &'a [u8],
 }
@@ -67,37 +67,41 @@ impl Default for Functions {
     }
 }
 
-fn read_head(code: &[u8]) -> Result<Head<'_>, Fault> {
+fn parse_library(code: &[u8]) -> Result<LibrarySource<'_>, CommandError> {
     if !code.starts_with(b"#!") {
-        return Err(Fault::new("ERR Missing library metadata"));
+        return Err(CommandError::new("ERR Missing library metadata"));
     }
-    let invalid = Fault::new("ERR Invalid library metadata");
-    let (words, body) = flags::first_line(code).ok_or(invalid.clone())?;
+    let invalid = CommandError::new("ERR Invalid library metadata");
+    let (words, body) = flags::split_shebang(code).ok_or(invalid.clone())?;
     let (engine, options) = words.split_first().ok_or(invalid)?;
     let mut name = None;
     for option in options {
         let is_name = option.len() >= 5 && option[..5].eq_ignore_ascii_case(b"name=");
         if !is_name {
-            return Err(Fault::quoting(
+            return Err(CommandError::quoting(
                 "ERR Invalid metadata value given: ",
                 option,
                 "",
             ));
         }
         if name.replace(option[5..].to_vec()).is_some() {
-            return Err(Fault::new(
+            return Err(CommandError::new(
                 "ERR Invalid metadata value, name argument was given multiple times",
             ));
         }
     }
-    let name = name.ok_or(Fault::new("ERR Library name was not given"))?;
-    if !is_name(&name) {
-        return Err(Fault::new(BAD_NAME));
+    let name = name.ok_or(CommandError::new("ERR Library name was not given"))?;
+    if !is_valid_name(&name) {
+        return Err(CommandError::new(BAD_NAME));
     }
     if !engine[2..].eq_ignore_ascii_case(b"lua") {
-        return Err(Fault::quoting("ERR Engine '", &engine[2..], "' not found"));
+        return Err(CommandError::quoting(
+            "ERR Engine '",
+            &engine[2..],
+            "' not found",
+        ));
     }
-    Ok(Head { name, body })
+    Ok(LibrarySource { name, body })
 }
 
 impl Functions {
@@ -105,27 +109,31 @@ impl Functions {
     ///
     /// # Errors
     /// Fails, changing nothing, if the library is invalid or a name is already in use.
-    pub fn load(&mut self, code: &[u8], replaces: bool) -> Result<Vec<u8>, Fault> {
-        self.revive()?;
-        let Head { name, body } = read_head(code)?;
+    pub fn load(&mut self, code: &[u8], replaces: bool) -> Result<Vec<u8>, CommandError> {
+        self.reload_if_stale()?;
+        let LibrarySource { name, body } = parse_library(code)?;
         if !replaces && self.libraries.contains_key(&name) {
-            return Err(Fault::quoting("ERR Library '", &name, "' already exists"));
+            return Err(CommandError::quoting(
+                "ERR Library '",
+                &name,
+                "' already exists",
+            ));
         }
         let declared = self
             .lua
             .get()?
             .load(body)
             .map_err(|failure| match failure {
-                Failure::Syntax(reason) => {
-                    Fault::quoting("ERR Error compiling function: ", &reason, "")
+                LoadError::Syntax(reason) => {
+                    CommandError::quoting("ERR Error compiling function: ", &reason, "")
                 }
-                Failure::Run(reason) => {
-                    Fault::quoting("ERR Error registering functions: ", &reason, "")
+                LoadError::Run(reason) => {
+                    CommandError::quoting("ERR Error registering functions: ", &reason, "")
                 }
             })?;
-        if let Err(fault) = self.check(&name, &declared) {
+        if let Err(error) = self.check(&name, &declared) {
             self.release(declared.iter().map(|declared| declared.chunk));
-            return Err(fault);
+            return Err(error);
         }
         self.remove(&name);
         let functions = declared
@@ -136,7 +144,7 @@ impl Functions {
             let flags = declared
                 .flags
                 .iter()
-                .filter_map(|flag| ProgramFlags::named(flag));
+                .filter_map(|flag| ScriptFlags::named(flag));
             let function = Function {
                 library: name.clone(),
                 description: declared.description,
@@ -154,17 +162,17 @@ impl Functions {
     }
 
     /// Checks that the library registers at least one function, and none that belongs to another library.
-    fn check(&self, library: &[u8], declared: &[Declared]) -> Result<(), Fault> {
+    fn check(&self, library: &[u8], declared: &[RegisteredFunction]) -> Result<(), CommandError> {
         if declared.is_empty() {
-            return Err(Fault::new("ERR No functions registered"));
+            return Err(CommandError::new("ERR No functions registered"));
         }
-        let is_taken = |declared: &&Declared| {
+        let is_taken = |declared: &&RegisteredFunction| {
             let other = self.function(&declared.name);
             other.is_some_and(|other| other.library != library)
         };
         match declared.iter().find(is_taken) {
             None => Ok(()),
-            Some(taken) => Err(Fault::quoting(
+            Some(taken) => Err(CommandError::quoting(
                 "ERR Function ",
                 &taken.name,
                 " already exists",
@@ -173,7 +181,7 @@ impl Functions {
     }
 
     /// Reloads all libraries if the Lua VM has been recreated.
-    fn revive(&mut self) -> Result<(), Fault> {
+    fn reload_if_stale(&mut self) -> Result<(), CommandError> {
         self.lua.get()?;
         if self.generation == self.lua.generation() {
             return Ok(());
@@ -189,18 +197,18 @@ impl Functions {
     fn release(&mut self, chunks: impl Iterator<Item = Chunk>) {
         // Chunks of a dead VM went with it, and their handles mean something else in a new one.
         let is_current = self.lua.get().is_ok() && self.generation == self.lua.generation();
-        if is_current && let Ok(machine) = self.lua.get() {
-            chunks.for_each(|chunk| machine.release(chunk));
+        if is_current && let Ok(vm) = self.lua.get() {
+            chunks.for_each(|chunk| vm.release(chunk));
         }
     }
 
     fn remove(&mut self, library: &[u8]) -> Option<Library> {
         let removed = self.libraries.remove(library)?;
         let functions = removed.functions.iter();
-        let gone: Vec<_> = functions
+        let unregistered: Vec<_> = functions
             .filter_map(|name| self.functions.remove(&name.to_ascii_lowercase()))
             .collect();
-        self.release(gone.into_iter().map(|function| function.chunk));
+        self.release(unregistered.into_iter().map(|function| function.chunk));
         Some(removed)
     }
 
@@ -208,9 +216,11 @@ impl Functions {
     ///
     /// # Errors
     /// Fails if it does not exist.
-    pub fn delete(&mut self, library: &[u8]) -> Result<(), Fault> {
+    pub fn delete(&mut self, library: &[u8]) -> Result<(), CommandError> {
         let removed = self.remove(library);
-        removed.map(drop).ok_or(Fault::new("ERR Library not found"))
+        removed
+            .map(drop)
+            .ok_or(CommandError::new("ERR Library not found"))
     }
 
     /// Removes all libraries and returns their source code.
@@ -233,14 +243,18 @@ impl Functions {
     ///
     /// # Errors
     /// Returns the first load error, after restoring the previous libraries.
-    pub fn restore(&mut self, codes: &[Vec<u8>], policy: Policy) -> Result<(), Fault> {
+    pub fn restore(
+        &mut self,
+        codes: &[Vec<u8>],
+        policy: RestorePolicy,
+    ) -> Result<(), CommandError> {
         let before: Vec<Vec<u8>> = self.codes().map(<[u8]>::to_vec).collect();
-        if policy == Policy::Flush {
+        if policy == RestorePolicy::Flush {
             self.clear();
         }
         let loaded = codes
             .iter()
-            .try_for_each(|code| self.load(code, policy == Policy::Replace).map(drop));
+            .try_for_each(|code| self.load(code, policy == RestorePolicy::Replace).map(drop));
         if loaded.is_err() {
             self.clear();
             before
@@ -254,9 +268,9 @@ impl Functions {
     ///
     /// # Errors
     /// Fails if the Lua VM has died and there is no memory for a new one.
-    pub fn find(&mut self, name: &[u8]) -> Result<Option<&Function>, Fault> {
+    pub fn find(&mut self, name: &[u8]) -> Result<Option<&Function>, CommandError> {
         if !self.functions.is_empty() {
-            self.revive()?;
+            self.reload_if_stale()?;
         }
         Ok(self.function(name))
     }
@@ -288,7 +302,7 @@ impl Functions {
     }
 
     /// Returns the bytes used by the Lua VM.
-    pub fn machine_memory(&mut self) -> usize {
+    pub fn vm_memory(&mut self) -> usize {
         self.lua.memory()
     }
 }

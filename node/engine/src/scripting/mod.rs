@@ -6,23 +6,23 @@
 //!   flags.rs       shebang lines and script flags
 //!   vm.rs          the Lua VMs, created on first use
 //! ```
-//! `shard/programs.rs` decides which commands a script may call and how it yields to other clients.
+//! `shard/compound.rs` decides which commands a script may call and how it yields to other clients.
 
 pub mod flags;
 pub mod functions;
-mod machine;
 pub mod scripts;
+mod vm;
 
 use std::time::Instant;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_lua::{Chunk, Dialect, Invocation};
 use almandine_protocol::Version;
 
-use self::flags::ProgramFlags;
+use self::flags::ScriptFlags;
 use self::functions::Functions;
-pub use self::machine::Lua;
 use self::scripts::Scripts;
+pub use self::vm::Lua;
 use crate::clients::session::Queued;
 
 #[derive(Default)]
@@ -30,12 +30,12 @@ pub struct Scripting {
     pub scripts: Scripts,
     pub functions: Functions,
     /// The busy script, if any.
-    pub running: Option<Running>,
+    pub running: Option<BusyScript>,
 }
 
 /// A sequence of commands that runs atomically.
 #[derive(Debug)]
-pub enum Program {
+pub enum Compound {
     /// The queue of a transaction.
     Transaction(Vec<Queued>),
     /// A script or a function.
@@ -55,7 +55,7 @@ pub struct Script {
     /// Number of arguments that are keys.
     pub keys: usize,
     /// The declared flags.
-    pub flags: ProgramFlags,
+    pub flags: ScriptFlags,
     /// Whether one of the `_RO` commands runs it.
     pub is_read_only: bool,
 }
@@ -74,7 +74,7 @@ impl Script {
 
 /// A busy script, as visible to other clients.
 #[derive(Debug, Clone)]
-pub struct Running {
+pub struct BusyScript {
     pub dialect: Dialect,
     /// The script's SHA1 or the function's name.
     pub name: Vec<u8>,
@@ -100,16 +100,18 @@ impl Scripting {
     ///
     /// # Errors
     /// Fails if no script is running, it has already written, or it is of the other kind.
-    pub fn kill(&mut self, dialect: Dialect) -> Result<(), Fault> {
+    pub fn kill(&mut self, dialect: Dialect) -> Result<(), CommandError> {
         let running = self.running.as_mut();
-        let running = running.ok_or(Fault::new("NOTBUSY No scripts in execution right now."))?;
+        let running = running.ok_or(CommandError::new(
+            "NOTBUSY No scripts in execution right now.",
+        ))?;
         if running.has_written {
-            return Err(Fault::new(
+            return Err(CommandError::new(
                 "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the script termination or kill the server in a hard way using the SHUTDOWN NOSAVE command.",
             ));
         }
         if running.dialect != dialect {
-            return Err(Fault::new(busy_text(running.dialect)));
+            return Err(CommandError::new(busy_text(running.dialect)));
         }
         running.is_killed = true;
         Ok(())

@@ -1,15 +1,15 @@
 //! The script cache, keyed by SHA1. Scripts added only by EVAL are evicted in LRU order.
 
-use almandine_lua::{Chunk, Dialect, Failure};
+use almandine_lua::{Chunk, Dialect, LoadError};
 use foldhash::HashMap;
 use sha1_smol::Sha1;
 
-use super::flags::{self, ProgramFlags};
-use super::machine::Lua;
-use almandine_catalog::Fault;
+use super::flags::{self, ScriptFlags};
+use super::vm::Lua;
+use almandine_catalog::CommandError;
 
 /// Maximum number of cached EVAL scripts, not counting those from SCRIPT LOAD.
-const EVALUATED_MAX: usize = 500;
+const EVICTABLE_MAX: usize = 500;
 
 /// A script's SHA1 in lowercase hex.
 pub type Digest = [u8; 40];
@@ -18,7 +18,7 @@ pub struct Scripts {
     pub(super) lua: Lua,
     scripts: HashMap<Digest, Script>,
     /// Number of scripts added only by EVAL.
-    evaluated: usize,
+    evictable: usize,
     /// Number of scripts evicted.
     evicted: u64,
     /// Logical clock for LRU order.
@@ -28,12 +28,12 @@ pub struct Scripts {
 #[derive(Debug)]
 struct Script {
     source: Box<[u8]>,
-    flags: ProgramFlags,
+    flags: ScriptFlags,
     chunk: Chunk,
     /// Generation of the Lua VM that compiled `chunk`.
     generation: u64,
-    is_loaded: bool,
-    used: u64,
+    is_pinned: bool,
+    last_used: u64,
 }
 
 impl Default for Scripts {
@@ -41,7 +41,7 @@ impl Default for Scripts {
         Scripts {
             lua: Lua::new(Dialect::Scripts),
             scripts: HashMap::default(),
-            evaluated: 0,
+            evictable: 0,
             evicted: 0,
             clock: 0,
         }
@@ -66,48 +66,48 @@ impl Scripts {
     ///
     /// # Errors
     /// Fails if the script does not compile.
-    pub fn add(&mut self, source: &[u8], is_loaded: bool) -> Result<Digest, Fault> {
+    pub fn add(&mut self, source: &[u8], is_pinned: bool) -> Result<Digest, CommandError> {
         let digest = digest_of(source);
         if let Some(script) = self.scripts.get_mut(&digest) {
-            if is_loaded && !std::mem::replace(&mut script.is_loaded, true) {
-                self.evaluated -= 1;
+            if is_pinned && !std::mem::replace(&mut script.is_pinned, true) {
+                self.evictable -= 1;
             }
             return Ok(digest);
         }
-        let (flags, body) = flags::of_script(source)?;
+        let (flags, body) = flags::parse_script(source)?;
         let chunk = compile(&mut self.lua, body)?;
         let script = Script {
             source: source.into(),
             flags,
             chunk,
             generation: self.lua.generation(),
-            is_loaded,
-            used: self.clock,
+            is_pinned,
+            last_used: self.clock,
         };
         self.scripts.insert(digest, script);
-        if !is_loaded {
-            self.evaluated += 1;
-            self.forget_oldest();
+        if !is_pinned {
+            self.evictable += 1;
+            self.evict_lru();
         }
         Ok(digest)
     }
 
-    fn forget_oldest(&mut self) {
-        if self.evaluated <= EVALUATED_MAX {
+    fn evict_lru(&mut self) {
+        if self.evictable <= EVICTABLE_MAX {
             return;
         }
-        let evaluated = self.scripts.iter().filter(|(_, script)| !script.is_loaded);
-        let oldest = evaluated.min_by_key(|(_, script)| script.used);
+        let evictable = self.scripts.iter().filter(|(_, script)| !script.is_pinned);
+        let oldest = evictable.min_by_key(|(_, script)| script.last_used);
         let Some(digest) = oldest.map(|(digest, _)| *digest) else {
             return;
         };
         if let Some(script) = self.scripts.remove(&digest)
             && script.generation == self.lua.generation()
-            && let Ok(machine) = self.lua.get()
+            && let Ok(vm) = self.lua.get()
         {
-            machine.release(script.chunk);
+            vm.release(script.chunk);
         }
-        self.evaluated -= 1;
+        self.evictable -= 1;
         self.evicted += 1;
     }
 
@@ -115,15 +115,15 @@ impl Scripts {
     ///
     /// # Errors
     /// Fails if the Lua VM has died and there is no memory for a new one.
-    pub fn find(&mut self, digest: &Digest) -> Result<Option<(Chunk, ProgramFlags)>, Fault> {
+    pub fn find(&mut self, digest: &Digest) -> Result<Option<(Chunk, ScriptFlags)>, CommandError> {
         let Some(script) = self.scripts.get_mut(digest) else {
             return Ok(None);
         };
         self.clock += 1;
-        script.used = self.clock;
+        script.last_used = self.clock;
         self.lua.get()?;
         if script.generation != self.lua.generation() {
-            let (_, body) = flags::of_script(&script.source)?;
+            let (_, body) = flags::parse_script(&script.source)?;
             script.chunk = compile(&mut self.lua, body)?;
             script.generation = self.lua.generation();
         }
@@ -143,7 +143,7 @@ impl Scripts {
     /// Removes all scripts and frees the Lua VM.
     pub fn clear(&mut self) {
         self.scripts = HashMap::default();
-        self.evaluated = 0;
+        self.evictable = 0;
         self.lua.clear();
     }
 
@@ -169,14 +169,14 @@ impl Scripts {
     }
 
     /// Returns the bytes used by the Lua VM.
-    pub fn machine_memory(&mut self) -> usize {
+    pub fn vm_memory(&mut self) -> usize {
         self.lua.memory()
     }
 }
 
-fn compile(lua: &mut Lua, body: &[u8]) -> Result<Chunk, Fault> {
+fn compile(lua: &mut Lua, body: &[u8]) -> Result<Chunk, CommandError> {
     lua.get()?.compile(body).map_err(|failure| {
-        let (Failure::Syntax(reason) | Failure::Run(reason)) = failure;
-        Fault::quoting("ERR Error compiling script (new function): ", &reason, "")
+        let (LoadError::Syntax(reason) | LoadError::Run(reason)) = failure;
+        CommandError::quoting("ERR Error compiling script (new function): ", &reason, "")
     })
 }

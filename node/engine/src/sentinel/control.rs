@@ -1,77 +1,81 @@
 //! SENTINEL subcommands that change state. Membership and failure detection are handled by the group itself, so
 //! Sentinel settings are accepted and ignored, and commands whose success would be misleading are rejected.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_storage::glob;
 use tracing::warn;
 
-use super::group::{PortContext, number_from};
-use crate::commands::{Call, Outcome};
-use crate::node::orders::{Order, Switch};
+use super::group::{PortContext, parse_at_least};
+use crate::commands::{Call, CommandResult};
+use crate::node::effects::{Effect, SwitchoverRequest};
 
 /// Starts a switchover and replies immediately. Callers poll the primary's address until it changes.
-pub(super) fn failover(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn failover(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     // COORDINATED is Valkey's lossless mode, which is the only mode here.
     if call.args.len() > 4 || (call.args.len() == 4 && !call.args.is(3, "coordinated")) {
-        return Err(Fault::arity("sentinel|failover"));
+        return Err(CommandError::arity("sentinel|failover"));
     }
     context.expect_name(call.args, 2)?;
-    let cluster = context.data.cluster.as_ref();
-    let is_under_way = cluster.is_some_and(|cluster| {
-        let heard = cluster.heard();
-        cluster.has_switchover(&heard) || !matches!(heard.hand_over_state, "" | "no-failover")
+    let cluster = context.data_node.cluster.as_ref();
+    let is_in_progress = cluster.is_some_and(|cluster| {
+        let observations = cluster.observations();
+        cluster.has_switchover(&observations)
+            || !matches!(observations.switchover_state, "" | "no-failover")
     });
-    if context.reader.group_view.is_failing_over() || is_under_way {
-        return Err(Fault::new("INPROG Failover already in progress"));
+    if context.records.group_view.is_failing_over() || is_in_progress {
+        return Err(CommandError::new("INPROG Failover already in progress"));
     }
-    let mut replicas = context.reader.group_view.replicas.iter();
+    let mut replicas = context.records.group_view.replicas.iter();
     if !replicas.any(|replica| !replica.is_down() && replica.is_linked && replica.priority > 0) {
-        return Err(Fault::new("NOGOODSLAVE No suitable replica to promote"));
+        return Err(CommandError::new(
+            "NOGOODSLAVE No suitable replica to promote",
+        ));
     }
-    let switch = Switch::without_loss(context.reader.now_ms);
-    context.data.orders.give(Order::Switch(switch));
+    let switch = SwitchoverRequest::without_loss(context.records.now_ms);
+    context.data_node.effects.emit(Effect::Switch(switch));
     call.reply.ok();
     Ok(())
 }
 
 /// Changes nothing. Sentinel would rediscover its peers, but here membership comes from the Raft log.
-pub(super) fn reset(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
-    let name = context.reader.group_view.name.as_bytes();
+pub(super) fn reset(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+    let name = context.records.group_view.name.as_bytes();
     let matches = glob::matches(call.args.at(2), name);
     call.reply.integer(matches.into());
     Ok(())
 }
 
-pub(super) fn flushconfig(_: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn flushconfig(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     call.reply.ok();
     Ok(())
 }
 
-pub(super) fn monitor(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn monitor(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
-    let quorum = number_from(args.at(5), i64::MIN).ok_or(Fault::new("ERR Invalid quorum"))?;
-    number_from(args.at(4), i64::MIN).ok_or(Fault::new("ERR Invalid port"))?;
+    let quorum =
+        parse_at_least(args.at(5), i64::MIN).ok_or(CommandError::new("ERR Invalid quorum"))?;
+    parse_at_least(args.at(4), i64::MIN).ok_or(CommandError::new("ERR Invalid port"))?;
     if quorum <= 0 {
-        return Err(Fault::new("ERR Quorum must be 1 or greater."));
+        return Err(CommandError::new("ERR Quorum must be 1 or greater."));
     }
-    if context.is_ours(args.at(2)) {
-        return Err(Fault::new("ERR Duplicate master name."));
+    if context.is_group_name(args.at(2)) {
+        return Err(CommandError::new("ERR Duplicate master name."));
     }
-    Err(Fault::new(
-        "ERR A node watches over its own group only; another one has Sentinel ports of its own",
+    Err(CommandError::new(
+        "ERR A node monitors its own group only; use the Sentinel ports of the other group's nodes",
     ))
 }
 
-pub(super) fn remove(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn remove(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     context.expect_name(call.args, 2)?;
-    Err(Fault::new(
-        "ERR This node belongs to the group and can't stop watching it; start it without sentinel-port",
+    Err(CommandError::new(
+        "ERR This node belongs to the group and can't stop monitoring it; restart it without sentinel-port",
     ))
 }
 
-pub(super) fn simulate_failure(_: &PortContext<'_>, _: &mut Call<'_>) -> Outcome {
-    Err(Fault::new(
-        "ERR A node does not simulate failures; 'almandine drill' plays them with nodes of its own",
+pub(super) fn simulate_failure(_: &PortContext<'_>, _: &mut Call<'_>) -> CommandResult {
+    Err(CommandError::new(
+        "ERR Simulating failures is not supported; use 'almandine drill' to test failover on separate nodes",
     ))
 }
 
@@ -97,13 +101,13 @@ fn setting(option: &[u8]) -> Option<Setting> {
     })
 }
 
-pub(super) fn set(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn set(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     context.expect_name(args, 2)?;
     let (mut i, mut options) = (3, Vec::new());
     while let Some(option) = args.get(i) {
         let unknown = || {
-            Fault::quoting(
+            CommandError::quoting(
                 "ERR Unknown option or number of arguments for SENTINEL SET '",
                 option,
                 "'",
@@ -112,16 +116,20 @@ pub(super) fn set(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
         let setting = setting(option).ok_or_else(unknown)?;
         let value = args.get(i + 1).ok_or_else(unknown)?;
         let words = match setting {
-            Setting::Number(least) if number_from(value, least).is_none() => {
+            Setting::Number(min) if parse_at_least(value, min).is_none() => {
                 let quoted = [value, b"' for SENTINEL SET '", option].concat();
-                return Err(Fault::quoting("ERR Invalid argument '", &quoted, "'"));
+                return Err(CommandError::quoting(
+                    "ERR Invalid argument '",
+                    &quoted,
+                    "'",
+                ));
             }
             Setting::Number(_) => 1,
             Setting::Words(words) if args.len() <= i + words => return Err(unknown()),
             Setting::Words(words) => words,
             Setting::Script => {
-                return Err(Fault::new(
-                    "ERR A node runs no scripts; listen to +switch-master, or ask for the primary's address",
+                return Err(CommandError::new(
+                    "ERR Notification and reconfiguration scripts are not supported; subscribe to +switch-master or poll the primary's address",
                 ));
             }
         };
@@ -130,16 +138,16 @@ pub(super) fn set(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
     }
     warn!(
         options = options.join(" "),
-        "SENTINEL SET has no effect: the group decides by the parameters of its nodes"
+        "Ignoring SENTINEL SET: failover is configured by the parameters of the group's nodes"
     );
     call.reply.ok();
     Ok(())
 }
 
 /// Accepts and ignores hello messages from Redis Sentinels.
-pub(super) fn publish(_: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn publish(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     if call.args.at(1) != b"__sentinel__:hello" {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR Only HELLO messages are accepted by Sentinel instances.",
         ));
     }
@@ -148,8 +156,8 @@ pub(super) fn publish(_: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
 }
 
 /// Rejects SHUTDOWN because, unlike a Sentinel, this node holds data.
-pub(super) fn shutdown(_: &PortContext<'_>, _: &mut Call<'_>) -> Outcome {
-    Err(Fault::new(
-        "ERR This port is that of a node with data: send SHUTDOWN to the node's own port",
+pub(super) fn shutdown(_: &PortContext<'_>, _: &mut Call<'_>) -> CommandResult {
+    Err(CommandError::new(
+        "ERR This Sentinel port belongs to a data node: send SHUTDOWN to the node's data port",
     ))
 }

@@ -7,22 +7,22 @@ use almandine_protocol::Reply;
 use super::group::PortContext;
 use super::table;
 use crate::commands::server::{CommandFilter, describe, info_sections};
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, CommandResult};
 use crate::report::fields::{Fields, Value};
 
 /// The sections that Redis's Sentinel has in common with its server.
 const SECTIONS: [&str; 4] = ["server", "clients", "stats", "cpu"];
 
-pub(super) fn info(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
-    let (mut text, is_asked) = info_sections(call, &SECTIONS, "sentinel");
-    if is_asked {
-        let group_view = context.reader.group_view;
+pub(super) fn info(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+    let (mut text, wants_sentinel) = info_sections(call, &SECTIONS, "sentinel");
+    if wants_sentinel {
+        let group_view = context.records.group_view;
         let status = match group_view.primary.verdict {
             Verdict::Reachable => "ok",
             Verdict::Suspected => "sdown",
             Verdict::Failed => "odown",
         };
-        text.begin("Sentinel");
+        text.start_section("Sentinel");
         text.numbers(&[("sentinel_masters", 1), ("sentinel_tilt", 0)]);
         text.field("sentinel_tilt_since_seconds", Value::Integer(-1));
         text.numbers(&[
@@ -32,12 +32,12 @@ pub(super) fn info(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
             ("sentinel_simulate_failure_flags", 0),
         ]);
         let (name, port) = (&group_view.name, group_view.primary.port);
-        let host = group_view.primary.host(context.reader.here);
+        let host = group_view.primary.host(context.records.local_ip);
         let (replicas, sentinels) = (group_view.replicas.len(), group_view.sentinels.len() + 1);
         let primary = format_args!(
             "name={name},status={status},address={host}:{port},slaves={replicas},sentinels={sentinels}"
         );
-        text.field("master0", Value::Composed(primary));
+        text.field("master0", Value::Formatted(primary));
     }
     // A bulk string even in RESP3, unlike on the data port.
     call.reply.bulk(text.as_bytes());
@@ -71,7 +71,7 @@ impl<H: Copy> Listed for Command<H> {
 }
 
 /// COMMAND and COMMAND INFO.
-pub(super) fn command_info(_: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn command_info(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     if call.args.len() <= 2 {
         let all = table::listed();
         call.reply.array(all.len());
@@ -88,12 +88,12 @@ pub(super) fn command_info(_: &PortContext<'_>, call: &mut Call<'_>) -> Outcome 
     Ok(())
 }
 
-pub(super) fn command_count(_: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn command_count(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     call.reply.length(table::listed().len());
     Ok(())
 }
 
-pub(super) fn command_list(_: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn command_list(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     let filter = CommandFilter::parse(call.args)?;
     let all = table::listed();
     let passing: Vec<_> = all.iter().filter(|entry| entry.passes(&filter)).collect();
@@ -104,13 +104,13 @@ pub(super) fn command_list(_: &PortContext<'_>, call: &mut Call<'_>) -> Outcome 
     Ok(())
 }
 
-pub(super) fn command_docs(_: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
-    let asked = match call.args.len() {
+pub(super) fn command_docs(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+    let requested = match call.args.len() {
         2 => table::listed(),
         _ => call.args.from(2).filter_map(table::named).collect(),
     };
-    call.reply.map(asked.len());
-    for entry in asked {
+    call.reply.map(requested.len());
+    for entry in requested {
         call.reply.bulk(entry.name().as_bytes());
         entry.document(&mut call.reply);
     }

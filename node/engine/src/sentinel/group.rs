@@ -3,95 +3,95 @@
 use std::net::IpAddr;
 
 use almandine_catalog::params::Params;
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::{Reply, number};
 use almandine_storage::glob;
 
-use super::records::Reader;
+use super::records::RecordBuilder;
 use crate::commands::help::help;
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, CommandResult};
 use crate::node::Node;
 
 /// The state available to a Sentinel command handler.
 #[derive(Clone, Copy)]
 pub(super) struct PortContext<'a> {
-    pub(super) reader: Reader<'a>,
+    pub(super) records: RecordBuilder<'a>,
     /// The data node and its parameters.
-    pub(super) data: &'a Node,
+    pub(super) data_node: &'a Node,
     pub(super) params: &'a Params,
 }
 
 /// The handler of a Sentinel-only command.
-pub(super) type Handler = fn(&PortContext<'_>, &mut Call<'_>) -> Outcome;
+pub(super) type Handler = fn(&PortContext<'_>, &mut Call<'_>) -> CommandResult;
 
-const UNKNOWN_NAME: Fault = Fault::new("ERR No such master with that name");
+const UNKNOWN_NAME: CommandError = CommandError::new("ERR No such master with that name");
 
 impl PortContext<'_> {
-    pub(super) fn is_ours(&self, name: &[u8]) -> bool {
-        self.reader.group_view.name.as_bytes() == name
+    pub(super) fn is_group_name(&self, name: &[u8]) -> bool {
+        self.records.group_view.name.as_bytes() == name
     }
 
     /// Checks that argument `i` is the group's name.
-    pub(super) fn expect_name(&self, args: Args<'_>, i: usize) -> Result<(), Fault> {
-        match self.is_ours(args.at(i)) {
+    pub(super) fn expect_name(&self, args: Args<'_>, i: usize) -> Result<(), CommandError> {
+        match self.is_group_name(args.at(i)) {
             true => Ok(()),
             false => Err(UNKNOWN_NAME),
         }
     }
 }
 
-pub(super) fn masters(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn masters(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     call.reply.array(1);
-    context.reader.primary().write(&mut call.reply);
+    context.records.primary().write(&mut call.reply);
     Ok(())
 }
 
-pub(super) fn master(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn master(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     context.expect_name(call.args, 2)?;
-    context.reader.primary().write(&mut call.reply);
+    context.records.primary().write(&mut call.reply);
     Ok(())
 }
 
-pub(super) fn replicas(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn replicas(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     context.expect_name(call.args, 2)?;
-    let replicas = &context.reader.group_view.replicas;
+    let replicas = &context.records.group_view.replicas;
     call.reply.array(replicas.len());
     for replica in replicas {
-        context.reader.replica(replica).write(&mut call.reply);
+        context.records.replica(replica).write(&mut call.reply);
     }
     Ok(())
 }
 
-pub(super) fn sentinels(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn sentinels(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     context.expect_name(call.args, 2)?;
-    let sentinels = &context.reader.group_view.sentinels;
+    let sentinels = &context.records.group_view.sentinels;
     call.reply.array(sentinels.len());
     for sentinel in sentinels {
-        context.reader.sentinel(sentinel).write(&mut call.reply);
+        context.records.sentinel(sentinel).write(&mut call.reply);
     }
     Ok(())
 }
 
 /// Replies with the primary's address. An unknown name gets a null reply, so that clients try their next Sentinel.
-pub(super) fn address(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
-    if !context.is_ours(call.args.at(2)) {
+pub(super) fn address(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+    if !context.is_group_name(call.args.at(2)) {
         call.reply.null_array();
         return Ok(());
     }
-    let primary = &context.reader.group_view.primary;
+    let primary = &context.records.group_view.primary;
     call.reply.array(2);
     call.reply
-        .bulk(primary.host(context.reader.here).as_bytes());
+        .bulk(primary.host(context.records.local_ip).as_bytes());
     call.reply.bulk_integer(primary.port.into());
     Ok(())
 }
 
-pub(super) fn ckquorum(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn ckquorum(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     context.expect_name(call.args, 2)?;
-    let group_view = context.reader.group_view;
-    let usable = group_view.voters_heard;
+    let group_view = context.records.group_view;
+    let usable = group_view.reachable_voters;
     if usable < group_view.quorum() {
-        return Err(Fault::text(format!(
+        return Err(CommandError::text(format!(
             "NOQUORUM {usable} usable Sentinels. Not enough available Sentinels to reach the specified quorum for this \
              master. Not enough available Sentinels to reach the majority and authorize a failover"
         )));
@@ -102,36 +102,36 @@ pub(super) fn ckquorum(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcom
     Ok(())
 }
 
-pub(super) fn myid(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
-    let myself = context.reader.group_view.myself.to_hex();
+pub(super) fn myid(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+    let myself = context.records.group_view.myself.to_hex();
     call.reply.bulk(myself.as_bytes());
     Ok(())
 }
 
 /// Replies to a Redis Sentinel's down query. Never grants a vote, because failovers are decided by Raft.
-pub(super) fn is_down(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn is_down(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     let (port, _epoch) = (call.args.integer(3)?, call.args.integer(4)?);
-    let primary = &context.reader.group_view.primary;
-    let host = primary.host(context.reader.here).as_bytes();
-    let is_it = call.args.at(2) == host && port == i64::from(primary.port);
+    let primary = &context.records.group_view.primary;
+    let host = primary.host(context.records.local_ip).as_bytes();
+    let is_primary = call.args.at(2) == host && port == i64::from(primary.port);
     call.reply.array(3);
-    call.reply.integer((is_it && primary.is_down()).into());
+    call.reply.integer((is_primary && primary.is_down()).into());
     call.reply.bulk(b"*");
     call.reply.integer(0);
     Ok(())
 }
 
 /// Replies like a freshly started Sentinel, since nodes do not cache their peers' INFO.
-pub(super) fn info_cache(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
-    let group_view = context.reader.group_view;
-    if !call.args.from(2).any(|name| context.is_ours(name)) {
+pub(super) fn info_cache(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
+    let group_view = context.records.group_view;
+    if !call.args.from(2).any(|name| context.is_group_name(name)) {
         call.reply.array(0);
         return Ok(());
     }
     call.reply.array(2);
     call.reply.bulk(group_view.name.as_bytes());
     call.reply.array(1 + group_view.replicas.len());
-    for _ in group_view.data() {
+    for _ in group_view.data_nodes() {
         call.reply.array(2);
         call.reply.integer(0);
         call.reply.null();
@@ -139,42 +139,42 @@ pub(super) fn info_cache(context: &PortContext<'_>, call: &mut Call<'_>) -> Outc
     Ok(())
 }
 
-pub(super) fn pending_scripts(_: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn pending_scripts(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     call.reply.array(0);
     Ok(())
 }
 
 /// ROLE.
-pub(super) fn role(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn role(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     call.reply.array(2);
     call.reply.bulk(b"sentinel");
     call.reply.array(1);
-    call.reply.bulk(context.reader.group_view.name.as_bytes());
+    call.reply.bulk(context.records.group_view.name.as_bytes());
     Ok(())
 }
 
 /// SENTINEL CONFIG GET: reports the node's equivalent parameters.
-pub(super) fn config(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn config(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     if call.args.is(2, "set") {
-        return Err(Fault::new(
-            "ERR A node tells of its own group: set the parameters of the node, by CONFIG SET on its own port",
+        return Err(CommandError::new(
+            "ERR SENTINEL CONFIG SET is not supported: use CONFIG SET on the node's data port",
         ));
     }
     if !call.args.is(2, "get") {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR Only SENTINEL CONFIG GET <param> [<param> <param> ...] / SET <param> <value> [<param> <value> ...] are \
              supported.",
         ));
     }
     let params = context.params;
-    let has_names = match params.cluster_preferred_endpoint_type {
+    let uses_hostnames = match params.cluster_preferred_endpoint_type {
         "hostname" => "yes",
         _ => "no",
     };
     let level = params.get("loglevel").unwrap_or_default();
     let all: [(&str, &[u8]); 7] = [
-        ("resolve-hostnames", has_names.as_bytes()),
-        ("announce-hostnames", has_names.as_bytes()),
+        ("resolve-hostnames", uses_hostnames.as_bytes()),
+        ("announce-hostnames", uses_hostnames.as_bytes()),
         ("announce-ip", params.cluster_announce_ip.as_bytes()),
         (
             "announce-port",
@@ -186,9 +186,9 @@ pub(super) fn config(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome 
     ];
     let patterns = call.args.from(3).map(<[u8]>::to_ascii_lowercase);
     let globs: Vec<_> = patterns.map(glob::Glob::new).collect();
-    let is_asked = |name: &str| globs.iter().any(|glob| glob.matches(name.as_bytes()));
-    let asked: Vec<_> = all.iter().filter(|(name, _)| is_asked(name)).collect();
-    write_pairs(&mut call.reply, &asked);
+    let is_requested = |name: &str| globs.iter().any(|glob| glob.matches(name.as_bytes()));
+    let requested: Vec<_> = all.iter().filter(|(name, _)| is_requested(name)).collect();
+    write_pairs(&mut call.reply, &requested);
     Ok(())
 }
 
@@ -201,16 +201,16 @@ fn write_pairs(reply: &mut Reply<'_>, pairs: &[&(&str, &[u8])]) {
 }
 
 /// SENTINEL DEBUG: reports the Sentinel timing parameters that have an equivalent here.
-pub(super) fn debug(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn debug(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     if let Some(option) = call.args.get(2) {
-        return Err(Fault::quoting(
+        return Err(CommandError::quoting(
             "ERR Unknown option or number of arguments for SENTINEL DEBUG '",
             option,
             "'",
         ));
     }
     let ping = almandine_cluster::failover::PING_MS.to_string();
-    let down = context.reader.down_after_ms.to_string();
+    let down = context.records.down_after_ms.to_string();
     let all: [(&str, &[u8]); 2] = [
         ("PING-PERIOD", ping.as_bytes()),
         ("DEFAULT-DOWN-AFTER", down.as_bytes()),
@@ -226,11 +226,11 @@ pub(super) fn ip_of(address: &str) -> Option<IpAddr> {
 }
 
 /// Parses an integer that is at least `min`.
-pub(super) fn number_from(text: &[u8], least: i64) -> Option<i64> {
-    number::parse_i64(text).filter(|number| *number >= least)
+pub(super) fn parse_at_least(text: &[u8], min: i64) -> Option<i64> {
+    number::parse_i64(text).filter(|number| *number >= min)
 }
 
-pub(super) fn sentinel_help(_: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
+pub(super) fn sentinel_help(_: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     help(&mut call.reply, "SENTINEL", HELP);
     Ok(())
 }
@@ -238,23 +238,20 @@ pub(super) fn sentinel_help(_: &PortContext<'_>, call: &mut Call<'_>) -> Outcome
 const HELP: &[(&str, &[&str])] = &[
     (
         "CKQUORUM <master-name>",
-        &["Say whether enough nodes hear each other to replace the primary."],
+        &["Check whether a quorum is reachable to fail over the primary."],
     ),
     (
         "CONFIG GET <param> [<param> ...]",
-        &["Return parameters of the node under the names that Sentinel has for them."],
+        &["Return the node's parameters under their Sentinel names."],
     ),
-    (
-        "DEBUG",
-        &["Return the times by which nodes watch each other."],
-    ),
+    ("DEBUG", &["Return the failure detection intervals."]),
     (
         "FAILOVER <master-name> [COORDINATED]",
-        &["Have a replica take over from the primary; nothing is lost."],
+        &["Promote a replica without losing writes."],
     ),
     (
         "FLUSHCONFIG",
-        &["Do nothing: what the group has decided is on the disk."],
+        &["No-op: the group's state is always persisted."],
     ),
     (
         "GET-MASTER-ADDR-BY-NAME <master-name>",
@@ -262,18 +259,18 @@ const HELP: &[(&str, &[&str])] = &[
     ),
     (
         "INFO-CACHE <master-name>",
-        &["List the nodes with data; a node keeps no INFO of the others."],
+        &["List the data nodes. INFO output is not cached."],
     ),
     (
         "IS-MASTER-DOWN-BY-ADDR <ip> <port> <current-epoch> <runid>",
-        &["Say whether this node hears the primary."],
+        &["Check whether this node considers the primary down."],
     ),
     ("MASTER <master-name>", &["Describe the primary."]),
     ("MASTERS", &["Describe the primary, in a list."]),
-    ("MYID", &["Return the id of this node."]),
+    ("MYID", &["Return the ID of this node."]),
     (
         "PENDING-SCRIPTS",
-        &["Return nothing: a node runs no scripts."],
+        &["Return an empty list: notification scripts are not supported."],
     ),
     ("REPLICAS <master-name>", &["Describe the replicas."]),
     (
@@ -282,10 +279,10 @@ const HELP: &[(&str, &[&str])] = &[
     ),
     (
         "SENTINELS <master-name>",
-        &["Describe the other nodes that answer on a Sentinel port."],
+        &["Describe the other nodes that have a Sentinel port."],
     ),
     (
         "SET <master-name> <option> <value> [<option> <value> ...]",
-        &["Take the options of Sentinel; the group decides without them."],
+        &["Accept Sentinel options for compatibility. They have no effect."],
     ),
 ];

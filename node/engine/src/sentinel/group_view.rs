@@ -2,9 +2,9 @@
 
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::topology::{Kind, Member, Shard, Topology};
-use almandine_cluster::view::{Peer, Preferred, Verdict};
+use almandine_cluster::view::{EndpointType, Peer, Verdict};
 
-use crate::cluster::{ClusterView, Heard};
+use crate::cluster::{ClusterView, Observations};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct GroupView {
@@ -16,7 +16,7 @@ pub(super) struct GroupView {
     pub(super) epoch: u64,
     /// Number of Raft voters. `reachable_voters` includes this node.
     pub(super) voters: usize,
-    pub(super) voters_heard: usize,
+    pub(super) reachable_voters: usize,
     pub(super) primary: Instance,
     /// Sorted by node ID.
     pub(super) replicas: Vec<Instance>,
@@ -35,7 +35,7 @@ pub(super) struct Instance {
     pub(super) verdict: Verdict,
     pub(super) is_connected: bool,
     /// Time of the last pong.
-    pub(super) heard_ms: i64,
+    pub(super) last_pong_ms: i64,
     /// Time at which the instance became unreachable.
     pub(super) down_since_ms: Option<i64>,
     /// Time of the last role change.
@@ -50,7 +50,7 @@ pub(super) struct Instance {
 
 /// This node's state, which does not come from the cluster bus.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Own {
+pub(super) struct LocalState {
     pub(super) offset: u64,
     pub(super) is_linked: bool,
     pub(super) priority: u32,
@@ -60,73 +60,75 @@ pub(super) struct Own {
 
 impl GroupView {
     /// Builds the view, or returns `None` if the node has not joined its group yet.
-    pub(super) fn of(
+    pub(super) fn new(
         name: &str,
         cluster_view: &ClusterView,
-        heard: &Heard,
-        own: Own,
+        observations: &Observations,
+        local: LocalState,
         now_ms: i64,
     ) -> Option<GroupView> {
         let (id, group) = group(&cluster_view.topology)?;
-        let look = Observer {
+        let observer = Observer {
             cluster_view,
-            heard,
-            own,
+            observations,
+            local,
             now_ms,
         };
         let primary = cluster_view.topology.member(group.primary)?;
         let replicas = cluster_view.topology.replicas(id);
         let members = cluster_view.topology.members().iter();
-        let others = members.filter(|(node, member)| {
-            let is_in = member.kind == Kind::Witness || member.shard == id;
-            **node != cluster_view.myself && is_in
+        let peers = members.filter(|(node, member)| {
+            let is_in_group = member.kind == Kind::Witness || member.shard == id;
+            **node != cluster_view.myself && is_in_group
         });
         let voters = &cluster_view.voters.voters;
-        let is_heard = |node: &&NodeId| look.peer(**node).verdict == Verdict::Reachable;
+        let is_reachable = |node: &&NodeId| observer.peer(**node).verdict == Verdict::Reachable;
         Some(GroupView {
             myself: cluster_view.myself,
             name: name.to_owned(),
             epoch: group.epoch,
             voters: voters.len(),
-            voters_heard: voters.iter().filter(is_heard).count(),
-            primary: look.at(
+            reachable_voters: voters.iter().filter(is_reachable).count(),
+            primary: observer.instance(
                 group.primary,
                 primary,
-                primary.address.port_for(own.over_tls),
+                primary.address.port_for(local.over_tls),
             ),
             replicas: replicas
-                .map(|(node, member)| look.at(node, member, member.address.port_for(own.over_tls)))
+                .map(|(node, member)| {
+                    observer.instance(node, member, member.address.port_for(local.over_tls))
+                })
                 .collect(),
-            sentinels: others
+            sentinels: peers
                 .filter_map(|(&node, member)| {
-                    let port = *heard.sentinel_ports.get(&node)?;
-                    Some(look.at(node, member, port))
+                    let port = *observations.sentinel_ports.get(&node)?;
+                    Some(observer.instance(node, member, port))
                 })
                 .collect(),
         })
     }
 
     /// Carries the role and down timestamps over from the previous view.
-    pub(super) fn go_on_from(&mut self, before: &GroupView) {
+    pub(super) fn inherit_timestamps(&mut self, before: &GroupView) {
         let was_primary = before.primary.node;
-        self.primary.go_on_from(
+        self.primary.inherit_timestamps(
             before
-                .data()
+                .data_nodes()
                 .find(|instance| instance.node == self.primary.node),
             was_primary == self.primary.node,
         );
         for replica in &mut self.replicas {
-            let known = before.data().find(|known| known.node == replica.node);
-            replica.go_on_from(known, was_primary != replica.node);
+            let known = before.data_nodes().find(|known| known.node == replica.node);
+            replica.inherit_timestamps(known, was_primary != replica.node);
         }
         for sentinel in &mut self.sentinels {
             let mut known = before.sentinels.iter();
-            sentinel.go_on_from(known.find(|known| known.node == sentinel.node), true);
+            sentinel.inherit_timestamps(known.find(|known| known.node == sentinel.node), true);
         }
     }
 
     /// The primary and the replicas.
-    pub(super) fn data(&self) -> impl Iterator<Item = &Instance> {
+    pub(super) fn data_nodes(&self) -> impl Iterator<Item = &Instance> {
         std::iter::once(&self.primary).chain(&self.replicas)
     }
 
@@ -148,14 +150,14 @@ impl Instance {
     }
 
     /// Returns the host to report to a client that connected to `local_ip`.
-    pub(super) fn host<'a>(&'a self, here: &'a str) -> &'a str {
+    pub(super) fn host<'a>(&'a self, local_ip: &'a str) -> &'a str {
         match self.host.as_str() {
-            "" => here,
+            "" => local_ip,
             host => host,
         }
     }
 
-    fn go_on_from(&mut self, before: Option<&Instance>, is_same_role: bool) {
+    fn inherit_timestamps(&mut self, before: Option<&Instance>, is_same_role: bool) {
         let Some(before) = before else { return };
         if is_same_role {
             self.role_since_ms = before.role_since_ms;
@@ -176,8 +178,8 @@ fn group(topology: &Topology) -> Option<(ShardId, &Shard)> {
 /// Builds [`Instance`]s from this node's point of view.
 struct Observer<'a> {
     cluster_view: &'a ClusterView,
-    heard: &'a Heard,
-    own: Own,
+    observations: &'a Observations,
+    local: LocalState,
     now_ms: i64,
 }
 
@@ -185,14 +187,19 @@ impl Observer<'_> {
     /// Returns the state of `node`. This node always considers itself reachable.
     fn peer(&self, node: NodeId) -> Peer {
         if node != self.cluster_view.myself {
-            return self.heard.peers.get(&node).copied().unwrap_or_default();
+            return self
+                .observations
+                .peers
+                .get(&node)
+                .copied()
+                .unwrap_or_default();
         }
-        let Own {
+        let LocalState {
             offset,
             is_linked,
             priority,
             ..
-        } = self.own;
+        } = self.local;
         Peer {
             is_connected: true,
             offset,
@@ -202,21 +209,21 @@ impl Observer<'_> {
         }
     }
 
-    fn at(&self, node: NodeId, member: &Member, port: u16) -> Instance {
+    fn instance(&self, node: NodeId, member: &Member, port: u16) -> Instance {
         let peer = self.peer(node);
         let address = &member.address;
         let ip = || address.ip.map_or_else(String::new, |ip| ip.to_string());
         // Use an announced hostname everywhere, so that clients see one spelling of the address.
         let host = match self.cluster_view.preferred {
-            Preferred::Hostname | Preferred::Announced if !address.hostname.is_empty() => {
+            EndpointType::Hostname | EndpointType::Announced if !address.hostname.is_empty() => {
                 address.hostname.clone()
             }
             _ => ip(),
         };
-        let heard_ms = match peer.pong_received_ms {
+        let last_pong_ms = match peer.pong_received_ms {
             // This node does not ping that peer and learns only of its failure.
             0 => self.now_ms,
-            heard_ms => i64::try_from(heard_ms).unwrap_or(self.now_ms),
+            last_pong_ms => i64::try_from(last_pong_ms).unwrap_or(self.now_ms),
         };
         let is_down = peer.verdict != Verdict::Reachable;
         Instance {
@@ -225,7 +232,7 @@ impl Observer<'_> {
             port,
             verdict: peer.verdict,
             is_connected: peer.is_connected,
-            heard_ms,
+            last_pong_ms,
             down_since_ms: is_down.then_some(self.now_ms),
             role_since_ms: self.now_ms,
             offset: peer.offset,

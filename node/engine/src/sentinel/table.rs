@@ -1,11 +1,11 @@
 //! The command table of the Sentinel port: commands shared with the data port, and Sentinel-only commands.
 
-use almandine_catalog::{Acl, Args, Command, Fault, Flags, Group, Run, index};
+use almandine_catalog::{Acl, Args, Command, CommandError, Flags, Group, Run, index};
 
 use super::control;
 use super::general::{self, Listed};
 use super::group::{self, Handler, PortContext};
-use crate::commands::{Call, Outcome, table};
+use crate::commands::{Call, CommandResult, table};
 
 /// A Sentinel-only command. With [`Flags::ADMIN`] it requires authentication if the node has a password.
 pub(super) type Entry = Command<Handler>;
@@ -28,32 +28,37 @@ const SHARED: [&str; 12] = [
 ];
 
 /// CLIENT subcommands that are unavailable because they concern keys or pause commands.
-const LEFT_OUT: [&str; 5] = ["capa", "import-source", "no-touch", "pause", "unpause"];
+const EXCLUDED_CLIENT_SUBCOMMANDS: [&str; 5] =
+    ["capa", "import-source", "no-touch", "pause", "unpause"];
 
 /// The result of a command lookup.
 pub(super) enum Found {
     Shared,
-    Own(&'static Entry),
+    SentinelOnly(&'static Entry),
 }
 
 /// Looks up the command of a request without checking its arity.
-pub(super) fn find(args: Args<'_>) -> Result<Found, Fault> {
+pub(super) fn find(args: Args<'_>) -> Result<Found, CommandError> {
     let name = args.get(0).unwrap_or_default();
-    let is_it = |known: &str| known.as_bytes().eq_ignore_ascii_case(name);
-    if let Some(entry) = OWN.iter().find(|entry| is_it(entry.name)) {
-        return find_within(entry, args).map(Found::Own);
+    let matches_name = |known: &str| known.as_bytes().eq_ignore_ascii_case(name);
+    if let Some(entry) = SENTINEL_ONLY.iter().find(|entry| matches_name(entry.name)) {
+        return find_subcommand(entry, args).map(Found::SentinelOnly);
     }
     // Hide the remaining data port commands. Unknown names fall through and get the usual error.
-    if table::index().find(name).is_some() && !SHARED.iter().any(|known| is_it(known)) {
+    if table::index().find(name).is_some() && !SHARED.iter().any(|known| matches_name(known)) {
         return Err(index::unknown_command(args));
     }
-    if is_it("client") && LEFT_OUT.iter().any(|word| args.is(1, word)) {
+    if matches_name("client")
+        && EXCLUDED_CLIENT_SUBCOMMANDS
+            .iter()
+            .any(|word| args.is(1, word))
+    {
         return Err(index::unknown_subcommand(name, args.at(1)));
     }
     Ok(Found::Shared)
 }
 
-fn find_within(entry: &'static Entry, args: Args<'_>) -> Result<&'static Entry, Fault> {
+fn find_subcommand(entry: &'static Entry, args: Args<'_>) -> Result<&'static Entry, CommandError> {
     let (subcommands, Some(word)) = (entry.subcommands(), args.get(1)) else {
         return Ok(entry);
     };
@@ -61,32 +66,33 @@ fn find_within(entry: &'static Entry, args: Args<'_>) -> Result<&'static Entry, 
         return Ok(entry);
     }
     let mut subcommands = subcommands.iter();
-    let found = subcommands.find(|sub| own_name(sub).as_bytes().eq_ignore_ascii_case(word));
+    let found = subcommands.find(|sub| subcommand_name(sub).as_bytes().eq_ignore_ascii_case(word));
     found.ok_or_else(|| index::unknown_subcommand(args.at(0), word))
 }
 
 /// Returns the subcommand part of a name, such as `masters` for `sentinel|masters`.
-fn own_name(entry: &Entry) -> &'static str {
+fn subcommand_name(entry: &Entry) -> &'static str {
     entry
         .name
         .split_once('|')
-        .map_or(entry.name, |(_, own)| own)
+        .map_or(entry.name, |(_, name)| name)
 }
 
 /// Returns the top-level commands that COMMAND lists.
 pub(super) fn listed() -> Vec<&'static dyn Listed> {
     let shared = SHARED.iter().filter_map(|name| shared(name.as_bytes()));
-    let own = OWN.iter().map(|entry| entry as &dyn Listed);
-    shared.chain(own).collect()
+    let sentinel_only = SENTINEL_ONLY.iter().map(|entry| entry as &dyn Listed);
+    shared.chain(sentinel_only).collect()
 }
 
 /// Looks up a command or subcommand by its full name.
 pub(super) fn named(name: &[u8]) -> Option<&'static dyn Listed> {
-    let own = OWN
+    let sentinel_only = SENTINEL_ONLY
         .iter()
         .flat_map(|entry| std::iter::once(entry).chain(entry.subcommands()));
-    let mut own = own.filter(|entry| entry.name.as_bytes().eq_ignore_ascii_case(name));
-    match own.next() {
+    let mut sentinel_only =
+        sentinel_only.filter(|entry| entry.name.as_bytes().eq_ignore_ascii_case(name));
+    match sentinel_only.next() {
         Some(entry) => Some(entry),
         None => shared(name),
     }
@@ -99,12 +105,12 @@ fn shared(name: &[u8]) -> Option<&'static dyn Listed> {
 }
 
 /// Handles SENTINEL without a subcommand.
-fn container(_: &PortContext<'_>, _: &mut Call<'_>) -> Outcome {
-    Err(Fault::arity("sentinel"))
+fn container(_: &PortContext<'_>, _: &mut Call<'_>) -> CommandResult {
+    Err(CommandError::arity("sentinel"))
 }
 
 /// Defaults for the table entries.
-const ASKS: Entry = Command {
+const QUERY: Entry = Command {
     arity: 3,
     flags: Flags::empty(),
     group: Group::Sentinel,
@@ -114,18 +120,18 @@ const ASKS: Entry = Command {
     ..Command::PLAIN
 };
 
-const ASKS_NOTHING: Entry = Command {
+const QUERY_NO_ARGS: Entry = Command {
     arity: 2,
     args: "",
-    ..ASKS
+    ..QUERY
 };
 
-const CHANGES: Entry = Command {
+const ADMIN_COMMAND: Entry = Command {
     flags: Flags::ADMIN,
-    ..ASKS
+    ..QUERY
 };
 
-static OWN: &[Entry] = &[
+static SENTINEL_ONLY: &[Entry] = &[
     Command {
         name: "command",
         arity: -1,
@@ -141,7 +147,7 @@ static OWN: &[Entry] = &[
                     since: "2.8.13",
                     summary: "Counts the commands.",
                     run: Run::Node(general::command_count),
-                    ..ASKS_NOTHING
+                    ..QUERY_NO_ARGS
                 },
                 Command {
                     name: "command|docs",
@@ -150,7 +156,7 @@ static OWN: &[Entry] = &[
                     summary: "Returns the documentation of commands.",
                     args: "[command-name...]",
                     run: Run::Node(general::command_docs),
-                    ..ASKS_NOTHING
+                    ..QUERY_NO_ARGS
                 },
                 Command {
                     name: "command|info",
@@ -159,7 +165,7 @@ static OWN: &[Entry] = &[
                     summary: "Describes commands.",
                     args: "[command-name...]",
                     run: Run::Node(general::command_info),
-                    ..ASKS_NOTHING
+                    ..QUERY_NO_ARGS
                 },
                 Command {
                     name: "command|list",
@@ -168,11 +174,11 @@ static OWN: &[Entry] = &[
                     summary: "Lists the names of commands.",
                     args: "[FILTERBY filterby=<MODULE module-name|ACLCAT category|PATTERN pattern:pattern>]",
                     run: Run::Node(general::command_list),
-                    ..ASKS_NOTHING
+                    ..QUERY_NO_ARGS
                 },
             ],
         ),
-        ..ASKS_NOTHING
+        ..QUERY_NO_ARGS
     },
     Command {
         name: "info",
@@ -180,20 +186,20 @@ static OWN: &[Entry] = &[
         acl: Acl::DANGEROUS,
         group: Group::Server,
         since: "1.0.0",
-        summary: "Returns what this port knows about itself and the group.",
+        summary: "Returns information about this Sentinel port and its group.",
         args: "[section...]",
         run: Run::Node(general::info),
-        ..ASKS_NOTHING
+        ..QUERY_NO_ARGS
     },
     Command {
         name: "publish",
         arity: 3,
         group: Group::Pubsub,
         since: "2.0.0",
-        summary: "Takes the greetings of Sentinels.",
+        summary: "Accepts and ignores Sentinel hello messages.",
         args: "channel message",
         run: Run::Node(control::publish),
-        ..ASKS
+        ..QUERY
     },
     Command {
         name: "role",
@@ -201,36 +207,36 @@ static OWN: &[Entry] = &[
         acl: Acl::ADMIN,
         group: Group::Server,
         since: "2.8.12",
-        summary: "Says that this is a Sentinel port, and of which group.",
+        summary: "Returns the sentinel role and the name of the group.",
         run: Run::Node(group::role),
-        ..ASKS_NOTHING
+        ..QUERY_NO_ARGS
     },
     Command {
         name: "sentinel",
         arity: -2,
-        summary: "Contains the commands around the group.",
+        summary: "A container for Sentinel commands.",
         args: "",
         run: Run::ContainerOr(container, SENTINEL),
-        ..ASKS
+        ..QUERY
     },
     Command {
         name: "shutdown",
         arity: -1,
         group: Group::Server,
         since: "1.0.0",
-        summary: "Is refused: the node holds data.",
+        summary: "Not supported on the Sentinel port, because the node holds data.",
         args: "",
         run: Run::Node(control::shutdown),
-        ..CHANGES
+        ..ADMIN_COMMAND
     },
 ];
 
 static SENTINEL: &[Entry] = &[
     Command {
         name: "sentinel|ckquorum",
-        summary: "Says whether the primary could be replaced.",
+        summary: "Checks whether a quorum is reachable to fail over the primary.",
         run: Run::Node(group::ckquorum),
-        ..ASKS
+        ..QUERY
     },
     Command {
         name: "sentinel|config",
@@ -239,167 +245,167 @@ static SENTINEL: &[Entry] = &[
         summary: "Returns parameters under Sentinel's names.",
         args: "action=<GET|SET> parameter...",
         run: Run::Node(group::config),
-        ..ASKS
+        ..QUERY
     },
     Command {
         name: "sentinel|debug",
         arity: -2,
         since: "7.0.0",
-        summary: "Returns the times by which nodes watch each other.",
+        summary: "Returns the failure detection intervals.",
         args: "",
         run: Run::Node(group::debug),
-        ..ASKS
+        ..QUERY
     },
     Command {
         name: "sentinel|failover",
         arity: -3,
-        summary: "Has a replica take over from the primary, without loss.",
+        summary: "Promotes a replica without losing writes.",
         args: "master-name [COORDINATED]",
         run: Run::Node(control::failover),
-        ..CHANGES
+        ..ADMIN_COMMAND
     },
     Command {
         name: "sentinel|flushconfig",
-        summary: "Does nothing: what is decided is on the disk.",
+        summary: "Does nothing: the group's state is always persisted.",
         run: Run::Node(control::flushconfig),
-        ..ASKS_NOTHING
+        ..QUERY_NO_ARGS
     },
     Command {
         name: "sentinel|get-master-addr-by-name",
         summary: "Returns the address of the primary.",
         run: Run::Node(group::address),
-        ..ASKS
+        ..QUERY
     },
     Command {
         name: "sentinel|get-primary-addr-by-name",
         summary: "Returns the address of the primary.",
         run: Run::Node(group::address),
-        ..ASKS
+        ..QUERY
     },
     Command {
         name: "sentinel|help",
         since: "6.2.0",
         summary: "Lists the subcommands.",
         run: Run::Node(group::sentinel_help),
-        ..ASKS_NOTHING
+        ..QUERY_NO_ARGS
     },
     Command {
         name: "sentinel|info-cache",
         arity: -3,
         since: "3.2.0",
-        summary: "Lists the nodes with data.",
+        summary: "Lists the data nodes.",
         args: "master-name...",
         run: Run::Node(group::info_cache),
-        ..ASKS
+        ..QUERY
     },
     Command {
         name: "sentinel|is-master-down-by-addr",
         arity: 6,
-        summary: "Says whether this node hears the primary.",
+        summary: "Checks whether this node considers the primary down.",
         args: "ip port:integer current-epoch:integer runid",
         run: Run::Node(group::is_down),
-        ..ASKS
+        ..QUERY
     },
     Command {
         name: "sentinel|is-primary-down-by-addr",
         arity: 6,
-        summary: "Says whether this node hears the primary.",
+        summary: "Checks whether this node considers the primary down.",
         args: "ip port:integer current-epoch:integer runid",
         run: Run::Node(group::is_down),
-        ..ASKS
+        ..QUERY
     },
     Command {
         name: "sentinel|master",
         summary: "Describes the primary.",
         run: Run::Node(group::master),
-        ..ASKS
+        ..QUERY
     },
     Command {
         name: "sentinel|masters",
         summary: "Describes the primary, in a list.",
         run: Run::Node(group::masters),
-        ..ASKS_NOTHING
+        ..QUERY_NO_ARGS
     },
     Command {
         name: "sentinel|monitor",
         arity: 6,
-        summary: "Is refused: a node watches over its own group.",
+        summary: "Not supported: a node always monitors exactly its own group.",
         args: "name ip port:integer quorum:integer",
         run: Run::Node(control::monitor),
-        ..CHANGES
+        ..ADMIN_COMMAND
     },
     Command {
         name: "sentinel|myid",
         since: "6.2.0",
-        summary: "Returns the id of this node.",
+        summary: "Returns the ID of this node.",
         run: Run::Node(group::myid),
-        ..ASKS_NOTHING
+        ..QUERY_NO_ARGS
     },
     Command {
         name: "sentinel|pending-scripts",
-        summary: "Returns nothing: a node runs no scripts.",
+        summary: "Returns an empty list: notification scripts are not supported.",
         run: Run::Node(group::pending_scripts),
-        ..ASKS_NOTHING
+        ..QUERY_NO_ARGS
     },
     Command {
         name: "sentinel|primaries",
         summary: "Describes the primary, in a list.",
         run: Run::Node(group::masters),
-        ..ASKS_NOTHING
+        ..QUERY_NO_ARGS
     },
     Command {
         name: "sentinel|primary",
         summary: "Describes the primary.",
         run: Run::Node(group::master),
-        ..ASKS
+        ..QUERY
     },
     Command {
         name: "sentinel|remove",
-        summary: "Is refused: a node watches over its own group.",
+        summary: "Not supported: a node always monitors exactly its own group.",
         run: Run::Node(control::remove),
-        ..CHANGES
+        ..ADMIN_COMMAND
     },
     Command {
         name: "sentinel|replicas",
         since: "5.0.0",
         summary: "Describes the replicas.",
         run: Run::Node(group::replicas),
-        ..ASKS
+        ..QUERY
     },
     Command {
         name: "sentinel|reset",
         summary: "Counts the groups whose name matches, and changes nothing.",
         args: "pattern:pattern",
         run: Run::Node(control::reset),
-        ..CHANGES
+        ..ADMIN_COMMAND
     },
     Command {
         name: "sentinel|sentinels",
         summary: "Describes the other nodes with a Sentinel port.",
         run: Run::Node(group::sentinels),
-        ..ASKS
+        ..QUERY
     },
     Command {
         name: "sentinel|set",
         arity: -5,
-        summary: "Takes Sentinel's options, which have no effect.",
+        summary: "Accepts Sentinel options, which have no effect.",
         args: "master-name data=(option value)...",
         run: Run::Node(control::set),
-        ..CHANGES
+        ..ADMIN_COMMAND
     },
     Command {
         name: "sentinel|simulate-failure",
         arity: -3,
         since: "3.2.0",
-        summary: "Is refused: there is a drill for that.",
+        summary: "Not supported: use 'almandine drill' instead.",
         args: "mode...",
         run: Run::Node(control::simulate_failure),
-        ..CHANGES
+        ..ADMIN_COMMAND
     },
     Command {
         name: "sentinel|slaves",
         summary: "Describes the replicas.",
         run: Run::Node(group::replicas),
-        ..ASKS
+        ..QUERY
     },
 ];

@@ -10,7 +10,7 @@
 //! `authorizer.rs`. EXEC is checked against the flags of all queued commands. Commands from a primary, the AOF or the
 //! node itself are not checked: they were admitted where they first ran.
 
-use almandine_catalog::{Args, CommandId, Fault, Flags, Traits, index};
+use almandine_catalog::{Args, CommandError, CommandId, Flags, Traits, index};
 
 use super::eviction::EvictionProgress;
 use super::{Phase, Shard};
@@ -23,8 +23,8 @@ use crate::replication::Upstream;
 use crate::scripting::busy_text;
 
 /// The reply to a write on a node that is not the acting primary.
-pub(super) const READONLY: Fault =
-    Fault::new("READONLY You can't write against a read only replica.");
+pub(super) const READONLY: CommandError =
+    CommandError::new("READONLY You can't write against a read only replica.");
 
 impl Shard {
     /// Checks whether the client may run this command now.
@@ -36,7 +36,7 @@ impl Shard {
         (id, command): (CommandId, &'static Command),
         args: Args<'_>,
         session: &mut Session,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), CommandError> {
         index::check_arity(command, args.len())?;
         let flags = command.flags;
         if flags.contains(Flags::ADMIN) {
@@ -44,51 +44,55 @@ impl Shard {
         }
         let access = session.login.access();
         if access == Access::None && !flags.contains(Flags::NO_AUTH) {
-            return Err(Fault::new("NOAUTH Authentication required."));
+            return Err(CommandError::new("NOAUTH Authentication required."));
         }
         if session.transaction.is_some() && flags.contains(Flags::NO_MULTI) {
-            return Err(Fault::new("ERR Command not allowed inside a transaction"));
+            return Err(CommandError::new(
+                "ERR Command not allowed inside a transaction",
+            ));
         }
         if access == Access::Limited {
             let context = match session.transaction {
                 Some(_) => Context::Multi,
                 None => Context::TopLevel,
             };
-            let permitted = self.authorizer().permit(id, args, session, context);
-            permitted.map_err(|denial| session.login.user().refusal(denial, command))?;
+            let permitted = self.authorizer().check(id, args, session, context);
+            permitted.map_err(|denial| session.login.user().denial_error(denial, command))?;
         }
         if self.cluster.shows_slots() {
             self.admit_slots(command, args, session)?;
         }
         if self.params.maxmemory > 0 {
-            self.make_room(command, args, session)?;
+            self.check_memory(command, args, session)?;
         }
-        if let Some(reason) = self.node.write_refusal()
+        if let Some(reason) = self.node.write_error()
             && (writes(command, session) || command.traits.contains(Traits::HEALTH_CHECK))
         {
-            return Err(Fault::text(reason));
+            return Err(CommandError::text(reason));
         }
         if self.role.limits_writes() {
             self.redirect(command, session)?;
-            self.refuse_writes(command, session)
+            self.check_writable(command, session)
                 .inspect_err(|_| self.close_if_demoted(session))?;
         }
         if session.is_subscriber() && !command.traits.contains(Traits::FOR_SUBSCRIBERS) {
             return Err(index::not_for_subscribers(command.name));
         }
         if self.role.is_link_down() {
-            self.refuse_stale(command)?;
+            self.check_stale_data(command)?;
         }
         if let Some(running) = &self.scripting.running
             && !flags.contains(Flags::ALLOW_BUSY)
         {
-            return Err(Fault::new(busy_text(running.dialect)));
+            return Err(CommandError::new(busy_text(running.dialect)));
         }
         if self.phase != Phase::Serving && !flags.contains(Flags::LOADING) {
-            return Err(Fault::new("LOADING Redis is loading the dataset in memory"));
+            return Err(CommandError::new(
+                "LOADING Redis is loading the dataset in memory",
+            ));
         }
         match self.consistency.barrier {
-            Some(barrier) => self.admit_access(barrier, command, args, session),
+            Some(barrier) => self.check_read_barrier(barrier, command, args, session),
             None => Ok(()),
         }
     }
@@ -96,14 +100,14 @@ impl Shard {
     /// Redirects a client with CLIENT CAPA redirect from a replica to its primary, as Valkey does. After READONLY, only
     /// writes are redirected.
     #[cold]
-    fn redirect(&self, command: &'static Command, session: &Session) -> Result<(), Fault> {
-        let concerned = match session.is_readonly {
+    fn redirect(&self, command: &'static Command, session: &Session) -> Result<(), CommandError> {
+        let redirected_flags = match session.is_readonly {
             true => Flags::WRITE,
             false => Flags::WRITE.union(Flags::READONLY),
         };
         if !session.follows_redirects
             || !self.role.is_replica()
-            || !has_any(command, session, concerned)
+            || !has_any_flag(command, session, redirected_flags)
         {
             return Ok(());
         }
@@ -121,28 +125,27 @@ impl Shard {
                 .is_some_and(|view| view.primary().is_some());
         session.closing |= is_replaced
             && !self.cluster.shows_slots()
-            && session.written > 0
+            && session.last_write_offset > 0
             && session.transaction.is_none();
     }
 
     /// Returns the REDIRECT error that names this replica's primary, if that is known.
-    pub(super) fn redirect_to_primary(&self) -> Option<Fault> {
+    pub(super) fn redirect_to_primary(&self) -> Option<CommandError> {
         match &*self.node.replication.upstream() {
-            Some(primary) if primary.host != Upstream::UNKNOWN => Some(Fault::text(format!(
-                "REDIRECT {}:{}",
-                primary.host, primary.port
-            ))),
+            Some(primary) if primary.host != Upstream::UNKNOWN => Some(CommandError::text(
+                format!("REDIRECT {}:{}", primary.host, primary.port),
+            )),
             _ => None,
         }
     }
 
     /// Rejects writes on a read-only replica, and on a primary that has too few replicas or may not act as primary.
     #[cold]
-    pub(super) fn refuse_writes(
+    pub(super) fn check_writable(
         &mut self,
         command: &'static Command,
         session: &Session,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), CommandError> {
         let writes = writes(command, session);
         if self.role.is_replica() {
             // On a writable replica, a write deletes an expired key first.
@@ -152,10 +155,12 @@ impl Shard {
             return Ok(());
         }
         if self.role.lacks_replicas() {
-            return Err(Fault::new("NOREPLICAS Not enough good replicas to write."));
+            return Err(CommandError::new(
+                "NOREPLICAS Not enough good replicas to write.",
+            ));
         }
         let is_readonly = self.role.is_replica() && self.params.replica_read_only;
-        if is_readonly || self.cluster.bars_writes {
+        if is_readonly || self.cluster.rejects_writes {
             return Err(READONLY);
         }
         Ok(())
@@ -163,30 +168,30 @@ impl Shard {
 
     /// Enforces `replica-serve-stale-data no` while the link to the primary is down.
     #[cold]
-    pub(super) fn refuse_stale(&self, command: &'static Command) -> Result<(), Fault> {
+    pub(super) fn check_stale_data(&self, command: &'static Command) -> Result<(), CommandError> {
         if self.params.replica_serve_stale_data || command.flags.contains(Flags::STALE) {
             return Ok(());
         }
-        Err(Fault::new(
+        Err(CommandError::new(
             "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
         ))
     }
 
     /// Evicts keys for a command that may allocate, and rejects it if nothing can be evicted.
-    fn make_room(
+    fn check_memory(
         &mut self,
         command: &'static Command,
         args: Args<'_>,
         session: &Session,
-    ) -> Result<(), Fault> {
-        self.eviction.holds_request = false;
-        if !has_any(command, session, Flags::DENYOOM) {
-            self.note_excess();
+    ) -> Result<(), CommandError> {
+        self.eviction.delays_request = false;
+        if !has_any_flag(command, session, Flags::DENYOOM) {
+            self.check_maxmemory();
             return Ok(());
         }
         let bytes = || args.from(0).map(<[u8]>::len).sum();
-        match self.make_room_for(bytes) {
-            EvictionProgress::Nothing => Err(Fault::new(
+        match self.evict_for_request(bytes) {
+            EvictionProgress::Exhausted => Err(CommandError::new(
                 "OOM command not allowed when used memory > 'maxmemory'.",
             )),
             _ => Ok(()),
@@ -195,15 +200,15 @@ impl Shard {
 }
 
 pub(super) fn may_write(command: &Command, session: &Session) -> bool {
-    has_any(command, session, Flags::WRITE.union(Flags::MAY_REPLICATE))
+    has_any_flag(command, session, Flags::WRITE.union(Flags::MAY_REPLICATE))
 }
 
 fn writes(command: &Command, session: &Session) -> bool {
-    has_any(command, session, Flags::WRITE)
+    has_any_flag(command, session, Flags::WRITE)
 }
 
 /// Whether the command, or for EXEC any queued command, has one of these flags.
-pub(super) fn has_any(command: &Command, session: &Session, flags: Flags) -> bool {
+pub(super) fn has_any_flag(command: &Command, session: &Session, flags: Flags) -> bool {
     command.flags.intersects(flags)
         || (command.runs_transaction()
             && session.transaction.as_ref().is_some_and(|transaction| {

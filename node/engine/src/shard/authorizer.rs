@@ -32,8 +32,8 @@ impl Shard {
 impl Authorizer<'_> {
     /// Picks up changes to the ACL rules of the client's user. Closes the connection if the user has been deleted.
     #[inline]
-    pub(super) fn look_at_login(&self, session: &mut Session) {
-        if !session.login.look(self.accounts) && !session.closing {
+    pub(super) fn refresh_auth(&self, session: &mut Session) {
+        if !session.login.refresh(self.accounts) && !session.closing {
             session.client.kill();
         }
     }
@@ -42,63 +42,70 @@ impl Authorizer<'_> {
     ///
     /// # Errors
     /// Returns the reason for the denial.
-    pub(super) fn permit_now(
+    pub(super) fn recheck(
         &self,
         id: CommandId,
         args: Args<'_>,
         session: &mut Session,
         context: Context,
     ) -> Result<(), Denial> {
-        self.look_at_login(session);
+        self.refresh_auth(session);
         match session.login.access() {
             Access::Full => Ok(()),
-            Access::Limited => self.permit(id, args, session, context),
+            Access::Limited => self.check(id, args, session, context),
             Access::None => Err(Denial {
                 reason: Reason::Command,
-                at: 0,
+                arg_index: 0,
             }),
         }
     }
 
     /// Checks a command against the ACL rules of the client's user, and logs a denial.
-    pub(super) fn permit(
+    pub(super) fn check(
         &self,
         id: CommandId,
         args: Args<'_>,
         session: &Session,
         context: Context,
     ) -> Result<(), Denial> {
-        let selects = session.transaction.as_ref();
+        let transaction = session.transaction.as_ref();
         let request = Request {
             id,
             args,
-            db: selects.and_then(|queue| queue.db).unwrap_or(session.db),
+            db: transaction.and_then(|queue| queue.db).unwrap_or(session.db),
             db_count: self.db_count,
         };
         let permitted = session.login.user().check(&request);
         if let Err(denial) = permitted {
-            self.note_denial(denial, request, session, context);
+            self.log_denial(denial, request, session, context);
         }
         permitted
     }
 
     #[cold]
-    fn note_denial(&self, denial: Denial, request: Request<'_>, session: &Session, by: Context) {
-        let object = match denial.at {
+    fn log_denial(
+        &self,
+        denial: Denial,
+        request: Request<'_>,
+        session: &Session,
+        context: Context,
+    ) {
+        let object = match denial.arg_index {
             0 => table::entry(request.id).name.as_bytes(),
             at => request.args.get(at).unwrap_or_default(),
         };
         let bytes = request.args.from(0).map(<[u8]>::len).sum();
         let client = &session.client;
-        client.runs(request.id);
+        client.set_last_command(request.id);
         let event = Event {
             reason: Some(denial.reason),
-            context: by,
+            context,
             object: object.to_vec(),
             user: session.login.user().name.clone(),
             client: describe(client, &client.profile(), self.now_ms, bytes),
             at_ms: self.now_ms,
         };
-        self.accounts.refused(event, self.params.acllog_max_len);
+        self.accounts
+            .record_denial(event, self.params.acllog_max_len);
     }
 }

@@ -4,28 +4,29 @@
 //! lease guarantees ([`ReadBarrier`]). And whatever it produces (its reply, the reply to a blocked client, pub/sub messages) is
 //! held until the journal is confirmed up to the state that it saw ([`Shard::take_observed`]).
 
-use almandine_catalog::{Args, Fault, Flags, Traits};
+use almandine_catalog::{Args, CommandError, Flags, Traits};
 use almandine_cluster::view::{Down, Redirection};
 
-use super::admission::{READONLY, has_any};
+use super::admission::{READONLY, has_any_flag};
 use super::{Journalled, Shard};
 use crate::clients::session::Session;
 use crate::cluster::ClusterView;
-use crate::cluster::errors::redirected;
+use crate::cluster::errors::redirection_error;
 use crate::commands::{Command, table};
-use crate::journal::Awaited;
+use crate::journal::WriteBarrier;
 
 /// Flags of the commands whose reply depends on the dataset.
 const ACCESSES_DATA: Flags = Flags::READONLY
     .union(Flags::WRITE)
     .union(Flags::SCRIPT_RUNNER);
 
-const NO_LEASE: Fault =
-    Fault::new("MASTERDOWN This primary has no lease: another node may have newer data.");
-const NOT_PRIMARY: Fault =
-    Fault::new("MASTERDOWN This node is a replica: its data may be stale. Connect to the primary.");
-const UNCONFIRMED: Fault =
-    Fault::new("NOREPLICAS Not enough good replicas to confirm the last writes.");
+const NO_LEASE: CommandError =
+    CommandError::new("MASTERDOWN This primary has no lease: another node may have newer data.");
+const NOT_PRIMARY: CommandError = CommandError::new(
+    "MASTERDOWN This node is a replica: its data may be stale. Connect to the primary.",
+);
+const UNCONFIRMED: CommandError =
+    CommandError::new("NOREPLICAS Not enough good replicas to confirm the last writes.");
 
 /// Why a node of a durable shard cannot serve linearizable reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,13 +68,13 @@ impl Consistency {
     }
 
     /// Whether expired keys are kept: their `expired` events would describe data that this primary may not show.
-    pub(super) fn holds_expiry_for_reads(&self) -> bool {
+    pub(super) fn suspends_expiry(&self) -> bool {
         self.is_durable_primary && self.barrier.is_some()
     }
 
     /// Returns the error that replaces the reply to a blocked `command`, if that reply could reveal writes that are no
     /// longer awaited.
-    pub(super) fn refusal_for_blocked(&self, command: &Command) -> Option<Fault> {
+    pub(super) fn error_for_blocked(&self, command: &Command) -> Option<CommandError> {
         let is_barred = self.barrier == Some(ReadBarrier::UnconfirmedWrites);
         (is_barred && accesses_data(command)).then_some(UNCONFIRMED)
     }
@@ -87,7 +88,7 @@ pub(super) fn accesses_data(command: &Command) -> bool {
 
 /// Whether the output of `command` waits for earlier writes. PUBLISH does too: a message usually announces a write.
 #[inline]
-pub(super) fn follows_writes(command: &Command) -> bool {
+pub(super) fn waits_for_writes(command: &Command) -> bool {
     accesses_data(command) || command.flags.contains(Flags::MAY_REPLICATE)
 }
 
@@ -137,21 +138,22 @@ impl Shard {
         let is_joining = self.joins_durable_shard() && !self.cluster.shows_slots();
         let (journal, state) = (&self.node.journal, &mut self.consistency);
         let is_durable = view.in_sync_count.is_some();
-        let is_named_primary = view.topology.leads(view.myself);
+        let is_named_primary = view.topology.is_primary(view.myself);
         if is_durable && is_named_primary {
             state.has_recorded_writes = true;
         } else if view.is_current && std::mem::take(&mut state.has_recorded_writes) {
-            journal.forget_last_write();
+            journal.clear_last_write();
         }
         let min_insync = self.params.min_insync as usize;
         state.lacks_replicas = view.in_sync_count.is_some_and(|count| count < min_insync);
         state.is_durable_primary = is_durable && !self.role.is_replica();
         // The view names the successor before the lease is withdrawn and before the role changes.
         let has_lease = is_named_primary && !self.cluster.lacks_lease;
-        let has_no_slots = is_named_primary && self.cluster.shows_slots() && !view.routing.leads();
+        let has_no_slots =
+            is_named_primary && self.cluster.shows_slots() && !view.routing.owns_slots();
         let barrier = if !(is_durable || is_joining) || has_no_slots {
             None
-        } else if self.role.is_replica() && (!is_named_primary || view.leads_copy()) {
+        } else if self.role.is_replica() && (!is_named_primary || view.replicates_external()) {
             (!self.cluster.shows_slots()).then_some(ReadBarrier::GroupReplica)
         } else if !has_lease {
             Some(ReadBarrier::NoLease)
@@ -160,13 +162,13 @@ impl Shard {
                 .then_some(ReadBarrier::UnconfirmedWrites)
         };
         let previous = std::mem::replace(&mut state.barrier, barrier);
-        let others = &mut self.others;
+        let interests = &mut self.interests;
         if barrier == Some(ReadBarrier::NoLease) && previous != barrier {
             // Writes on a successor would never invalidate what clients have cached from this node.
             let clients = &self.node.clients;
-            others.tracking.flushed(clients, &mut others.outgoing);
+            interests.tracking.flushed(clients, &mut interests.outgoing);
         }
-        if self.consistency.holds_expiry_for_reads() {
+        if self.consistency.suspends_expiry() {
             self.dbs.set_keeps_expired(true);
         }
     }
@@ -175,22 +177,22 @@ impl Shard {
     ///
     /// # Errors
     /// The reply to the client. The request has not been executed.
-    pub(super) fn admit_access(
+    pub(super) fn check_read_barrier(
         &self,
         barrier: ReadBarrier,
         command: &Command,
         args: Args<'_>,
         session: &mut Session,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), CommandError> {
         if !request_accesses_data(command, args, session) {
             return Ok(());
         }
-        let writes = has_any(command, session, Flags::WRITE);
-        let may_write = writes || has_any(command, session, Flags::MAY_REPLICATE);
+        let writes = has_any_flag(command, session, Flags::WRITE);
+        let may_write = writes || has_any_flag(command, session, Flags::MAY_REPLICATE);
         match barrier {
             ReadBarrier::NoLease if !writes && self.params.cluster_allow_reads_when_down => Ok(()),
             ReadBarrier::NoLease if self.cluster.shows_slots() => {
-                Err(redirected(Redirection::Down(Down::Cluster), false))
+                Err(redirection_error(Redirection::Down(Down::Cluster), false))
             }
             // Client libraries look for another primary when they see this error.
             ReadBarrier::NoLease if may_write => Err(READONLY),
@@ -219,7 +221,7 @@ impl Shard {
     /// Returns `None` if the batch accessed no data or the shard is not durable. Call at the end of the batch, with the
     /// result of the journal flush.
     #[inline]
-    pub fn take_observed(&mut self, journalled: Option<Journalled>) -> Option<Awaited> {
+    pub fn take_observed(&mut self, journalled: Option<Journalled>) -> Option<WriteBarrier> {
         let has_observed = std::mem::take(&mut self.consistency.has_observed);
         let (journal, ack_epoch) = (&self.node.journal, self.consistency.ack_epoch);
         let must_wait = match self.consistency.is_durable_primary {
@@ -236,9 +238,9 @@ impl Shard {
             journalled.is_awaited && (!self.consistency.lacks_replicas || is_late)
         };
         if let Some(Journalled { offset, .. }) = journalled.filter(is_write) {
-            journal.record_write(Awaited { offset, ack_epoch });
+            journal.record_write(WriteBarrier { offset, ack_epoch });
         }
         let offset = journal.offset();
-        Some(Awaited { offset, ack_epoch })
+        Some(WriteBarrier { offset, ack_epoch })
     }
 }

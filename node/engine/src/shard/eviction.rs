@@ -16,35 +16,35 @@ use almandine_storage::Kind;
 
 use super::Shard;
 use super::victim_pool::VictimPool;
-use crate::journal::changes::Effects;
+use crate::journal::changes::WriteBuffer;
 use crate::process::memory;
 use crate::stats::latency;
 
 /// Number of unsaved keys to skip during a snapshot before eviction waits for it.
-const PASSED_OVER: usize = 16;
+const UNSAVED_SKIPS_MAX: usize = 16;
 /// Memory that a request may need beyond its arguments: the key's entry and its position in the table.
-const BESIDE: usize = 256;
+const KEY_OVERHEAD_BYTES: usize = 256;
 /// `maxmemory` divided by this is the excess tolerated while memory is about to be freed.
-const TOLERANCE: usize = 128;
+const TOLERANCE_DIVISOR: usize = 128;
 /// `maxmemory` divided by this is the excess tolerated when BLESS protects keys from eviction.
-const FOR_KEPT: usize = 4;
+const BLESSED_DIVISOR: usize = 4;
 /// `maxmemory` divided by this is the excess at which background eviction starts.
-const MUCH: usize = 1024;
+const BACKGROUND_DIVISOR: usize = 1024;
 /// The most that is evicted for one request. A larger request has already waited for memory while it was read.
-const AT_ONCE: usize = 256 << 10;
+const PER_REQUEST_MAX_BYTES: usize = 256 << 10;
 /// How long to wait for memory to be freed. If usage has not dropped by then, eviction stops waiting.
-const PATIENCE_MS: i64 = 500;
+const FREE_TIMEOUT_MS: i64 = 500;
 /// With a smaller buffer, a snapshot would stall between two parts.
-const SNAPSHOT_LEAST: usize = 256 << 10;
+const SNAPSHOT_BUFFER_MIN: usize = 256 << 10;
 /// Evicted values with more elements go to the lazy-free thread. The threshold is high because eviction pauses while
 /// that thread works.
-const DROPPED_HERE: usize = 4096;
+const LAZYFREE_THRESHOLD: usize = 4096;
 
 /// Returns how many bytes a snapshot may buffer: `max_bytes`, capped at a small fraction of `maxmemory`.
-pub fn room_for_snapshot(most: usize, params: &Params) -> usize {
+pub fn snapshot_buffer_limit(max_bytes: usize, params: &Params) -> usize {
     match params.maxmemory as usize {
-        0 => most,
-        limit => most.min((limit / TOLERANCE).max(SNAPSHOT_LEAST)),
+        0 => max_bytes,
+        limit => max_bytes.min((limit / TOLERANCE_DIVISOR).max(SNAPSHOT_BUFFER_MIN)),
     }
 }
 
@@ -53,31 +53,31 @@ pub fn room_for_snapshot(most: usize, params: &Params) -> usize {
 pub struct Eviction {
     victims: VictimPool,
     /// While waiting for memory to be freed: the lowest usage so far, and when it was seen.
-    awaited: Option<(usize, i64)>,
+    pending_free: Option<(usize, i64)>,
     /// Whether background eviction should start.
-    is_behind: bool,
+    needs_background: bool,
     /// Whether the current request must wait until memory is freed.
-    pub(super) holds_request: bool,
+    pub(super) delays_request: bool,
 }
 
 /// The result of an eviction attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EvictionProgress {
     /// Memory usage is within the limit.
-    Room,
+    WithinLimit,
     /// More keys must be evicted.
-    Some,
+    InProgress,
     /// Memory is about to be freed, or eviction is paused. Retry later.
-    Soon,
+    Waiting,
     /// No key can be evicted.
-    Nothing,
+    Exhausted,
 }
 
 /// A key to evict, or why there is none.
 enum Choice {
     Key(usize, Vec<u8>),
     Unsaved,
-    Nobody,
+    NoCandidate,
 }
 
 impl Shard {
@@ -86,7 +86,7 @@ impl Shard {
     /// keys.
     fn excess_with(&self, more: usize) -> usize {
         let limit = self.params.maxmemory as usize;
-        if limit == 0 || !self.keeps_limit() {
+        if limit == 0 || !self.enforces_maxmemory() {
             return 0;
         }
         if memory::used() + more <= limit {
@@ -95,8 +95,12 @@ impl Shard {
         // Other threads free and allocate client buffers while `used` is read.
         let clients = self.client_excess();
         let (used, exempt) = self.node.journal.used_and_exempt();
-        let effects = self.changes.effects.as_ref().map_or(0, Effects::uncharged);
-        let exempt = exempt + effects + clients.max(self.client_excess());
+        let buffered = self
+            .changes
+            .writes
+            .as_ref()
+            .map_or(0, WriteBuffer::uncharged);
+        let exempt = exempt + buffered + clients.max(self.client_excess());
         (used + more).saturating_sub(limit).saturating_sub(exempt)
     }
 
@@ -107,154 +111,159 @@ impl Shard {
 
     /// Whether eviction waits for memory that a snapshot or lazy freeing still holds.
     pub fn eviction_waits(&self) -> bool {
-        self.eviction.awaited.is_some()
+        self.eviction.pending_free.is_some()
     }
 
-    fn keeps_limit(&self) -> bool {
+    fn enforces_maxmemory(&self) -> bool {
         self.is_serving() && !(self.role.is_replica() && self.params.replica_ignore_maxmemory)
     }
 
     /// Returns whether memory usage exceeds the limit, and requests background eviction if the excess is large.
-    pub(super) fn note_excess(&mut self) -> bool {
+    pub(super) fn check_maxmemory(&mut self) -> bool {
         let excess = self.excess();
-        self.stats.note_excess(excess > 0, self.now_ms);
-        let is_much = excess > self.params.maxmemory as usize / MUCH;
-        self.eviction.is_behind |= is_much && self.params.maxmemory_policy != Policy::NoEviction;
+        self.stats.record_over_limit(excess > 0, self.now_ms);
+        let is_large = excess > self.params.maxmemory as usize / BACKGROUND_DIVISOR;
+        self.eviction.needs_background |=
+            is_large && self.params.maxmemory_policy != Policy::NoEviction;
         if excess == 0 {
-            self.eviction.awaited = None;
+            self.eviction.pending_free = None;
         }
         excess > 0
     }
 
     /// Returns and clears the request to call [`Shard::evict_for`].
     #[inline]
-    pub fn takes_order_to_evict(&mut self) -> bool {
-        std::mem::take(&mut self.eviction.is_behind)
+    pub fn take_eviction_request(&mut self) -> bool {
+        std::mem::take(&mut self.eviction.needs_background)
     }
 
     /// Evicts until usage is within the limit, or as much has been freed as a request of `bytes` may allocate.
-    pub(super) fn make_room_for(&mut self, bytes: impl FnOnce() -> usize) -> EvictionProgress {
-        if !self.note_excess() {
-            return EvictionProgress::Room;
+    pub(super) fn evict_for_request(&mut self, bytes: impl FnOnce() -> usize) -> EvictionProgress {
+        if !self.check_maxmemory() {
+            return EvictionProgress::WithinLimit;
         }
-        let most = (2 * bytes() + BESIDE).min(AT_ONCE) as isize;
-        let start = memory::used_here();
-        let mut made = self.evict(0, |_| start - memory::used_here() < most);
-        if made == EvictionProgress::Nothing && self.has_room_for_kept() {
-            made = EvictionProgress::Room;
+        let max_bytes = (2 * bytes() + KEY_OVERHEAD_BYTES).min(PER_REQUEST_MAX_BYTES) as isize;
+        let start = memory::used_by_thread();
+        let mut progress = self.evict(0, |_| start - memory::used_by_thread() < max_bytes);
+        if progress == EvictionProgress::Exhausted && self.tolerates_blessed_excess() {
+            progress = EvictionProgress::WithinLimit;
         }
-        if made == EvictionProgress::Soon {
-            let tolerated = self.params.maxmemory as usize / TOLERANCE;
-            self.eviction.holds_request = self.excess() > tolerated;
+        if progress == EvictionProgress::Waiting {
+            let tolerated = self.params.maxmemory as usize / TOLERANCE_DIVISOR;
+            self.eviction.delays_request = self.excess() > tolerated;
         }
-        made
+        progress
     }
 
     /// Whether the excess is tolerated because of keys protected by BLESS, as in Redis.
-    fn has_room_for_kept(&self) -> bool {
+    fn tolerates_blessed_excess(&self) -> bool {
         self.params.maxmemory_policy != Policy::NoEviction
-            && self.excess() <= self.params.maxmemory as usize / FOR_KEPT
-            && self.dbs.iter().any(|db| db.kept() > 0)
+            && self.excess() <= self.params.maxmemory as usize / BLESSED_DIVISOR
+            && self.dbs.iter().any(|db| db.no_evict_count() > 0)
     }
 
     /// Evicts for up to about `budget`, until `bytes` more fit below the limit.
     pub fn evict_for(&mut self, budget: Duration, bytes: usize) -> EvictionProgress {
         if self.is_busy() {
-            return EvictionProgress::Soon;
+            return EvictionProgress::Waiting;
         }
-        let began = self.stats.now();
+        let started = self.stats.now();
         self.evict(bytes, |shard| {
-            shard.stats.now().saturating_duration_since(began) < budget
+            shard.stats.now().saturating_duration_since(started) < budget
         })
     }
 
     /// Evicts until `bytes` more fit or `should_continue` returns false.
-    fn evict(&mut self, bytes: usize, goes_on: impl Fn(&Shard) -> bool) -> EvictionProgress {
-        let began = self.stats.now();
-        let made = loop {
-            let made = self.evict_one(bytes);
-            if made != EvictionProgress::Some || !goes_on(self) {
-                break made;
+    fn evict(
+        &mut self,
+        bytes: usize,
+        should_continue: impl Fn(&Shard) -> bool,
+    ) -> EvictionProgress {
+        let started = self.stats.now();
+        let progress = loop {
+            let progress = self.evict_one(bytes);
+            if progress != EvictionProgress::InProgress || !should_continue(self) {
+                break progress;
             }
         };
-        let took = self.stats.now().saturating_duration_since(began);
+        let took = self.stats.now().saturating_duration_since(started);
         self.stats
             .latency
-            .watch(latency::EVICTION_CYCLE, took, self.now_ms);
-        made
+            .record(latency::EVICTION_CYCLE, took, self.now_ms);
+        progress
     }
 
     fn evict_one(&mut self, bytes: usize) -> EvictionProgress {
         if self.excess_with(bytes) == 0 {
-            return EvictionProgress::Room;
+            return EvictionProgress::WithinLimit;
         }
-        if self.node.pause.holds_expiry(self.now_ms) {
-            return EvictionProgress::Soon;
+        if self.node.pause.suspends_expiry(self.now_ms) {
+            return EvictionProgress::Waiting;
         }
-        if self.node.lazyfree.counts().0 > 0 && self.await_memory() == EvictionProgress::Soon {
-            return EvictionProgress::Soon;
+        if self.node.lazyfree.counts().0 > 0 && self.await_memory() == EvictionProgress::Waiting {
+            return EvictionProgress::Waiting;
         }
         let (db, key) = match self.choose_victim() {
             Choice::Key(db, key) => (db, key),
             Choice::Unsaved => return self.await_memory(),
-            Choice::Nobody => return EvictionProgress::Nothing,
+            Choice::NoCandidate => return EvictionProgress::Exhausted,
         };
-        self.eviction.awaited = None;
+        self.eviction.pending_free = None;
         if self.evict_key(db, &key) {
             self.stats.keyspace.evicted += 1;
             self.changes.removed(db, &key, Class::EVICTED, "evicted");
-            self.tell();
+            self.notify_changes();
         }
-        EvictionProgress::Some
+        EvictionProgress::InProgress
     }
 
     /// Returns `Waiting` unless usage has not dropped for [`FREE_TIMEOUT_MS`].
     fn await_memory(&mut self) -> EvictionProgress {
         let used = memory::used();
-        match self.eviction.awaited {
-            Some((least, since_ms)) if used >= least => match self.now_ms - since_ms {
-                ..=PATIENCE_MS => EvictionProgress::Soon,
-                _ => EvictionProgress::Nothing,
+        match self.eviction.pending_free {
+            Some((lowest, since_ms)) if used >= lowest => match self.now_ms - since_ms {
+                ..=FREE_TIMEOUT_MS => EvictionProgress::Waiting,
+                _ => EvictionProgress::Exhausted,
             },
             _ => {
-                self.eviction.awaited = Some((used, self.now_ms));
-                EvictionProgress::Soon
+                self.eviction.pending_free = Some((used, self.now_ms));
+                EvictionProgress::Waiting
             }
         }
     }
 
     /// Deletes a key. Returns false if it no longer exists.
     fn evict_key(&mut self, db: usize, key: &[u8]) -> bool {
-        let began = self.stats.now();
+        let started = self.stats.now();
         let keys = &mut self.dbs[db];
-        let was_there =
-            if !self.params.lazyfree_lazy_eviction || keys.kind(key) == Some(Kind::String) {
-                keys.delete(key)
-            } else {
-                let value = keys.remove(key);
-                let was_there = value.is_some();
-                if let Some(long) = value.filter(|value| value.len() > DROPPED_HERE) {
-                    self.node.lazyfree.discard(long, 1);
-                }
-                was_there
-            };
-        let took = self.stats.now().saturating_duration_since(began);
+        let existed = if !self.params.lazyfree_lazy_eviction || keys.kind(key) == Some(Kind::String)
+        {
+            keys.delete(key)
+        } else {
+            let value = keys.remove(key);
+            let existed = value.is_some();
+            if let Some(large) = value.filter(|value| value.len() > LAZYFREE_THRESHOLD) {
+                self.node.lazyfree.discard(large, 1);
+            }
+            existed
+        };
+        let took = self.stats.now().saturating_duration_since(started);
         self.stats
             .latency
-            .watch(latency::EVICTION_DEL, took, self.now_ms);
-        was_there
+            .record(latency::EVICTION_DEL, took, self.now_ms);
+        existed
     }
 
     /// Picks a key to evict. Skips keys that a snapshot must save first, since they would free nothing; the snapshot
     /// saves them next.
     fn choose_victim(&mut self) -> Choice {
-        for _ in 0..PASSED_OVER {
+        for _ in 0..UNSAVED_SKIPS_MAX {
             match self
                 .eviction
                 .victims
                 .next(&mut self.dbs, &mut self.rng, &self.params)
             {
-                None => return Choice::Nobody,
+                None => return Choice::NoCandidate,
                 Some((db, key)) if self.is_saving() && self.dbs[db].must_wait(&key) => {}
                 Some((db, key)) => return Choice::Key(db, key),
             }

@@ -13,9 +13,9 @@ use almandine_protocol::Reply;
 
 use super::Shard;
 use super::observers::{self, Source};
-use crate::clients::session::{Session, Tracks};
-use crate::commands::{Call, Command, Outcome, Run, Services};
-use crate::scripting::Program;
+use crate::clients::session::{Session, TrackingMode};
+use crate::commands::{Call, Command, CommandResult, Run, Services};
+use crate::scripting::Compound;
 
 impl Shard {
     #[inline]
@@ -36,14 +36,14 @@ impl Shard {
             thresholds: &self.thresholds,
             now_ms: self.now_ms,
             rng: &mut self.rng,
-            waiting: &mut self.waiting,
-            program: &mut self.program,
+            waiting: &mut self.pending_wait,
+            program: &mut self.compound,
             scripting: &mut self.scripting,
             in_exec: false,
             session,
-            services: Services::of(&self.node),
+            services: Services::new(&self.node),
             params: &self.params,
-            others: &mut self.others,
+            interests: &mut self.interests,
             cluster: &mut self.cluster,
             stats: &mut self.stats,
         }
@@ -53,7 +53,7 @@ impl Shard {
 /// Runs the handler and returns whether it succeeded. An error replaces any partial reply.
 pub(crate) fn execute(call: &mut Call<'_>) -> bool {
     let start = call.reply.position();
-    let outcome: Outcome = match call.command.run {
+    let result: CommandResult = match call.command.run {
         Run::Shard(run)
         | Run::Session(run)
         | Run::Node(run)
@@ -62,33 +62,33 @@ pub(crate) fn execute(call: &mut Call<'_>) -> bool {
         Run::Container(_) => Err(call.command.wrong_arity()),
     };
     // A transaction or script has not run yet; `finish_compound` handles its tracking state.
-    if call.session.tracking != Tracks::Nothing && call.program.is_none() {
-        observers::note_reads(call);
+    if call.session.tracking != TrackingMode::Off && call.program.is_none() {
+        observers::track_reads(call);
     }
-    let Err(fault) = outcome else { return true };
-    call.stats.failed(call.command.name, fault.code());
+    let Err(error) = result else { return true };
+    call.stats.failed(call.command.name, error.code());
     call.reply.rewind(start);
-    call.reply.error(fault.text_bytes());
+    call.reply.error(error.text_bytes());
     false
 }
 
 /// Like [`execute`], and also feeds MONITOR. A script appears before the commands it calls, EXEC after its queued
 /// commands.
-pub(crate) fn execute_in_sight(call: &mut Call<'_>) {
+pub(crate) fn execute_monitored(call: &mut Call<'_>) {
     execute(call);
-    if !call.others.outgoing.monitors.is_empty()
-        && !matches!(call.program, Some(Program::Transaction(_)))
+    if !call.interests.outgoing.monitors.is_empty()
+        && !matches!(call.program, Some(Compound::Transaction(_)))
     {
-        observers::show(call, Source::Client);
+        observers::feed_monitors(call, Source::Client);
     }
 }
 
 /// Does the tracking and MONITOR work that `execute_monitored` defers until a transaction or script has run.
-pub(super) fn conclude_program(call: &mut Call<'_>, is_transaction: bool) {
-    if call.session.tracking != Tracks::Nothing {
-        call.session.tracking.forget_caching();
+pub(super) fn finish_compound(call: &mut Call<'_>, is_transaction: bool) {
+    if call.session.tracking != TrackingMode::Off {
+        call.session.tracking.reset_caching();
     }
-    if is_transaction && !call.others.outgoing.monitors.is_empty() {
-        observers::show(call, Source::Client);
+    if is_transaction && !call.interests.outgoing.monitors.is_empty() {
+        observers::feed_monitors(call, Source::Client);
     }
 }

@@ -14,7 +14,7 @@ use crate::stats::{Stats, latency};
 const BUCKETS_PER_STEP: usize = 8;
 /// The cycle keeps scanning a table while each sample of this many steps finds at least `MIN_EXPIRED_PER_SAMPLE` keys.
 const STEPS_PER_SAMPLE: usize = 8;
-const FOUND_TO_GO_ON: usize = 16;
+const MIN_EXPIRED_PER_SAMPLE: usize = 16;
 /// Fields and members removed between clock reads.
 const FIELDS_PER_STEP: usize = 4;
 /// A slice takes a third of the time that requests have taken since the last one, within these bounds: expiry keeps up with a
@@ -30,7 +30,7 @@ pub(super) struct Expiry {
     dbs_left: usize,
     /// Steps taken in the current sample.
     steps: usize,
-    found: usize,
+    expired: usize,
     /// When the last slice of the running cycle ended.
     paused_at: Option<Instant>,
 }
@@ -41,28 +41,28 @@ impl Expiry {
     fn step(&mut self, dbs: &mut Databases, stats: &mut Stats) -> bool {
         let db = &mut dbs[self.db];
         let fields = db.expire_fields(FIELDS_PER_STEP);
-        stats.keyspace.expired_fields_unseen += fields.unwrap_or(0) as u64;
-        if self.found >= FOUND_TO_GO_ON {
-            (self.steps, self.found) = (0, 0);
+        stats.keyspace.expired_fields_active += fields.unwrap_or(0) as u64;
+        if self.expired >= MIN_EXPIRED_PER_SAMPLE {
+            (self.steps, self.expired) = (0, 0);
         }
-        let looks_for_keys = db.expires() > 0 && self.steps < STEPS_PER_SAMPLE;
-        if looks_for_keys {
+        let scans_keys = db.expires() > 0 && self.steps < STEPS_PER_SAMPLE;
+        if scans_keys {
             self.steps += 1;
-            self.found += db.expire_some(BUCKETS_PER_STEP);
+            self.expired += db.expire_some(BUCKETS_PER_STEP);
         }
-        looks_for_keys || fields.is_some()
+        scans_keys || fields.is_some()
     }
 
     fn next_db(&mut self, db_count: usize) {
         self.db = (self.db + 1) % db_count;
-        (self.dbs_left, self.steps, self.found) = (self.dbs_left - 1, 0, 0);
+        (self.dbs_left, self.steps, self.expired) = (self.dbs_left - 1, 0, 0);
     }
 }
 
 impl Shard {
     /// Starts a cycle and runs its first slice.
-    pub(super) fn begin_expiry(&mut self) {
-        self.stats.keyspace.expiry_cut_short += u64::from(self.is_expiring());
+    pub(super) fn start_expiry_cycle(&mut self) {
+        self.stats.keyspace.expiry_time_cap_reached += u64::from(self.is_expiring());
         self.expiry.dbs_left = self.dbs.count();
         self.expire_slice();
     }
@@ -79,9 +79,9 @@ impl Shard {
             self.expiry.dbs_left = 0;
             return;
         }
-        let began = self.stats.now();
-        let pause = began.saturating_duration_since(paused_at.unwrap_or(began));
-        let deadline = began + (pause / 3).clamp(SLICE_MIN, SLICE_MAX);
+        let started = self.stats.now();
+        let pause = started.saturating_duration_since(paused_at.unwrap_or(started));
+        let deadline = started + (pause / 3).clamp(SLICE_MIN, SLICE_MAX);
         while self.is_expiring() {
             if !self.expiry.step(&mut self.dbs, &mut self.stats) {
                 self.expiry.next_db(self.dbs.count());
@@ -89,24 +89,24 @@ impl Shard {
                 break;
             }
         }
-        self.note_expired();
-        self.tell();
+        self.record_expired();
+        self.notify_changes();
         let ended = self.stats.now();
         self.expiry.paused_at = self.is_expiring().then_some(ended);
-        let took = ended.saturating_duration_since(began);
+        let took = ended.saturating_duration_since(started);
         self.stats.keyspace.expiry_time += took;
         self.stats
             .latency
-            .watch(latency::EXPIRE_CYCLE, took, self.now_ms);
+            .record(latency::EXPIRE_CYCLE, took, self.now_ms);
     }
 
     /// Whether active expiry may run. A replica waits for its primary to delete expired keys.
     fn may_expire(&self) -> bool {
         self.is_serving()
             && !self.is_busy()
-            && !self.consistency.holds_expiry_for_reads()
+            && !self.consistency.suspends_expiry()
             && !self.role.is_replica()
-            && self.node.switches.allow_expiry()
-            && !self.node.pause.holds_expiry(self.now_ms)
+            && self.node.debug_flags.allows_active_expiry()
+            && !self.node.pause.suspends_expiry(self.now_ms)
     }
 }

@@ -1,6 +1,6 @@
 //! Appends the writes of a batch to the journal, and tracks the offset that its replies must wait for.
 
-use crate::journal::changes::Effects;
+use crate::journal::changes::WriteBuffer;
 use crate::journal::{Changes, Journal};
 
 /// Writes that have been appended to the journal.
@@ -26,7 +26,7 @@ impl JournalWriter {
     #[inline]
     pub(super) fn start_batch(&mut self, journal: &Journal, changes: &mut Changes) {
         let reselections = journal.reselections();
-        let buffer = changes.effects.get_or_insert_default();
+        let buffer = changes.writes.get_or_insert_default();
         if std::mem::replace(&mut self.reselections, reselections) != reselections {
             buffer.reselect();
         }
@@ -37,7 +37,7 @@ impl JournalWriter {
     pub(super) fn flush(
         &mut self,
         journal: &Journal,
-        buffer: Option<&mut Effects>,
+        buffer: Option<&mut WriteBuffer>,
     ) -> Option<Journalled> {
         let early = self.early.take();
         let Some(buffer) = buffer.filter(|buffer| !buffer.is_empty()) else {
@@ -45,7 +45,7 @@ impl JournalWriter {
         };
         let journalled = Journalled {
             offset: journal.append(buffer.bytes()),
-            is_awaited: buffer.is_awaited(),
+            is_awaited: buffer.has_client_writes(),
         };
         buffer.clear();
         Some(journalled)
@@ -54,7 +54,7 @@ impl JournalWriter {
     /// Appends the first `length` buffered bytes: the writes that precede a suspended script in its batch. Their replies are sent
     /// before the script ends, so they need an offset to wait for.
     pub(super) fn flush_prefix(&mut self, journal: &Journal, changes: &mut Changes, length: usize) {
-        if let Some(buffer) = changes.effects.as_mut().filter(|_| length > 0) {
+        if let Some(buffer) = changes.writes.as_mut().filter(|_| length > 0) {
             self.await_offset(journal.append(&buffer.bytes()[..length]));
             buffer.remove_prefix(length);
         }

@@ -7,13 +7,13 @@ use super::Shard;
 use crate::clients::session::Session;
 
 /// Distinguishes a migration's ticket from client IDs, which count from 1, in the WATCH table.
-const WATCHERS: u64 = 1 << 63;
+const MIGRATION_WATCHER_BIT: u64 = 1 << 63;
 
 /// The result of a MIGRATE transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Moved {
+pub struct MigrationResult {
     /// Whether the target accepted each key. Keys beyond the end got no reply.
-    pub taken: Vec<bool>,
+    pub accepted: Vec<bool>,
     /// The error reply for the client, if any.
     pub error: Option<String>,
 }
@@ -22,11 +22,11 @@ impl Shard {
     /// Watches the keys of the migration that has just started. Changes that cannot be delayed (serving a blocked
     /// command, expiry) must not be lost.
     pub(super) fn watch_migration(&mut self) {
-        if let Some((ticket, migration)) = self.others.migrations.latest() {
+        if let Some((ticket, migration)) = self.interests.migrations.latest() {
             for key in &migration.keys {
-                self.others
+                self.interests
                     .watches
-                    .watch(WATCHERS | ticket, migration.db, key);
+                    .watch(MIGRATION_WATCHER_BIT | ticket, migration.db, key);
             }
             self.changes.watched = true;
         }
@@ -34,35 +34,42 @@ impl Shard {
 
     /// Deletes the keys that the target accepted and replies to the client. Called when the transfer has finished or
     /// failed.
-    pub fn finish_migration(&mut self, ticket: u64, moved: Moved) {
-        let Some(migration) = self.others.migrations.end(ticket) else {
+    pub fn finish_migration(&mut self, ticket: u64, result: MigrationResult) {
+        let Some(migration) = self.interests.migrations.finish(ticket) else {
             return;
         };
-        let has_changed = self.others.watches.unwatch(WATCHERS | ticket);
-        let Moved { taken, mut error } = moved;
-        let gone = migration.keys.iter().zip(taken);
-        let gone: Vec<&[u8]> = gone
-            .filter(|(_, taken)| *taken)
+        let has_changed = self
+            .interests
+            .watches
+            .unwatch(MIGRATION_WATCHER_BIT | ticket);
+        let MigrationResult {
+            accepted,
+            mut error,
+        } = result;
+        let migrated = migration.keys.iter().zip(accepted);
+        let migrated: Vec<&[u8]> = migrated
+            .filter(|(_, accepted)| *accepted)
             .map(|(key, _)| key.as_slice())
             .collect();
-        if has_changed && !gone.is_empty() && !migration.copies {
-            let reason = "ERR a key was changed while it was on its way: it is on both servers";
+        if has_changed && !migrated.is_empty() && !migration.copies {
+            let reason =
+                "ERR a key was modified during the migration and now exists on both servers";
             error.get_or_insert_with(|| reason.to_owned());
-        } else if !gone.is_empty() && !migration.copies {
-            self.remove_moved(migration.db, &gone);
+        } else if !migrated.is_empty() && !migration.copies {
+            self.delete_migrated(migration.db, &migrated);
         }
-        let mut answer = Vec::new();
-        if let Some(waiter) = self.others.blocked.get(migration.client) {
-            let mut reply = Reply::new(&mut answer, waiter.session.version);
+        let mut out = Vec::new();
+        if let Some(waiter) = self.interests.blocked.get(migration.client) {
+            let mut reply = Reply::new(&mut out, waiter.session.version);
             match &error {
                 Some(text) => reply.error(text.as_bytes()),
                 None => reply.ok(),
             }
-            self.release(migration.client, answer);
+            self.unblock(migration.client, out);
         }
     }
 
-    fn remove_moved(&mut self, db: usize, keys: &[&[u8]]) {
+    fn delete_migrated(&mut self, db: usize, keys: &[&[u8]]) {
         let words = [&[b"DEL".as_slice()], keys].concat();
         let request = OwnedRequest::new(words.into_iter());
         let mut session = Session::internal();

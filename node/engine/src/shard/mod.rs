@@ -38,36 +38,36 @@
 //! | | `report` | metrics |
 
 mod admission;
-mod ahead;
 mod authorizer;
+pub mod blocked_clients;
+mod busy_keys;
+mod client_eviction;
+mod cluster_wait;
+mod compound;
 mod consistency;
-mod crowding;
-mod deciding;
+mod cross_protocol;
 pub mod dispatch;
 pub mod eviction;
 pub(crate) mod executor;
 mod expiry;
-pub mod following;
-mod foreign;
-mod holds;
-pub mod housekeeping;
 mod journal_writer;
-pub mod loading;
-mod measure;
+pub mod loader;
 pub mod migrations;
 mod observers;
-mod programs;
+pub mod partition;
+mod prefetch;
 mod replay;
+pub mod replica_stream;
 mod report;
 mod requests;
 mod role;
 pub mod role_notice;
 mod role_state;
 mod routing;
-pub mod share;
 pub mod snapshot;
+pub mod tick;
+mod timing;
 mod victim_pool;
-pub mod waiting;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -79,19 +79,19 @@ use almandine_catalog::params::Params;
 use almandine_storage::{Access, Databases, Rng, Thresholds};
 pub use requests::{Progress, Requests, Stop};
 
-use self::ahead::Prefetcher;
 use self::journal_writer::JournalWriter;
 pub use self::journal_writer::Journalled;
+use self::prefetch::Prefetcher;
 use self::role_state::RoleState;
 use crate::cluster::ClusterState;
 use crate::commands::table;
+use crate::interests::ClientInterests;
+use crate::interests::pubsub::Subscriptions;
+use crate::interests::wait::Wait;
 use crate::journal::Changes;
 use crate::node::Node;
-use crate::others::OtherClients;
-use crate::others::pubsub::Subscriptions;
-use crate::others::wait::Wait;
 use crate::process::moment::Moment;
-use crate::scripting::{Program, Scripting};
+use crate::scripting::{Compound, Scripting};
 use crate::stats::Stats;
 
 /// A keyspace and the components that execute requests on it.
@@ -109,7 +109,7 @@ pub struct Shard {
     // The dataset.
     pub(crate) dbs: Databases,
     pub(crate) phase: Phase,
-    partition: share::Partition,
+    partition: partition::Partition,
     expiry: expiry::Expiry,
     eviction: eviction::Eviction,
     snapshot: Option<snapshot::Snapshot>,
@@ -117,26 +117,26 @@ pub struct Shard {
     // Lent to command handlers through `Call`.
     pub(crate) changes: Changes,
     pub(crate) rng: Rng,
-    pub(crate) others: OtherClients,
+    pub(crate) interests: ClientInterests,
     pub(crate) scripting: Scripting,
     pub(crate) stats: Stats,
     /// Set by a handler that blocks its client.
-    pub(crate) waiting: Option<Wait>,
+    pub(crate) pending_wait: Option<Wait>,
     /// Set by a handler that starts a script or a transaction.
-    pub(crate) program: Option<Program>,
+    pub(crate) compound: Option<Compound>,
 
     // Request processing.
     /// The last command that was run or refused; `None` if it was unknown.
-    last: Option<CommandId>,
-    ahead: Prefetcher,
-    resting: Option<Box<programs::SuspendedProgram>>,
-    undecided: deciding::Undecided,
-    client_eviction: crowding::ClientEviction,
-    foreign: foreign::Foreign,
+    last_command: Option<CommandId>,
+    prefetcher: Prefetcher,
+    suspended: Option<Box<compound::SuspendedExecution>>,
+    cluster_waiters: cluster_wait::ClusterWaiters,
+    client_eviction: client_eviction::ClientEviction,
+    cross_protocol: cross_protocol::CrossProtocolWarning,
 
     // The replication stream, outgoing and incoming.
     writer: JournalWriter,
-    following: following::Following,
+    replica_stream: replica_stream::ReplicaStream,
 }
 
 /// Whether the shard's dataset is available to clients.
@@ -160,93 +160,93 @@ impl Shard {
             changes: Changes::default(),
             rng: Rng::new(seed),
             now_ms: 0,
-            others: OtherClients::listening(pubsub),
-            cluster: ClusterState::of(node.cluster.as_ref(), node.mode().shows_slots()),
-            undecided: deciding::Undecided::default(),
-            waiting: None,
-            program: None,
+            interests: ClientInterests::with_subscriptions(pubsub),
+            cluster: ClusterState::new(node.cluster.as_ref(), node.mode().shows_slots()),
+            cluster_waiters: cluster_wait::ClusterWaiters::default(),
+            pending_wait: None,
+            compound: None,
             scripting: Scripting::default(),
-            resting: None,
+            suspended: None,
             role: RoleState::default(),
-            partition: share::Partition::default(),
-            client_eviction: crowding::ClientEviction::default(),
+            partition: partition::Partition::default(),
+            client_eviction: client_eviction::ClientEviction::default(),
             writer: JournalWriter::default(),
             phase: Phase::Serving,
-            following: following::Following::default(),
-            last: None,
-            ahead: Prefetcher::default(),
+            replica_stream: replica_stream::ReplicaStream::default(),
+            last_command: None,
+            prefetcher: Prefetcher::default(),
             consistency: consistency::Consistency::default(),
             expiry: expiry::Expiry::default(),
             eviction: eviction::Eviction::default(),
             stats: Stats::new(&params, table::index()),
             snapshot: None,
-            foreign: foreign::Foreign::default(),
+            cross_protocol: cross_protocol::CrossProtocolWarning::default(),
             params,
             node,
         }
     }
 
     /// Starts a batch. The time and the parameters stay fixed until the next call.
-    pub fn begin(&mut self, now: Moment) {
+    pub fn start_batch(&mut self, now: Moment) {
         self.consistency
             .set_ack_epoch(self.node.journal.ack_epoch());
         // New parameters or a new cluster view must be applied to all slots at once; see `must_reclaim`.
-        let is_spread = self.is_spread();
-        if !is_spread && self.node.params_changed(&self.params) {
+        let is_distributed = self.is_distributed();
+        if !is_distributed && self.node.params_changed(&self.params) {
             self.params = self.node.params();
             self.thresholds = self.params.thresholds();
             self.stats.configure(&self.params);
             // `maxmemory` may have been lowered.
-            self.note_excess();
+            self.check_maxmemory();
         }
         // Must follow the parameter update, which selects LRU or LFU tracking.
         self.set_now(now.ms);
-        let is_watched = !self.others.watches.is_empty() || !self.others.tracking.is_empty();
+        let is_watched = !self.interests.watches.is_empty() || !self.interests.tracking.is_empty();
         let classes = self.params.notify_keyspace_events;
-        self.changes.begin(classes, is_watched);
-        self.dbs.set_tells_made(classes.contains(Class::NEW));
+        self.changes.start_batch(classes, is_watched);
+        self.dbs.set_tracks_created(classes.contains(Class::NEW));
         self.role = RoleState::read(&self.node.replication, &self.params);
-        let is_expiry_paused = self.node.pause.holds_expiry(self.now_ms);
+        let is_expiry_paused = self.node.pause.suspends_expiry(self.now_ms);
         self.dbs
             .set_keeps_expired(self.role.is_replica() || is_expiry_paused);
         if self.role.is_replica() {
-            self.stop_collecting();
-        } else if self.node.journal.is_on() {
+            self.stop_buffering_writes();
+        } else if self.node.journal.is_enabled() {
             self.writer
                 .start_batch(&self.node.journal, &mut self.changes);
         }
         // Must follow the write buffer setup, so that deleting the keys of lost slots is journalled.
-        if !is_spread && self.cluster.is_outdated(self.node.cluster.as_ref()) {
-            self.look_at_cluster_view();
+        if !is_distributed && self.cluster.is_outdated(self.node.cluster.as_ref()) {
+            self.refresh_cluster_view();
         }
-        self.look_at_lease(now.at);
+        self.refresh_lease(now.at);
         self.refresh_consistency();
     }
 
     /// Stops buffering writes, because a replica's local writes are not replicated. First flushes those made as primary
     /// earlier in this batch.
-    fn stop_collecting(&mut self) {
-        let Some(effects) = &self.changes.effects else {
+    fn stop_buffering_writes(&mut self) {
+        let Some(writes) = &self.changes.writes else {
             return;
         };
-        if let Some(db) = effects.db() {
-            self.follow_in(db);
+        if let Some(db) = writes.db() {
+            self.reset_stream(db);
         }
-        let journalled = self.journal();
+        let journalled = self.flush_journal();
         self.writer.carry_over(journalled);
-        self.changes.effects = None;
+        self.changes.writes = None;
     }
 
     /// Appends the writes buffered since the last call to the journal, if any.
-    pub fn journal(&mut self) -> Option<Journalled> {
+    pub fn flush_journal(&mut self) -> Option<Journalled> {
         if self.is_busy() {
             // The writes of a suspended script form one transaction, which is not complete yet.
             return self.writer.flush(&self.node.journal, None);
         }
         let journalled = self
             .writer
-            .flush(&self.node.journal, self.changes.effects.as_mut());
-        if self.others.blocked.acknowledgement_count() > 0 {
+            .flush(&self.node.journal, self.changes.writes.as_mut());
+        if self.interests.blocked.acknowledgement_count() > 0 {
             let offset = journalled.map(|journalled| journalled.offset);
             self.set_awaited_offset(offset.unwrap_or_else(|| self.node.journal.offset()));
         }
@@ -260,7 +260,7 @@ impl Shard {
     }
 
     /// Makes clients get `-LOADING` until [`Shard::serve_clients`].
-    pub fn make_clients_wait(&mut self) {
+    pub fn start_loading(&mut self) {
         self.phase = Phase::Loading;
     }
 
@@ -278,21 +278,21 @@ impl Shard {
 
     /// Returns how key accesses are recorded under the current `maxmemory-policy`.
     fn access(&mut self) -> Access {
-        let dice = match self.params.maxmemory_policy.is_lfu() {
+        let random = match self.params.maxmemory_policy.is_lfu() {
             true => self.rng.bits() as u32,
             false => 0,
         };
-        self.params.access(self.now_ms, dice)
+        self.params.access(self.now_ms, random)
     }
 
     /// Removes all state of a disconnected client.
-    pub fn forget(&mut self, client: u64) {
-        self.others.watches.unwatch(client);
-        self.others.tracking.disable(client);
-        self.others.searches.forget(client);
-        self.others.outgoing.monitors.remove(client);
-        self.others.pubsub.borrow_mut().drop_client(client);
-        if let Some(waiter) = self.others.blocked.remove(client) {
+    pub fn remove_client(&mut self, client: u64) {
+        self.interests.watches.unwatch(client);
+        self.interests.tracking.disable(client);
+        self.interests.searches.cancel(client);
+        self.interests.outgoing.monitors.remove(client);
+        self.interests.pubsub.borrow_mut().drop_client(client);
+        if let Some(waiter) = self.interests.blocked.remove(client) {
             waiter.stop_waiting(&mut self.dbs);
         }
     }

@@ -19,7 +19,7 @@ pub(super) enum Source {
 
 /// Sends an executed command to MONITOR clients. Skips administrative commands and redacts passwords.
 #[cold]
-pub(super) fn show(call: &mut Call<'_>, source: Source) {
+pub(super) fn feed_monitors(call: &mut Call<'_>, source: Source) {
     if call.command.flags.contains(Flags::ADMIN) {
         return;
     }
@@ -44,27 +44,33 @@ pub(super) fn show(call: &mut Call<'_>, source: Source) {
         quoting::quote(&mut line, word);
     }
     line.extend_from_slice(b"\r\n");
-    let monitors: Vec<_> = call.others.outgoing.monitors.clients().cloned().collect();
+    let monitors: Vec<_> = call
+        .interests
+        .outgoing
+        .monitors
+        .clients()
+        .cloned()
+        .collect();
     for monitor in monitors {
-        call.others.outgoing.push(&monitor, &line);
+        call.interests.outgoing.push(&monitor, &line);
     }
 }
 
 /// Records the keys that a command has read, if its client has tracking enabled.
 #[cold]
-pub(super) fn note_reads(call: &mut Call<'_>) {
+pub(super) fn track_reads(call: &mut Call<'_>) {
     let (client, command) = (call.session.id(), call.command);
-    if command.flags.contains(Flags::READONLY) && call.session.tracking.remembers() {
-        let (args, tracking) = (call.args, &mut call.others.tracking);
+    if command.flags.contains(Flags::READONLY) && call.session.tracking.tracks_reads() {
+        let (args, tracking) = (call.args, &mut call.interests.tracking);
         // If the keys cannot be extracted, the handler has rejected the request.
-        let _ = keys::each(command, args, |key| {
+        let _ = keys::for_each(command, args, |key| {
             if let Some(key) = args.get(key.at) {
-                tracking.remember(client, key);
+                tracking.track(client, key);
             }
         });
     }
     let is_queueing = call.in_exec || call.session.transaction.is_some();
     if !is_queueing && !command.traits.contains(Traits::KEEPS_CACHING) {
-        call.session.tracking.forget_caching();
+        call.session.tracking.reset_caching();
     }
 }

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 
-use almandine_catalog::{Args, Fault, index};
+use almandine_catalog::{Args, CommandError, index};
 
 use super::Shard;
 use super::executor::execute;
@@ -15,28 +15,32 @@ use crate::commands::{Command, table};
 
 /// A command that succeeded elsewhere but fails on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct ReplayError {
     /// The command name and its first argument, which is usually the key.
     request: String,
     reason: String,
 }
 
 /// Maximum bytes of an argument to include in the error.
-const SHOWN: usize = 64;
+const EXCERPT_LEN: usize = 64;
 
-impl fmt::Display for Refusal {
+impl fmt::Display for ReplayError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} was refused: {}", self.request, self.reason)
     }
 }
 
-impl Refusal {
+impl ReplayError {
     fn new(args: Args<'_>, reason: &[u8]) -> Self {
-        let shown = |word: &[u8]| word[..word.len().min(SHOWN)].escape_ascii().to_string();
-        let name = args.get(0).map(shown).unwrap_or_default();
-        Refusal {
+        let excerpt = |word: &[u8]| {
+            word[..word.len().min(EXCERPT_LEN)]
+                .escape_ascii()
+                .to_string()
+        };
+        let name = args.get(0).map(excerpt).unwrap_or_default();
+        ReplayError {
             request: match args.get(1) {
-                Some(first) => format!("{name} \"{}\"", shown(first)),
+                Some(first) => format!("{name} \"{}\"", excerpt(first)),
                 None => name,
             },
             reason: reason.escape_ascii().to_string(),
@@ -54,26 +58,26 @@ impl Shard {
         args: Args<'_>,
         session: &mut Session,
         out: &mut Vec<u8>,
-    ) -> Result<(), Refusal> {
-        let command = known(args).map_err(|fault| self.refuse_replay(args, fault.text_bytes()))?;
+    ) -> Result<(), ReplayError> {
+        let command = resolve(args).map_err(|error| self.replay_error(args, error.text_bytes()))?;
         let db = session.db;
         out.clear();
-        let mut is_done = execute(&mut self.call(command, args, session, out));
-        if self.program.is_some() {
-            self.replay_program(session, out);
-            is_done = out.first() != Some(&b'-');
+        let mut succeeded = execute(&mut self.call(command, args, session, out));
+        if self.compound.is_some() {
+            self.replay_compound(session, out);
+            succeeded = out.first() != Some(&b'-');
         }
-        self.waiting = None;
+        self.pending_wait = None;
         // Replayed commands never change the cluster topology.
         if !self.cluster.is_idle() {
             self.cluster.take_changes();
         }
-        self.settle(db, args);
-        match is_done {
+        self.finish_command(db, args);
+        match succeeded {
             true => Ok(()),
             false => {
                 let reply = out.trim_ascii();
-                Err(self.refuse_replay(args, reply.strip_prefix(b"-").unwrap_or(reply)))
+                Err(self.replay_error(args, reply.strip_prefix(b"-").unwrap_or(reply)))
             }
         }
     }
@@ -82,21 +86,21 @@ impl Shard {
     ///
     /// # Errors
     /// Fails if the command is unknown or has the wrong arity.
-    pub(super) fn knows(&self, args: Args<'_>) -> Result<(), Refusal> {
-        let known = known(args).map(drop);
-        known.map_err(|fault| self.refuse_replay(args, fault.text_bytes()))
+    pub(super) fn check_replayable(&self, args: Args<'_>) -> Result<(), ReplayError> {
+        let resolved = resolve(args).map(drop);
+        resolved.map_err(|error| self.replay_error(args, error.text_bytes()))
     }
 
-    fn refuse_replay(&self, args: Args<'_>, reason: &[u8]) -> Refusal {
-        let counter = &self.node.replication.counters.unexpected;
+    fn replay_error(&self, args: Args<'_>, reason: &[u8]) -> ReplayError {
+        let counter = &self.node.replication.counters.unexpected_errors;
         counter.fetch_add(1, Ordering::Relaxed);
-        Refusal::new(args, reason)
+        ReplayError::new(args, reason)
     }
 }
 
 /// Looks up the command and checks its arity.
-fn known(args: Args<'_>) -> Result<&'static Command, Fault> {
-    let command = table::entry(table::index().resolve_written(args)?);
+fn resolve(args: Args<'_>) -> Result<&'static Command, CommandError> {
+    let command = table::entry(table::index().resolve_replayed(args)?);
     index::check_arity(command, args.len())?;
     Ok(command)
 }

@@ -7,15 +7,15 @@ impl Shard {
     /// Returns the metrics that only the first shard's thread can read. Those of secondary shards are up to 100 ms old.
     pub fn report(&mut self, detail: Detail) -> ShardReport {
         let mut source = Source {
-            shared: Shared::of(&self.node, &self.params, self.cluster.cluster_view()),
+            shared: Shared::new(&self.node, &self.params, self.cluster.cluster_view()),
             dbs: &mut self.dbs,
             changes: self.changes.total,
             rng: &mut self.rng,
-            others: &self.others,
+            interests: &self.interests,
             scripting: &mut self.scripting,
             stats: &mut self.stats,
             now_ms: self.now_ms,
         };
-        ShardReport::take(&mut source, detail)
+        ShardReport::collect(&mut source, detail)
     }
 }

@@ -32,9 +32,9 @@ pub enum Stop {
     /// The connection must be closed once the replies are sent.
     Closing,
     /// The buffered replies must be sent before the batch continues.
-    Full,
+    OutputFull,
     /// The next request must run on another shard.
-    Elsewhere,
+    OtherShard,
 }
 
 impl<'a> Requests<'a> {

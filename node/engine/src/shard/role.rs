@@ -16,17 +16,17 @@ impl Shard {
         match plan.step(&replication.replicas(), offset, self.now_ms) {
             Step::Wait => {}
             // Wait for running migrations, whose final deletions must be in the stream.
-            Step::HandOver(..) if !self.others.migrations.is_empty() => {}
-            Step::HandOver(host, port) => self.role_change().hand_over(host, port),
-            Step::GiveUp => self
+            Step::Promote(..) if !self.interests.migrations.is_empty() => {}
+            Step::Promote(host, port) => self.role_change().switch_over(host, port),
+            Step::Abort => self
                 .role_change()
                 .abort_failover("Replica never caught up before timeout"),
         }
     }
 
     /// Completes FAILOVER if the target accepted the promotion, and aborts it otherwise.
-    pub fn end_failover(&mut self, leads: bool) {
-        match leads {
+    pub fn finish_failover(&mut self, is_accepted: bool) {
+        match is_accepted {
             true => drop(self.role_change().clear_failover()),
             false => self
                 .role_change()
@@ -36,14 +36,14 @@ impl Shard {
 
     /// Applies a role that the cluster has committed. A link to the same primary stays open.
     pub fn change_role(&mut self, message: &RoleMessage) {
-        self.end_program();
+        self.abort_script();
         if let RoleMessage::FollowPrimary { host, port } = message
             && let Some(current) = &*self.node.replication.upstream()
             && (&current.host, current.port) == (host, *port)
         {
             return;
         }
-        self.await_no_copy();
+        self.abort_pending_full_sync();
         self.role_change().apply(message);
     }
 
@@ -54,14 +54,14 @@ impl Shard {
             return false;
         }
         let pause = &self.node.pause;
-        pause.begin(
+        pause.start(
             Purpose::Failover,
             until_ms,
             PauseScope::Writers,
             self.now_ms,
         );
-        self.tell_keys();
-        self.others.migrations.is_empty()
+        self.publish_has_keys();
+        self.interests.migrations.is_empty()
     }
 
     pub(super) fn role_change(&mut self) -> RoleChange<'_> {
@@ -69,7 +69,7 @@ impl Shard {
             node: &self.node,
             dbs: &mut self.dbs,
             changes: &mut self.changes,
-            others: &mut self.others,
+            interests: &mut self.interests,
             stats: &mut self.stats,
             rng: &mut self.rng,
             now_ms: self.now_ms,

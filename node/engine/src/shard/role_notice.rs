@@ -9,9 +9,9 @@ use crate::clients::Peer;
 
 /// StackExchange.Redis subscribes to this channel, after its `ChannelPrefix`, and reloads all roles on any message.
 const ROLE_CHANNEL: &[u8] = b"__Booksleeve_MasterChanged";
-const CACHES_ROLES: &[u8] = b"SE.Redis";
+const ROLE_CACHING_LIB: &[u8] = b"SE.Redis";
 /// A client that connected this recently has probably been sent here by the failover itself.
-const NEW_MS: i64 = 100;
+const NEW_CLIENT_MS: i64 = 100;
 
 /// A change that clients must notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub enum RoleNotice {
     /// Some shard has a new primary.
     PrimaryChanged,
     /// This primary has been without a lease for so long that it can have been replaced.
-    CutOff,
+    LeaseLost,
 }
 
 impl Shard {
@@ -33,7 +33,7 @@ impl Shard {
             }
             RoleNotice::Promoted => {}
             RoleNotice::PrimaryChanged => self.publish_role_change(),
-            RoleNotice::CutOff => self.release_passive_clients(),
+            RoleNotice::LeaseLost => self.release_passive_clients(),
         }
     }
 
@@ -42,12 +42,12 @@ impl Shard {
             let mut profile = client.profile();
             let is_exempt = std::mem::take(&mut profile.wants_promotion)
                 || profile.peer != Peer::Client
-                || profile.monitors;
+                || profile.is_monitor;
             // A blocked client may be waiting for this promotion with a write.
             let is_established = !profile.blocked
-                && self.now_ms >= client.created_ms + NEW_MS
+                && self.now_ms >= client.created_ms + NEW_CLIENT_MS
                 && client.bytes_out.load(Ordering::Relaxed) > 0;
-            let may_cache_role = profile.lib_name.starts_with(CACHES_ROLES)
+            let may_cache_role = profile.lib_name.starts_with(ROLE_CACHING_LIB)
                 || (is_established && !self.cluster.shows_slots());
             if may_cache_role && !is_exempt && !profile.is_subscribed() {
                 client.kill();
@@ -57,7 +57,7 @@ impl Shard {
 
     fn publish_role_change(&mut self) {
         let channels: Vec<Vec<u8>> = self
-            .others
+            .interests
             .pubsub
             .borrow()
             .active(Kind::Channel)
@@ -65,17 +65,17 @@ impl Shard {
             .map(<[u8]>::to_vec)
             .collect();
         for channel in channels {
-            self.others.publish(Kind::Channel, &channel, b"*");
+            self.interests.publish(Kind::Channel, &channel, b"*");
         }
     }
 
     /// Notifies or disconnects blocked, subscribed and caching clients. They send no requests, so no error would reveal
     /// the failover to them.
     fn release_passive_clients(&mut self) {
-        let others = &mut self.others;
-        others
+        let interests = &mut self.interests;
+        interests
             .tracking
-            .flushed(&self.node.clients, &mut others.outgoing);
+            .flushed(&self.node.clients, &mut interests.outgoing);
         // In a cluster, blocked clients have already received CLUSTERDOWN.
         if !self.cluster.shows_slots() {
             self.role_change().release_blocked();

@@ -2,12 +2,12 @@
 
 use almandine_catalog::params::Params;
 
-use crate::replication::{Replication, Standing};
+use crate::replication::{Replication, RoleStatus};
 
 /// A copy of the shared replication state, so that admitting a request reads no atomics.
 #[derive(Debug, Default)]
 pub(super) struct RoleState {
-    status: Standing,
+    status: RoleStatus,
     lacks_replicas: bool,
     limits_writes: bool,
 }
@@ -15,12 +15,12 @@ pub(super) struct RoleState {
 impl RoleState {
     #[inline]
     pub(super) fn read(replication: &Replication, params: &Params) -> RoleState {
-        let status = replication.standing();
+        let status = replication.role_status();
         let required = params.min_replicas_to_write as usize;
         let lacks_replicas = required > 0
             && params.min_replicas_max_lag > 0
             && !status.is_replica
-            && replication.good() < required;
+            && replication.good_replicas() < required;
         RoleState {
             status,
             lacks_replicas,
@@ -43,7 +43,7 @@ impl RoleState {
     /// Whether this is a replica whose link to the primary is down.
     #[inline]
     pub(super) fn is_link_down(&self) -> bool {
-        self.status.is_cut_off
+        self.status.is_link_down
     }
 
     /// Whether this primary has too few replicas to accept writes.

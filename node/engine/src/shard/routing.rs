@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use almandine_catalog::channels::Kind;
-use almandine_catalog::{Args, Channels, Fault, Flags, OwnedRequest, Traits, conditions, keys};
+use almandine_catalog::{
+    Args, Channels, CommandError, Flags, OwnedRequest, Traits, conditions, keys,
+};
 use almandine_cluster::frame::Publish;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::view::{self, Down, Presence, Redirection};
@@ -19,13 +21,13 @@ use super::Shard;
 use crate::clients::pause::{PauseScope, Purpose};
 use crate::clients::session::{Session, Transaction};
 use crate::cluster::ClusterView;
-use crate::cluster::errors::redirected;
+use crate::cluster::errors::redirection_error;
 use crate::commands::{Command, table};
 
 /// Maximum number of keys in one DEL.
 const KEYS_PER_DEL: usize = 64;
 /// How long writes are paused while the primary of a replication group is undetermined.
-const HOLD_MS: i64 = 1000;
+const WRITE_PAUSE_MS: i64 = 1000;
 
 /// Up to two distinct slots of a request, which is enough to detect CROSSSLOT.
 #[derive(Debug, Default)]
@@ -36,25 +38,25 @@ struct Slots {
 }
 
 impl Slots {
-    fn note(&mut self, name: &[u8]) {
-        self.note_slot(Slot::of(name));
+    fn add_name(&mut self, name: &[u8]) {
+        self.add_slot(Slot::of(name));
     }
 
-    fn note_cursor(&mut self, command: &Command, args: Args<'_>) {
+    fn add_cursor(&mut self, command: &Command, args: Args<'_>) {
         if command.traits.contains(Traits::ROUTED_BY_CURSOR) {
-            self.note(args.at(1));
+            self.add_name(args.at(1));
         }
     }
 
-    fn note_key(&mut self, dbs: &mut Databases, key: &[u8]) {
+    fn add_key(&mut self, dbs: &mut Databases, key: &[u8]) {
         let slot = match self.first {
             None => slot_of_first(dbs, key),
             Some(_) => slot_by_hash(dbs, key, dbs[0].hash_of(key)),
         };
-        self.note_slot(slot);
+        self.add_slot(slot);
     }
 
-    fn note_slot(&mut self, slot: Slot) {
+    fn add_slot(&mut self, slot: Slot) {
         match self.first {
             None => self.first = Some(slot),
             Some(first) if first != slot => self.other = Some(slot),
@@ -69,7 +71,7 @@ fn is_shard_pubsub(command: &Command) -> bool {
 }
 
 /// Visits the keys or shard channels of a request.
-fn each_name<'a>(command: &Command, args: Args<'a>, mut visit: impl FnMut(&'a [u8])) {
+fn for_each_routing_key<'a>(command: &Command, args: Args<'a>, mut visit: impl FnMut(&'a [u8])) {
     if is_shard_pubsub(command) {
         let end = match command.channels {
             Channels::First => 2,
@@ -79,7 +81,7 @@ fn each_name<'a>(command: &Command, args: Args<'a>, mut visit: impl FnMut(&'a [u
         return;
     }
     // If the keys cannot be extracted, the handler rejects the request.
-    let _ = keys::each(command, args, |key| {
+    let _ = keys::for_each(command, args, |key| {
         if let Some(key) = args.get(key.at) {
             visit(key);
         }
@@ -95,30 +97,30 @@ fn presence(
 ) -> Presence {
     let mut names = Vec::new();
     match queued {
-        None => each_name(command, args, |name| names.push(name)),
+        None => for_each_routing_key(command, args, |name| names.push(name)),
         Some(transaction) => {
             names.extend(conditions::keys(args).map(|(_, key)| key));
             for queued in &transaction.queued {
                 let (command, args) = (table::entry(queued.id), queued.request.args());
-                each_name(command, args, |name| names.push(name));
+                for_each_routing_key(command, args, |name| names.push(name));
             }
         }
     }
-    let here: Vec<bool> = names.iter().map(|name| dbs[0].contains(name)).collect();
-    Presence::of(names.into_iter().zip(here))
+    let present: Vec<bool> = names.iter().map(|name| dbs[0].contains(name)).collect();
+    Presence::of(names.into_iter().zip(present))
 }
 
 /// Returns the slot of a request's first key and caches its hash. `key` must not move until the request has run.
 #[inline]
 fn slot_of_first(dbs: &mut Databases, key: &[u8]) -> Slot {
     let hash = dbs[0].hash_of(key);
-    dbs.remember_hash(0, key, hash);
+    dbs.cache_hash(0, key, hash);
     slot_by_hash(dbs, key, hash)
 }
 
 #[inline]
 fn slot_by_hash(dbs: &Databases, key: &[u8], hash: u64) -> Slot {
-    let slot = dbs[0].slot_in(hash);
+    let slot = dbs[0].slot_of_hash(hash);
     let slot = slot.and_then(|slot| Slot::try_from(slot).ok());
     slot.unwrap_or_else(|| Slot::of(key))
 }
@@ -131,7 +133,7 @@ impl Shard {
         command: &Command,
         args: Args<'_>,
         session: &mut Session,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), CommandError> {
         let Some(cluster_view) = &self.cluster.slots else {
             return Ok(());
         };
@@ -155,10 +157,10 @@ impl Shard {
         command: &Command,
         args: Args<'_>,
         session: &mut Session,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), CommandError> {
         let is_asking = session.is_asking;
         if is_asking {
-            forget_asking(command, session);
+            consume_asking(command, session);
         }
         let transaction = session.transaction.as_ref();
         let queued = transaction.filter(|_| command.runs_transaction());
@@ -171,20 +173,22 @@ impl Shard {
         let (mut slots, mut flags) = (Slots::default(), command.flags);
         let mut is_channel = is_shard_pubsub(command);
         match queued {
-            None if is_channel => each_name(command, args, |name| slots.note(name)),
+            None if is_channel => for_each_routing_key(command, args, |name| slots.add_name(name)),
             None => {
-                slots.note_cursor(command, args);
+                slots.add_cursor(command, args);
                 let dbs = &mut self.dbs;
-                each_name(command, args, |name| slots.note_key(dbs, name));
+                for_each_routing_key(command, args, |name| slots.add_key(dbs, name));
             }
             Some(transaction) => {
-                conditions::keys(args).for_each(|(_, key)| slots.note(key));
+                conditions::keys(args).for_each(|(_, key)| slots.add_name(key));
                 for queued in &transaction.queued {
                     let command = table::entry(queued.id);
                     flags |= command.flags;
                     is_channel |= is_shard_pubsub(command);
-                    slots.note_cursor(command, queued.request.args());
-                    each_name(command, queued.request.args(), |name| slots.note(name));
+                    slots.add_cursor(command, queued.request.args());
+                    for_each_routing_key(command, queued.request.args(), |name| {
+                        slots.add_name(name)
+                    });
                 }
             }
         }
@@ -201,131 +205,133 @@ impl Shard {
         cluster_view
             .routing
             .route(slots, call, || presence(dbs, command, args, queued))
-            .map_err(|elsewhere| redirected(elsewhere, session.client.tls.is_some()))?;
-        let reads = !call.is_write && self.params.cluster_allow_reads_when_down;
-        match self.cluster.is_fenced && has_slots && !reads {
-            true => Err(redirected(Redirection::Down(Down::Cluster), false)),
+            .map_err(|redirection| redirection_error(redirection, session.client.tls.is_some()))?;
+        let is_allowed_read = !call.is_write && self.params.cluster_allow_reads_when_down;
+        match self.cluster.is_fenced && has_slots && !is_allowed_read {
+            true => Err(redirection_error(Redirection::Down(Down::Cluster), false)),
             false => Ok(()),
         }
     }
 
     /// Determines at the start of a batch whether the node holds the lease and has enough in-sync replicas.
     #[inline]
-    pub(super) fn look_at_lease(&mut self, now: Instant) {
+    pub(super) fn refresh_lease(&mut self, current: Instant) {
         let (Some(cluster), Some(cluster_view)) = (&self.node.cluster, self.cluster.cluster_view())
         else {
             return;
         };
-        let may_lead = !self.role.is_replica() && cluster.may_lead(self.node.uptime_ms_at(now));
-        let is_fenced = cluster_view.routing.leads() && !may_lead;
-        let least = self.params.min_insync as usize;
-        let is_short = cluster_view
+        let has_lease =
+            !self.role.is_replica() && cluster.may_act_as_primary(self.node.uptime_ms_at(current));
+        let is_fenced = cluster_view.routing.owns_slots() && !has_lease;
+        let min_insync = self.params.min_insync as usize;
+        let lacks_replicas = cluster_view
             .in_sync_count
-            .is_some_and(|count| count < least);
+            .is_some_and(|count| count < min_insync);
         // A group has no slot redirects, so only this keeps writes from a restarted node that is about to become a
         // replica.
-        let has_no_role = !may_lead && !self.role.is_replica();
-        let bars_writes = has_no_role && !self.cluster.shows_slots() && !cluster_view.leads_copy();
-        if bars_writes != self.cluster.bars_writes {
-            self.cluster.bars_writes = bars_writes;
-            self.hold_writers(bars_writes);
+        let has_no_role = !has_lease && !self.role.is_replica();
+        let rejects_writes =
+            has_no_role && !self.cluster.shows_slots() && !cluster_view.replicates_external();
+        if rejects_writes != self.cluster.rejects_writes {
+            self.cluster.rejects_writes = rejects_writes;
+            self.set_promotion_pause(rejects_writes);
         }
-        self.cluster.lacks_lease = !may_lead;
+        self.cluster.lacks_lease = !has_lease;
         self.cluster.is_fenced = is_fenced;
-        self.role.restrict(is_short, bars_writes);
+        self.role.restrict(lacks_replicas, rejects_writes);
     }
 
     /// Pauses writes when a group's primary stops accepting them, and resumes them afterwards. The gap until it regains
     /// the lease or is replaced is usually short, so waiting is better than an error.
     #[cold]
-    fn hold_writers(&self, bars_writes: bool) {
+    fn set_promotion_pause(&self, rejects_writes: bool) {
         let pause = &self.node.pause;
-        match bars_writes {
+        match rejects_writes {
             true => {
-                let until_ms = self.now_ms.saturating_add(HOLD_MS);
-                pause.begin(
-                    Purpose::Accession,
+                let until_ms = self.now_ms.saturating_add(WRITE_PAUSE_MS);
+                pause.start(
+                    Purpose::Promotion,
                     until_ms,
                     PauseScope::Writers,
                     self.now_ms,
                 );
             }
-            false => pause.end(Purpose::Accession),
+            false => pause.end(Purpose::Promotion),
         }
     }
 
     /// Whether the request should wait instead of failing with `error`, because the node is about to act as primary or
     /// to learn which node does.
     #[cold]
-    pub(super) fn will_lead_soon(&self, fault: &Fault) -> bool {
+    pub(super) fn should_await_role(&self, error: &CommandError) -> bool {
         let may_change = match self.cluster.shows_slots() {
-            true => self.cluster.is_fenced && fault.code() == "CLUSTERDOWN",
-            false if fault.code() == "MASTERDOWN" => self.consistency.is_durable_primary,
-            false => self.cluster.cluster_view().is_some() && fault.code() == "READONLY",
+            true => self.cluster.is_fenced && error.code() == "CLUSTERDOWN",
+            false if error.code() == "MASTERDOWN" => self.consistency.is_durable_primary,
+            false => self.cluster.cluster_view().is_some() && error.code() == "READONLY",
         };
-        let is_on = |purpose| self.node.pause.is_on(purpose, self.now_ms);
-        may_change && (is_on(Purpose::Accession) || is_on(Purpose::Startup))
+        let is_active = |purpose| self.node.pause.is_active(purpose, self.now_ms);
+        may_change && (is_active(Purpose::Promotion) || is_active(Purpose::Startup))
     }
 
     /// Applies a new cluster view: deletes the keys of lost slots, redirects their blocked clients and closes their
     /// shard channels.
     #[cold]
-    pub(super) fn look_at_cluster_view(&mut self) {
+    pub(super) fn refresh_cluster_view(&mut self) {
         let before = self
             .cluster
-            .look(self.node.cluster.as_ref(), self.node.mode().shows_slots());
+            .refresh(self.node.cluster.as_ref(), self.node.mode().shows_slots());
         if !self.partition.is_first() || !self.cluster.shows_slots() {
             // Only the first shard cleans up, after reclaiming all slots. A group has nothing to clean up.
             return;
         }
-        if let (Some(before), Some(now)) = (before, &self.cluster.slots)
-            && !Arc::ptr_eq(&before.topology, &now.topology)
+        if let (Some(before), Some(current)) = (before, &self.cluster.slots)
+            && !Arc::ptr_eq(&before.topology, &current.topology)
         {
-            let mut lost = std::mem::take(&mut self.cluster.lost);
-            lost.unite(before.routing.mine());
-            lost.subtract(now.routing.mine());
+            let mut lost = std::mem::take(&mut self.cluster.lost_slots);
+            lost.union_with(before.routing.owned_slots());
+            lost.subtract(current.routing.owned_slots());
             // Keep the keys of an unassigned slot: this node may have the only copy.
-            let is_owned = |slot: &Slot| now.routing.owner(*slot).is_some();
-            self.cluster.lost = lost.iter().filter(is_owned).collect();
+            let is_owned = |slot: &Slot| current.routing.owner(*slot).is_some();
+            self.cluster.lost_slots = lost.iter().filter(is_owned).collect();
         }
-        self.sweep();
+        self.purge_lost_slots();
         self.redirect_blocked();
         self.close_channels();
     }
 
     /// Delivers a message that was published on another node to local subscribers.
-    pub fn tell_listeners(&mut self, publish: &Publish) {
+    pub fn deliver_remote_publish(&mut self, publish: &Publish) {
         let kind = match publish.is_shard {
             true => Kind::Shard,
             false => Kind::Channel,
         };
-        self.others
+        self.interests
             .publish(kind, &publish.channel, &publish.message);
     }
 
     /// Deletes the keys of slots that have moved to another shard. As in Redis, keys of slots that this node never
     /// owned are kept for cluster repair tools.
-    pub fn sweep(&mut self) {
+    pub fn purge_lost_slots(&mut self) {
         if !self.is_serving() {
             return;
         }
-        let lost = std::mem::take(&mut self.cluster.lost);
+        let lost = std::mem::take(&mut self.cluster.lost_slots);
         let Some(cluster_view) = self.cluster.slots.clone() else {
             return;
         };
-        if self.role.is_replica() || !cluster_view.topology.leads(cluster_view.myself) {
+        if self.role.is_replica() || !cluster_view.topology.is_primary(cluster_view.myself) {
             // A replica receives the deletions from its primary.
             return;
         }
         for slot in lost.iter() {
             match cluster_view.routing.is_open(slot) {
-                true => drop(self.cluster.lost.insert(slot)),
-                false => self.drop_keys_of(slot),
+                true => drop(self.cluster.lost_slots.insert(slot)),
+                false => self.delete_slot_keys(slot),
             }
         }
     }
 
-    fn drop_keys_of(&mut self, slot: Slot) {
+    fn delete_slot_keys(&mut self, slot: Slot) {
         let mut session = Session::internal();
         loop {
             let keys = self.dbs[0].keys_in_slot(slot.into(), KEYS_PER_DEL);
@@ -346,29 +352,29 @@ impl Shard {
         let Some(cluster_view) = self.cluster.slots.clone() else {
             return;
         };
-        for client in self.others.blocked.who_wait_for_data() {
-            let Some(waiter) = self.others.blocked.get(client) else {
+        for client in self.interests.blocked.cancellable_clients() {
+            let Some(waiter) = self.interests.blocked.get(client) else {
                 continue;
             };
-            let Some(key) = waiter.waiting.wait.keys.first() else {
+            let Some(key) = waiter.command.wait.keys.first() else {
                 continue;
             };
             let call = view::Call {
-                is_write: table::entry(waiter.waiting.id).flags.contains(Flags::WRITE),
+                is_write: table::entry(waiter.command.id).flags.contains(Flags::WRITE),
                 // The client was already admitted, and an importing slot may still receive the key.
                 is_asking: true,
                 is_readonly: waiter.session.is_readonly,
                 ..view::Call::default()
             };
-            let here = || Presence {
-                some_here: true,
+            let present = || Presence {
+                some_present: true,
                 ..Presence::default()
             };
-            if let Err(elsewhere) = cluster_view.routing.route([Slot::of(key)], call, here) {
-                let fault = redirected(elsewhere, waiter.session.client.tls.is_some());
-                let mut answer = Vec::new();
-                Reply::new(&mut answer, waiter.session.version).error(fault.text_bytes());
-                self.release_as(client, answer, Some(fault.code()));
+            if let Err(redirection) = cluster_view.routing.route([Slot::of(key)], call, present) {
+                let error = redirection_error(redirection, waiter.session.client.tls.is_some());
+                let mut out = Vec::new();
+                Reply::new(&mut out, waiter.session.version).error(error.text_bytes());
+                self.unblock_with_status(client, out, Some(error.code()));
             }
         }
     }
@@ -378,39 +384,39 @@ impl Shard {
         let Some(cluster_view) = &self.cluster.slots else {
             return;
         };
-        let mut pubsub = self.others.pubsub.borrow_mut();
-        let gone: Vec<Vec<u8>> = pubsub
+        let mut pubsub = self.interests.pubsub.borrow_mut();
+        let lost: Vec<Vec<u8>> = pubsub
             .active(Kind::Shard)
-            .filter(|channel| !has_channel(cluster_view, Slot::of(channel)))
+            .filter(|channel| !serves_channels(cluster_view, Slot::of(channel)))
             .map(<[u8]>::to_vec)
             .collect();
-        for channel in gone {
+        for channel in lost {
             pubsub.close_shard_channel(&channel, &mut |client, bytes| {
-                self.others.outgoing.push(client, bytes);
+                self.interests.outgoing.push(client, bytes);
             });
         }
     }
 
     /// Updates the session's subscription count, which a slot move may have reduced.
-    pub(super) fn look_at_subscriptions(&self, session: &mut Session) {
-        let counts = self.others.pubsub.borrow().counts(session.id());
+    pub(super) fn refresh_subscription_count(&self, session: &mut Session) {
+        let counts = self.interests.pubsub.borrow().counts(session.id());
         session.subscriptions = counts.iter().sum();
     }
 }
 
 /// Whether this node serves a slot's shard channels. Every member of the owning shard does.
-fn has_channel(cluster_view: &ClusterView, slot: Slot) -> bool {
-    let own = cluster_view.topology.member(cluster_view.myself);
-    let own = own.map(|member| member.shard);
+fn serves_channels(cluster_view: &ClusterView, slot: Slot) -> bool {
+    let own_shard = cluster_view.topology.member(cluster_view.myself);
+    let own_shard = own_shard.map(|member| member.shard);
     let owner = cluster_view.routing.owner(slot).map(|owner| owner.shard);
-    (owner.is_some() && owner == own) || cluster_view.routing.is_open(slot)
+    (owner.is_some() && owner == own_shard) || cluster_view.routing.is_open(slot)
 }
 
 /// Clears ASKING, which lasts for one command or for the transaction that follows it.
-fn forget_asking(command: &Command, session: &mut Session) {
-    let begins =
+fn consume_asking(command: &Command, session: &mut Session) {
+    let starts_transaction =
         session.transaction.is_none() && command.traits.contains(Traits::BEGINS_TRANSACTION);
-    let goes_on =
+    let in_transaction =
         session.transaction.is_some() && !command.traits.contains(Traits::ENDS_TRANSACTION);
-    session.is_asking = begins || goes_on;
+    session.is_asking = starts_transaction || in_transaction;
 }

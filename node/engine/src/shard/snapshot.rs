@@ -10,21 +10,21 @@ use std::time::{Duration, Instant};
 
 use almandine_catalog::REDIS_VERSION;
 use almandine_catalog::params::Params;
-use almandine_storage::aof::{BaseForm, RequestEncoder};
-use almandine_storage::rdb::{Assembly, Entries, Family, UsageKept};
-use almandine_storage::{Databases, Form};
+use almandine_storage::aof::{BaseFormat, RequestEncoder};
+use almandine_storage::rdb::{Family, RdbBuilder, RdbKeyEncoder, SaveUsage};
+use almandine_storage::{Databases, KeyEncoder};
 
 use self::output::Output;
 use super::Shard;
-use super::eviction::room_for_snapshot;
+use super::eviction::snapshot_buffer_limit;
 use crate::process::memory;
 
 /// Bytes visited between clock reads.
-const STEP: usize = 4 << 10;
+const STEP_BYTES: usize = 4 << 10;
 /// Output is returned in parts of at least this size.
-const PART: usize = 64 << 10;
+const PART_BYTES: usize = 64 << 10;
 /// Once a database has this much output buffered, writes to its unsaved keys wait.
-const WAITING_MAX: usize = 16 << 20;
+const BUFFER_MAX_BYTES: usize = 16 << 20;
 
 /// What a snapshot is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub enum Purpose {
     /// A standalone RDB file.
     File,
     /// The base file of the AOF, which is rotated when the snapshot starts.
-    Base(BaseForm),
+    Base(BaseFormat),
     /// A full resync of a replica that reads this RDB family. The journal retains the subsequent stream for the given
     /// reader ID.
     Replica(Family, u64),
@@ -43,7 +43,7 @@ pub enum Purpose {
 pub struct Snapshot {
     file: Output,
     /// The database whose large value is partly written.
-    inside: Option<usize>,
+    partial_db: Option<usize>,
     /// Ready keys whose blocked clients would modify a key that is not saved yet.
     postponed: Vec<(usize, Vec<u8>)>,
     is_discarded: bool,
@@ -62,9 +62,9 @@ pub enum Slice {
 
 impl Shard {
     /// Directs subsequent writes to a new incremental AOF file.
-    pub fn cut_log(&mut self) {
-        self.node.journal.cut(self.stream_db());
-        self.node.call_writer();
+    pub fn rotate_aof(&mut self) {
+        self.node.journal.rotate_aof(self.stream_db());
+        self.node.wake_journal_consumers();
     }
 
     /// Starts a snapshot of the current keys and returns its journal offset. The AOF or stream that continues from
@@ -72,42 +72,46 @@ impl Shard {
     ///
     /// # Panics
     /// If a snapshot is already in progress.
-    pub fn begin_snapshot(&mut self, purpose: Purpose, now_ms: i64) -> u64 {
-        assert!(self.snapshot.is_none(), "one snapshot at a time");
+    pub fn start_snapshot(&mut self, purpose: Purpose, now_ms: i64) -> u64 {
+        assert!(self.snapshot.is_none(), "a snapshot is already in progress");
         let offset = match purpose {
-            Purpose::Base(_) => self.node.journal.cut(self.stream_db()),
+            Purpose::Base(_) => self.node.journal.rotate_aof(self.stream_db()),
             Purpose::File => self.node.journal.reselect(),
-            Purpose::Replica(_, reader) => self.node.journal.attach_here(reader).1,
+            Purpose::Replica(_, reader) => self.node.journal.attach_at_end(reader).1,
         };
         let params = self.node.params();
         let readers = match purpose {
             Purpose::Replica(family, _) => family,
-            Purpose::File | Purpose::Base(_) => params.rdb_readers(),
+            Purpose::File | Purpose::Base(_) => params.rdb_target_family(),
         };
         let version = readers.version_for(self.dbs.rdb_version());
         let file = match purpose {
-            Purpose::Base(BaseForm::Requests) => Output::Requests {
+            Purpose::Base(BaseFormat::Requests) => Output::Requests {
                 out: Vec::new(),
                 selected: None,
             },
             _ => {
-                let mut file = Assembly::new(version, params.rdb_sum());
-                self.begin_file(&mut file, purpose, offset, now_ms);
+                let mut file = RdbBuilder::new(version, params.rdb_checksum());
+                self.write_rdb_header(&mut file, purpose, offset, now_ms);
                 Output::Rdb(file)
             }
         };
-        for (number, db) in self.dbs.iter_mut().enumerate() {
+        for (db_index, db) in self.dbs.iter_mut().enumerate() {
             if !db.is_empty() {
-                let form: Box<dyn Form> = match file {
-                    Output::Rdb(_) => Box::new(entries(version, &params)),
+                let encoder: Box<dyn KeyEncoder> = match file {
+                    Output::Rdb(_) => Box::new(rdb_encoder(version, &params)),
                     Output::Requests { .. } => Box::new(RequestEncoder::default()),
                 };
-                db.begin_walk(number, form, room_for_snapshot(WAITING_MAX, &params));
+                db.start_snapshot(
+                    db_index,
+                    encoder,
+                    snapshot_buffer_limit(BUFFER_MAX_BYTES, &params),
+                );
             }
         }
         self.snapshot = Some(Snapshot {
             file,
-            inside: None,
+            partial_db: None,
             postponed: Vec::new(),
             is_discarded: false,
         });
@@ -115,17 +119,17 @@ impl Shard {
     }
 
     /// Writes the auxiliary fields, functions and database sizes that precede the keys, as Redis does.
-    fn begin_file(&self, file: &mut Assembly, purpose: Purpose, offset: u64, now_ms: i64) {
+    fn write_rdb_header(&self, file: &mut RdbBuilder, purpose: Purpose, offset: u64, now_ms: i64) {
         file.aux("redis-ver", REDIS_VERSION);
         file.aux("redis-bits", &usize::BITS.to_string());
         file.aux("ctime", &(now_ms / 1000).to_string());
         file.aux("used-mem", &memory::used().to_string());
-        if self.node.journal.is_on() {
+        if self.node.journal.is_enabled() {
             file.aux("repl-stream-db", &self.stream_db().to_string());
             let history = self.node.journal.history();
             file.aux("repl-id", &history.id().to_string());
             if history.previous().is_some() {
-                file.aux("repl-history", &history.print(offset));
+                file.aux("repl-history", &history.encode(offset));
             }
             file.aux("repl-offset", &offset.to_string());
         }
@@ -133,9 +137,9 @@ impl Shard {
         file.aux("aof-base", if is_base { "1" } else { "0" });
         let functions = &self.scripting.functions;
         functions.codes().for_each(|code| file.function(code));
-        for (number, db) in self.dbs.iter().enumerate() {
+        for (db_index, db) in self.dbs.iter().enumerate() {
             if !db.is_empty() {
-                file.sizes(number, db.len(), db.expires());
+                file.sizes(db_index, db.len(), db.expires());
             }
         }
     }
@@ -157,12 +161,12 @@ impl Shard {
 
     /// Whether a write is waiting for the snapshot to advance.
     pub fn snapshot_is_awaited(&self) -> bool {
-        self.dbs.iter().any(|db| db.walk_is_urgent())
+        self.dbs.iter().any(|db| db.snapshot_is_urgent())
     }
 
     /// Whether writers wait for the snapshot, or soon will, unless it continues.
     pub fn snapshot_delays_writers(&self) -> bool {
-        self.eviction_waits() || self.dbs.iter().any(|db| db.walk_is_overdue())
+        self.eviction_waits() || self.dbs.iter().any(|db| db.snapshot_is_overdue())
     }
 
     /// Whether a snapshot is being taken.
@@ -173,34 +177,34 @@ impl Shard {
 
     /// Advances the snapshot for about `budget`, or until a part is full. Returns `None` if no snapshot is in progress.
     pub fn walk_snapshot(&mut self, budget: Duration) -> Option<Slice> {
-        let (began, mut snapshot) = (Instant::now(), self.snapshot.take()?);
-        let is_over = loop {
+        let (started, mut snapshot) = (Instant::now(), self.snapshot.take()?);
+        let is_finished = loop {
             if !snapshot.step(&mut self.dbs) {
                 break true;
             }
-            if began.elapsed() >= budget || snapshot.file.len() >= PART {
+            if started.elapsed() >= budget || snapshot.file.len() >= PART_BYTES {
                 break false;
             }
         };
-        if is_over {
-            return Some(self.end_snapshot(snapshot));
+        if is_finished {
+            return Some(self.finish_snapshot(snapshot));
         }
-        let part = match snapshot.file.len() >= PART {
+        let part = match snapshot.file.len() >= PART_BYTES {
             true => snapshot.file.take(),
             false => Vec::new(),
         };
         let postponed = std::mem::take(&mut snapshot.postponed);
         self.snapshot = Some(snapshot);
-        self.serve(postponed);
+        self.serve_blocked(postponed);
         Some(Slice::Part(part))
     }
 
-    fn end_snapshot(&mut self, snapshot: Snapshot) -> Slice {
+    fn finish_snapshot(&mut self, snapshot: Snapshot) -> Slice {
         for db in self.dbs.iter_mut() {
             // Keys flushed during the snapshot were already counted at the flush.
-            self.node.lazyfree.discard(db.end_walk(), 0);
+            self.node.lazyfree.discard(db.finish_snapshot(), 0);
         }
-        self.serve(snapshot.postponed);
+        self.serve_blocked(snapshot.postponed);
         match snapshot.is_discarded {
             true => Slice::Discarded,
             false => Slice::Last(snapshot.file.finish()),
@@ -211,7 +215,7 @@ impl Shard {
     pub fn discard_snapshot(&mut self) {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.is_discarded = true;
-            self.dbs.iter_mut().for_each(|db| db.discard_walk());
+            self.dbs.iter_mut().for_each(|db| db.cancel_snapshot());
         }
     }
 
@@ -226,13 +230,13 @@ impl Shard {
 impl Snapshot {
     /// Advances by one step. Returns false once everything is saved.
     fn step(&mut self, dbs: &mut Databases) -> bool {
-        let Some(index) = self.choose(dbs) else {
+        let Some(index) = self.next_db(dbs) else {
             return false;
         };
-        dbs[index].walk_some(STEP);
+        dbs[index].advance_snapshot(STEP_BYTES);
         self.collect(dbs, index);
         for index in 0..dbs.count() {
-            if self.inside.is_none() && dbs[index].has_saved() {
+            if self.partial_db.is_none() && dbs[index].has_saved() {
                 self.collect(dbs, index);
             }
         }
@@ -241,36 +245,36 @@ impl Snapshot {
 
     /// Picks the next database: the one with a partly written value, then one that delays a write, then the first
     /// unfinished one.
-    fn choose(&self, dbs: &Databases) -> Option<usize> {
+    fn next_db(&self, dbs: &Databases) -> Option<usize> {
         let all = || dbs.iter().enumerate();
-        let is_inside = self
-            .inside
-            .and_then(|inside| all().find(|(_, db)| db.walk_number() == Some(inside)));
-        let chosen = is_inside
-            .or_else(|| all().find(|(_, db)| db.walk_is_urgent()))
-            .or_else(|| all().find(|(_, db)| !db.walk_is_over()));
+        let partial = self.partial_db.and_then(|partial_db| {
+            all().find(|(_, db)| db.snapshot_db_index() == Some(partial_db))
+        });
+        let chosen = partial
+            .or_else(|| all().find(|(_, db)| db.snapshot_is_urgent()))
+            .or_else(|| all().find(|(_, db)| !db.snapshot_is_done()));
         chosen.map(|(index, _)| index)
     }
 
     fn collect(&mut self, dbs: &mut Databases, index: usize) {
         let db = &mut dbs[index];
-        let Some(number) = db.walk_number() else {
+        let Some(db_index) = db.snapshot_db_index() else {
             return;
         };
         let saved = db.take_saved();
-        self.inside = db.is_inside_value().then_some(number);
+        self.partial_db = db.is_inside_value().then_some(db_index);
         if !saved.is_empty() && !self.is_discarded {
-            self.file.entries(number, &saved);
+            self.file.append_entries(db_index, &saved);
         }
     }
 }
 
-fn entries(version: u32, params: &Params) -> Entries {
-    let usage = match params.maxmemory_policy.remembers() {
-        true => UsageKept::Yes,
-        false => UsageKept::No,
+fn rdb_encoder(version: u32, params: &Params) -> RdbKeyEncoder {
+    let usage = match params.maxmemory_policy.tracks_usage() {
+        true => SaveUsage::Yes,
+        false => SaveUsage::No,
     };
-    Entries::of_version(version, params.rdb_compression(), usage)
+    RdbKeyEncoder::with_version(version, params.rdb_compression(), usage)
 }
 
 #[cfg(test)]

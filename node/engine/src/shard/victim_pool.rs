@@ -4,7 +4,7 @@ use almandine_catalog::params::{Params, Policy};
 use almandine_storage::{Candidate, Databases, Rng};
 
 /// Number of candidates that are kept between evictions.
-const POOL: usize = 16;
+const POOL_SIZE: usize = 16;
 
 /// The best eviction candidates of earlier samples.
 #[derive(Debug, Default)]
@@ -43,13 +43,13 @@ impl VictimPool {
         &mut self,
         dbs: &mut Databases,
         rng: &mut Rng,
-        only_timed: bool,
+        only_volatile: bool,
     ) -> Option<(usize, Vec<u8>)> {
         let count = dbs.count();
         for _ in 0..count {
             self.next_db = (self.next_db + 1) % count;
             let db = self.next_db;
-            if let Some(candidate) = dbs[db].candidate(rng, only_timed) {
+            if let Some(candidate) = dbs[db].candidate(rng, only_volatile) {
                 return Some((db, candidate.key().to_vec()));
             }
         }
@@ -68,8 +68,8 @@ impl VictimPool {
             while let Some(Victim { db, key, .. }) = self.pool.pop() {
                 // Since it was sampled, the key may have lost its TTL or been protected by BLESS.
                 let keys = &mut dbs[db];
-                let may_go = !policy.only_volatile() || keys.expire_at(&key) != Some(None);
-                if may_go && keys.is_kept(&key) != Some(true) {
+                let is_evictable = !policy.only_volatile() || keys.expire_at(&key) != Some(None);
+                if is_evictable && keys.is_no_evict(&key) != Some(true) {
                     return Some((db, key));
                 }
             }
@@ -81,7 +81,7 @@ impl VictimPool {
     /// Samples candidates into the pool. Returns false if there are none.
     fn fill_pool(&mut self, dbs: &Databases, rng: &mut Rng, params: &Params) -> bool {
         let policy = params.maxmemory_policy;
-        let (only_timed, mut has_any) = (policy.only_volatile(), false);
+        let (only_volatile, mut has_any) = (policy.only_volatile(), false);
         for (db, keys) in dbs.iter().enumerate() {
             if keys.is_empty() {
                 continue;
@@ -89,11 +89,11 @@ impl VictimPool {
             let mut left = params.maxmemory_samples;
             while left > 0 {
                 let before = left;
-                for candidate in keys.candidates(rng, only_timed).take(left) {
+                for candidate in keys.candidates(rng, only_volatile).take(left) {
                     let idleness = match policy {
                         Policy::VolatileTtl => {
-                            let end = candidate.expire_at().unwrap_or(i64::MAX);
-                            (i64::MAX - end.max(0)) as u64
+                            let expire_at = candidate.expire_at().unwrap_or(i64::MAX);
+                            (i64::MAX - expire_at.max(0)) as u64
                         }
                         _ => candidate.idleness,
                     };
@@ -112,19 +112,22 @@ impl VictimPool {
     /// Adds the candidate if the pool is not full or holds a worse one.
     fn consider(&mut self, db: usize, candidate: &Candidate<'_>, idleness: u64) {
         let pool = &mut self.pool;
-        let is_full = pool.len() >= POOL;
+        let is_full = pool.len() >= POOL_SIZE;
         if is_full && pool[0].idleness >= idleness {
             return;
         }
         let key = candidate.key();
-        if pool.iter().any(|known| known.key == key && known.db == db) {
+        if pool
+            .iter()
+            .any(|victim| victim.key == key && victim.db == db)
+        {
             return;
         }
         if is_full {
             pool.remove(0);
         }
-        let place = pool.partition_point(|known| known.idleness < idleness);
+        let index = pool.partition_point(|victim| victim.idleness < idleness);
         let key = key.to_vec();
-        pool.insert(place, Victim { db, key, idleness });
+        pool.insert(index, Victim { db, key, idleness });
     }
 }

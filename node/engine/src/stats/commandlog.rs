@@ -6,7 +6,7 @@ use std::time::Duration;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, Command, Description, Flags, Secrets};
 
-use super::Done;
+use super::ExecutedCommand;
 
 /// Replacement for secret arguments.
 const REDACTED: &[u8] = b"(redacted)";
@@ -23,12 +23,12 @@ pub enum Kind {
 #[derive(Debug, Default)]
 pub struct CommandLog {
     logs: [Log; 3],
-    kept: Kept,
+    limits: EntryLimits,
 }
 
 /// Limits on how much of a request an entry stores.
 #[derive(Debug, Clone, Copy, Default)]
-struct Kept {
+struct EntryLimits {
     /// Maximum number of arguments, including the marker for omitted ones.
     arguments: usize,
     /// Maximum bytes per argument.
@@ -87,7 +87,7 @@ impl CommandLog {
                 params.commandlog_large_reply_max_len,
             ),
         ];
-        self.kept = Kept {
+        self.limits = EntryLimits {
             arguments: params.slowlog_entry_max_argc as usize,
             bytes: usize::try_from(params.slowlog_entry_max_string_len).unwrap_or(usize::MAX),
         };
@@ -102,19 +102,19 @@ impl CommandLog {
 
     /// Whether a command that took this long is logged.
     pub fn is_slow(&self, took: Duration) -> bool {
-        self.logs[Kind::Slow as usize].wants(micros(took))
+        self.logs[Kind::Slow as usize].meets_threshold(micros(took))
     }
 
     /// Adds a finished command to every log whose threshold it reaches.
-    pub fn consider(&mut self, command: &Description, done: &Done<'_>) {
+    pub fn record(&mut self, command: &Description, executed: &ExecutedCommand<'_>) {
         let values = [
-            micros(done.took),
-            done.request_bytes as u64,
-            done.reply_bytes as u64,
+            micros(executed.took),
+            executed.request_bytes as u64,
+            executed.reply_bytes as u64,
         ];
         for (log, value) in self.logs.iter_mut().zip(values) {
-            if log.wants(value) {
-                log.push(command, done, value, self.kept);
+            if log.meets_threshold(value) {
+                log.push(command, executed, value, self.limits);
             }
         }
     }
@@ -131,7 +131,7 @@ impl CommandLog {
     }
 
     /// Adds entries from another shard, assigning new IDs.
-    pub fn absorb(&mut self, entries: [VecDeque<Entry>; 3]) {
+    pub fn merge(&mut self, entries: [VecDeque<Entry>; 3]) {
         for (log, entries) in self.logs.iter_mut().zip(entries) {
             entries.into_iter().rev().for_each(|entry| log.add(entry));
         }
@@ -144,22 +144,28 @@ impl CommandLog {
 }
 
 impl Log {
-    fn wants(&self, value: u64) -> bool {
+    fn meets_threshold(&self, value: u64) -> bool {
         self.threshold.is_some_and(|threshold| value >= threshold)
     }
 
     #[cold]
-    fn push(&mut self, command: &Description, done: &Done<'_>, value: u64, kept: Kept) {
+    fn push(
+        &mut self,
+        command: &Description,
+        executed: &ExecutedCommand<'_>,
+        value: u64,
+        limits: EntryLimits,
+    ) {
         if command.flags.contains(Flags::SKIP_SLOWLOG) {
             return;
         }
         self.add(Entry {
             id: 0,
-            time_s: done.now_ms / 1000,
+            time_s: executed.now_ms / 1000,
             value,
-            args: kept.shorten(command, done.args),
-            peer: done.client.peer.clone(),
-            name: done.client.profile().name.clone(),
+            args: limits.shorten(command, executed.args),
+            peer: executed.client.peer.clone(),
+            name: executed.client.profile().name.clone(),
         });
     }
 
@@ -187,17 +193,17 @@ pub fn without_secrets<'a, H>(
     })
 }
 
-impl Kept {
+impl EntryLimits {
     /// Returns the arguments as they are logged: truncated and redacted.
     fn shorten(self, command: &Description, args: Args<'_>) -> Vec<Vec<u8>> {
-        let kept = match args.len() > self.arguments {
+        let count = match args.len() > self.arguments {
             true => self.arguments.saturating_sub(1),
             false => args.len(),
         };
-        let shown = without_secrets(command, args).take(kept);
+        let shown = without_secrets(command, args).take(count);
         let mut words: Vec<Vec<u8>> = shown.map(|arg| self.shorten_one(arg)).collect();
-        if kept < args.len() {
-            let more = args.len() - kept;
+        if count < args.len() {
+            let more = args.len() - count;
             words.push(format!("... ({more} more arguments)").into_bytes());
         }
         words
@@ -219,9 +225,9 @@ fn is_secret<H>(command: &Command<H>, args: Args<'_>, i: usize) -> bool {
     match command.secrets {
         Secrets::None => false,
         Secrets::All => i > 0,
-        Secrets::OfSubcommand => i > 1,
+        Secrets::AfterSubcommand => i > 1,
         Secrets::AfterAuth => follows("auth", 1) || follows("auth", 2),
-        Secrets::OfMigrate => follows("auth", 1) || follows("auth2", 1) || follows("auth2", 2),
+        Secrets::MigrateAuth => follows("auth", 1) || follows("auth2", 1) || follows("auth2", 2),
         Secrets::ParameterValues => {
             let is_value = i > 2 && i % 2 == 1;
             is_value && Params::find(args.at(i - 1)).is_some_and(|(param, _)| param.is_secret)
@@ -272,12 +278,12 @@ mod tests {
 
     fn shortened(words: &[Vec<u8>]) -> Vec<String> {
         with_request(words, |args| {
-            let id = table::index().resolve(args).expect("a command");
-            let kept = Kept {
+            let id = table::index().resolve(args).expect("command exists");
+            let limits = EntryLimits {
                 arguments: 32,
                 bytes: 128,
             };
-            let words = kept.shorten(&table::index()[id], args).into_iter();
+            let words = limits.shorten(&table::index()[id], args).into_iter();
             words
                 .map(|word| String::from_utf8(word).expect("text"))
                 .collect()
@@ -291,9 +297,9 @@ mod tests {
         with_request(&words("get k"), |args| {
             for time in times {
                 let id = table::index().find(b"get").expect("GET exists");
-                log.consider(
+                log.record(
                     &table::index()[id],
-                    &Done {
+                    &ExecutedCommand {
                         id,
                         args,
                         client: &client,
@@ -328,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_have_logs_of_their_own() {
+    fn sizes_are_logged_separately() {
         let params = Params {
             slowlog_log_slower_than: -1,
             commandlog_request_larger_than: 20,
@@ -343,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shorter_log_is_cut_at_once_and_ids_outlive_a_reset() {
+    fn lower_max_len_truncates_and_ids_survive_reset() {
         let mut params = Params {
             slowlog_log_slower_than: 0,
             ..Params::default()
@@ -372,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn long_arguments_and_long_requests_are_cut() {
+    fn truncates_long_arguments_and_requests() {
         let long = vec![b'x'; 130];
         let logged = shortened(&[b"set".to_vec(), b"k".to_vec(), long]);
         assert_eq!(logged[2], format!("{}... (2 more bytes)", "x".repeat(128)));

@@ -67,7 +67,7 @@ impl CommandStats {
     }
 
     /// Counts a call from a script. Its time is attributed to the script.
-    pub fn count_called(&mut self, id: CommandId) {
+    pub fn count_script_call(&mut self, id: CommandId) {
         self.rows[id.index()].calls += 1;
         self.calls += 1;
     }
@@ -111,10 +111,10 @@ impl CommandStats {
     }
 
     /// Adds the statistics of another shard.
-    pub fn absorb(&mut self, other: &CommandStats) {
+    pub fn merge(&mut self, other: &CommandStats) {
         self.calls += other.calls;
         for (row, other) in self.rows.iter_mut().zip(&other.rows) {
-            row.absorb(other);
+            row.merge(other);
         }
     }
 
@@ -125,7 +125,7 @@ impl CommandStats {
 }
 
 impl Row {
-    fn absorb(&mut self, other: &Row) {
+    fn merge(&mut self, other: &Row) {
         self.calls += other.calls;
         self.nanos = self.nanos.saturating_add(other.nanos);
         self.rejected += other.rejected;
@@ -148,7 +148,7 @@ impl Row {
     }
 
     /// Returns the mean execution time in microseconds.
-    pub fn micros_each(&self) -> f64 {
+    pub fn micros_per_call(&self) -> f64 {
         self.nanos as f64 / 1000.0 / self.calls.max(1) as f64
     }
 
@@ -165,7 +165,7 @@ impl Row {
 }
 
 fn new_histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, LONGEST_NS, DIGITS).expect("the bounds are constants that fit")
+    Histogram::new_with_bounds(1, LONGEST_NS, DIGITS).expect("the constant bounds are valid")
 }
 
 /// Groups the histogram into power-of-two steps. Values are only as precise as their bucket, so each step reports its
@@ -199,14 +199,17 @@ mod tests {
     }
 
     #[test]
-    fn a_distribution_has_the_steps_of_redis() {
+    fn distribution_steps_match_redis() {
         // LATENCY HISTOGRAM in Redis has steps of 1, 2, 4, 8, 16, 33, 66, ... microseconds.
         let mut stats = CommandStats::new(table::index().count());
         for exponent in 0..=20 {
             let nanos = FIRST_STEP_NS << exponent;
             stats.record(get(), 1, Duration::from_nanos(nanos));
         }
-        let distribution = stats.row(get()).distribution().expect("times were kept");
+        let distribution = stats
+            .row(get())
+            .distribution()
+            .expect("latency was tracked");
         let micros: Vec<u64> = distribution.steps.iter().map(|step| step.0).collect();
         assert_eq!(micros[..9], [1, 2, 4, 8, 16, 33, 66, 132, 264]);
         assert_eq!(distribution.steps.last(), Some(&(1_082_130, 21)));
@@ -214,12 +217,15 @@ mod tests {
     }
 
     #[test]
-    fn a_distribution_counts_up_and_leaves_out_empty_steps() {
+    fn distribution_is_cumulative_and_omits_empty_steps() {
         let mut stats = CommandStats::new(table::index().count());
         stats.record(get(), 7, Duration::from_nanos(300));
         stats.record(get(), 2, Duration::from_micros(3));
         stats.record(get(), 1, Duration::from_micros(100));
-        let distribution = stats.row(get()).distribution().expect("times were kept");
+        let distribution = stats
+            .row(get())
+            .distribution()
+            .expect("latency was tracked");
         assert_eq!(distribution.steps, [(1, 7), (4, 9), (132, 10)]);
         assert_eq!(
             stats.row(get()).micros(),
@@ -236,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn times_beyond_a_second_count_as_a_second_in_the_histogram_alone() {
+    fn only_histogram_clamps_to_one_second() {
         let mut stats = CommandStats::new(table::index().count());
         stats.record(get(), 2, Duration::from_secs(3));
         assert_eq!(stats.row(get()).micros(), 6_000_000);
@@ -248,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn without_tracking_no_time_is_kept_but_the_sum() {
+    fn keeps_only_totals_without_latency_tracking() {
         let mut stats = CommandStats {
             tracks_latency: false,
             ..CommandStats::new(table::index().count())

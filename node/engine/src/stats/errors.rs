@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// Maximum number of distinct codes, since scripts can make up any number.
-const WORDS_MAX: usize = 128;
+const CODES_MAX: usize = 128;
 /// The code under which all further codes are counted.
 const OVERFLOW: &str = "ERRORSTATS_OVERFLOW";
 
@@ -26,7 +26,7 @@ impl ErrorStats {
             *count += replies;
             return;
         }
-        let code = match self.by_code.len() < WORDS_MAX {
+        let code = match self.by_code.len() < CODES_MAX {
             true => code,
             false => OVERFLOW,
         };
@@ -60,12 +60,12 @@ mod tests {
     }
 
     #[test]
-    fn beyond_128_words_new_ones_are_counted_together() {
+    fn codes_beyond_limit_count_as_overflow() {
         let mut errors = ErrorStats::default();
         (0..130).for_each(|n| errors.count(&format!("E{n}")));
         errors.count("E5");
         let counts: BTreeMap<_, _> = errors.iter().collect();
-        assert_eq!(counts.len(), WORDS_MAX + 1);
+        assert_eq!(counts.len(), CODES_MAX + 1);
         assert_eq!((counts[OVERFLOW], counts["E5"]), (2, 2));
         assert_eq!(errors.total(), 131);
     }

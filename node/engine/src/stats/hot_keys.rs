@@ -7,11 +7,11 @@ use std::collections::HashMap;
 
 use almandine_catalog::{Args, Description, keys};
 
-use super::Done;
+use super::ExecutedCommand;
 use super::process::CpuTime;
 
 /// Number of keys tracked for each key reported.
-const REMEMBERED: usize = 8;
+const CAPACITY_FACTOR: usize = 8;
 
 /// The options of a HOTKEYS session.
 #[derive(Debug, Clone, Copy, Default)]
@@ -33,7 +33,7 @@ pub struct Plan {
 pub struct HotKeys {
     pub plan: Plan,
     /// Start time in Unix milliseconds.
-    pub began_ms: i64,
+    pub started_ms: i64,
     /// Stop time, or `None` while running.
     pub ended_ms: Option<i64>,
     /// Process CPU time: the reading at the start while running, and the amount used once stopped.
@@ -57,36 +57,36 @@ impl HotKeys {
     pub fn new(plan: Plan, now_ms: i64) -> Self {
         HotKeys {
             process: CpuTime::of_process(),
-            ..HotKeys::beside(plan, now_ms)
+            ..HotKeys::for_secondary_shard(plan, now_ms)
         }
     }
 
     /// Creates another shard's counters for a session that the first shard started at `started_ms`.
-    pub fn beside(plan: Plan, began_ms: i64) -> Self {
+    pub fn for_secondary_shard(plan: Plan, started_ms: i64) -> Self {
         HotKeys {
             plan,
-            began_ms,
+            started_ms,
             ..HotKeys::default()
         }
     }
 
     /// Returns the counts and resets them.
     pub fn take(&mut self) -> Self {
-        let fresh = HotKeys::beside(self.plan, self.began_ms);
+        let fresh = HotKeys::for_secondary_shard(self.plan, self.started_ms);
         std::mem::replace(self, fresh)
     }
 
     /// Adds the counts of another shard.
-    pub fn absorb(&mut self, other: HotKeys) {
+    pub fn merge(&mut self, other: HotKeys) {
         self.micros = self.micros.saturating_add(other.micros);
         self.bytes = self.bytes.saturating_add(other.bytes);
-        let most = self.plan.count * REMEMBERED;
-        self.by_cpu.absorb(other.by_cpu, most);
-        self.by_net.absorb(other.by_net, most);
+        let capacity = self.plan.count * CAPACITY_FACTOR;
+        self.by_cpu.merge(other.by_cpu, capacity);
+        self.by_net.merge(other.by_net, capacity);
     }
 
     /// Returns whether the session is running.
-    pub fn is_on(&self, now_ms: i64) -> bool {
+    pub fn is_running(&self, now_ms: i64) -> bool {
         self.ended_ms.is_none() && self.plan.until_ms.is_none_or(|until| now_ms < until)
     }
 
@@ -104,72 +104,73 @@ impl HotKeys {
     }
 
     /// Records a finished command.
-    pub fn count(&mut self, command: &Description, done: &Done<'_>) {
-        let micros = u64::try_from(done.took.as_micros()).unwrap_or(u64::MAX);
-        let bytes = (done.request_bytes + done.reply_bytes) as u64;
+    pub fn count(&mut self, command: &Description, executed: &ExecutedCommand<'_>) {
+        let micros = u64::try_from(executed.took.as_micros()).unwrap_or(u64::MAX);
+        let bytes = (executed.request_bytes + executed.reply_bytes) as u64;
         self.micros = self.micros.saturating_add(micros);
         self.bytes = self.bytes.saturating_add(bytes);
         self.seen += 1;
         if self.seen.is_multiple_of(self.plan.ratio.max(1)) {
-            self.share(command, done.args, micros, bytes);
+            self.charge_keys(command, executed.args, micros, bytes);
         }
     }
 
     /// Divides a command's cost evenly among its keys.
-    fn share(&mut self, command: &Description, args: Args<'_>, micros: u64, bytes: u64) {
+    fn charge_keys(&mut self, command: &Description, args: Args<'_>, micros: u64, bytes: u64) {
         let mut keys = Vec::new();
         // If the keys cannot be extracted, the command has been rejected.
-        let _ = keys::each(command, args, |key| keys.extend(args.get(key.at)));
-        let (count, most) = (keys.len().max(1) as u64, self.plan.count * REMEMBERED);
+        let _ = keys::for_each(command, args, |key| keys.extend(args.get(key.at)));
+        let (count, capacity) = (keys.len().max(1) as u64, self.plan.count * CAPACITY_FACTOR);
         for key in keys {
             if self.plan.cpu {
-                self.by_cpu.add(key, micros / count, most);
+                self.by_cpu.add(key, micros / count, capacity);
             }
             if self.plan.net {
-                self.by_net.add(key, bytes / count, most);
+                self.by_net.add(key, bytes / count, capacity);
             }
         }
     }
 
     /// Returns the top keys by CPU time in microseconds.
     pub fn by_cpu(&self) -> Vec<(&[u8], u64)> {
-        self.by_cpu.highest(self.plan.count)
+        self.by_cpu.top(self.plan.count)
     }
 
     /// Returns the top keys by network bytes.
     pub fn by_net(&self) -> Vec<(&[u8], u64)> {
-        self.by_net.highest(self.plan.count)
+        self.by_net.top(self.plan.count)
     }
 }
 
 impl Ranking {
-    fn add(&mut self, key: &[u8], cost: u64, most: usize) {
+    fn add(&mut self, key: &[u8], cost: u64, capacity: usize) {
         if let Some(known) = self.costs.get_mut(key) {
             *known = known.saturating_add(cost);
             return;
         }
-        let mut begins = 0;
-        if self.costs.len() >= most {
-            let least = self.costs.iter().min_by_key(|(_, cost)| **cost);
-            if let Some((least, cost)) = least.map(|(key, cost)| (key.clone(), *cost)) {
-                self.costs.remove(&least);
-                begins = cost;
+        let mut inherited = 0;
+        if self.costs.len() >= capacity {
+            let cheapest = self.costs.iter().min_by_key(|(_, cost)| **cost);
+            if let Some((cheapest, cost)) = cheapest.map(|(key, cost)| (key.clone(), *cost)) {
+                self.costs.remove(&cheapest);
+                inherited = cost;
             }
         }
-        self.costs.insert(key.to_vec(), begins.saturating_add(cost));
+        self.costs
+            .insert(key.to_vec(), inherited.saturating_add(cost));
     }
 
-    fn absorb(&mut self, other: Ranking, most: usize) {
+    fn merge(&mut self, other: Ranking, capacity: usize) {
         for (key, cost) in other.costs {
-            self.add(&key, cost, most);
+            self.add(&key, cost, capacity);
         }
     }
 
-    fn highest(&self, count: usize) -> Vec<(&[u8], u64)> {
+    fn top(&self, count: usize) -> Vec<(&[u8], u64)> {
         let mut all: Vec<_> = self.costs.iter().collect();
         all.sort_by(|a, b| b.1.cmp(a.1).then(a.0.cmp(b.0)));
-        let highest = all.into_iter().take(count);
-        highest.map(|(key, cost)| (key.as_slice(), *cost)).collect()
+        let top = all.into_iter().take(count);
+        top.map(|(key, cost)| (key.as_slice(), *cost)).collect()
     }
 }
 
@@ -178,26 +179,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_several_shards_count_is_one_measurement() {
+    fn merges_counts_from_several_shards() {
         let plan = Plan {
             cpu: true,
             count: 2,
             ..Plan::default()
         };
         let mut first = HotKeys::new(plan, 5);
-        let mut other = HotKeys::beside(plan, 5);
+        let mut other = HotKeys::for_secondary_shard(plan, 5);
         for (keys, name) in [(&mut first, "a"), (&mut other, "b")] {
             keys.by_cpu.add(name.as_bytes(), 7, 16);
             keys.micros += 9;
         }
-        first.absorb(other.take());
-        first.absorb(other.take());
+        first.merge(other.take());
+        first.merge(other.take());
         assert_eq!(first.by_cpu(), [(&b"a"[..], 7), (b"b", 7)]);
-        assert_eq!((first.micros, other.micros, other.began_ms), (18, 0, 5));
+        assert_eq!((first.micros, other.micros, other.started_ms), (18, 0, 5));
     }
 
     #[test]
-    fn hot_keys_are_found_among_many_others() {
+    fn finds_hot_keys_among_many_cold_ones() {
         let mut ranking = Ranking::default();
         for n in 0_u32..10_000 {
             ranking.add(format!("cold {n}").as_bytes(), 1, 80);
@@ -209,11 +210,8 @@ mod tests {
             }
         }
         assert_eq!(ranking.costs.len(), 80);
-        let highest = ranking.highest(2);
-        assert_eq!([highest[0].0, highest[1].0], [&b"hot"[..], b"warm"]);
-        assert!(
-            highest[0].1 >= 20_000 && highest[1].1 >= 10_000,
-            "{highest:?}"
-        );
+        let top = ranking.top(2);
+        assert_eq!([top[0].0, top[1].0], [&b"hot"[..], b"warm"]);
+        assert!(top[0].1 >= 20_000 && top[1].1 >= 10_000, "{top:?}");
     }
 }

@@ -62,10 +62,10 @@ impl LatencyMonitor {
 
     /// Records an event if it reaches the threshold.
     #[inline]
-    pub fn watch(&mut self, event: &'static str, took: Duration, now_ms: i64) {
+    pub fn record(&mut self, event: &'static str, took: Duration, now_ms: i64) {
         if self.threshold_ms > 0 && took.as_millis() >= u128::from(self.threshold_ms) {
             let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
-            self.note(event, took_ms, now_ms / 1000);
+            self.add_sample(event, took_ms, now_ms / 1000);
         }
     }
 
@@ -76,16 +76,16 @@ impl LatencyMonitor {
     }
 
     /// Adds the samples of another shard.
-    pub fn absorb(&mut self, other: &LatencyMonitor) {
+    pub fn merge(&mut self, other: &LatencyMonitor) {
         for (event, series) in other.events() {
             for Sample { time_s, took_ms } in series.samples() {
-                self.note(event, took_ms, time_s);
+                self.add_sample(event, took_ms, time_s);
             }
         }
     }
 
     #[cold]
-    fn note(&mut self, event: &'static str, took_ms: u64, time_s: i64) {
+    fn add_sample(&mut self, event: &'static str, took_ms: u64, time_s: i64) {
         let series = self.events.entry(event).or_default();
         series.worst_ms = series.worst_ms.max(took_ms);
         match series.samples.back_mut() {
@@ -148,15 +148,15 @@ mod tests {
     fn monitor(samples: &[(i64, u64)]) -> LatencyMonitor {
         let mut monitor = LatencyMonitor::new(10);
         for (time_s, took_ms) in samples {
-            monitor.watch(COMMAND, Duration::from_millis(*took_ms), time_s * 1000);
+            monitor.record(COMMAND, Duration::from_millis(*took_ms), time_s * 1000);
         }
         monitor
     }
 
     #[test]
-    fn the_longest_of_a_second_is_kept_if_it_reaches_the_threshold() {
+    fn keeps_maximum_per_second_above_threshold() {
         let monitor = monitor(&[(1, 9), (1, 10), (1, 30), (1, 20), (2, 15)]);
-        let series = monitor.series(b"command").expect("it happened");
+        let series = monitor.series(b"command").expect("event was recorded");
         let samples: Vec<_> = series.samples().map(|s| (s.time_s, s.took_ms)).collect();
         assert_eq!(samples, [(1, 30), (2, 15)]);
         assert_eq!(series.worst_ms, 30);
@@ -166,15 +166,15 @@ mod tests {
     #[test]
     fn nothing_is_kept_without_a_threshold() {
         let mut monitor = LatencyMonitor::default();
-        monitor.watch(COMMAND, Duration::from_secs(9), 1000);
+        monitor.record(COMMAND, Duration::from_secs(9), 1000);
         assert_eq!(monitor.events().len(), 0);
     }
 
     #[test]
-    fn the_oldest_of_160_samples_goes_first() {
+    fn drops_oldest_sample_when_full() {
         let samples: Vec<_> = (0..170).map(|n| (n, 10 + n as u64)).collect();
         let monitor = monitor(&samples);
-        let series = monitor.series(b"command").expect("it happened");
+        let series = monitor.series(b"command").expect("event was recorded");
         assert_eq!(series.samples().len(), 160);
         assert_eq!(
             series.samples().next().map(|sample| sample.time_s),
@@ -185,20 +185,20 @@ mod tests {
     #[test]
     fn a_summary_has_mean_deviation_and_period() {
         let monitor = monitor(&[(100, 10), (104, 20), (106, 60)]);
-        let series = monitor.series(b"command").expect("it happened");
-        let wanted = Summary {
+        let series = monitor.series(b"command").expect("event was recorded");
+        let expected = Summary {
             mean_ms: 30,
             deviation_ms: 20,
             period_s: 10,
         };
-        assert_eq!(series.summary(110), wanted);
+        assert_eq!(series.summary(110), expected);
         assert_eq!(series.summary(100).period_s, 1);
     }
 
     #[test]
-    fn a_reset_forgets_one_event_or_all() {
+    fn resets_one_event_or_all() {
         let mut monitor = monitor(&[(1, 10)]);
-        monitor.watch(EXPIRE_CYCLE, Duration::from_millis(10), 1000);
+        monitor.record(EXPIRE_CYCLE, Duration::from_millis(10), 1000);
         assert_eq!(monitor.reset(Some(b"nothing")), 0);
         assert_eq!(monitor.reset(Some(b"Command")), 1);
         assert_eq!(monitor.reset(None), 1);

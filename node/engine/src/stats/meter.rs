@@ -24,7 +24,7 @@ pub struct Meter {
     /// End of the time already accounted for, and start of the open run.
     since: Instant,
     /// The time after `since` must not be charged to any command.
-    is_stale: bool,
+    is_paused: bool,
     /// Size of the current batch.
     bytes: usize,
     /// Fast path: every quick command joins the run, because no request can be too large and the meter is not paused.
@@ -36,7 +36,7 @@ pub struct Meter {
     /// Index in the batch of the open run's first request.
     first: usize,
     /// Start time of the current batch.
-    begun: Instant,
+    batch_start: Instant,
     pub batches: Batches,
 }
 
@@ -61,7 +61,7 @@ pub struct Batches {
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     /// Time every command individually.
-    pub everything: bool,
+    pub time_each_command: bool,
     /// Maximum request size in a run, in bytes.
     pub request: usize,
     /// Maximum reply size in a run, in bytes.
@@ -93,7 +93,7 @@ impl Limits {
             Err(_) => LARGE,
         };
         Limits {
-            everything: (0..1000).contains(&params.slowlog_log_slower_than)
+            time_each_command: (0..1000).contains(&params.slowlog_log_slower_than)
                 || params.latency_monitor_threshold > 0,
             request: larger_than(params.commandlog_request_larger_than),
             reply: larger_than(params.commandlog_reply_larger_than),
@@ -111,13 +111,13 @@ impl Meter {
             index,
             limits: Limits::new(&Params::default()),
             since: now,
-            is_stale: false,
+            is_paused: false,
             bytes: usize::MAX,
             all_join: false,
             cells: vec![idle; index.count()].into(),
             ids: Vec::new(),
             first: 0,
-            begun: now,
+            batch_start: now,
             batches: Batches::default(),
         };
         meter.configure(meter.limits);
@@ -129,49 +129,50 @@ impl Meter {
         self.limits = limits;
         self.all_join = false;
         for id in self.index.ids() {
-            self.cells[id.index()].is_quick = !limits.everything && is_quick(&self.index[id]);
+            self.cells[id.index()].is_quick =
+                !limits.time_each_command && is_quick(&self.index[id]);
         }
     }
 
     /// Starts timing a batch of size `bytes` at request index `first`.
-    pub fn begin(&mut self, now: Instant, first: usize, bytes: usize) {
-        debug_assert!(self.is_empty(), "a batch closes its runs");
-        (self.since, self.is_stale, self.first) = (now, false, first);
-        (self.bytes, self.begun) = (bytes, now);
+    pub fn start_batch(&mut self, now: Instant, first: usize, bytes: usize) {
+        debug_assert!(self.is_empty(), "the previous batch left a run open");
+        (self.since, self.is_paused, self.first) = (now, false, first);
+        (self.bytes, self.batch_start) = (bytes, now);
         self.all_join = bytes <= self.limits.request;
     }
 
     /// Records the end of the batch.
-    pub fn end(&mut self) {
-        debug_assert!(self.is_empty(), "a batch closes its runs");
+    pub fn finish_batch(&mut self) {
+        debug_assert!(self.is_empty(), "the batch left a run open");
         self.batches.count += 1;
-        self.batches.took += self.since.saturating_duration_since(self.begun);
+        self.batches.took += self.since.saturating_duration_since(self.batch_start);
     }
 
     /// Excludes the time until the next command. No run may be open.
     pub fn pause(&mut self) {
-        debug_assert!(self.is_empty(), "the run is closed first");
-        (self.is_stale, self.all_join) = (true, false);
+        debug_assert!(self.is_empty(), "the open run must be closed first");
+        (self.is_paused, self.all_join) = (true, false);
     }
 
     /// Returns whether [`Meter::resume`] must be called before the next command.
     #[inline]
     pub fn is_paused(&self) -> bool {
-        self.is_stale
+        self.is_paused
     }
 
     /// Restarts timing at `now`.
     pub fn resume(&mut self, now: Instant) {
-        (self.since, self.is_stale) = (now, false);
+        (self.since, self.is_paused) = (now, false);
         self.all_join = self.bytes <= self.limits.request;
     }
 
     /// Returns whether a command may join a run. None may while the meter is paused, because the clock must be read
     /// first.
     #[inline]
-    pub fn joins(&self, id: CommandId, request_bytes: impl FnOnce() -> usize) -> bool {
+    pub fn can_join(&self, id: CommandId, request_bytes: impl FnOnce() -> usize) -> bool {
         self.cells[id.index()].is_quick
-            && (self.all_join || (!self.is_stale && request_bytes() <= self.limits.request))
+            && (self.all_join || (!self.is_paused && request_bytes() <= self.limits.request))
     }
 
     /// Adds the executed request `i` to the open run.
@@ -206,7 +207,7 @@ impl Meter {
 
     /// Returns the duration of an individually timed command that ended at `now`.
     pub fn lap(&mut self, now: Instant) -> Duration {
-        debug_assert!(self.is_empty(), "the run is closed before");
+        debug_assert!(self.is_empty(), "the open run must be closed first");
         let took = now.saturating_duration_since(self.since);
         self.since = now;
         took
@@ -246,7 +247,7 @@ mod tests {
     fn id(name: &str) -> CommandId {
         table::index()
             .find_full(name.as_bytes())
-            .expect("a command")
+            .expect("command exists")
     }
 
     fn micros(n: u64) -> Duration {
@@ -265,7 +266,7 @@ mod tests {
     fn a_run_shares_its_time_equally_among_its_commands() {
         let (mut meter, mut commands) = (meter(|_| {}), CommandStats::new(table::index().count()));
         let start = meter.since;
-        meter.begin(start, 5, usize::MAX);
+        meter.start_batch(start, 5, usize::MAX);
         for (i, name) in ["get", "set", "get", "get"].into_iter().enumerate() {
             meter.join(id(name), 5 + i);
         }
@@ -279,10 +280,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_measured_alone_begins_where_the_run_before_it_ended() {
+    fn individual_timing_starts_at_end_of_previous_run() {
         let (mut meter, mut commands) = (meter(|_| {}), CommandStats::new(table::index().count()));
         let start = meter.since;
-        meter.begin(start, 0, usize::MAX);
+        meter.start_batch(start, 0, usize::MAX);
         meter.join(id("get"), 0);
         meter.close(start + micros(3), &mut commands);
         assert_eq!(meter.lap(start + micros(10)), micros(7));
@@ -293,15 +294,15 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_is_nobodys_time() {
+    fn paused_time_is_not_charged() {
         let mut meter = meter(|_| {});
         let start = meter.since;
-        meter.begin(start, 0, usize::MAX);
-        assert!(meter.joins(id("get"), || 10));
+        meter.start_batch(start, 0, usize::MAX);
+        assert!(meter.can_join(id("get"), || 10));
         meter.pause();
-        assert!(meter.is_paused() && !meter.joins(id("get"), || 10));
+        assert!(meter.is_paused() && !meter.can_join(id("get"), || 10));
         meter.resume(start + micros(1000));
-        assert!(!meter.is_paused() && meter.joins(id("get"), || 10));
+        assert!(!meter.is_paused() && meter.can_join(id("get"), || 10));
         assert_eq!(meter.lap(start + micros(1004)), micros(4));
     }
 
@@ -309,7 +310,7 @@ mod tests {
     fn only_quick_commands_with_short_requests_join_a_run() {
         let meter = meter(|_| {});
         for name in ["get", "set", "incr", "ping", "lpush", "zadd", "multi"] {
-            assert!(meter.joins(id(name), || 100), "{name}");
+            assert!(meter.can_join(id(name), || 100), "{name}");
         }
         for name in [
             "lrange",
@@ -324,39 +325,39 @@ mod tests {
             "flushall",
             "blpop",
         ] {
-            assert!(!meter.joins(id(name), || 100), "{name}");
+            assert!(!meter.can_join(id(name), || 100), "{name}");
         }
-        assert!(meter.joins(id("get"), || LARGE));
-        assert!(!meter.joins(id("get"), || LARGE + 1));
+        assert!(meter.can_join(id("get"), || LARGE));
+        assert!(!meter.can_join(id("get"), || LARGE + 1));
     }
 
     #[test]
-    fn short_batches_are_not_looked_at_request_by_request() {
+    fn small_batches_skip_request_size_check() {
         let mut meter = meter(|_| {});
         let start = meter.since;
-        meter.begin(start, 0, LARGE);
-        assert!(meter.joins(id("get"), || panic!("the batch is short enough")));
-        meter.begin(start, 0, LARGE + 1);
-        assert!(!meter.joins(id("get"), || LARGE + 1));
+        meter.start_batch(start, 0, LARGE);
+        assert!(meter.can_join(id("get"), || panic!("the batch is short enough")));
+        meter.start_batch(start, 0, LARGE + 1);
+        assert!(!meter.can_join(id("get"), || LARGE + 1));
         // Limits may change within a batch.
-        meter.begin(start, 0, 200);
+        meter.start_batch(start, 0, 200);
         let params = Params {
             commandlog_request_larger_than: 100,
             ..Params::default()
         };
         meter.configure(Limits::new(&params));
-        assert!(!meter.joins(id("get"), || 200));
+        assert!(!meter.can_join(id("get"), || 200));
     }
 
     #[test]
-    fn logs_of_short_times_and_small_sizes_want_commands_alone() {
-        for (micros, joins) in [(0, false), (999, false), (1000, true), (-1, true)] {
+    fn low_log_thresholds_force_individual_timing() {
+        for (micros, can_join) in [(0, false), (999, false), (1000, true), (-1, true)] {
             let meter = meter(|params| params.slowlog_log_slower_than = micros);
-            assert_eq!(meter.joins(id("get"), || 10), joins, "{micros}");
+            assert_eq!(meter.can_join(id("get"), || 10), can_join, "{micros}");
         }
-        assert!(!meter(|params| params.latency_monitor_threshold = 1).joins(id("get"), || 10));
+        assert!(!meter(|params| params.latency_monitor_threshold = 1).can_join(id("get"), || 10));
         let meter = meter(|params| params.commandlog_request_larger_than = 100);
-        assert!(meter.joins(id("get"), || 99));
-        assert!(!meter.joins(id("get"), || 100));
+        assert!(meter.can_join(id("get"), || 99));
+        assert!(!meter.can_join(id("get"), || 100));
     }
 }

@@ -12,20 +12,20 @@
 
 pub mod commandlog;
 pub mod commands;
+pub mod delta;
 pub mod errors;
 pub mod hot_keys;
 pub mod latency;
 pub mod meter;
 pub mod process;
 pub mod rates;
-pub mod tally;
 pub mod traffic;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use almandine_catalog::params::Params;
-use almandine_catalog::{Args, CommandId, CommandIndex, Fault, Flags};
+use almandine_catalog::{Args, CommandError, CommandId, CommandIndex, Flags};
 use almandine_storage::Databases;
 
 use self::commandlog::CommandLog;
@@ -63,14 +63,14 @@ pub struct Stats {
     /// Connections closed for `maxmemory-clients`.
     pub evicted_clients: u64,
     /// Batches run by shards other than the first.
-    pub batches_of_others: u64,
+    pub secondary_batches: u64,
     /// Peak memory in bytes, and its time in Unix milliseconds.
     pub peak: (usize, i64),
     /// Bytes in use before the first client connected.
     pub startup_memory: usize,
     /// Values of the [`Traffic`] and lazy-free counters at the last reset. Other threads own those counters, so they
     /// are never zeroed.
-    pub zero: Baseline,
+    pub baseline: Baseline,
     sampled: Instant,
     clock: fn() -> Instant,
 }
@@ -83,7 +83,7 @@ pub struct Keyspace {
     /// Expired hash fields.
     pub expired_fields: u64,
     /// Hash fields removed by active expiry.
-    pub expired_fields_unseen: u64,
+    pub expired_fields_active: u64,
     /// Evicted keys.
     pub evicted: u64,
     /// Read lookups that found a key.
@@ -91,13 +91,13 @@ pub struct Keyspace {
     /// Read lookups that found none.
     pub misses: u64,
     /// Expiry cycles that had not finished by the next tick.
-    pub expiry_cut_short: u64,
+    pub expiry_time_cap_reached: u64,
     /// Time spent in expiry cycles.
     pub expiry_time: Duration,
     /// Total time over `maxmemory`, excluding the current period.
-    pub excess_ms: u64,
+    pub over_limit_ms: u64,
     /// Start of the current period over `maxmemory`, in Unix milliseconds.
-    pub excess_since_ms: Option<i64>,
+    pub over_limit_since_ms: Option<i64>,
 }
 
 /// See [`Stats::baseline`].
@@ -110,7 +110,7 @@ pub struct Baseline {
 
 /// A finished command with its duration and sizes.
 #[derive(Debug, Clone, Copy)]
-pub struct Done<'a> {
+pub struct ExecutedCommand<'a> {
     pub id: CommandId,
     pub args: Args<'a>,
     pub client: &'a Client,
@@ -146,10 +146,10 @@ impl Stats {
             meter: Meter::new(index, now),
             keyspace: Keyspace::default(),
             evicted_clients: 0,
-            batches_of_others: 0,
+            secondary_batches: 0,
             peak: (0, 0),
             startup_memory: memory::used(),
-            zero: Baseline::default(),
+            baseline: Baseline::default(),
             sampled: now,
             clock,
         };
@@ -164,7 +164,7 @@ impl Stats {
         self.log.configure(params);
         let mut limits = Limits::new(params);
         // HOTKEYS needs every command timed individually.
-        limits.everything |= self
+        limits.time_each_command |= self
             .hot_keys
             .as_ref()
             .is_some_and(|keys| keys.ended_ms.is_none());
@@ -172,9 +172,9 @@ impl Stats {
     }
 
     /// Mirrors the first shard's HOTKEYS session on another shard, or stops tracking if there is none.
-    pub fn join_measurement(&mut self, measured: Option<HotKeys>, params: &Params) {
-        if self.hot_keys.is_some() || measured.is_some() {
-            self.hot_keys = measured.map(Box::new);
+    pub fn sync_hot_keys(&mut self, hot_keys: Option<HotKeys>, params: &Params) {
+        if self.hot_keys.is_some() || hot_keys.is_some() {
+            self.hot_keys = hot_keys.map(Box::new);
             self.configure(params);
         }
     }
@@ -195,8 +195,8 @@ impl Stats {
 
     /// Counts a command rejected before execution. `id` is `None` for an unknown command.
     #[cold]
-    pub fn rejected(&mut self, id: Option<CommandId>, fault: &Fault) {
-        self.errors.count(fault.code());
+    pub fn rejected(&mut self, id: Option<CommandId>, error: &CommandError) {
+        self.errors.count(error.code());
         if let Some(id) = id {
             self.commands.rejected(id);
         }
@@ -213,21 +213,21 @@ impl Stats {
     }
 
     /// Records a command that was timed individually.
-    pub fn executed(&mut self, done: Done<'_>) {
-        self.commands.record(done.id, 1, done.took);
-        bump(&done.client.commands, 1);
-        let command = &self.index[done.id];
+    pub fn executed(&mut self, executed: ExecutedCommand<'_>) {
+        self.commands.record(executed.id, 1, executed.took);
+        bump(&executed.client.commands, 1);
+        let command = &self.index[executed.id];
         let event = match command.flags.contains(Flags::FAST) {
             true => latency::FAST_COMMAND,
             false => latency::COMMAND,
         };
-        self.latency.watch(event, done.took, done.now_ms);
+        self.latency.record(event, executed.took, executed.now_ms);
         if let Some(keys) = &mut self.hot_keys
-            && keys.is_on(done.now_ms)
+            && keys.is_running(executed.now_ms)
         {
-            keys.count(command, &done);
+            keys.count(command, &executed);
         }
-        self.log.consider(command, &done);
+        self.log.record(command, &executed);
     }
 
     /// Records the open run of commands from `client`. If their mean duration is slow, returns it; the caller must then
@@ -243,12 +243,12 @@ impl Stats {
     }
 
     /// Logs one command of a slow run.
-    pub fn log_slow(&mut self, done: &Done<'_>) {
-        self.log.consider(&self.index[done.id], done);
+    pub fn log_slow(&mut self, executed: &ExecutedCommand<'_>) {
+        self.log.record(&self.index[executed.id], executed);
     }
 
     /// Drains the hit and miss counters of the databases.
-    pub fn gather(&mut self, dbs: &mut Databases) {
+    pub fn collect_lookups(&mut self, dbs: &mut Databases) {
         for db in dbs.iter_mut() {
             let (hits, misses) = db.take_hits_and_misses();
             self.keyspace.hits += hits;
@@ -275,43 +275,43 @@ impl Stats {
             batch_micros: batches.micros(),
         };
         self.rates.sample(elapsed, readings);
-        self.note_memory(memory::used(), now_ms);
+        self.update_peak(memory::used(), now_ms);
     }
 
     /// Updates the memory peak.
-    pub fn note_memory(&mut self, used: usize, now_ms: i64) {
+    pub fn update_peak(&mut self, used: usize, now_ms: i64) {
         if used > self.peak.0 {
             self.peak = (used, now_ms);
         }
     }
 
     /// Records whether memory is currently over `maxmemory`.
-    pub fn note_excess(&mut self, is_above: bool, now_ms: i64) {
+    pub fn record_over_limit(&mut self, is_above: bool, now_ms: i64) {
         let keyspace = &mut self.keyspace;
-        match (is_above, keyspace.excess_since_ms) {
-            (true, None) => keyspace.excess_since_ms = Some(now_ms),
+        match (is_above, keyspace.over_limit_since_ms) {
+            (true, None) => keyspace.over_limit_since_ms = Some(now_ms),
             (false, Some(since)) => {
-                keyspace.excess_ms += u64::try_from(now_ms - since).unwrap_or(0);
-                keyspace.excess_since_ms = None;
+                keyspace.over_limit_ms += u64::try_from(now_ms - since).unwrap_or(0);
+                keyspace.over_limit_since_ms = None;
             }
             _ => {}
         }
     }
 
     /// Implements CONFIG RESETSTAT. Keeps the command logs, latency events and memory peak.
-    pub fn reset(&mut self, zero: Baseline, dbs: &mut Databases) {
-        self.gather(dbs);
+    pub fn reset(&mut self, baseline: Baseline, dbs: &mut Databases) {
+        self.collect_lookups(dbs);
         self.commands.reset();
         self.errors = ErrorStats::default();
         self.rates = Rates::default();
         self.meter.batches = Batches::default();
         self.keyspace = Keyspace {
-            excess_since_ms: self.keyspace.excess_since_ms,
+            over_limit_since_ms: self.keyspace.over_limit_since_ms,
             ..Keyspace::default()
         };
         self.evicted_clients = 0;
-        self.batches_of_others = 0;
-        self.zero = zero;
+        self.secondary_batches = 0;
+        self.baseline = baseline;
     }
 }
 

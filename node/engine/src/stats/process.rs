@@ -1,7 +1,7 @@
 //! Process and host statistics from the operating system, and thread scheduling.
 #![expect(
     unsafe_code,
-    reason = "the calls of the system have no safe form in std"
+    reason = "std has no safe wrappers for these system calls"
 )]
 
 use std::fs;
@@ -37,11 +37,11 @@ impl CpuTime {
         return None;
     }
 
-    fn of(who: libc::c_int) -> CpuTime {
+    fn of(target: libc::c_int) -> CpuTime {
         let mut usage = MaybeUninit::<libc::rusage>::zeroed();
         // SAFETY: the call writes a `rusage` into memory of that size; all zeros are a valid one if it fails.
         let usage = unsafe {
-            libc::getrusage(who, usage.as_mut_ptr());
+            libc::getrusage(target, usage.as_mut_ptr());
             usage.assume_init()
         };
         CpuTime {
@@ -66,8 +66,8 @@ impl ThreadClock {
     pub fn of_this_thread() -> Option<ThreadClock> {
         let mut clock = 0;
         // SAFETY: the calling thread is alive, and `clock` is valid for writes.
-        let failure = unsafe { libc::pthread_getcpuclockid(libc::pthread_self(), &raw mut clock) };
-        (failure == 0).then_some(ThreadClock(clock))
+        let result = unsafe { libc::pthread_getcpuclockid(libc::pthread_self(), &raw mut clock) };
+        (result == 0).then_some(ThreadClock(clock))
     }
 
     /// Returns `None`: thread clocks are supported only on Linux.
@@ -83,10 +83,10 @@ impl ThreadClock {
             tv_nsec: 0,
         };
         // SAFETY: `time` is valid for writes. The clock of an exited thread yields an error, not undefined behavior.
-        let failure = unsafe { libc::clock_gettime(self.0, &raw mut time) };
+        let result = unsafe { libc::clock_gettime(self.0, &raw mut time) };
         let seconds = u64::try_from(time.tv_sec).ok()?;
         let nanos = u32::try_from(time.tv_nsec).ok()?;
-        (failure == 0).then(|| Duration::new(seconds, nanos))
+        (result == 0).then(|| Duration::new(seconds, nanos))
     }
 }
 
@@ -95,7 +95,7 @@ impl ThreadClock {
 pub struct ThreadTimes {
     clock: ThreadClock,
     /// Path of the thread's `schedstat` file.
-    schedule: PathBuf,
+    schedstat: PathBuf,
 }
 
 impl ThreadTimes {
@@ -104,7 +104,7 @@ impl ThreadTimes {
         let thread = fs::read_link("/proc/thread-self").ok()?;
         let times = ThreadTimes {
             clock: ThreadClock::of_this_thread()?,
-            schedule: Path::new("/proc").join(thread).join("schedstat"),
+            schedstat: Path::new("/proc").join(thread).join("schedstat"),
         };
         times.busy().map(|_| times)
     }
@@ -112,7 +112,7 @@ impl ThreadTimes {
     /// Returns the total time that the thread was running or runnable, or `None` if it has exited.
     pub fn busy(&self) -> Option<Duration> {
         // The fields are run time (ns), run-queue wait time (ns) and time slices.
-        let text = fs::read_to_string(&self.schedule).ok()?;
+        let text = fs::read_to_string(&self.schedstat).ok()?;
         let waited = text.split(' ').nth(1)?.parse().ok()?;
         Some(self.clock.time()? + Duration::from_nanos(waited))
     }
@@ -120,10 +120,10 @@ impl ThreadTimes {
 
 /// Stops the calling thread from preempting other threads on wakeup. It waits until the running thread blocks or uses
 /// up its time slice.
-pub fn preempt_nobody() {
+pub fn disable_wakeup_preemption() {
     #[cfg(target_os = "linux")]
     if may_set_priorities() {
-        use_idle_processors();
+        set_batch_policy();
     }
 }
 
@@ -164,11 +164,11 @@ fn may_set_priorities() -> bool {
 }
 
 #[cfg(target_os = "linux")]
-fn use_idle_processors() {
+fn set_batch_policy() {
     // SAFETY: a zeroed `sched_param` is valid for SCHED_BATCH, and the call affects only this thread.
     unsafe {
-        let nothing: libc::sched_param = std::mem::zeroed();
-        libc::sched_setscheduler(0, libc::SCHED_BATCH, &raw const nothing);
+        let param: libc::sched_param = std::mem::zeroed();
+        libc::sched_setscheduler(0, libc::SCHED_BATCH, &raw const param);
     }
 }
 
@@ -177,27 +177,27 @@ fn use_idle_processors() {
 pub fn idle_time() -> Option<Duration> {
     let mut usable = MaybeUninit::<libc::cpu_set_t>::zeroed();
     // SAFETY: the call writes at most `size` bytes, and a zeroed `cpu_set_t` is the valid empty set.
-    let (failure, usable) = unsafe {
+    let (result, usable) = unsafe {
         let size = size_of::<libc::cpu_set_t>();
-        let failure = libc::sched_getaffinity(0, size, usable.as_mut_ptr());
-        (failure, usable.assume_init())
+        let result = libc::sched_getaffinity(0, size, usable.as_mut_ptr());
+        (result, usable.assume_init())
     };
-    if failure != 0 {
+    if result != 0 {
         return None;
     }
-    let is_usable = |processor: usize| {
-        let most = usize::try_from(libc::CPU_SETSIZE).unwrap_or(0);
+    let is_usable = |cpu: usize| {
+        let set_size = usize::try_from(libc::CPU_SETSIZE).unwrap_or(0);
         // SAFETY: the index is below `CPU_SETSIZE`.
-        processor < most && unsafe { libc::CPU_ISSET(processor, &usable) }
+        cpu < set_size && unsafe { libc::CPU_ISSET(cpu, &usable) }
     };
     let text = fs::read_to_string("/proc/stat").ok()?;
     let idle = |line: &str| {
-        let (processor, times) = line.strip_prefix("cpu")?.split_once(' ')?;
+        let (cpu, times) = line.strip_prefix("cpu")?.split_once(' ')?;
         // Skips the aggregate first line, which has no CPU number.
-        let counts = is_usable(processor.parse().ok()?);
+        let is_included = is_usable(cpu.parse().ok()?);
         // The columns are user, nice, system and idle.
         let ticks: u64 = times.split(' ').nth(3)?.parse().ok()?;
-        counts.then_some(ticks)
+        is_included.then_some(ticks)
     };
     let ticks: u64 = text.lines().filter_map(idle).sum();
     // SAFETY: `sysconf` only reads a system constant.
@@ -264,7 +264,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_shows_in_the_times_of_process_and_thread() {
+    fn cpu_times_advance_with_work() {
         let (before, thread) = (CpuTime::of_process(), CpuTime::of_thread());
         let spent = |a: CpuTime, b: CpuTime| (b.user + b.system) - (a.user + a.system);
         let mut rounds = 0u64;
@@ -278,23 +278,23 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn a_thread_is_watched_by_another_until_it_ends() {
-        let (tell, told) = std::sync::mpsc::channel();
-        let (end, ends) = std::sync::mpsc::channel::<()>();
+    fn thread_clock_is_readable_until_exit() {
+        let (clock_tx, clock_rx) = std::sync::mpsc::channel();
+        let (stop_tx, stop_rx) = std::sync::mpsc::channel::<()>();
         let thread = std::thread::spawn(move || {
-            let clock = ThreadClock::of_this_thread().expect("Linux has such clocks");
-            let start = clock.time().expect("the thread runs");
+            let clock = ThreadClock::of_this_thread().expect("Linux has thread clocks");
+            let start = clock.time().expect("thread is alive");
             let mut rounds = 0u64;
-            while clock.time().expect("it still runs") < start + Duration::from_millis(5) {
+            while clock.time().expect("thread is alive") < start + Duration::from_millis(5) {
                 rounds = std::hint::black_box(rounds + 1);
             }
-            tell.send(clock).expect("the other waits");
-            ends.recv().expect("the other ends it")
+            clock_tx.send(clock).expect("send clock");
+            stop_rx.recv().expect("receive stop signal")
         });
-        let clock = told.recv().expect("the thread tells");
-        assert!(clock.time().expect("it waits") >= Duration::from_millis(5));
-        end.send(()).expect("the thread waits");
-        thread.join().expect("it ends");
+        let clock = clock_rx.recv().expect("receive clock");
+        assert!(clock.time().expect("thread is alive") >= Duration::from_millis(5));
+        stop_tx.send(()).expect("send stop signal");
+        thread.join().expect("join thread");
         // The kernel may keep the clock alive briefly after `join` returns.
         let joined = std::time::Instant::now();
         while clock.time().is_some() {
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn the_system_has_a_name_of_three_words() {
+    fn system_name_has_three_parts() {
         let name = system_name();
         assert!(name.split(' ').count() >= 3, "{name}");
     }

@@ -72,8 +72,8 @@ impl Rates {
 impl Rate {
     fn sample(&mut self, elapsed: Duration, reading: u64) {
         if let Some(last) = self.last {
-            let happened = reading.saturating_sub(last) as f64;
-            self.per_second[self.next] = (happened / elapsed.as_secs_f64().max(1e-3)) as u64;
+            let delta = reading.saturating_sub(last) as f64;
+            self.per_second[self.next] = (delta / elapsed.as_secs_f64().max(1e-3)) as u64;
             self.next = (self.next + 1) % SAMPLES;
         }
         self.last = Some(reading);
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_steady_stream_has_its_rate_after_sixteen_samples() {
+    fn steady_rate_converges_after_sixteen_samples() {
         let mut rates = Rates::default();
         for n in 0..=16 {
             let now = Readings {
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_reading_and_a_silence_are_no_rate() {
+    fn rate_is_zero_initially_and_when_idle() {
         let mut rates = Rates::default();
         rates.sample(Duration::from_millis(100), readings(1_000_000));
         assert_eq!(rates.commands(), 0);

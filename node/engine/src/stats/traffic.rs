@@ -6,7 +6,7 @@ use super::bump;
 
 #[derive(Debug)]
 pub struct Traffic {
-    cells: Box<[Cell]>,
+    cells: Box<[ThreadCounters]>,
     /// Accepted and rejected connections, counted by the listener.
     pub listeners: ConnectionCounters,
     /// Commands executed since the last reset, as last published by the first shard for threads that must not wait for
@@ -17,7 +17,7 @@ pub struct Traffic {
 /// The counters of one thread, which is their only writer. Aligned to avoid false sharing.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-pub struct Cell {
+pub struct ThreadCounters {
     bytes_in: AtomicU64,
     bytes_out: AtomicU64,
     reads: AtomicU64,
@@ -64,7 +64,7 @@ pub struct Totals {
 impl Traffic {
     /// Creates counters for `threads` worker threads.
     pub fn new(threads: usize) -> Self {
-        let cells = std::iter::repeat_with(Cell::default).take(threads.max(1));
+        let cells = std::iter::repeat_with(ThreadCounters::default).take(threads.max(1));
         Traffic {
             cells: cells.collect(),
             listeners: ConnectionCounters::default(),
@@ -73,7 +73,7 @@ impl Traffic {
     }
 
     /// Returns the counters of thread `worker`. Only that thread may update them.
-    pub fn of(&self, worker: usize) -> &Cell {
+    pub fn for_worker(&self, worker: usize) -> &ThreadCounters {
         &self.cells[worker % self.cells.len()]
     }
 
@@ -101,7 +101,7 @@ impl Traffic {
     }
 }
 
-impl Cell {
+impl ThreadCounters {
     /// Counts a socket read.
     #[inline]
     pub fn read(&self, bytes: u64) {
@@ -166,20 +166,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cells_of_all_threads_add_up() {
+    fn totals_sum_all_threads() {
         let traffic = Traffic::new(2);
-        traffic.of(0).read(100);
-        traffic.of(1).read(20);
-        traffic.of(1).wrote(7);
+        traffic.for_worker(0).read(100);
+        traffic.for_worker(1).read(20);
+        traffic.for_worker(1).wrote(7);
         traffic.listeners.accept();
         let totals = traffic.totals();
         assert_eq!((totals.bytes_in, totals.reads), (120, 2));
         assert_eq!((totals.threaded_reads, totals.threaded_writes), (1, 1));
-        traffic.of(0).read(1);
-        let gained = traffic.totals().since(totals);
-        assert_eq!(
-            (gained.bytes_in, gained.bytes_out, gained.accepted),
-            (1, 0, 0)
-        );
+        traffic.for_worker(0).read(1);
+        let delta = traffic.totals().since(totals);
+        assert_eq!((delta.bytes_in, delta.bytes_out, delta.accepted), (1, 0, 0));
     }
 }

@@ -37,7 +37,7 @@ unsafe fn argument(state: State, index: c_int) -> u32 {
     (x + SHIFT).to_bits() as u32
 }
 
-unsafe fn answer(state: State, n: u32) -> c_int {
+unsafe fn push_result(state: State, n: u32) -> c_int {
     // SAFETY: one value is pushed.
     unsafe { ffi::lua_pushnumber(state, f64::from(n as i32)) };
     1
@@ -45,17 +45,17 @@ unsafe fn answer(state: State, n: u32) -> c_int {
 
 unsafe extern "C-unwind" fn tobit(state: State) -> c_int {
     // SAFETY: see `argument`.
-    unsafe { answer(state, argument(state, 1)) }
+    unsafe { push_result(state, argument(state, 1)) }
 }
 
 unsafe extern "C-unwind" fn bnot(state: State) -> c_int {
     // SAFETY: see `argument`.
-    unsafe { answer(state, !argument(state, 1)) }
+    unsafe { push_result(state, !argument(state, 1)) }
 }
 
 unsafe extern "C-unwind" fn bswap(state: State) -> c_int {
     // SAFETY: see `argument`.
-    unsafe { answer(state, argument(state, 1).swap_bytes()) }
+    unsafe { push_result(state, argument(state, 1).swap_bytes()) }
 }
 
 unsafe fn fold(state: State, apply: fn(u32, u32) -> u32) -> c_int {
@@ -65,7 +65,7 @@ unsafe fn fold(state: State, apply: fn(u32, u32) -> u32) -> c_int {
         for index in 2..=ffi::lua_gettop(state) {
             n = apply(n, argument(state, index));
         }
-        answer(state, n)
+        push_result(state, n)
     }
 }
 
@@ -88,7 +88,7 @@ unsafe fn shift(state: State, apply: fn(u32, u32) -> u32) -> c_int {
     // SAFETY: see `argument`.
     unsafe {
         let (n, by) = (argument(state, 1), argument(state, 2) & 31);
-        answer(state, apply(n, by))
+        push_result(state, apply(n, by))
     }
 }
 

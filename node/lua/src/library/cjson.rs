@@ -38,14 +38,14 @@ struct Settings {
     /// Significant digits of encoded numbers.
     precision: i32,
     keep_buffer: bool,
-    encode_invalid: Invalid,
+    encode_invalid: NonFinite,
     /// Whether the decoder accepts NaN, infinities and hexadecimal numbers.
     decode_invalid: bool,
 }
 
 /// How NaN and infinities are encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Invalid {
+enum NonFinite {
     Error,
     AsText,
     Null,
@@ -59,7 +59,7 @@ const DEFAULT: Settings = Settings {
     decode_max_depth: 1000,
     precision: 14,
     keep_buffer: true,
-    encode_invalid: Invalid::Error,
+    encode_invalid: NonFinite::Error,
     decode_invalid: true,
 };
 
@@ -118,7 +118,7 @@ unsafe extern "C-unwind" fn new(state: State) -> c_int {
 }
 
 /// Pads the arguments to `count` with `nil`. Raises an error if there are more.
-unsafe fn take_arguments(state: State, count: c_int) {
+unsafe fn pad_arguments(state: State, count: c_int) {
     // SAFETY: only adjusts the stack top.
     unsafe {
         if ffi::lua_gettop(state) > count {
@@ -129,17 +129,17 @@ unsafe fn take_arguments(state: State, count: c_int) {
 }
 
 /// Sets an integer option from argument `index`, if given, and pushes its value.
-unsafe fn number_option(state: State, index: c_int, setting: *mut i32, (least, most): (i32, i32)) {
+unsafe fn number_option(state: State, index: c_int, setting: *mut i32, (min, max): (i32, i32)) {
     // SAFETY: the caller passes a valid `setting` pointer.
     unsafe {
         if ffi::lua_type(state, index) > ffi::LUA_TNIL {
             let value = ffi::luaL_checkinteger(state, index);
             match i32::try_from(value) {
-                Ok(value) if (least..=most).contains(&value) => *setting = value,
-                _ => raw::bad_argument_of(
+                Ok(value) if (min..=max).contains(&value) => *setting = value,
+                _ => raw::bad_argument_owned(
                     state,
                     index,
-                    format!("expected integer between {least} and {most}"),
+                    format!("expected integer between {min} and {max}"),
                 ),
             }
         }
@@ -148,7 +148,7 @@ unsafe fn number_option(state: State, index: c_int, setting: *mut i32, (least, m
 }
 
 /// Sets a boolean option from argument `index` (`true`, `false`, `"on"` or `"off"`), if given, and pushes its value.
-unsafe fn switch_option(state: State, index: c_int, setting: *mut bool) {
+unsafe fn bool_option(state: State, index: c_int, setting: *mut bool) {
     // SAFETY: the caller passes a valid `setting` pointer.
     unsafe {
         if ffi::lua_type(state, index) > ffi::LUA_TNIL {
@@ -166,9 +166,9 @@ unsafe fn switch_option(state: State, index: c_int, setting: *mut bool) {
 unsafe extern "C-unwind" fn encode_sparse_array(state: State) -> c_int {
     // SAFETY: the settings upvalue is valid, and three results are pushed.
     unsafe {
-        take_arguments(state, 3);
+        pad_arguments(state, 3);
         let settings: *mut Settings = settings(state);
-        switch_option(state, 1, &raw mut (*settings).sparse_convert);
+        bool_option(state, 1, &raw mut (*settings).sparse_convert);
         number_option(state, 2, &raw mut (*settings).sparse_ratio, (0, i32::MAX));
         number_option(state, 3, &raw mut (*settings).sparse_safe, (0, i32::MAX));
     }
@@ -178,7 +178,7 @@ unsafe extern "C-unwind" fn encode_sparse_array(state: State) -> c_int {
 unsafe extern "C-unwind" fn encode_max_depth(state: State) -> c_int {
     // SAFETY: the settings upvalue is valid, and one result is pushed.
     unsafe {
-        take_arguments(state, 1);
+        pad_arguments(state, 1);
         number_option(
             state,
             1,
@@ -192,7 +192,7 @@ unsafe extern "C-unwind" fn encode_max_depth(state: State) -> c_int {
 unsafe extern "C-unwind" fn decode_max_depth(state: State) -> c_int {
     // SAFETY: the settings upvalue is valid, and one result is pushed.
     unsafe {
-        take_arguments(state, 1);
+        pad_arguments(state, 1);
         number_option(
             state,
             1,
@@ -206,7 +206,7 @@ unsafe extern "C-unwind" fn decode_max_depth(state: State) -> c_int {
 unsafe extern "C-unwind" fn encode_number_precision(state: State) -> c_int {
     // SAFETY: the settings upvalue is valid, and one result is pushed.
     unsafe {
-        take_arguments(state, 1);
+        pad_arguments(state, 1);
         number_option(state, 1, &raw mut settings(state).precision, (1, 14));
     }
     1
@@ -215,8 +215,8 @@ unsafe extern "C-unwind" fn encode_number_precision(state: State) -> c_int {
 unsafe extern "C-unwind" fn encode_keep_buffer(state: State) -> c_int {
     // SAFETY: the settings upvalue is valid, and one result is pushed.
     unsafe {
-        take_arguments(state, 1);
-        switch_option(state, 1, &raw mut settings(state).keep_buffer);
+        pad_arguments(state, 1);
+        bool_option(state, 1, &raw mut settings(state).keep_buffer);
     }
     1
 }
@@ -224,8 +224,8 @@ unsafe extern "C-unwind" fn encode_keep_buffer(state: State) -> c_int {
 unsafe extern "C-unwind" fn decode_invalid_numbers(state: State) -> c_int {
     // SAFETY: the settings upvalue is valid, and one result is pushed.
     unsafe {
-        take_arguments(state, 1);
-        switch_option(state, 1, &raw mut settings(state).decode_invalid);
+        pad_arguments(state, 1);
+        bool_option(state, 1, &raw mut settings(state).decode_invalid);
     }
     1
 }
@@ -233,19 +233,19 @@ unsafe extern "C-unwind" fn decode_invalid_numbers(state: State) -> c_int {
 unsafe extern "C-unwind" fn encode_invalid_numbers(state: State) -> c_int {
     // SAFETY: the settings upvalue is valid, and one result is pushed.
     unsafe {
-        take_arguments(state, 1);
+        pad_arguments(state, 1);
         let setting = &raw mut settings(state).encode_invalid;
         if raw::string(state, 1) == Some(b"null") {
-            *setting = Invalid::Null;
+            *setting = NonFinite::Null;
         } else {
-            let mut is_on = *setting == Invalid::AsText;
-            let was_null = *setting == Invalid::Null && ffi::lua_type(state, 1) <= ffi::LUA_TNIL;
-            switch_option(state, 1, &raw mut is_on);
+            let mut is_on = *setting == NonFinite::AsText;
+            let was_null = *setting == NonFinite::Null && ffi::lua_type(state, 1) <= ffi::LUA_TNIL;
+            bool_option(state, 1, &raw mut is_on);
             if !was_null {
                 *setting = if is_on {
-                    Invalid::AsText
+                    NonFinite::AsText
                 } else {
-                    Invalid::Error
+                    NonFinite::Error
                 };
                 return 1;
             }

@@ -11,7 +11,7 @@ use crate::vm::raw;
 use crate::vm::raw::{Function, State, call_guarded};
 
 /// First byte of precompiled Lua bytecode.
-pub(crate) const COMPILED: u8 = 0x1b;
+pub(crate) const BYTECODE_MARKER: u8 = 0x1b;
 
 pub(super) unsafe fn install(state: State, globals: c_int) {
     // SAFETY: the standard libraries are loaded in the VM's original globals.
@@ -43,21 +43,23 @@ unsafe extern "C-unwind" fn pcall(state: State) -> c_int {
     unsafe {
         ffi::luaL_checkany(state, 1);
         let arguments = ffi::lua_gettop(state) - 1;
-        let is_done = ffi::lua_pcall(state, arguments, ffi::LUA_MULTRET, 0) == ffi::LUA_OK;
-        if !is_done {
+        let succeeded = ffi::lua_pcall(state, arguments, ffi::LUA_MULTRET, 0) == ffi::LUA_OK;
+        if !succeeded {
             // The error may have interrupted an encoder, and the script may need that memory.
-            Exchange::of_machine(state).scratch.release(Heap::of(state));
+            Exchange::from_registry(state)
+                .scratch
+                .release(Heap::of(state));
         }
         // The results may fill the stack.
         ffi::luaL_checkstack_(state, 1, c"too many results".as_ptr());
-        if !is_done && ffi::lua_type(state, -1) == ffi::LUA_TTABLE {
+        if !succeeded && ffi::lua_type(state, -1) == ffi::LUA_TTABLE {
             raw::get(state, -1, b"err");
             match ffi::lua_isstring(state, -1) {
                 0 => ffi::lua_pop(state, 1),
                 _ => ffi::lua_replace(state, -2),
             }
         }
-        ffi::lua_pushboolean(state, c_int::from(is_done));
+        ffi::lua_pushboolean(state, c_int::from(succeeded));
         ffi::lua_insert(state, 1);
         ffi::lua_gettop(state)
     }
@@ -123,7 +125,7 @@ unsafe fn compile(state: State, text: c_int, name: c_int) -> c_int {
         let source = raw::check_string(state, text);
         let is_named = ffi::lua_type(state, name) > ffi::LUA_TNIL;
         let name = raw::check_string(state, if is_named { name } else { text });
-        if source.first() == Some(&COMPILED) {
+        if source.first() == Some(&BYTECODE_MARKER) {
             ffi::lua_pushnil(state);
             raw::push(state, b"compiled chunks cannot be loaded");
             return 2;

@@ -3,9 +3,9 @@
 mod bit;
 pub(crate) mod cjson;
 mod cmsgpack;
-pub(crate) mod dice;
 pub(crate) mod guards;
 pub(crate) mod patterns;
+pub(crate) mod random;
 mod strings;
 mod structs;
 
@@ -28,7 +28,7 @@ pub(crate) unsafe fn install(state: State, globals: c_int, exchange: *mut Exchan
         cjson::install(state, globals, exchange);
         cmsgpack::install(state, globals, exchange);
         structs::install(state, globals, exchange);
-        dice::install(state, globals, exchange);
+        random::install(state, globals, exchange);
         strings::install(state, globals, exchange);
         guards::install(state, globals);
     }

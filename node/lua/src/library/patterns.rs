@@ -1,21 +1,21 @@
 //! An interruptible Lua 5.1 pattern matcher. The stock matcher can backtrack almost indefinitely and cannot be stopped.
 //! This one counts steps, so a script can yield or be killed during a match.
 
-use crate::vm::exchange::Choice;
+use crate::vm::exchange::ChoicePoint;
 
 /// Maximum number of captures in a pattern.
 const CAPTURES_MAX: usize = 32;
 /// Steps between interrupt checks.
-const STEPS: u32 = 10_000;
+const CHECK_INTERVAL: u32 = 10_000;
 const ESCAPE: u8 = b'%';
 
 /// The reason that matching was aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub(crate) enum MatchError {
     /// The pattern is invalid.
     Malformed(&'static str),
     /// The script must abort.
-    Ended,
+    Aborted,
 }
 
 /// The length of a capture.
@@ -48,27 +48,27 @@ pub(crate) struct Matcher<'a> {
 /// A match in progress.
 struct Search<'m, 'a, F> {
     matcher: &'m mut Matcher<'a>,
-    choices: &'m mut Vec<Choice>,
-    must_end: F,
+    choices: &'m mut Vec<ChoicePoint>,
+    should_abort: F,
 }
 
 /// Offsets into the text and the pattern.
-type Place = (usize, usize);
+type Cursor = (usize, usize);
 
 impl<'a> Matcher<'a> {
     /// Creates a matcher. As in Lua, the pattern ends at its first NUL.
     pub(crate) fn new(text: &'a [u8], pattern: &'a [u8]) -> Self {
         let end = pattern.iter().position(|byte| *byte == 0);
-        let nothing = Capture {
+        let unset = Capture {
             start: 0,
             length: Length::Open,
         };
         Matcher {
             text,
             pattern: &pattern[..end.unwrap_or(pattern.len())],
-            captures: [nothing; CAPTURES_MAX],
+            captures: [unset; CAPTURES_MAX],
             count: 0,
-            steps: STEPS,
+            steps: CHECK_INTERVAL,
         }
     }
 
@@ -88,44 +88,45 @@ impl<'a> Matcher<'a> {
     ///
     /// # Errors
     /// Fails if the pattern is malformed or the script must abort.
-    pub(crate) fn end_of_match(
+    pub(crate) fn match_at(
         &mut self,
         at: usize,
-        choices: &mut Vec<Choice>,
-        must_end: impl FnMut() -> bool,
-    ) -> Result<Option<usize>, Stop> {
+        choices: &mut Vec<ChoicePoint>,
+        should_abort: impl FnMut() -> bool,
+    ) -> Result<Option<usize>, MatchError> {
         self.count = 0;
         choices.clear();
         let mut search = Search {
             matcher: self,
             choices,
-            must_end,
+            should_abort,
         };
         search.run((at, 0))
     }
 
     /// Returns the pattern byte at `item`, or 0 past the end.
-    fn sign(&self, item: usize) -> u8 {
+    fn pattern_byte(&self, item: usize) -> u8 {
         self.pattern.get(item).copied().unwrap_or(0)
     }
 
     /// Returns the end of the character class that starts at `item`.
-    fn end_of_item(&self, item: usize) -> Result<usize, Stop> {
-        match self.sign(item) {
+    fn end_of_item(&self, item: usize) -> Result<usize, MatchError> {
+        match self.pattern_byte(item) {
             ESCAPE if item + 1 >= self.pattern.len() => {
-                Err(Stop::Malformed("malformed pattern (ends with '%')"))
+                Err(MatchError::Malformed("malformed pattern (ends with '%')"))
             }
             ESCAPE => Ok(item + 2),
             b'[' => {
-                let mut end = item + 1 + usize::from(self.sign(item + 1) == b'^');
+                let mut end = item + 1 + usize::from(self.pattern_byte(item + 1) == b'^');
                 // The first member of a set may be a literal `]`.
                 loop {
                     if end >= self.pattern.len() {
-                        return Err(Stop::Malformed("malformed pattern (missing ']')"));
+                        return Err(MatchError::Malformed("malformed pattern (missing ']')"));
                     }
-                    let is_escaped = self.sign(end) == ESCAPE && end + 1 < self.pattern.len();
+                    let is_escaped =
+                        self.pattern_byte(end) == ESCAPE && end + 1 < self.pattern.len();
                     end += 1 + usize::from(is_escaped);
-                    if self.sign(end) == b']' {
+                    if self.pattern_byte(end) == b']' {
                         return Ok(end + 1);
                     }
                 }
@@ -135,27 +136,27 @@ impl<'a> Matcher<'a> {
     }
 
     /// Returns whether the byte at `at` matches the character class at `item..end`.
-    fn fits(&self, at: usize, item: usize, end: usize) -> bool {
+    fn matches_at(&self, at: usize, item: usize, end: usize) -> bool {
         let Some(byte) = self.text.get(at).copied() else {
             return false;
         };
-        match self.sign(item) {
+        match self.pattern_byte(item) {
             b'.' => true,
-            ESCAPE => is_of_class(byte, self.sign(item + 1)),
+            ESCAPE => is_in_class(byte, self.pattern_byte(item + 1)),
             b'[' => is_in_set(byte, &self.pattern[item + 1..end - 1]),
             literal => literal == byte,
         }
     }
 
     /// Returns the index of the innermost open capture.
-    fn open_capture(&self) -> Result<usize, Stop> {
+    fn open_capture(&self) -> Result<usize, MatchError> {
         let mut captures = self.captures().iter();
         let open = captures.rposition(|capture| capture.length == Length::Open);
-        open.ok_or(Stop::Malformed("invalid pattern capture"))
+        open.ok_or(MatchError::Malformed("invalid pattern capture"))
     }
 
     /// Returns the text for a back-reference `%1` to `%9`, or `None` for a position capture.
-    fn captured(&self, digit: u8) -> Result<Option<&'a [u8]>, Stop> {
+    fn captured(&self, digit: u8) -> Result<Option<&'a [u8]>, MatchError> {
         let number = usize::from(digit).checked_sub(usize::from(b'1'));
         let capture = number.and_then(|number| self.captures().get(number));
         match capture {
@@ -163,7 +164,7 @@ impl<'a> Matcher<'a> {
             | Some(Capture {
                 length: Length::Open,
                 ..
-            }) => Err(Stop::Malformed("invalid capture index")),
+            }) => Err(MatchError::Malformed("invalid capture index")),
             Some(Capture {
                 start,
                 length: Length::Bytes(length),
@@ -174,48 +175,48 @@ impl<'a> Matcher<'a> {
 }
 
 impl<F: FnMut() -> bool> Search<'_, '_, F> {
-    fn run(&mut self, begin: Place) -> Result<Option<usize>, Stop> {
-        let mut place = begin;
+    fn run(&mut self, begin: Cursor) -> Result<Option<usize>, MatchError> {
+        let mut cursor = begin;
         loop {
             self.step()?;
-            if place.1 == self.matcher.pattern.len() {
-                return Ok(Some(place.0));
+            if cursor.1 == self.matcher.pattern.len() {
+                return Ok(Some(cursor.0));
             }
-            let next = match self.item(place)? {
+            let next = match self.item(cursor)? {
                 Some(next) => Some(next),
-                None => self.back()?,
+                None => self.backtrack()?,
             };
             match next {
-                Some(next) => place = next,
+                Some(next) => cursor = next,
                 None => return Ok(None),
             }
         }
     }
 
     /// Counts one step and periodically checks for an interrupt.
-    fn step(&mut self) -> Result<(), Stop> {
+    fn step(&mut self) -> Result<(), MatchError> {
         self.matcher.steps -= 1;
         if self.matcher.steps > 0 {
             return Ok(());
         }
-        self.matcher.steps = STEPS;
-        match (self.must_end)() {
-            true => Err(Stop::Ended),
+        self.matcher.steps = CHECK_INTERVAL;
+        match (self.should_abort)() {
+            true => Err(MatchError::Aborted),
             false => Ok(()),
         }
     }
 
     /// Matches one pattern item. Returns the next position, or `None` on a mismatch.
-    fn item(&mut self, (at, item): Place) -> Result<Option<Place>, Stop> {
-        let second = self.matcher.sign(item + 1);
-        match self.matcher.sign(item) {
+    fn item(&mut self, (at, item): Cursor) -> Result<Option<Cursor>, MatchError> {
+        let second = self.matcher.pattern_byte(item + 1);
+        match self.matcher.pattern_byte(item) {
             b'(' if second == b')' => self.open((at, item + 2), Length::Position),
             b'(' => self.open((at, item + 1), Length::Open),
             b')' => {
                 let open = self.matcher.open_capture()?;
                 let capture = &mut self.matcher.captures[open];
                 capture.length = Length::Bytes(at - capture.start);
-                self.choices.push(Choice::Closed(open));
+                self.choices.push(ChoicePoint::Closed(open));
                 Ok(Some((at, item + 1)))
             }
             b'$' if item + 1 == self.matcher.pattern.len() => {
@@ -234,71 +235,72 @@ impl<F: FnMut() -> bool> Search<'_, '_, F> {
         }
     }
 
-    fn open(&mut self, next: Place, length: Length) -> Result<Option<Place>, Stop> {
+    fn open(&mut self, next: Cursor, length: Length) -> Result<Option<Cursor>, MatchError> {
         let count = self.matcher.count;
         if count == CAPTURES_MAX {
-            return Err(Stop::Malformed("too many captures"));
+            return Err(MatchError::Malformed("too many captures"));
         }
         self.matcher.captures[count] = Capture {
             start: next.0,
             length,
         };
         self.matcher.count += 1;
-        self.choices.push(Choice::Opened);
+        self.choices.push(ChoicePoint::Opened);
         Ok(Some(next))
     }
 
     /// Matches a character class with an optional quantifier.
-    fn repeated(&mut self, at: usize, item: usize) -> Result<Option<Place>, Stop> {
+    fn repeated(&mut self, at: usize, item: usize) -> Result<Option<Cursor>, MatchError> {
         let end = self.matcher.end_of_item(item)?;
-        let fits = self.matcher.fits(at, item, end);
-        match self.matcher.sign(end) {
-            b'?' if fits => {
-                self.choices.push(Choice::Other { at, item: end + 1 });
+        let matches_at = self.matcher.matches_at(at, item, end);
+        match self.matcher.pattern_byte(end) {
+            b'?' if matches_at => {
+                self.choices
+                    .push(ChoicePoint::Alternative { at, item: end + 1 });
                 Ok(Some((at + 1, end + 1)))
             }
             b'?' => Ok(Some((at, end + 1))),
-            b'*' => self.most(at, item, end).map(Some),
-            b'+' if fits => self.most(at + 1, item, end).map(Some),
+            b'*' => self.match_greedy(at, item, end).map(Some),
+            b'+' if matches_at => self.match_greedy(at + 1, item, end).map(Some),
             b'-' => {
-                self.choices.push(Choice::More { at, item, end });
+                self.choices.push(ChoicePoint::Lazy { at, item, end });
                 Ok(Some((at, end + 1)))
             }
             b'+' => Ok(None),
-            _ => Ok(fits.then_some((at + 1, end))),
+            _ => Ok(matches_at.then_some((at + 1, end))),
         }
     }
 
-    fn most(&mut self, least: usize, item: usize, end: usize) -> Result<Place, Stop> {
-        let mut at = least;
-        while self.matcher.fits(at, item, end) {
+    fn match_greedy(&mut self, min: usize, item: usize, end: usize) -> Result<Cursor, MatchError> {
+        let mut at = min;
+        while self.matcher.matches_at(at, item, end) {
             self.step()?;
             at += 1;
         }
         let item = end + 1;
-        if at > least {
-            self.choices.push(Choice::Less { least, at, item });
+        if at > min {
+            self.choices.push(ChoicePoint::Greedy { min, at, item });
         }
         Ok((at, item))
     }
 
     /// Matches `%bxy`: a balanced span from `x` to `y`.
-    fn balanced(&mut self, at: usize, signs: usize) -> Result<Option<Place>, Stop> {
-        let [begin, end] = [signs, signs + 1].map(|item| self.matcher.sign(item));
+    fn balanced(&mut self, at: usize, delimiters: usize) -> Result<Option<Cursor>, MatchError> {
+        let [begin, end] = [delimiters, delimiters + 1].map(|item| self.matcher.pattern_byte(item));
         if end == 0 {
-            return Err(Stop::Malformed("unbalanced pattern"));
+            return Err(MatchError::Malformed("unbalanced pattern"));
         }
         let text = self.matcher.text;
         if text.get(at) != Some(&begin) {
             return Ok(None);
         }
         let mut depth = 1_usize;
-        for (behind, byte) in (at + 2..).zip(&text[at + 1..]) {
+        for (after, byte) in (at + 2..).zip(&text[at + 1..]) {
             self.step()?;
             if *byte == end {
                 depth -= 1;
                 if depth == 0 {
-                    return Ok(Some((behind, signs + 2)));
+                    return Ok(Some((after, delimiters + 2)));
                 }
             } else if *byte == begin {
                 depth += 1;
@@ -309,39 +311,39 @@ impl<F: FnMut() -> bool> Search<'_, '_, F> {
 
     /// Matches `%f[set]`: the current byte is in the set and the previous one is not. Bytes outside the text count as
     /// NUL.
-    fn frontier(&mut self, at: usize, item: usize) -> Result<Option<Place>, Stop> {
+    fn frontier(&mut self, at: usize, item: usize) -> Result<Option<Cursor>, MatchError> {
         let matcher = &*self.matcher;
-        if matcher.sign(item) != b'[' {
+        if matcher.pattern_byte(item) != b'[' {
             let reason = "missing '[' after '%f' in pattern";
-            return Err(Stop::Malformed(reason));
+            return Err(MatchError::Malformed(reason));
         }
         let end = matcher.end_of_item(item)?;
         let set = &matcher.pattern[item + 1..end - 1];
         let byte = |at: usize| matcher.text.get(at).copied().unwrap_or(0);
         let before = at.checked_sub(1).map_or(0, byte);
-        let is_here = !is_in_set(before, set) && is_in_set(byte(at), set);
-        Ok(is_here.then_some((at, end)))
+        let matched = !is_in_set(before, set) && is_in_set(byte(at), set);
+        Ok(matched.then_some((at, end)))
     }
 
     /// Backtracks to the next alternative, or returns `None` if there is none.
-    fn back(&mut self) -> Result<Option<Place>, Stop> {
+    fn backtrack(&mut self) -> Result<Option<Cursor>, MatchError> {
         while let Some(choice) = self.choices.pop() {
             self.step()?;
             match choice {
-                Choice::Opened => self.matcher.count -= 1,
-                Choice::Closed(number) => self.matcher.captures[number].length = Length::Open,
-                Choice::Other { at, item } => return Ok(Some((at, item))),
-                Choice::Less { least, at, item } => {
+                ChoicePoint::Opened => self.matcher.count -= 1,
+                ChoicePoint::Closed(number) => self.matcher.captures[number].length = Length::Open,
+                ChoicePoint::Alternative { at, item } => return Ok(Some((at, item))),
+                ChoicePoint::Greedy { min, at, item } => {
                     let at = at - 1;
-                    if at > least {
-                        self.choices.push(Choice::Less { least, at, item });
+                    if at > min {
+                        self.choices.push(ChoicePoint::Greedy { min, at, item });
                     }
                     return Ok(Some((at, item)));
                 }
-                Choice::More { at, item, end } => {
-                    if self.matcher.fits(at, item, end) {
+                ChoicePoint::Lazy { at, item, end } => {
+                    if self.matcher.matches_at(at, item, end) {
                         let at = at + 1;
-                        self.choices.push(Choice::More { at, item, end });
+                        self.choices.push(ChoicePoint::Lazy { at, item, end });
                         return Ok(Some((at, end + 1)));
                     }
                 }
@@ -352,8 +354,8 @@ impl<F: FnMut() -> bool> Search<'_, '_, F> {
 }
 
 /// Tests a class such as `%a`. Any other escaped byte matches itself.
-fn is_of_class(byte: u8, class: u8) -> bool {
-    let is = match class.to_ascii_lowercase() {
+fn is_in_class(byte: u8, class: u8) -> bool {
+    let in_class = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
         b'c' => byte.is_ascii_control(),
         b'd' => byte.is_ascii_digit(),
@@ -366,7 +368,7 @@ fn is_of_class(byte: u8, class: u8) -> bool {
         b'z' => byte == 0,
         _ => return class == byte,
     };
-    is == class.is_ascii_lowercase()
+    in_class == class.is_ascii_lowercase()
 }
 
 /// Tests a set, given the bytes between `[` and `]`.
@@ -376,13 +378,13 @@ fn is_in_set(byte: u8, set: &[u8]) -> bool {
         _ => (false, set),
     };
     loop {
-        let (is_here, after) = match rest {
+        let (matched, after) = match rest {
             [] => return is_negated,
-            [ESCAPE, class, after @ ..] => (is_of_class(byte, *class), after),
+            [ESCAPE, class, after @ ..] => (is_in_class(byte, *class), after),
             [low, b'-', high, after @ ..] => ((low..=high).contains(&&byte), after),
             [literal, after @ ..] => (*literal == byte, after),
         };
-        if is_here {
+        if matched {
             return !is_negated;
         }
         rest = after;

@@ -7,7 +7,7 @@ use std::mem::MaybeUninit;
 use memchr::memmem;
 use mlua_sys as ffi;
 
-use super::patterns::{Length, Matcher, Stop};
+use super::patterns::{Length, MatchError, Matcher};
 use crate::vm::exchange::{Exchange, set_function};
 use crate::vm::raw::{Function, State};
 use crate::vm::{interrupt, raw};
@@ -17,11 +17,11 @@ const PATTERN_MAX: usize = 32 << 10;
 /// Patterns without these characters use plain substring search.
 const SPECIAL: &[u8] = b"^$*+?.([%-";
 /// `rep` builds results of up to this many bytes on the stack.
-const SHORT: usize = 1024;
+const SHORT_LEN: usize = 1024;
 /// Allocations above this many bytes trigger a GC step first.
-const LONG: usize = 64 << 10;
+const GC_THRESHOLD: usize = 64 << 10;
 /// Bytes that `rep` copies between interrupt checks.
-const COPIED: usize = 1 << 20;
+const COPY_CHUNK: usize = 1 << 20;
 
 const FUNCTIONS: [(&[u8], Function); 6] = [
     (b"find", find),
@@ -47,14 +47,14 @@ unsafe extern "C-unwind" fn find(state: State) -> c_int {
     // SAFETY: text and pattern stay on the stack.
     unsafe {
         let (text, pattern, from) = text_and_pattern(state);
-        let until_zero = pattern.split(|byte| *byte == 0).next().unwrap_or_default();
-        let is_plain = !until_zero.iter().any(|byte| SPECIAL.contains(byte));
+        let before_nul = pattern.split(|byte| *byte == 0).next().unwrap_or_default();
+        let is_plain = !before_nul.iter().any(|byte| SPECIAL.contains(byte));
         if is_plain || ffi::lua_toboolean(state, 4) != 0 {
             let Some(at) = memmem::find(&text[from..], pattern) else {
                 ffi::lua_pushnil(state);
                 return 1;
             };
-            push_place(state, from + at, from + at + pattern.len());
+            push_range(state, from + at, from + at + pattern.len());
             return 2;
         }
         let mut matcher = matcher(state, text, pattern);
@@ -62,7 +62,7 @@ unsafe extern "C-unwind" fn find(state: State) -> c_int {
             ffi::lua_pushnil(state);
             return 1;
         };
-        push_place(state, at, end);
+        push_range(state, at, end);
         2 + push_captures(state, &matcher, text, None)
     }
 }
@@ -73,7 +73,7 @@ unsafe extern "C-unwind" fn match_(state: State) -> c_int {
         let (text, pattern, from) = text_and_pattern(state);
         let mut matcher = matcher(state, text, pattern);
         match first_match(state, &mut matcher, text, from) {
-            Some(whole) => push_captures(state, &matcher, text, Some(whole)),
+            Some(full_match) => push_captures(state, &matcher, text, Some(full_match)),
             None => {
                 ffi::lua_pushnil(state);
                 1
@@ -97,7 +97,7 @@ unsafe fn text_and_pattern<'a>(state: State) -> (&'a [u8], &'a [u8], usize) {
     }
 }
 
-unsafe fn push_place(state: State, at: usize, end: usize) {
+unsafe fn push_range(state: State, at: usize, end: usize) {
     // SAFETY: only pushes two numbers.
     unsafe {
         ffi::lua_pushinteger(state, at as i64 + 1);
@@ -125,23 +125,23 @@ unsafe fn first_match(
         false => text.len(),
     };
     // SAFETY: the running function has the exchange as its first upvalue.
-    let mut ends = (from..=last).map(|at| (at, unsafe { end_of_match(state, matcher, at) }));
+    let mut ends = (from..=last).map(|at| (at, unsafe { match_at(state, matcher, at) }));
     ends.find_map(|(at, end)| Some((at, end?)))
 }
 
 /// Returns the end of the match that starts at `at`. Raises an error for a malformed pattern.
-unsafe fn end_of_match(state: State, matcher: &mut Matcher<'_>, at: usize) -> Option<usize> {
+unsafe fn match_at(state: State, matcher: &mut Matcher<'_>, at: usize) -> Option<usize> {
     // SAFETY: the buffer is restored before any error is raised, and no reference to the exchange is held across a
     // yield.
     unsafe {
         let exchange: *mut Exchange = Exchange::of(state);
         let mut choices = std::mem::take(&mut (*exchange).choices);
-        let found = matcher.end_of_match(at, &mut choices, || interrupt::must_end(exchange));
+        let found = matcher.match_at(at, &mut choices, || interrupt::should_abort(exchange));
         (*exchange).choices = choices;
         match found {
             Ok(end) => end,
-            Err(Stop::Malformed(reason)) => raw::fail(state, reason.to_owned()),
-            Err(Stop::Ended) => interrupt::end(state, exchange),
+            Err(MatchError::Malformed(reason)) => raw::fail(state, reason.to_owned()),
+            Err(MatchError::Aborted) => interrupt::abort(state, exchange),
         }
     }
 }
@@ -151,13 +151,13 @@ unsafe fn push_captures(
     state: State,
     matcher: &Matcher<'_>,
     text: &[u8],
-    whole: Option<(usize, usize)>,
+    full_match: Option<(usize, usize)>,
 ) -> c_int {
     // SAFETY: stack space is reserved first.
     unsafe {
         let count = matcher.captures().len() as c_int;
         ffi::luaL_checkstack_(state, count + 1, c"too many captures".as_ptr());
-        if let (0, Some((at, end))) = (count, whole) {
+        if let (0, Some((at, end))) = (count, full_match) {
             raw::push(state, &text[at..end]);
             return 1;
         }
@@ -208,7 +208,7 @@ unsafe extern "C-unwind" fn next_match(state: State) -> c_int {
         let pattern = raw::string(state, PATTERN).unwrap_or_default();
         let mut matcher = matcher(state, text, pattern);
         for at in ffi::lua_tointeger(state, NEXT) as usize..=text.len() {
-            let Some(end) = end_of_match(state, &mut matcher, at) else {
+            let Some(end) = match_at(state, &mut matcher, at) else {
                 continue;
             };
             // Advance by one byte after an empty match.
@@ -225,20 +225,20 @@ unsafe extern "C-unwind" fn gsub(state: State) -> c_int {
     // SAFETY: the `luaL_Buffer` uses only stack slots above the arguments, and nothing needs dropping.
     unsafe {
         let (text, pattern) = (raw::check_string(state, 1), raw::check_string(state, 2));
-        let by = ffi::lua_type(state, 3);
+        let replacement_type = ffi::lua_type(state, 3);
         // Lua truncates the count to 32 bits.
-        let most = ffi::luaL_optinteger(state, 4, text.len() as i64 + 1) as i32;
+        let max_count = ffi::luaL_optinteger(state, 4, text.len() as i64 + 1) as i32;
         if ![
             ffi::LUA_TNUMBER,
             ffi::LUA_TSTRING,
             ffi::LUA_TFUNCTION,
             ffi::LUA_TTABLE,
         ]
-        .contains(&by)
+        .contains(&replacement_type)
         {
             raw::bad_argument(state, 3, c"string/function/table expected");
         }
-        make_room(state, text.len());
+        collect_before_alloc(state, text.len());
         let mut matcher = matcher(state, text, pattern);
         let is_anchored = matcher.take_anchor();
         let mut out = MaybeUninit::<ffi::luaL_Buffer>::uninit();
@@ -246,8 +246,8 @@ unsafe extern "C-unwind" fn gsub(state: State) -> c_int {
         ffi::luaL_buffinit(state, out);
         // `copied..at` is unmatched text that has not been copied yet.
         let (mut at, mut copied, mut count) = (0, 0, 0);
-        while count < most {
-            let end = end_of_match(state, &mut matcher, at);
+        while count < max_count {
+            let end = match_at(state, &mut matcher, at);
             if let Some(end) = end {
                 count += 1;
                 add(state, out, &text[copied..at]);
@@ -274,7 +274,7 @@ unsafe extern "C-unwind" fn gsub(state: State) -> c_int {
 unsafe fn add(state: State, out: *mut ffi::luaL_Buffer, text: &[u8]) {
     // SAFETY: `luaL_addvalue` pops the pushed string.
     unsafe {
-        if text.len() < SHORT {
+        if text.len() < SHORT_LEN {
             ffi::luaL_addlstring(out, text.as_ptr().cast(), text.len());
         } else {
             raw::push(state, text);
@@ -334,13 +334,13 @@ unsafe fn add_template(
         while let Some(escape) = memchr::memchr(b'%', rest) {
             add(state, out, &rest[..escape]);
             // After a trailing `%`, Lua reads the string's terminating NUL.
-            let sign = rest.get(escape + 1).copied().unwrap_or(0);
+            let escaped = rest.get(escape + 1).copied().unwrap_or(0);
             rest = rest.get(escape + 2..).unwrap_or_default();
-            match sign {
+            match escaped {
                 b'0' => add(state, out, &text[at..end]),
                 b'1' if matcher.captures().is_empty() => add(state, out, &text[at..end]),
                 b'1'..=b'9' => {
-                    push_capture(state, matcher, text, usize::from(sign - b'1'));
+                    push_capture(state, matcher, text, usize::from(escaped - b'1'));
                     ffi::luaL_addvalue(out);
                 }
                 other => add(state, out, &[other]),
@@ -351,8 +351,8 @@ unsafe fn add_template(
 }
 
 /// Runs a proportional GC step before a large allocation, because Lua's per-allocation step is too small to keep up.
-unsafe fn make_room(state: State, bytes: usize) {
-    if bytes > LONG {
+unsafe fn collect_before_alloc(state: State, bytes: usize) {
+    if bytes > GC_THRESHOLD {
         // SAFETY: values on the stack are not collected.
         unsafe { ffi::lua_gc(state, ffi::LUA_GCSTEP, (bytes >> 10) as c_int) };
     }
@@ -371,30 +371,32 @@ unsafe extern "C-unwind" fn rep(state: State) -> c_int {
             raw::push(state, b"");
             return 1;
         }
-        if length <= SHORT {
-            let mut out = [0; SHORT];
+        if length <= SHORT_LEN {
+            let mut out = [0; SHORT_LEN];
             for part in out[..length].chunks_exact_mut(text.len()) {
                 part.copy_from_slice(text);
             }
             raw::push(state, &out[..length]);
             return 1;
         }
-        make_room(state, length);
+        collect_before_alloc(state, length);
         let exchange: *mut Exchange = Exchange::of(state);
         let out = ffi::lua_newuserdata(state, length).cast::<u8>();
         out.copy_from_nonoverlapping(text.as_ptr(), text.len());
-        let (mut written, mut unwatched) = (text.len(), 0);
+        let (mut written, mut since_check) = (text.len(), 0);
         while written < length {
             // The output so far consists of complete repetitions, so it can be copied.
-            let part = written.min(length - written).min(COPIED.max(text.len()));
+            let part = written
+                .min(length - written)
+                .min(COPY_CHUNK.max(text.len()));
             let part = part - part % text.len();
             out.add(written).copy_from_nonoverlapping(out, part);
             written += part;
-            unwatched += part;
-            if unwatched >= COPIED {
-                unwatched = 0;
-                if interrupt::must_end(exchange) {
-                    interrupt::end(state, exchange);
+            since_check += part;
+            if since_check >= COPY_CHUNK {
+                since_check = 0;
+                if interrupt::should_abort(exchange) {
+                    interrupt::abort(state, exchange);
                 }
             }
         }

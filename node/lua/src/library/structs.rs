@@ -45,11 +45,11 @@ enum Field {
 /// A format string parser that tracks endianness and alignment.
 struct Format<'a> {
     rest: &'a [u8],
-    is_big: bool,
+    big_endian: bool,
     align: usize,
 }
 
-enum Wrong {
+enum FormatError {
     Option(u8),
     Other(String),
 }
@@ -59,12 +59,12 @@ impl Format<'_> {
         let end = text.iter().position(|byte| *byte == 0);
         Format {
             rest: &text[..end.unwrap_or(text.len())],
-            is_big: cfg!(target_endian = "big"),
+            big_endian: cfg!(target_endian = "big"),
             align: 1,
         }
     }
 
-    fn number(&mut self, default: usize) -> Result<usize, Wrong> {
+    fn number(&mut self, default: usize) -> Result<usize, FormatError> {
         if !self.rest.first().is_some_and(u8::is_ascii_digit) {
             return Ok(default);
         }
@@ -73,28 +73,28 @@ impl Format<'_> {
             let more = n
                 .checked_mul(10)
                 .and_then(|n| n.checked_add(i32::from(digit - b'0')));
-            n = more.ok_or_else(|| Wrong::Other("integral size overflow".into()))?;
+            n = more.ok_or_else(|| FormatError::Other("integral size overflow".into()))?;
             self.rest = rest;
         }
         Ok(n as usize)
     }
 
     /// Returns the next field, its size and the padding that it needs at `position`.
-    fn next(&mut self, position: usize) -> Option<Result<(Field, usize, usize), Wrong>> {
+    fn next(&mut self, position: usize) -> Option<Result<(Field, usize, usize), FormatError>> {
         let (option, rest) = self.rest.split_first()?;
         self.rest = rest;
         Some(self.field(*option).map(|(field, size)| {
             let unit = size.min(self.align);
-            let gap = match field {
+            let padding = match field {
                 Field::Chars => 0,
                 _ if unit == 0 => 0,
                 _ => (unit - (position & (unit - 1))) & (unit - 1),
             };
-            (field, size, gap)
+            (field, size, padding)
         }))
     }
 
-    fn field(&mut self, option: u8) -> Result<(Field, usize), Wrong> {
+    fn field(&mut self, option: u8) -> Result<(Field, usize), FormatError> {
         let is_signed = option.is_ascii_lowercase();
         let integer = |size| Ok((Field::Integer { is_signed }, size));
         match option {
@@ -104,7 +104,7 @@ impl Format<'_> {
             b'T' => integer(8),
             b'i' | b'I' => match self.number(4)? {
                 size @ ..=INTEGER_MAX => integer(size),
-                size => Err(Wrong::Other(format!(
+                size => Err(FormatError::Other(format!(
                     "integral size {size} is larger than limit of {INTEGER_MAX}"
                 ))),
             },
@@ -115,48 +115,48 @@ impl Format<'_> {
             b's' => Ok((Field::Text, 0)),
             b' ' => Ok((Field::Setting, 0)),
             b'>' | b'<' => {
-                self.is_big = option == b'>';
+                self.big_endian = option == b'>';
                 Ok((Field::Setting, 0))
             }
             b'!' => {
                 let align = self.number(ALIGN_MAX)?;
                 if !align.is_power_of_two() {
-                    return Err(Wrong::Other(format!(
+                    return Err(FormatError::Other(format!(
                         "alignment {align} is not a power of 2"
                     )));
                 }
                 self.align = align;
                 Ok((Field::Setting, 0))
             }
-            other => Err(Wrong::Option(other)),
+            other => Err(FormatError::Option(other)),
         }
     }
 }
 
-unsafe fn refuse(state: State, wrong: Wrong) -> ! {
+unsafe fn raise_format_error(state: State, error: FormatError) -> ! {
     // SAFETY: the callees drop the message before raising the error.
     unsafe {
-        match wrong {
-            Wrong::Option(option) => {
+        match error {
+            FormatError::Option(option) => {
                 let option = char::from(option);
-                raw::bad_argument_of(state, 1, format!("invalid format option '{option}'"))
+                raw::bad_argument_owned(state, 1, format!("invalid format option '{option}'"))
             }
-            Wrong::Other(reason) => raw::fail(state, reason),
+            FormatError::Other(reason) => raw::fail(state, reason),
         }
     }
 }
 
-fn write_integer(n: u64, size: usize, is_big: bool, out: &mut Output<'_>) {
+fn write_integer(n: u64, size: usize, big_endian: bool, out: &mut Output<'_>) {
     let byte = |i: usize| if i < 8 { (n >> (8 * i)) as u8 } else { 0 };
-    match is_big {
+    match big_endian {
         true => out.extend((0..size).rev().map(byte)),
         false => out.extend((0..size).map(byte)),
     }
 }
 
-fn read_integer(bytes: &[u8], is_big: bool, is_signed: bool) -> f64 {
+fn read_integer(bytes: &[u8], big_endian: bool, is_signed: bool) -> f64 {
     let add = |n: u64, byte: &u8| n << 8 | u64::from(*byte);
-    let n = match is_big {
+    let n = match big_endian {
         true => bytes.iter().fold(0, add),
         false => bytes.iter().rev().fold(0, add),
     };
@@ -176,11 +176,11 @@ unsafe extern "C-unwind" fn pack(state: State) -> c_int {
         let out = &mut Output::new(state);
         let mut argument = 2;
         while let Some(field) = format.next(out.bytes().len()) {
-            let (field, size, gap) = match field {
+            let (field, size, padding) = match field {
                 Ok(field) => field,
-                Err(wrong) => refuse(state, wrong),
+                Err(error) => raise_format_error(state, error),
             };
-            out.extend(std::iter::repeat_n(0, gap));
+            out.extend(std::iter::repeat_n(0, padding));
             match field {
                 Field::Integer { .. } => {
                     let x = ffi::luaL_checknumber(state, argument);
@@ -189,15 +189,15 @@ unsafe extern "C-unwind" fn pack(state: State) -> c_int {
                     } else {
                         x as u64
                     };
-                    write_integer(n, size, format.is_big, out);
+                    write_integer(n, size, format.big_endian, out);
                 }
                 Field::Float => {
                     let x = ffi::luaL_checknumber(state, argument) as f32;
-                    write_integer(u64::from(x.to_bits()), 4, format.is_big, out);
+                    write_integer(u64::from(x.to_bits()), 4, format.big_endian, out);
                 }
                 Field::Double => {
                     let x = ffi::luaL_checknumber(state, argument);
-                    write_integer(x.to_bits(), 8, format.is_big, out);
+                    write_integer(x.to_bits(), 8, format.big_endian, out);
                 }
                 Field::Chars | Field::Text => {
                     let text = raw::check_string(state, argument);
@@ -231,11 +231,11 @@ unsafe extern "C-unwind" fn unpack(state: State) -> c_int {
         }
         let (mut position, mut count) = (offset as usize - 1, 0);
         while let Some(field) = format.next(position) {
-            let (field, mut size, gap) = match field {
+            let (field, mut size, padding) = match field {
                 Ok(field) => field,
-                Err(wrong) => refuse(state, wrong),
+                Err(error) => raise_format_error(state, error),
             };
-            position = position.saturating_add(gap);
+            position = position.saturating_add(padding);
             ffi::luaL_checkstack_(state, 2, c"too many results".as_ptr());
             if field == Field::Chars && size == 0 {
                 if count == 0 || ffi::lua_isnumber(state, -1) == 0 {
@@ -251,15 +251,15 @@ unsafe extern "C-unwind" fn unpack(state: State) -> c_int {
             };
             match field {
                 Field::Integer { is_signed } => {
-                    ffi::lua_pushnumber(state, read_integer(bytes, format.is_big, is_signed));
+                    ffi::lua_pushnumber(state, read_integer(bytes, format.big_endian, is_signed));
                 }
                 Field::Float => {
-                    let bits = read_integer(bytes, format.is_big, false) as u32;
+                    let bits = read_integer(bytes, format.big_endian, false) as u32;
                     ffi::lua_pushnumber(state, f64::from(f32::from_bits(bits)));
                 }
                 Field::Double => {
                     let mut bits: [u8; 8] = bytes.try_into().unwrap_or_default();
-                    if format.is_big {
+                    if format.big_endian {
                         bits.reverse();
                     }
                     ffi::lua_pushnumber(state, f64::from_le_bytes(bits));
@@ -296,8 +296,8 @@ unsafe extern "C-unwind" fn size(state: State) -> c_int {
                 Ok((Field::Chars, 0, _)) => {
                     raw::bad_argument(state, 1, c"option 'c0' has no fixed size")
                 }
-                Ok((_, size, gap)) => position = position.saturating_add(size + gap),
-                Err(wrong) => refuse(state, wrong),
+                Ok((_, size, padding)) => position = position.saturating_add(size + padding),
+                Err(error) => raise_format_error(state, error),
             }
         }
         ffi::lua_pushnumber(state, position as f64);

@@ -53,7 +53,7 @@ pub(crate) unsafe fn raise(state: State, text: &str) -> ! {
 }
 
 /// Message handler for uncaught errors, which records their source and line.
-pub(crate) unsafe extern "C-unwind" fn handle(state: State) -> c_int {
+pub(crate) unsafe extern "C-unwind" fn error_handler(state: State) -> c_int {
     // SAFETY: Lua fills `frame` before it is read, and its strings are copied immediately.
     unsafe {
         if ffi::lua_type(state, 1) != ffi::LUA_TTABLE {
@@ -64,21 +64,21 @@ pub(crate) unsafe extern "C-unwind" fn handle(state: State) -> c_int {
             raw::set(state, -2, b"err");
             ffi::lua_replace(state, 1);
         }
-        let mut place = std::mem::zeroed::<ffi::lua_Debug>();
+        let mut frame = std::mem::zeroed::<ffi::lua_Debug>();
         // Attribute an error raised by a C function to its caller.
         for level in 1..3 {
-            if ffi::lua_getstack(state, level, &raw mut place) == 0 {
+            if ffi::lua_getstack(state, level, &raw mut frame) == 0 {
                 break;
             }
-            ffi::lua_getinfo(state, c"Sl".as_ptr(), &raw mut place);
-            if CStr::from_ptr(place.what).to_bytes() != b"C" {
+            ffi::lua_getinfo(state, c"Sl".as_ptr(), &raw mut frame);
+            if CStr::from_ptr(frame.what).to_bytes() != b"C" {
                 break;
             }
         }
-        if !place.source.is_null() {
-            raw::push(state, CStr::from_ptr(place.source).to_bytes());
+        if !frame.source.is_null() {
+            raw::push(state, CStr::from_ptr(frame.source).to_bytes());
             raw::set(state, 1, b"source");
-            ffi::lua_pushnumber(state, f64::from(place.currentline));
+            ffi::lua_pushnumber(state, f64::from(frame.currentline));
             raw::set(state, 1, b"line");
         }
         ffi::lua_settop(state, 1);
@@ -155,7 +155,7 @@ unsafe fn write_field(state: State, name: &[u8], out: &mut Vec<u8>) -> bool {
     // SAFETY: the field is popped after its bytes were copied.
     unsafe {
         let kind = raw::get(state, -1, name);
-        let is_there = match kind {
+        let found = match kind {
             ffi::LUA_TSTRING => {
                 out.extend_from_slice(raw::string(state, -1).unwrap_or_default());
                 true
@@ -168,6 +168,6 @@ unsafe fn write_field(state: State, name: &[u8], out: &mut Vec<u8>) -> bool {
             _ => false,
         };
         ffi::lua_pop(state, 1);
-        is_there
+        found
     }
 }

@@ -42,7 +42,7 @@ pub struct Chunk(pub(crate) i32);
 
 /// The server name and versions exposed to scripts.
 #[derive(Debug, Clone, Copy)]
-pub struct Names {
+pub struct ServerInfo {
     /// `REDIS_VERSION`, as `major.minor.patch`.
     pub redis_version: &'static str,
     /// `SERVER_NAME`
@@ -75,7 +75,7 @@ pub struct Request {
 
 /// A function registered with `register_function`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Declared {
+pub struct RegisteredFunction {
     /// The name used with FCALL.
     pub name: Vec<u8>,
     /// The callback.
@@ -92,7 +92,7 @@ pub(crate) struct Exchange {
     pub(crate) yielder: *const Yielder<(), Step>,
     pub(crate) dialect: Dialect,
     /// The next task to run.
-    pub(crate) order: Order,
+    pub(crate) task: Task,
     /// The script's arguments at first, then each command that it calls.
     pub(crate) request: Request,
     /// The reply to `request`, encoded in [`Exchange::script_version`].
@@ -108,21 +108,21 @@ pub(crate) struct Exchange {
     /// The RESP version selected by `redis.setresp`.
     pub(crate) script_version: Version,
     /// Propagation targets for writes: bit 0 is the AOF, bit 1 the replicas.
-    pub(crate) copies: u8,
+    pub(crate) repl_targets: u8,
     /// The SHA1 or function name, for error messages.
     pub(crate) name: Vec<u8>,
     /// Set by SCRIPT KILL or FUNCTION KILL.
     pub(crate) is_killed: bool,
     /// The time at which the script must yield.
-    pub(crate) until: Option<Instant>,
+    pub(crate) deadline: Option<Instant>,
     /// The state of `math.random`.
-    pub(crate) dice: u64,
+    pub(crate) rng: u64,
     /// Output buffer for `cjson`, `cmsgpack` and `struct`.
     pub(crate) scratch: Scratch,
     /// The pattern matcher's backtracking stack.
-    pub(crate) choices: Vec<Choice>,
+    pub(crate) choices: Vec<ChoicePoint>,
     /// Functions registered so far, or `None` if no library is loading.
-    pub(crate) declared: Option<Vec<Declared>>,
+    pub(crate) declared: Option<Vec<RegisteredFunction>>,
     /// Memory used by `declared`, in bytes.
     pub(crate) declared_bytes: usize,
     /// Registry reference to the most recently compiled chunk.
@@ -135,7 +135,7 @@ pub(crate) struct Exchange {
 
 /// Work for the VM to do when it is next resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum Task {
     /// Compile `text` and store the reference in `handle`.
     Compile,
     /// Run a chunk with `request` as its arguments, of which the first `keys` are keys.
@@ -145,7 +145,7 @@ pub(crate) enum Order {
     /// Release a registry reference.
     Release(i32),
     /// Close the Lua state.
-    End,
+    Close,
 }
 
 impl Request {
@@ -182,7 +182,7 @@ impl Exchange {
         Exchange {
             yielder: std::ptr::null(),
             dialect,
-            order: Order::End,
+            task: Task::Close,
             request: Request::default(),
             reply: Vec::new(),
             result: Vec::new(),
@@ -190,11 +190,11 @@ impl Exchange {
             has_failed: false,
             client_version: Version::Resp2,
             script_version: Version::Resp2,
-            copies: ALL_COPIES,
+            repl_targets: REPL_ALL,
             name: Vec::new(),
             is_killed: false,
-            until: None,
-            dice: seeded(0),
+            deadline: None,
+            rng: seeded(0),
             scratch: Scratch::default(),
             choices: Vec::new(),
             declared: None,
@@ -219,10 +219,13 @@ impl Exchange {
     ///
     /// # Safety
     /// The aliasing rules of [`Exchange::of`] apply.
-    pub(crate) unsafe fn of_machine<'a>(state: State) -> &'a mut Exchange {
+    pub(crate) unsafe fn from_registry<'a>(state: State) -> &'a mut Exchange {
         // SAFETY: the pointer was registered at VM creation, under a key that scripts cannot forge.
         unsafe {
-            ffi::lua_pushlightuserdata(state, (&raw const KEY).cast_mut().cast::<c_void>());
+            ffi::lua_pushlightuserdata(
+                state,
+                (&raw const REGISTRY_KEY).cast_mut().cast::<c_void>(),
+            );
             ffi::lua_rawget_(state, ffi::LUA_REGISTRYINDEX);
             let exchange = ffi::lua_touserdata(state, -1).cast::<Exchange>();
             ffi::lua_pop(state, 1);
@@ -237,7 +240,10 @@ impl Exchange {
     pub(crate) unsafe fn register(exchange: *mut Exchange, state: State) {
         // SAFETY: Lua never dereferences light userdata.
         unsafe {
-            ffi::lua_pushlightuserdata(state, (&raw const KEY).cast_mut().cast::<c_void>());
+            ffi::lua_pushlightuserdata(
+                state,
+                (&raw const REGISTRY_KEY).cast_mut().cast::<c_void>(),
+            );
             ffi::lua_pushlightuserdata(state, exchange.cast());
             ffi::lua_rawset(state, ffi::LUA_REGISTRYINDEX);
         }
@@ -247,7 +253,7 @@ impl Exchange {
     ///
     /// # Safety
     /// The caller must run in the VM's coroutine and hold no reference to the exchange.
-    pub(crate) unsafe fn stop(exchange: *mut Exchange, step: Step) {
+    pub(crate) unsafe fn suspend(exchange: *mut Exchange, step: Step) {
         // SAFETY: the yielder lives as long as the coroutine, in which the caller runs.
         unsafe {
             let yielder = (*exchange).yielder;
@@ -257,28 +263,24 @@ impl Exchange {
 }
 
 /// Propagates writes to both the AOF and replicas.
-pub(crate) const ALL_COPIES: u8 = 3;
+pub(crate) const REPL_ALL: u8 = 3;
 
 /// The address of this static is the registry key. Its distinct value keeps it from being merged with another static.
-static KEY: u8 = 1;
+static REGISTRY_KEY: u8 = 1;
 
 /// An entry on the pattern matcher's backtracking stack.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Choice {
+pub(crate) enum ChoicePoint {
     /// Discard the last capture.
     Opened,
     /// Reopen a capture.
     Closed(usize),
     /// Resume at these text and pattern offsets.
-    Other { at: usize, item: usize },
+    Alternative { at: usize, item: usize },
     /// Retry a greedy item with one repetition fewer, down to text offset `min`.
-    Less {
-        least: usize,
-        at: usize,
-        item: usize,
-    },
+    Greedy { min: usize, at: usize, item: usize },
     /// Retry a lazy item with one more repetition.
-    More { at: usize, item: usize, end: usize },
+    Lazy { at: usize, item: usize, end: usize },
 }
 
 /// Returns the `math.random` state for a seed, as POSIX `srand48` does.

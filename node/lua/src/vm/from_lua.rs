@@ -89,8 +89,8 @@ unsafe fn write_form(
     unsafe {
         let text = raw::string(state, -1).unwrap_or_default();
         match form {
-            Form::Error => reply.error(without_line_ends(until_zero(text))),
-            Form::Status => reply.simple(&one_line(until_zero(text))),
+            Form::Error => reply.error(without_line_ends(before_nul(text))),
+            Form::Status => reply.simple(&one_line(before_nul(text))),
             Form::Double => reply.double(ffi::lua_tonumber(state, -1)),
             Form::BigNumber => reply.big_number(&one_line(text)),
             Form::Verbatim => return write_verbatim(state, reply),
@@ -102,7 +102,7 @@ unsafe fn write_form(
 }
 
 /// Truncates at the first NUL, as Redis does for errors and simple strings.
-fn until_zero(text: &[u8]) -> &[u8] {
+fn before_nul(text: &[u8]) -> &[u8] {
     let end = text.iter().position(|byte| *byte == 0);
     &text[..end.unwrap_or(text.len())]
 }
@@ -146,7 +146,7 @@ unsafe fn write_verbatim(state: State, reply: &mut Reply<'_>) -> bool {
 unsafe fn write_pairs(state: State, reply: &mut Reply<'_>, script_version: Version, is_map: bool) {
     // SAFETY: `lua_next` gets back the key that it returned.
     unsafe {
-        let (place, mut count) = (reply.reserve(), 0);
+        let (header, mut count) = (reply.reserve(), 0);
         ffi::lua_pushnil(state);
         while ffi::lua_next(state, -2) != 0 {
             ffi::lua_pushvalue(state, -2);
@@ -158,8 +158,8 @@ unsafe fn write_pairs(state: State, reply: &mut Reply<'_>, script_version: Versi
             count += 1;
         }
         match is_map {
-            true => reply.fill_map(place, count),
-            false => reply.fill_set(place, count),
+            true => reply.fill_map(header, count),
+            false => reply.fill_set(header, count),
         }
     }
 }
@@ -167,7 +167,7 @@ unsafe fn write_pairs(state: State, reply: &mut Reply<'_>, script_version: Versi
 unsafe fn write_array(state: State, reply: &mut Reply<'_>, script_version: Version) {
     // SAFETY: each element is popped by `write`.
     unsafe {
-        let place = reply.reserve();
+        let header = reply.reserve();
         let mut count: c_int = 0;
         loop {
             ffi::lua_rawgeti_(state, -1, count + 1);
@@ -178,6 +178,6 @@ unsafe fn write_array(state: State, reply: &mut Reply<'_>, script_version: Versi
             write(state, reply, script_version);
             count += 1;
         }
-        reply.fill_array(place, count as usize);
+        reply.fill_array(header, count as usize);
     }
 }

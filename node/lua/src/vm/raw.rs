@@ -128,7 +128,7 @@ pub(crate) unsafe fn bad_argument(state: State, index: c_int, reason: &CStr) -> 
 ///
 /// # Safety
 /// As for [`fail`].
-pub(crate) unsafe fn bad_argument_of(state: State, index: c_int, reason: String) -> ! {
+pub(crate) unsafe fn bad_argument_owned(state: State, index: c_int, reason: String) -> ! {
     // SAFETY: Lua's NUL-terminated copy of the reason stays on the stack until the error is built.
     unsafe {
         push(state, reason.as_bytes());

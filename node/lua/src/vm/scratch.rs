@@ -5,7 +5,7 @@ use super::heap::Heap;
 use super::raw::{self, State};
 
 /// Capacity that is kept between calls, in bytes.
-const KEPT: usize = 64 << 10;
+const RETAINED_CAPACITY: usize = 64 << 10;
 
 /// The storage of the buffer. It belongs to the VM, because a Lua error skips the destructors of the function that uses it.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ impl Scratch {
 
     fn shrink(&mut self, heap: &Heap) {
         let old = self.0.capacity();
-        self.0.shrink_to(KEPT);
+        self.0.shrink_to(RETAINED_CAPACITY);
         heap.resized(old, self.0.capacity());
     }
 }

@@ -80,12 +80,12 @@ unsafe fn push_verbatim(state: State, bytes: &[u8], length: i64, start: usize) -
     // SAFETY: the outer table is below the inner one.
     unsafe {
         let end = start + usize::try_from(length).ok()?;
-        let whole = bytes.get(start..end)?;
+        let payload = bytes.get(start..end)?;
         ffi::lua_createtable(state, 0, 1);
         ffi::lua_createtable(state, 0, 2);
-        raw::push(state, whole.get(4..)?);
+        raw::push(state, payload.get(4..)?);
         raw::set(state, -2, b"string");
-        raw::push(state, whole.get(..3)?);
+        raw::push(state, payload.get(..3)?);
         raw::set(state, -2, b"format");
         raw::set(state, -2, b"verbatim_string");
         Some(end + 2)

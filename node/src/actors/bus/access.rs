@@ -12,13 +12,13 @@ use tracing::warn;
 
 use super::BusActor;
 use super::link::Close;
-use super::messages::Admit;
+use super::messages::SetAccess;
 
 /// The value of `cluster-secret-accepted` that admits peers without a secret.
-const ANYBODY: &[u8] = b"*";
+const NO_SECRET: &[u8] = b"*";
 
 /// Minimum interval between [`BUS_PROTECTED`] warnings.
-const ADVICE_PAUSE: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The rules for authenticating peers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -26,81 +26,84 @@ pub struct Access {
     /// The cluster secret. If it is empty, peers need no secret.
     pub secret: Vec<u8>,
     /// A second secret that is accepted during a rotation.
-    pub also: Option<Vec<u8>>,
+    pub alternate_secret: Option<Vec<u8>>,
     /// Whether peers must use TLS.
-    pub by_tls: bool,
+    pub requires_tls: bool,
     /// Whether only peers on this host are admitted.
     pub is_protected: bool,
 }
 
 /// The credentials that a peer has presented.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Proof {
+pub struct PeerAuth {
     /// The secret that the peer authenticated with.
     pub secret: Vec<u8>,
     /// Whether the peer used TLS with a certificate.
-    pub by_tls: bool,
+    pub uses_tls: bool,
 }
 
 impl Access {
     /// Builds the rules from the parameters. Protected mode does not apply if the node `has_remote_peers`: it was
     /// allowed to join them earlier and must not be cut off.
-    pub fn of(params: &Params, knows_others: bool) -> Self {
+    pub fn from_params(params: &Params, has_remote_peers: bool) -> Self {
         let secret = &params.cluster_secret;
-        let also = params.cluster_secret_accepted.as_bytes();
-        let is_decided = !secret.is_empty() || secret.is_said() || params.tls_cluster;
+        let alternate_secret = params.cluster_secret_accepted.as_bytes();
+        let is_configured = !secret.is_empty() || secret.is_explicit() || params.tls_cluster;
         Access {
             secret: secret.as_bytes().to_vec(),
-            also: match also {
+            alternate_secret: match alternate_secret {
                 b"" => None,
-                ANYBODY => Some(Vec::new()),
-                also => Some(also.to_vec()),
+                NO_SECRET => Some(Vec::new()),
+                alternate_secret => Some(alternate_secret.to_vec()),
             },
-            by_tls: params.tls_cluster,
-            is_protected: params.protected_mode && !is_decided && !knows_others,
+            requires_tls: params.tls_cluster,
+            is_protected: params.protected_mode && !is_configured && !has_remote_peers,
         }
     }
 
     /// Returns the accepted secrets, this node's own first.
     pub(super) fn secrets(&self) -> impl Iterator<Item = &Vec<u8>> {
-        std::iter::once(&self.secret).chain(&self.also)
+        std::iter::once(&self.secret).chain(&self.alternate_secret)
     }
 
     /// Returns whether a peer with these credentials may be connected.
-    pub(super) fn admits(&self, proof: &Proof) -> bool {
-        let is_known = self.secrets().any(|secret| *secret == proof.secret);
-        is_known && (proof.by_tls || !self.by_tls)
+    pub(super) fn admits(&self, auth: &PeerAuth) -> bool {
+        let is_known = self.secrets().any(|secret| *secret == auth.secret);
+        is_known && (auth.uses_tls || !self.requires_tls)
     }
 
     /// Returns whether protected mode rejects this address.
-    pub fn keeps_out(&self, ip: IpAddr) -> bool {
-        self.is_protected && !is_here(ip)
+    pub fn rejects_ip(&self, ip: IpAddr) -> bool {
+        self.is_protected && !is_local(ip)
     }
 }
 
 /// Returns whether the address belongs to this host.
-pub fn is_here(ip: IpAddr) -> bool {
+pub fn is_local(ip: IpAddr) -> bool {
     let ip = ip.to_canonical();
     ip.is_loopback() || UdpSocket::bind((ip, 0)).is_ok()
 }
 
 impl BusActor {
     /// Logs the protected mode warning. Rate-limited, because any host can trigger it.
-    pub(super) fn tell_how_to_get_in(&mut self) {
-        if self.told.is_none_or(|told| told.elapsed() > ADVICE_PAUSE) {
-            self.told = Some(Instant::now());
+    pub(super) fn warn_protected_mode(&mut self) {
+        if self
+            .protected_warned_at
+            .is_none_or(|warned_at| warned_at.elapsed() > WARNING_INTERVAL)
+        {
+            self.protected_warned_at = Some(Instant::now());
             warn!("{BUS_PROTECTED}");
         }
     }
 }
 
-impl Handler<Admit> for BusActor {
+impl Handler<SetAccess> for BusActor {
     type Result = ();
 
     /// Closes the links whose credentials are no longer valid, so that those peers must authenticate again.
-    fn handle(&mut self, Admit(access): Admit, _: &mut Context<Self>) {
+    fn handle(&mut self, SetAccess(access): SetAccess, _: &mut Context<Self>) {
         for link in self.links.values() {
-            if link.up.is_some() && !access.admits(&link.proof) {
+            if link.up.is_some() && !access.admits(&link.auth) {
                 link.actor.do_send(Close);
             }
         }
@@ -113,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_secret_protected_mode_keeps_strangers_out() {
+    fn protected_mode_rejects_remote_peers_without_secret() {
         let with = |pairs: &[(&str, &str)]| {
             let mut params = Params::default();
             for (name, value) in pairs {
@@ -121,28 +124,32 @@ mod tests {
             }
             params
         };
-        let is_protected = |pairs: &[(&str, &str)]| Access::of(&with(pairs), false).is_protected;
+        let is_protected =
+            |pairs: &[(&str, &str)]| Access::from_params(&with(pairs), false).is_protected;
         assert!(is_protected(&[]));
-        assert!(!Access::of(&with(&[]), true).is_protected);
+        assert!(!Access::from_params(&with(&[]), true).is_protected);
         assert!(!is_protected(&[("cluster-secret", "x")]));
-        assert!(!is_protected(&[("cluster-secret", "")]), "it is said");
+        assert!(
+            !is_protected(&[("cluster-secret", "")]),
+            "an explicitly empty secret disables protected mode"
+        );
         assert!(!is_protected(&[("protected-mode", "no")]));
         assert!(!is_protected(&[("tls-cluster", "yes")]));
-        let access = Access::of(&with(&[]), false);
-        assert!(!access.keeps_out([127, 0, 0, 1].into()));
+        let access = Access::from_params(&with(&[]), false);
+        assert!(!access.rejects_ip([127, 0, 0, 1].into()));
         // A reserved address that no host has.
-        assert!(access.keeps_out([240, 0, 0, 1].into()));
+        assert!(access.rejects_ip([240, 0, 0, 1].into()));
     }
 
     #[test]
-    fn a_second_secret_opens_the_bus_too() {
-        let secrets = |also: &str| {
+    fn accepts_alternate_secret() {
+        let secrets = |alternate_secret: &str| {
             let mut params = Params::default();
             params.set("cluster-secret", &[b"new"]).unwrap();
             params
-                .set("cluster-secret-accepted", &[also.as_bytes()])
+                .set("cluster-secret-accepted", &[alternate_secret.as_bytes()])
                 .unwrap();
-            let access = Access::of(&params, false);
+            let access = Access::from_params(&params, false);
             access.secrets().cloned().collect::<Vec<_>>()
         };
         assert_eq!(secrets(""), [b"new".to_vec()]);

@@ -8,7 +8,7 @@ use std::time::Instant;
 use actix::{Context, Handler};
 use almandine_cluster::duplicates::{Admission, Duplicates, ProcessId, Route};
 use almandine_cluster::id;
-use almandine_engine::cluster::bus_counters::Fault;
+use almandine_engine::cluster::bus_counters::DropReason;
 use tracing::warn;
 
 use super::codec::NodeId;
@@ -53,18 +53,18 @@ pub(super) fn new_process_id() -> ProcessId {
 
 impl BusActor {
     /// Returns whether a connection that has just authenticated may become a link.
-    fn admits_process(&mut self, greeted: &Authenticated, ctx: &mut Context<Self>) -> bool {
-        let Some(process) = greeted.process else {
+    fn admits_process(&mut self, identity: &Authenticated, ctx: &mut Context<Self>) -> bool {
+        let Some(process) = identity.process else {
             return true;
         };
-        let (peer, node) = (greeted.peer, id::NodeId::new(greeted.peer));
-        let registered = self.kept.get(&peer).map(|kept| Target {
+        let (peer, node) = (identity.peer, id::NodeId::new(identity.peer));
+        let registered = self.wanted.get(&peer).map(|kept| Target {
             address: kept.address.clone(),
             peer: Some(peer),
         });
         let dialled = self
             .links
-            .get(&greeted.link)
+            .get(&identity.link)
             .and_then(|link| link.target.as_ref());
         let route = match dialled.is_some() && dialled == registered.as_ref() {
             true => Route::Registered,
@@ -82,19 +82,19 @@ impl BusActor {
                 return true;
             }
             Admission::Challenge => {
-                self.guard.challenger = Some(greeted.address.ip());
+                self.guard.challenger = Some(identity.address.ip());
                 if let Some(target) = registered.filter(|_| !self.is_dialling(peer)) {
                     self.open(Origin::Dial(target), ctx);
                 }
             }
             Admission::Confirm => warn!(
                 node = %node.short(),
-                member = %greeted.address,
+                member = %identity.address,
                 duplicate = self.guard.challenger.map(|ip| ip.to_string()),
                 "Refusing a second process with the node ID of a running member; it was probably started from a copy of the \
                  member's directory"
             ),
-            Admission::Refuse => self.shared.counters.drop_for(Fault::Duplicate),
+            Admission::Refuse => self.shared.counters.record_drop(DropReason::Duplicate),
         }
         false
     }
@@ -103,7 +103,7 @@ impl BusActor {
     fn replace_process(&mut self, peer: NodeId) {
         for link in self.links.values_mut() {
             let is_watch = link.watch.take_if(|watch| watch.peer == peer).is_some();
-            if link.up.take_if(|(there, _)| *there == peer).is_some() || is_watch {
+            if link.up.take_if(|(linked, _)| *linked == peer).is_some() || is_watch {
                 link.target = None;
                 link.actor.do_send(Close);
             }
@@ -116,36 +116,36 @@ impl BusActor {
 impl Handler<Authenticated> for BusActor {
     type Result = bool;
 
-    fn handle(&mut self, greeted: Authenticated, ctx: &mut Context<Self>) -> bool {
+    fn handle(&mut self, identity: Authenticated, ctx: &mut Context<Self>) -> bool {
         // The secret may have changed during the greeting.
-        if !self.shared.access().admits(&greeted.proof) || !self.admits_process(&greeted, ctx) {
+        if !self.shared.access().admits(&identity.auth) || !self.admits_process(&identity, ctx) {
             return false;
         }
-        let Authenticated { peer, address, .. } = greeted;
+        let Authenticated { peer, address, .. } = identity;
         let is_first = self.links_to(peer).next().is_none();
-        let Some(link) = self.links.get_mut(&greeted.link) else {
+        let Some(link) = self.links.get_mut(&identity.link) else {
             return false;
         };
         link.up = Some((peer, Instant::now()));
-        link.process = greeted.process;
-        link.proof = greeted.proof.clone();
-        self.ended.remove(&peer);
+        link.process = identity.process;
+        link.auth = identity.auth.clone();
+        self.exited.remove(&peer);
         let dialled = link.target.clone();
-        self.note_greeting(peer, true);
+        self.record_greeting(peer, true);
         if is_first {
             self.drop_watch(peer);
             self.owner.do_send(BusReport::LinkUp {
                 peer,
                 address,
-                is_dialled: dialled.is_some(),
-                local: greeted.local,
-                release: greeted
+                is_outbound: dialled.is_some(),
+                local: identity.local,
+                release: identity
                     .process
                     .map_or(Release::Earlier, |_| Release::Current),
             });
         }
         if let Some(target) = dialled {
-            self.has_found(target, greeted, ctx);
+            self.on_dial_succeeded(target, identity, ctx);
         }
         true
     }

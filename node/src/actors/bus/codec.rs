@@ -11,7 +11,7 @@
 
 use std::{fmt, io};
 
-use almandine_engine::cluster::bus_counters::Fault;
+use almandine_engine::cluster::bus_counters::DropReason;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
@@ -28,16 +28,16 @@ pub(super) type Key = Hmac<Sha256>;
 pub const BODY_MAX: usize = 4 << 20;
 /// Incremented when the frame layout changes.
 pub(super) const VERSION: u8 = 1;
-const LENGTH: usize = 4;
-const TAG: usize = 32;
-const TAGGED: usize = 1 + 1 + 20 + 8;
-const HEADER: usize = TAGGED + TAG;
+const LENGTH_LEN: usize = 4;
+const TAG_LEN: usize = 32;
+const TAG_OFFSET: usize = 1 + 1 + 20 + 8;
+const HEADER_LEN: usize = TAG_OFFSET + TAG_LEN;
 
 /// The frame type, which determines the nodes that accept it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A keepalive, accepted by any node. It may have a body, which releases that do not expect one ignore.
-    Idle,
+    Keepalive,
     /// Accepted only by members of the same cluster.
     Member,
     /// Accepted by members of any cluster, so that nodes can meet and join.
@@ -58,16 +58,16 @@ pub(super) enum LinkError {
     /// The connection failed.
     Io(io::Error),
     /// The peer violated the protocol or was rejected.
-    Bad(Fault),
+    Rejected(DropReason),
     /// This node closed the link.
     Closed,
 }
 
 impl LinkError {
     /// Returns the reason to record in the drop counters, if any.
-    pub(super) fn fault(&self) -> Option<Fault> {
+    pub(super) fn drop_reason(&self) -> Option<DropReason> {
         match self {
-            LinkError::Bad(fault) => Some(*fault),
+            LinkError::Rejected(drop_reason) => Some(*drop_reason),
             LinkError::Io(_) | LinkError::Closed => None,
         }
     }
@@ -83,8 +83,8 @@ impl fmt::Display for LinkError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             LinkError::Io(error) => write!(f, "{error}"),
-            LinkError::Bad(fault) => write!(f, "{fault}"),
-            LinkError::Closed => write!(f, "it is not wanted any more"),
+            LinkError::Rejected(drop_reason) => write!(f, "{drop_reason}"),
+            LinkError::Closed => write!(f, "closed by this node"),
         }
     }
 }
@@ -92,48 +92,48 @@ impl fmt::Display for LinkError {
 impl Kind {
     fn code(self) -> u8 {
         match self {
-            Kind::Idle => 0,
+            Kind::Keepalive => 0,
             Kind::Member => 1,
             Kind::Join => 2,
         }
     }
 
-    fn of(code: u8) -> Option<Kind> {
-        let kinds = [Kind::Idle, Kind::Member, Kind::Join];
+    fn from_code(code: u8) -> Option<Kind> {
+        let kinds = [Kind::Keepalive, Kind::Member, Kind::Join];
         kinds.into_iter().find(|kind| kind.code() == code)
     }
 }
 
 /// Encodes and signs frames.
-pub(super) struct Sealer {
+pub(super) struct FrameEncoder {
     key: Key,
     counter: u64,
 }
 
-impl Sealer {
+impl FrameEncoder {
     pub(super) fn new(key: Key) -> Self {
-        Sealer { key, counter: 0 }
+        FrameEncoder { key, counter: 0 }
     }
 }
 
-impl Encoder<Frame> for Sealer {
+impl Encoder<Frame> for FrameEncoder {
     type Error = LinkError;
 
     fn encode(&mut self, frame: Frame, out: &mut BytesMut) -> Result<(), LinkError> {
         if frame.body.len() > BODY_MAX {
-            return Err(LinkError::Bad(Fault::Length));
+            return Err(LinkError::Rejected(DropReason::Length));
         }
-        let length = HEADER + frame.body.len();
-        out.reserve(LENGTH + length);
+        let length = HEADER_LEN + frame.body.len();
+        out.reserve(LENGTH_LEN + length);
         // The cast cannot truncate: the body size was checked above.
         out.put_u32(length as u32);
-        let tagged = out.len();
+        let signed_start = out.len();
         out.put_u8(VERSION);
         out.put_u8(frame.kind.code());
         out.put_slice(&frame.cluster);
         out.put_u64(self.counter);
         let mut key = self.key.clone();
-        key.update(&out[tagged..]);
+        key.update(&out[signed_start..]);
         key.update(&frame.body);
         out.put_slice(&key.finalize().into_bytes());
         out.put_slice(&frame.body);
@@ -143,57 +143,57 @@ impl Encoder<Frame> for Sealer {
 }
 
 /// Verifies and decodes frames.
-pub(super) struct Opener {
+pub(super) struct FrameDecoder {
     /// Candidate keys. The first frame selects one for the rest of the connection.
     keys: Vec<Key>,
-    chosen: usize,
+    key_index: usize,
     counter: u64,
 }
 
-impl Opener {
+impl FrameDecoder {
     /// Creates a decoder that accepts frames signed with one of `keys`.
     pub(super) fn new(keys: Vec<Key>) -> Self {
-        Opener {
+        FrameDecoder {
             keys,
-            chosen: 0,
+            key_index: 0,
             counter: 0,
         }
     }
 
     /// Returns the index of the peer's key. Valid once the first frame is decoded.
-    pub(super) fn chosen(&self) -> usize {
-        self.chosen
+    pub(super) fn key_index(&self) -> usize {
+        self.key_index
     }
 
     /// Returns the length limit for the next frame. The first frame must be empty, so that an unauthenticated peer
     /// cannot make this node buffer a body.
     fn length_max(&self) -> usize {
         match self.counter {
-            0 => HEADER,
-            _ => HEADER + BODY_MAX,
+            0 => HEADER_LEN,
+            _ => HEADER_LEN + BODY_MAX,
         }
     }
 
-    fn open(&mut self, mut bytes: Bytes) -> Result<Frame, LinkError> {
-        let body = bytes.split_off(HEADER);
-        let tag = bytes.split_off(TAGGED);
-        let fits = |key: &Key| {
+    fn verify(&mut self, mut bytes: Bytes) -> Result<Frame, LinkError> {
+        let body = bytes.split_off(HEADER_LEN);
+        let tag = bytes.split_off(TAG_OFFSET);
+        let tag_matches = |key: &Key| {
             let mut key = key.clone();
             key.update(&bytes);
             key.update(&body);
             key.verify_slice(&tag).is_ok()
         };
         let found = match self.counter {
-            0 => self.keys.iter().position(fits),
-            _ => fits(&self.keys[self.chosen]).then_some(self.chosen),
+            0 => self.keys.iter().position(tag_matches),
+            _ => tag_matches(&self.keys[self.key_index]).then_some(self.key_index),
         };
-        self.chosen = found.ok_or(LinkError::Bad(Fault::Tag))?;
+        self.key_index = found.ok_or(LinkError::Rejected(DropReason::Tag))?;
         bytes.advance(1);
-        let kind = Kind::of(bytes.get_u8()).ok_or(LinkError::Bad(Fault::Kind))?;
+        let kind = Kind::from_code(bytes.get_u8()).ok_or(LinkError::Rejected(DropReason::Kind))?;
         let mut cluster = ClusterId::default();
         bytes.copy_to_slice(&mut cluster);
         if bytes.get_u64() != self.counter {
-            return Err(LinkError::Bad(Fault::Replay));
+            return Err(LinkError::Rejected(DropReason::Replay));
         }
         self.counter += 1;
         Ok(Frame {
@@ -204,32 +204,35 @@ impl Opener {
     }
 }
 
-impl Decoder for Opener {
+impl Decoder for FrameDecoder {
     type Item = Frame;
     type Error = LinkError;
 
-    fn decode(&mut self, read: &mut BytesMut) -> Result<Option<Frame>, LinkError> {
-        let Some(length) = read.first_chunk::<LENGTH>() else {
+    fn decode(&mut self, buf: &mut BytesMut) -> Result<Option<Frame>, LinkError> {
+        let Some(length) = buf.first_chunk::<LENGTH_LEN>() else {
             return Ok(None);
         };
         let length = u32::from_be_bytes(*length) as usize;
-        if length < HEADER || length > self.length_max() {
-            return Err(LinkError::Bad(Fault::Length));
+        if length < HEADER_LEN || length > self.length_max() {
+            return Err(LinkError::Rejected(DropReason::Length));
         }
-        if read.get(LENGTH).is_some_and(|version| *version != VERSION) {
-            return Err(LinkError::Bad(Fault::Version));
+        if buf
+            .get(LENGTH_LEN)
+            .is_some_and(|version| *version != VERSION)
+        {
+            return Err(LinkError::Rejected(DropReason::Version));
         }
-        if read.len() < LENGTH + length {
-            read.reserve(LENGTH + length - read.len());
+        if buf.len() < LENGTH_LEN + length {
+            buf.reserve(LENGTH_LEN + length - buf.len());
             return Ok(None);
         }
-        read.advance(LENGTH);
-        self.open(read.split_to(length).freeze()).map(Some)
+        buf.advance(LENGTH_LEN);
+        self.verify(buf.split_to(length).freeze()).map(Some)
     }
 
-    fn decode_eof(&mut self, read: &mut BytesMut) -> Result<Option<Frame>, LinkError> {
-        match self.decode(read)? {
-            None if !read.is_empty() => Err(LinkError::Bad(Fault::Truncated)),
+    fn decode_eof(&mut self, buf: &mut BytesMut) -> Result<Option<Frame>, LinkError> {
+        match self.decode(buf)? {
+            None if !buf.is_empty() => Err(LinkError::Rejected(DropReason::Truncated)),
             frame => Ok(frame),
         }
     }
@@ -254,34 +257,34 @@ mod tests {
     }
 
     /// Encodes an empty frame, followed by one frame for each of `bodies`.
-    fn sealed(bodies: &[&[u8]]) -> BytesMut {
-        let (mut sealer, mut out) = (Sealer::new(key(b"secret")), BytesMut::new());
+    fn encode_frames(bodies: &[&[u8]]) -> BytesMut {
+        let (mut encoder, mut out) = (FrameEncoder::new(key(b"secret")), BytesMut::new());
         for body in [&b""[..]].iter().chain(bodies) {
-            sealer.encode(frame(body), &mut out).unwrap();
+            encoder.encode(frame(body), &mut out).unwrap();
         }
         out
     }
 
-    fn fault(opener: &mut Opener, read: &mut BytesMut) -> Fault {
+    fn drop_reason(decoder: &mut FrameDecoder, buf: &mut BytesMut) -> DropReason {
         loop {
-            match opener.decode_eof(read) {
+            match decoder.decode_eof(buf) {
                 Ok(Some(_)) => {}
-                Ok(None) => panic!("nothing is wrong with it"),
-                Err(error) => return error.fault().unwrap(),
+                Ok(None) => panic!("expected a decoding error"),
+                Err(error) => return error.drop_reason().unwrap(),
             }
         }
     }
 
     #[test]
-    fn frames_come_out_as_they_went_in_wherever_they_are_cut() {
+    fn frames_round_trip_at_any_split() {
         let bodies = [&b"one"[..], b"", &[9; 1000]];
-        let whole = sealed(&bodies);
-        for cut in 0..whole.len() {
-            let mut opener = Opener::new(vec![key(b"secret")]);
-            let (mut read, mut seen) = (BytesMut::new(), Vec::new());
-            for part in [&whole[..cut], &whole[cut..]] {
-                read.extend_from_slice(part);
-                while let Some(frame) = opener.decode(&mut read).unwrap() {
+        let encoded = encode_frames(&bodies);
+        for split in 0..encoded.len() {
+            let mut decoder = FrameDecoder::new(vec![key(b"secret")]);
+            let (mut buf, mut seen) = (BytesMut::new(), Vec::new());
+            for part in [&encoded[..split], &encoded[split..]] {
+                buf.extend_from_slice(part);
+                while let Some(frame) = decoder.decode(&mut buf).unwrap() {
                     assert_eq!((frame.kind, frame.cluster), (Kind::Member, [7; 20]));
                     seen.push(frame.body);
                 }
@@ -291,48 +294,57 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_frame_has_a_name() {
-        let opener = || Opener::new(vec![key(b"secret")]);
-        let good = sealed(&[b"body"]);
-        let first = 4 + HEADER;
-        let wrong = |change: &dyn Fn(&mut BytesMut)| {
+    fn classifies_invalid_frames() {
+        let decoder = || FrameDecoder::new(vec![key(b"secret")]);
+        let good = encode_frames(&[b"body"]);
+        let first = 4 + HEADER_LEN;
+        let error_after = |change: &dyn Fn(&mut BytesMut)| {
             let mut bytes = good.clone();
             change(&mut bytes);
-            fault(&mut opener(), &mut bytes)
+            drop_reason(&mut decoder(), &mut bytes)
         };
-        assert_eq!(wrong(&|it| it[first + 4] = 9), Fault::Version);
-        assert_eq!(wrong(&|it| it[first + 5] = 2), Fault::Tag);
-        assert_eq!(wrong(&|it| it[first] = 1), Fault::Length);
-        assert_eq!(wrong(&|it| it[first + 3] = 3), Fault::Length);
-        assert_eq!(wrong(&|it| it.truncate(first + 50)), Fault::Truncated);
-        assert_eq!(wrong(&|it| it.truncate(first + 2)), Fault::Truncated);
-        let again = |it: &mut BytesMut| {
+        assert_eq!(error_after(&|it| it[first + 4] = 9), DropReason::Version);
+        assert_eq!(error_after(&|it| it[first + 5] = 2), DropReason::Tag);
+        assert_eq!(error_after(&|it| it[first] = 1), DropReason::Length);
+        assert_eq!(error_after(&|it| it[first + 3] = 3), DropReason::Length);
+        assert_eq!(
+            error_after(&|it| it.truncate(first + 50)),
+            DropReason::Truncated
+        );
+        assert_eq!(
+            error_after(&|it| it.truncate(first + 2)),
+            DropReason::Truncated
+        );
+        let replay = |it: &mut BytesMut| {
             let frame = it[first..].to_vec();
             it.extend_from_slice(&frame);
         };
-        assert_eq!(wrong(&again), Fault::Replay);
-        let mut stranger = Opener::new(vec![key(b"other")]);
-        assert_eq!(fault(&mut stranger, &mut good.clone()), Fault::Tag);
+        assert_eq!(error_after(&replay), DropReason::Replay);
+        let mut wrong_key = FrameDecoder::new(vec![key(b"other")]);
+        assert_eq!(
+            drop_reason(&mut wrong_key, &mut good.clone()),
+            DropReason::Tag
+        );
     }
 
     #[test]
-    fn who_has_not_shown_the_secret_sends_no_body() {
-        let (mut sealer, mut out) = (Sealer::new(key(b"secret")), BytesMut::new());
-        sealer.encode(frame(b"body"), &mut out).unwrap();
-        let mut opener = Opener::new(vec![key(b"secret")]);
-        assert_eq!(fault(&mut opener, &mut out), Fault::Length);
+    fn rejects_body_before_authentication() {
+        let (mut encoder, mut out) = (FrameEncoder::new(key(b"secret")), BytesMut::new());
+        encoder.encode(frame(b"body"), &mut out).unwrap();
+        let mut decoder = FrameDecoder::new(vec![key(b"secret")]);
+        assert_eq!(drop_reason(&mut decoder, &mut out), DropReason::Length);
         let long = Frame {
             body: Bytes::from(vec![0; BODY_MAX + 1]),
             ..frame(b"")
         };
-        let error = sealer.encode(long, &mut out).unwrap_err();
-        assert_eq!(error.fault(), Some(Fault::Length));
+        let error = encoder.encode(long, &mut out).unwrap_err();
+        assert_eq!(error.drop_reason(), Some(DropReason::Length));
     }
 
     #[test]
-    fn no_damaged_frame_is_taken() {
+    fn rejects_corrupt_frames() {
         let mut rng = Rng::new(5);
-        let good = sealed(&[b"first", &[3; 200], b"last"]);
+        let good = encode_frames(&[b"first", &[3; 200], b"last"]);
         for _ in 0..20_000 {
             let mut bytes = good.clone();
             for _ in 0..=rng.below(3) {
@@ -341,16 +353,16 @@ mod tests {
             }
             bytes.truncate(rng.below(bytes.len() + 1));
             let is_prefix = good.starts_with(&bytes);
-            let (mut opener, mut taken) = (Opener::new(vec![key(b"secret")]), 0);
+            let (mut decoder, mut decoded) = (FrameDecoder::new(vec![key(b"secret")]), 0);
             let end = loop {
-                match opener.decode_eof(&mut bytes) {
+                match decoder.decode_eof(&mut bytes) {
                     Ok(Some(frame)) => {
                         let expected: [&[u8]; 4] = [b"", b"first", &[3; 200], b"last"];
-                        assert_eq!(frame.body, expected[taken]);
-                        taken += 1;
+                        assert_eq!(frame.body, expected[decoded]);
+                        decoded += 1;
                     }
                     Ok(None) => break None,
-                    Err(error) => break error.fault(),
+                    Err(error) => break error.drop_reason(),
                 }
             };
             assert!(end.is_some() || is_prefix);
@@ -358,13 +370,13 @@ mod tests {
     }
 
     #[test]
-    fn noise_is_no_frame() {
+    fn rejects_random_bytes() {
         let mut rng = Rng::new(6);
         for _ in 0..20_000 {
             let length = rng.below(200);
             let mut bytes: BytesMut = (0..length).map(|_| rng.bits() as u8).collect();
-            let mut opener = Opener::new(vec![key(b"secret")]);
-            assert!(!matches!(opener.decode_eof(&mut bytes), Ok(Some(_))));
+            let mut decoder = FrameDecoder::new(vec![key(b"secret")]);
+            assert!(!matches!(decoder.decode_eof(&mut bytes), Ok(Some(_))));
         }
     }
 }

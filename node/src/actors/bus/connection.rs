@@ -3,43 +3,45 @@
 use std::io;
 use std::net::SocketAddr;
 
-use almandine_engine::cluster::bus_counters::Fault;
+use almandine_engine::cluster::bus_counters::DropReason;
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::net::TcpStream;
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::Shared;
-use super::access::{Access, Proof};
-use super::codec::{Frame, Kind, LinkError, NodeId, Opener, Sealer};
-use super::greeting::{GREETING, Purpose, Side, greeting, keys, process, who};
+use super::access::{Access, PeerAuth};
+use super::codec::{Frame, FrameDecoder, FrameEncoder, Kind, LinkError, NodeId};
+use super::greeting::{
+    GREETING_LEN, Purpose, Side, derive_keys, greeting, parse_greeting, parse_process_id,
+};
 use super::link::{Authenticated, Origin};
 use super::watch::Endpoints;
 use crate::actors::dial::{connect_from, connect_to};
 use crate::actors::stream::{Stream, TLS_HANDSHAKE};
 
 /// Target size of a read or write, in bytes. A frame may be larger.
-pub(super) const AT_ONCE: usize = 1 << 16;
+pub(super) const IO_CHUNK_SIZE: usize = 1 << 16;
 
 /// The receiving half.
 pub(super) struct FrameReader {
     /// The connection's addresses as seen from this node.
-    pub(super) ends: Endpoints,
+    pub(super) endpoints: Endpoints,
     pub(super) socket: ReadHalf<Stream>,
-    pub(super) opener: Opener,
-    pub(super) read: BytesMut,
+    pub(super) decoder: FrameDecoder,
+    pub(super) buf: BytesMut,
 }
 
 /// The sending half.
 pub(super) struct FrameWriter {
     pub(super) socket: WriteHalf<Stream>,
-    pub(super) sealer: Sealer,
+    pub(super) encoder: FrameEncoder,
     pub(super) unsent: BytesMut,
 }
 
 /// A connection on which both nodes have authenticated.
 pub(super) struct AuthenticatedStream {
-    pub(super) greeted: Authenticated,
+    pub(super) identity: Authenticated,
     pub(super) purpose: Purpose,
     pub(super) side: Side,
     pub(super) frame_reader: FrameReader,
@@ -49,14 +51,14 @@ pub(super) struct AuthenticatedStream {
 impl FrameReader {
     pub(super) async fn next(&mut self) -> Result<Frame, LinkError> {
         loop {
-            if let Some(frame) = self.opener.decode(&mut self.read)? {
+            if let Some(frame) = self.decoder.decode(&mut self.buf)? {
                 return Ok(frame);
             }
-            if self.read.capacity() == self.read.len() {
-                self.read.reserve(AT_ONCE);
+            if self.buf.capacity() == self.buf.len() {
+                self.buf.reserve(IO_CHUNK_SIZE);
             }
-            if self.socket.read_buf(&mut self.read).await? == 0 {
-                let end = self.opener.decode_eof(&mut self.read)?;
+            if self.socket.read_buf(&mut self.buf).await? == 0 {
+                let end = self.decoder.decode_eof(&mut self.buf)?;
                 return end.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
         }
@@ -64,10 +66,10 @@ impl FrameReader {
 }
 
 impl FrameWriter {
-    pub(super) fn say(&mut self, frame: Frame, shared: &Shared) -> Result<(), LinkError> {
+    pub(super) fn enqueue(&mut self, frame: Frame, shared: &Shared) -> Result<(), LinkError> {
         let before = self.unsent.len();
-        self.sealer.encode(frame, &mut self.unsent)?;
-        shared.counters.send(self.unsent.len() - before);
+        self.encoder.encode(frame, &mut self.unsent)?;
+        shared.counters.record_sent(self.unsent.len() - before);
         Ok(())
     }
 
@@ -87,9 +89,9 @@ struct Connected {
 }
 
 /// Maps EOF during the greeting to a protocol error, and any other failure to an I/O error.
-fn cut_short(error: io::Error) -> LinkError {
+fn greeting_error(error: io::Error) -> LinkError {
     match error.kind() {
-        io::ErrorKind::UnexpectedEof => LinkError::Bad(Fault::Greeting),
+        io::ErrorKind::UnexpectedEof => LinkError::Rejected(DropReason::Greeting),
         _ => LinkError::Io(error),
     }
 }
@@ -99,22 +101,22 @@ impl Shared {
         let settings = &self.settings;
         let purpose = match origin {
             Origin::Relay(_) => Purpose::Relay,
-            _ => Purpose::Talk,
+            _ => Purpose::Control,
         };
         Ok(match origin {
             Origin::Dial(target) | Origin::Relay(target) => {
-                let (host, port) = target.parts()?;
+                let (host, port) = target.host_and_port()?;
                 Connected {
-                    stream: connect_from((host, port), |to| settings.source_to(to)).await?,
+                    stream: connect_from((host, port), |to| settings.source_for(to)).await?,
                     host: host.to_owned(),
                     side: Side::Dialler,
                     purpose,
                     expected: target.peer,
                 }
             }
-            Origin::Watch { peer, place } => Connected {
-                stream: connect_to(place, settings.source_to(place.ip())).await?,
-                host: place.ip().to_string(),
+            Origin::Watch { peer, addr } => Connected {
+                stream: connect_to(addr, settings.source_for(addr.ip())).await?,
+                host: addr.ip().to_string(),
                 side: Side::Dialler,
                 purpose: Purpose::Watch,
                 expected: Some(peer),
@@ -123,14 +125,14 @@ impl Shared {
                 stream,
                 host: String::new(),
                 side: Side::Listener,
-                purpose: Purpose::Talk,
+                purpose: Purpose::Control,
                 expected: None,
             },
         })
     }
 
     /// Enforces protected mode and negotiates TLS if needed. Returns the stream, the peer's address and the endpoints.
-    async fn guard(
+    async fn negotiate_transport(
         &self,
         stream: TcpStream,
         side: Side,
@@ -139,15 +141,15 @@ impl Shared {
     ) -> Result<(Stream, SocketAddr, Endpoints), LinkError> {
         stream.set_nodelay(true)?;
         let address = stream.peer_addr()?;
-        if access.keeps_out(address.ip()) {
-            return Err(LinkError::Bad(Fault::Protected));
+        if access.rejects_ip(address.ip()) {
+            return Err(LinkError::Rejected(DropReason::Protected));
         }
-        let ends = Endpoints::of(&stream, &self.places)?;
+        let endpoints = Endpoints::from_stream(&stream, &self.listen_addrs)?;
         let stream = match side {
-            Side::Dialler => self.secure(stream, host, access).await?,
-            Side::Listener => self.receive(stream, access).await?,
+            Side::Dialler => self.secure_outbound(stream, host, access).await?,
+            Side::Listener => self.secure_inbound(stream, access).await?,
         };
-        Ok((stream, address, ends))
+        Ok((stream, address, endpoints))
     }
 
     /// Exchanges greetings with another node. Returns this node's greeting and the peer's.
@@ -155,26 +157,32 @@ impl Shared {
         &self,
         stream: &mut Stream,
         purpose: Purpose,
-    ) -> Result<([u8; GREETING], [u8; GREETING]), LinkError> {
+    ) -> Result<([u8; GREETING_LEN], [u8; GREETING_LEN]), LinkError> {
         let (node, own_process) = (self.node(), self.settings.process);
         let own = greeting(node, own_process, purpose)?;
         stream.write_all(&own).await?;
-        let mut theirs = [0; GREETING];
-        stream.read_exact(&mut theirs).await.map_err(cut_short)?;
-        if purpose == Purpose::Relay && who(&theirs).is_ok() && process(&theirs).is_none() {
-            return Err(LinkError::Bad(Fault::Version));
+        let mut theirs = [0; GREETING_LEN];
+        stream
+            .read_exact(&mut theirs)
+            .await
+            .map_err(greeting_error)?;
+        if purpose == Purpose::Relay
+            && parse_greeting(&theirs).is_ok()
+            && parse_process_id(&theirs).is_none()
+        {
+            return Err(LinkError::Rejected(DropReason::Version));
         }
-        if who(&theirs)?.0 != node {
+        if parse_greeting(&theirs)?.0 != node {
             return Ok((own, theirs));
         }
-        Err(LinkError::Bad(match process(&theirs) {
-            Some(other) if other != own_process => Fault::Duplicate,
-            _ => Fault::Itself,
+        Err(LinkError::Rejected(match parse_process_id(&theirs) {
+            Some(other) if other != own_process => DropReason::Duplicate,
+            _ => DropReason::SelfConnection,
         }))
     }
 
     /// Connects, exchanges greetings and verifies that the peer knows the secret.
-    pub(super) async fn begin(
+    pub(super) async fn establish(
         &self,
         link: u64,
         origin: Origin,
@@ -187,56 +195,58 @@ impl Shared {
             purpose,
             expected,
         } = self.connect(origin).await?;
-        let (mut stream, address, ends) = self.guard(stream, side, &host, &access).await?;
+        let (mut stream, address, endpoints) = self
+            .negotiate_transport(stream, side, &host, &access)
+            .await?;
         let (own, theirs) = self.greet(&mut stream, purpose).await?;
-        let (peer, wanted) = who(&theirs)?;
-        let (send, _) = keys(&access.secret, side, &own, &theirs);
-        let to_receive = |secret: &Vec<u8>| keys(secret, side, &own, &theirs).1;
-        let receive = access.secrets().map(to_receive).collect();
-        let by_tls = stream.is_secure();
-        let (reads, writes) = split(stream);
+        let (peer, peer_purpose) = parse_greeting(&theirs)?;
+        let (send, _) = derive_keys(&access.secret, side, &own, &theirs);
+        let receive_key = |secret: &Vec<u8>| derive_keys(secret, side, &own, &theirs).1;
+        let receive = access.secrets().map(receive_key).collect();
+        let uses_tls = stream.is_secure();
+        let (read_half, write_half) = split(stream);
         let mut frame_writer = FrameWriter {
-            socket: writes,
-            sealer: Sealer::new(send),
+            socket: write_half,
+            encoder: FrameEncoder::new(send),
             unsent: BytesMut::new(),
         };
         let mut frame_reader = FrameReader {
-            ends,
-            socket: reads,
-            opener: Opener::new(receive),
-            read: BytesMut::new(),
+            endpoints,
+            socket: read_half,
+            decoder: FrameDecoder::new(receive),
+            buf: BytesMut::new(),
         };
-        frame_writer.say(self.idle(), self)?;
+        frame_writer.enqueue(self.keepalive(), self)?;
         frame_writer.flush().await?;
         let Frame { cluster, body, .. } = frame_reader.next().await?;
-        self.counters.receive(body.len());
+        self.counters.record_received(body.len());
         let is_expected = expected.is_none_or(|expected| expected == peer);
-        if !is_expected && (cluster != self.cluster() || purpose != Purpose::Talk) {
-            return Err(LinkError::Bad(Fault::Stranger));
+        if !is_expected && (cluster != self.cluster() || purpose != Purpose::Control) {
+            return Err(LinkError::Rejected(DropReason::UnexpectedNode));
         }
-        let secret = access.secrets().nth(frame_reader.opener.chosen());
+        let secret = access.secrets().nth(frame_reader.decoder.key_index());
         // The dialler decides the purpose.
         let purpose = match side {
             Side::Dialler => purpose,
-            Side::Listener => wanted,
+            Side::Listener => peer_purpose,
         };
-        if purpose == Purpose::Talk {
-            frame_writer.say(ends.frame(), self)?;
+        if purpose == Purpose::Control {
+            frame_writer.enqueue(endpoints.frame(), self)?;
         }
-        let greeted = Authenticated {
+        let identity = Authenticated {
             link,
             peer,
-            process: process(&theirs),
+            process: parse_process_id(&theirs),
             cluster,
             address,
-            local: ends.own.ip(),
-            proof: Proof {
+            local: endpoints.local.ip(),
+            auth: PeerAuth {
                 secret: secret.cloned().unwrap_or_default(),
-                by_tls,
+                uses_tls,
             },
         };
         Ok(AuthenticatedStream {
-            greeted,
+            identity,
             purpose,
             side,
             frame_reader,
@@ -245,36 +255,40 @@ impl Shared {
     }
 
     /// Performs the TLS handshake on an outbound connection, if TLS is required.
-    async fn secure(
+    async fn secure_outbound(
         &self,
         stream: TcpStream,
         host: &str,
         access: &Access,
     ) -> Result<Stream, LinkError> {
         match &self.settings.handshakes {
-            Some(handshakes) if access.by_tls => Ok(handshakes.dial(stream, host).await?),
+            Some(handshakes) if access.requires_tls => Ok(handshakes.dial(stream, host).await?),
             _ => Ok(Stream::plain(stream)),
         }
     }
 
     /// Performs the TLS handshake on an inbound connection if the peer starts one. A node with a certificate accepts
     /// TLS even when it does not require it, so that a running cluster can enable TLS one node at a time.
-    async fn receive(&self, stream: TcpStream, access: &Access) -> Result<Stream, LinkError> {
+    async fn secure_inbound(
+        &self,
+        stream: TcpStream,
+        access: &Access,
+    ) -> Result<Stream, LinkError> {
         let handshakes = self.settings.handshakes.as_ref();
-        if let Some(handshakes) = handshakes.filter(|handshakes| handshakes.are_ready()) {
+        if let Some(handshakes) = handshakes.filter(|handshakes| handshakes.has_certificate()) {
             let mut first = [0];
             stream.peek(&mut first).await?;
             if first == [TLS_HANDSHAKE] {
                 return Ok(handshakes.accept_member(stream).await?);
             }
         }
-        match access.by_tls {
-            true => Err(LinkError::Bad(Fault::Plain)),
+        match access.requires_tls {
+            true => Err(LinkError::Rejected(DropReason::Plaintext)),
             false => Ok(Stream::plain(stream)),
         }
     }
 
-    pub(super) fn idle(&self) -> Frame {
-        self.frame(Kind::Idle, bytes::Bytes::new())
+    pub(super) fn keepalive(&self) -> Frame {
+        self.frame(Kind::Keepalive, bytes::Bytes::new())
     }
 }

@@ -12,19 +12,19 @@ use actix::{
     WrapFuture,
 };
 use almandine_cluster::duplicates::ProcessId;
-use almandine_engine::cluster::bus_counters::Fault;
+use almandine_engine::cluster::bus_counters::DropReason;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::timeout;
 
-use super::access::Proof;
+use super::access::PeerAuth;
 use super::codec::{ClusterId, Frame, Kind, LinkError, NodeId};
-use super::connection::{AT_ONCE, AuthenticatedStream, FrameReader, FrameWriter};
+use super::connection::{AuthenticatedStream, FrameReader, FrameWriter, IO_CHUNK_SIZE};
 use super::greeting::{Purpose, Side};
 use super::messages::BusReport;
 use super::relay::Incoming;
-use super::watch::{Endpoints, Found, NOBODY, Watched};
+use super::watch::{DirectPeer, ENDPOINTS_CLUSTER_ID, Endpoints, InboundWatch};
 use super::{BusActor, Shared, Target};
 use crate::actors::exit_guard::ExitGuard;
 
@@ -49,15 +49,15 @@ pub(super) struct Authenticated {
     pub(super) address: SocketAddr,
     pub(super) local: IpAddr,
     /// The credentials that the peer presented.
-    pub(super) proof: Proof,
+    pub(super) auth: PeerAuth,
 }
 
 /// The last message that a link sends to `BusActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(super) struct Ended {
+pub(super) struct LinkClosed {
     pub(super) link: u64,
-    pub(super) why: LinkError,
+    pub(super) reason: LinkError,
 }
 
 /// How a connection is established.
@@ -66,7 +66,7 @@ pub(super) enum Origin {
     /// An outbound control link.
     Dial(Target),
     /// An outbound connection that detects the exit of the peer's process.
-    Watch { peer: NodeId, place: SocketAddr },
+    Watch { peer: NodeId, addr: SocketAddr },
     /// An outbound connection from the pub/sub thread.
     Relay(Target),
     /// An inbound connection.
@@ -75,9 +75,9 @@ pub(super) enum Origin {
 
 /// Runs one connection to a peer.
 pub(super) struct BusLinkActor {
-    number: u64,
+    link_id: u64,
     /// Moved to the I/O task when the actor starts.
-    begin: Option<(Origin, Receiver<Frame>)>,
+    startup: Option<(Origin, Receiver<Frame>)>,
     outbox: Sender<Frame>,
     shared: Arc<Shared>,
     bus: Addr<BusActor>,
@@ -87,17 +87,17 @@ pub(super) struct BusLinkActor {
 
 impl BusLinkActor {
     pub(super) fn new(
-        number: u64,
+        link_id: u64,
         origin: Origin,
         shared: Arc<Shared>,
         bus: Addr<BusActor>,
         owner: Recipient<BusReport>,
         exit_guard: ExitGuard,
     ) -> Self {
-        let (outbox, queue) = channel(shared.settings.queue);
+        let (outbox, queue) = channel(shared.settings.queue_capacity);
         BusLinkActor {
-            number,
-            begin: Some((origin, queue)),
+            link_id,
+            startup: Some((origin, queue)),
             outbox,
             shared,
             bus,
@@ -106,13 +106,13 @@ impl BusLinkActor {
         }
     }
 
-    fn end(&mut self, why: LinkError, ctx: &mut Context<Self>) {
-        if let Some(fault) = why.fault() {
-            self.shared.counters.drop_for(fault);
+    fn close(&mut self, reason: LinkError, ctx: &mut Context<Self>) {
+        if let Some(drop_reason) = reason.drop_reason() {
+            self.shared.counters.record_drop(drop_reason);
         }
-        self.bus.do_send(Ended {
-            link: self.number,
-            why,
+        self.bus.do_send(LinkClosed {
+            link: self.link_id,
+            reason,
         });
         ctx.stop();
     }
@@ -122,17 +122,17 @@ impl Actor for BusLinkActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        let Some((origin, queue)) = self.begin.take() else {
+        let Some((origin, queue)) = self.startup.take() else {
             return;
         };
-        let wire = Wire {
-            number: self.number,
+        let task = LinkTask {
+            link_id: self.link_id,
             shared: self.shared.clone(),
             bus: self.bus.clone(),
             owner: self.owner.clone(),
         };
-        let life = wire.live(origin, queue).into_actor(self);
-        ctx.spawn(life.map(|why, me, ctx| me.end(why, ctx)));
+        let future = task.run(origin, queue).into_actor(self);
+        ctx.spawn(future.map(|reason, me, ctx| me.close(reason, ctx)));
     }
 }
 
@@ -142,8 +142,8 @@ impl Handler<SendFrame> for BusLinkActor {
     fn handle(&mut self, SendFrame(frame): SendFrame, _: &mut Context<Self>) {
         match self.outbox.try_send(frame) {
             Ok(()) => {}
-            Err(TrySendError::Full(_)) => self.shared.counters.drop_for(Fault::Queue),
-            Err(TrySendError::Closed(_)) => self.shared.counters.drop_for(Fault::NoLink),
+            Err(TrySendError::Full(_)) => self.shared.counters.record_drop(DropReason::Queue),
+            Err(TrySendError::Closed(_)) => self.shared.counters.record_drop(DropReason::NoLink),
         }
     }
 }
@@ -152,31 +152,31 @@ impl Handler<Close> for BusLinkActor {
     type Result = ();
 
     fn handle(&mut self, _: Close, ctx: &mut Context<Self>) {
-        self.end(LinkError::Closed, ctx);
+        self.close(LinkError::Closed, ctx);
     }
 }
 
 /// The task that performs a link's I/O.
-struct Wire {
-    number: u64,
+struct LinkTask {
+    link_id: u64,
     shared: Arc<Shared>,
     bus: Addr<BusActor>,
     owner: Recipient<BusReport>,
 }
 
-impl Wire {
-    async fn live(self, origin: Origin, queue: Receiver<Frame>) -> LinkError {
-        let beginning = timeout(
-            self.shared.settings.greeting,
-            self.shared.begin(self.number, origin),
+impl LinkTask {
+    async fn run(self, origin: Origin, queue: Receiver<Frame>) -> LinkError {
+        let handshake = timeout(
+            self.shared.settings.handshake_timeout,
+            self.shared.establish(self.link_id, origin),
         );
-        let begun = match beginning.await {
-            Ok(Ok(begun)) => begun,
+        let stream = match handshake.await {
+            Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return error,
-            Err(_) => return LinkError::Bad(Fault::Silence),
+            Err(_) => return LinkError::Rejected(DropReason::IdleTimeout),
         };
-        if begun.purpose == Purpose::Relay {
-            return match Incoming::new(begun, self.shared) {
+        if stream.purpose == Purpose::Relay {
+            return match Incoming::new(stream, self.shared) {
                 Ok(incoming) => {
                     self.bus.do_send(incoming);
                     LinkError::Closed
@@ -184,64 +184,65 @@ impl Wire {
                 Err(error) => error.into(),
             };
         }
-        if begun.purpose == Purpose::Watch {
-            return self.watch(begun).await;
+        if stream.purpose == Purpose::Watch {
+            return self.watch(stream).await;
         }
         let AuthenticatedStream {
-            greeted,
+            identity,
             frame_reader,
             frame_writer,
             ..
-        } = begun;
-        let peer = greeted.peer;
-        if !self.bus.send(greeted).await.unwrap_or(false) {
+        } = stream;
+        let peer = identity.peer;
+        if !self.bus.send(identity).await.unwrap_or(false) {
             return LinkError::Closed;
         }
         tokio::select! {
-            error = self.hear(peer, frame_reader) => error,
-            error = self.speak(queue, frame_writer) => error,
+            error = self.read_loop(peer, frame_reader) => error,
+            error = self.write_loop(queue, frame_writer) => error,
         }
     }
 
     /// Keeps the connection idle until the peer closes it.
-    async fn watch(&self, begun: AuthenticatedStream) -> LinkError {
+    async fn watch(&self, stream: AuthenticatedStream) -> LinkError {
         let AuthenticatedStream {
-            greeted,
+            identity,
             side,
             mut frame_reader,
             frame_writer,
             ..
-        } = begun;
-        let (link, peer) = (greeted.link, greeted.peer);
-        if side == Side::Listener && self.bus.send(Watched { link, peer }).await.is_err() {
+        } = stream;
+        let (link, peer) = (identity.link, identity.peer);
+        if side == Side::Listener && self.bus.send(InboundWatch { link, peer }).await.is_err() {
             return LinkError::Closed;
         }
-        let end = frame_reader.next().await;
+        let result = frame_reader.next().await;
         // Dropping the writer earlier would close this end.
         drop(frame_writer);
-        match end {
-            Ok(_) => LinkError::Bad(Fault::Kind),
+        match result {
+            Ok(_) => LinkError::Rejected(DropReason::Kind),
             Err(error) => error,
         }
     }
 
-    async fn hear(&self, peer: NodeId, mut frame_reader: FrameReader) -> LinkError {
+    async fn read_loop(&self, peer: NodeId, mut frame_reader: FrameReader) -> LinkError {
         loop {
-            let frame = match timeout(self.shared.settings.silence, frame_reader.next()).await {
+            let frame = match timeout(self.shared.settings.idle_timeout, frame_reader.next()).await
+            {
                 Ok(Ok(frame)) => frame,
                 Ok(Err(error)) => return error,
-                Err(_) => return LinkError::Bad(Fault::Silence),
+                Err(_) => return LinkError::Rejected(DropReason::IdleTimeout),
             };
-            let is_ours = frame.cluster == self.shared.cluster();
-            if frame.kind == Kind::Member && !is_ours {
-                self.shared.counters.drop_for(Fault::Cluster);
+            let same_cluster = frame.cluster == self.shared.cluster();
+            if frame.kind == Kind::Member && !same_cluster {
+                self.shared.counters.record_drop(DropReason::Cluster);
                 continue;
             }
-            self.shared.counters.receive(frame.body.len());
-            if (frame.kind, frame.cluster) == (Kind::Idle, NOBODY) {
-                self.look_at_ends(peer, frame_reader.ends, &frame.body);
+            self.shared.counters.record_received(frame.body.len());
+            if (frame.kind, frame.cluster) == (Kind::Keepalive, ENDPOINTS_CLUSTER_ID) {
+                self.check_endpoints(peer, frame_reader.endpoints, &frame.body);
             }
-            if frame.kind == Kind::Idle && (frame.body.is_empty() || !is_ours) {
+            if frame.kind == Kind::Keepalive && (frame.body.is_empty() || !same_cluster) {
                 continue;
             }
             let received = BusReport::Received {
@@ -256,30 +257,34 @@ impl Wire {
         }
     }
 
-    fn look_at_ends(&self, peer: NodeId, own: Endpoints, theirs: &[u8]) {
-        let place = Endpoints::from_text(theirs).and_then(|theirs| own.place_of(theirs));
-        if let Some(place) = place {
-            self.bus.do_send(Found { peer, place });
+    fn check_endpoints(&self, peer: NodeId, own: Endpoints, theirs: &[u8]) {
+        let addr = Endpoints::from_text(theirs).and_then(|theirs| own.direct_peer_addr(theirs));
+        if let Some(addr) = addr {
+            self.bus.do_send(DirectPeer { peer, addr });
         }
     }
 
     /// Sends queued frames, and keepalives while the queue is empty.
-    async fn speak(&self, mut queue: Receiver<Frame>, mut frame_writer: FrameWriter) -> LinkError {
+    async fn write_loop(
+        &self,
+        mut queue: Receiver<Frame>,
+        mut frame_writer: FrameWriter,
+    ) -> LinkError {
         if let Err(error) = frame_writer.flush().await {
             return error;
         }
         loop {
-            let first = match timeout(self.shared.settings.silence / 4, queue.recv()).await {
+            let first = match timeout(self.shared.settings.idle_timeout / 4, queue.recv()).await {
                 Ok(Some(frame)) => frame,
                 Ok(None) => return LinkError::Closed,
-                Err(_) => self.shared.idle(),
+                Err(_) => self.shared.keepalive(),
             };
             let mut next = Some(first);
             while let Some(frame) = next {
-                if let Err(error) = frame_writer.say(frame, &self.shared) {
+                if let Err(error) = frame_writer.enqueue(frame, &self.shared) {
                     return error;
                 }
-                next = match frame_writer.unsent.len() < AT_ONCE {
+                next = match frame_writer.unsent.len() < IO_CHUNK_SIZE {
                     true => queue.try_recv().ok(),
                     false => None,
                 };

@@ -11,7 +11,7 @@ use super::codec::{ClusterId, Kind, NodeId};
 /// Replaces the rules for authenticating peers. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
-pub struct Admit(pub Access);
+pub struct SetAccess(pub Access);
 
 /// Connects to a peer and reconnects whenever the link is lost. A changed address applies from the next attempt. Sent
 /// by `ConfigActor`.
@@ -63,20 +63,20 @@ pub struct Post {
 
 /// An encoded message that is cheap to clone for several recipients.
 #[derive(Debug, Clone)]
-pub struct Parcel {
+pub struct Payload {
     kind: Kind,
     body: Bytes,
 }
 
-impl Parcel {
+impl Payload {
     pub fn new(kind: Kind, body: Vec<u8>) -> Self {
         let body = body.into();
-        Parcel { kind, body }
+        Payload { kind, body }
     }
 
     /// Addresses the message to a peer.
     pub fn to(self, to: NodeId) -> Post {
-        let Parcel { kind, body } = self;
+        let Payload { kind, body } = self;
         Post { to, kind, body }
     }
 }
@@ -89,7 +89,7 @@ pub struct JoinCluster(pub ClusterId);
 /// Changes this node's ID and re-establishes all links with it. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Message)]
 #[rtype(result = "()")]
-pub struct BecomeNode(pub NodeId);
+pub struct SetNodeId(pub NodeId);
 
 /// An event from `BusActor` or one of its links. A link reads its next frame only after the previous one is handled.
 #[derive(Debug, Clone, PartialEq, Eq, Message)]
@@ -101,7 +101,7 @@ pub enum BusReport {
         /// The remote address. Its port is the peer's bus port only for an outbound link.
         address: SocketAddr,
         /// Whether this node dialled the connection.
-        is_dialled: bool,
+        is_outbound: bool,
         /// The local address of the connection.
         local: IpAddr,
         /// The release that the peer runs.
@@ -126,14 +126,14 @@ pub enum BusReport {
     /// The last link to a peer has closed.
     LinkLost { peer: NodeId },
     /// The peer's process has definitely exited. Sent after [`BusReport::LinkLost`] and before any new link.
-    ProcessEnded { peer: NodeId },
+    ProcessExited { peer: NodeId },
     /// The peer is now a different process, because the previous one was not at the registered address.
     ProcessReplaced { peer: NodeId },
     /// [`Meet`] has failed.
     Unreachable {
         address: String,
         /// Whether the address turned out to be this node's own.
-        is_itself: bool,
+        is_self: bool,
         /// A human-readable explanation.
         reason: String,
     },

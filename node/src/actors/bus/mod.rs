@@ -18,9 +18,9 @@
 
 pub mod access;
 mod admission;
+mod auth_failures;
 pub mod codec;
 mod connection;
-mod diagnosis;
 mod greeting;
 mod link;
 pub mod messages;
@@ -40,39 +40,39 @@ use actix::{
     Actor, Addr, AsyncContext, Context, Handler, Message, Recipient, SpawnHandle, WrapFuture,
 };
 use almandine_cluster::duplicates::ProcessId;
-use almandine_engine::cluster::bus_counters::{BusCounters, Fault};
+use almandine_engine::cluster::bus_counters::{BusCounters, DropReason};
 use bytes::Bytes;
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, error, warn};
 
-use self::access::{Access, Proof};
+use self::access::{Access, PeerAuth};
 use self::admission::DuplicateGuard;
+use self::auth_failures::AuthFailureLog;
 use self::codec::{ClusterId, Frame, Kind, LinkError, NodeId};
-use self::diagnosis::Diagnosis;
-use self::link::{Authenticated, BusLinkActor, Close, Ended, Origin, SendFrame};
-use self::messages::{BecomeNode, BusReport, DialOnce, Forget, JoinCluster, KeepLink, Meet, Post};
+use self::link::{Authenticated, BusLinkActor, Close, LinkClosed, Origin, SendFrame};
+use self::messages::{BusReport, DialOnce, Forget, JoinCluster, KeepLink, Meet, Post, SetNodeId};
 pub use self::settings::BusSettings;
 use self::watch::Watch;
+use super::backoff::Backoff;
 use super::exit_guard::{Child, ChildExited, Exit, ExitGuard};
-use super::pace::Backoff;
 
 /// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 4096;
 /// Maximum number of accepted connections that have not authenticated yet.
-const CROWD: usize = 128;
+const UNAUTHENTICATED_MAX: usize = 128;
 /// Delay after a failed accept (out of file descriptors), to avoid a busy loop.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// After this many consecutive attempts without a greeting, the address is assumed to belong to another service. That
 /// service may log every attempt, so retries slow down.
-const UNGREETED: u32 = 10;
-const UNGREETED_RETRY: Duration = Duration::from_secs(5);
+const GREETING_FAILURES_MAX: u32 = 10;
+const SLOW_RETRY: Duration = Duration::from_secs(5);
 
 /// State shared by all links.
 #[derive(Debug)]
 struct Shared {
     settings: BusSettings,
     /// The addresses that the bus listens on.
-    places: Vec<SocketAddr>,
+    listen_addrs: Vec<SocketAddr>,
     node: Mutex<NodeId>,
     cluster: Mutex<ClusterId>,
     access: Mutex<Arc<Access>>,
@@ -111,10 +111,10 @@ struct Target {
 }
 
 impl Target {
-    fn parts(&self) -> io::Result<(&str, u16)> {
-        let parts = self.address.rsplit_once(':');
-        let parts = parts.and_then(|(host, port)| Some((host, port.parse().ok()?)));
-        let (host, port) = parts.ok_or(io::ErrorKind::InvalidInput)?;
+    fn host_and_port(&self) -> io::Result<(&str, u16)> {
+        let host_and_port = self.address.rsplit_once(':');
+        let host_and_port = host_and_port.and_then(|(host, port)| Some((host, port.parse().ok()?)));
+        let (host, port) = host_and_port.ok_or(io::ErrorKind::InvalidInput)?;
         Ok((host.trim_matches(['[', ']']), port))
     }
 }
@@ -125,13 +125,13 @@ pub struct BusActor {
     sockets: Vec<StdListener>,
     owner: Recipient<BusReport>,
     /// When the protected mode warning was last logged.
-    told: Option<Instant>,
-    kept: BTreeMap<NodeId, WantedLink>,
+    protected_warned_at: Option<Instant>,
+    wanted: BTreeMap<NodeId, WantedLink>,
     links: BTreeMap<u64, Link>,
     /// Peers whose process has exited. The exit is reported once their last link is closed.
-    ended: BTreeSet<NodeId>,
+    exited: BTreeSet<NodeId>,
     guard: DuplicateGuard,
-    diagnosis: Diagnosis,
+    auth_failures: AuthFailureLog,
     /// Takes the connections that carry pub/sub messages.
     relays: Option<Recipient<relay::Incoming>>,
     next_link: u64,
@@ -142,9 +142,9 @@ pub struct BusActor {
 #[derive(Default)]
 struct WantedLink {
     address: String,
-    pace: Backoff,
+    backoff: Backoff,
     /// Consecutive attempts that received no valid greeting.
-    no_greeting: u32,
+    greeting_failures: u32,
     /// The timer for the next attempt.
     retry: Option<SpawnHandle>,
 }
@@ -159,7 +159,7 @@ struct Link {
     /// The peer's process, unless it runs an earlier release.
     process: Option<ProcessId>,
     /// The credentials that the peer presented.
-    proof: Proof,
+    auth: PeerAuth,
     /// Set if the connection carries no frames and only detects a process exit.
     watch: Option<Watch>,
 }
@@ -180,11 +180,11 @@ impl BusActor {
     ) -> Self {
         let (node, cluster) = (Mutex::new(settings.node), Mutex::new(settings.cluster));
         let access = Mutex::new(Arc::new(settings.access.clone()));
-        let places = sockets.iter().filter_map(|socket| socket.local_addr().ok());
+        let listen_addrs = sockets.iter().filter_map(|socket| socket.local_addr().ok());
         BusActor {
             shared: Arc::new(Shared {
                 settings,
-                places: places.collect(),
+                listen_addrs: listen_addrs.collect(),
                 node,
                 cluster,
                 access,
@@ -192,12 +192,12 @@ impl BusActor {
             }),
             sockets,
             owner,
-            told: None,
-            kept: BTreeMap::new(),
+            protected_warned_at: None,
+            wanted: BTreeMap::new(),
             links: BTreeMap::new(),
-            ended: BTreeSet::new(),
+            exited: BTreeSet::new(),
             guard: DuplicateGuard::default(),
-            diagnosis: Diagnosis::default(),
+            auth_failures: AuthFailureLog::default(),
             relays: None,
             next_link: 0,
             _exit_guard: exit_guard,
@@ -218,7 +218,7 @@ impl BusActor {
                         let _ = me.send(Accepted(stream)).await;
                     }
                     Err(error) => {
-                        warn!(%error, "accepting on the bus");
+                        warn!(%error, "Cannot accept a cluster bus connection");
                         tokio::time::sleep(ACCEPT_RETRY).await;
                     }
                 }
@@ -229,24 +229,24 @@ impl BusActor {
     }
 
     fn open(&mut self, origin: Origin, ctx: &mut Context<Self>) {
-        let number = self.next_link;
+        let link_id = self.next_link;
         self.next_link += 1;
         let remote = match &origin {
             Origin::Dial(target) | Origin::Relay(target) => target.address.parse().ok(),
-            Origin::Watch { place, .. } => Some(*place),
+            Origin::Watch { addr, .. } => Some(*addr),
             Origin::Accepted(stream) => stream.peer_addr().ok(),
         };
         let (target, watch) = match &origin {
             Origin::Dial(target) | Origin::Relay(target) => (Some(target.clone()), None),
-            &Origin::Watch { peer, place } => {
-                let place = Some(place);
-                (None, Some(Watch { peer, place }))
+            &Origin::Watch { peer, addr } => {
+                let addr = Some(addr);
+                (None, Some(Watch { peer, addr }))
             }
             Origin::Accepted(_) => (None, None),
         };
-        let exit_guard = ExitGuard::new(Child::BusLink(number), ctx.address().recipient());
+        let exit_guard = ExitGuard::new(Child::BusLink(link_id), ctx.address().recipient());
         let link = BusLinkActor::new(
-            number,
+            link_id,
             origin,
             self.shared.clone(),
             ctx.address(),
@@ -259,14 +259,14 @@ impl BusActor {
             target,
             up: None,
             process: None,
-            proof: Proof::default(),
+            auth: PeerAuth::default(),
             watch,
         };
-        self.links.insert(number, link);
+        self.links.insert(link_id, link);
     }
 
     fn links_to(&self, peer: NodeId) -> impl Iterator<Item = &Link> {
-        let is_to = move |link: &&Link| link.up.is_some_and(|(there, _)| there == peer);
+        let is_to = move |link: &&Link| link.up.is_some_and(|(linked, _)| linked == peer);
         self.links.values().filter(is_to)
     }
 
@@ -279,93 +279,97 @@ impl BusActor {
     }
 
     /// Dials a wanted peer after `delay`, unless a link exists or an attempt is in progress or scheduled.
-    fn ensure(&mut self, peer: NodeId, pause: Duration, ctx: &mut Context<Self>) {
-        let is_served = self.links_to(peer).next().is_some() || self.is_dialling(peer);
-        let Some(kept) = self.kept.get_mut(&peer) else {
+    fn ensure_link(&mut self, peer: NodeId, delay: Duration, ctx: &mut Context<Self>) {
+        let has_link = self.links_to(peer).next().is_some() || self.is_dialling(peer);
+        let Some(wanted) = self.wanted.get_mut(&peer) else {
             return;
         };
-        if is_served || kept.retry.is_some() {
+        if has_link || wanted.retry.is_some() {
             return;
         }
-        if pause > Duration::ZERO {
-            let retry = ctx.run_later(pause, move |me, ctx| {
-                if let Some(kept) = me.kept.get_mut(&peer) {
-                    kept.retry = None;
-                    me.ensure(peer, Duration::ZERO, ctx);
+        if delay > Duration::ZERO {
+            let retry = ctx.run_later(delay, move |me, ctx| {
+                if let Some(wanted) = me.wanted.get_mut(&peer) {
+                    wanted.retry = None;
+                    me.ensure_link(peer, Duration::ZERO, ctx);
                 }
             });
-            kept.retry = Some(retry);
+            wanted.retry = Some(retry);
             return;
         }
         let target = Target {
-            address: kept.address.clone(),
+            address: wanted.address.clone(),
             peer: Some(peer),
         };
         self.open(Origin::Dial(target), ctx);
     }
 
-    fn link_is_gone(&mut self, number: u64, why: &LinkError, ctx: &mut Context<Self>) {
-        let Some(link) = self.links.remove(&number) else {
+    fn on_link_closed(&mut self, link_id: u64, reason: &LinkError, ctx: &mut Context<Self>) {
+        let Some(link) = self.links.remove(&link_id) else {
             return;
         };
-        debug!(link = number, reason = %why, "a link is over");
-        if why.fault() == Some(Fault::Protected) {
-            self.tell_how_to_get_in();
+        debug!(link = link_id, reason = %reason, "Cluster bus link closed");
+        if reason.drop_reason() == Some(DropReason::Protected) {
+            self.warn_protected_mode();
         }
         if let (Some(remote), None) = (link.remote, link.up) {
-            self.diagnosis.note(remote, why);
+            self.auth_failures.record(remote, reason);
         }
-        let was_up = link.up.map(|(_, since)| since.elapsed());
+        let uptime = link.up.map(|(_, since)| since.elapsed());
         if let Some(watch) = link.watch {
-            self.watch_is_over(watch, why, ctx);
+            self.on_watch_closed(watch, reason, ctx);
         } else if let Some((peer, _)) = link.up {
             if self.links_to(peer).next().is_none() {
                 self.guard.disconnected(peer);
                 self.owner.do_send(BusReport::LinkLost { peer });
-                if self.ended.remove(&peer) {
-                    self.owner.do_send(BusReport::ProcessEnded { peer });
+                if self.exited.remove(&peer) {
+                    self.owner.do_send(BusReport::ProcessExited { peer });
                 }
             }
-            self.dial_again(peer, was_up, ctx);
+            self.redial(peer, uptime, ctx);
         } else if let Some(Target { address, peer }) = link.target {
-            if why.fault() == Some(Fault::Duplicate) {
+            if reason.drop_reason() == Some(DropReason::Duplicate) {
                 self.guard.found_own_id(&address);
             }
             match peer {
                 Some(peer) => {
-                    self.note_greeting(peer, why.fault() != Some(Fault::Greeting));
-                    self.dial_again(peer, None, ctx);
+                    self.record_greeting(peer, reason.drop_reason() != Some(DropReason::Greeting));
+                    self.redial(peer, None, ctx);
                 }
                 None => self.owner.do_send(BusReport::Unreachable {
                     address,
-                    is_itself: why.fault() == Some(Fault::Itself),
-                    reason: why.to_string(),
+                    is_self: reason.drop_reason() == Some(DropReason::SelfConnection),
+                    reason: reason.to_string(),
                 }),
             }
         }
     }
 
-    fn dial_again(&mut self, peer: NodeId, was_up: Option<Duration>, ctx: &mut Context<Self>) {
-        let Some(kept) = self.kept.get_mut(&peer) else {
+    fn redial(&mut self, peer: NodeId, uptime: Option<Duration>, ctx: &mut Context<Self>) {
+        let Some(wanted) = self.wanted.get_mut(&peer) else {
             return;
         };
-        let pause = match kept.no_greeting < UNGREETED {
-            true => kept.pace.next(was_up),
-            false => UNGREETED_RETRY,
+        let delay = match wanted.greeting_failures < GREETING_FAILURES_MAX {
+            true => wanted.backoff.next(uptime),
+            false => SLOW_RETRY,
         };
-        self.ensure(peer, pause, ctx);
+        self.ensure_link(peer, delay, ctx);
     }
 
     /// Resets or increments the peer's count of consecutive greeting failures.
-    fn note_greeting(&mut self, peer: NodeId, may_be_node: bool) {
-        if let Some(kept) = self.kept.get_mut(&peer) {
-            kept.no_greeting = if may_be_node { 0 } else { kept.no_greeting + 1 };
+    fn record_greeting(&mut self, peer: NodeId, may_be_node: bool) {
+        if let Some(wanted) = self.wanted.get_mut(&peer) {
+            wanted.greeting_failures = if may_be_node {
+                0
+            } else {
+                wanted.greeting_failures + 1
+            };
         }
     }
 
     /// Handles an outbound link that has authenticated. If it reached a node other than the expected peer and that node
     /// already has a link, the new link is closed.
-    fn has_found(&mut self, target: Target, found: Authenticated, ctx: &mut Context<Self>) {
+    fn on_dial_succeeded(&mut self, target: Target, found: Authenticated, ctx: &mut Context<Self>) {
         let Authenticated {
             link,
             peer,
@@ -373,8 +377,8 @@ impl BusActor {
             ..
         } = found;
         match target.peer {
-            Some(wanted) if wanted == peer => return,
-            Some(wanted) => self.dial_again(wanted, None, ctx),
+            Some(expected) if expected == peer => return,
+            Some(expected) => self.redial(expected, None, ctx),
             None => self.owner.do_send(BusReport::Met {
                 peer,
                 cluster,
@@ -396,7 +400,7 @@ impl Actor for BusActor {
         ctx.set_mailbox_capacity(MAILBOX);
         for socket in std::mem::take(&mut self.sockets) {
             if let Err(error) = self.listen(socket, ctx) {
-                error!(%error, "a socket of the bus cannot be used: nobody can dial this node there");
+                error!(%error, "Cannot listen on a cluster bus socket; peers cannot connect to that address");
             }
         }
     }
@@ -406,21 +410,23 @@ impl Handler<Accepted> for BusActor {
     type Result = ();
 
     fn handle(&mut self, Accepted(stream): Accepted, ctx: &mut Context<Self>) {
-        let is_waiting =
+        let is_unauthenticated =
             |link: &&Link| link.up.is_none() && link.target.is_none() && link.watch.is_none();
-        if self.links.values().filter(is_waiting).count() >= CROWD {
-            self.shared.counters.drop_for(Fault::Crowd);
+        if self.links.values().filter(is_unauthenticated).count() >= UNAUTHENTICATED_MAX {
+            self.shared
+                .counters
+                .record_drop(DropReason::TooManyConnections);
             return;
         }
         self.open(Origin::Accepted(stream), ctx);
     }
 }
 
-impl Handler<Ended> for BusActor {
+impl Handler<LinkClosed> for BusActor {
     type Result = ();
 
-    fn handle(&mut self, Ended { link, why }: Ended, ctx: &mut Context<Self>) {
-        self.link_is_gone(link, &why, ctx);
+    fn handle(&mut self, LinkClosed { link, reason }: LinkClosed, ctx: &mut Context<Self>) {
+        self.on_link_closed(link, &reason, ctx);
     }
 }
 
@@ -428,17 +434,14 @@ impl Handler<ChildExited> for BusActor {
     type Result = ();
 
     fn handle(&mut self, ChildExited { child, exit }: ChildExited, ctx: &mut Context<Self>) {
-        let Child::BusLink(number) = child else {
+        let Child::BusLink(link_id) = child else {
             return;
         };
         if exit == Exit::Panicked {
-            error!(
-                link = number,
-                "a link of the bus has panicked and is closed"
-            );
+            error!(link = link_id, "Cluster bus link panicked; closing it");
         }
         // No-op if the link has already sent `LinkClosed`.
-        self.link_is_gone(number, &LinkError::Closed, ctx);
+        self.on_link_closed(link_id, &LinkError::Closed, ctx);
     }
 }
 
@@ -446,17 +449,17 @@ impl Handler<KeepLink> for BusActor {
     type Result = ();
 
     fn handle(&mut self, KeepLink { peer, address }: KeepLink, ctx: &mut Context<Self>) {
-        let kept = self.kept.entry(peer).or_default();
-        if kept.address != address {
-            kept.address = address;
+        let wanted = self.wanted.entry(peer).or_default();
+        if wanted.address != address {
+            wanted.address = address;
             // The backoff applied to the old address, so dial the new one immediately.
-            kept.pace = Backoff::default();
-            kept.no_greeting = 0;
-            if let Some(retry) = kept.retry.take() {
+            wanted.backoff = Backoff::default();
+            wanted.greeting_failures = 0;
+            if let Some(retry) = wanted.retry.take() {
                 ctx.cancel_future(retry);
             }
         }
-        self.ensure(peer, Duration::ZERO, ctx);
+        self.ensure_link(peer, Duration::ZERO, ctx);
     }
 }
 
@@ -464,13 +467,13 @@ impl Handler<Forget> for BusActor {
     type Result = ();
 
     fn handle(&mut self, Forget { peer }: Forget, ctx: &mut Context<Self>) {
-        if let Some(retry) = self.kept.remove(&peer).and_then(|kept| kept.retry) {
+        if let Some(retry) = self.wanted.remove(&peer).and_then(|wanted| wanted.retry) {
             ctx.cancel_future(retry);
         }
         for link in self.links.values() {
             let dialled = link.target.as_ref().and_then(|target| target.peer);
             let watched = link.watch.map(|watch| watch.peer);
-            if link.up.map(|(there, _)| there).or(dialled).or(watched) == Some(peer) {
+            if link.up.map(|(linked, _)| linked).or(dialled).or(watched) == Some(peer) {
                 link.actor.do_send(Close);
             }
         }
@@ -499,8 +502,8 @@ impl Handler<DialOnce> for BusActor {
         };
         // Several nodes may report the same address at once.
         let mut dialled = self.links.values().filter(|link| link.up.is_none());
-        let is_tried = dialled.any(|link| link.target.as_ref() == Some(&target));
-        if !is_tried && self.links_to(peer).next().is_none() {
+        let in_progress = dialled.any(|link| link.target.as_ref() == Some(&target));
+        if !in_progress && self.links_to(peer).next().is_none() {
             self.open(Origin::Dial(target), ctx);
         }
     }
@@ -511,21 +514,21 @@ impl Handler<Post> for BusActor {
 
     fn handle(&mut self, Post { to, kind, body }: Post, _: &mut Context<Self>) {
         if body.len() > codec::BODY_MAX {
-            self.shared.counters.drop_for(Fault::Length);
+            self.shared.counters.record_drop(DropReason::Length);
             return;
         }
         match self.links_to(to).next() {
             Some(link) => link.actor.do_send(SendFrame(self.shared.frame(kind, body))),
-            None => self.shared.counters.drop_for(Fault::NoLink),
+            None => self.shared.counters.record_drop(DropReason::NoLink),
         }
     }
 }
 
-impl Handler<BecomeNode> for BusActor {
+impl Handler<SetNodeId> for BusActor {
     type Result = ();
 
     /// Closes all links, because peers identify a link by the node ID in its greeting.
-    fn handle(&mut self, BecomeNode(node): BecomeNode, _: &mut Context<Self>) {
+    fn handle(&mut self, SetNodeId(node): SetNodeId, _: &mut Context<Self>) {
         *(self.shared.node.lock()).unwrap_or_else(PoisonError::into_inner) = node;
         for link in self.links.values() {
             link.actor.do_send(Close);

@@ -5,17 +5,17 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use actix::{AsyncContext, Context, Handler, Message, Recipient};
-use almandine_engine::cluster::bus_counters::Fault;
+use almandine_engine::cluster::bus_counters::DropReason;
 use almandine_tls::Session;
 use bytes::{Bytes, BytesMut};
 use tokio::io::split;
 use tokio::time::timeout;
 
-use super::access::Proof;
-use super::codec::{Kind, LinkError, NodeId, Opener, Sealer};
+use super::access::PeerAuth;
+use super::codec::{FrameDecoder, FrameEncoder, Kind, LinkError, NodeId};
 use super::connection::{AuthenticatedStream, FrameReader, FrameWriter};
 use super::link::{Authenticated, Origin};
-use super::messages::{DialOnce, Parcel};
+use super::messages::{DialOnce, Payload};
 use super::watch::Endpoints;
 use super::{BusActor, Shared, Target};
 use crate::actors::stream::Stream;
@@ -27,7 +27,7 @@ pub struct Dialer(Arc<Shared>);
 /// The receiving half of a connection.
 pub struct Reader {
     frames: FrameReader,
-    proof: Proof,
+    auth: PeerAuth,
     shared: Arc<Shared>,
 }
 
@@ -41,12 +41,12 @@ pub struct Writer {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Incoming {
-    greeted: Authenticated,
+    identity: Authenticated,
     socket: (OwnedFd, Option<Box<Session>>),
-    ends: Endpoints,
-    opener: Opener,
-    sealer: Sealer,
-    read: BytesMut,
+    endpoints: Endpoints,
+    decoder: FrameDecoder,
+    encoder: FrameEncoder,
+    buf: BytesMut,
     shared: Arc<Shared>,
 }
 
@@ -62,7 +62,7 @@ pub struct PostToEarlier {
     /// The node and its bus address.
     pub to: DialOnce,
     /// `None` only checks the link.
-    pub frame: Option<Parcel>,
+    pub frame: Option<Payload>,
 }
 
 fn io_error(error: LinkError) -> io::Error {
@@ -75,13 +75,13 @@ fn io_error(error: LinkError) -> io::Error {
 fn halves(
     frames: FrameReader,
     writer: FrameWriter,
-    proof: Proof,
+    auth: PeerAuth,
     shared: Arc<Shared>,
 ) -> (Reader, Writer) {
     (
         Reader {
             frames,
-            proof,
+            auth,
             shared: shared.clone(),
         },
         Writer {
@@ -104,14 +104,19 @@ impl Dialer {
             address,
             peer: Some(peer),
         });
-        match timeout(self.0.settings.greeting, self.0.begin(0, origin)).await? {
+        match timeout(
+            self.0.settings.handshake_timeout,
+            self.0.establish(0, origin),
+        )
+        .await?
+        {
             Ok(it) => Ok(Some(halves(
                 it.frame_reader,
                 it.frame_writer,
-                it.greeted.proof,
+                it.identity.auth,
                 self.0.clone(),
             ))),
-            Err(LinkError::Bad(Fault::Version)) => Ok(None),
+            Err(LinkError::Rejected(DropReason::Version)) => Ok(None),
             Err(error) => Err(io_error(error)),
         }
     }
@@ -124,10 +129,10 @@ impl Reader {
     /// Fails if the connection is closed, the peer has left this cluster, or its credentials are no longer valid.
     pub async fn read(&mut self, into: &mut Vec<u8>) -> io::Result<()> {
         let frame = self.frames.next().await.map_err(io_error)?;
-        if frame.cluster != self.shared.cluster() || !self.shared.access().admits(&self.proof) {
+        if frame.cluster != self.shared.cluster() || !self.shared.access().admits(&self.auth) {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
-        self.shared.counters.receive(frame.body.len());
+        self.shared.counters.record_received(frame.body.len());
         into.extend_from_slice(&frame.body);
         Ok(())
     }
@@ -140,7 +145,7 @@ impl Writer {
     /// Fails if the connection is closed.
     pub async fn write(&mut self, body: Vec<u8>) -> io::Result<()> {
         let frame = self.shared.frame(Kind::Member, Bytes::from(body));
-        self.frames.say(frame, &self.shared).map_err(io_error)?;
+        self.frames.enqueue(frame, &self.shared).map_err(io_error)?;
         self.frames.flush().await.map_err(io_error)
     }
 }
@@ -148,25 +153,25 @@ impl Writer {
 impl Incoming {
     pub(super) fn new(stream: AuthenticatedStream, shared: Arc<Shared>) -> io::Result<Incoming> {
         let FrameReader {
-            ends,
+            endpoints,
             socket,
-            opener,
-            read,
+            decoder,
+            buf,
         } = stream.frame_reader;
         Ok(Incoming {
-            greeted: stream.greeted,
+            identity: stream.identity,
             socket: socket.unsplit(stream.frame_writer.socket).detach()?,
-            ends,
-            opener,
-            sealer: stream.frame_writer.sealer,
-            read,
+            endpoints,
+            decoder,
+            encoder: stream.frame_writer.encoder,
+            buf,
             shared,
         })
     }
 
     /// Returns the node that opened the connection.
     pub fn peer(&self) -> NodeId {
-        self.greeted.peer
+        self.identity.peer
     }
 
     /// Registers the connection with the calling thread's reactor.
@@ -175,29 +180,29 @@ impl Incoming {
     /// Fails if the socket cannot be registered.
     pub fn open(self) -> io::Result<(Reader, Writer)> {
         let Incoming {
-            greeted,
+            identity,
             socket: (fd, session),
-            ends,
-            opener,
-            sealer,
-            read,
+            endpoints,
+            decoder,
+            encoder,
+            buf,
             shared,
         } = self;
-        let (socket, sending) = split(Stream::open(fd, false, session)?);
+        let (socket, write_half) = split(Stream::open(fd, false, session)?);
         let writer = FrameWriter {
-            socket: sending,
-            sealer,
+            socket: write_half,
+            encoder,
             unsent: BytesMut::new(),
         };
         Ok(halves(
             FrameReader {
-                ends,
+                endpoints,
                 socket,
-                opener,
-                read,
+                decoder,
+                buf,
             },
             writer,
-            greeted.proof,
+            identity.auth,
             shared,
         ))
     }
@@ -224,11 +229,11 @@ impl Handler<Incoming> for BusActor {
     fn handle(&mut self, incoming: Incoming, _: &mut Context<Self>) {
         let is_duplicate = self
             .links_to(incoming.peer())
-            .any(|link| link.process != incoming.greeted.process);
+            .any(|link| link.process != incoming.identity.process);
         match &self.relays {
-            _ if is_duplicate => self.shared.counters.drop_for(Fault::Duplicate),
+            _ if is_duplicate => self.shared.counters.record_drop(DropReason::Duplicate),
             Some(relays) => relays.do_send(incoming),
-            None => self.shared.counters.drop_for(Fault::Kind),
+            None => self.shared.counters.record_drop(DropReason::Kind),
         }
     }
 }

@@ -26,13 +26,13 @@ pub struct BusSettings {
     /// The source address for outbound connections. If `None`, a suitable one of `listen_ips` is used.
     pub source: Option<IpAddr>,
     /// The listening addresses, excluding wildcards. Peers take a connection's source address as this node's address.
-    pub listens: Vec<IpAddr>,
+    pub listen_ips: Vec<IpAddr>,
     /// The time limit for a peer to identify itself.
-    pub greeting: Duration,
+    pub handshake_timeout: Duration,
     /// A link that receives nothing for this long is closed. Keepalives are sent after a quarter of it.
-    pub silence: Duration,
+    pub idle_timeout: Duration,
     /// The maximum number of frames queued on a link.
-    pub queue: usize,
+    pub queue_capacity: usize,
 }
 
 impl BusSettings {
@@ -48,18 +48,19 @@ impl BusSettings {
             },
             handshakes: None,
             source: None,
-            listens: Vec::new(),
-            greeting: Duration::from_secs(2),
-            silence: Duration::from_secs(4),
-            queue: 1024,
+            listen_ips: Vec::new(),
+            handshake_timeout: Duration::from_secs(2),
+            idle_timeout: Duration::from_secs(4),
+            queue_capacity: 1024,
         }
     }
 
     /// Returns the source address for dialling `to`, or `None` to let the OS choose.
-    pub(super) fn source_to(&self, to: IpAddr) -> Option<IpAddr> {
+    pub(super) fn source_for(&self, to: IpAddr) -> Option<IpAddr> {
         let reaches = |from: &&IpAddr| {
             (from.is_ipv4(), from.is_loopback()) == (to.is_ipv4(), to.is_loopback())
         };
-        self.source.or(self.listens.iter().find(reaches).copied())
+        self.source
+            .or(self.listen_ips.iter().find(reaches).copied())
     }
 }

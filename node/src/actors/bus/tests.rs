@@ -9,15 +9,15 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 use tokio_util::codec::{Decoder, Encoder};
 
-use super::codec::{BODY_MAX, Opener, Sealer};
-use super::greeting::{GREETING, Purpose, Side, greeting, keys};
+use super::codec::{BODY_MAX, FrameDecoder, FrameEncoder};
+use super::greeting::{GREETING_LEN, Purpose, Side, derive_keys, greeting};
 use super::*;
 use almandine_cluster::duplicates::ProcessId;
 
-mod ended;
 mod golden;
+mod process_exit;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const A: NodeId = [0xa; 20];
 const B: NodeId = [0xb; 20];
 const C: NodeId = [0xc; 20];
@@ -25,13 +25,13 @@ const CLUSTER: ClusterId = [1; 20];
 const SECRET: &[u8] = b"the secret";
 
 /// Forwards bus reports to the test.
-struct Ear(UnboundedSender<BusReport>);
+struct Collector(UnboundedSender<BusReport>);
 
-impl Actor for Ear {
+impl Actor for Collector {
     type Context = Context<Self>;
 }
 
-impl Handler<BusReport> for Ear {
+impl Handler<BusReport> for Collector {
     type Result = ();
 
     fn handle(&mut self, report: BusReport, _: &mut Context<Self>) {
@@ -40,7 +40,7 @@ impl Handler<BusReport> for Ear {
     }
 }
 
-impl Handler<ChildExited> for Ear {
+impl Handler<ChildExited> for Collector {
     type Result = ();
 
     fn handle(&mut self, exited: ChildExited, _: &mut Context<Self>) {
@@ -64,15 +64,15 @@ impl Node {
     fn start(settings: BusSettings) -> Node {
         let socket = StdListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap().to_string();
-        let (tell, reports) = unbounded_channel();
-        let ear = Ear(tell).start();
+        let (sender, reports) = unbounded_channel();
+        let collector = Collector(sender).start();
         let counters = Arc::new(BusCounters::default());
         let bus = BusActor::new(
             settings,
             vec![socket],
             counters.clone(),
-            ear.clone().recipient(),
-            ExitGuard::new(Child::Bus, ear.recipient()),
+            collector.clone().recipient(),
+            ExitGuard::new(Child::Bus, collector.recipient()),
         );
         Node {
             bus: bus.start(),
@@ -82,7 +82,7 @@ impl Node {
         }
     }
 
-    fn keep(&self, peer: NodeId, address: &str) {
+    fn keep_link(&self, peer: NodeId, address: &str) {
         let address = address.to_owned();
         self.bus.do_send(KeepLink { peer, address });
     }
@@ -93,11 +93,12 @@ impl Node {
     }
 
     async fn next(&mut self) -> BusReport {
-        let next = timeout(PATIENCE, self.reports.recv()).await;
-        next.expect("something happens").expect("the bus lives")
+        let next = timeout(TIMEOUT, self.reports.recv()).await;
+        next.expect("timed out waiting for a bus report")
+            .expect("the bus has stopped")
     }
 
-    async fn up(&mut self, with: NodeId) {
+    async fn expect_up(&mut self, with: NodeId) {
         let next = self.next().await;
         assert!(
             matches!(next, BusReport::LinkUp { peer, .. } if peer == with),
@@ -105,11 +106,11 @@ impl Node {
         );
     }
 
-    async fn lost(&mut self, peer: NodeId) {
+    async fn expect_lost(&mut self, peer: NodeId) {
         assert_eq!(self.next().await, BusReport::LinkLost { peer });
     }
 
-    async fn hears(&mut self, from: NodeId, said: Kind, text: &[u8]) {
+    async fn expect_frame(&mut self, from: NodeId, expected_kind: Kind, text: &[u8]) {
         let next = self.next().await;
         let BusReport::Received {
             peer, kind, body, ..
@@ -117,79 +118,81 @@ impl Node {
         else {
             panic!("{next:?}")
         };
-        assert_eq!((peer, kind, &body[..]), (from, said, text));
+        assert_eq!((peer, kind, &body[..]), (from, expected_kind, text));
     }
 
-    async fn counts(&self, fault: Fault, at_least: u64) {
-        until(|| self.counters.dropped(fault) >= at_least).await;
+    async fn wait_for_drops(&self, reason: DropReason, at_least: u64) {
+        wait_until(|| self.counters.dropped(reason) >= at_least).await;
     }
 }
 
-async fn until(is_so: impl Fn() -> bool) {
+async fn wait_until(condition: impl Fn() -> bool) {
     let waiting = async {
-        while !is_so() {
+        while !condition() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, waiting).await.expect("it comes about");
+    timeout(TIMEOUT, waiting)
+        .await
+        .expect("timed out waiting for the condition");
 }
 
 /// Runs a future to completion in a new actor system.
-fn play(play: impl Future<Output = ()>) {
-    System::new().block_on(play);
+fn run(run: impl Future<Output = ()>) {
+    System::new().block_on(run);
 }
 
 /// A fake peer that sends arbitrary bytes.
-struct Raw {
+struct FakePeer {
     stream: TcpStream,
-    sealer: Sealer,
-    opener: Opener,
+    encoder: FrameEncoder,
+    decoder: FrameDecoder,
 }
 
-impl Raw {
-    async fn dial(to: &Node, node: NodeId) -> Raw {
+impl FakePeer {
+    async fn dial(to: &Node, node: NodeId) -> FakePeer {
         let stream = TcpStream::connect(&to.address).await.unwrap();
-        Raw::greet(stream, node, Side::Dialler).await
+        FakePeer::greet(stream, node, Side::Dialler).await
     }
 
     /// Completes the handshake with the correct secret.
-    async fn greet(mut stream: TcpStream, node: NodeId, side: Side) -> Raw {
-        let own = greeting(node, ProcessId([1; 8]), Purpose::Talk).unwrap();
+    async fn greet(mut stream: TcpStream, node: NodeId, side: Side) -> FakePeer {
+        let own = greeting(node, ProcessId([1; 8]), Purpose::Control).unwrap();
         stream.write_all(&own).await.unwrap();
-        let mut theirs = [0; GREETING];
+        let mut theirs = [0; GREETING_LEN];
         stream.read_exact(&mut theirs).await.unwrap();
-        let (send, receive) = keys(SECRET, side, &own, &theirs);
-        let mut raw = Raw {
+        let (send, receive) = derive_keys(SECRET, side, &own, &theirs);
+        let mut fake = FakePeer {
             stream,
-            sealer: Sealer::new(send),
-            opener: Opener::new(vec![receive]),
+            encoder: FrameEncoder::new(send),
+            decoder: FrameDecoder::new(vec![receive]),
         };
-        let first = raw.seal(Kind::Idle, b"");
-        raw.say(&first).await;
-        raw
+        let first = fake.encode(Kind::Keepalive, b"");
+        fake.write(&first).await;
+        fake
     }
 
-    fn seal(&mut self, kind: Kind, body: &[u8]) -> BytesMut {
+    fn encode(&mut self, kind: Kind, body: &[u8]) -> BytesMut {
         let frame = Frame {
             kind,
             cluster: CLUSTER,
             body: Bytes::copy_from_slice(body),
         };
         let mut bytes = BytesMut::new();
-        self.sealer.encode(frame, &mut bytes).unwrap();
+        self.encoder.encode(frame, &mut bytes).unwrap();
         bytes
     }
 
-    async fn say(&mut self, bytes: &[u8]) {
+    async fn write(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).await.unwrap();
     }
 
     /// Returns the body of the next frame that is not a keepalive.
-    async fn hear(&mut self) -> Bytes {
+    async fn read_body(&mut self) -> Bytes {
         let mut read = BytesMut::new();
         loop {
-            match self.opener.decode(&mut read).unwrap() {
-                Some(frame) if frame.kind != Kind::Idle => return frame.body,
+            match self.decoder.decode(&mut read).unwrap() {
+                Some(frame) if frame.kind != Kind::Keepalive => return frame.body,
                 Some(_) => {}
                 None => assert_ne!(self.stream.read_buf(&mut read).await.unwrap(), 0),
             }
@@ -202,79 +205,79 @@ async fn finish(mut stream: TcpStream) {
     let mut rest = Vec::new();
     // Either a clean close or a reset is acceptable.
     let _ = stream.shutdown().await;
-    let _ = timeout(PATIENCE, stream.read_to_end(&mut rest))
+    let _ = timeout(TIMEOUT, stream.read_to_end(&mut rest))
         .await
-        .expect("the bus closes what is no good");
+        .expect("the bus should close an invalid connection");
 }
 
 #[test]
-fn two_nodes_talk_over_one_link_in_order() {
-    play(async {
+fn delivers_frames_in_order_both_ways() {
+    run(async {
         let (mut a, mut b) = (Node::start(settings(A)), Node::start(settings(B)));
-        a.keep(B, &b.address);
-        a.up(B).await;
-        b.up(A).await;
-        b.keep(A, &a.address);
+        a.keep_link(B, &b.address);
+        a.expect_up(B).await;
+        b.expect_up(A).await;
+        b.keep_link(A, &a.address);
         for number in 0..500_u32 {
             a.post(B, Kind::Member, &number.to_be_bytes());
             b.post(A, Kind::Member, &number.to_be_bytes());
         }
         for number in 0..500_u32 {
-            b.hears(A, Kind::Member, &number.to_be_bytes()).await;
-            a.hears(B, Kind::Member, &number.to_be_bytes()).await;
+            b.expect_frame(A, Kind::Member, &number.to_be_bytes()).await;
+            a.expect_frame(B, Kind::Member, &number.to_be_bytes()).await;
         }
         let long = vec![5; BODY_MAX];
         a.post(B, Kind::Member, &long);
-        b.hears(A, Kind::Member, &long).await;
+        b.expect_frame(A, Kind::Member, &long).await;
         a.post(B, Kind::Member, &[long, vec![5]].concat());
-        a.counts(Fault::Length, 1).await;
-        a.post(C, Kind::Member, b"nobody");
-        a.counts(Fault::NoLink, 1).await;
+        a.wait_for_drops(DropReason::Length, 1).await;
+        a.post(C, Kind::Member, b"absent");
+        a.wait_for_drops(DropReason::NoLink, 1).await;
         a.bus.do_send(Forget { peer: B });
-        a.lost(B).await;
-        b.lost(A).await;
+        a.expect_lost(B).await;
+        b.expect_lost(A).await;
         // B still wants a link to A and redials.
-        b.up(A).await;
-        a.up(B).await;
+        b.expect_up(A).await;
+        a.expect_up(B).await;
     });
 }
 
 #[test]
-fn a_node_that_gets_another_name_is_known_by_it() {
-    play(async {
+fn reconnects_after_node_id_change() {
+    run(async {
         let (mut a, mut b) = (Node::start(settings(A)), Node::start(settings(B)));
-        a.keep(B, &b.address.clone());
-        a.up(B).await;
-        b.up(A).await;
-        a.bus.do_send(BecomeNode(C));
-        a.lost(B).await;
-        b.lost(A).await;
+        a.keep_link(B, &b.address.clone());
+        a.expect_up(B).await;
+        b.expect_up(A).await;
+        a.bus.do_send(SetNodeId(C));
+        a.expect_lost(B).await;
+        b.expect_lost(A).await;
         // The wanted peers survive the ID change.
-        a.up(B).await;
-        b.up(C).await;
+        a.expect_up(B).await;
+        b.expect_up(C).await;
     });
 }
 
 #[test]
-fn who_is_met_is_told_and_who_is_not_there_too() {
-    play(async {
+fn meet_reports_success_and_failure() {
+    run(async {
         let (mut a, mut b) = (Node::start(settings(A)), Node::start(settings(B)));
         let address = b.address.clone();
         a.bus.do_send(Meet { address });
-        a.up(B).await;
+        a.expect_up(B).await;
         let met = a.next().await;
         assert!(
             matches!(&met, BusReport::Met { peer: B, address, .. } if *address == b.address),
             "{met:?}"
         );
-        b.up(A).await;
+        b.expect_up(A).await;
         b.post(A, Kind::Join, b"welcome");
-        a.hears(B, Kind::Join, b"welcome").await;
+        a.expect_frame(B, Kind::Join, b"welcome").await;
         // Bound but not listening, so connections are refused.
         let closed = TcpSocket::new_v4().unwrap();
         closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        for (address, fault) in [
-            (a.address.clone(), Some(Fault::Itself)),
+        for (address, reason) in [
+            (a.address.clone(), Some(DropReason::SelfConnection)),
             (closed.local_addr().unwrap().to_string(), None),
             ("nowhere".to_owned(), None),
         ] {
@@ -286,81 +289,81 @@ fn who_is_met_is_told_and_who_is_not_there_too() {
                 panic!("{next:?}")
             };
             assert_eq!(*at, address);
-            if let Some(fault) = fault {
-                a.counts(fault, 1).await;
+            if let Some(reason) = reason {
+                a.wait_for_drops(reason, 1).await;
             }
         }
     });
 }
 
 #[test]
-fn a_stranger_at_an_address_is_left_alone() {
-    play(async {
+fn rejects_unexpected_node_of_other_cluster() {
+    run(async {
         let (mut a, mut b) = (Node::start(settings(A)), Node::start(settings(B)));
         let c = Node::start(BusSettings {
             cluster: [2; 20],
             ..settings(C)
         });
-        a.keep(B, &c.address);
-        a.counts(Fault::Stranger, 2).await;
-        a.keep(B, &b.address);
-        a.up(B).await;
-        b.up(A).await;
+        a.keep_link(B, &c.address);
+        a.wait_for_drops(DropReason::UnexpectedNode, 2).await;
+        a.keep_link(B, &b.address);
+        a.expect_up(B).await;
+        b.expect_up(A).await;
     });
 }
 
 /// Restarted containers may swap addresses.
 #[test]
-fn a_member_at_the_address_of_another_is_linked_once() {
-    play(async {
+fn links_once_to_member_at_swapped_address() {
+    run(async {
         let (mut a, mut b) = (Node::start(settings(A)), Node::start(settings(B)));
         let mut c = Node::start(settings(C));
-        a.keep(B, &c.address);
-        a.up(C).await;
-        c.up(A).await;
+        a.keep_link(B, &c.address);
+        a.expect_up(C).await;
+        c.expect_up(A).await;
         // A keeps dialling for B, without keeping a second link to C.
         let sent = c.counters.sent().0;
-        until(|| c.counters.sent().0 >= sent + 3).await;
+        wait_until(|| c.counters.sent().0 >= sent + 3).await;
         a.bus.do_send(DialOnce {
             peer: B,
             address: b.address.clone(),
         });
-        a.up(B).await;
-        b.up(A).await;
+        a.expect_up(B).await;
+        b.expect_up(A).await;
         a.post(C, Kind::Member, b"still there");
-        c.hears(A, Kind::Member, b"still there").await;
+        c.expect_frame(A, Kind::Member, b"still there").await;
         // A keepalive with a body is delivered.
-        a.post(B, Kind::Idle, b"by the way");
-        b.hears(A, Kind::Idle, b"by the way").await;
+        a.post(B, Kind::Keepalive, b"by the way");
+        b.expect_frame(A, Kind::Keepalive, b"by the way").await;
     });
 }
 
 #[test]
-fn other_clusters_are_heard_only_when_they_wish_to_join() {
-    play(async {
+fn accepts_only_join_frames_from_other_clusters() {
+    run(async {
         let mut a = Node::start(settings(A));
         let mut b = Node::start(BusSettings {
             cluster: [2; 20],
             ..settings(B)
         });
-        a.keep(B, &b.address);
-        a.up(B).await;
-        b.up(A).await;
+        a.keep_link(B, &b.address);
+        a.expect_up(B).await;
+        b.expect_up(A).await;
         a.post(B, Kind::Member, b"secret of ours");
         a.post(B, Kind::Join, b"hello");
-        b.hears(A, Kind::Join, b"hello").await;
-        assert_eq!(b.counters.dropped(Fault::Cluster), 1);
+        b.expect_frame(A, Kind::Join, b"hello").await;
+        assert_eq!(b.counters.dropped(DropReason::Cluster), 1);
         b.bus.do_send(JoinCluster(CLUSTER));
         b.post(A, Kind::Member, b"one of you");
-        a.hears(B, Kind::Member, b"one of you").await;
+        a.expect_frame(B, Kind::Member, b"one of you").await;
         a.post(B, Kind::Member, b"yes");
-        b.hears(A, Kind::Member, b"yes").await;
+        b.expect_frame(A, Kind::Member, b"yes").await;
     });
 }
 
 #[test]
-fn a_wrong_secret_opens_nothing() {
-    play(async {
+fn rejects_wrong_secret() {
+    run(async {
         let mut a = Node::start(settings(A));
         let mut b = Node::start(BusSettings {
             access: Access {
@@ -369,31 +372,31 @@ fn a_wrong_secret_opens_nothing() {
             },
             ..settings(B)
         });
-        a.keep(B, &b.address);
-        a.counts(Fault::Tag, 2).await;
-        b.counts(Fault::Tag, 1).await;
+        a.keep_link(B, &b.address);
+        a.wait_for_drops(DropReason::Tag, 2).await;
+        b.wait_for_drops(DropReason::Tag, 1).await;
         a.post(B, Kind::Join, b"hello");
-        a.counts(Fault::NoLink, 1).await;
+        a.wait_for_drops(DropReason::NoLink, 1).await;
         assert!(a.reports.try_recv().is_err());
         assert!(b.reports.try_recv().is_err());
     });
 }
 
 #[test]
-fn noise_is_counted_and_the_node_goes_on() {
-    play(async {
+fn counts_and_survives_garbage() {
+    run(async {
         let mut a = Node::start(settings(A));
         let mut b = Node::start(settings(B));
-        a.keep(B, &b.address);
-        a.up(B).await;
-        b.up(A).await;
+        a.keep_link(B, &b.address);
+        a.expect_up(B).await;
+        b.expect_up(A).await;
         let mut rng = Rng::new(9);
         let count = 300;
         for number in 0..count {
             let mut noise: Vec<u8> = (0..=rng.below(300)).map(|_| rng.bits() as u8).collect();
             if number % 2 == 0 {
                 noise = [
-                    greeting(C, ProcessId([1; 8]), Purpose::Talk)
+                    greeting(C, ProcessId([1; 8]), Purpose::Control)
                         .unwrap()
                         .to_vec(),
                     noise,
@@ -405,179 +408,179 @@ fn noise_is_counted_and_the_node_goes_on() {
             let _ = stream.write_all(&noise).await;
             finish(stream).await;
         }
-        let faults = [
-            Fault::Greeting,
-            Fault::Length,
-            Fault::Version,
-            Fault::Truncated,
-            Fault::Tag,
+        let reasons = [
+            DropReason::Greeting,
+            DropReason::Length,
+            DropReason::Version,
+            DropReason::Truncated,
+            DropReason::Tag,
         ];
-        let seen = || -> u64 { faults.iter().map(|it| a.counters.dropped(*it)).sum() };
-        until(|| seen() == count).await;
-        assert!(a.counters.dropped(Fault::Greeting) >= count / 2);
+        let seen = || -> u64 { reasons.iter().map(|it| a.counters.dropped(*it)).sum() };
+        wait_until(|| seen() == count).await;
+        assert!(a.counters.dropped(DropReason::Greeting) >= count / 2);
         a.post(B, Kind::Member, b"still here");
-        b.hears(A, Kind::Member, b"still here").await;
+        b.expect_frame(A, Kind::Member, b"still here").await;
         assert!(a.reports.try_recv().is_err());
     });
 }
 
 /// An invalid frame from an authenticated peer closes its link. Earlier frames are still delivered.
 #[test]
-fn bad_frames_end_their_link_and_nothing_else() {
-    type Spoil = fn(&mut Raw) -> BytesMut;
-    let spoilt: [(Fault, Spoil); 5] = [
-        (Fault::Length, |raw| {
-            let mut bytes = raw.seal(Kind::Member, b"x");
+fn invalid_frame_closes_only_its_link() {
+    type Corrupt = fn(&mut FakePeer) -> BytesMut;
+    let cases: [(DropReason, Corrupt); 5] = [
+        (DropReason::Length, |fake| {
+            let mut bytes = fake.encode(Kind::Member, b"x");
             bytes[0] = 0x7f;
             bytes
         }),
-        (Fault::Version, |raw| {
-            let mut bytes = raw.seal(Kind::Member, b"x");
+        (DropReason::Version, |fake| {
+            let mut bytes = fake.encode(Kind::Member, b"x");
             bytes[4] += 1;
             bytes
         }),
-        (Fault::Tag, |raw| {
-            let mut bytes = raw.seal(Kind::Member, b"x");
+        (DropReason::Tag, |fake| {
+            let mut bytes = fake.encode(Kind::Member, b"x");
             let last = bytes.len() - 1;
             bytes[last] ^= 1;
             bytes
         }),
-        (Fault::Truncated, |raw| {
-            raw.seal(Kind::Member, &[1; 500]).split_to(300)
+        (DropReason::Truncated, |fake| {
+            fake.encode(Kind::Member, &[1; 500]).split_to(300)
         }),
-        (Fault::Replay, |raw| {
-            drop(raw.seal(Kind::Member, b"lost on the way"));
-            raw.seal(Kind::Member, b"x")
+        (DropReason::Replay, |fake| {
+            drop(fake.encode(Kind::Member, b"lost on the way"));
+            fake.encode(Kind::Member, b"x")
         }),
     ];
-    play(async {
+    run(async {
         let mut a = Node::start(settings(A));
-        for (fault, spoil) in spoilt {
-            let mut raw = Raw::dial(&a, B).await;
-            a.up(B).await;
-            let good = raw.seal(Kind::Member, b"good");
-            raw.say(&good).await;
-            a.hears(B, Kind::Member, b"good").await;
-            let bad = spoil(&mut raw);
-            raw.say(&bad).await;
-            finish(raw.stream).await;
-            a.lost(B).await;
-            assert_eq!(a.counters.dropped(fault), 1, "{fault:?}");
+        for (reason, corrupt) in cases {
+            let mut fake = FakePeer::dial(&a, B).await;
+            a.expect_up(B).await;
+            let good = fake.encode(Kind::Member, b"good");
+            fake.write(&good).await;
+            a.expect_frame(B, Kind::Member, b"good").await;
+            let bad = corrupt(&mut fake);
+            fake.write(&bad).await;
+            finish(fake.stream).await;
+            a.expect_lost(B).await;
+            assert_eq!(a.counters.dropped(reason), 1, "{reason:?}");
         }
     });
 }
 
 #[test]
-fn frames_that_come_again_are_refused_here_and_on_other_connections() {
-    play(async {
+fn rejects_replayed_frames() {
+    run(async {
         let mut a = Node::start(settings(A));
-        let mut raw = Raw::dial(&a, B).await;
-        a.up(B).await;
-        let frame = raw.seal(Kind::Member, b"once");
-        raw.say(&frame).await;
-        a.hears(B, Kind::Member, b"once").await;
-        let mut other = Raw::dial(&a, C).await;
-        a.up(C).await;
-        other.say(&frame).await;
-        a.lost(C).await;
-        assert_eq!(a.counters.dropped(Fault::Tag), 1);
-        raw.say(&frame).await;
-        a.lost(B).await;
-        assert_eq!(a.counters.dropped(Fault::Replay), 1);
+        let mut fake = FakePeer::dial(&a, B).await;
+        a.expect_up(B).await;
+        let frame = fake.encode(Kind::Member, b"once");
+        fake.write(&frame).await;
+        a.expect_frame(B, Kind::Member, b"once").await;
+        let mut other = FakePeer::dial(&a, C).await;
+        a.expect_up(C).await;
+        other.write(&frame).await;
+        a.expect_lost(C).await;
+        assert_eq!(a.counters.dropped(DropReason::Tag), 1);
+        fake.write(&frame).await;
+        a.expect_lost(B).await;
+        assert_eq!(a.counters.dropped(DropReason::Replay), 1);
     });
 }
 
 #[test]
-fn who_vanishes_is_dialled_again() {
-    play(async {
+fn redials_disconnected_peer() {
+    run(async {
         let mut a = Node::start(settings(A));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        a.keep(B, &listener.local_addr().unwrap().to_string());
+        a.keep_link(B, &listener.local_addr().unwrap().to_string());
         for round in [&b"first"[..], b"second", b"third"] {
             let (stream, _) = listener.accept().await.unwrap();
-            let mut raw = Raw::greet(stream, B, Side::Listener).await;
-            a.up(B).await;
+            let mut fake = FakePeer::greet(stream, B, Side::Listener).await;
+            a.expect_up(B).await;
             a.post(B, Kind::Member, round);
-            assert_eq!(&raw.hear().await[..], round);
-            drop(raw);
-            a.lost(B).await;
+            assert_eq!(&fake.read_body().await[..], round);
+            drop(fake);
+            a.expect_lost(B).await;
         }
     });
 }
 
 #[test]
-fn who_falls_silent_is_dialled_again() {
-    play(async {
+fn redials_silent_peer() {
+    run(async {
         let mut a = Node::start(BusSettings {
-            silence: Duration::from_millis(200),
+            idle_timeout: Duration::from_millis(200),
             ..settings(A)
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        a.keep(B, &listener.local_addr().unwrap().to_string());
+        a.keep_link(B, &listener.local_addr().unwrap().to_string());
         let mut silent = Vec::new();
         for _ in 0..2 {
             let (stream, _) = listener.accept().await.unwrap();
-            silent.push(Raw::greet(stream, B, Side::Listener).await);
-            a.up(B).await;
-            a.lost(B).await;
+            silent.push(FakePeer::greet(stream, B, Side::Listener).await);
+            a.expect_up(B).await;
+            a.expect_lost(B).await;
         }
-        assert_eq!(a.counters.dropped(Fault::Silence), 2);
+        assert_eq!(a.counters.dropped(DropReason::IdleTimeout), 2);
     });
 }
 
 #[test]
-fn a_link_without_news_stays() {
-    play(async {
-        let times = |node| BusSettings {
-            silence: Duration::from_secs(2),
+fn keepalives_keep_idle_link_open() {
+    run(async {
+        let short_timeout = |node| BusSettings {
+            idle_timeout: Duration::from_secs(2),
             ..settings(node)
         };
-        let (mut a, mut b) = (Node::start(times(A)), Node::start(times(B)));
-        a.keep(B, &b.address);
-        a.up(B).await;
-        b.up(A).await;
+        let (mut a, mut b) = (Node::start(short_timeout(A)), Node::start(short_timeout(B)));
+        a.keep_link(B, &b.address);
+        a.expect_up(B).await;
+        b.expect_up(A).await;
         // The first frame authenticates. The rest are keepalives, which together span more than the idle timeout.
-        until(|| a.counters.received().0 > 6 && b.counters.received().0 > 6).await;
+        wait_until(|| a.counters.received().0 > 6 && b.counters.received().0 > 6).await;
         a.post(B, Kind::Member, b"news");
-        b.hears(A, Kind::Member, b"news").await;
+        b.expect_frame(A, Kind::Member, b"news").await;
         assert!(a.reports.try_recv().is_err());
     });
 }
 
 #[test]
-fn who_does_not_read_has_a_bounded_queue() {
-    play(async {
+fn bounds_queue_of_slow_peer() {
+    run(async {
         let mut a = Node::start(BusSettings {
-            queue: 8,
+            queue_capacity: 8,
             ..settings(A)
         });
-        let raw = Raw::dial(&a, B).await;
-        a.up(B).await;
+        let fake = FakePeer::dial(&a, B).await;
+        a.expect_up(B).await;
         let body = vec![0; 1 << 20];
         for _ in 0..100 {
             a.post(B, Kind::Member, &body);
             tokio::task::yield_now().await;
         }
-        a.counts(Fault::Queue, 1).await;
-        drop(raw);
-        a.lost(B).await;
+        a.wait_for_drops(DropReason::Queue, 1).await;
+        drop(fake);
+        a.expect_lost(B).await;
     });
 }
 
 #[test]
-fn a_crowd_that_says_nothing_is_not_let_in() {
-    play(async {
+fn limits_unauthenticated_connections() {
+    run(async {
         let a = Node::start(settings(A));
-        let mut crowd = Vec::new();
-        while a.counters.dropped(Fault::Crowd) == 0 {
-            crowd.push(TcpStream::connect(&a.address).await.unwrap());
-            assert!(crowd.len() < 10_000);
+        let mut connections = Vec::new();
+        while a.counters.dropped(DropReason::TooManyConnections) == 0 {
+            connections.push(TcpStream::connect(&a.address).await.unwrap());
+            assert!(connections.len() < 10_000);
         }
-        assert!(crowd.len() > CROWD);
-        drop(crowd);
+        assert!(connections.len() > UNAUTHENTICATED_MAX);
+        drop(connections);
         let (mut a, mut b) = (a, Node::start(settings(B)));
-        a.keep(B, &b.address);
-        a.up(B).await;
-        b.up(A).await;
+        a.keep_link(B, &b.address);
+        a.expect_up(B).await;
+        b.expect_up(A).await;
     });
 }

@@ -11,13 +11,13 @@
 
 mod announcements;
 mod bootstrap;
-mod copy;
-mod moving;
+mod config_export;
+mod detector;
+mod discovery;
+mod failover;
+mod import_wait;
 mod notices;
-mod part;
-mod switching;
-mod waiting;
-mod watching;
+mod role;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -37,16 +37,16 @@ use almandine_engine::clients::pause::{PauseScope, Purpose};
 use almandine_engine::cluster::Cluster;
 use almandine_engine::cluster::change::ClusterChange;
 use almandine_engine::node::Node;
-use almandine_engine::node::orders::{ClusterRequest, Order};
+use almandine_engine::node::effects::{ClusterRequest, Effect as EngineEffect};
 use almandine_engine::process::moment::now_ms;
 use tracing::{debug, error, info, warn};
 
-use self::copy::Copy;
-use self::moving::Moving;
+use self::config_export::ConfigExport;
+use self::discovery::Discovery;
+use self::failover::Demotion;
+use self::import_wait::ImportWait;
 use self::notices::Notices;
-use self::part::Part;
-use self::switching::Deposed;
-use self::waiting::Waiting;
+use self::role::DataRole;
 use super::links::{Connection, Links};
 use super::requests::{PendingRequests, Route};
 use super::seeds::SeedFailures;
@@ -54,45 +54,45 @@ use super::{ConfigActor, cluster_view, membership};
 use crate::actors::bus::BusActor;
 use crate::actors::bus::access::Access;
 use crate::actors::bus::codec::Kind;
-use crate::actors::bus::messages::{Admit, BecomeNode, BusReport, JoinCluster, Parcel};
+use crate::actors::bus::messages::{BusReport, JoinCluster, Payload, SetAccess, SetNodeId};
 use crate::actors::failure_detector::FailureDetectorActor;
 use crate::actors::failure_detector::messages::{
-    Configure, DataChanged, Heard, Linked, ProcessEnded, ProcessReplaced, Tick,
+    Configure, DataChanged, LinkChanged, PeerMessage, ProcessExited, ProcessReplaced, Tick,
 };
+use crate::actors::meta_store::MetaStoreActor;
+use crate::actors::meta_store::messages::Commit;
 use crate::actors::pubsub::messages::Published;
 use crate::actors::shard::ShardActor;
-use crate::actors::shard::messages::Decided;
-use crate::actors::vault::VaultActor;
-use crate::actors::vault::messages::Commit;
+use crate::actors::shard::messages::ClusterReply;
 
 /// The duration of one [`Event::Tick`].
 pub(super) const TICK: Duration = Duration::from_millis(TICK_MS);
 /// The longest that writes are paused while a newly promoted primary waits for its lease.
-const ACCESSION_MS: i64 = 1000;
+const PROMOTION_PAUSE_MS: i64 = 1000;
 /// Maximum number of missed ticks to replay. After a longer stall the rest are dropped, because the process could not
 /// observe its peers in that time.
-const CATCH_UP: u32 = 4;
+const CATCH_UP_TICKS_MAX: u32 = 4;
 /// Ticks without a Raft leader after which the node logs a warning (10 s).
-const QUORUM_WARNING: u32 = 400;
+const QUORUM_WARNING_TICKS: u32 = 400;
 
 /// Connects the cluster state machine to the rest of the node.
 pub(super) struct ClusterDriver {
     node: Arc<Node>,
     me: Addr<ConfigActor>,
     machine: Machine,
-    vault: Addr<VaultActor>,
+    meta_store: Addr<MetaStoreActor>,
     detector: Addr<FailureDetectorActor>,
     links: Links,
     requests: PendingRequests,
     /// Set once the shard has loaded its data.
     shard: Option<Addr<ShardActor>>,
     /// The role last sent to the shard.
-    part: Option<Part>,
+    role: Option<DataRole>,
     /// Whether client requests are still waiting for the initial role.
     is_starting: bool,
-    deciders: Option<VoterStatus>,
+    voter_status: Option<VoterStatus>,
     /// Ticks since this node last knew a Raft leader.
-    leaderless: u32,
+    leaderless_ticks: u32,
     /// Peers that the failure detector does not consider reachable.
     silent: BTreeSet<NodeId>,
     myself: NodeId,
@@ -102,15 +102,15 @@ pub(super) struct ClusterDriver {
     bootstrap: Bootstrap,
     /// The seeds that the node waits for, as last logged; `None` if it does not wait.
     missing_seeds: Option<String>,
-    copy: Copy,
-    moving: Moving,
+    config_export: ConfigExport,
+    discovery: Discovery,
     seed_failures: SeedFailures,
     switchover: Switchover,
     /// Set after a demotion, until the clients have been disconnected.
-    deposed: Option<Deposed>,
-    waiting: Waiting,
+    demotion: Option<Demotion>,
+    import_wait: ImportWait,
     notices: Notices,
-    ticked: Instant,
+    last_tick: Instant,
 }
 
 /// The Raft leader and voters, as last logged.
@@ -126,11 +126,11 @@ impl ClusterDriver {
         node: Arc<Node>,
         me: Addr<ConfigActor>,
         machine: Machine,
-        vault: Addr<VaultActor>,
+        meta_store: Addr<MetaStoreActor>,
         bus: Addr<BusActor>,
         detector: Addr<FailureDetectorActor>,
     ) -> Self {
-        let copy = Copy::at(membership::copy_file(&node.params()));
+        let config_export = ConfigExport::new(membership::config_file(&node.params()));
         let mut bootstrap = Bootstrap::default();
         bootstrap.seeds.configure(&node.params().cluster_seeds);
         ClusterDriver {
@@ -141,25 +141,25 @@ impl ClusterDriver {
             node,
             me,
             machine,
-            vault,
+            meta_store,
             detector,
             requests: PendingRequests::default(),
             shard: None,
-            part: None,
+            role: None,
             is_starting: true,
-            deciders: None,
-            leaderless: 0,
+            voter_status: None,
+            leaderless_ticks: 0,
             silent: BTreeSet::new(),
             bootstrap,
             missing_seeds: None,
-            copy,
-            moving: Moving::default(),
+            config_export,
+            discovery: Discovery::default(),
             seed_failures: SeedFailures::default(),
             switchover: Switchover::default(),
-            deposed: None,
-            waiting: Waiting::default(),
+            demotion: None,
+            import_wait: ImportWait::default(),
             notices: Notices::default(),
-            ticked: Instant::now(),
+            last_tick: Instant::now(),
         }
     }
 
@@ -169,51 +169,51 @@ impl ClusterDriver {
     }
 
     /// Starts assigning roles to a shard that has loaded its data.
-    pub(super) fn meet_shard(&mut self, shard: Addr<ShardActor>) {
+    pub(super) fn attach_shard(&mut self, shard: Addr<ShardActor>) {
         self.shard = Some(shard);
         self.publish_seed_wait();
         self.warn_of_stray_keys();
         self.detector.do_send(DataChanged);
-        self.tell_part();
+        self.update_role();
     }
 
     pub(super) fn tick(&mut self) {
         self.detector.do_send(Tick);
-        let due = self.ticked.elapsed().as_millis() / TICK.as_millis();
+        let due = self.last_tick.elapsed().as_millis() / TICK.as_millis();
         let due = u32::try_from(due).unwrap_or(u32::MAX);
-        match due > CATCH_UP {
-            true => self.ticked = Instant::now(),
-            false => self.ticked += TICK * due,
+        match due > CATCH_UP_TICKS_MAX {
+            true => self.last_tick = Instant::now(),
+            false => self.last_tick += TICK * due,
         }
-        for _ in 0..due.min(CATCH_UP) {
+        for _ in 0..due.min(CATCH_UP_TICKS_MAX) {
             self.handle(Event::Tick);
             self.step_bootstrap(BootstrapEvent::Tick);
             self.warn_of_lost_quorum();
         }
         if due > 0 {
             // The lease and the acceptance of incomplete data come from other actors, in any order.
-            if self.part == Some(Part::Undecided) {
-                self.tell_part();
+            if self.role == Some(DataRole::Standby) {
+                self.update_role();
             }
-            self.links.tidy();
-            self.tick_copy(due);
-            self.tick_moving(due);
+            self.links.close_idle();
+            self.tick_export(due);
+            self.tick_discovery(due);
             self.tick_switchover();
-            self.tick_deposed(due);
+            self.tick_demotion(due);
             self.tick_notices();
-            self.tell_awaited(due);
+            self.log_import_wait(due);
         }
     }
 
     pub(super) fn request(&mut self, request: ClusterRequest) {
         if matches!(request.change, ClusterChange::Save) {
-            self.write_copy_anew();
+            self.force_export();
         }
-        match self.requests.begin(request) {
+        match self.requests.start(request) {
             Ok(Route::Machine(event)) => self.handle(*event),
             Ok(Route::FailOver { client, force }) => self.fail_over(client, force),
             Ok(Route::AbortFailover { client }) => self.abort_failover(client),
-            Err(decided) => self.tell(decided),
+            Err(reply) => self.send_reply(reply),
         }
     }
 
@@ -227,20 +227,20 @@ impl ClusterDriver {
         self.detector.do_send(Configure);
         self.reconfigure_seeds(&params.cluster_seeds);
         self.publish();
-        self.tell_part();
+        self.update_role();
     }
 
     /// Updates the rules for authenticating peers on the bus.
-    pub(super) fn admit(&self, access: Access) {
-        self.links.bus().do_send(Admit(access));
+    pub(super) fn set_access(&self, access: Access) {
+        self.links.bus().do_send(SetAccess(access));
     }
 
-    pub(super) fn hear(&mut self, report: BusReport) {
+    pub(super) fn on_bus_report(&mut self, report: BusReport) {
         match report {
             BusReport::LinkUp {
                 peer,
                 address,
-                is_dialled,
+                is_outbound,
                 local,
                 release,
             } => {
@@ -252,24 +252,24 @@ impl ClusterDriver {
                         local,
                         release,
                     },
-                    is_dialled,
+                    is_outbound,
                 );
             }
             BusReport::LinkLost { peer } => {
                 let peer = NodeId::new(peer);
                 self.links.lost(peer);
-                self.note_link(peer, None);
-                self.detector.do_send(Linked {
+                self.publish_link(peer, None);
+                self.detector.do_send(LinkChanged {
                     node: peer,
                     is_up: false,
                 });
                 self.handle(Event::LinkLost { node: peer });
             }
-            BusReport::ProcessEnded { peer } => {
+            BusReport::ProcessExited { peer } => {
                 let node = NodeId::new(peer);
-                info!(node = %self.topology.label(node), "The process of a node has ended");
-                self.detector.do_send(ProcessEnded { node });
-                self.handle(Event::ProcessEnded { node });
+                info!(node = %self.topology.label(node), "Peer process exited");
+                self.detector.do_send(ProcessExited { node });
+                self.handle(Event::ProcessExited { node });
             }
             BusReport::ProcessReplaced { peer } => {
                 let node = NodeId::new(peer);
@@ -280,104 +280,116 @@ impl ClusterDriver {
                 cluster,
                 address,
             } => {
-                let is_ours = cluster == self.cluster.bytes();
-                self.note_answer(&address, NodeId::new(peer));
+                let same_cluster = cluster == self.cluster.bytes();
+                self.record_reached(&address, NodeId::new(peer));
                 let invitation = self.invitation(&address);
                 self.links
-                    .met(NodeId::new(peer), is_ours, &address, invitation);
+                    .met(NodeId::new(peer), same_cluster, &address, invitation);
             }
             BusReport::Unreachable {
                 address,
-                is_itself,
+                is_self,
                 reason,
             } => {
-                debug!(address, reason, "nobody is met there");
+                debug!(address, reason, "Cannot reach a node to meet");
                 self.links.unreachable(&address);
-                if is_itself {
-                    self.note_answer(&address, self.myself);
-                    self.found_itself(&address);
+                if is_self {
+                    self.record_reached(&address, self.myself);
+                    self.on_reached_self(&address);
                 } else {
-                    self.seed_failures.note(&address, &reason);
+                    self.seed_failures.record(&address, &reason);
                 }
             }
             BusReport::Received { peer, body, .. } => self.receive(NodeId::new(peer), &body),
         }
     }
 
-    fn link_up(&mut self, node: NodeId, connection: Connection, is_dialled: bool) {
+    fn link_up(&mut self, node: NodeId, connection: Connection, is_outbound: bool) {
         self.links.up(node, connection);
-        self.note_link(node, Some(is_dialled));
-        self.detector.do_send(Linked { node, is_up: true });
-        let seen = connection.remote;
-        self.handle(Event::LinkUp { node, seen });
+        self.publish_link(node, Some(is_outbound));
+        self.detector.do_send(LinkChanged { node, is_up: true });
+        let observed_ip = connection.remote;
+        self.handle(Event::LinkUp {
+            node,
+            source_ip: observed_ip,
+        });
         self.announce(&[node]);
     }
 
     /// Publishes a link's state for the CLUSTER commands. `is_outbound` is `None` if the link has closed.
-    fn note_link(&self, peer: NodeId, is_dialled: Option<bool>) {
+    fn publish_link(&self, peer: NodeId, is_outbound: Option<bool>) {
         let Some(cluster) = self.shared() else {
             return;
         };
-        let mut heard = cluster.heard();
+        let mut observations = cluster.observations();
 
-        heard.links.retain(|link| link.node != peer);
-        heard.links.extend(is_dialled.map(|is_dialled| Link {
-            direction: match is_dialled {
-                true => Direction::To,
-                false => Direction::From,
-            },
-            node: peer,
-            created_ms: u64::try_from(now_ms()).unwrap_or(0),
-            is_writing: false,
-            buffer_bytes: 0,
-            waiting_bytes: 0,
-        }));
+        observations.links.retain(|link| link.node != peer);
+        observations
+            .links
+            .extend(is_outbound.map(|is_outbound| Link {
+                direction: match is_outbound {
+                    true => Direction::To,
+                    false => Direction::From,
+                },
+                node: peer,
+                created_ms: u64::try_from(now_ms()).unwrap_or(0),
+                is_writing: false,
+                buffer_bytes: 0,
+                waiting_bytes: 0,
+            }));
     }
 
     /// Counts a sent or received message by type, for CLUSTER INFO.
-    fn count(&self, body: &Body, is_sent: bool) {
+    fn count_message(&self, body: &Body, is_sent: bool) {
         if let Some(cluster) = self.shared() {
             let direction = if is_sent {
                 Direction::To
             } else {
                 Direction::From
             };
-            cluster.heard().traffic.add(direction, body.name(), 1);
+            cluster
+                .observations()
+                .traffic
+                .add(direction, body.name(), 1);
         }
     }
 
     fn receive(&mut self, peer: NodeId, bytes: &[u8]) {
         match Frame::from_bytes(bytes) {
             Ok(mut frame) if frame.from == peer => {
-                let seen = self.links.address_of(peer);
-                self.count(&frame.body, false);
+                let observed_ip = self.links.address_of(peer);
+                self.count_message(&frame.body, false);
                 let identity = self.machine.identity();
-                let is_ours =
+                let same_cluster =
                     (frame.cluster, frame.generation) == (identity.cluster, identity.generation);
                 if let Body::Hello(hello) = &mut frame.body {
-                    hello.you = hello.you.map(|seen| self.links.own_ip(peer, seen));
-                    self.note_hello(peer, hello);
+                    hello.receiver_ip = hello
+                        .receiver_ip
+                        .map(|observed_ip| self.links.own_ip(peer, observed_ip));
+                    self.on_hello(peer, hello);
                 }
                 match frame.body {
                     Body::Hello(_) | Body::Dataset { .. } | Body::Disband => {
                         self.step_bootstrap(BootstrapEvent::Received(Box::new(Greeting {
                             frame,
-                            seen,
+                            source_ip: observed_ip,
                         })));
                     }
-                    Body::Zone(zone) => self.note_zone(peer, zone),
-                    Body::Moved(moved) => self.try_moved(moved),
-                    Body::SentinelPort(port) => self.note_sentinel_port(peer, port),
-                    Body::Switch if is_ours => self.step_switchover(switchover::Event::Forwarded),
-                    Body::Succeed { round, said } if is_ours => {
+                    Body::Zone(zone) => self.record_zone(peer, zone),
+                    Body::Moved(moved) => self.dial_moved(moved),
+                    Body::SentinelPort(port) => self.record_sentinel_port(peer, port),
+                    Body::SentinelFailover if same_cluster => {
+                        self.step_switchover(switchover::Event::Forwarded)
+                    }
+                    Body::Switchover { round, step } if same_cluster => {
                         let from = peer;
-                        self.step_switchover(switchover::Event::Received { from, round, said });
+                        self.step_switchover(switchover::Event::Received { from, round, step });
                     }
-                    Body::Failover(message) if is_ours => {
+                    Body::Failover(message) if same_cluster => {
                         let from = frame.from;
-                        self.detector.do_send(Heard { from, message });
+                        self.detector.do_send(PeerMessage { from, message });
                     }
-                    Body::Publish(publish) if is_ours => {
+                    Body::Publish(publish) if same_cluster => {
                         // Only earlier releases publish over this link, which must not wait for a stalled shard.
                         if let (Some(shard), Some(cluster)) = (&self.shard, self.shared())
                             && shard.try_send(Published(vec![publish])).is_err()
@@ -385,14 +397,17 @@ impl ClusterDriver {
                             cluster.relay.dropped.fetch_add(1, Ordering::Relaxed);
                         }
                     }
-                    _ => self.handle(Event::Received { frame, seen }),
+                    _ => self.handle(Event::Received {
+                        frame,
+                        source_ip: observed_ip,
+                    }),
                 }
             }
             Ok(frame) => {
-                warn!(peer = %self.topology.label(peer), from = %frame.from.short(), "a frame under another node's name is dropped")
+                warn!(peer = %self.topology.label(peer), from = %frame.from.short(), "Dropping a frame whose sender ID does not match the link")
             }
             Err(reason) => {
-                warn!(peer = %self.topology.label(peer), reason, "a frame that cannot be read is dropped")
+                warn!(peer = %self.topology.label(peer), reason, "Dropping a frame that cannot be decoded")
             }
         }
     }
@@ -412,7 +427,7 @@ impl ClusterDriver {
                     number,
                     writes,
                     are_independent,
-                } => self.vault.do_send(Commit {
+                } => self.meta_store.do_send(Commit {
                     number,
                     changes: writes,
                     are_independent,
@@ -420,58 +435,58 @@ impl ClusterDriver {
                 Effect::Send { to, frame, .. }
                     if frame.body.needs_current_release() && self.links.is_earlier_release(to) => {}
                 Effect::Send { to, address, frame } => {
-                    self.count(&frame.body, true);
-                    self.links.send(to, address.as_ref(), parcel(&frame));
+                    self.count_message(&frame.body, true);
+                    self.links.send(to, address.as_ref(), encode_frame(&frame));
                 }
                 Effect::Dial {
                     ip,
                     bus_port,
                     frame,
                 } => {
-                    self.count(&frame.body, true);
-                    self.links.dial(ip, bus_port, parcel(&frame));
+                    self.count_message(&frame.body, true);
+                    self.links.dial(ip, bus_port, encode_frame(&frame));
                 }
                 Effect::Changed => has_changed = true,
-                Effect::Answer { client, outcome } => {
+                Effect::Reply { client, outcome } => {
                     // Publish the change first, so that the client can read it as soon as it has the reply.
                     if std::mem::take(&mut has_changed) {
-                        self.change();
+                        self.on_cluster_change();
                     }
-                    match self.requests.go_on(client, outcome) {
+                    match self.requests.on_result(client, outcome) {
                         Some(Ok(event)) => effects.extend(self.machine.handle(event)),
-                        Some(Err(decided)) => self.tell(decided),
+                        Some(Err(reply)) => self.send_reply(reply),
                         None => {}
                     }
                 }
                 Effect::Halt { reason } => {
                     error!(
                         reason,
-                        "the node must not take part in its cluster any more: it stops"
+                        "The node cannot safely remain in the cluster; exiting"
                     );
                     std::process::exit(1);
                 }
             }
         }
         if has_changed {
-            self.change();
+            self.on_cluster_change();
         }
     }
 
-    pub(super) fn tell(&self, decided: Decided) {
+    pub(super) fn send_reply(&self, reply: ClusterReply) {
         if let Some(shard) = &self.shard {
-            shard.do_send(decided);
+            shard.do_send(reply);
         }
     }
 
     /// Carries out the state machine's initial effects and connects to the known members.
-    pub(super) fn begin(&mut self, effects: Vec<Effect>) {
+    pub(super) fn start(&mut self, effects: Vec<Effect>) {
         self.carry_out(effects);
-        self.change();
+        self.on_cluster_change();
         self.announce(&[]);
     }
 
     /// Logs a change of the Raft leader or voters.
-    fn note_voters(&mut self) {
+    fn log_voter_change(&mut self) {
         let Voters {
             generation,
             term,
@@ -480,35 +495,37 @@ impl ClusterDriver {
             learners,
             ..
         } = self.machine.voters();
-        let deciders = VoterStatus {
+        let voter_status = VoterStatus {
             generation,
             leader,
             voters,
         };
-        if self.deciders.as_ref() == Some(&deciders) {
+        if self.voter_status.as_ref() == Some(&voter_status) {
             return;
         }
         let leader = leader.map_or("none".to_owned(), |node| {
             self.machine.topology().label(node).to_string()
         });
-        let (voters, learners) = (deciders.voters.len(), learners.len());
+        let (voters, learners) = (voter_status.voters.len(), learners.len());
         let generation = generation.counter;
         info!(%leader,
             term,
             generation,
             voters,
             learners,
-            "The voters of the cluster, or their leader, have changed"
+            "Raft leader or voters changed"
         );
-        self.deciders = Some(deciders);
+        self.voter_status = Some(voter_status);
     }
 
     fn warn_of_lost_quorum(&mut self) {
-        self.leaderless = match self.machine.leader() {
+        self.leaderless_ticks = match self.machine.leader() {
             Some(_) => 0,
-            None => self.leaderless.saturating_add(1),
+            None => self.leaderless_ticks.saturating_add(1),
         };
-        if self.leaderless == QUORUM_WARNING && self.machine.topology().members().len() > 1 {
+        if self.leaderless_ticks == QUORUM_WARNING_TICKS
+            && self.machine.topology().members().len() > 1
+        {
             warn!(
                 "No quorum of the voters is reachable, so no node can join or be promoted. If the missing voters are gone for \
                  good, run CLUSTER FAILOVER TAKEOVER on the node whose data should be kept"
@@ -517,42 +534,42 @@ impl ClusterDriver {
     }
 
     /// Propagates a change of the topology, this node's identity or the Raft leader.
-    fn change(&mut self) {
+    fn on_cluster_change(&mut self) {
         let identity = self.machine.identity();
         if self.myself != identity.node {
             self.myself = identity.node;
-            info!(node = %identity.node, "This node has a new id in the cluster");
-            self.links.bus().do_send(BecomeNode(identity.node.bytes()));
+            info!(node = %identity.node, "Node ID changed");
+            self.links.bus().do_send(SetNodeId(identity.node.bytes()));
         }
         if self.cluster != identity.cluster {
             self.cluster = identity.cluster;
-            info!(cluster = %identity.cluster, "This node belongs to another cluster now");
+            info!(cluster = %identity.cluster, "Cluster ID changed");
             self.links
                 .bus()
                 .do_send(JoinCluster(identity.cluster.bytes()));
         }
-        self.note_voters();
-        self.links.keep(&self.machine);
+        self.log_voter_change();
+        self.links.reconcile(&self.machine);
         let previous = std::mem::replace(
             &mut self.topology,
             Arc::new(self.machine.topology().clone()),
         );
         self.note_new_primaries(&previous);
-        self.keep_clients_waiting();
+        self.pause_during_promotion();
         self.publish();
-        self.tell_detector();
+        self.update_detector();
         self.publish_seed_wait();
-        self.tell_part();
-        self.postpone_copy();
+        self.update_role();
+        self.postpone_export();
     }
 
     /// Pauses writes on a replica that has just been promoted, because the voters have yet to grant its lease.
-    fn keep_clients_waiting(&self) {
-        let leads = self.topology.leads(self.myself);
-        if leads && matches!(self.part, Some(Part::Replica(_))) {
+    fn pause_during_promotion(&self) {
+        let is_primary = self.topology.is_primary(self.myself);
+        if is_primary && matches!(self.role, Some(DataRole::Replica(_))) {
             let (now_ms, pause) = (now_ms(), &self.node.pause);
-            let until_ms = now_ms.saturating_add(ACCESSION_MS);
-            pause.begin(Purpose::Accession, until_ms, PauseScope::Writers, now_ms);
+            let until_ms = now_ms.saturating_add(PROMOTION_PAUSE_MS);
+            pause.start(Purpose::Promotion, until_ms, PauseScope::Writers, now_ms);
         }
     }
 
@@ -561,22 +578,23 @@ impl ClusterDriver {
             return;
         };
         let (topology, params) = (self.topology.clone(), self.node.params());
-        let cluster_view = cluster_view::of(&self.machine, topology, &params, &cluster.heard());
+        let cluster_view =
+            cluster_view::build(&self.machine, topology, &params, &cluster.observations());
         cluster.publish(cluster_view);
-        self.node.orders.give(Order::LookAtGroup);
+        self.node.effects.emit(EngineEffect::GroupViewChanged);
     }
 }
 
 /// Encodes a frame for the bus.
-fn parcel(frame: &Frame) -> Parcel {
+fn encode_frame(frame: &Frame) -> Payload {
     let kind = match frame.body {
-        Body::Ask(_)
+        Body::Propose(_)
         | Body::Raft(_)
         | Body::Failover(_)
         | Body::Publish(_)
-        | Body::Succeed { .. } => Kind::Member,
-        Body::Moved(_) => Kind::Idle,
+        | Body::Switchover { .. } => Kind::Member,
+        Body::Moved(_) => Kind::Keepalive,
         _ => Kind::Join,
     };
-    Parcel::new(kind, frame.to_bytes())
+    Payload::new(kind, frame.to_bytes())
 }

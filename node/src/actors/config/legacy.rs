@@ -5,32 +5,32 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use almandine_cluster::nodes_conf::{self, Found, NodesConf};
-use almandine_storage::vault::export;
+use almandine_cluster::nodes_conf::{self, NodesConf, ParsedFile};
+use almandine_storage::meta_store::export;
 use tracing::info;
 
 /// Maximum file size. It must fit in a bus frame; a file with a thousand nodes is about 200 KB.
 const BYTES_MAX: u64 = 2 << 20;
 /// The suffix of the backup that is made on import.
-const KEPT: &str = "redis";
+const BACKUP_SUFFIX: &str = "redis";
 
 /// Parses and backs up the file at `path` if Redis or Valkey wrote it. The file itself is unchanged.
 ///
 /// # Errors
 /// Fails if the file cannot be read or its server is still running.
-pub(super) fn find(path: &Path) -> Result<Option<NodesConf>, String> {
-    let found = read(path).map_err(|why| {
+pub(super) fn import(path: &Path) -> Result<Option<NodesConf>, String> {
+    let found = read(path).map_err(|reason| {
         let path = path.display();
         format!(
-            "{path} is of a Redis or Valkey node, and is not taken over: {why}. It is left as it is; \
-             to begin anew without it, start the node once with --clean-cluster-config"
+            "cannot import {path}, which belongs to a Redis or Valkey node: {reason}. The file is unchanged; to start \
+             without it, run the node once with --clean-cluster-config"
         )
     })?;
     match found {
         Some((conf, text)) => {
-            let kept = beside(path, KEPT);
-            export(&kept, &text).map_err(|error| format!("{}: {error}", kept.display()))?;
-            info!(node = %conf.myself, nodes = conf.nodes.len(), "The cluster in nodes.conf is taken over");
+            let backup = with_suffix(path, BACKUP_SUFFIX);
+            export(&backup, &text).map_err(|error| format!("{}: {error}", backup.display()))?;
+            info!(node = %conf.myself, nodes = conf.nodes.len(), "Importing the cluster from nodes.conf");
             Ok(Some(conf))
         }
         None => Ok(None),
@@ -47,15 +47,15 @@ fn read(path: &Path) -> Result<Option<(NodesConf, String)>, String> {
     if length.map_err(|error| error.to_string())? as u64 > BYTES_MAX {
         return Err(format!("it has more than {BYTES_MAX} bytes"));
     }
-    let conf = match nodes_conf::read(&text).map_err(|flaw| flaw.to_string())? {
-        Found::Foreign(conf) => conf,
-        Found::Nothing | Found::Copy => return Ok(None),
+    let conf = match nodes_conf::read(&text).map_err(|error| error.to_string())? {
+        ParsedFile::Foreign(conf) => conf,
+        ParsedFile::Empty | ParsedFile::Exported => return Ok(None),
     };
     // Redis holds a lock on the file while it runs.
     match file.try_lock_shared() {
         Ok(()) => Ok(Some((conf, text))),
         Err(TryLockError::WouldBlock) => {
-            Err("the server that has written it still runs".to_owned())
+            Err("the server that wrote it is still running".to_owned())
         }
         Err(TryLockError::Error(error)) => Err(error.to_string()),
     }
@@ -74,8 +74,8 @@ pub(super) fn retire(path: &Path, epoch: u64, stamp: &str) -> Result<(), String>
         && conf.current_epoch > epoch
     {
         return Err(format!(
-            "{path} is of a Redis or Valkey node that has gone on without this one: it knows epoch {}, and this node epoch \
-             {epoch}. To take it over, move the directory {} away; to go on without it, move {path} away",
+            "{path} was written by a Redis or Valkey node with newer cluster state: its epoch is {}, and this node's \
+             is {epoch}. To import it, move the directory {} away; to ignore it, move {path} away",
             conf.current_epoch,
             path.with_extension("db").display(),
             path = path.display(),
@@ -91,16 +91,16 @@ pub(super) fn set_aside(path: &Path, stamp: &str) -> Result<(), String> {
         read => read.map_err(|error| format!("{}: {error}", path.display()))?,
     };
     let found = nodes_conf::read(&String::from_utf8_lossy(&text));
-    if matches!(found, Ok(Found::Copy | Found::Nothing)) {
+    if matches!(found, Ok(ParsedFile::Exported | ParsedFile::Empty)) {
         return Ok(());
     }
-    let aside = beside(path, &format!("old-{stamp}"));
+    let aside = with_suffix(path, &format!("old-{stamp}"));
     fs::rename(path, &aside).map_err(|error| format!("{}: {error}", path.display()))?;
     info!(moved = %aside.display(), "nodes.conf was written by another server or an earlier release; moved it aside");
     Ok(())
 }
 
-fn beside(path: &Path, suffix: &str) -> PathBuf {
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".");
     name.push(suffix);

@@ -9,12 +9,12 @@ use almandine_cluster::machine::Machine;
 use almandine_cluster::topology::{Address, Topology};
 
 use crate::actors::bus::BusActor;
-use crate::actors::bus::messages::{DialOnce, Forget, KeepLink, Meet, Parcel, Release};
+use crate::actors::bus::messages::{DialOnce, Forget, KeepLink, Meet, Payload, Release};
 
 /// Ticks after the last message before an on-demand link is closed (30 s).
-const CALL: u32 = 1200;
+const IDLE_TICKS: u32 = 1200;
 /// Maximum number of concurrent meet attempts.
-const MEETINGS_MAX: usize = 1024;
+const PENDING_MEETS_MAX: usize = 1024;
 
 /// The first connection to a peer.
 #[derive(Debug, Clone, Copy)]
@@ -39,26 +39,26 @@ impl Connection {
 pub(super) struct Links {
     bus: Addr<BusActor>,
     /// The connected peers.
-    places: BTreeMap<NodeId, Connection>,
+    connections: BTreeMap<NodeId, Connection>,
     /// The bus addresses that connected peers have announced.
-    reached: BTreeMap<NodeId, SocketAddr>,
+    announced: BTreeMap<NodeId, SocketAddr>,
     /// The members that get a permanent link, with their addresses.
-    kept: BTreeMap<NodeId, String>,
+    permanent: BTreeMap<NodeId, String>,
     /// Other nodes that a message was sent to, with the ticks since the last one.
-    called: BTreeMap<NodeId, u32>,
+    on_demand: BTreeMap<NodeId, u32>,
     /// The message to send once each address is reached, or `None` if it is only probed for members.
-    meetings: BTreeMap<String, Option<Parcel>>,
+    pending_meets: BTreeMap<String, Option<Payload>>,
 }
 
 impl Links {
     pub(super) fn new(bus: Addr<BusActor>) -> Self {
         Links {
             bus,
-            places: BTreeMap::new(),
-            reached: BTreeMap::new(),
-            kept: BTreeMap::new(),
-            called: BTreeMap::new(),
-            meetings: BTreeMap::new(),
+            connections: BTreeMap::new(),
+            announced: BTreeMap::new(),
+            permanent: BTreeMap::new(),
+            on_demand: BTreeMap::new(),
+            pending_meets: BTreeMap::new(),
         }
     }
 
@@ -67,58 +67,62 @@ impl Links {
     }
 
     pub(super) fn up(&mut self, peer: NodeId, connection: Connection) {
-        self.places.insert(peer, connection);
+        self.connections.insert(peer, connection);
     }
 
     pub(super) fn is_earlier_release(&self, peer: NodeId) -> bool {
-        self.places
+        self.connections
             .get(&peer)
             .is_some_and(|it| it.release == Release::Earlier)
     }
 
     /// Returns this node's address, given that `peer` sees it at `seen`.
     pub(super) fn own_ip(&self, peer: NodeId, seen: IpAddr) -> IpAddr {
-        self.places.get(&peer).map_or(seen, |it| it.own_ip(seen))
+        self.connections
+            .get(&peer)
+            .map_or(seen, |it| it.own_ip(seen))
     }
 
     pub(super) fn lost(&mut self, peer: NodeId) {
-        self.places.remove(&peer);
-        self.reached.remove(&peer);
+        self.connections.remove(&peer);
+        self.announced.remove(&peer);
     }
 
     /// Returns whether any permanent link is down.
-    pub(super) fn lacks_one(&self) -> bool {
-        self.kept.keys().any(|node| !self.places.contains_key(node))
+    pub(super) fn has_missing_link(&self) -> bool {
+        self.permanent
+            .keys()
+            .any(|node| !self.connections.contains_key(node))
     }
 
     /// Returns the connected peers.
     pub(super) fn linked(&self) -> Vec<NodeId> {
-        self.places.keys().copied().collect()
+        self.connections.keys().copied().collect()
     }
 
     /// Records the address that a connected peer has announced. Returns whether it has changed.
-    pub(super) fn note_address(&mut self, peer: NodeId, address: &Address) -> bool {
+    pub(super) fn record_address(&mut self, peer: NodeId, address: &Address) -> bool {
         let Some(seen) = self.address_of(peer) else {
             return false;
         };
-        let reached = SocketAddr::new(address.ip.unwrap_or(seen), address.bus_port);
-        self.reached.insert(peer, reached) != Some(reached)
+        let announced = SocketAddr::new(address.ip.unwrap_or(seen), address.bus_port);
+        self.announced.insert(peer, announced) != Some(announced)
     }
 
     /// Returns the connected members whose address differs from the one in the topology.
     pub(super) fn moved(&self, topology: &Topology) -> Vec<(NodeId, SocketAddr)> {
-        let is_known = |node: NodeId, reached: &SocketAddr| {
+        let is_known = |node: NodeId, announced: &SocketAddr| {
             let member = topology.member(node);
-            member.is_none_or(|member| place(&member.address) == Some(reached.to_string()))
+            member.is_none_or(|member| bus_address(&member.address) == Some(announced.to_string()))
         };
-        let reached = self.reached.iter();
-        let moved = reached.filter(|&(&node, reached)| !is_known(node, reached));
-        moved.map(|(&node, &reached)| (node, reached)).collect()
+        let announced = self.announced.iter();
+        let moved = announced.filter(|&(&node, announced)| !is_known(node, announced));
+        moved.map(|(&node, &announced)| (node, announced)).collect()
     }
 
     /// Dials a disconnected member at a possible new address.
-    pub(super) fn look_for(&self, node: NodeId, address: SocketAddr) {
-        if !self.places.contains_key(&node) {
+    pub(super) fn dial_once(&self, node: NodeId, address: SocketAddr) {
+        if !self.connections.contains_key(&node) {
             self.bus.do_send(DialOnce {
                 peer: node.bytes(),
                 address: address.to_string(),
@@ -127,12 +131,12 @@ impl Links {
     }
 
     pub(super) fn address_of(&self, peer: NodeId) -> Option<IpAddr> {
-        self.places.get(&peer).map(|it| it.remote)
+        self.connections.get(&peer).map(|it| it.remote)
     }
 
     /// Updates the set of permanent links. Voters connect to every member, and the members of a shard connect to each
     /// other. A learner therefore adds no links to learners of other shards.
-    pub(super) fn keep(&mut self, machine: &Machine) {
+    pub(super) fn reconcile(&mut self, machine: &Machine) {
         let topology = machine.topology();
         let myself = machine.identity().node;
         let voters: BTreeSet<NodeId> = machine.voters().voters.into_iter().collect();
@@ -143,60 +147,66 @@ impl Links {
             let is_needed = is_voter || voters.contains(&node) || own_shard == Some(member.shard);
             if node != myself
                 && is_needed
-                && let Some(place) = place(&member.address)
+                && let Some(bus_address) = bus_address(&member.address)
             {
-                wanted.insert(node, place);
+                wanted.insert(node, bus_address);
             }
         }
-        for node in self.kept.keys() {
+        for node in self.permanent.keys() {
             if !wanted.contains_key(node) {
                 let peer = node.bytes();
                 self.bus.do_send(Forget { peer });
             }
         }
         for (node, address) in &wanted {
-            if self.kept.get(node) != Some(address) {
+            if self.permanent.get(node) != Some(address) {
                 self.bus.do_send(KeepLink {
                     peer: node.bytes(),
                     address: address.clone(),
                 });
             }
-            self.called.remove(node);
+            self.on_demand.remove(node);
         }
-        self.kept = wanted;
+        self.permanent = wanted;
     }
 
-    pub(super) fn send(&mut self, to: NodeId, address: Option<&Address>, parcel: Parcel) {
-        if !self.kept.contains_key(&to)
-            && let Some(place) = address.and_then(place)
+    pub(super) fn send(&mut self, to: NodeId, address: Option<&Address>, payload: Payload) {
+        if !self.permanent.contains_key(&to)
+            && let Some(bus_address) = address.and_then(bus_address)
         {
-            self.called.insert(to, 0);
+            self.on_demand.insert(to, 0);
             self.bus.do_send(KeepLink {
                 peer: to.bytes(),
-                address: place,
+                address: bus_address,
             });
         }
-        self.bus.do_send(parcel.to(to.bytes()));
+        self.bus.do_send(payload.to(to.bytes()));
     }
 
-    pub(super) fn dial(&mut self, ip: IpAddr, bus_port: u16, parcel: Parcel) {
-        self.meet(SocketAddr::new(ip, bus_port).to_string(), Some(parcel));
+    pub(super) fn dial(&mut self, ip: IpAddr, bus_port: u16, payload: Payload) {
+        self.meet(SocketAddr::new(ip, bus_port).to_string(), Some(payload));
     }
 
     /// Dials an address to find out whether any member is there.
-    pub(super) fn seek(&mut self, address: SocketAddr) {
-        let is_found = self.reached.values().any(|reached| *reached == address);
+    pub(super) fn probe(&mut self, address: SocketAddr) {
+        let is_found = self
+            .announced
+            .values()
+            .any(|announced| *announced == address);
         let address = address.to_string();
-        if !is_found && !self.meetings.contains_key(&address) {
+        if !is_found && !self.pending_meets.contains_key(&address) {
             self.meet(address, None);
         }
     }
 
-    fn meet(&mut self, address: String, parcel: Option<Parcel>) {
-        if self.meetings.len() >= MEETINGS_MAX {
+    fn meet(&mut self, address: String, payload: Option<Payload>) {
+        if self.pending_meets.len() >= PENDING_MEETS_MAX {
             return;
         }
-        let is_new = self.meetings.insert(address.clone(), parcel).is_none();
+        let is_new = self
+            .pending_meets
+            .insert(address.clone(), payload)
+            .is_none();
         // An attempt that is already in progress will send the newest payload.
         if is_new {
             self.bus.do_send(Meet { address });
@@ -207,21 +217,21 @@ impl Links {
     pub(super) fn met(
         &mut self,
         peer: NodeId,
-        is_ours: bool,
+        same_cluster: bool,
         address: &str,
-        invitation: Option<Parcel>,
+        invitation: Option<Payload>,
     ) {
-        match self.meetings.remove(address) {
-            Some(Some(parcel)) => self.bus.do_send(parcel.to(peer.bytes())),
-            Some(None) if is_ours && self.kept.contains_key(&peer) => {}
+        match self.pending_meets.remove(address) {
+            Some(Some(payload)) => self.bus.do_send(payload.to(peer.bytes())),
+            Some(None) if same_cluster && self.permanent.contains_key(&peer) => {}
             // The peer may be a member that this node does not know of yet, so give it time to announce itself.
-            Some(None) if is_ours => {
-                self.called.insert(peer, 0);
+            Some(None) if same_cluster => {
+                self.on_demand.insert(peer, 0);
             }
             Some(None) => match invitation {
-                Some(parcel) => {
-                    self.called.insert(peer, 0);
-                    self.bus.do_send(parcel.to(peer.bytes()));
+                Some(payload) => {
+                    self.on_demand.insert(peer, 0);
+                    self.bus.do_send(payload.to(peer.bytes()));
                 }
                 None => self.bus.do_send(Forget { peer: peer.bytes() }),
             },
@@ -230,25 +240,25 @@ impl Links {
     }
 
     pub(super) fn unreachable(&mut self, address: &str) {
-        self.meetings.remove(address);
+        self.pending_meets.remove(address);
     }
 
     /// Closes idle on-demand links. Called once per tick.
-    pub(super) fn tidy(&mut self) {
-        self.called.values_mut().for_each(|age| *age += 1);
+    pub(super) fn close_idle(&mut self) {
+        self.on_demand.values_mut().for_each(|age| *age += 1);
         let bus = &self.bus;
-        self.called.retain(|node, age| {
-            if *age > CALL {
+        self.on_demand.retain(|node, age| {
+            if *age > IDLE_TICKS {
                 let peer = node.bytes();
                 bus.do_send(Forget { peer });
             }
-            *age <= CALL
+            *age <= IDLE_TICKS
         });
     }
 }
 
 /// Returns the bus address as `ip:port`, or `None` if the IP is unknown.
-fn place(address: &Address) -> Option<String> {
+fn bus_address(address: &Address) -> Option<String> {
     Some(SocketAddr::new(address.ip?, address.bus_port).to_string())
 }
 
@@ -257,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_loopback_address_is_adopted_only_on_a_loopback_connection() {
+    fn adopts_loopback_ip_only_on_loopback_connection() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         for (local, seen, adopted) in [
             ("192.0.2.1", "127.0.0.6", "192.0.2.1"),

@@ -9,10 +9,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use almandine_catalog::params::Params;
 use almandine_cluster::id::NodeId;
-use almandine_cluster::machine::{Effect, Event, Founder, Machine};
+use almandine_cluster::machine::{Effect, Event, Machine, NodeOptions};
 use almandine_cluster::topology::{Address, Kind, Layout};
 use almandine_engine::cluster::ClusterView;
-use almandine_storage::vault::{self, Vault};
+use almandine_storage::meta_store::{self, MetaStore};
 use tracing::info;
 
 use super::{cluster_view, legacy};
@@ -21,7 +21,7 @@ use crate::actors::listener;
 /// The cluster state of a node that has not contacted any peer yet.
 #[derive(Debug)]
 pub struct Membership {
-    pub(super) vault: Vault,
+    pub(super) meta_store: MetaStore,
     pub(super) machine: Machine,
     /// The state machine's initial effects.
     pub(super) effects: Vec<Effect>,
@@ -39,48 +39,48 @@ impl Membership {
             return Ok(None);
         }
         let sockets = listener::bind_all(params, params.bus_port())?;
-        let dir = vault_dir(params);
+        let dir = meta_store_dir(params);
         if params.clean_cluster_config {
             set_aside(&dir)?;
         }
-        let mut vault = Vault::open(&dir).map_err(|error| told(&error))?;
-        let records = vault.load().map_err(|error| told(&error))?;
+        let mut meta_store = MetaStore::open(&dir).map_err(|error| describe(&error))?;
+        let records = meta_store.load().map_err(|error| describe(&error))?;
         let (machine, effects) = match records.is_empty() {
-            true => begin(params, seed)?,
+            true => initialize(params, seed)?,
             false => {
                 let recovered = Machine::recover(&records, address(params), seed);
                 let (mut machine, effects) = recovered.map_err(|error| error.to_string())?;
-                let effects =
-                    replay(&mut machine, effects, &mut vault).map_err(|error| told(&error))?;
-                legacy::retire(&copy_file(params), machine.logged_epoch(), &stamp())?;
+                let effects = replay(&mut machine, effects, &mut meta_store)
+                    .map_err(|error| describe(&error))?;
+                legacy::retire(&config_file(params), machine.logged_epoch(), &timestamp())?;
                 (machine, effects)
             }
         };
         if machine.identity().group.as_deref() != group(params) {
-            let of = match &machine.identity().group {
+            let previous = match &machine.identity().group {
                 Some(group) => format!("the replication group '{group}'"),
                 None => "a cluster".to_owned(),
             };
             return Err(format!(
-                "this node has been a node of {of}: start it as that, or with --clean-cluster-config, which begins anew"
+                "this node was a member of {previous}: start it with the same configuration, or with --clean-cluster-config to reset its membership"
             ));
         }
         if (machine.identity().kind == Kind::Witness) != params.witness {
             return Err(format!(
-                "'witness' is {} now, but this node has joined its cluster as something else: start it with --clean-cluster-config",
+                "'witness' is now {}, but this node joined its cluster with the opposite setting: restore the setting, or start it with --clean-cluster-config",
                 if params.witness { "yes" } else { "no" }
             ));
         }
         info!(
             node = %machine.identity().node,
             cluster = %machine.identity().cluster,
-            starts = machine.identity().start,
+            starts = machine.identity().incarnation,
             epoch = machine.topology().current_epoch,
             members = machine.topology().members().len(),
             "Recovered the state of the cluster"
         );
         Ok(Some(Membership {
-            vault,
+            meta_store,
             machine,
             effects,
             sockets,
@@ -89,13 +89,13 @@ impl Membership {
 
     /// Returns whether this is the node's first start.
     pub fn is_new(&self) -> bool {
-        self.machine.identity().start == 1
+        self.machine.identity().incarnation == 1
     }
 
     /// Returns the cluster view of the recovered state.
     pub fn cluster_view(&self, params: &Params) -> ClusterView {
         let topology = Arc::new(self.machine.topology().clone());
-        cluster_view::of(&self.machine, topology, params, &Default::default())
+        cluster_view::build(&self.machine, topology, params, &Default::default())
     }
 }
 
@@ -106,25 +106,25 @@ impl Membership {
 fn replay(
     machine: &mut Machine,
     effects: Vec<Effect>,
-    vault: &mut Vault,
-) -> Result<Vec<Effect>, vault::VaultError> {
-    let (mut effects, mut others) = (VecDeque::from(effects), Vec::new());
+    meta_store: &mut MetaStore,
+) -> Result<Vec<Effect>, meta_store::MetaStoreError> {
+    let (mut effects, mut remaining) = (VecDeque::from(effects), Vec::new());
     while let Some(effect) = effects.pop_front() {
         match effect {
             Effect::Persist { number, writes, .. } => {
-                vault.commit(&writes)?;
+                meta_store.commit(&writes)?;
                 effects.extend(machine.handle(Event::Persisted { number }));
             }
-            other => others.push(other),
+            other => remaining.push(other),
         }
     }
-    Ok(others)
+    Ok(remaining)
 }
 
 /// Creates the state machine for an empty metadata store, by importing `nodes.conf` or founding a single-node cluster.
-fn begin(params: &Params, seed: u64) -> Result<(Machine, Vec<Effect>), String> {
-    let founder = Founder {
-        node: new_node().map_err(|error| format!("no random bytes: {error}"))?,
+fn initialize(params: &Params, seed: u64) -> Result<(Machine, Vec<Effect>), String> {
+    let founder = NodeOptions {
+        node: new_node_id().map_err(|error| format!("cannot generate a node ID: {error}"))?,
         kind: match params.witness {
             true => Kind::Witness,
             false => Kind::Data,
@@ -134,24 +134,24 @@ fn begin(params: &Params, seed: u64) -> Result<(Machine, Vec<Effect>), String> {
         layout: layout(params),
         seed,
     };
-    let file = copy_file(params);
+    let file = config_file(params);
     if params.clean_cluster_config {
-        legacy::set_aside(&file, &stamp())?;
-        return Ok(Machine::found(founder));
+        legacy::set_aside(&file, &timestamp())?;
+        return Ok(Machine::create(founder));
     }
-    match legacy::find(&file)? {
+    match legacy::import(&file)? {
         Some(_) if params.is_in_group() => Err(format!(
-            "{} is of a node of a cluster: a node of a replication group needs a directory of its own",
+            "{} belongs to a cluster node: a member of a replication group needs a separate directory",
             file.display()
         )),
         Some(_) if params.witness => Err(format!(
-            "{} is of a node that holds data: a witness needs a directory of its own",
+            "{} belongs to a data node: a witness needs a separate directory",
             file.display()
         )),
         Some(conf) => {
             Machine::adopt(conf, founder).map_err(|reason| format!("{}: {reason}", file.display()))
         }
-        None => Ok(Machine::found(founder)),
+        None => Ok(Machine::create(founder)),
     }
 }
 
@@ -172,38 +172,38 @@ fn layout(params: &Params) -> Option<Layout> {
 }
 
 /// Returns the path of `cluster-config-file`.
-pub(super) fn copy_file(params: &Params) -> PathBuf {
+pub(super) fn config_file(params: &Params) -> PathBuf {
     Path::new(&params.dir).join(&params.cluster_config_file)
 }
 
 /// Returns the directory of the metadata store, next to `cluster-config-file`.
-fn vault_dir(params: &Params) -> PathBuf {
-    copy_file(params).with_extension("db")
+fn meta_store_dir(params: &Params) -> PathBuf {
+    config_file(params).with_extension("db")
 }
 
-fn stamp() -> String {
+fn timestamp() -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.unwrap_or_default().as_secs().to_string()
 }
 
 fn set_aside(dir: &Path) -> Result<(), String> {
-    let moved = vault::set_aside(dir, &stamp()).map_err(|error| told(&error))?;
+    let moved = meta_store::archive(dir, &timestamp()).map_err(|error| describe(&error))?;
     if let Some(moved) = moved {
         let moved = moved.display();
-        info!(%moved, "The old state of the cluster is set aside, this node begins anew");
+        info!(%moved, "Moved the old cluster state aside; starting as a new node");
     }
     Ok(())
 }
 
 /// Formats an error with its source.
-fn told(error: &vault::VaultError) -> String {
+fn describe(error: &meta_store::MetaStoreError) -> String {
     match std::error::Error::source(error) {
         Some(cause) => format!("{error}: {cause}"),
         None => error.to_string(),
     }
 }
 
-fn new_node() -> Result<NodeId, io::Error> {
+fn new_node_id() -> Result<NodeId, io::Error> {
     let mut bytes = [0; 20];
     getrandom::fill(&mut bytes).map_err(io::Error::other)?;
     Ok(NodeId::new(bytes))
@@ -211,15 +211,15 @@ fn new_node() -> Result<NodeId, io::Error> {
 
 /// Returns the address to announce. Unless the IP is configured, it is unknown until a peer reports it.
 pub(super) fn address(params: &Params) -> Address {
-    let or = |announced: u16, own: u16| match announced {
+    let announced_or = |announced: u16, own: u16| match announced {
         0 => own,
         announced => announced,
     };
     Address {
         ip: params.cluster_announce_ip.parse().ok(),
-        port: or(params.cluster_announce_port, params.port),
-        tls_port: or(params.cluster_announce_tls_port, params.tls_port),
-        bus_port: or(params.cluster_announce_bus_port, params.bus_port()),
+        port: announced_or(params.cluster_announce_port, params.port),
+        tls_port: announced_or(params.cluster_announce_tls_port, params.tls_port),
+        bus_port: announced_or(params.cluster_announce_bus_port, params.bus_port()),
         hostname: match params.announced_name() {
             Some(name)
                 if params.cluster_announce_hostname.is_empty() && Address::is_hostname(name) =>

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use actix::{Addr, Message};
-use almandine_engine::node::orders::{ClusterRequest, Switch};
+use almandine_engine::node::effects::{ClusterRequest, SwitchoverRequest};
 
 use crate::actors::shard::ShardActor;
 
@@ -39,7 +39,7 @@ pub struct ChangeCluster(pub ClusterRequest);
 /// A client has run FAILOVER on the primary of a replication group. Sent by the shard.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct SwitchPrimary(pub Switch);
+pub struct SwitchPrimary(pub SwitchoverRequest);
 
 /// The shard has loaded its data and is ready for a role. Sent by `NodeActor`.
 #[derive(Debug, Clone, Message)]
@@ -49,11 +49,11 @@ pub struct ShardRecovered(pub Addr<ShardActor>);
 /// The result of resolving `cluster-seeds`. Sent by the actor to itself.
 #[derive(Debug, Clone, Default, Message)]
 #[rtype(result = "()")]
-pub(super) struct SeedsFound {
+pub(super) struct SeedsResolved {
     /// The bus addresses of each seed.
     pub(super) addresses: BTreeMap<String, Vec<SocketAddr>>,
     /// The bus addresses of seeds that name this node's client port on the loopback interface.
     pub(super) own: Vec<SocketAddr>,
     /// Seeds that could not be resolved, with their errors.
-    pub(super) unknown: BTreeMap<String, String>,
+    pub(super) unresolved: BTreeMap<String, String>,
 }

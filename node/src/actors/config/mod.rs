@@ -34,32 +34,34 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, Recipient};
-use almandine_catalog::params::{Effect, Params};
+use almandine_catalog::params::{Params, Support};
 use almandine_cluster::bootstrap;
 use almandine_cluster::machine::Machine;
 use almandine_cluster::refusal::Refusal;
 use almandine_engine::cluster::change::ClusterChange;
 use almandine_engine::node::Node;
-use almandine_engine::node::orders::{FileOrder, Order};
+use almandine_engine::node::effects::{Effect, PersistenceRequest};
 
 use self::driver::{ClusterDriver, TICK};
 use self::membership::Membership;
-use self::messages::{ChangeCluster, ParametersChanged, SeedsFound, ShardRecovered, SwitchPrimary};
-use super::bus::access::{Access, is_here};
+use self::messages::{
+    ChangeCluster, ParametersChanged, SeedsResolved, ShardRecovered, SwitchPrimary,
+};
+use super::bus::access::{Access, is_local};
 use super::bus::messages::BusReport;
 use super::bus::relay::{AcceptRelays, Dialer};
 use super::bus::{BusActor, BusSettings};
 use super::exit_guard::{Child, ChildExited, ExitGuard};
-use super::failure_detector::messages::Depart;
+use super::failure_detector::messages::PrepareShutdown;
 use super::failure_detector::{DetectorAddress, FailureDetectorActor};
-use super::gate::Gates;
 use super::handshake::Handshakes;
 use super::listener;
+use super::meta_store::MetaStoreActor;
+use super::meta_store::messages::Persisted;
 use super::pubsub::messages::DeliverTo;
 use super::pubsub::{PubSubActor, PubSubAddress};
-use super::shard::messages::Decided;
-use super::vault::VaultActor;
-use super::vault::messages::Persisted;
+use super::reply_gate::ReplyGates;
+use super::shard::messages::ClusterReply;
 use crate::actors::failure_detector::messages::DetectorReport;
 use crate::actors::shard::messages::WritesPaused;
 
@@ -69,18 +71,18 @@ const MAILBOX: usize = 4096;
 /// Applies parameter changes and drives the cluster state machine.
 pub struct ConfigActor {
     node: Arc<Node>,
-    gates: Arc<Gates>,
+    gates: Arc<ReplyGates>,
     handshakes: Handshakes,
     detector: DetectorAddress,
     pubsub: PubSubAddress,
     /// Taken when the actor starts.
     membership: Option<Membership>,
     driver: Option<ClusterDriver>,
-    vault: Option<Arbiter>,
+    meta_store: Option<Arbiter>,
     /// Whether the cluster had members on other hosts at startup.
-    knows_others: bool,
+    has_remote_peers: bool,
     /// Seeds whose last DNS lookup failed.
-    unknown_seeds: BTreeSet<String>,
+    unresolved_seeds: BTreeSet<String>,
     parent: Recipient<ChildExited>,
     _exit_guard: ExitGuard,
 }
@@ -89,7 +91,7 @@ impl ConfigActor {
     /// Creates the actor. `membership` is `None` for a standalone node.
     pub fn new(
         node: Arc<Node>,
-        gates: Arc<Gates>,
+        gates: Arc<ReplyGates>,
         handshakes: Handshakes,
         detector: DetectorAddress,
         pubsub: PubSubAddress,
@@ -104,38 +106,38 @@ impl ConfigActor {
             pubsub,
             membership,
             driver: None,
-            vault: None,
-            knows_others: false,
-            unknown_seeds: BTreeSet::new(),
+            meta_store: None,
+            has_remote_peers: false,
+            unresolved_seeds: BTreeSet::new(),
             _exit_guard: ExitGuard::new(Child::Config, parent.clone()),
             parent,
         }
     }
 
-    fn enter(&self, dir: &str) {
+    fn change_dir(&self, dir: &str) {
         if let Err(error) = std::env::set_current_dir(dir) {
-            tracing::warn!(%error, dir, "the working directory cannot be entered");
+            tracing::warn!(%error, dir, "Cannot change the working directory");
         }
     }
 
     /// Starts the cluster actors. The metadata store gets a dedicated thread; the bus and failure detector share this
     /// one.
-    fn take_part(&mut self, membership: Membership, ctx: &mut Context<Self>) {
+    fn start_cluster(&mut self, membership: Membership, ctx: &mut Context<Self>) {
         let Membership {
-            vault,
+            meta_store,
             machine,
             effects,
             sockets,
         } = membership;
-        self.look_who_is_known(&machine);
+        self.check_remote_peers(&machine);
         let me = ctx.address();
         let arbiter = Arbiter::new();
-        let tell = me.clone().recipient::<Persisted>();
-        let exit_guard = ExitGuard::new(Child::Vault, self.parent.clone());
-        let vault = VaultActor::start_in_arbiter(&arbiter.handle(), move |_| {
-            VaultActor::new(vault, tell, exit_guard)
+        let reply_to = me.clone().recipient::<Persisted>();
+        let exit_guard = ExitGuard::new(Child::MetaStore, self.parent.clone());
+        let meta_store = MetaStoreActor::start_in_arbiter(&arbiter.handle(), move |_| {
+            MetaStoreActor::new(meta_store, reply_to, exit_guard)
         });
-        self.vault = Some(arbiter);
+        self.meta_store = Some(arbiter);
         let bus = BusActor::new(
             self.bus_settings(&machine),
             sockets,
@@ -159,16 +161,17 @@ impl ConfigActor {
             self.start_pubsub(dialer, &bus);
         }
         let detector = self.detector.get_or_init(|| detector.start()).clone();
-        let mut driver = ClusterDriver::new(self.node.clone(), me, machine, vault, bus, detector);
-        driver.begin(effects);
+        let mut driver =
+            ClusterDriver::new(self.node.clone(), me, machine, meta_store, bus, detector);
+        driver.start(effects);
         self.driver = Some(driver);
         self.resolve_announced_name(false, ctx);
         ctx.run_interval(TICK, |me, _| me.with_driver(ClusterDriver::tick));
-        ctx.run_interval(seeds::AGAIN, |me, ctx| {
-            me.look_for_others(ctx.address());
+        ctx.run_interval(seeds::RETRY_INTERVAL, |me, ctx| {
+            me.resolve_seeds(ctx.address());
             me.with_driver(ClusterDriver::announce_to_all);
         });
-        self.look_for_others(ctx.address());
+        self.resolve_seeds(ctx.address());
     }
 
     /// Pub/sub has its own thread, because clients decide its volume.
@@ -188,7 +191,7 @@ impl ConfigActor {
         let identity = machine.identity();
         BusSettings {
             source: params.bind_source_addr.parse().ok(),
-            listens: listener::bound_addresses(&params),
+            listen_ips: listener::bound_addresses(&params),
             access: self.access(),
             handshakes: Some(self.handshakes.clone()),
             ..BusSettings::new(identity.node.bytes(), identity.cluster.bytes(), Vec::new())
@@ -196,20 +199,20 @@ impl ConfigActor {
     }
 
     fn access(&self) -> Access {
-        Access::of(&self.node.params(), self.knows_others)
+        Access::from_params(&self.node.params(), self.has_remote_peers)
     }
 
     /// Checks for members on other hosts. An existing multi-host cluster without a secret keeps running, with a
     /// warning.
-    fn look_who_is_known(&mut self, machine: &Machine) {
+    fn check_remote_peers(&mut self, machine: &Machine) {
         let (members, myself) = (machine.topology().members(), machine.identity().node);
-        let others = members.iter().filter(|(node, _)| **node != myself);
-        let mut places = others.filter_map(|(_, member)| member.address.ip);
-        self.knows_others = places.any(|ip| !is_here(ip));
+        let peers = members.iter().filter(|(node, _)| **node != myself);
+        let mut ips = peers.filter_map(|(_, member)| member.address.ip);
+        self.has_remote_peers = ips.any(|ip| !is_local(ip));
         let params = self.node.params();
-        if Access::of(&params, false).is_protected && self.knows_others {
+        if Access::from_params(&params, false).is_protected && self.has_remote_peers {
             tracing::warn!(
-                "Whoever reaches the port between nodes ({}) may become a node of this cluster: give it a cluster-secret, which can be done while it runs (see docs/security.md), or say --cluster-secret '' if that is meant",
+                "Any host that reaches the cluster bus port ({}) can join this cluster. Set a cluster-secret, which needs no restart (see docs/security.md), or pass --cluster-secret '' if this is intended",
                 params.bus_port()
             );
         }
@@ -223,13 +226,13 @@ impl ConfigActor {
 
     /// Resolves `cluster-seeds` if peers are missing. Some nodes must first load their data to learn whether they have
     /// keys.
-    fn look_for_others(&self, me: Addr<Self>) {
+    fn resolve_seeds(&self, me: Addr<Self>) {
         let seeds = self.node.params().cluster_seeds.clone();
         if seeds.is_empty()
             || !self
                 .driver
                 .as_ref()
-                .is_some_and(|driver| driver.is_ready_to_meet() && driver.misses_somebody())
+                .is_some_and(|driver| driver.is_ready_to_meet() && driver.needs_seeds())
         {
             return;
         }
@@ -241,7 +244,7 @@ impl ConfigActor {
 /// Warns about a parameter that is accepted only for compatibility with Redis tools.
 fn warn_if_inert(name: &str) {
     if let Some((param, _)) = Params::find(name.as_bytes())
-        && let Effect::Inert(why) = param.effect
+        && let Support::Inert(why) = param.effect
     {
         tracing::warn!("'{name}' has no effect: {why}");
     }
@@ -253,7 +256,7 @@ impl Actor for ConfigActor {
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(MAILBOX);
         if let Some(membership) = self.membership.take() {
-            self.take_part(membership, ctx);
+            self.start_cluster(membership, ctx);
         }
     }
 }
@@ -263,26 +266,28 @@ impl Handler<ParametersChanged> for ConfigActor {
 
     fn handle(&mut self, changed: ParametersChanged, _: &mut Context<Self>) {
         let names = changed.take();
-        tracing::info!(parameters = names.join(" "), "parameters changed");
+        tracing::info!(parameters = names.join(" "), "Parameters changed");
         let params = self.node.params();
         for name in &names {
             match name.as_str() {
-                "loglevel" => (self.node.origin.set_log_level)(params.loglevel),
-                "dir" => self.enter(&params.dir),
+                "loglevel" => (self.node.process.set_log_level)(params.loglevel),
+                "dir" => self.change_dir(&params.dir),
                 "repl-backlog-size" | "client-output-buffer-limit" => {
-                    self.node.journal.resize(params.journal_bounds());
+                    self.node.journal.resize(params.journal_limits());
                 }
                 "tls-auto-reload-interval" => {
-                    self.node.orders.give(Order::ReloadCertificates);
+                    self.node.effects.emit(Effect::ReloadCertificates);
                 }
                 name => warn_if_inert(name),
             }
         }
         let access = self.access();
-        self.with_driver(|driver| driver.admit(access));
+        self.with_driver(|driver| driver.set_access(access));
         self.with_driver(ClusterDriver::reconfigure);
         // Persistence may have been enabled or disabled, or the fsync policy changed.
-        self.node.orders.give(Order::Files(FileOrder::Reconfigure));
+        self.node
+            .effects
+            .emit(Effect::Persistence(PersistenceRequest::Reconfigure));
     }
 }
 
@@ -290,16 +295,16 @@ impl Handler<ShardRecovered> for ConfigActor {
     type Result = ();
 
     fn handle(&mut self, ShardRecovered(shard): ShardRecovered, ctx: &mut Context<Self>) {
-        let waited = self
+        let was_waiting = self
             .driver
             .as_ref()
             .is_some_and(|driver| !driver.is_ready_to_meet());
         if let Some(pubsub) = self.pubsub.get() {
             pubsub.do_send(DeliverTo(shard.clone().recipient()));
         }
-        self.with_driver(|driver| driver.meet_shard(shard));
-        if waited {
-            self.look_for_others(ctx.address());
+        self.with_driver(|driver| driver.attach_shard(shard));
+        if was_waiting {
+            self.resolve_seeds(ctx.address());
         }
     }
 }
@@ -315,11 +320,11 @@ impl Handler<ChangeCluster> for ConfigActor {
             return self.meet_host(host.clone(), bus_port, request, ctx);
         }
         if let ClusterChange::Meet { ip, .. } = request.change
-            && self.access().keeps_out(ip)
+            && self.access().rejects_ip(ip)
         {
             let outcome = Err(Refusal::BusProtected);
             let ticket = request.ticket;
-            return self.with_driver(|driver| driver.tell(Decided { ticket, outcome }));
+            return self.with_driver(|driver| driver.send_reply(ClusterReply { ticket, outcome }));
         }
         self.with_driver(|driver| driver.request(request));
     }
@@ -345,23 +350,23 @@ impl Handler<BusReport> for ConfigActor {
     type Result = ();
 
     fn handle(&mut self, report: BusReport, _: &mut Context<Self>) {
-        self.with_driver(|driver| driver.hear(report));
+        self.with_driver(|driver| driver.on_bus_report(report));
     }
 }
 
-impl Handler<SeedsFound> for ConfigActor {
+impl Handler<SeedsResolved> for ConfigActor {
     type Result = ();
 
-    fn handle(&mut self, found: SeedsFound, _: &mut Context<Self>) {
+    fn handle(&mut self, found: SeedsResolved, _: &mut Context<Self>) {
         // Log each failure once: lookups repeat while a peer is missing, and its DNS name may have been removed with
         // it.
-        for (seed, error) in &found.unknown {
-            if !self.unknown_seeds.contains(seed) {
-                tracing::warn!(error, seed, "a seed of the cluster cannot be looked up");
+        for (seed, error) in &found.unresolved {
+            if !self.unresolved_seeds.contains(seed) {
+                tracing::warn!(error, seed, "Cannot resolve a cluster seed");
             }
         }
-        self.with_driver(|driver| driver.seeds_found(&found));
-        self.unknown_seeds = found.unknown.into_keys().collect();
+        self.with_driver(|driver| driver.on_seeds_resolved(&found));
+        self.unresolved_seeds = found.unresolved.into_keys().collect();
     }
 }
 
@@ -369,7 +374,7 @@ impl Handler<DetectorReport> for ConfigActor {
     type Result = ();
 
     fn handle(&mut self, report: DetectorReport, _: &mut Context<Self>) {
-        self.with_driver(|driver| driver.hear_detector(report));
+        self.with_driver(|driver| driver.on_detector_report(report));
     }
 }
 
@@ -381,10 +386,10 @@ impl Handler<WritesPaused> for ConfigActor {
     }
 }
 
-impl Handler<Depart> for ConfigActor {
+impl Handler<PrepareShutdown> for ConfigActor {
     type Result = ();
 
-    fn handle(&mut self, order: Depart, _: &mut Context<Self>) {
-        self.with_driver(|driver| driver.depart(order));
+    fn handle(&mut self, message: PrepareShutdown, _: &mut Context<Self>) {
+        self.with_driver(|driver| driver.prepare_shutdown(message));
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 
 use almandine_engine::cluster::change::ClusterChange;
-use almandine_engine::node::orders::ClusterRequest;
+use almandine_engine::node::effects::ClusterRequest;
 use tracing::warn;
 
 use super::ConfigActor;
@@ -29,20 +29,20 @@ async fn resolve(name: String) -> io::Result<IpAddr> {
 impl ConfigActor {
     /// Resolves the announced name now and periodically. `has_failed` is the result of the previous lookup.
     pub(super) fn resolve_announced_name(&mut self, has_failed: bool, ctx: &mut Context<Self>) {
-        let again = |has_failed, ctx: &mut Context<Self>| {
+        let reschedule = |has_failed, ctx: &mut Context<Self>| {
             ctx.run_later(REFRESH, move |me, ctx| {
                 me.resolve_announced_name(has_failed, ctx)
             });
         };
         let Some(name) = self.node.params().announced_name().map(str::to_owned) else {
-            return again(false, ctx);
+            return reschedule(false, ctx);
         };
         ctx.spawn(resolve(name.clone()).into_actor(self).map(move |found, me, ctx| {
-            again(found.is_err(), ctx);
+            reschedule(found.is_err(), ctx);
             match found {
                 // Debian maps a host's own name to 127.0.1.1.
                 Ok(ip) if ip.is_loopback() && name != "localhost" => {}
-                Ok(ip) => me.with_driver(|driver| driver.note_announced(name, ip)),
+                Ok(ip) => me.with_driver(|driver| driver.record_announced_ip(name, ip)),
                 Err(_) if has_failed => {}
                 Err(error) => warn!(name, %error, "Cannot resolve cluster-announce-ip; peers use the last known address until it resolves"),
             }

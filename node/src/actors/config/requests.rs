@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use almandine_cluster::machine::{Event, Order};
+use almandine_cluster::machine::{Event, Proposal};
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::topology::Applied;
 use almandine_engine::cluster::change::{ClusterChange, Force};
-use almandine_engine::node::orders::ClusterRequest;
+use almandine_engine::node::effects::ClusterRequest;
 
-use crate::actors::shard::messages::Decided;
+use crate::actors::shard::messages::ClusterReply;
 
 /// Where a request is handled.
 #[derive(Debug)]
@@ -34,32 +34,34 @@ impl Route {
 /// The requests that await a result.
 #[derive(Debug, Default)]
 pub(super) struct PendingRequests {
-    number: u64,
+    last_id: u64,
     /// Keyed by the request ID of the current proposal.
-    under_way: BTreeMap<u64, Waiting>,
+    in_flight: BTreeMap<u64, Pending>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct Pending {
     /// The blocked client's ticket, or `None` for an internal request.
     ticket: Option<u64>,
-    rest: VecDeque<Order>,
+    rest: VecDeque<Proposal>,
 }
 
 impl PendingRequests {
     /// Starts a request. Returns its route, or the reply if it completes immediately.
-    pub(super) fn begin(&mut self, request: ClusterRequest) -> Result<Route, Decided> {
+    pub(super) fn start(&mut self, request: ClusterRequest) -> Result<Route, ClusterReply> {
         let ticket = Some(request.ticket);
         match request.change {
-            ClusterChange::Orders(orders) => {
-                let mut rest = VecDeque::from(orders);
+            ClusterChange::Proposals(proposals) => {
+                let mut rest = VecDeque::from(proposals);
                 match rest.pop_front() {
-                    Some(order) => Ok(Route::machine(self.order(order, Waiting { ticket, rest }))),
+                    Some(proposal) => Ok(Route::machine(
+                        self.proposal(proposal, Pending { ticket, rest }),
+                    )),
                     None => Err(done(request.ticket)),
                 }
             }
             ClusterChange::Meet { ip, bus_port } => {
-                let client = self.wait(Waiting::last(ticket));
+                let client = self.register(Pending::single(ticket));
                 Ok(Route::machine(Event::Meet {
                     client,
                     ip,
@@ -67,20 +69,20 @@ impl PendingRequests {
                 }))
             }
             // `ConfigActor` replaces a name that resolves by its address.
-            ClusterChange::MeetHost { host, port, .. } => Err(Decided {
+            ClusterChange::MeetHost { host, port, .. } => Err(ClusterReply {
                 ticket: request.ticket,
                 outcome: Err(Refusal::UnknownHost(format!("{host}:{port}"))),
             }),
             ClusterChange::Reset { is_hard, .. } => {
-                let client = self.wait(Waiting::last(ticket));
+                let client = self.register(Pending::single(ticket));
                 Ok(Route::machine(Event::Reset { client, is_hard }))
             }
-            ClusterChange::FailOver(force) => {
-                let client = self.wait(Waiting::last(ticket));
+            ClusterChange::Failover(force) => {
+                let client = self.register(Pending::single(ticket));
                 Ok(Route::FailOver { client, force })
             }
             ClusterChange::AbortFailover => {
-                let client = self.wait(Waiting::last(ticket));
+                let client = self.register(Pending::single(ticket));
                 Ok(Route::AbortFailover { client })
             }
             ClusterChange::Save => Err(done(request.ticket)),
@@ -88,54 +90,54 @@ impl PendingRequests {
     }
 
     /// Allocates a request ID that no client waits for.
-    pub(super) fn own(&mut self) -> u64 {
-        self.wait(Waiting::last(None))
+    pub(super) fn internal_id(&mut self) -> u64 {
+        self.register(Pending::single(None))
     }
 
     /// Handles a result. Returns the request's next proposal, the reply for its client, or `None` if no client is
     /// waiting.
-    pub(super) fn go_on(
+    pub(super) fn on_result(
         &mut self,
         client: u64,
         outcome: Result<Applied, Refusal>,
-    ) -> Option<Result<Event, Decided>> {
-        let mut waiting = self.under_way.remove(&client)?;
+    ) -> Option<Result<Event, ClusterReply>> {
+        let mut pending = self.in_flight.remove(&client)?;
         let next = match outcome {
-            Ok(_) => waiting.rest.pop_front(),
+            Ok(_) => pending.rest.pop_front(),
             Err(_) => None,
         };
         match next {
-            Some(order) => Some(Ok(self.order(order, waiting))),
+            Some(proposal) => Some(Ok(self.proposal(proposal, pending))),
             None => {
-                let ticket = waiting.ticket?;
-                Some(Err(Decided { ticket, outcome }))
+                let ticket = pending.ticket?;
+                Some(Err(ClusterReply { ticket, outcome }))
             }
         }
     }
 
-    fn order(&mut self, order: Order, waiting: Waiting) -> Event {
-        let client = self.wait(waiting);
-        Event::Propose { client, order }
+    fn proposal(&mut self, proposal: Proposal, pending: Pending) -> Event {
+        let client = self.register(pending);
+        Event::Propose { client, proposal }
     }
 
-    fn wait(&mut self, waiting: Waiting) -> u64 {
-        self.number += 1;
-        self.under_way.insert(self.number, waiting);
-        self.number
+    fn register(&mut self, pending: Pending) -> u64 {
+        self.last_id += 1;
+        self.in_flight.insert(self.last_id, pending);
+        self.last_id
     }
 }
 
-impl Waiting {
-    fn last(ticket: Option<u64>) -> Waiting {
-        Waiting {
+impl Pending {
+    fn single(ticket: Option<u64>) -> Pending {
+        Pending {
             ticket,
             rest: VecDeque::new(),
         }
     }
 }
 
-fn done(ticket: u64) -> Decided {
-    Decided {
+fn done(ticket: u64) -> ClusterReply {
+    ClusterReply {
         ticket,
         outcome: Ok(Applied::Done),
     }
@@ -147,13 +149,13 @@ mod tests {
 
     use super::*;
 
-    fn orders(count: u8) -> ClusterChange {
-        let forget = |node| Order::Forget(NodeId::new([node; 20]));
-        ClusterChange::Orders((0..count).map(forget).collect())
+    fn proposals(count: u8) -> ClusterChange {
+        let forget = |node| Proposal::Forget(NodeId::new([node; 20]));
+        ClusterChange::Proposals((0..count).map(forget).collect())
     }
 
-    fn told(told: Route) -> Event {
-        match told {
+    fn machine_event(machine_event: Route) -> Event {
+        match machine_event {
             Route::Machine(event) => *event,
             other => panic!("{other:?}"),
         }
@@ -167,39 +169,39 @@ mod tests {
     }
 
     #[test]
-    fn orders_of_one_request_go_one_after_the_other_and_are_answered_once() {
+    fn proposes_sequentially_and_replies_once() {
         let mut requests = PendingRequests::default();
-        let first = requests.begin(ClusterRequest {
+        let first = requests.start(ClusterRequest {
             ticket: 7,
-            change: orders(2),
+            change: proposals(2),
         });
-        let first = client(&told(first.expect("there is an order")));
-        let second = requests.go_on(first, Ok(Applied::Done));
-        let second = client(&second.expect("known").expect("another order"));
-        let end = requests.go_on(second, Ok(Applied::Done));
-        let end = end.expect("known").expect_err("no more orders");
+        let first = client(&machine_event(first.expect("a first proposal")));
+        let second = requests.on_result(first, Ok(Applied::Done));
+        let second = client(&second.expect("known").expect("a second proposal"));
+        let end = requests.on_result(second, Ok(Applied::Done));
+        let end = end.expect("known").expect_err("no more proposals");
         assert_eq!((end.ticket, end.outcome), (7, Ok(Applied::Done)));
-        assert!(requests.go_on(second, Ok(Applied::Done)).is_none());
+        assert!(requests.on_result(second, Ok(Applied::Done)).is_none());
     }
 
     #[test]
-    fn a_refusal_ends_the_orders_of_its_wish() {
+    fn refusal_cancels_remaining_proposals() {
         let mut requests = PendingRequests::default();
-        let first = requests.begin(ClusterRequest {
+        let first = requests.start(ClusterRequest {
             ticket: 7,
-            change: orders(3),
+            change: proposals(3),
         });
-        let first = client(&told(first.expect("there is an order")));
+        let first = client(&machine_event(first.expect("a first proposal")));
         let refusal = Refusal::LastNode;
-        let end = requests.go_on(first, Err(refusal.clone()));
-        let end = end.expect("known").expect_err("no more orders");
+        let end = requests.on_result(first, Err(refusal.clone()));
+        let end = end.expect("known").expect_err("no more proposals");
         assert_eq!((end.ticket, end.outcome), (7, Err(refusal)));
     }
 
     #[test]
-    fn what_the_node_itself_wants_answers_nobody() {
+    fn internal_request_has_no_reply() {
         let mut requests = PendingRequests::default();
-        let own = requests.own();
-        assert!(requests.go_on(own, Ok(Applied::Done)).is_none());
+        let internal_id = requests.internal_id();
+        assert!(requests.on_result(internal_id, Ok(Applied::Done)).is_none());
     }
 }

@@ -5,23 +5,23 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use almandine_catalog::params::BUS_OFFSET;
-use almandine_catalog::params::shapes::seed_parts;
+use almandine_catalog::params::compound::seed_parts;
 use tracing::warn;
 
-use super::messages::SeedsFound;
+use super::messages::SeedsResolved;
 
 /// Interval between attempts to reach the seeds.
-pub(super) const AGAIN: Duration = Duration::from_secs(2);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Resolves the seeds to bus addresses. `port` is this node's client port.
-pub(super) async fn resolve(seeds: Vec<String>, port: u16) -> SeedsFound {
-    let mut found = SeedsFound::default();
+pub(super) async fn resolve(seeds: Vec<String>, port: u16) -> SeedsResolved {
+    let mut found = SeedsResolved::default();
     for seed in &seeds {
-        let (place, bus_port) = parts(seed);
-        let addresses = match tokio::net::lookup_host(place).await {
+        let (host_port, bus_port) = parse_seed(seed);
+        let addresses = match tokio::net::lookup_host(host_port).await {
             Ok(addresses) => addresses,
             Err(error) => {
-                found.unknown.insert(seed.clone(), error.to_string());
+                found.unresolved.insert(seed.clone(), error.to_string());
                 continue;
             }
         };
@@ -40,9 +40,9 @@ pub(super) async fn resolve(seeds: Vec<String>, port: u16) -> SeedsFound {
 }
 
 /// Splits `host:port` or `host:port@bus-port` into the client address and the bus port.
-fn parts(seed: &str) -> (&str, Option<u16>) {
-    let (place, bus_port) = seed_parts(seed);
-    (place, bus_port.and_then(|port| port.parse().ok()))
+fn parse_seed(seed: &str) -> (&str, Option<u16>) {
+    let (host_port, bus_port) = seed_parts(seed);
+    (host_port, bus_port.and_then(|port| port.parse().ok()))
 }
 
 /// How long a seed may take to start before a warning is logged.
@@ -80,7 +80,7 @@ impl SeedFailures {
         }
     }
 
-    pub(super) fn note(&mut self, address: &str, reason: &str) {
+    pub(super) fn record(&mut self, address: &str, reason: &str) {
         let Ok(address) = address.parse() else { return };
         let Some(seed) = self
             .seed_at(address)
@@ -103,13 +103,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_names_the_port_of_clients_and_perhaps_that_of_nodes() {
-        assert_eq!(parts("a.example:6379"), ("a.example:6379", None));
-        assert_eq!(parts("[::1]:6379@7"), ("[::1]:6379", Some(7)));
+    fn parses_optional_bus_port() {
+        assert_eq!(parse_seed("a.example:6379"), ("a.example:6379", None));
+        assert_eq!(parse_seed("[::1]:6379@7"), ("[::1]:6379", Some(7)));
     }
 
     #[actix_rt::test]
-    async fn seeds_are_looked_up_and_those_that_cannot_be_are_left_out() {
+    async fn resolves_seeds_and_skips_invalid_ones() {
         let seeds = [
             "127.0.0.1:6379",
             "127.0.0.1:7000@7",
@@ -123,6 +123,6 @@ mod tests {
             [[at(16379)], [at(7)]]
         );
         assert_eq!(found.own, [at(7)]);
-        assert!(found.unknown.keys().eq(["no port"]), "{found:?}");
+        assert!(found.unresolved.keys().eq(["no port"]), "{found:?}");
     }
 }

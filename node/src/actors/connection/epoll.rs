@@ -4,7 +4,7 @@
 //! wake-ups per request.
 #![expect(
     unsafe_code,
-    reason = "descriptors in the event loop; what is received goes into memory that nobody has cleared before"
+    reason = "registers file descriptors with the reactor and reads into uninitialized memory"
 )]
 
 use std::io::{self, ErrorKind, IoSlice};
@@ -31,7 +31,7 @@ impl EpollSocket {
     pub(super) fn adopt(socket: OwnedFd) -> io::Result<Self> {
         SockRef::from(&socket).set_nonblocking(true)?;
         Ok(EpollSocket {
-            input: listen(socket, Interest::READABLE)?,
+            input: register(socket, Interest::READABLE)?,
             output: None,
         })
     }
@@ -39,43 +39,43 @@ impl EpollSocket {
     /// Reads into `buf`. Returns 0 at EOF.
     pub(super) fn poll_read(
         &mut self,
-        room: &mut [u8],
+        buf: &mut [u8],
         task: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        let room: *mut [u8] = room;
+        let buf: *mut [u8] = buf;
         // SAFETY: the layout is the same, and only initialized bytes are written.
-        self.poll_receive(unsafe { &mut *(room as *mut [MaybeUninit<u8>]) }, task)
+        self.poll_receive(unsafe { &mut *(buf as *mut [MaybeUninit<u8>]) }, task)
     }
 
     /// Appends at most `max_len` bytes to `dest`. Returns 0 at EOF.
     pub(super) fn poll_append(
         &mut self,
-        tail: &mut Vec<u8>,
-        most: usize,
+        dest: &mut Vec<u8>,
+        max_len: usize,
         task: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        tail.reserve(most);
-        let count = ready!(self.poll_receive(&mut tail.spare_capacity_mut()[..most], task))?;
+        dest.reserve(max_len);
+        let count = ready!(self.poll_receive(&mut dest.spare_capacity_mut()[..max_len], task))?;
         // SAFETY: the kernel has initialized `count` bytes of the spare capacity.
-        unsafe { tail.set_len(tail.len() + count) };
+        unsafe { dest.set_len(dest.len() + count) };
         Poll::Ready(Ok(count))
     }
 
     fn poll_receive(
         &mut self,
-        room: &mut [MaybeUninit<u8>],
+        buf: &mut [MaybeUninit<u8>],
         task: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         loop {
             let mut ready = ready!(self.input.poll_read_ready(task))?;
-            let Ok(outcome) = ready.try_io(|socket| SockRef::from(socket).recv(room)) else {
+            let Ok(outcome) = ready.try_io(|socket| SockRef::from(socket).recv(buf)) else {
                 continue;
             };
             match outcome {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 outcome => {
                     // A short read has drained the socket, so save the system call that would return `WouldBlock`.
-                    if matches!(outcome, Ok(count) if 0 < count && count < room.len()) {
+                    if matches!(outcome, Ok(count) if 0 < count && count < buf.len()) {
                         ready.clear_ready();
                     }
                     return Poll::Ready(outcome);
@@ -115,7 +115,7 @@ impl EpollSocket {
             }
             if self.output.is_none() {
                 let socket = self.input.get_ref().try_clone()?;
-                self.output = Some(listen(socket, Interest::WRITABLE)?);
+                self.output = Some(register(socket, Interest::WRITABLE)?);
             }
             if let Some(output) = &self.output {
                 ready!(output.poll_write_ready(task))?.clear_ready();
@@ -124,10 +124,10 @@ impl EpollSocket {
     }
 }
 
-fn listen(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedFd>> {
+fn register(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedFd>> {
     // SAFETY: the descriptor is owned and is closed only after it is deregistered.
-    let listening = unsafe { AsyncFd::register_with_interest(socket, interest) };
-    listening.map_err(io::Error::from)
+    let registered = unsafe { AsyncFd::register_with_interest(socket, interest) };
+    registered.map_err(io::Error::from)
 }
 
 impl AsFd for EpollSocket {

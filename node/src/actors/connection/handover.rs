@@ -13,8 +13,9 @@ use super::{ConnectionActor, State};
 
 impl ConnectionActor {
     /// Transfers the socket with its unsent output and unparsed input.
-    pub(super) fn hand_over(&mut self, left: io::Result<DetachedSocket>) {
-        let (Some(attachment), Some(permit)) = (self.leaves_with.take(), self.permit.take()) else {
+    pub(super) fn hand_over(&mut self, detached: io::Result<DetachedSocket>) {
+        let (Some(sync_request), Some(permit)) = (self.sync_request.take(), self.permit.take())
+        else {
             return;
         };
         let Some(links) = self.shared.replication.get() else {
@@ -24,11 +25,13 @@ impl ConnectionActor {
             socket,
             session,
             unread,
-        } = match left {
-            Ok(left) => left,
-            Err(error) => return warn!(%error, "a replica cannot be served"),
+        } = match detached {
+            Ok(detached) => detached,
+            Err(error) => {
+                return warn!(%error, "Cannot hand a replica's connection over to replication");
+            }
         };
-        self.tail.extend_from_slice(&unread);
+        self.query_buf.extend_from_slice(&unread);
         let client = &self.client;
         let profile = client.profile.lock();
         links.do_send(Attach {
@@ -36,7 +39,7 @@ impl ConnectionActor {
             session,
             is_unix: client.is_unix(),
             unsent: self.outbox.take(),
-            unread: mem::take(&mut self.tail),
+            unread: mem::take(&mut self.query_buf),
             identity: Identity {
                 id: client.id,
                 peer: client.peer.clone(),
@@ -46,7 +49,7 @@ impl ConnectionActor {
             },
             profile: profile.unwrap_or_else(PoisonError::into_inner).clone(),
             permit,
-            attachment: *attachment,
+            sync_request: *sync_request,
         });
         self.state = State::HandedOver;
     }

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use almandine_catalog::params::Demand;
-use almandine_engine::journal::{Awaited, Journal, Verdict};
+use almandine_catalog::params::AofDurability;
+use almandine_engine::journal::{Journal, ReplyStatus, WriteBarrier};
 
 use super::outbox::Chunk;
 use super::uncertain;
@@ -23,9 +23,9 @@ pub(super) struct HeldReplies {
 #[derive(Debug)]
 struct Batch {
     chunks: Vec<Chunk>,
-    demand: Demand,
+    durability: AofDurability,
     /// `None` if the batch waits only for earlier batches.
-    awaited: Option<Awaited>,
+    barrier: Option<WriteBarrier>,
     /// When the batch was held, on the reply gate's clock.
     since: u64,
 }
@@ -42,9 +42,9 @@ impl Batch {
         self.chunks.iter().map(|chunk| chunk.len()).sum()
     }
 
-    fn verdict(&self, journal: &Journal) -> Verdict {
-        self.awaited.map_or(Verdict::Safe, |awaited| {
-            journal.verdict(self.demand, awaited)
+    fn status(&self, journal: &Journal) -> ReplyStatus {
+        self.barrier.map_or(ReplyStatus::Safe, |barrier| {
+            journal.reply_status(self.durability, barrier)
         })
     }
 }
@@ -74,14 +74,14 @@ impl HeldReplies {
     pub(super) fn push(
         &mut self,
         chunks: Vec<Chunk>,
-        demand: Demand,
-        awaited: Option<Awaited>,
+        durability: AofDurability,
+        barrier: Option<WriteBarrier>,
         since: u64,
     ) {
         let batch = Batch {
             chunks,
-            demand,
-            awaited,
+            durability,
+            barrier,
             since,
         };
         self.bytes += batch.len();
@@ -89,34 +89,34 @@ impl HeldReplies {
     }
 
     /// Returns whether [`HeldReplies::pop`] would return a batch, ignoring timeouts.
-    pub(super) fn may_go(&self, journal: &Journal) -> bool {
+    pub(super) fn is_ready(&self, journal: &Journal) -> bool {
         let first = self.batches.front();
-        first.is_some_and(|batch| batch.verdict(journal) != Verdict::Waits)
+        first.is_some_and(|batch| batch.status(journal) != ReplyStatus::Pending)
     }
 
     /// Returns whether the first batch belongs to an earlier acknowledgement epoch, and so can never be confirmed.
-    pub(super) fn is_given_up(&self, journal: &Journal) -> bool {
-        let awaited = self.batches.front().and_then(|batch| batch.awaited);
-        awaited.is_some_and(|awaited| awaited.ack_epoch != journal.ack_epoch())
+    pub(super) fn is_abandoned(&self, journal: &Journal) -> bool {
+        let barrier = self.batches.front().and_then(|batch| batch.barrier);
+        barrier.is_some_and(|barrier| barrier.ack_epoch != journal.ack_epoch())
     }
 
     /// Removes the first batch once its result is known. A batch held since before `oldest` has timed out and is
     /// uncertain.
     pub(super) fn pop(&mut self, journal: &Journal, oldest: u64) -> Option<Released> {
         let first = self.batches.front()?;
-        let verdict = match first.verdict(journal) {
-            Verdict::Waits if first.since < oldest => Verdict::Uncertain,
-            verdict => verdict,
+        let status = match first.status(journal) {
+            ReplyStatus::Pending if first.since < oldest => ReplyStatus::Uncertain,
+            status => status,
         };
-        if verdict == Verdict::Waits {
+        if status == ReplyStatus::Pending {
             return None;
         }
         let batch = self.batches.pop_front()?;
         self.bytes -= batch.len();
-        Some(match verdict {
-            Verdict::Uncertain => Released::Uncertain(batch.chunks, uncertain::UNCONFIRMED),
-            Verdict::Unwritten => Released::Uncertain(batch.chunks, uncertain::UNWRITTEN),
-            Verdict::Safe | Verdict::Waits => Released::Safe(batch.chunks),
+        Some(match status {
+            ReplyStatus::Uncertain => Released::Uncertain(batch.chunks, uncertain::UNCONFIRMED),
+            ReplyStatus::DiskFull => Released::Uncertain(batch.chunks, uncertain::DISK_FULL),
+            ReplyStatus::Safe | ReplyStatus::Pending => Released::Safe(batch.chunks),
         })
     }
 }

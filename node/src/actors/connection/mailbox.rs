@@ -2,25 +2,25 @@
 
 use actix::dev::ToEnvelope;
 use actix::{Actor, Addr, Handler, Recipient};
-use almandine_engine::clients::{Mailbox, Next, Payload};
-use almandine_engine::journal::Awaited;
+use almandine_engine::clients::{AfterDelivery, Mailbox, Payload};
+use almandine_engine::journal::WriteBarrier;
 
 use super::ConnectionActor;
 use super::messages::{Deliver, Kill, Move};
 
 /// Implements [`Mailbox`] with actor messages.
 #[derive(Debug)]
-pub struct Mail {
+pub struct ActorMailbox {
     deliver: Recipient<Deliver>,
     kill: Recipient<Kill>,
     /// `None` for replication links, which do not move between threads.
     relocate: Option<Recipient<Move>>,
 }
 
-impl Mail {
+impl ActorMailbox {
     /// Creates the mailbox of a client connection.
-    pub fn of_client(client: &Addr<ConnectionActor>) -> Box<dyn Mailbox> {
-        Box::new(Mail {
+    pub fn for_client(client: &Addr<ConnectionActor>) -> Box<dyn Mailbox> {
+        Box::new(ActorMailbox {
             deliver: client.clone().recipient(),
             kill: client.clone().recipient(),
             relocate: Some(client.clone().recipient()),
@@ -28,12 +28,12 @@ impl Mail {
     }
 
     /// Creates the mailbox of a replication link.
-    pub fn of_link<A>(link: &Addr<A>) -> Box<dyn Mailbox>
+    pub fn for_link<A>(link: &Addr<A>) -> Box<dyn Mailbox>
     where
         A: Actor + Handler<Deliver> + Handler<Kill>,
         A::Context: ToEnvelope<A, Deliver> + ToEnvelope<A, Kill>,
     {
-        Box::new(Mail {
+        Box::new(ActorMailbox {
             deliver: link.clone().recipient(),
             kill: link.clone().recipient(),
             relocate: None,
@@ -41,9 +41,9 @@ impl Mail {
     }
 }
 
-impl Mailbox for Mail {
-    fn deliver(&self, bytes: Payload, next: Next, awaits: Option<Awaited>) {
-        self.deliver.do_send(Deliver::new(bytes, next, awaits));
+impl Mailbox for ActorMailbox {
+    fn deliver(&self, bytes: Payload, next: AfterDelivery, barrier: Option<WriteBarrier>) {
+        self.deliver.do_send(Deliver::new(bytes, next, barrier));
     }
 
     fn kill(&self) {

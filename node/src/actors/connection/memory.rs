@@ -25,23 +25,23 @@ impl Default for BufferMemory {
 
 impl ConnectionActor {
     /// Publishes the current sizes. Writes to shared memory only where a size has changed.
-    pub(super) fn show_buffers(&mut self) {
+    pub(super) fn publish_buffer_sizes(&mut self) {
         // Space reserved for the rest of a large argument counts only as its bytes arrive.
-        let query = self.tail.capacity().min(2 * self.tail.len());
+        let query = self.query_buf.capacity().min(2 * self.query_buf.len());
         let allocated = query + self.outbox.memory() + self.held.len();
         self.memory.buffers.set(allocated);
         if let Some(session) = &self.session {
             let queued = session.transaction.as_ref().map(|queue| queue.memory);
             self.memory.transaction.set(queued.unwrap_or(0));
         }
-        for (shown, bytes) in [
-            (&self.client.query_buffer, self.tail.len()),
+        for (gauge, bytes) in [
+            (&self.client.query_buffer, self.query_buf.len()),
             (&self.client.output_buffer, self.outbox.len()),
             // Shared messages are charged once, but every subscriber that retains them can be evicted for them.
             (&self.client.buffer_memory, allocated.max(self.outbox.len())),
         ] {
-            if shown.load(Ordering::Relaxed) != bytes as u64 {
-                shown.store(bytes as u64, Ordering::Relaxed);
+            if gauge.load(Ordering::Relaxed) != bytes as u64 {
+                gauge.store(bytes as u64, Ordering::Relaxed);
             }
         }
     }

@@ -3,10 +3,10 @@
 use std::os::fd::OwnedFd;
 
 use actix::Message;
-use almandine_engine::clients::{Identity, Next, Payload, Profile};
-use almandine_engine::journal::Awaited;
+use almandine_engine::clients::{AfterDelivery, Identity, Payload, Profile};
+use almandine_engine::journal::WriteBarrier;
 use almandine_engine::process::buffers::{Account, Charge};
-use almandine_engine::replication::Attachment;
+use almandine_engine::replication::SyncRequest;
 use almandine_tls::Session;
 
 use super::workers::ConnectionPermit;
@@ -18,20 +18,20 @@ pub struct Deliver {
     /// Encoded in the connection's RESP version.
     pub bytes: Payload,
     /// The action to take after delivery.
-    pub next: Next,
+    pub next: AfterDelivery,
     /// The journal position that must be confirmed before the bytes are sent.
-    pub awaits: Option<Awaited>,
+    pub barrier: Option<WriteBarrier>,
     /// Counts `bytes` as a client buffer while the message is in the mailbox.
     _charge: Charge,
 }
 
 impl Deliver {
-    pub fn new(bytes: Payload, next: Next, awaits: Option<Awaited>) -> Self {
+    pub fn new(bytes: Payload, next: AfterDelivery, barrier: Option<WriteBarrier>) -> Self {
         Deliver {
-            _charge: Charge::new(Account::Clients, size_of::<Self>() + bytes.own_memory()),
+            _charge: Charge::new(Account::Clients, size_of::<Self>() + bytes.owned_memory()),
             bytes,
             next,
-            awaits,
+            barrier,
         }
     }
 }
@@ -68,5 +68,5 @@ pub struct Attach {
     /// Keeps the connection counted on its worker.
     pub permit: ConnectionPermit,
     /// The sync that the replica has requested.
-    pub attachment: Attachment,
+    pub sync_request: SyncRequest,
 }

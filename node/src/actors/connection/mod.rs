@@ -17,21 +17,21 @@
 //!      └──socket error, output limit exceeded──▶ Broken ──▶ stopped
 //! ```
 
+mod busy_poll;
 mod epoll;
+mod handlers;
 mod handover;
 mod held;
-mod long;
-mod mail;
+mod io_uring;
+mod large_arg;
 mod mailbox;
 mod memory;
 pub mod messages;
-mod moving;
 mod outbox;
 mod pause;
-mod polling;
+mod relocation;
 mod replies;
-mod ring;
-mod room;
+mod reservation;
 mod scratch;
 mod socket;
 mod tls;
@@ -49,29 +49,29 @@ use almandine_engine::clients::Client;
 use almandine_engine::clients::session::Session;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::replication::Attachment;
+use almandine_engine::replication::SyncRequest;
 use almandine_engine::shard::{Progress, Requests, Stop};
 use almandine_engine::stats::bump;
-use almandine_engine::stats::traffic::Cell;
+use almandine_engine::stats::traffic::ThreadCounters;
 use almandine_protocol::{Limits, Parser, Reply};
 use tokio::sync::oneshot;
 use tracing::debug;
 
 use self::held::HeldReplies;
-use self::long::LongArgument;
-pub use self::mailbox::Mail;
+pub use self::io_uring::{ProbeError, probe, start as start_ring, watch as watch_ring};
+use self::large_arg::LargeArg;
+pub use self::mailbox::ActorMailbox;
 use self::memory::BufferMemory;
 use self::messages::{Deliver, Move};
 use self::outbox::Outbox;
-pub use self::ring::{Unfit, probe, start as start_ring, watch as watch_ring};
 use self::scratch::Scratch;
 pub use self::socket::Socket;
 use self::workers::ConnectionPermit;
 use super::exit_guard::ExitGuard;
 use super::shard;
+use super::shard::eviction::Reservation;
 use super::shard::handle::{ShardHandle, Shards};
 use super::shard::messages::RemoteBatch;
-use super::shard::room::Reservation;
 
 /// Reads from one connection before it yields to other tasks.
 const READS_PER_TURN: usize = 4;
@@ -95,7 +95,7 @@ pub struct ConnectionActor {
     shared: Arc<Shared>,
     shards: Shards,
     /// The shard that has the batch while the state is `InFlight`.
-    runs_at: usize,
+    remote_shard: usize,
     client: Arc<Client>,
     /// `None` while the state is `InFlight`, because the session travels with the batch.
     session: Option<Box<Session>>,
@@ -103,26 +103,26 @@ pub struct ConnectionActor {
     parser: Parser,
     limits: Limits,
     /// Bytes read and not yet executed.
-    tail: Vec<u8>,
+    query_buf: Vec<u8>,
     /// Whether `query_buf` may hold a complete request.
-    tail_is_fresh: bool,
+    needs_parse: bool,
     /// Set while `query_buf` starts with a large argument.
-    long: Option<Box<LongArgument>>,
+    large_arg: Option<Box<LargeArg>>,
     /// The length of the most recent large argument. Reset by the next read.
-    last_long: usize,
+    last_large_len: usize,
     outbox: Outbox,
     held: HeldReplies,
     memory: BufferMemory,
     state: State,
     /// Set by PSYNC. The connection becomes a replica link once all earlier replies are released.
-    leaves_with: Option<Box<Attachment>>,
+    sync_request: Option<Box<SyncRequest>>,
     /// Set while a large request waits for memory.
-    asked_for_room: Option<oneshot::Receiver<Reservation>>,
+    memory_request: Option<oneshot::Receiver<Reservation>>,
     waker: Option<Waker>,
     /// A pending request to move to another thread.
-    moves_to: Option<Move>,
+    pending_move: Option<Move>,
     /// Messages that arrived in the `Moved` state and must be forwarded.
-    late: Vec<Deliver>,
+    late_messages: Vec<Deliver>,
     /// `None` once the connection is handed over.
     permit: Option<ConnectionPermit>,
     exit_guard: ExitGuard,
@@ -141,7 +141,7 @@ enum State {
     /// Terminal: a replica link owns the socket.
     HandedOver,
     /// Moves to another thread once pending socket operations complete.
-    Leaving,
+    Detaching,
     /// Terminal: an actor on another thread owns the socket.
     Moved,
 }
@@ -149,9 +149,9 @@ enum State {
 /// The result of a read.
 enum Read {
     Bytes,
-    Nothing,
+    Pending,
     /// The client has shut down its write half, but may still read.
-    End,
+    Eof,
     Closed,
 }
 
@@ -171,24 +171,24 @@ impl ConnectionActor {
             node,
             shared,
             shards,
-            runs_at: 0,
+            remote_shard: 0,
             client: session.client.clone(),
             session: Some(session),
             socket,
             parser: Parser::default(),
-            tail: Vec::new(),
-            tail_is_fresh: false,
-            long: None,
-            last_long: 0,
+            query_buf: Vec::new(),
+            needs_parse: false,
+            large_arg: None,
+            last_large_len: 0,
             outbox: Outbox::default(),
             held: HeldReplies::default(),
             memory: BufferMemory::default(),
             state: State::Reading,
-            leaves_with: None,
-            asked_for_room: None,
+            sync_request: None,
+            memory_request: None,
             waker: None,
-            moves_to: None,
-            late: Vec::new(),
+            pending_move: None,
+            late_messages: Vec::new(),
             permit: Some(permit),
             exit_guard,
         }
@@ -196,56 +196,56 @@ impl ConnectionActor {
 
     /// Reads and executes requests until it must wait. Returns `Ready` when this actor is done with the connection.
     fn turn(&mut self, ctx: &mut Context<Self>, task: &mut Task<'_>) -> Poll<()> {
-        remember(&mut self.waker, task);
+        store_waker(&mut self.waker, task);
         for _ in 0..READS_PER_TURN {
             self.release();
             if !self.outbox.is_empty() && self.flush(task).is_err() {
                 return Poll::Ready(());
             }
-            self.show_buffers();
+            self.publish_buffer_sizes();
             if self.may_move() {
-                self.state = State::Leaving;
+                self.state = State::Detaching;
             }
             match self.state {
                 State::Broken | State::HandedOver | State::Moved => return Poll::Ready(()),
-                State::Leaving if self.is_all_sent() => {
-                    let Poll::Ready(left) = self.socket.poll_leave(task) else {
+                State::Detaching if self.is_all_sent() => {
+                    let Poll::Ready(detached) = self.socket.poll_detach(task) else {
                         return Poll::Pending;
                     };
-                    self.move_away(left);
+                    self.relocate(detached);
                 }
-                State::Closing if self.held.is_empty() && self.leaves_with.is_some() => {
-                    let Poll::Ready(left) = self.socket.poll_leave(task) else {
+                State::Closing if self.held.is_empty() && self.sync_request.is_some() => {
+                    let Poll::Ready(detached) = self.socket.poll_detach(task) else {
                         return Poll::Pending;
                     };
-                    self.hand_over(left);
+                    self.hand_over(detached);
                     return Poll::Ready(());
                 }
                 State::Closing if self.outbox.is_empty() && self.held.is_empty() => {
                     return self.socket.poll_drained(task);
                 }
-                State::Closing | State::InFlight | State::Leaving => return Poll::Pending,
+                State::Closing | State::InFlight | State::Detaching => return Poll::Pending,
                 _ if self.held.is_full() || self.is_throttled() => return Poll::Pending,
-                State::Reading if self.tail_is_fresh => self.execute_tail(ctx),
+                State::Reading if self.needs_parse => self.execute_buffered(ctx),
                 State::Reading | State::Blocked | State::Paused => match self.read(ctx, task) {
                     Read::Bytes => {}
-                    Read::Nothing => return Poll::Pending,
+                    Read::Pending => return Poll::Pending,
                     // After a half-close, earlier requests still get their replies, and a paused request runs when the
                     // pause ends.
-                    Read::End if self.state == State::Reading => self.state = State::Closing,
-                    Read::End if self.state == State::Paused => return Poll::Pending,
+                    Read::Eof if self.state == State::Reading => self.state = State::Closing,
+                    Read::Eof if self.state == State::Paused => return Poll::Pending,
                     // A half-close looks like a disconnect, so a blocked client is dropped before it consumes data that
                     // other clients wait for.
-                    Read::End | Read::Closed => return Poll::Ready(()),
+                    Read::Eof | Read::Closed => return Poll::Ready(()),
                 },
             }
         }
-        go_on_after_others(task);
+        yield_to_runtime(task);
         Poll::Pending
     }
 
     fn read(&mut self, ctx: &mut Context<Self>, task: &mut Task<'_>) -> Read {
-        if self.tail.is_empty() && self.state == State::Reading && self.long.is_none() {
+        if self.query_buf.is_empty() && self.state == State::Reading && self.large_arg.is_none() {
             return self.read_and_execute(ctx, task);
         }
         let limit = match self.is_authenticated() {
@@ -254,23 +254,23 @@ impl ConnectionActor {
             }
             false => Limits::UNAUTHENTICATED_QUERY,
         };
-        if self.tail.len() >= limit {
+        if self.query_buf.len() >= limit {
             debug!(
                 client = self.client.id,
-                bytes = self.tail.len(),
-                "closing client that reached max query buffer length"
+                bytes = self.query_buf.len(),
+                "Closing client that reached max query buffer length"
             );
             self.traffic().query_too_long();
             return Read::Closed;
         }
         match self.read_more(task) {
-            Poll::Pending => Read::Nothing,
-            Poll::Ready(Ok(0)) => Read::End,
+            Poll::Pending => Read::Pending,
+            Poll::Ready(Ok(0)) => Read::Eof,
             Poll::Ready(Err(_)) => Read::Closed,
             Poll::Ready(Ok(count)) => {
                 self.count_read(count);
                 self.client.active_ms.store(now_ms(), Ordering::Relaxed);
-                self.tail_is_fresh = !self.awaits_long();
+                self.needs_parse = !self.is_reading_large_arg();
                 Read::Bytes
             }
         }
@@ -279,21 +279,21 @@ impl ConnectionActor {
     /// Appends to the query buffer. Memory grows only with the bytes received, so that many clients with incomplete
     /// requests stay cheap. Only a large argument that is well under way is read directly into its final allocation.
     fn read_more(&mut self, task: &mut Task<'_>) -> Poll<io::Result<usize>> {
-        if self.awaits_long() {
-            return self.read_long(task);
+        if self.is_reading_large_arg() {
+            return self.read_large_arg(task);
         }
-        let _promise = match self.tail.len() >= long::LONG {
-            true => ready!(self.poll_room(scratch::READ_BUFFER, task)),
+        let _reservation = match self.query_buf.len() >= large_arg::LARGE_ARG_MIN {
+            true => ready!(self.poll_reserve(scratch::READ_BUFFER, task)),
             false => None,
         };
-        let wants = self.parser.wants().unwrap_or(0);
-        if wants > scratch::READ_BUFFER {
-            return self.socket.read_into(&mut self.tail, wants, task);
+        let needed = self.parser.read_size_hint().unwrap_or(0);
+        if needed > scratch::READ_BUFFER {
+            return self.socket.read_into(&mut self.query_buf, needed, task);
         }
         let mut scratch = Scratch::borrow();
         let outcome = self.socket.poll_read(&mut scratch.read, task);
         outcome.map_ok(|bytes| {
-            self.tail.extend_from_slice(&bytes);
+            self.query_buf.extend_from_slice(&bytes);
             bytes.len()
         })
     }
@@ -302,40 +302,40 @@ impl ConnectionActor {
     /// buffer.
     fn read_and_execute(&mut self, ctx: &mut Context<Self>, task: &mut Task<'_>) -> Read {
         let mut scratch = Scratch::borrow();
-        let mut room = std::mem::take(&mut scratch.read);
-        let most = self.first_read_max();
-        let outcome = match self.socket.poll_read(&mut room[..most], task) {
-            Poll::Pending => Read::Nothing,
+        let mut buf = std::mem::take(&mut scratch.read);
+        let max_len = self.first_read_max();
+        let outcome = match self.socket.poll_read(&mut buf[..max_len], task) {
+            Poll::Pending => Read::Pending,
             Poll::Ready(Err(_)) => Read::Closed,
-            Poll::Ready(Ok(bytes)) if bytes.is_empty() => Read::End,
+            Poll::Ready(Ok(bytes)) if bytes.is_empty() => Read::Eof,
             Poll::Ready(Ok(bytes)) => {
                 self.count_read(bytes.len());
                 let used = self.execute(&bytes, &mut scratch, ctx);
-                self.tail.extend_from_slice(&bytes[used..]);
-                self.begin_long();
+                self.query_buf.extend_from_slice(&bytes[used..]);
+                self.start_large_arg();
                 Read::Bytes
             }
         };
-        scratch.read = room;
+        scratch.read = buf;
         outcome
     }
 
-    fn execute_tail(&mut self, ctx: &mut Context<Self>) {
-        self.tail_is_fresh = false;
-        if self.long.is_some() {
-            return self.execute_long(ctx);
+    fn execute_buffered(&mut self, ctx: &mut Context<Self>) {
+        self.needs_parse = false;
+        if self.large_arg.is_some() {
+            return self.execute_large_arg(ctx);
         }
-        let tail = std::mem::take(&mut self.tail);
-        let used = self.execute(&tail, &mut Scratch::borrow(), ctx);
-        let newer = std::mem::replace(&mut self.tail, tail);
+        let query_buf = std::mem::take(&mut self.query_buf);
+        let used = self.execute(&query_buf, &mut Scratch::borrow(), ctx);
+        let newer = std::mem::replace(&mut self.query_buf, query_buf);
         debug_assert!(newer.is_empty());
-        self.tail.drain(..used);
-        if self.tail.capacity() > scratch::READ_BUFFER.max(4 * self.tail.len())
-            || self.tail.is_empty()
+        self.query_buf.drain(..used);
+        if self.query_buf.capacity() > scratch::READ_BUFFER.max(4 * self.query_buf.len())
+            || self.query_buf.is_empty()
         {
-            self.tail.shrink_to_fit();
+            self.query_buf.shrink_to_fit();
         }
-        self.begin_long();
+        self.start_large_arg();
     }
 
     /// Runs the complete requests at the start of `bytes` and returns the number of bytes consumed.
@@ -364,7 +364,7 @@ impl ConnectionActor {
                     }
                     if let Some(session) = &mut self.session {
                         // The following requests are not at the start of the large argument's block.
-                        session.whole = None;
+                        session.large_request = None;
                     }
                     continue;
                 }
@@ -393,32 +393,33 @@ impl ConnectionActor {
                 buffer: bytes,
                 batch: &scratch.batch,
             };
-            let number = self.shard_for(requests, done, is_refused);
-            let ShardHandle::Here(shard) = self.shards.get(number) else {
-                return self.send_away(bytes, scratch, (number, done), ctx);
+            let shard_index = self.shard_for(requests, done, is_refused);
+            let ShardHandle::Local(shard) = self.shards.get(shard_index) else {
+                return self.send_remote(bytes, scratch, (shard_index, done), ctx);
             };
             let shard = shard.clone();
             let Some(mut session) = self.session.take() else {
                 return 0;
             };
             scratch.out.clear();
-            let (progress, awaits, now) = shard.run(requests, done, &mut session, &mut scratch.out);
+            let (progress, barrier, now) =
+                shard.run(requests, done, &mut session, &mut scratch.out);
             is_refused = progress.done == done;
             done = progress.done;
-            let attached = session.attached.take();
+            let attached = session.spliced.take();
             // Restore the session first, because the output limits depend on it.
             self.session = Some(session);
-            self.reply_all(&mut scratch.out, attached, awaits);
-            let goes_on = matches!(progress.stop, Stop::Full | Stop::Elsewhere);
-            if !goes_on || self.state == State::Broken {
+            self.reply_all(&mut scratch.out, attached, barrier);
+            let has_more = matches!(progress.stop, Stop::OutputFull | Stop::OtherShard);
+            if !has_more || self.state == State::Broken {
                 break (progress.stop, now);
             }
         };
         scratch.trim();
         self.client.active_ms.store(now.ms, Ordering::Relaxed);
-        self.poll_if_alone(now.at);
-        self.after(Progress { done, stop }, ctx);
-        end_of(&scratch.batch, done)
+        self.update_busy_poll(now.at);
+        self.after_batch(Progress { done, stop }, ctx);
+        consumed_bytes(&scratch.batch, done)
     }
 
     /// Returns the index of the shard for request `i`. A request that a shard has refused goes to shard 0, which is
@@ -426,29 +427,29 @@ impl ConnectionActor {
     #[inline]
     fn shard_for(&self, requests: Requests<'_>, i: usize, is_refused: bool) -> usize {
         match &self.session {
-            Some(session) if !is_refused => self.shards.number(&self.node, requests, i, session),
+            Some(session) if !is_refused => self.shards.route(&self.node, requests, i, session),
             _ => 0,
         }
     }
 
     /// Sends the batch and the session to a shard on another thread. The requests before index `first` have already
     /// run.
-    fn send_away(
+    fn send_remote(
         &mut self,
         bytes: &[u8],
         scratch: &mut Scratch,
-        (number, first): (usize, usize),
+        (shard_index, first): (usize, usize),
         ctx: &mut Context<Self>,
     ) -> usize {
-        let ShardHandle::There(link) = self.shards.get(number) else {
+        let ShardHandle::Remote(link) = self.shards.get(shard_index) else {
             return 0;
         };
         let Some(session) = self.session.take() else {
             return 0;
         };
-        let end = end_of(&scratch.batch, scratch.batch.requests.len());
-        let mut parts = link.parts();
-        if session.whole.is_none() {
+        let end = consumed_bytes(&scratch.batch, scratch.batch.requests.len());
+        let mut parts = link.take_buffers();
+        if session.large_request.is_none() {
             parts.buffer.extend_from_slice(&bytes[..end]);
         }
         std::mem::swap(&mut parts.batch, &mut scratch.batch);
@@ -458,25 +459,25 @@ impl ConnectionActor {
             first,
             session,
             out: parts.out,
-            answer_to: ctx.address().recipient(),
+            reply_to: ctx.address().recipient(),
         });
-        (self.state, self.runs_at) = (State::InFlight, number);
+        (self.state, self.remote_shard) = (State::InFlight, shard_index);
         end
     }
 
-    fn after(&mut self, progress: Progress, ctx: &mut Context<Self>) {
+    fn after_batch(&mut self, progress: Progress, ctx: &mut Context<Self>) {
         if self.state == State::Broken {
             return;
         }
         let session = self.session.as_mut();
-        if let Some(attachment) = session.and_then(|session| session.attachment.take()) {
-            self.leaves_with = Some(attachment);
+        if let Some(request) = session.and_then(|session| session.sync_request.take()) {
+            self.sync_request = Some(request);
         }
         self.state = match progress.stop {
-            Stop::Finished | Stop::Full | Stop::Elsewhere => State::Reading,
+            Stop::Finished | Stop::OutputFull | Stop::OtherShard => State::Reading,
             Stop::Blocked => State::Blocked,
             Stop::Closing => State::Closing,
-            Stop::Paused => self.begin_pause(ctx),
+            Stop::Paused => self.start_pause(ctx),
         };
     }
 
@@ -484,7 +485,7 @@ impl ConnectionActor {
     fn resume(&mut self, state: State) {
         if self.state == state {
             self.state = State::Reading;
-            self.tail_is_fresh = true;
+            self.needs_parse = true;
             self.wake();
         }
     }
@@ -492,7 +493,7 @@ impl ConnectionActor {
     fn is_authenticated(&self) -> bool {
         self.session
             .as_ref()
-            .is_none_or(|session| session.login.is_in())
+            .is_none_or(|session| session.login.is_authenticated())
     }
 
     fn version(&self) -> almandine_protocol::Version {
@@ -507,10 +508,10 @@ impl ConnectionActor {
         self.traffic().read(bytes as u64);
     }
 
-    fn traffic(&self) -> &Cell {
+    fn traffic(&self) -> &ThreadCounters {
         self.node
             .traffic
-            .of(self.client.worker.load(Ordering::Relaxed))
+            .for_worker(self.client.worker.load(Ordering::Relaxed))
     }
 
     fn wake(&self) {
@@ -521,18 +522,18 @@ impl ConnectionActor {
 }
 
 /// Stores the waker of `task`, avoiding a clone if it is unchanged.
-fn remember(kept: &mut Option<Waker>, task: &Task<'_>) {
-    match kept {
+fn store_waker(stored: &mut Option<Waker>, task: &Task<'_>) {
+    match stored {
         Some(known) => known.clone_from(task.waker()),
-        None => *kept = Some(task.waker().clone()),
+        None => *stored = Some(task.waker().clone()),
     }
 }
 
 /// Wakes `task` after the runtime has polled for I/O. A plain wake would let it run dozens of times before that.
-fn go_on_after_others(task: &mut Task<'_>) {
-    let others = pin!(tokio::task::yield_now());
-    let is_over = others.poll(task).is_ready();
-    debug_assert!(!is_over);
+fn yield_to_runtime(task: &mut Task<'_>) {
+    let yielding = pin!(tokio::task::yield_now());
+    let is_ready = yielding.poll(task).is_ready();
+    debug_assert!(!is_ready);
 }
 
 /// Drives [`ConnectionActor::turn`] whenever the socket or a message wakes it.
@@ -576,7 +577,7 @@ impl Actor for ConnectionActor {
 }
 
 /// Returns the byte offset after the first `done` requests of a batch.
-fn end_of(batch: &almandine_protocol::Batch, done: usize) -> usize {
+fn consumed_bytes(batch: &almandine_protocol::Batch, done: usize) -> usize {
     done.checked_sub(1)
         .and_then(|last| batch.requests.get(last))
         .map_or(0, |request| request.end as usize)

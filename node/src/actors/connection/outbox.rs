@@ -6,13 +6,13 @@ use std::ops::Deref;
 use std::task::{Context, Poll};
 
 use almandine_engine::clients::Payload;
-use almandine_storage::Shared;
+use almandine_storage::SharedBytes;
 
-use super::go_on_after_others;
 use super::socket::Socket;
+use super::yield_to_runtime;
 
 /// Small replies share chunks of this size.
-const CHUNK: usize = 16 * 1024;
+const CHUNK_SIZE: usize = 16 * 1024;
 /// Bytes that a connection may write before it yields.
 const WRITE_MAX: usize = 1 << 20;
 /// Maximum number of slices in a vectored write.
@@ -22,9 +22,9 @@ const PARTS_MAX: usize = 32;
 #[derive(Debug)]
 pub(super) enum Chunk {
     /// Owned by the connection.
-    Own(Vec<u8>),
+    Owned(Vec<u8>),
     /// A value shared with the keyspace.
-    Shared(Shared),
+    Shared(SharedBytes),
     /// A pub/sub message, which is not the reply to any request.
     Message(Payload),
 }
@@ -34,7 +34,7 @@ impl Deref for Chunk {
 
     fn deref(&self) -> &[u8] {
         match self {
-            Chunk::Own(bytes) => bytes,
+            Chunk::Owned(bytes) => bytes,
             Chunk::Message(message) => message,
             Chunk::Shared(bytes) => bytes,
         }
@@ -45,8 +45,8 @@ impl Chunk {
     /// Returns the bytes that the chunk keeps allocated.
     fn memory(&self) -> usize {
         match self {
-            Chunk::Own(bytes) => bytes.capacity(),
-            Chunk::Message(message) => message.own_memory(),
+            Chunk::Owned(bytes) => bytes.capacity(),
+            Chunk::Message(message) => message.owned_memory(),
             Chunk::Shared(bytes) => bytes.len(),
         }
     }
@@ -56,9 +56,9 @@ impl Chunk {
 #[derive(Debug)]
 pub(super) enum Part<'a> {
     /// Copied if it cannot be sent immediately.
-    Lent(&'a [u8]),
+    Borrowed(&'a [u8]),
     /// Queued without a copy.
-    Own(Chunk),
+    Owned(Chunk),
 }
 
 impl Deref for Part<'_> {
@@ -66,8 +66,8 @@ impl Deref for Part<'_> {
 
     fn deref(&self) -> &[u8] {
         match self {
-            Part::Lent(bytes) => bytes,
-            Part::Own(chunk) => chunk,
+            Part::Borrowed(bytes) => bytes,
+            Part::Owned(chunk) => chunk,
         }
     }
 }
@@ -76,8 +76,8 @@ impl Part<'_> {
     /// Converts to a chunk, copying borrowed bytes.
     pub(super) fn into_chunk(self) -> Chunk {
         match self {
-            Part::Lent(bytes) => Chunk::Own(bytes.to_vec()),
-            Part::Own(chunk) => chunk,
+            Part::Borrowed(bytes) => Chunk::Owned(bytes.to_vec()),
+            Part::Owned(chunk) => chunk,
         }
     }
 }
@@ -89,7 +89,7 @@ pub(super) struct Outbox {
     chunks: VecDeque<Chunk>,
     /// Bytes of the first chunk that have been sent.
     sent: usize,
-    waiting: usize,
+    unsent: usize,
     /// The sum of [`Chunk::memory`] of all chunks.
     memory: usize,
 }
@@ -97,12 +97,12 @@ pub(super) struct Outbox {
 impl Outbox {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.waiting == 0
+        self.unsent == 0
     }
 
     /// Returns the number of unsent bytes.
     pub(super) fn len(&self) -> usize {
-        self.waiting
+        self.unsent
     }
 
     /// Returns the allocated bytes, including the sent part of the first chunk.
@@ -124,41 +124,41 @@ impl Outbox {
 
     /// Writes as much as the socket accepts and queues the rest. Returns `false` on a socket error.
     pub(super) fn send(&mut self, socket: &mut Socket, bytes: &[u8]) -> bool {
-        let written = self.write(bytes.len(), |from, most| {
-            socket.try_write(&bytes[from..bytes.len().min(from + most)])
+        let written = self.write(bytes.len(), |from, max_len| {
+            socket.try_write(&bytes[from..bytes.len().min(from + max_len)])
         });
-        self.keep(&bytes[written.unwrap_or(0)..]);
+        self.enqueue(&bytes[written.unwrap_or(0)..]);
         written.is_some()
     }
 
     /// Like [`Outbox::send`], but uses one vectored write so that the client wakes only once. Owned parts are not
     /// copied.
     pub(super) fn send_parts(&mut self, socket: &mut Socket, parts: Vec<Part<'_>>) -> bool {
-        if let [before, Part::Own(Chunk::Shared(value)), after] = parts.as_slice()
+        if let [before, Part::Owned(Chunk::Shared(value)), after] = parts.as_slice()
             && self.is_empty()
             && socket.try_batch(before, value, after)
         {
             return true;
         }
         let length = parts.iter().map(|part| part.len()).sum();
-        let written = self.write(length, |from, most| {
-            let mut room = [IoSlice::new(&[]); PARTS_MAX];
-            let count = gather(&parts, from, most, &mut room);
-            socket.try_write_parts(&room[..count])
+        let written = self.write(length, |from, max_len| {
+            let mut slices = [IoSlice::new(&[]); PARTS_MAX];
+            let count = fill_slices(&parts, from, max_len, &mut slices);
+            socket.try_write_parts(&slices[..count])
         });
         let mut sent = written.unwrap_or(0);
         for part in parts {
-            let of_this = sent.min(part.len());
-            sent -= of_this;
+            let part_sent = sent.min(part.len());
+            sent -= part_sent;
             match part {
-                _ if of_this == part.len() => {}
-                Part::Lent(bytes) => self.keep(&bytes[of_this..]),
-                Part::Own(chunk) => {
-                    if of_this > 0 {
+                _ if part_sent == part.len() => {}
+                Part::Borrowed(bytes) => self.enqueue(&bytes[part_sent..]),
+                Part::Owned(chunk) => {
+                    if part_sent > 0 {
                         // A partly written chunk is always the first in the queue.
-                        self.sent = of_this;
+                        self.sent = part_sent;
                     }
-                    self.waiting += chunk.len() - of_this;
+                    self.unsent += chunk.len() - part_sent;
                     self.memory += chunk.memory();
                     self.chunks.push_back(chunk);
                 }
@@ -186,20 +186,20 @@ impl Outbox {
         Some(written)
     }
 
-    fn keep(&mut self, bytes: &[u8]) {
+    fn enqueue(&mut self, bytes: &[u8]) {
         if bytes.is_empty() {
             return;
         }
-        self.waiting += bytes.len();
+        self.unsent += bytes.len();
         match self.chunks.back_mut() {
-            Some(Chunk::Own(last)) if last.capacity() - last.len() >= bytes.len() => {
+            Some(Chunk::Owned(last)) if last.capacity() - last.len() >= bytes.len() => {
                 last.extend_from_slice(bytes);
             }
             _ => {
-                let mut chunk = Vec::with_capacity(bytes.len().max(CHUNK));
+                let mut chunk = Vec::with_capacity(bytes.len().max(CHUNK_SIZE));
                 chunk.extend_from_slice(bytes);
                 self.memory += chunk.capacity();
-                self.chunks.push_back(Chunk::Own(chunk));
+                self.chunks.push_back(Chunk::Owned(chunk));
             }
         }
     }
@@ -209,7 +209,7 @@ impl Outbox {
         let mut written = 0;
         while let Some(chunk) = self.chunks.front() {
             if written >= WRITE_MAX {
-                go_on_after_others(task);
+                yield_to_runtime(task);
                 break;
             }
             let end = chunk.len().min(self.sent + WRITE_MAX);
@@ -218,7 +218,7 @@ impl Outbox {
                 Poll::Ready(Ok(0)) => return Err(ErrorKind::WriteZero.into()),
                 Poll::Ready(Ok(count)) => {
                     written += count;
-                    self.forget(count);
+                    self.advance(count);
                 }
                 Poll::Ready(Err(error)) => return Err(error),
             }
@@ -227,9 +227,9 @@ impl Outbox {
     }
 
     /// Marks `count` bytes of the first chunk as sent.
-    fn forget(&mut self, count: usize) {
+    fn advance(&mut self, count: usize) {
         self.sent += count;
-        self.waiting -= count;
+        self.unsent -= count;
         if self
             .chunks
             .front()
@@ -242,26 +242,26 @@ impl Outbox {
 }
 
 /// Fills `slices` with at most `max_len` bytes of `parts`, starting at byte `from`. Returns the number of slices used.
-fn gather<'a>(
+fn fill_slices<'a>(
     parts: &'a [Part<'_>],
     mut from: usize,
-    mut most: usize,
-    room: &mut [IoSlice<'a>; PARTS_MAX],
+    mut max_len: usize,
+    slices: &mut [IoSlice<'a>; PARTS_MAX],
 ) -> usize {
     let mut used = 0;
     for part in parts {
         let skipped = from.min(part.len());
         from -= skipped;
-        let bytes = &part[skipped..part.len().min(skipped + most)];
+        let bytes = &part[skipped..part.len().min(skipped + max_len)];
         if bytes.is_empty() {
             continue;
         }
-        let Some(place) = room.get_mut(used) else {
+        let Some(slice) = slices.get_mut(used) else {
             break;
         };
-        *place = IoSlice::new(bytes);
+        *slice = IoSlice::new(bytes);
         used += 1;
-        most -= bytes.len();
+        max_len -= bytes.len();
     }
     used
 }
@@ -271,45 +271,48 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_call_is_given_every_part_from_where_the_last_one_ended() {
+    fn vectored_write_resumes_at_any_offset() {
         let texts = ["$9", "", "long value", "\r\n", "+OK\r\n"];
-        let whole = texts.concat();
-        let parts = texts.map(|text| Part::Lent(text.as_bytes()));
-        for from in 0..=whole.len() {
-            for most in 1..=whole.len() + 1 {
-                let mut room = [IoSlice::new(&[]); PARTS_MAX];
-                let count = gather(&parts, from, most, &mut room);
-                let given: Vec<u8> = room[..count]
+        let all = texts.concat();
+        let parts = texts.map(|text| Part::Borrowed(text.as_bytes()));
+        for from in 0..=all.len() {
+            for max_len in 1..=all.len() + 1 {
+                let mut slices = [IoSlice::new(&[]); PARTS_MAX];
+                let count = fill_slices(&parts, from, max_len, &mut slices);
+                let given: Vec<u8> = slices[..count]
                     .iter()
                     .flat_map(|part| part.to_vec())
                     .collect();
-                let end = whole.len().min(from + most);
-                assert_eq!(given, &whole.as_bytes()[from..end], "{from}, {most}");
+                let end = all.len().min(from + max_len);
+                assert_eq!(given, &all.as_bytes()[from..end], "{from}, {max_len}");
             }
         }
     }
 
     #[test]
-    fn what_waits_is_held_and_nothing_else() {
+    fn retains_only_unsent_chunks() {
         let mut outbox = Outbox::default();
         for number in 0..100_u8 {
-            outbox.keep(&[number; 1000]);
+            outbox.enqueue(&[number; 1000]);
         }
         assert_eq!(outbox.len(), 100_000);
-        assert!(outbox.chunks.len() <= 100_000 / (CHUNK - 1000) + 1);
-        let mut heard = Vec::new();
+        assert!(outbox.chunks.len() <= 100_000 / (CHUNK_SIZE - 1000) + 1);
+        let mut received = Vec::new();
         while !outbox.is_empty() {
             let chunk = &outbox.chunks[0][outbox.sent..];
             let count = chunk.len().min(777);
-            heard.extend_from_slice(&chunk[..count]);
-            outbox.forget(count);
-            outbox.keep(&[]);
+            received.extend_from_slice(&chunk[..count]);
+            outbox.advance(count);
+            outbox.enqueue(&[]);
         }
-        assert!((0..100_000).all(|i| heard[i] == (i / 1000) as u8));
+        assert!((0..100_000).all(|i| received[i] == (i / 1000) as u8));
         assert!(outbox.chunks.is_empty() && outbox.memory() == 0);
-        outbox.keep(&vec![1; CHUNK * 10]);
-        outbox.keep(&[2]);
-        assert_eq!((outbox.len(), outbox.chunks.len()), (CHUNK * 10 + 1, 2));
+        outbox.enqueue(&vec![1; CHUNK_SIZE * 10]);
+        outbox.enqueue(&[2]);
+        assert_eq!(
+            (outbox.len(), outbox.chunks.len()),
+            (CHUNK_SIZE * 10 + 1, 2)
+        );
         outbox.clear();
         assert!(outbox.is_empty());
     }

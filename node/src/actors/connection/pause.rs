@@ -22,14 +22,14 @@ impl ConnectionActor {
     /// Whether reading stops, so that TCP slows down a publisher that does not wait for replies. Its query buffer would grow otherwise.
     pub(super) fn is_throttled(&self) -> bool {
         self.state == State::Paused
-            && self.tail.len() >= READ_AHEAD
+            && self.query_buf.len() >= READ_AHEAD
             && self.session.as_ref().is_some_and(|it| it.has_published)
     }
 
     /// Suspends the next request and marks the client as blocked.
-    pub(super) fn begin_pause(&mut self, ctx: &mut Context<Self>) -> State {
+    pub(super) fn start_pause(&mut self, ctx: &mut Context<Self>) -> State {
         self.client.profile().blocked = true;
-        let end = end_of_pause(self.node.clone(), self.client.id).into_actor(self);
+        let end = wait_for_unpause(self.node.clone(), self.client.id).into_actor(self);
         ctx.spawn(end.map(|(), me, _| {
             me.client.profile().blocked = false;
             me.resume(State::Paused);
@@ -39,14 +39,14 @@ impl ConnectionActor {
 }
 
 /// Waits until a pause expires or is lifted.
-async fn end_of_pause(node: Arc<Node>, client: u64) {
+async fn wait_for_unpause(node: Arc<Node>, client: u64) {
     let waker = poll_fn(|task| Poll::Ready(task.waker().clone())).await;
     let paused = Paused::new(node.pause.clone(), client, waker, now_ms());
     let ended = poll_fn(|_| match paused.was_ended() {
         true => Poll::Ready(()),
         false => Poll::Pending,
     });
-    let left = Duration::from_millis(paused.left_ms(now_ms()));
+    let remaining = Duration::from_millis(paused.remaining_ms(now_ms()));
     // Either way the request is tried again.
-    let _ = tokio::time::timeout(left.max(RETRY), ended).await;
+    let _ = tokio::time::timeout(remaining.max(RETRY), ended).await;
 }

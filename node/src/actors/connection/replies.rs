@@ -4,51 +4,51 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::task::Context as Task;
 
-use almandine_catalog::params::{Demand, OutputLimit};
+use almandine_catalog::params::{AofDurability, OutputLimit};
 use almandine_engine::clients::Payload;
 use almandine_engine::cluster::Cluster;
-use almandine_engine::journal::{Awaited, Verdict};
+use almandine_engine::journal::{ReplyStatus, WriteBarrier};
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::stats::bump;
 use almandine_protocol::Limits;
-use almandine_storage::Shared;
+use almandine_storage::SharedBytes;
 use tracing::debug;
 
 use super::held::Released;
 use super::outbox::{Chunk, Part};
-use super::uncertain::{self, Messages};
+use super::uncertain::{self, MessagePolicy};
 use super::{ConnectionActor, State};
-use crate::actors::gate;
+use crate::actors::reply_gate;
 
 /// A reply buffer larger than this many bytes is moved to the outbox instead of being copied.
-const OWN_FROM: usize = 1 << 20;
+const COPY_MAX: usize = 1 << 20;
 
 impl ConnectionActor {
     /// Sends replies once `barrier` is confirmed, after any that are already held.
-    pub(super) fn reply(&mut self, bytes: &[u8], awaits: Option<Awaited>) {
+    pub(super) fn reply(&mut self, bytes: &[u8], barrier: Option<WriteBarrier>) {
         if bytes.is_empty() {
             return;
         }
-        let demand = self.demand(awaits);
-        if self.may_send(demand, awaits) {
+        let durability = self.durability(barrier);
+        if self.may_send(durability, barrier) {
             return self.send(bytes);
         }
-        self.hold(vec![Chunk::Own(bytes.to_vec())], demand, awaits);
+        self.hold(vec![Chunk::Owned(bytes.to_vec())], durability, barrier);
     }
 
     /// Sends a pub/sub message. Like a reply, it waits for earlier output, the AOF and the replicas.
-    pub(super) fn pass_on(&mut self, message: Payload, awaits: Option<Awaited>) {
-        let is_over =
-            awaits.is_some_and(|awaited| awaited.ack_epoch != self.node.journal.ack_epoch());
-        let is_exempt = is_over && self.unconfirmed_messages() == Messages::Delivered;
-        let awaits = awaits.filter(|_| !is_exempt);
-        let demand = self.demand(awaits);
+    pub(super) fn push_message(&mut self, message: Payload, barrier: Option<WriteBarrier>) {
+        let is_stale =
+            barrier.is_some_and(|pending| pending.ack_epoch != self.node.journal.ack_epoch());
+        let is_exempt = is_stale && self.unconfirmed_messages() == MessagePolicy::Delivered;
+        let barrier = barrier.filter(|_| !is_exempt);
+        let durability = self.durability(barrier);
         match message {
-            _ if !self.may_send(demand, awaits) => {
-                self.hold(vec![Chunk::Message(message)], demand, awaits)
+            _ if !self.may_send(durability, barrier) => {
+                self.hold(vec![Chunk::Message(message)], durability, barrier)
             }
-            Payload::Own(bytes) => self.send(&bytes),
-            Payload::Shared(_) => self.send_parts(vec![Part::Own(Chunk::Message(message))]),
+            Payload::Owned(bytes) => self.send(&bytes),
+            Payload::Shared(_) => self.send_parts(vec![Part::Owned(Chunk::Message(message))]),
         }
     }
 
@@ -56,14 +56,16 @@ impl ConnectionActor {
     /// when too few replicas remain in sync, but its clients have no other primary to reconnect to.
     fn is_durable_primary(&self) -> bool {
         let view = self.node.cluster.as_ref().map(Cluster::cluster_view);
-        view.is_some_and(|view| view.in_sync_count.is_some() && view.topology.leads(view.myself))
+        view.is_some_and(|view| {
+            view.in_sync_count.is_some() && view.topology.is_primary(view.myself)
+        })
     }
 
-    fn unconfirmed_messages(&self) -> Messages {
+    fn unconfirmed_messages(&self) -> MessagePolicy {
         let cluster = self.node.cluster.as_ref();
         match cluster.and_then(|cluster| cluster.cluster_view().in_sync_count) {
-            Some(_) => Messages::Withheld,
-            None => Messages::Delivered,
+            Some(_) => MessagePolicy::Withheld,
+            None => MessagePolicy::Delivered,
         }
     }
 
@@ -71,29 +73,29 @@ impl ConnectionActor {
     pub(super) fn reply_all(
         &mut self,
         bytes: &mut Vec<u8>,
-        attached: Vec<(usize, Shared)>,
-        awaits: Option<Awaited>,
+        attached: Vec<(usize, SharedBytes)>,
+        barrier: Option<WriteBarrier>,
     ) {
-        let demand = self.demand(awaits);
-        let may_send = self.may_send(demand, awaits);
-        if may_send && attached.is_empty() && bytes.len() <= OWN_FROM {
+        let durability = self.durability(barrier);
+        let may_send = self.may_send(durability, barrier);
+        if may_send && attached.is_empty() && bytes.len() <= COPY_MAX {
             return self.send(bytes);
         }
         let last = attached.last().map_or(0, |(position, _)| *position);
-        let long_end = (bytes.len() - last > OWN_FROM).then(|| match last {
+        let large_suffix = (bytes.len() - last > COPY_MAX).then(|| match last {
             0 => std::mem::take(bytes),
             _ => bytes.split_off(last),
         });
         let mut parts = Vec::with_capacity(2 * attached.len() + 1);
         let mut taken = 0;
         for (position, value) in attached {
-            parts.push(Part::Lent(&bytes[taken..position]));
-            parts.push(Part::Own(Chunk::Shared(value)));
+            parts.push(Part::Borrowed(&bytes[taken..position]));
+            parts.push(Part::Owned(Chunk::Shared(value)));
             taken = position;
         }
-        parts.push(match long_end {
-            Some(end) => Part::Own(Chunk::Own(end)),
-            None => Part::Lent(&bytes[taken..]),
+        parts.push(match large_suffix {
+            Some(end) => Part::Owned(Chunk::Owned(end)),
+            None => Part::Borrowed(&bytes[taken..]),
         });
         parts.retain(|part| !part.is_empty());
         match may_send {
@@ -101,36 +103,42 @@ impl ConnectionActor {
             true => self.send_parts(parts),
             false => {
                 let chunks = parts.into_iter().map(Part::into_chunk).collect();
-                self.hold(chunks, demand, awaits);
+                self.hold(chunks, durability, barrier);
             }
         }
     }
 
-    fn demand(&self, awaits: Option<Awaited>) -> Demand {
-        match awaits {
+    fn durability(&self, barrier: Option<WriteBarrier>) -> AofDurability {
+        match barrier {
             Some(_) => self.node.params().durability(),
-            None => Demand::Nothing,
+            None => AofDurability::Nothing,
         }
     }
 
-    fn may_send(&self, demand: Demand, awaits: Option<Awaited>) -> bool {
-        let is_safe = |awaited| self.node.journal.verdict(demand, awaited) == Verdict::Safe;
-        self.held.is_empty() && awaits.is_none_or(is_safe)
+    fn may_send(&self, durability: AofDurability, barrier: Option<WriteBarrier>) -> bool {
+        let is_safe =
+            |pending| self.node.journal.reply_status(durability, pending) == ReplyStatus::Safe;
+        self.held.is_empty() && barrier.is_none_or(is_safe)
     }
 
-    fn hold(&mut self, chunks: Vec<Chunk>, demand: Demand, awaits: Option<Awaited>) {
+    fn hold(
+        &mut self,
+        chunks: Vec<Chunk>,
+        durability: AofDurability,
+        barrier: Option<WriteBarrier>,
+    ) {
         // Without a barrier, the replies wait only for earlier ones.
-        let now = Awaited {
+        let now = WriteBarrier {
             offset: 0,
             ack_epoch: self.node.journal.ack_epoch(),
         };
-        let since = gate::wait(awaits.unwrap_or(now), self.waker.as_ref());
-        self.held.push(chunks, demand, awaits, since);
+        let since = reply_gate::wait(barrier.unwrap_or(now), self.waker.as_ref());
+        self.held.push(chunks, durability, barrier, since);
         // The barrier may have been confirmed before the waker was registered.
-        if self.held.may_go(&self.node.journal) {
+        if self.held.is_ready(&self.node.journal) {
             self.wake();
         }
-        self.bound_replies();
+        self.enforce_output_limit();
     }
 
     /// Sends the held replies that are now confirmed, and replaces those that have timed out with UNCERTAIN errors.
@@ -142,29 +150,29 @@ impl ConnectionActor {
             return;
         }
         let oldest = match self.node.journal.awaits_replicas() {
-            true => gate::oldest(self.node.params().ack_timeout),
+            true => reply_gate::timeout_cutoff(self.node.params().ack_timeout),
             false => 0,
         };
         loop {
-            let is_given_up = self.held.is_given_up(&self.node.journal);
-            if is_given_up && self.node.mode().is_in_group() && !self.is_durable_primary() {
-                return self.break_off();
+            let is_abandoned = self.held.is_abandoned(&self.node.journal);
+            if is_abandoned && self.node.mode().is_in_group() && !self.is_durable_primary() {
+                return self.abort();
             }
             let chunks = match self.held.pop(&self.node.journal, oldest) {
                 None => return,
                 Some(Released::Safe(chunks)) => Some(chunks),
                 Some(Released::Uncertain(chunks, error)) => {
-                    uncertain::instead_of(chunks, error, self.unconfirmed_messages())
+                    uncertain::replace_replies(chunks, error, self.unconfirmed_messages())
                 }
             };
             let Some(chunks) = chunks else {
                 debug!(
                     client = self.client.id,
-                    "closing client: a message for it cannot be confirmed"
+                    "Closing client because a message for it cannot be confirmed"
                 );
-                return self.break_off();
+                return self.abort();
             };
-            self.send_parts(chunks.into_iter().map(Part::Own).collect());
+            self.send_parts(chunks.into_iter().map(Part::Owned).collect());
         }
     }
 
@@ -174,8 +182,8 @@ impl ConnectionActor {
             return;
         }
         self.count_written(bytes.len());
-        let is_whole = self.outbox.send(&mut self.socket, bytes);
-        self.look_at_outbox(is_whole);
+        let is_ok = self.outbox.send(&mut self.socket, bytes);
+        self.after_write(is_ok);
     }
 
     /// Like [`ConnectionActor::send`], but with one vectored write and without copying owned parts.
@@ -184,8 +192,8 @@ impl ConnectionActor {
             return;
         }
         self.count_written(parts.iter().map(|part| part.len()).sum());
-        let is_whole = self.outbox.send_parts(&mut self.socket, parts);
-        self.look_at_outbox(is_whole);
+        let is_ok = self.outbox.send_parts(&mut self.socket, parts);
+        self.after_write(is_ok);
     }
 
     fn count_written(&self, bytes: usize) {
@@ -193,32 +201,32 @@ impl ConnectionActor {
         self.traffic().wrote(bytes as u64);
     }
 
-    fn look_at_outbox(&mut self, is_whole: bool) {
-        if !is_whole {
-            self.break_off();
+    fn after_write(&mut self, is_ok: bool) {
+        if !is_ok {
+            self.abort();
         } else if !self.outbox.is_empty() {
-            self.bound_replies();
+            self.enforce_output_limit();
             self.wake();
         }
     }
 
     /// Closes the client if its unsent and held replies exceed the output buffer limit.
-    fn bound_replies(&mut self) {
+    fn enforce_output_limit(&mut self) {
         let waiting = (self.outbox.len() + self.held.len()) as u64;
-        self.show_buffers();
+        self.publish_buffer_sizes();
         if self.exceeds_limits(waiting) {
             debug!(
                 client = self.client.id,
                 bytes = waiting,
-                "closing client that does not read its replies"
+                "Closing client that exceeded its output buffer limit"
             );
             self.traffic().output_too_long();
-            self.break_off();
+            self.abort();
         }
     }
 
     /// Discards all pending output and closes the connection.
-    fn break_off(&mut self) {
+    fn abort(&mut self) {
         self.outbox.clear();
         self.held.clear();
         self.state = State::Broken;
@@ -231,7 +239,7 @@ impl ConnectionActor {
         self.outbox.flush(&mut self.socket, task)?;
         if self.outbox.len() < before {
             self.client.active_ms.store(now_ms(), Ordering::Relaxed);
-            self.note_backlog(self.output_limit());
+            self.track_soft_limit(self.output_limit());
         }
         Ok(())
     }
@@ -239,7 +247,7 @@ impl ConnectionActor {
     /// Returns whether `waiting` bytes of output exceed a hard limit.
     fn exceeds_limits(&self, waiting: u64) -> bool {
         let limit = self.output_limit();
-        self.note_backlog(limit);
+        self.track_soft_limit(limit);
         (limit.hard > 0 && waiting > limit.hard)
             || (!self.is_authenticated() && waiting > Limits::UNAUTHENTICATED_OUTPUT)
     }
@@ -250,9 +258,9 @@ impl ConnectionActor {
     }
 
     /// Records when the soft limit was first exceeded. The listener closes clients that exceed it for too long.
-    fn note_backlog(&self, limit: OutputLimit) {
+    fn track_soft_limit(&self, limit: OutputLimit) {
         let is_over = limit.soft > 0 && self.outbox.len() as u64 > limit.soft;
-        let since = &self.client.backlog_since_ms;
+        let since = &self.client.over_soft_limit_since_ms;
         match (is_over, since.load(Ordering::Relaxed)) {
             (true, 0) => since.store(now_ms(), Ordering::Relaxed),
             (true, _) | (false, 0) => {}

@@ -8,7 +8,7 @@ use almandine_protocol::Batch;
 /// The size of the read buffer in bytes.
 pub(super) const READ_BUFFER: usize = 64 * 1024;
 /// A reply buffer that grew beyond this is given back to the allocator.
-const KEPT_REPLIES: usize = 1 << 20;
+const REPLY_CAPACITY_MAX: usize = 1 << 20;
 
 /// The buffers for processing one batch.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ impl Scratch {
 
     /// Frees the reply buffer if a large reply has grown it.
     pub(super) fn trim(&mut self) {
-        if self.out.capacity() > KEPT_REPLIES {
+        if self.out.capacity() > REPLY_CAPACITY_MAX {
             self.out = Vec::new();
         }
     }
@@ -61,6 +61,6 @@ impl DerefMut for ScratchGuard {
 
 impl Drop for ScratchGuard {
     fn drop(&mut self) {
-        SCRATCH.with(|place| *place.borrow_mut() = self.0.take());
+        SCRATCH.with(|cell| *cell.borrow_mut() = self.0.take());
     }
 }

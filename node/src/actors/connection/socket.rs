@@ -6,11 +6,11 @@ use std::ops::Deref;
 use std::os::fd::{AsFd, OwnedFd};
 use std::task::{Context, Poll, ready};
 
-use almandine_storage::Shared;
+use almandine_storage::SharedBytes;
 use almandine_tls::Session;
 
 use super::epoll::EpollSocket;
-use super::ring::{self, EpollRegistration, Piece, RingSocket};
+use super::io_uring::{EpollRegistration, RecvChunk, RingSocket};
 use super::tls::TlsSocket;
 
 /// Maximum bytes per read, which bounds the delay for other connections.
@@ -18,10 +18,10 @@ const READ_MAX: usize = 256 * 1024;
 
 /// A client socket with any backend.
 pub struct Socket {
-    way: Backend,
+    backend: Backend,
     /// Input that the ring had received before the fallback to epoll.
     unread: Vec<u8>,
-    _place: Option<EpollRegistration>,
+    _epoll_registration: Option<EpollRegistration>,
 }
 
 enum Backend {
@@ -42,11 +42,11 @@ pub(super) struct DetachedSocket {
 /// The bytes returned by a read.
 pub(super) enum Bytes<'a> {
     /// In the caller's buffer.
-    Room(&'a [u8]),
+    Borrowed(&'a [u8]),
     /// Received by io_uring.
-    Piece(Piece),
+    Ring(RecvChunk),
     /// Received before the fallback to epoll.
-    Own(Vec<u8>),
+    Owned(Vec<u8>),
 }
 
 impl Deref for Bytes<'_> {
@@ -54,16 +54,16 @@ impl Deref for Bytes<'_> {
 
     fn deref(&self) -> &[u8] {
         match self {
-            Bytes::Room(bytes) => bytes,
-            Bytes::Piece(piece) => piece,
-            Bytes::Own(bytes) => bytes,
+            Bytes::Borrowed(bytes) => bytes,
+            Bytes::Ring(chunk) => chunk,
+            Bytes::Owned(bytes) => bytes,
         }
     }
 }
 
 impl fmt::Debug for Socket {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self.way {
+        out.write_str(match self.backend {
             Backend::Epoll(_) => "epoll",
             Backend::Ring(_) => "ring",
             Backend::Tls(_) => "tls",
@@ -77,36 +77,36 @@ impl Socket {
     /// # Errors
     /// Fails if the socket cannot be registered with the reactor.
     pub fn adopt(socket: OwnedFd, session: Option<Box<Session>>) -> io::Result<Self> {
-        let plain = Socket::by(match ring::for_next_client() {
+        let plain = Socket::with_backend(match super::io_uring::for_next_client() {
             Some(ring) => Backend::Ring(ring.adopt(socket)),
             None => Backend::Epoll(EpollSocket::adopt(socket)?),
         });
         Ok(match session {
             None => plain,
             Some(session) => Socket {
-                way: Backend::Tls(Box::new(TlsSocket::new(plain, session))),
+                backend: Backend::Tls(Box::new(TlsSocket::new(plain, session))),
                 unread: Vec::new(),
-                _place: None,
+                _epoll_registration: None,
             },
         })
     }
 
-    fn by(way: Backend) -> Self {
-        let is_beside = !matches!(way, Backend::Ring(_));
+    fn with_backend(backend: Backend) -> Self {
+        let uses_epoll = !matches!(backend, Backend::Ring(_));
         Socket {
-            way,
+            backend,
             unread: Vec::new(),
-            _place: is_beside.then(EpollRegistration::take).flatten(),
+            _epoll_registration: uses_epoll.then(EpollRegistration::take).flatten(),
         }
     }
 
     /// Moves the socket to epoll if this thread has disabled io_uring. Returns `Ready` once the socket is usable.
     #[inline]
-    fn poll_settled(&mut self, task: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.way {
-            Backend::Ring(socket) if ring::is_left() => {
-                let (fd, unread) = ready!(socket.poll_leave(task))?;
-                self.way = Backend::Epoll(EpollSocket::adopt(fd)?);
+    fn poll_fallback(&mut self, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut self.backend {
+            Backend::Ring(socket) if super::io_uring::is_disabled() => {
+                let (fd, unread) = ready!(socket.poll_detach(task))?;
+                self.backend = Backend::Epoll(EpollSocket::adopt(fd)?);
                 self.unread = unread;
                 Poll::Ready(Ok(()))
             }
@@ -117,22 +117,22 @@ impl Socket {
     /// Reads, using `buf` if the backend has no buffer. An empty result means EOF.
     pub(super) fn poll_read<'a>(
         &mut self,
-        room: &'a mut [u8],
+        buf: &'a mut [u8],
         task: &mut Context<'_>,
     ) -> Poll<io::Result<Bytes<'a>>> {
-        ready!(self.poll_settled(task))?;
+        ready!(self.poll_fallback(task))?;
         if !self.unread.is_empty() {
-            return Poll::Ready(Ok(Bytes::Own(std::mem::take(&mut self.unread))));
+            return Poll::Ready(Ok(Bytes::Owned(std::mem::take(&mut self.unread))));
         }
-        match &mut self.way {
-            Backend::Ring(socket) => socket.poll_read(room, task),
+        match &mut self.backend {
+            Backend::Ring(socket) => socket.poll_read(buf, task),
             Backend::Epoll(socket) => {
-                let count = ready!(socket.poll_read(room, task))?;
-                Poll::Ready(Ok(Bytes::Room(&room[..count])))
+                let count = ready!(socket.poll_read(buf, task))?;
+                Poll::Ready(Ok(Bytes::Borrowed(&buf[..count])))
             }
             Backend::Tls(socket) => {
-                let count = ready!(socket.poll_read(room, task))?;
-                Poll::Ready(Ok(Bytes::Room(&room[..count])))
+                let count = ready!(socket.poll_read(buf, task))?;
+                Poll::Ready(Ok(Bytes::Borrowed(&buf[..count])))
             }
         }
     }
@@ -140,39 +140,39 @@ impl Socket {
     /// Appends to `dest` at most the `needed` bytes that the current request lacks. Returns 0 at EOF.
     pub(super) fn read_into(
         &mut self,
-        tail: &mut Vec<u8>,
-        wants: usize,
+        dest: &mut Vec<u8>,
+        needed: usize,
         task: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_settled(task))?;
+        ready!(self.poll_fallback(task))?;
         if !self.unread.is_empty() {
-            let count = wants.min(self.unread.len());
-            tail.extend(self.unread.drain(..count));
+            let count = needed.min(self.unread.len());
+            dest.extend(self.unread.drain(..count));
             return Poll::Ready(Ok(count));
         }
-        let most = wants.min(READ_MAX);
-        match &mut self.way {
+        let max_len = needed.min(READ_MAX);
+        match &mut self.backend {
             Backend::Epoll(socket) => {
-                tail.reserve(wants);
-                socket.poll_append(tail, most, task)
+                dest.reserve(needed);
+                socket.poll_append(dest, max_len, task)
             }
-            Backend::Ring(socket) => socket.poll_read_into(tail, most, task),
-            Backend::Tls(socket) => socket.poll_read_into(tail, most, task),
+            Backend::Ring(socket) => socket.poll_read_into(dest, max_len, task),
+            Backend::Tls(socket) => socket.poll_read_into(dest, max_len, task),
         }
     }
 
     /// Detaches the socket so that it can move to another thread.
-    pub(super) fn poll_leave(
+    pub(super) fn poll_detach(
         &mut self,
         task: &mut Context<'_>,
     ) -> Poll<io::Result<DetachedSocket>> {
-        let (socket, unread) = match &mut self.way {
+        let (socket, unread) = match &mut self.backend {
             Backend::Epoll(socket) => (
                 socket.as_fd().try_clone_to_owned()?,
                 std::mem::take(&mut self.unread),
             ),
-            Backend::Ring(socket) => ready!(socket.poll_leave(task))?,
-            Backend::Tls(socket) => return socket.poll_leave(task),
+            Backend::Ring(socket) => ready!(socket.poll_detach(task))?,
+            Backend::Tls(socket) => return socket.poll_detach(task),
         };
         Poll::Ready(Ok(DetachedSocket {
             socket,
@@ -186,7 +186,7 @@ impl Socket {
     /// # Errors
     /// `WouldBlock` if nothing can be written now. Any other error is fatal to the connection.
     pub(super) fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match &mut self.way {
+        match &mut self.backend {
             Backend::Epoll(socket) => socket.try_write(bytes),
             Backend::Ring(socket) => socket.try_write(bytes),
             Backend::Tls(socket) => socket.try_write(bytes),
@@ -195,7 +195,7 @@ impl Socket {
 
     /// The vectored form of [`Socket::try_write`].
     pub(super) fn try_write_parts(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        match &mut self.way {
+        match &mut self.backend {
             Backend::Epoll(socket) => socket.try_write_parts(parts),
             Backend::Ring(socket) => socket.try_write_parts(parts),
             Backend::Tls(socket) => socket.try_write_parts(parts),
@@ -204,8 +204,8 @@ impl Socket {
 
     /// Queues a large value and the bytes around it for this turn's io_uring submission. Queues everything, or nothing
     /// and returns `false`.
-    pub(super) fn try_batch(&mut self, before: &[u8], value: &Shared, after: &[u8]) -> bool {
-        match &self.way {
+    pub(super) fn try_batch(&mut self, before: &[u8], value: &SharedBytes, after: &[u8]) -> bool {
+        match &self.backend {
             Backend::Ring(socket) => socket.try_batch(before, value, after),
             Backend::Epoll(_) | Backend::Tls(_) => false,
         }
@@ -217,8 +217,8 @@ impl Socket {
         bytes: &[u8],
         task: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_settled(task))?;
-        match &mut self.way {
+        ready!(self.poll_fallback(task))?;
+        match &mut self.backend {
             Backend::Epoll(socket) => socket.poll_write(bytes, task),
             Backend::Ring(socket) => socket.poll_write(bytes, task),
             Backend::Tls(socket) => socket.poll_write(bytes, task),
@@ -227,7 +227,7 @@ impl Socket {
 
     /// Returns `Ready` once the kernel has accepted all written bytes.
     pub(super) fn poll_drained(&mut self, task: &mut Context<'_>) -> Poll<()> {
-        match &mut self.way {
+        match &mut self.backend {
             Backend::Epoll(_) => Poll::Ready(()),
             Backend::Ring(socket) => socket.poll_drained(task),
             Backend::Tls(socket) => socket.poll_drained(task),

@@ -9,19 +9,19 @@ use super::socket::{DetachedSocket, Socket};
 
 /// The read size, except within a large request. It exceeds one TLS record but stays below the size at which reads
 /// bypass io_uring.
-const RECORDS: usize = 24 * 1024;
+const READ_SIZE: usize = 24 * 1024;
 
 /// A socket with an established TLS session.
 pub(super) struct TlsSocket {
-    below: Socket,
+    inner: Socket,
     /// `None` once the socket is detached.
     session: Option<Box<Session>>,
 }
 
 impl TlsSocket {
-    pub(super) fn new(below: Socket, session: Box<Session>) -> Self {
+    pub(super) fn new(inner: Socket, session: Box<Session>) -> Self {
         TlsSocket {
-            below,
+            inner,
             session: Some(session),
         }
     }
@@ -29,47 +29,47 @@ impl TlsSocket {
     /// Reads plaintext into `buf`. Returns 0 at EOF.
     pub(super) fn poll_read(
         &mut self,
-        room: &mut [u8],
+        buf: &mut [u8],
         task: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         let mut used = 0;
         let take = |bytes: &[u8]| {
-            let count = bytes.len().min(room.len() - used);
-            room[used..used + count].copy_from_slice(&bytes[..count]);
+            let count = bytes.len().min(buf.len() - used);
+            buf[used..used + count].copy_from_slice(&bytes[..count]);
             used += count;
             count
         };
-        self.poll(take, RECORDS, task)
+        self.poll(take, READ_SIZE, task)
     }
 
     /// Appends at most `max_len` bytes of plaintext to `dest`.
     pub(super) fn poll_read_into(
         &mut self,
-        tail: &mut Vec<u8>,
-        most: usize,
+        dest: &mut Vec<u8>,
+        max_len: usize,
         task: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        let mut wants = most;
+        let mut remaining = max_len;
         let take = |bytes: &[u8]| {
-            let count = bytes.len().min(wants);
-            tail.extend_from_slice(&bytes[..count]);
-            wants -= count;
+            let count = bytes.len().min(remaining);
+            dest.extend_from_slice(&bytes[..count]);
+            remaining -= count;
             count
         };
-        self.poll(take, most.max(RECORDS), task)
+        self.poll(take, max_len.max(READ_SIZE), task)
     }
 
     fn poll(
         &mut self,
         take: impl FnMut(&[u8]) -> usize,
-        most: usize,
+        max_len: usize,
         task: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        let TlsSocket { below, session } = self;
+        let TlsSocket { inner, session } = self;
         let session = session.as_mut().ok_or(ErrorKind::NotConnected)?;
-        let read = session.read(take, |records| below.read_into(records, most, task));
-        if session.has_answers() {
-            match session.flush(|records| now(below.poll_write(records, task))) {
+        let read = session.read(take, |records| inner.read_into(records, max_len, task));
+        if session.needs_flush() {
+            match session.flush(|records| nonblocking(inner.poll_write(records, task))) {
                 Err(error) if error.kind() != ErrorKind::WouldBlock => {
                     return Poll::Ready(Err(error));
                 }
@@ -81,16 +81,16 @@ impl TlsSocket {
 
     /// See [`Socket::try_write`].
     pub(super) fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let TlsSocket { below, session } = self;
+        let TlsSocket { inner, session } = self;
         let session = session.as_mut().ok_or(ErrorKind::NotConnected)?;
-        session.write(bytes, |records| below.try_write(records))
+        session.write(bytes, |records| inner.try_write(records))
     }
 
     /// See [`Socket::try_write_parts`].
     pub(super) fn try_write_parts(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        let TlsSocket { below, session } = self;
+        let TlsSocket { inner, session } = self;
         let session = session.as_mut().ok_or(ErrorKind::NotConnected)?;
-        session.write_parts(parts, |records| below.try_write(records))
+        session.write_parts(parts, |records| inner.try_write(records))
     }
 
     /// See [`Socket::poll_write`].
@@ -99,31 +99,33 @@ impl TlsSocket {
         bytes: &[u8],
         task: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        let TlsSocket { below, session } = self;
+        let TlsSocket { inner, session } = self;
         let session = session.as_mut().ok_or(ErrorKind::NotConnected)?;
-        match session.write(bytes, |records| now(below.poll_write(records, task))) {
+        match session.write(bytes, |records| {
+            nonblocking(inner.poll_write(records, task))
+        }) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
             outcome => Poll::Ready(outcome),
         }
     }
 
     /// Detaches the socket and its session so that they can move to another thread.
-    pub(super) fn poll_leave(
+    pub(super) fn poll_detach(
         &mut self,
         task: &mut Context<'_>,
     ) -> Poll<io::Result<DetachedSocket>> {
-        let mut left = ready!(self.below.poll_leave(task))?;
+        let mut detached = ready!(self.inner.poll_detach(task))?;
         let mut session = self.session.take().ok_or(ErrorKind::NotConnected)?;
-        let received = session.receive(&left.unread);
+        let received = session.receive(&detached.unread);
         received.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
-        left.unread = session.heard();
-        left.session = Some(session);
-        Poll::Ready(Ok(left))
+        detached.unread = session.take_plaintext();
+        detached.session = Some(session);
+        Poll::Ready(Ok(detached))
     }
 
     /// Returns `Ready` once the kernel has accepted all written bytes.
     pub(super) fn poll_drained(&mut self, task: &mut Context<'_>) -> Poll<()> {
-        self.below.poll_drained(task)
+        self.inner.poll_drained(task)
     }
 }
 
@@ -131,13 +133,13 @@ impl Drop for TlsSocket {
     /// Sends `close_notify`, so that the peer can distinguish a clean close from truncation.
     fn drop(&mut self) {
         if let Some(session) = &mut self.session {
-            session.close(|records| self.below.try_write(records));
+            session.close(|records| self.inner.try_write(records));
         }
     }
 }
 
 /// Converts `Pending` to `WouldBlock`.
-fn now(polled: Poll<io::Result<usize>>) -> io::Result<usize> {
+fn nonblocking(polled: Poll<io::Result<usize>>) -> io::Result<usize> {
     match polled {
         Poll::Ready(outcome) => outcome,
         Poll::Pending => Err(ErrorKind::WouldBlock.into()),

@@ -6,14 +6,14 @@ use super::outbox::Chunk;
 
 /// The reply to every request in a batch that the replicas have not acknowledged.
 pub(super) const UNCONFIRMED: &[u8] =
-    b"-UNCERTAIN The replicas in sync have not confirmed this: what was written may be kept or lost.\r\n";
+    b"-UNCERTAIN The in-sync replicas have not confirmed this request: writes may be kept or lost.\r\n";
 /// The reply to every request in a batch that could not be persisted because the disk is full.
-pub(super) const UNWRITTEN: &[u8] =
-    b"-UNCERTAIN The disk has no room for this: what was written is in memory, and may be kept or lost.\r\n";
+pub(super) const DISK_FULL: &[u8] =
+    b"-UNCERTAIN The disk is full: writes were applied in memory and may be kept or lost.\r\n";
 
 /// The handling of pub/sub messages that follow an unconfirmed write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Messages {
+pub(super) enum MessagePolicy {
     /// In async mode.
     Delivered,
     /// In durable mode.
@@ -33,19 +33,19 @@ fn is_published(push: &Value) -> bool {
 ///
 /// Returns `None` for a withheld message that is not part of any reply. The connection must then be closed, which is
 /// the only way to make a subscriber notice the gap or a tracking client drop its cache.
-pub(super) fn instead_of(
+pub(super) fn replace_replies(
     chunks: Vec<Chunk>,
-    answer: &[u8],
-    messages: Messages,
+    error: &[u8],
+    policy: MessagePolicy,
 ) -> Option<Vec<Chunk>> {
     if let [Chunk::Message(_)] = chunks[..] {
-        return (messages == Messages::Delivered).then_some(chunks);
+        return (policy == MessagePolicy::Delivered).then_some(chunks);
     }
     let mut bytes = Vec::new();
     chunks
         .iter()
         .for_each(|chunk| bytes.extend_from_slice(chunk));
-    let (mut answers, mut at) = (Vec::new(), 0);
+    let (mut replaced, mut at) = (Vec::new(), 0);
     while at < bytes.len() {
         // This node encoded the replies, so decoding cannot fail.
         let decoded = decode(&bytes[at..]).ok().flatten();
@@ -54,13 +54,13 @@ pub(super) fn instead_of(
             .is_some_and(|(value, _)| is_published(value));
         let end = decoded.map_or(bytes.len(), |(_, length)| at + length);
         match bytes[at] {
-            b'>' if is_message && messages == Messages::Withheld => {}
-            b'>' => answers.extend_from_slice(&bytes[at..end]),
-            _ => answers.extend_from_slice(answer),
+            b'>' if is_message && policy == MessagePolicy::Withheld => {}
+            b'>' => replaced.extend_from_slice(&bytes[at..end]),
+            _ => replaced.extend_from_slice(error),
         }
         at = end;
     }
-    Some(vec![Chunk::Own(answers)])
+    Some(vec![Chunk::Owned(replaced)])
 }
 
 #[cfg(test)]
@@ -70,59 +70,60 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn answers(replies: &[&str]) -> String {
+    fn replaced(replies: &[&str]) -> String {
         let chunks = replies
             .iter()
-            .map(|text| Chunk::Own(text.as_bytes().to_vec()));
-        let answers = instead_of(chunks.collect(), UNWRITTEN, Messages::Withheld).expect("replies");
-        let text = answers
+            .map(|text| Chunk::Owned(text.as_bytes().to_vec()));
+        let replaced =
+            replace_replies(chunks.collect(), DISK_FULL, MessagePolicy::Withheld).expect("replies");
+        let text = replaced
             .iter()
             .flat_map(|chunk| chunk.iter().copied())
             .collect();
         let text = String::from_utf8(text).expect("text");
-        let one = String::from_utf8(UNWRITTEN.to_vec()).expect("text");
+        let one = String::from_utf8(DISK_FULL.to_vec()).expect("text");
         text.replace(&one, "?")
     }
 
     #[test]
-    fn there_are_as_many_answers_as_there_were() {
-        assert_eq!(answers(&["+OK\r\n:1\r\n-ERR no\r\n"]), "???");
+    fn preserves_reply_count() {
+        assert_eq!(replaced(&["+OK\r\n:1\r\n-ERR no\r\n"]), "???");
         assert_eq!(
-            answers(&["$4\r\na\r\nb\r\n$-1\r\n*-1\r\n*0\r\n_\r\n"]),
+            replaced(&["$4\r\na\r\nb\r\n$-1\r\n*-1\r\n*0\r\n_\r\n"]),
             "?????"
         );
-        assert_eq!(answers(&["*2\r\n*1\r\n:1\r\n$1\r\nx\r\n#t\r\n"]), "??");
-        assert_eq!(answers(&["%1\r\n+a\r\n~1\r\n,1.5\r\n(12\r\n"]), "??");
+        assert_eq!(replaced(&["*2\r\n*1\r\n:1\r\n$1\r\nx\r\n#t\r\n"]), "??");
+        assert_eq!(replaced(&["%1\r\n+a\r\n~1\r\n,1.5\r\n(12\r\n"]), "??");
         assert_eq!(
-            answers(&["|1\r\n+a\r\n+b\r\n:1\r\n=7\r\ntxt:abc\r\n"]),
+            replaced(&["|1\r\n+a\r\n+b\r\n:1\r\n=7\r\ntxt:abc\r\n"]),
             "??"
         );
     }
 
     #[test]
-    fn a_long_value_is_one_answer_though_it_comes_in_pieces() {
-        assert_eq!(answers(&["+OK\r\n$5\r\n", "+a\r\nb", "\r\n:1\r\n"]), "???");
+    fn chunked_value_counts_as_one_reply() {
+        assert_eq!(replaced(&["+OK\r\n$5\r\n", "+a\r\nb", "\r\n:1\r\n"]), "???");
     }
 
     #[test]
     fn durable_mode_withholds_published_messages() {
         let message = ">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n";
-        assert_eq!(answers(&[&format!("+OK\r\n{message}:1\r\n")]), "??");
-        let alone = vec![Chunk::Message(Payload::Own(message.into()))];
-        assert!(instead_of(alone, UNCONFIRMED, Messages::Withheld).is_none());
+        assert_eq!(replaced(&[&format!("+OK\r\n{message}:1\r\n")]), "??");
+        let alone = vec![Chunk::Message(Payload::Owned(message.into()))];
+        assert!(replace_replies(alone, UNCONFIRMED, MessagePolicy::Withheld).is_none());
     }
 
     #[test]
-    fn messages_in_between_stay() {
+    fn preserves_interleaved_pushes() {
         let message = ">2\r\n+invalidate\r\n*1\r\n$1\r\nk\r\n";
         let replies = format!("+OK\r\n{message}:1\r\n");
-        assert_eq!(answers(&[&replies]), format!("?{message}?"));
+        assert_eq!(replaced(&[&replies]), format!("?{message}?"));
         // In RESP2 it looks like a reply.
         let message = b"*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n";
-        let chunks = instead_of(
-            vec![Chunk::Message(Payload::Own(message.to_vec()))],
+        let chunks = replace_replies(
+            vec![Chunk::Message(Payload::Owned(message.to_vec()))],
             UNCONFIRMED,
-            Messages::Delivered,
+            MessagePolicy::Delivered,
         );
         assert_eq!(&*chunks.expect("the message")[0], message);
     }

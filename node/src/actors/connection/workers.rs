@@ -25,7 +25,7 @@ pub struct Worker(Arc<State>);
 
 #[derive(Debug)]
 struct State {
-    number: usize,
+    index: usize,
     arbiter: ArbiterHandle,
     connections: AtomicUsize,
     /// Empty until the thread runs.
@@ -35,7 +35,7 @@ struct State {
     /// See [`Worker::busy`].
     busy: AtomicU32,
     /// See [`Worker::is_enabled`].
-    is_open: AtomicBool,
+    is_enabled: AtomicBool,
 }
 
 /// Counts a connection against a worker until it is dropped.
@@ -44,15 +44,15 @@ pub struct ConnectionPermit(Worker);
 
 impl Worker {
     /// Creates a worker on the thread of `arbiter`.
-    pub fn new(number: usize, arbiter: ArbiterHandle) -> Self {
+    pub fn new(index: usize, arbiter: ArbiterHandle) -> Self {
         let worker = Worker(Arc::new(State {
-            number,
+            index,
             arbiter,
             connections: AtomicUsize::default(),
             clock: OnceLock::new(),
             polling_ns: AtomicU64::default(),
             busy: AtomicU32::default(),
-            is_open: AtomicBool::new(number == 0),
+            is_enabled: AtomicBool::new(index == 0),
         }));
         let state = worker.0.clone();
         worker.0.arbiter.spawn_fn(move || {
@@ -65,8 +65,8 @@ impl Worker {
     }
 
     /// Returns the worker's index. Shard k runs on worker k.
-    pub fn number(&self) -> usize {
-        self.0.number
+    pub fn index(&self) -> usize {
+        self.0.index
     }
 
     /// Returns the number of connections, including those still being set up.
@@ -85,16 +85,16 @@ impl Worker {
 
     /// Returns whether the worker may be assigned connections: it is the first, already has some, or a CPU is free for
     /// it.
-    pub fn is_open(&self) -> bool {
-        self.0.is_open.load(Ordering::Relaxed)
+    pub fn is_enabled(&self) -> bool {
+        self.0.is_enabled.load(Ordering::Relaxed)
     }
 
-    pub fn set_open(&self, is_open: bool) {
-        self.0.is_open.store(is_open, Ordering::Relaxed);
+    pub fn set_enabled(&self, is_enabled: bool) {
+        self.0.is_enabled.store(is_enabled, Ordering::Relaxed);
     }
 
     /// Returns the CPU time used, excluding busy polling, if the OS reports it.
-    pub fn time(&self) -> Option<Duration> {
+    pub fn cpu_time(&self) -> Option<Duration> {
         let polling = Duration::from_nanos(self.0.polling_ns.load(Ordering::Relaxed));
         Some(self.0.clock.get()?.time()?.saturating_sub(polling))
     }
@@ -117,11 +117,11 @@ impl ConnectionPermit {
     }
 
     /// Runs `start` on the worker's thread. Returns `false` if the thread has stopped.
-    pub fn run(self, begin: impl FnOnce(Shards, ConnectionPermit) + Send + 'static) -> bool {
+    pub fn run(self, start: impl FnOnce(Shards, ConnectionPermit) + Send + 'static) -> bool {
         let worker = self.0.clone();
         worker.0.arbiter.spawn_fn(move || {
             if let Some(shards) = SHARDS.with(|shards| shards.borrow().clone()) {
-                begin(shards, self);
+                start(shards, self);
             }
         })
     }

@@ -46,13 +46,13 @@ pub(super) fn settings(params: &Params) -> Settings {
 
 pub(super) fn vitals(node: &Node) -> Vitals {
     let has_replica_contact = node.replication.replicas().iter().any(|replica| {
-        replica.state() != ReplicaState::Online || now_ms() - replica.heard_ms() < CONTACT_MS
+        replica.state() != ReplicaState::Online || now_ms() - replica.last_io_ms() < CONTACT_MS
     });
     // The thread that runs a slow command also reads the replicas' acknowledgements.
     let is_finishing = node.is_finishing_command();
     Vitals {
         fault: node.impairment(FAULT_MS).filter(|_| !is_finishing),
         has_replica_contact: has_replica_contact || is_finishing,
-        writes: node.saving.changes(),
+        writes: node.persistence.changes(),
     }
 }

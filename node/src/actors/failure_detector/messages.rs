@@ -2,7 +2,7 @@
 
 use actix::{Message, Recipient};
 use almandine_cluster::dataset::{Lineage, Provenance};
-use almandine_cluster::failover::{self, Departed, LogView};
+use almandine_cluster::failover::{self, LogView, ShutdownOutcome};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::topology::Change;
@@ -25,7 +25,7 @@ pub struct Reconfigured {
 /// A failover message from a peer in the same cluster and generation. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
-pub struct Heard {
+pub struct PeerMessage {
     pub from: NodeId,
     pub message: Box<failover::Message>,
 }
@@ -33,7 +33,7 @@ pub struct Heard {
 /// The first link to a peer is up, or the last one is lost. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct Linked {
+pub struct LinkChanged {
     pub node: NodeId,
     pub is_up: bool,
 }
@@ -41,7 +41,7 @@ pub struct Linked {
 /// A peer's process is known to have exited. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct ProcessEnded {
+pub struct ProcessExited {
     pub node: NodeId,
 }
 
@@ -91,17 +91,17 @@ pub struct Abort {
 /// Hands the primary role to another node before a shutdown. Sent by `NodeActor` through `ConfigActor`.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
-pub enum Depart {
+pub enum PrepareShutdown {
     /// Starts the handover, if this node is a primary.
-    Begin {
+    Start {
         /// Identifies the shutdown attempt in the reply.
-        number: u64,
+        attempt: u64,
         /// The time limit for the handover.
-        patience_ms: u64,
-        tell: Recipient<HasDeparted>,
+        timeout_ms: u64,
+        reply_to: Recipient<ShutdownReady>,
     },
     /// The shutdown was cancelled, so no reply is needed.
-    GiveUp,
+    Cancel,
 }
 
 /// The parameters have changed. Sent by `ConfigActor`.
@@ -112,10 +112,10 @@ pub struct Configure;
 /// The reply to [`PrepareShutdown`], with the result of the handover.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct HasDeparted {
+pub struct ShutdownReady {
     /// The shutdown attempt from the request.
-    pub number: u64,
-    pub departed: Departed,
+    pub attempt: u64,
+    pub outcome: ShutdownOutcome,
 }
 
 /// An observation or request from the failure detector to `ConfigActor`.

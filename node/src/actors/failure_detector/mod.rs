@@ -13,6 +13,7 @@
 //! ```
 
 mod inputs;
+mod log;
 pub mod messages;
 
 use std::collections::BTreeSet;
@@ -24,24 +25,24 @@ use std::time::Duration;
 use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Recipient, WrapFuture};
 use almandine_cluster::dataset::{Activity, Dataset, Observation, Provenance};
 use almandine_cluster::failover::{
-    self, Authority, Departed, Effect, Event, Failover, LogView, Message, Now, Own, Position,
-    Stage, Step, Stream,
+    self, Authority, DataState, Effect, Event, Failover, LogView, Message, Now, Position,
+    ReplicationProgress, ShutdownOutcome,
 };
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Shard, Topology};
-use almandine_cluster::view::Verdict;
+
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::{LinkState, Upstream};
-use tracing::{info, warn};
+use tracing::info;
 
 use self::messages::{
-    Abort, Configure, DataChanged, Depart, DetectorReport, Forced, HandOver, HasDeparted, Heard,
-    Linked, ProcessEnded, ProcessReplaced, Reconfigured, Tick,
+    Abort, Configure, DataChanged, DetectorReport, Forced, HandOver, LinkChanged, PeerMessage,
+    PrepareShutdown, ProcessExited, ProcessReplaced, Reconfigured, ShutdownReady, Tick,
 };
 use super::exit_guard::ExitGuard;
 use super::shard::messages::PauseWrites;
-use crate::actors::gate::Gates;
+use crate::actors::reply_gate::ReplyGates;
 use crate::actors::shard::messages::WritesPaused;
 
 /// Mailbox capacity. Applies to `send` but not to `do_send`.
@@ -55,20 +56,20 @@ pub type DetectorAddress = Arc<OnceLock<Addr<FailureDetectorActor>>>;
 /// Drives the failover state machine.
 pub struct FailureDetectorActor {
     node: Arc<Node>,
-    gates: Arc<Gates>,
+    gates: Arc<ReplyGates>,
     config: Recipient<DetectorReport>,
     /// Set when the actor starts.
     me: Option<Addr<Self>>,
     failover: Option<Failover>,
     myself: Option<NodeId>,
     log_view: Option<LogView>,
-    own: Option<Own>,
+    data_state: Option<DataState>,
     dataset: Dataset,
     /// Nodes whose process has exited and that have not connected since.
     exited: BTreeSet<NodeId>,
     authority: Authority,
     /// The shutdown attempt that is waiting for a handover, and the actor to notify.
-    departing: Option<(u64, Recipient<HasDeparted>)>,
+    pending_shutdown: Option<(u64, Recipient<ShutdownReady>)>,
     _exit_guard: ExitGuard,
 }
 
@@ -76,7 +77,7 @@ impl FailureDetectorActor {
     /// Creates a failure detector that reports to `config`.
     pub fn new(
         node: Arc<Node>,
-        gates: Arc<Gates>,
+        gates: Arc<ReplyGates>,
         config: Recipient<DetectorReport>,
         exit_guard: ExitGuard,
     ) -> Self {
@@ -88,11 +89,11 @@ impl FailureDetectorActor {
             failover: None,
             myself: None,
             log_view: None,
-            own: None,
+            data_state: None,
             dataset: Dataset::new(Provenance::Unsynced),
             exited: BTreeSet::new(),
-            authority: Authority::No(almandine_cluster::failover::Reason::NotPrimary),
-            departing: None,
+            authority: Authority::Denied(almandine_cluster::failover::Reason::NotPrimary),
+            pending_shutdown: None,
             _exit_guard: exit_guard,
         }
     }
@@ -112,7 +113,7 @@ impl FailureDetectorActor {
         let changes_link = matches!(event, Event::LinkUp { .. } | Event::LinkLost { .. });
         let effects = failover.handle(now, event);
         if changes_link {
-            self.tell_peers();
+            self.publish_peers();
         }
         for effect in effects {
             self.carry_out(effect, now);
@@ -126,55 +127,53 @@ impl FailureDetectorActor {
                 .do_send(DetectorReport::SendToPeer { to, message }),
             Effect::Verdicts(verdicts) => {
                 for (node, verdict) in &verdicts {
-                    let node = self.node.label(*node);
-                    match verdict {
-                        Verdict::Reachable => info!(%node, "Node is reachable"),
-                        Verdict::Suspected => info!(%node, "Node is unreachable"),
-                        Verdict::Failed => info!(%node, "A quorum considers the node failed"),
-                    }
+                    log::verdict(self.node.label(*node), *verdict);
                 }
-                self.tell_peers();
-                self.tell_status();
+                self.publish_peers();
+                self.publish_status();
                 self.config.do_send(DetectorReport::VerdictsChanged);
             }
-            Effect::Authority(authority) => self.tell_authority(authority),
-            Effect::GiveUp => {
+            Effect::Authority(authority) => self.publish_lease(authority),
+            Effect::AbandonPendingWrites => {
                 self.node.journal.end_ack_epoch();
-                self.gates.tell();
+                self.gates.notify();
             }
-            Effect::Await(replicas) => self.await_replicas(replicas),
+            Effect::AwaitReplicas(replicas) => self.await_replicas(replicas),
             Effect::Lagging(replicas) => {
                 if let Some(cluster) = &self.node.cluster {
-                    cluster.heard().lagging = replicas;
+                    cluster.observations().lagging = replicas;
                 }
                 self.config.do_send(DetectorReport::VerdictsChanged);
             }
             Effect::Propose(change) => self.config.do_send(DetectorReport::Propose(change)),
             Effect::Remove(node) => self.config.do_send(DetectorReport::Remove(node)),
-            Effect::Step(step) => log_step(&self.node, step),
-            Effect::Succeeded { shard, succession } => {
+            Effect::Step(step) => log::failover_step(&self.node, step),
+            Effect::FailoverCompleted {
+                shard,
+                last_failover: record,
+            } => {
                 if let Some(cluster) = &self.node.cluster {
                     let started_ms = self.node.started_ms;
-                    let mut heard = cluster.heard();
-                    heard.note_failover(shard, succession, started_ms);
+                    let mut observations = cluster.observations();
+                    observations.record_failover(shard, record, started_ms);
                 }
             }
             Effect::PauseWrites { round, until_ms } => {
-                let left = i64::try_from(until_ms.saturating_sub(now.ms)).unwrap_or(i64::MAX);
-                let until_ms = now_ms().saturating_add(left);
+                let remaining = i64::try_from(until_ms.saturating_sub(now.ms)).unwrap_or(i64::MAX);
+                let until_ms = now_ms().saturating_add(remaining);
                 if let Some(me) = &self.me {
-                    let tell = me.clone().recipient();
+                    let reply_to = me.clone().recipient();
                     self.config
                         .do_send(DetectorReport::PauseWrites(PauseWrites {
                             round,
                             until_ms,
-                            tell,
+                            reply_to,
                         }));
                 }
             }
             Effect::ResumeWrites => self.config.do_send(DetectorReport::ResumeWrites),
-            Effect::Departed(departed) => self.tell_departed(departed),
-            Effect::Answer { client, outcome } => {
+            Effect::ShutdownReady(outcome) => self.notify_shutdown_ready(outcome),
+            Effect::Reply { client, outcome } => {
                 self.config
                     .do_send(DetectorReport::HandedOver { client, outcome });
             }
@@ -192,16 +191,16 @@ impl FailureDetectorActor {
     }
 
     /// Publishes the lease to the shards immediately, and notifies `ConfigActor` when it is gained or lost.
-    fn tell_authority(&mut self, authority: Authority) {
+    fn publish_lease(&mut self, authority: Authority) {
         if let Some(cluster) = &self.node.cluster {
             cluster.set_lease(match authority {
                 Authority::Until(ms) => ms,
-                Authority::No(_) => 0,
+                Authority::Denied(_) => 0,
             });
         }
         let kind = |authority: Authority| match authority {
             Authority::Until(_) => None,
-            Authority::No(reason) => Some(reason),
+            Authority::Denied(reason) => Some(reason),
         };
         let (before, after) = (kind(self.authority), kind(authority));
         self.authority = authority;
@@ -226,97 +225,99 @@ impl FailureDetectorActor {
         );
         let node = &self.node;
         node.replication.await_replicas(replicas, &node.journal);
-        self.gates.tell();
+        self.gates.notify();
     }
 
     /// Reports the replicas' progress to the state machine, if this node is a primary.
-    fn look_at_stream(&mut self) {
-        if self.leads() {
+    fn report_replication(&mut self) {
+        if self.is_primary() {
             let node = &self.node;
             // Read the replicas' offsets first, so that none appears to be ahead of the journal.
             let replicas = node.replication.confirmed();
             let offset = node.journal.offset();
             let links = node.replication.replicas();
-            let ending = links.iter().filter(|link| link.is_leaving());
+            let shutting_down = links.iter().filter(|link| link.is_leaving());
             let exited = self.exited.iter().filter(|it| !replicas.contains_key(it));
-            let leaving = ending.filter_map(|link| link.node).chain(exited.copied());
-            let stream = Stream {
+            let leaving = shutting_down
+                .filter_map(|link| link.node)
+                .chain(exited.copied());
+            let stream = ReplicationProgress {
                 offset,
                 leaving: leaving.collect(),
                 has_grace: node.replication.grace.is_active(&node.journal),
                 replicas,
             };
-            self.handle_event(Event::Streamed(stream));
+            self.handle_event(Event::ReplicationProgress(stream));
         }
     }
 
-    fn tell_departed(&mut self, departed: Departed) {
-        if let Some((number, tell)) = self.departing.take() {
-            tell.do_send(HasDeparted { number, departed });
+    fn notify_shutdown_ready(&mut self, outcome: ShutdownOutcome) {
+        if let Some((attempt, reply_to)) = self.pending_shutdown.take() {
+            reply_to.do_send(ShutdownReady { attempt, outcome });
         }
     }
 
-    fn tell_peers(&self) {
+    fn publish_peers(&self) {
         if let (Some(failover), Some(cluster)) = (&self.failover, &self.node.cluster) {
-            cluster.heard().peers = failover.peers();
+            cluster.observations().peers = failover.peers();
         }
     }
 
-    fn tell_status(&self) {
+    fn publish_status(&self) {
         let (Some(failover), Some(cluster)) = (&self.failover, &self.node.cluster) else {
             return;
         };
-        let hears_majority = failover.hears_majority();
-        let mut heard = cluster.heard();
+        let has_quorum = failover.reaches_quorum();
+        let mut observations = cluster.observations();
 
-        heard.availability = failover.availability();
-        heard.hand_over_state = failover.hand_over_state();
-        if std::mem::replace(&mut heard.hears_majority, hears_majority) != hears_majority {
+        observations.availability = failover.availability();
+        observations.switchover_state = failover.handover_state();
+        if std::mem::replace(&mut observations.has_quorum, has_quorum) != has_quorum {
             self.config.do_send(DetectorReport::VerdictsChanged);
         }
     }
 
     fn tick(&mut self) {
         let round = self.failover.as_ref().map(Failover::round);
-        self.look_at_own();
+        self.refresh_data_state();
         self.handle_event(Event::Tick);
         self.handle_event(Event::Observed(inputs::vitals(&self.node)));
-        self.look_at_stream();
-        self.tell_status();
+        self.report_replication();
+        self.publish_status();
         // This copies an entry for every member, so it is not done on every tick.
         if round != self.failover.as_ref().map(Failover::round) {
-            self.tell_peers();
+            self.publish_peers();
         }
     }
 
     /// Schedules an extra tick if a lease that this voter is waiting out expires before the next one.
-    fn tick_between(&self, ctx: &mut Context<Self>) {
-        let promises_at = self.failover.as_ref().and_then(Failover::promises_at);
-        let left = promises_at.and_then(|at| at.checked_sub(self.node.uptime_ms()));
-        let left = left.map(Duration::from_millis);
-        if let Some(left) = left.filter(|left| *left < TICK) {
-            ctx.run_later(left, |me, _| me.tick());
+    fn schedule_lease_tick(&self, ctx: &mut Context<Self>) {
+        let promises_at = self.failover.as_ref().and_then(Failover::next_fence_at);
+        let remaining = promises_at.and_then(|at| at.checked_sub(self.node.uptime_ms()));
+        let remaining = remaining.map(Duration::from_millis);
+        if let Some(remaining) = remaining.filter(|remaining| *remaining < TICK) {
+            ctx.run_later(remaining, |me, _| me.tick());
         }
     }
 
     /// Refreshes the data state as soon as this replica reaches `offset`, where the primary has paused for a handover.
-    fn look_when_at(&self, offset: u64, ctx: &mut Context<Self>) {
+    fn refresh_at_offset(&self, offset: u64, ctx: &mut Context<Self>) {
         let node = self.node.clone();
-        let coming = poll_fn(move |task| {
+        let caught_up = poll_fn(move |task| {
             match offset == 0 || node.journal.has_more(offset - 1, task.waker()) {
                 true => Poll::Ready(()),
                 false => Poll::Pending,
             }
         });
         // The primary aborts the handover after this time.
-        let patience = Duration::from_millis(failover::HAND_OVER_MS);
-        let coming = tokio::time::timeout(patience, coming).into_actor(self);
-        ctx.spawn(coming.map(|_, me, _| me.look_at_own()));
+        let timeout = Duration::from_millis(failover::HANDOVER_TIMEOUT_MS);
+        let caught_up = tokio::time::timeout(timeout, caught_up).into_actor(self);
+        ctx.spawn(caught_up.map(|_, me, _| me.refresh_data_state()));
     }
 
-    fn leads(&self) -> bool {
+    fn is_primary(&self) -> bool {
         let log_view = self.log_view.as_ref().zip(self.myself);
-        log_view.is_some_and(|(log_view, myself)| log_view.topology.leads(myself))
+        log_view.is_some_and(|(log_view, myself)| log_view.topology.is_primary(myself))
     }
 
     /// Returns this node's shard and the topology that contains it.
@@ -328,9 +329,9 @@ impl FailureDetectorActor {
 
     /// Returns whether `upstream` is the primary named in the Raft log. The link to the previous primary may briefly
     /// remain up.
-    fn names_as_primary(&self, upstream: &Upstream) -> bool {
-        let own = self.own_shard();
-        let primary = own.and_then(|(shard, topology)| topology.member(shard.primary));
+    fn is_current_primary(&self, upstream: &Upstream) -> bool {
+        let own_shard = self.own_shard();
+        let primary = own_shard.and_then(|(shard, topology)| topology.member(shard.primary));
         let over_tls = self.node.params().tls_replication;
         primary.is_some_and(|primary| {
             let address = &primary.address;
@@ -340,7 +341,7 @@ impl FailureDetectorActor {
     }
 
     /// Reports the state of the dataset to the state machine, once it is loaded.
-    fn look_at_own(&mut self) {
+    fn refresh_data_state(&mut self) {
         let (node, replication) = (&self.node, &self.node.replication);
         let (Some(cluster), Some(log_view), Some(myself)) =
             (&node.cluster, &self.log_view, self.myself)
@@ -351,18 +352,20 @@ impl FailureDetectorActor {
             return;
         };
         let is_linked = replication.upstream().as_ref().is_some_and(|upstream| {
-            upstream.state == LinkState::Connected && self.names_as_primary(upstream)
+            upstream.state == LinkState::Connected && self.is_current_primary(upstream)
         });
-        let has_outside = self
+        let has_external_primary = self
             .own_shard()
-            .is_some_and(|(shard, _)| shard.outside.is_some());
-        let is_primary = self.leads() && (!replication.is_replica() || has_outside);
+            .is_some_and(|(shard, _)| shard.external_primary.is_some());
+        let is_primary = self.is_primary() && (!replication.is_replica() || has_external_primary);
         let params = node.params();
-        let seen = Observation {
+        let observation = Observation {
             contents,
             activity: match is_linked {
                 true => Activity::Replicating,
-                false if is_primary && cluster.may_lead(node.uptime_ms()) => Activity::Serving,
+                false if is_primary && cluster.may_act_as_primary(node.uptime_ms()) => {
+                    Activity::Serving
+                }
                 false => Activity::Idle,
             },
             history: &node.journal.history(),
@@ -372,36 +375,16 @@ impl FailureDetectorActor {
                 false => params.replica_priority,
             },
         };
-        let (own, lineage) = self.dataset.observe(myself, &log_view.topology, seen);
+        let (data_state, lineage) = self
+            .dataset
+            .observe(myself, &log_view.topology, observation);
         if let Some(lineage) = lineage {
             self.config.do_send(DetectorReport::Synced(lineage));
         }
-        if self.own != Some(own) {
-            self.own = Some(own);
-            self.handle_event(Event::Own(own));
+        if self.data_state != Some(data_state) {
+            self.data_state = Some(data_state);
+            self.handle_event(Event::DataChanged(data_state));
         }
-    }
-}
-
-fn log_step(local: &Node, step: Step) {
-    let Step {
-        stage,
-        shard,
-        epoch,
-        node,
-        reason,
-    } = step;
-    let (node, shard) = (local.label(node), shard.short());
-    match stage {
-        Stage::Waiting => warn!(
-            %shard, epoch, primary = %node, reason,
-            "The shard waits for the node that has its data. If that node is gone for good, run CLUSTER FAILOVER TAKEOVER on the \
-             node whose data should be kept"
-        ),
-        Stage::SteppingDown => {
-            warn!(%shard, epoch, successor = %node, reason, "This primary cannot serve; stepping down")
-        }
-        _ => info!(stage = %stage.name(), %shard, epoch, %node, reason, "Failover"),
     }
 }
 
@@ -419,7 +402,7 @@ impl Handler<Tick> for FailureDetectorActor {
 
     fn handle(&mut self, _: Tick, ctx: &mut Context<Self>) {
         self.tick();
-        self.tick_between(ctx);
+        self.schedule_lease_tick(ctx);
     }
 }
 
@@ -435,7 +418,7 @@ impl Handler<Reconfigured> for FailureDetectorActor {
         } = reconfigured;
         if self.myself != Some(myself) {
             self.myself = Some(myself);
-            self.own = None;
+            self.data_state = None;
             self.dataset = Dataset::new(provenance);
             let (settings, now) = (inputs::settings(&self.node.params()), self.now());
             // A node with a new ID has no replicas to wait for.
@@ -444,18 +427,18 @@ impl Handler<Reconfigured> for FailureDetectorActor {
         }
         self.log_view = Some(log_view.clone());
         // A node that has just been named primary may be discarding its data at this moment.
-        self.look_at_own();
-        self.handle_event(Event::Changed(log_view));
+        self.refresh_data_state();
+        self.handle_event(Event::LogChanged(log_view));
     }
 }
 
-impl Handler<Heard> for FailureDetectorActor {
+impl Handler<PeerMessage> for FailureDetectorActor {
     type Result = ();
 
-    fn handle(&mut self, Heard { from, message }: Heard, ctx: &mut Context<Self>) {
+    fn handle(&mut self, PeerMessage { from, message }: PeerMessage, ctx: &mut Context<Self>) {
         let message = *message;
-        if let Message::HandOver(failover::HandOver::Paused { position, .. }) = &message {
-            self.look_when_at(position.offset, ctx);
+        if let Message::Handover(failover::HandoverMessage::Paused { position, .. }) = &message {
+            self.refresh_at_offset(position.offset, ctx);
         }
         // A restarted member of this shard compares its offset with the one in the reply.
         let is_sibling = self
@@ -463,18 +446,18 @@ impl Handler<Heard> for FailureDetectorActor {
             .is_some_and(|(shard, _)| shard.primary == from || shard.in_sync.contains(&from));
         let compares =
             is_sibling && matches!(&message, Message::Ping(ping) if ping.claim.is_none());
-        if compares || matches!(message, Message::HandOver(_)) {
+        if compares || matches!(message, Message::Handover(_)) {
             // The reply must reflect the current offset and whether the data is being discarded.
-            self.look_at_own();
+            self.refresh_data_state();
         }
         self.handle_event(Event::Received { from, message });
     }
 }
 
-impl Handler<Linked> for FailureDetectorActor {
+impl Handler<LinkChanged> for FailureDetectorActor {
     type Result = ();
 
-    fn handle(&mut self, Linked { node, is_up }: Linked, _: &mut Context<Self>) {
+    fn handle(&mut self, LinkChanged { node, is_up }: LinkChanged, _: &mut Context<Self>) {
         if is_up {
             self.exited.remove(&node);
         }
@@ -485,12 +468,12 @@ impl Handler<Linked> for FailureDetectorActor {
     }
 }
 
-impl Handler<ProcessEnded> for FailureDetectorActor {
+impl Handler<ProcessExited> for FailureDetectorActor {
     type Result = ();
 
-    fn handle(&mut self, ProcessEnded { node }: ProcessEnded, _: &mut Context<Self>) {
+    fn handle(&mut self, ProcessExited { node }: ProcessExited, _: &mut Context<Self>) {
         self.exited.insert(node);
-        self.handle_event(Event::ProcessEnded { node });
+        self.handle_event(Event::ProcessExited { node });
     }
 }
 
@@ -506,19 +489,19 @@ impl Handler<DataChanged> for FailureDetectorActor {
     type Result = ();
 
     fn handle(&mut self, _: DataChanged, _: &mut Context<Self>) {
-        self.look_at_own();
+        self.refresh_data_state();
     }
 }
 
 impl Handler<HandOver> for FailureDetectorActor {
     type Result = ();
 
-    fn handle(&mut self, order: HandOver, _: &mut Context<Self>) {
-        self.look_at_own();
-        let client = order.client;
-        self.handle_event(match order.is_forced_if_down {
+    fn handle(&mut self, request: HandOver, _: &mut Context<Self>) {
+        self.refresh_data_state();
+        let client = request.client;
+        self.handle_event(match request.is_forced_if_down {
             true => Event::TakeOver { client },
-            false => Event::RequestHandOver { client },
+            false => Event::RequestHandover { client },
         });
     }
 }
@@ -534,7 +517,7 @@ impl Handler<Forced> for FailureDetectorActor {
         }: Forced,
         _: &mut Context<Self>,
     ) {
-        self.look_at_own();
+        self.refresh_data_state();
         self.handle_event(Event::Forced {
             client,
             is_takeover,
@@ -550,25 +533,25 @@ impl Handler<Abort> for FailureDetectorActor {
     }
 }
 
-impl Handler<Depart> for FailureDetectorActor {
+impl Handler<PrepareShutdown> for FailureDetectorActor {
     type Result = ();
 
-    fn handle(&mut self, order: Depart, _: &mut Context<Self>) {
-        match order {
-            Depart::Begin {
-                number,
-                patience_ms,
-                tell,
+    fn handle(&mut self, request: PrepareShutdown, _: &mut Context<Self>) {
+        match request {
+            PrepareShutdown::Start {
+                attempt,
+                timeout_ms,
+                reply_to,
             } => {
-                self.departing = Some((number, tell));
+                self.pending_shutdown = Some((attempt, reply_to));
                 match self.failover {
-                    Some(_) => self.handle_event(Event::Depart { patience_ms }),
-                    None => self.tell_departed(Departed::Idle),
+                    Some(_) => self.handle_event(Event::PrepareShutdown { timeout_ms }),
+                    None => self.notify_shutdown_ready(ShutdownOutcome::NotNeeded),
                 }
             }
-            Depart::GiveUp => {
-                self.departing = None;
-                self.handle_event(Event::Stay);
+            PrepareShutdown::Cancel => {
+                self.pending_shutdown = None;
+                self.handle_event(Event::CancelShutdown);
             }
         }
     }
@@ -579,8 +562,10 @@ impl Handler<WritesPaused> for FailureDetectorActor {
 
     fn handle(&mut self, WritesPaused { round, offset }: WritesPaused, _: &mut Context<Self>) {
         // The node may have become primary since the last refresh.
-        self.look_at_own();
-        let term = self.own.map_or(0, |own| own.position.term);
+        self.refresh_data_state();
+        let term = self
+            .data_state
+            .map_or(0, |data_state| data_state.position.term);
         let position = Position { term, offset };
         self.handle_event(Event::Paused { round, position });
     }

@@ -24,7 +24,7 @@ pub struct Established {
 /// A no-op, whose reply shows that all earlier handshakes have started.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct Turn;
+pub struct Barrier;
 
 /// Reloads changed certificate and key files and restarts the automatic reload timer. Sent by `ConfigActor` and on
 /// SIGHUP.

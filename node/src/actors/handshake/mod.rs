@@ -23,14 +23,14 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 
-use self::messages::{Established, Handshake, Reload, Turn};
+use self::messages::{Barrier, Established, Handshake, Reload};
 use super::exit_guard::{Child, ChildExited, ExitGuard};
 use super::stream::Stream;
 
 /// The time limit for a handshake.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The size of the read buffer in bytes.
-const READ: usize = 8 * 1024;
+const READ_SIZE: usize = 8 * 1024;
 /// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 1024;
 
@@ -38,7 +38,7 @@ const MAILBOX: usize = 1024;
 pub struct HandshakeActor {
     node: Arc<Node>,
     /// The timer for the next automatic reload.
-    look: Option<SpawnHandle>,
+    reload_timer: Option<SpawnHandle>,
     _exit_guard: ExitGuard,
 }
 
@@ -78,14 +78,14 @@ impl Handshakes {
             let parent = self.parent.clone();
             HandshakeActor::start_in_arbiter(&Arbiter::new().handle(), move |_| HandshakeActor {
                 node,
-                look: None,
+                reload_timer: None,
                 _exit_guard: ExitGuard::new(Child::Handshakes, parent),
             })
         })
     }
 
     /// Returns whether a certificate is loaded.
-    pub(super) fn are_ready(&self) -> bool {
+    pub(super) fn has_certificate(&self) -> bool {
         self.node.tls.current().is_some()
     }
 
@@ -94,7 +94,7 @@ impl Handshakes {
         credentials.ok_or_else(|| io::Error::other("no certificate is loaded, see tls-cert-file"))
     }
 
-    async fn shake(&self, socket: OwnedFd, session: Session) -> io::Result<Established> {
+    async fn run_handshake(&self, socket: OwnedFd, session: Session) -> io::Result<Established> {
         let session = Box::new(session);
         let established = self.actor().send(Handshake { socket, session }).await;
         established.map_err(io::Error::other)?
@@ -106,7 +106,8 @@ impl Handshakes {
     /// Fails if the peer does not use TLS, presents no acceptable certificate, or disconnects.
     pub async fn accept_client(&self, socket: OwnedFd) -> io::Result<Established> {
         let session = self.credentials()?.accept_client();
-        self.shake(socket, session.map_err(io::Error::other)?).await
+        self.run_handshake(socket, session.map_err(io::Error::other)?)
+            .await
     }
 
     /// Performs the server handshake with a peer on the cluster bus.
@@ -116,9 +117,11 @@ impl Handshakes {
     pub(super) async fn accept_member(&self, stream: TcpStream) -> io::Result<Stream> {
         let credentials = self.credentials()?;
         let session = credentials.accept_member().map_err(io::Error::other)?;
-        let established = self.shake(stream.into_std()?.into(), session).await?;
-        let is_fit = credentials.check_member(&established.session);
-        is_fit.map_err(|error| io::Error::new(ErrorKind::PermissionDenied, error))?;
+        let established = self
+            .run_handshake(stream.into_std()?.into(), session)
+            .await?;
+        let verified = credentials.check_member(&established.session);
+        verified.map_err(|error| io::Error::new(ErrorKind::PermissionDenied, error))?;
         Stream::open(established.socket, false, Some(established.session))
     }
 
@@ -128,21 +131,23 @@ impl Handshakes {
     /// See [`Handshakes::accept_client`].
     pub(super) async fn dial(&self, stream: TcpStream, host: &str) -> io::Result<Stream> {
         let session = self.credentials()?.dial(host).map_err(io::Error::other)?;
-        let established = self.shake(stream.into_std()?.into(), session).await?;
+        let established = self
+            .run_handshake(stream.into_std()?.into(), session)
+            .await?;
         Stream::open(established.socket, false, Some(established.session))
     }
 }
 
-async fn shake(Handshake { socket, session }: Handshake) -> io::Result<Established> {
+async fn run_handshake(Handshake { socket, session }: Handshake) -> io::Result<Established> {
     let mut session = session;
     let mut stream = TcpStream::from_std(socket.into())?;
     let handshake = async {
-        let mut received = Vec::with_capacity(READ);
+        let mut received = Vec::with_capacity(READ_SIZE);
         loop {
-            let outcome = session.greet(&received);
-            let answers = session.answers();
-            if !answers.is_empty() {
-                stream.write_all(&answers).await?;
+            let outcome = session.handshake(&received);
+            let output = session.take_outgoing();
+            if !output.is_empty() {
+                stream.write_all(&output).await?;
             }
             if outcome.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))? {
                 return Ok(());
@@ -153,36 +158,36 @@ async fn shake(Handshake { socket, session }: Handshake) -> io::Result<Establish
             }
         }
     };
-    let in_time = timeout(PATIENCE, handshake).await;
-    in_time.map_err(|_| io::Error::new(ErrorKind::TimedOut, "the handshake took too long"))??;
+    let result = timeout(TIMEOUT, handshake).await;
+    result.map_err(|_| io::Error::new(ErrorKind::TimedOut, "the TLS handshake timed out"))??;
     let socket = stream.into_std()?.into();
     Ok(Established { socket, session })
 }
 
 impl HandshakeActor {
-    fn plan(&mut self, ctx: &mut Context<Self>) {
-        if let Some(look) = self.look.take() {
-            ctx.cancel_future(look);
+    fn schedule_reload(&mut self, ctx: &mut Context<Self>) {
+        if let Some(reload_timer) = self.reload_timer.take() {
+            ctx.cancel_future(reload_timer);
         }
-        let pause = self.node.params().tls_auto_reload_interval;
-        if pause > 0 {
-            let pause = Duration::from_secs(pause.into());
-            self.look = Some(ctx.run_later(pause, |me, ctx| {
-                me.look = None;
+        let interval = self.node.params().tls_auto_reload_interval;
+        if interval > 0 {
+            let interval = Duration::from_secs(interval.into());
+            self.reload_timer = Some(ctx.run_later(interval, |me, ctx| {
+                me.reload_timer = None;
                 me.reload();
-                me.plan(ctx);
+                me.schedule_reload(ctx);
             }));
         }
     }
 
     fn reload(&self) {
         match self.node.tls.reload(&self.node.params()) {
-            Ok(true) => info!(
-                "certificates and keys are loaded anew; connections go on with those they began with"
-            ),
+            Ok(true) => {
+                info!("Reloaded TLS certificates and keys; existing connections keep the old ones")
+            }
             Ok(false) => {}
             Err(reason) => {
-                error!(%reason, "certificates and keys cannot be loaded anew: the old ones stay in force");
+                error!(%reason, "Cannot reload TLS certificates and keys; keeping the old ones");
             }
         }
     }
@@ -194,24 +199,24 @@ impl Actor for HandshakeActor {
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(MAILBOX);
         if let Err(error) = process::run_in_background() {
-            warn!(%error, "handshakes have the same priority as clients");
+            warn!(%error, "Cannot lower the priority of the TLS handshake thread");
         }
-        self.plan(ctx);
+        self.schedule_reload(ctx);
     }
 }
 
 impl Handler<Handshake> for HandshakeActor {
     type Result = ResponseFuture<io::Result<Established>>;
 
-    fn handle(&mut self, order: Handshake, _: &mut Context<Self>) -> Self::Result {
-        Box::pin(shake(order))
+    fn handle(&mut self, request: Handshake, _: &mut Context<Self>) -> Self::Result {
+        Box::pin(run_handshake(request))
     }
 }
 
-impl Handler<Turn> for HandshakeActor {
+impl Handler<Barrier> for HandshakeActor {
     type Result = ();
 
-    fn handle(&mut self, _: Turn, _: &mut Context<Self>) {}
+    fn handle(&mut self, _: Barrier, _: &mut Context<Self>) {}
 }
 
 impl Handler<Reload> for HandshakeActor {
@@ -219,6 +224,6 @@ impl Handler<Reload> for HandshakeActor {
 
     fn handle(&mut self, _: Reload, ctx: &mut Context<Self>) {
         self.reload();
-        self.plan(ctx);
+        self.schedule_reload(ctx);
     }
 }

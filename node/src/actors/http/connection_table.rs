@@ -10,23 +10,23 @@ use tokio::task::AbortHandle;
 
 /// The open HTTP connections.
 #[derive(Debug, Default)]
-pub(super) struct ConnectionTable(Rc<RefCell<Register>>);
+pub(super) struct ConnectionTable(Rc<RefCell<Table>>);
 
 #[derive(Debug, Default)]
-struct Register {
+struct Table {
     /// Connections that are waiting for a request, by sequence number, oldest first.
     waiting: BTreeMap<u64, AbortHandle>,
     /// The number of connections with a response in progress.
-    served: usize,
-    count: u64,
+    responding: usize,
+    last_seq: u64,
 }
 
 /// A connection's entry in the table, removed on drop.
 #[derive(Debug)]
 pub(super) struct ConnectionSlot {
-    register: Rc<RefCell<Register>>,
+    table: Rc<RefCell<Table>>,
     /// The connection's key in `waiting`, or `None` while a response is in progress.
-    waits: Option<u64>,
+    waiting_key: Option<u64>,
     task: Option<AbortHandle>,
 }
 
@@ -34,57 +34,57 @@ impl ConnectionTable {
     /// Spawns a connection's task, evicting another connection if the table is full.
     pub(super) fn admit<F: Future<Output = ()> + 'static>(
         &self,
-        visit: impl FnOnce(ConnectionSlot) -> F,
+        serve: impl FnOnce(ConnectionSlot) -> F,
     ) {
-        let mut register = self.0.borrow_mut();
-        if register.waiting.len() + register.served >= HTTP_CONNECTIONS_MAX {
+        let mut table = self.0.borrow_mut();
+        if table.waiting.len() + table.responding >= HTTP_CONNECTIONS_MAX {
             // If every connection is responding, reject the new one. Responses have a timeout.
-            let Some((_, task)) = register.waiting.pop_first() else {
+            let Some((_, task)) = table.waiting.pop_first() else {
                 return;
             };
             task.abort();
         }
-        register.count += 1;
-        let number = register.count;
-        let place = ConnectionSlot {
-            register: self.0.clone(),
-            waits: Some(number),
+        table.last_seq += 1;
+        let seq = table.last_seq;
+        let slot = ConnectionSlot {
+            table: self.0.clone(),
+            waiting_key: Some(seq),
             task: None,
         };
-        let task = actix_rt::spawn(visit(place)).abort_handle();
-        register.waiting.insert(number, task);
+        let task = actix_rt::spawn(serve(slot)).abort_handle();
+        table.waiting.insert(seq, task);
     }
 }
 
 impl ConnectionSlot {
     /// Protects the connection from eviction while it responds.
-    pub(super) fn begin_answer(&mut self) {
-        let mut register = self.register.borrow_mut();
-        if let Some(number) = self.waits.take() {
-            self.task = register.waiting.remove(&number);
-            register.served += 1;
+    pub(super) fn start_response(&mut self) {
+        let mut table = self.table.borrow_mut();
+        if let Some(seq) = self.waiting_key.take() {
+            self.task = table.waiting.remove(&seq);
+            table.responding += 1;
         }
     }
 
     /// Marks the connection as waiting for its next request.
-    pub(super) fn end_answer(&mut self) {
-        let mut register = self.register.borrow_mut();
+    pub(super) fn finish_response(&mut self) {
+        let mut table = self.table.borrow_mut();
         if let Some(task) = self.task.take() {
-            register.served -= 1;
-            register.count += 1;
-            let number = register.count;
-            register.waiting.insert(number, task);
-            self.waits = Some(number);
+            table.responding -= 1;
+            table.last_seq += 1;
+            let seq = table.last_seq;
+            table.waiting.insert(seq, task);
+            self.waiting_key = Some(seq);
         }
     }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let mut register = self.register.borrow_mut();
-        match self.waits {
-            Some(number) => drop(register.waiting.remove(&number)),
-            None => register.served -= 1,
+        let mut table = self.table.borrow_mut();
+        match self.waiting_key {
+            Some(seq) => drop(table.waiting.remove(&seq)),
+            None => table.responding -= 1,
         }
     }
 }

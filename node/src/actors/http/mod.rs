@@ -9,12 +9,12 @@
 //!   connection_table.rs: enforces the connection limit           └── reports.rs ── Report, once a second ──▶ ShardActor
 //! ```
 
-mod answer;
+mod connection;
 mod connection_table;
 mod reports;
 mod request;
 mod response;
-mod visitor;
+mod routes;
 
 use std::cell::RefCell;
 use std::io;
@@ -32,9 +32,9 @@ use almandine_engine::stats::process;
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 
-use self::answer::Rendered;
 use self::connection_table::ConnectionTable;
 use self::reports::Reports;
+use self::routes::Rendered;
 use super::exit_guard::ExitGuard;
 use super::listener::bind_all;
 use super::shard::ShardActor;
@@ -74,11 +74,11 @@ impl Sockets {
             return Ok(Sockets::default());
         }
         // Reuse the binding rules of the client port, with different addresses.
-        let there = Params {
+        let http_params = Params {
             bind: params.http_bind.clone(),
             ..params.clone()
         };
-        bind_all(&there, params.http_port).map(Sockets)
+        bind_all(&http_params, params.http_port).map(Sockets)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -123,17 +123,20 @@ impl Actor for HttpActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        process::preempt_nobody();
+        process::disable_wakeup_preemption();
         for socket in std::mem::take(&mut self.sockets).0 {
             let address = socket.local_addr().map(|address| address.to_string());
             match TcpListener::from_std(socket) {
                 Ok(listener) => {
-                    info!(address = address.unwrap_or_default(), "answering HTTP");
+                    info!(
+                        address = address.unwrap_or_default(),
+                        "Listening for HTTP connections"
+                    );
                     let context = self.context.clone();
                     ctx.spawn(accept(context, listener).into_actor(self));
                 }
                 Err(error) => {
-                    warn!(%error, "a listening socket for HTTP cannot be used");
+                    warn!(%error, "Cannot listen on an HTTP socket");
                     ctx.stop();
                 }
             }
@@ -156,13 +159,13 @@ async fn accept(context: Rc<HttpContext>, listener: TcpListener) {
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
-                let all = context.clone();
+                let shared = context.clone();
                 context
                     .connection_table
-                    .admit(|place| visitor::serve(all, stream, peer.ip(), place));
+                    .admit(|slot| connection::serve(shared, stream, peer.ip(), slot));
             }
             Err(error) => {
-                warn!(%error, "Accepting a connection for HTTP");
+                warn!(%error, "Cannot accept an HTTP connection");
                 tokio::time::sleep(ACCEPT_RETRY).await;
             }
         }

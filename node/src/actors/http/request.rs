@@ -16,7 +16,7 @@ pub(super) struct Request {
     pub(super) accept: String,
     pub(super) authorization: Option<Vec<u8>>,
     /// Whether another request may follow.
-    pub(super) keeps_open: bool,
+    pub(super) keep_alive: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, BadRequest
         Ok(_) | Err(httparse::Error::TooManyHeaders) => return Err(BadRequest::TooLong),
         Err(_) => return Err(BadRequest::Malformed),
     };
-    let is_new = head.version == Some(1);
+    let is_http11 = head.version == Some(1);
     let (authority, target) = split_target(head.path.unwrap_or_default());
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let mut request = Request {
@@ -63,7 +63,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, BadRequest
         },
         path: path.to_owned(),
         query: query.to_owned(),
-        keeps_open: is_new,
+        keep_alive: is_http11,
         ..Request::default()
     };
     for header in head.headers.iter() {
@@ -71,7 +71,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, BadRequest
     }
     // An absolute-form target overrides the Host header.
     request.host = authority.map(str::to_owned).or(request.host);
-    match is_new && request.host.is_none() {
+    match is_http11 && request.host.is_none() {
         true => Err(BadRequest::Host),
         false => Ok(Some((request, length))),
     }
@@ -92,7 +92,7 @@ fn read_header(request: &mut Request, header: &httparse::Header<'_>) -> Result<(
     } else if is("connection") {
         let words = text().to_ascii_lowercase();
         let has = |word: &str| words.split(',').any(|it| it.trim() == word);
-        request.keeps_open = (request.keeps_open || has("keep-alive")) && !has("close");
+        request.keep_alive = (request.keep_alive || has("keep-alive")) && !has("close");
     } else if is("transfer-encoding") || (is("content-length") && header.value != b"0") {
         return Err(BadRequest::Body);
     }
@@ -133,47 +133,48 @@ mod tests {
 
     fn request(text: &str) -> Request {
         let (request, length) = parse(text.as_bytes())
-            .expect("a request")
-            .expect("a whole one");
+            .expect("a valid request")
+            .expect("a complete request");
         assert_eq!(length, text.len());
         request
     }
 
     #[test]
-    fn a_request_is_known_when_its_head_is_whole() {
+    fn parses_only_complete_head() {
         let text = "GET /replica?lag=10MB HTTP/1.1\r\nHost: a:1\r\nACCEPT: text/plain\r\n\r\n";
         for end in 0..text.len() {
             assert_eq!(parse(&text.as_bytes()[..end]), Ok(None), "{end}");
         }
-        let whole = request(text);
-        assert_eq!(whole.method, Method::Get);
+        let parsed = request(text);
+        assert_eq!(parsed.method, Method::Get);
         assert_eq!(
-            (whole.path.as_str(), whole.query.as_str()),
+            (parsed.path.as_str(), parsed.query.as_str()),
             ("/replica", "lag=10MB")
         );
-        assert_eq!(whole.host.as_deref(), Some("a:1"));
-        assert!(whole.keeps_open);
+        assert_eq!(parsed.host.as_deref(), Some("a:1"));
+        assert!(parsed.keep_alive);
     }
 
     #[test]
-    fn versions_and_headers_say_whether_more_may_follow() {
-        assert!(!request("GET / HTTP/1.0\r\n\r\n").keeps_open);
-        assert!(request("GET / HTTP/1.0\r\nConnection: Keep-Alive\r\n\r\n").keeps_open);
-        assert!(!request("GET / HTTP/1.1\r\nHost: a\r\nConnection: x, close\r\n\r\n").keeps_open);
+    fn keep_alive_follows_version_and_headers() {
+        assert!(!request("GET / HTTP/1.0\r\n\r\n").keep_alive);
+        assert!(request("GET / HTTP/1.0\r\nConnection: Keep-Alive\r\n\r\n").keep_alive);
+        assert!(!request("GET / HTTP/1.1\r\nHost: a\r\nConnection: x, close\r\n\r\n").keep_alive);
     }
 
     #[test]
-    fn a_whole_address_names_the_host() {
-        let there = request("GET http://evil.example/metrics HTTP/1.1\r\nHost: localhost\r\n\r\n");
-        assert_eq!(there.host.as_deref(), Some("evil.example"));
-        assert_eq!(there.path, "/metrics");
+    fn absolute_target_overrides_host() {
+        let absolute =
+            request("GET http://evil.example/metrics HTTP/1.1\r\nHost: localhost\r\n\r\n");
+        assert_eq!(absolute.host.as_deref(), Some("evil.example"));
+        assert_eq!(absolute.path, "/metrics");
         let root = request("GET http://h?x HTTP/1.1\r\nHost: h\r\n\r\n");
         assert_eq!((root.path.as_str(), root.query.as_str()), ("", "x"));
     }
 
     #[test]
-    fn what_cannot_be_answered_is_told_apart() {
-        for (text, flaw) in [
+    fn classifies_bad_requests() {
+        for (text, error) in [
             ("SET k v\r\n\r\n", BadRequest::Malformed),
             ("GET / HTTP/2.0\r\n\r\n", BadRequest::Malformed),
             ("GET / HTTP/1.1\r\n\r\n", BadRequest::Host),
@@ -190,7 +191,7 @@ mod tests {
                 BadRequest::Body,
             ),
         ] {
-            assert_eq!(parse(text.as_bytes()), Err(flaw), "{text}");
+            assert_eq!(parse(text.as_bytes()), Err(error), "{text}");
         }
         let long = format!("GET /{} HTTP/1.1\r\n", "a".repeat(HEAD_MAX));
         assert_eq!(parse(long.as_bytes()), Err(BadRequest::TooLong));
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_type_of_the_text_is_that_of_the_highest_quality() {
+    fn prefers_highest_quality_type() {
         let prefers = |accept: &str| {
             let text = format!("GET / HTTP/1.0\r\nAccept: {accept}\r\n\r\n");
             request(&text).prefers("application/json", "text/plain")

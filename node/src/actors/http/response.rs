@@ -11,7 +11,7 @@ pub(super) struct Response {
     /// Content-Security-Policy.
     pub(super) policy: &'static str,
     /// Additional header lines, without CRLF.
-    pub(super) more: &'static [&'static str],
+    pub(super) extra_headers: &'static [&'static str],
     pub(super) body: String,
 }
 
@@ -34,7 +34,7 @@ impl Status {
 }
 
 /// The default Content-Security-Policy, which forbids all subresources and framing.
-const NOTHING: &str = "default-src 'none'; frame-ancestors 'none'";
+const DEFAULT_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
 
 impl Response {
     /// Creates a one-line plain text response.
@@ -46,27 +46,27 @@ impl Response {
         Response {
             status,
             content_type,
-            policy: NOTHING,
-            more: &[],
+            policy: DEFAULT_POLICY,
+            extra_headers: &[],
             body,
         }
     }
 
     /// Encodes the response, omitting the body for a HEAD request.
-    pub(super) fn bytes(&self, is_head: bool, keeps_open: bool) -> Vec<u8> {
-        let Status(number, words) = self.status;
-        let connection = if keeps_open { "keep-alive" } else { "close" };
+    pub(super) fn encode(&self, is_head: bool, keep_alive: bool) -> Vec<u8> {
+        let Status(code, reason) = self.status;
+        let connection = if keep_alive { "keep-alive" } else { "close" };
         let date = httpdate::fmt_http_date(SystemTime::now());
         let mut text = format!(
-            "HTTP/1.1 {number} {words}\r\nDate: {date}\r\nConnection: {connection}\r\nContent-Type: {}\r\n\
+            "HTTP/1.1 {code} {reason}\r\nDate: {date}\r\nConnection: {connection}\r\nContent-Type: {}\r\n\
              Content-Length: {}\r\nContent-Security-Policy: {}\r\nX-Content-Type-Options: nosniff\r\n\
              Referrer-Policy: no-referrer\r\nCache-Control: no-store\r\n",
             self.content_type,
             self.body.len(),
             self.policy,
         );
-        for line in self.more {
-            write!(text, "{line}\r\n").expect("a string grows");
+        for line in self.extra_headers {
+            write!(text, "{line}\r\n").expect("writing to a String cannot fail");
         }
         text.push_str("\r\n");
         if !is_head {

@@ -19,14 +19,14 @@ use crate::actors::connection::workers::Worker;
 /// The interval between load samples.
 pub(super) const INTERVAL: Duration = Duration::from_millis(100);
 /// An overloaded worker offloads one in this many of its active connections at a time.
-const PART: usize = 4;
+const OFFLOAD_DIVISOR: usize = 4;
 /// Consecutive samples with spare capacity that are needed before connections move back.
-const CALM: u32 = 20;
+const RETURN_SAMPLES: u32 = 20;
 /// The maximum number of connections moved at once.
-const MOVES: usize = 256;
+const MOVES_MAX: usize = 256;
 
 /// The previous load sample.
-pub(super) struct Balance {
+pub(super) struct Balancer {
     workers: Vec<Worker>,
     at: Instant,
     times: Vec<Option<Duration>>,
@@ -35,43 +35,43 @@ pub(super) struct Balance {
     idle: Option<Duration>,
     /// The host's idle CPU, in percent of one core.
     spare: u32,
-    calm: u32,
+    low_samples: u32,
 }
 
 /// A move that would improve the balance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Rebalance {
     /// Move some connections to a later worker.
-    Relieve { from: usize, to: usize },
+    Offload { from: usize, to: usize },
     /// Move all connections back to an earlier worker.
     Return { from: usize, to: usize },
 }
 
 /// Chooses the worker for a new connection: the first below `limit`, or else the one with the fewest connections.
 pub(super) fn choose(workers: &[Worker], limit: u32) -> Option<&Worker> {
-    let open = || {
+    let enabled = || {
         let all = workers.iter();
-        all.filter(move |worker| limit == 0 || worker.is_open())
+        all.filter(move |worker| limit == 0 || worker.is_enabled())
     };
-    let free = open().find(|worker| worker.busy() < limit);
-    free.or_else(|| open().min_by_key(|worker| worker.connections()))
+    let free = enabled().find(|worker| worker.busy() < limit);
+    free.or_else(|| enabled().min_by_key(|worker| worker.connections()))
 }
 
-impl Balance {
+impl Balancer {
     pub(super) fn new(workers: Vec<Worker>) -> Self {
-        Balance {
+        Balancer {
             at: Instant::now(),
-            times: workers.iter().map(Worker::time).collect(),
+            times: workers.iter().map(Worker::cpu_time).collect(),
             busy: vec![0; workers.len()],
             idle: process::idle_time(),
             spare: 0,
-            calm: 0,
+            low_samples: 0,
             workers,
         }
     }
 
     /// Samples the load and moves connections if needed.
-    pub(super) fn look(&mut self, node: &Node) {
+    pub(super) fn rebalance(&mut self, node: &Node) {
         if self.workers.len() < 2 {
             return;
         }
@@ -79,20 +79,23 @@ impl Balance {
         let has_spare = self.measure(limit);
         let busy: Vec<u32> = self.workers.iter().map(Worker::busy).collect();
         let connections: Vec<usize> = self.workers.iter().map(Worker::connections).collect();
-        let shift = shift(&busy, &connections, has_spare, limit);
-        self.calm = match shift {
-            Some(Rebalance::Return { .. }) => self.calm + 1,
+        let plan = plan(&busy, &connections, has_spare, limit);
+        self.low_samples = match plan {
+            Some(Rebalance::Return { .. }) => self.low_samples + 1,
             _ => 0,
         };
-        let (chosen, to) = match shift {
-            Some(Rebalance::Relieve { from, to }) => (some_of(active(node, from)), to),
-            Some(Rebalance::Return { from, to }) if self.calm >= CALM => {
-                (carried_by(node, from), to)
+        let (chosen, to) = match plan {
+            Some(Rebalance::Offload { from, to }) => (pick_for_offload(active(node, from)), to),
+            Some(Rebalance::Return { from, to }) if self.low_samples >= RETURN_SAMPLES => {
+                (clients_on(node, from), to)
             }
             _ => return,
         };
-        debug!(connections = chosen.len(), "connections move");
-        for client in chosen.iter().take(MOVES) {
+        debug!(
+            connections = chosen.len(),
+            "Moving connections between workers"
+        );
+        for client in chosen.iter().take(MOVES_MAX) {
             client.relocate(to);
         }
     }
@@ -109,32 +112,32 @@ impl Balance {
         let spare = unused.map_or(100, |unused| percent(unused, elapsed));
         let has_spare = spare.min(self.spare) >= limit;
         (self.idle, self.spare) = (idle, spare);
-        for (number, worker) in self.workers.iter().enumerate() {
-            let time = worker.time();
+        for (index, worker) in self.workers.iter().enumerate() {
+            let time = worker.cpu_time();
             let used = time
-                .zip(self.times[number])
+                .zip(self.times[index])
                 .map(|(now, before)| now.saturating_sub(before));
             // If the OS does not report thread times, treat all workers as busy, which distributes connections evenly.
             let busy = used.map_or(100, |used| percent(used, elapsed));
-            worker.set_busy(busy.min(self.busy[number]));
-            worker.set_open(number == 0 || worker.connections() > 0 || has_spare);
-            (self.times[number], self.busy[number]) = (time, busy);
+            worker.set_busy(busy.min(self.busy[index]));
+            worker.set_enabled(index == 0 || worker.connections() > 0 || has_spare);
+            (self.times[index], self.busy[index]) = (time, busy);
         }
         has_spare
     }
 }
 
-fn percent(part: Duration, whole: Duration) -> u32 {
-    (part.as_secs_f64() / whole.as_secs_f64() * 100.0) as u32
+fn percent(part: Duration, total: Duration) -> u32 {
+    (part.as_secs_f64() / total.as_secs_f64() * 100.0) as u32
 }
 
-fn shift(busy: &[u32], connections: &[usize], has_spare: bool, limit: u32) -> Option<Rebalance> {
+fn plan(busy: &[u32], connections: &[usize], has_spare: bool, limit: u32) -> Option<Rebalance> {
     if let Some(from) = busy.iter().position(|busy| *busy >= limit) {
         if !has_spare {
             return None;
         }
         let to = (from + 1..busy.len()).find(|to| busy[*to] < limit)?;
-        return Some(Rebalance::Relieve { from, to });
+        return Some(Rebalance::Offload { from, to });
     }
     let from = (1..connections.len()).rfind(|worker| connections[*worker] > 0)?;
     // Require two thirds of the limit, so that the connections are not offloaded again right away.
@@ -143,14 +146,14 @@ fn shift(busy: &[u32], connections: &[usize], has_spare: bool, limit: u32) -> Op
 }
 
 /// Picks the connections to offload. Moving a worker's only active connection would gain nothing.
-fn some_of(clients: Vec<Arc<Client>>) -> Vec<Arc<Client>> {
+fn pick_for_offload(clients: Vec<Arc<Client>>) -> Vec<Arc<Client>> {
     match clients.len() {
         0 | 1 => Vec::new(),
-        _ => clients.into_iter().step_by(PART).collect(),
+        _ => clients.into_iter().step_by(OFFLOAD_DIVISOR).collect(),
     }
 }
 
-fn carried_by(node: &Node, worker: usize) -> Vec<Arc<Client>> {
+fn clients_on(node: &Node, worker: usize) -> Vec<Arc<Client>> {
     let mut clients = node.clients.all();
     clients.retain(|client| client.worker.load(Ordering::Relaxed) == worker);
     clients
@@ -159,7 +162,7 @@ fn carried_by(node: &Node, worker: usize) -> Vec<Arc<Client>> {
 /// Returns the worker's recently active clients.
 fn active(node: &Node, worker: usize) -> Vec<Arc<Client>> {
     let since = now_ms() - 2 * INTERVAL.as_millis() as i64;
-    let mut clients = carried_by(node, worker);
+    let mut clients = clients_on(node, worker);
     clients.retain(|client| client.active_ms.load(Ordering::Relaxed) >= since);
     clients
 }
@@ -169,39 +172,47 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_busy_thread_passes_on_to_the_next_that_has_time() {
-        let relieve = |from, to| Some(Rebalance::Relieve { from, to });
-        assert_eq!(shift(&[89, 0], &[50, 0], true, 90), None);
-        assert_eq!(shift(&[90, 0], &[50, 0], true, 90), relieve(0, 1));
-        assert_eq!(shift(&[90, 95, 10], &[9, 9, 0], true, 90), relieve(0, 2));
-        assert_eq!(shift(&[70, 95, 10], &[9, 9, 0], true, 90), relieve(1, 2));
-        assert_eq!(shift(&[99, 99], &[9, 9], true, 90), None, "nobody has time");
+    fn offloads_to_next_worker_with_capacity() {
+        let offload = |from, to| Some(Rebalance::Offload { from, to });
+        assert_eq!(plan(&[89, 0], &[50, 0], true, 90), None);
+        assert_eq!(plan(&[90, 0], &[50, 0], true, 90), offload(0, 1));
+        assert_eq!(plan(&[90, 95, 10], &[9, 9, 0], true, 90), offload(0, 2));
+        assert_eq!(plan(&[70, 95, 10], &[9, 9, 0], true, 90), offload(1, 2));
         assert_eq!(
-            shift(&[70, 95], &[9, 9], true, 90),
+            plan(&[99, 99], &[9, 9], true, 90),
             None,
-            "only the next ones help"
+            "all workers are busy"
+        );
+        assert_eq!(
+            plan(&[70, 95], &[9, 9], true, 90),
+            None,
+            "only later workers take over connections"
         );
     }
 
     #[test]
-    fn nothing_is_passed_on_where_no_processor_is_free() {
-        assert_eq!(shift(&[95, 0], &[50, 0], false, 90), None);
+    fn does_not_offload_without_idle_cpu() {
+        assert_eq!(plan(&[95, 0], &[50, 0], false, 90), None);
         let back = Some(Rebalance::Return { from: 1, to: 0 });
-        assert_eq!(shift(&[20, 10], &[9, 9], false, 90), back);
+        assert_eq!(plan(&[20, 10], &[9, 9], false, 90), back);
     }
 
     #[test]
-    fn connections_come_back_when_they_fit_well() {
+    fn returns_connections_with_hysteresis() {
         let back = |from, to| Some(Rebalance::Return { from, to });
-        assert_eq!(shift(&[40, 20], &[9, 9], true, 90), None);
-        assert_eq!(shift(&[40, 19], &[9, 9], true, 90), back(1, 0));
-        assert_eq!(shift(&[40, 19], &[9, 0], true, 90), None, "there are none");
-        assert_eq!(shift(&[59, 30, 10], &[9, 9, 9], true, 90), back(2, 1));
+        assert_eq!(plan(&[40, 20], &[9, 9], true, 90), None);
+        assert_eq!(plan(&[40, 19], &[9, 9], true, 90), back(1, 0));
+        assert_eq!(
+            plan(&[40, 19], &[9, 0], true, 90),
+            None,
+            "no connections to move back"
+        );
+        assert_eq!(plan(&[59, 30, 10], &[9, 9, 9], true, 90), back(2, 1));
     }
 
     #[test]
-    fn without_a_limit_nothing_moves() {
-        assert_eq!(shift(&[0, 0], &[9, 9], true, 0), None);
-        assert_eq!(shift(&[100, 0], &[9, 9], true, 0), None);
+    fn zero_limit_disables_rebalancing() {
+        assert_eq!(plan(&[0, 0], &[9, 9], true, 0), None);
+        assert_eq!(plan(&[100, 0], &[9, 9], true, 0), None);
     }
 }

@@ -5,7 +5,7 @@
 //! `NodeActor` restarts it.
 
 mod balance;
-mod patience;
+mod timeouts;
 mod tls;
 
 use std::io::{self, Write};
@@ -27,11 +27,11 @@ use socket2::{Domain, Protocol, SockAddr, SockRef, Socket as RawSocket, TcpKeepa
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tracing::{info, warn};
 
-use self::balance::Balance;
-pub(super) use self::patience::close_overdue;
+use self::balance::Balancer;
+pub(super) use self::timeouts::close_overdue;
 use super::connection;
 use super::connection::workers::{ConnectionPermit, Worker};
-use super::connection::{ConnectionActor, Mail, Socket};
+use super::connection::{ActorMailbox, ConnectionActor, Socket};
 use super::exit_guard::{Child, ChildExited, ExitGuard};
 use super::handshake::Handshakes;
 
@@ -39,7 +39,7 @@ use super::handshake::Handshakes;
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
 /// The interval between checks for timed-out clients.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The bound sockets of a node.
 #[derive(Debug, Default)]
@@ -88,12 +88,12 @@ impl Sockets {
 
     /// Duplicates the sockets, so that the listener can be restarted.
     pub fn try_clone(&self) -> io::Result<Self> {
-        let again = |sockets: &[std::net::TcpListener]| -> io::Result<Vec<_>> {
+        let clone_all = |sockets: &[std::net::TcpListener]| -> io::Result<Vec<_>> {
             sockets.iter().map(|socket| socket.try_clone()).collect()
         };
         Ok(Sockets {
-            tcp: again(&self.tcp)?,
-            tls: again(&self.tls)?,
+            tcp: clone_all(&self.tcp)?,
+            tls: clone_all(&self.tls)?,
             unix: self
                 .unix
                 .iter()
@@ -179,14 +179,14 @@ impl ListenerActor {
 
 impl ListenerActor {
     /// Periodically rebalances connections between workers, less often while there are none.
-    fn rebalance(&self, mut balance: Balance, ctx: &mut Context<Self>) {
-        let pause = if self.node.clients.count() == 0 {
-            PATIENCE
+    fn rebalance(&self, mut balance: Balancer, ctx: &mut Context<Self>) {
+        let delay = if self.node.clients.count() == 0 {
+            SWEEP_INTERVAL
         } else {
             balance::INTERVAL
         };
-        ctx.run_later(pause, move |me, ctx| {
-            balance.look(&me.node);
+        ctx.run_later(delay, move |me, ctx| {
+            balance.rebalance(&me.node);
             me.rebalance(balance, ctx);
         });
     }
@@ -199,13 +199,13 @@ impl Actor for ListenerActor {
         let sockets = self.sockets.take().unwrap_or_default();
         info!(addresses = sockets.addresses().join(" "), "listening");
         if let Err(error) = self.accept_on(sockets, ctx) {
-            warn!(%error, "a listening socket cannot be used");
+            warn!(%error, "Cannot listen on a client socket");
             ctx.stop();
         }
-        ctx.run_interval(PATIENCE, |me, _| {
-            patience::close_overdue(&me.node, now_ms())
+        ctx.run_interval(SWEEP_INTERVAL, |me, _| {
+            timeouts::close_overdue(&me.node, now_ms())
         });
-        self.rebalance(Balance::new(self.workers.clone()), ctx);
+        self.rebalance(Balancer::new(self.workers.clone()), ctx);
     }
 }
 
@@ -224,7 +224,7 @@ impl Acceptor {
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => self.admit_tcp(stream, peer),
-                Err(error) => self.rest(&error).await,
+                Err(error) => self.on_accept_error(&error).await,
             }
         }
     }
@@ -233,15 +233,15 @@ impl Acceptor {
         loop {
             match listener.accept().await {
                 Ok((stream, _)) => self.admit_unix(stream),
-                Err(error) => self.rest(&error).await,
+                Err(error) => self.on_accept_error(&error).await,
             }
         }
     }
 
     /// Handles a failed accept. When out of file descriptors, releases a spare one so that the client can be sent an
     /// error.
-    async fn rest(&self, error: &io::Error) {
-        if is_out_of_files(error) && spare::give_one_up() {
+    async fn on_accept_error(&self, error: &io::Error) {
+        if is_out_of_files(error) && spare::release_one() {
             return;
         }
         warn!(%error, "Accepting client connection");
@@ -250,19 +250,19 @@ impl Acceptor {
 
     fn admit_tcp(&self, stream: TcpStream, peer: SocketAddr) {
         let params = self.node.params();
-        let Some((stream, local)) = self.prepared(stream, &params) else {
+        let Some((stream, local)) = self.prepare_stream(stream, &params) else {
             return;
         };
         if let Some(refusal) = self.refusal(&params, Some(peer.ip())) {
             return self.refuse(stream, refusal);
         }
-        if let Some(place) = self.place(peer.to_string(), local, stream.as_raw_fd()) {
-            place.begin(None, move || Socket::adopt(stream.into(), None));
+        if let Some(slot) = self.assign_worker(peer.to_string(), local, stream.as_raw_fd()) {
+            slot.start(None, move || Socket::adopt(stream.into(), None));
         }
     }
 
     /// Sets the socket options and returns the stream with its local address.
-    fn prepared(
+    fn prepare_stream(
         &self,
         stream: TcpStream,
         params: &Params,
@@ -285,8 +285,8 @@ impl Acceptor {
             return self.refuse(stream, refusal);
         }
         let name = format!("{}:0", self.name);
-        if let Some(place) = self.place(name.clone(), name, stream.as_raw_fd()) {
-            place.begin(None, move || Socket::adopt(stream.into(), None));
+        if let Some(slot) = self.assign_worker(name.clone(), name, stream.as_raw_fd()) {
+            slot.start(None, move || Socket::adopt(stream.into(), None));
         }
     }
 
@@ -295,14 +295,14 @@ impl Acceptor {
         if self.is_full(params) {
             return Some("-ERR max number of clients reached\r\n");
         }
-        let is_open = self.node.accounts.acl().is_open();
-        protection(params, !is_open, peer)
+        let is_open = self.node.accounts.acl().allows_anonymous();
+        protected_mode_error(params, !is_open, peer)
     }
 
     fn is_full(&self, params: &Params) -> bool {
         // Count permits, because a worker may not have registered its newest connections yet.
         let connections: usize = self.workers.iter().map(Worker::connections).sum();
-        connections >= params.maxclients || !spare::keep()
+        connections >= params.maxclients || !spare::refill()
     }
 
     fn refuse(&self, mut stream: impl Write, reason: &str) {
@@ -311,11 +311,11 @@ impl Acceptor {
         let _ = stream.write_all(reason.as_bytes());
         drop(stream);
         // Replace the spare descriptor if this connection used one.
-        spare::keep();
+        spare::refill();
     }
 
     /// Chooses a worker for the connection.
-    fn place(&self, peer: String, local: String, fd: i32) -> Option<WorkerSlot> {
+    fn assign_worker(&self, peer: String, local: String, fd: i32) -> Option<WorkerSlot> {
         let limit = self.node.params().thread_busy_limit;
         let worker = balance::choose(&self.workers, limit)?;
         self.node.traffic.listeners.accept();
@@ -325,7 +325,7 @@ impl Acceptor {
                 peer,
                 local,
                 fd,
-                worker: worker.number(),
+                worker: worker.index(),
             },
             node: self.node.clone(),
             connections: self.connections.clone(),
@@ -346,7 +346,7 @@ struct WorkerSlot {
 
 impl WorkerSlot {
     /// Starts the connection's actor on the worker. See [`Client::tls`] for `tls`.
-    fn begin(
+    fn start(
         self,
         tls: Option<Vec<String>>,
         open: impl FnOnce() -> io::Result<Socket> + Send + 'static,
@@ -362,13 +362,13 @@ impl WorkerSlot {
             Ok(socket) => {
                 let exit_guard = ExitGuard::new(Child::Connection(identity.id), parent);
                 ConnectionActor::create(|ctx| {
-                    let mailbox = Mail::of_client(&ctx.address());
-                    let client = Client::new(identity, Some(mailbox)).over_tls(tls);
+                    let mailbox = ActorMailbox::for_client(&ctx.address());
+                    let client = Client::new(identity, Some(mailbox)).with_tls(tls);
                     let client = Arc::new(client);
                     node.clients.add(client.clone());
                     let mut session = Box::new(Session::new(client, Login::new(&node.accounts)));
                     // A client certificate authenticates the user that it names.
-                    session.log_in_by_certificate(&node.accounts);
+                    session.authenticate_by_certificate(&node.accounts);
                     ConnectionActor::new(
                         node,
                         connections,
@@ -380,22 +380,24 @@ impl WorkerSlot {
                     )
                 });
             }
-            Err(error) => warn!(%error, "a connection could not be moved to its thread"),
+            Err(error) => {
+                warn!(%error, "Cannot register a new connection on its worker; closing it")
+            }
         });
         if !is_running {
-            warn!("a connection is dropped, its thread has ended");
+            warn!("Dropping a connection because its worker has stopped");
         }
     }
 }
 
 /// Returns the error to send if protected mode rejects this client.
-pub(super) fn protection(
+pub(super) fn protected_mode_error(
     params: &Params,
     has_password: bool,
     peer: Option<IpAddr>,
 ) -> Option<&'static str> {
-    let is_foreign = peer.is_some_and(|ip| !ip.to_canonical().is_loopback());
-    (is_foreign && params.protected_mode && !has_password).then_some(PROTECTED)
+    let is_remote = peer.is_some_and(|ip| !ip.to_canonical().is_loopback());
+    (is_remote && params.protected_mode && !has_password).then_some(PROTECTED)
 }
 
 /// Sets `TCP_NODELAY` and the keepalive options.
@@ -486,12 +488,12 @@ fn bind_unix(params: &Params) -> io::Result<std::os::unix::net::UnixListener> {
     let socket = RawSocket::new(Domain::UNIX, Type::STREAM, None)?;
     socket.set_nonblocking(true)?;
     socket.bind(&SockAddr::unix(&private)?)?;
-    let rights = if params.unixsocketperm == 0 {
+    let mode = if params.unixsocketperm == 0 {
         0o700
     } else {
         params.unixsocketperm
     };
-    std::fs::set_permissions(&private, std::fs::Permissions::from_mode(rights))?;
+    std::fs::set_permissions(&private, std::fs::Permissions::from_mode(mode))?;
     socket.listen(i32::try_from(params.tcp_backlog).unwrap_or(i32::MAX))?;
     std::fs::rename(&private, path)?;
     Ok(socket.into())

@@ -11,29 +11,33 @@ use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::warn;
 
-use super::{Acceptor, protection};
+use super::{Acceptor, protected_mode_error};
 use crate::actors::connection::Socket;
 use crate::actors::handshake::Handshakes;
-use crate::actors::handshake::messages::{Established, Turn};
+use crate::actors::handshake::messages::{Barrier, Established};
 
 /// The minimum interval between warnings, because any host can cause failed handshakes.
-const PAUSE: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A rate-limited log of failed handshakes.
 #[derive(Default)]
 struct HandshakeErrorLog {
     last: Cell<Option<Instant>>,
-    untold: Cell<u64>,
+    suppressed: Cell<u64>,
 }
 
 impl HandshakeErrorLog {
-    fn tell(&self, peer: SocketAddr, error: &io::Error) {
-        if self.last.get().is_some_and(|last| last.elapsed() < PAUSE) {
-            return self.untold.set(self.untold.get() + 1);
+    fn log(&self, peer: SocketAddr, error: &io::Error) {
+        if self
+            .last
+            .get()
+            .is_some_and(|last| last.elapsed() < LOG_INTERVAL)
+        {
+            return self.suppressed.set(self.suppressed.get() + 1);
         }
         self.last.set(Some(Instant::now()));
-        let untold = self.untold.take();
-        warn!(%error, %peer, untold, "Error accepting a client connection");
+        let suppressed = self.suppressed.take();
+        warn!(%error, %peer, suppressed, "Error accepting a client connection");
     }
 }
 
@@ -41,17 +45,17 @@ impl Acceptor {
     /// Accepts TLS clients. After every `max-new-tls-connections-per-cycle` connections, waits for the handshake thread
     /// to catch up.
     pub(super) async fn accept_tls(self, listener: TcpListener, handshakes: Handshakes) {
-        let (complaints, mut accepted) = (Rc::new(HandshakeErrorLog::default()), 0);
+        let (error_log, mut accepted) = (Rc::new(HandshakeErrorLog::default()), 0);
         loop {
             match listener.accept().await {
-                Ok((stream, peer)) => self.admit_tls(stream, peer, &handshakes, &complaints),
-                Err(error) => self.rest(&error).await,
+                Ok((stream, peer)) => self.admit_tls(stream, peer, &handshakes, &error_log),
+                Err(error) => self.on_accept_error(&error).await,
             }
             accepted += 1;
             if accepted >= self.node.params().max_new_tls_connections_per_cycle {
                 accepted = 0;
                 // This send can only fail during shutdown.
-                let _ = handshakes.actor().send(Turn).await;
+                let _ = handshakes.actor().send(Barrier).await;
             }
         }
     }
@@ -62,43 +66,43 @@ impl Acceptor {
         stream: TcpStream,
         peer: SocketAddr,
         handshakes: &Handshakes,
-        complaints: &Rc<HandshakeErrorLog>,
+        error_log: &Rc<HandshakeErrorLog>,
     ) {
         let params = self.node.params();
-        let Some((stream, local)) = self.prepared(stream, &params) else {
+        let Some((stream, local)) = self.prepare_stream(stream, &params) else {
             return;
         };
         if self.is_full(&params) {
             return self.refuse(stream, "");
         }
-        let Some(place) = self.place(peer.to_string(), local, stream.as_raw_fd()) else {
+        let Some(slot) = self.assign_worker(peer.to_string(), local, stream.as_raw_fd()) else {
             return;
         };
-        let (handshakes, complaints) = (handshakes.clone(), complaints.clone());
+        let (handshakes, error_log) = (handshakes.clone(), error_log.clone());
         actix_rt::spawn(async move {
             let Established { socket, session } =
                 match handshakes.accept_client(stream.into()).await {
                     Ok(established) => established,
-                    Err(error) => return complaints.tell(peer, &error),
+                    Err(error) => return error_log.log(peer, &error),
                 };
-            let params = place.node.params();
-            let is_open = place.node.accounts.acl().is_open();
-            if let Some(reason) = protection(&params, !is_open, Some(peer.ip())) {
-                place.node.traffic.listeners.refuse();
-                return tell_and_close(Established { socket, session }, reason);
+            let params = slot.node.params();
+            let is_open = slot.node.accounts.acl().allows_anonymous();
+            if let Some(reason) = protected_mode_error(&params, !is_open, Some(peer.ip())) {
+                slot.node.traffic.listeners.refuse();
+                return reject(Established { socket, session }, reason);
             }
             let users = match params.tls_auth_clients_user {
-                "CN" => session.names().common.into_iter().collect(),
-                "URI" => session.names().uris,
+                "CN" => session.peer_names().common.into_iter().collect(),
+                "URI" => session.peer_names().uris,
                 _ => Vec::new(),
             };
-            place.begin(Some(users), move || Socket::adopt(socket, Some(session)));
+            slot.start(Some(users), move || Socket::adopt(socket, Some(session)));
         });
     }
 }
 
 /// Sends an error on a best-effort basis and closes the connection.
-fn tell_and_close(
+fn reject(
     Established {
         socket,
         mut session,

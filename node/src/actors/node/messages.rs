@@ -1,9 +1,9 @@
 //! The shutdown message of `NodeActor`.
 
 use actix::Message;
-use almandine_engine::node::orders::Shutdown;
+use almandine_engine::node::effects::Shutdown;
 
 /// Starts or aborts a graceful shutdown. Sent by signal handlers and SHUTDOWN.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct End(pub Shutdown);
+pub struct ShutdownRequest(pub Shutdown);

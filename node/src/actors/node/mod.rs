@@ -5,10 +5,10 @@
 //! `FinalSaveDone` and `ChildExited`. It restarts the listener and the HTTP server; if any other top-level actor exits,
 //! it stops the actor system and the process exits.
 
-mod ending;
+mod effects;
 pub mod messages;
-mod orders;
-mod scavenge;
+mod scavenger;
+mod shutdown;
 mod stages;
 pub mod transport;
 
@@ -19,13 +19,13 @@ use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, SpawnHandle, S
 use actix_rt::ArbiterHandle;
 use almandine_engine::journal::History;
 use almandine_engine::node::Node;
-use almandine_engine::node::orders::Ending;
+use almandine_engine::node::effects::ShutdownParams;
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::shard::loading;
+use almandine_engine::shard::loader;
 use almandine_storage::aof::Term;
 use tracing::{error, info, warn};
 
-use self::orders::Addresses;
+use self::effects::Addresses;
 use self::transport::Transport;
 use super::config::ConfigActor;
 use super::config::membership::Membership;
@@ -33,12 +33,12 @@ use super::config::messages::ShardRecovered;
 use super::connection::{self, workers};
 use super::exit_guard::{Child, ChildExited, Exit, ExitGuard};
 use super::failure_detector::DetectorAddress;
-use super::gate::{Gate, GateActor, Gates, Shown};
 use super::handshake::Handshakes;
 use super::http::{self, HttpActor};
 use super::listener::{ListenerActor, Sockets};
 use super::persistence::PersistenceActor;
 use super::replication::ReplicationActor;
+use super::reply_gate::{ReplyGate, ReplyGateActor, ReplyGates, WaiterFlag};
 use super::sentinel::SentinelActor;
 use super::shard::ShardActor;
 use super::shard::handle::Shards;
@@ -52,7 +52,7 @@ pub struct NodeActor {
     addresses: Arc<Addresses>,
     connections: Arc<connection::Shared>,
     /// Set once the workers run.
-    all_gates: Arc<Gates>,
+    all_gates: Arc<ReplyGates>,
     detector: DetectorAddress,
     sockets: Option<Sockets>,
     http: http::Sockets,
@@ -67,20 +67,20 @@ pub struct NodeActor {
 
     /// Indexed by shard number.
     shards: Vec<Addr<ShardActor>>,
-    gates: Vec<Gate>,
+    gates: Vec<ReplyGate>,
     persistence: Option<Addr<PersistenceActor>>,
     replication: Option<Addr<ReplicationActor>>,
     listener: Option<Addr<ListenerActor>>,
     workers: Vec<Worker>,
     arbiters: Vec<Arbiter>,
     /// The pending shutdown requests.
-    endings: Vec<Ending>,
+    shutdown_requests: Vec<ShutdownParams>,
     /// Incremented when a shutdown starts or is cancelled, so that stale replies are ignored.
-    end_number: u64,
+    shutdown_attempt: u64,
     /// The deadline for the handover and for replicas to catch up.
-    end_by: Option<Instant>,
+    shutdown_deadline: Option<Instant>,
     /// The timer that polls replication during a shutdown.
-    catching_up: Option<SpawnHandle>,
+    shutdown_timer: Option<SpawnHandle>,
     is_stopping: bool,
 }
 
@@ -94,8 +94,8 @@ impl NodeActor {
         transport: Transport,
     ) -> Self {
         let addresses = Arc::new(Addresses::default());
-        let to = addresses.clone();
-        node.orders.install(move |order| to.carry_out(order));
+        let router = addresses.clone();
+        node.effects.install(move |effect| router.dispatch(effect));
         NodeActor {
             seed: node.seed,
             node,
@@ -118,10 +118,10 @@ impl NodeActor {
             listener: None,
             workers: Vec::new(),
             arbiters: Vec::new(),
-            endings: Vec::new(),
-            end_number: 0,
-            end_by: None,
-            catching_up: None,
+            shutdown_requests: Vec::new(),
+            shutdown_attempt: 0,
+            shutdown_deadline: None,
+            shutdown_timer: None,
             is_stopping: false,
         }
     }
@@ -143,7 +143,7 @@ impl NodeActor {
                 node, gates, handshakes, detector, pubsub, membership, parent,
             )
         });
-        place(&self.addresses.config, &actor);
+        register(&self.addresses.config, &actor);
         self.config = Some(actor);
         self.arbiters.push(arbiter);
     }
@@ -154,14 +154,14 @@ impl NodeActor {
         let count = self.node.params().worker_threads();
         let arbiters: Vec<Arbiter> = (0..count).map(|_| Arbiter::new()).collect();
         let Some(shards) = self.start_shards(&arbiters, me) else {
-            error!("the keyspace could not be started");
+            error!("Cannot start the shards");
             System::current().stop_with_code(1);
             return;
         };
         self.shard_thread = arbiters.first().map(Arbiter::handle);
         for arbiter in arbiters {
             let shards = shards.clone();
-            arbiter.spawn_fn(move || workers::set_shards(Shards::from_here(shards)));
+            arbiter.spawn_fn(move || workers::set_shards(Shards::for_this_thread(shards)));
             self.add_worker(arbiter, me);
         }
         self.all_gates.set(std::mem::take(&mut self.gates));
@@ -177,40 +177,39 @@ impl NodeActor {
         arbiters: &[Arbiter],
         me: &Addr<Self>,
     ) -> Option<Vec<Addr<ShardActor>>> {
-        let (report, hears) = std::sync::mpsc::channel();
+        let (sender, receiver) = std::sync::mpsc::channel();
         let (node, shared) = (self.node.clone(), self.connections.shards.clone());
         let (seed, parent) = (self.seed, me.clone());
         arbiters.first()?.spawn_fn(move || {
             let exit_guard = ExitGuard::new(Child::Shard, parent.clone().recipient());
             let root = parent.recipient();
             let actor = ShardActor::new(node, shared, seed, root, exit_guard);
-            actor.local().settle(0);
+            actor.local().register(0);
             // The receiver waits below, so this can only fail during shutdown.
-            let _ = report.send(actor.start());
+            let _ = sender.send(actor.start());
         });
-        let first = hears.recv().ok()?;
+        let first = receiver.recv().ok()?;
         let mut shards = vec![first];
-        for (number, arbiter) in arbiters
+        for (index, arbiter) in arbiters
             .iter()
             .enumerate()
-            .take(self.node.spread.shards())
+            .take(self.node.slot_distribution.shards())
             .skip(1)
         {
-            let (report, hears) = std::sync::mpsc::channel();
+            let (sender, receiver) = std::sync::mpsc::channel();
             let (node, shared) = (self.node.clone(), self.connections.shards.clone());
             let parent = me.clone();
             // Each shard gets a different seed.
-            let seed = seed.wrapping_add(number as u64);
+            let seed = seed.wrapping_add(index as u64);
             arbiter.spawn_fn(move || {
                 let exit_guard = ExitGuard::new(Child::Shard, parent.clone().recipient());
                 let root = parent.recipient();
-                let actor =
-                    ShardActor::beside_the_first(number, node, shared, seed, root, exit_guard);
-                actor.local().settle(number);
+                let actor = ShardActor::new_secondary(index, node, shared, seed, root, exit_guard);
+                actor.local().register(index);
                 // This send can only fail during shutdown.
-                let _ = report.send(actor.start());
+                let _ = sender.send(actor.start());
             });
-            shards.push(hears.recv().ok()?);
+            shards.push(receiver.recv().ok()?);
         }
         Some(shards)
     }
@@ -218,13 +217,13 @@ impl NodeActor {
     fn add_worker(&mut self, arbiter: Arbiter, me: &Addr<Self>) {
         self.transport.start_on(&arbiter, &self.node);
         let (node, parent) = (self.node.clone(), me.clone().recipient());
-        let shown = Shown::default();
-        let shows = shown.clone();
-        let gate = GateActor::start_in_arbiter(&arbiter.handle(), move |_| {
-            GateActor::new(node, shows, ExitGuard::new(Child::Gate, parent))
+        let has_waiters = WaiterFlag::default();
+        let flag = has_waiters.clone();
+        let gate = ReplyGateActor::start_in_arbiter(&arbiter.handle(), move |_| {
+            ReplyGateActor::new(node, flag, ExitGuard::new(Child::ReplyGate, parent))
         });
         let gate = gate.recipient();
-        self.gates.push(Gate { gate, shown });
+        self.gates.push(ReplyGate { gate, has_waiters });
         self.workers
             .push(Worker::new(self.workers.len(), arbiter.handle()));
         self.arbiters.push(arbiter);
@@ -232,54 +231,54 @@ impl NodeActor {
 
     /// Returns the replication history to continue from the loaded files. A primary starts a new term, because replicas
     /// may have received more of the last one than the files hold. A replica keeps its history for a partial resync.
-    fn history_after(&self, found: &loading::Recovered) -> History {
+    fn history_after(&self, loaded: &loader::Recovered) -> History {
         let fresh = self.node.journal.history().id();
-        let known = found
+        let known = loaded
             .manifest
             .as_ref()
-            .and_then(|manifest| recovered(&manifest.terms));
-        let known = known.or_else(|| found.history.clone());
-        let Some(mut history) = known.or(found.fingerprint.map(History::new)) else {
+            .and_then(|manifest| history_from_terms(&manifest.terms));
+        let known = known.or_else(|| loaded.history.clone());
+        let Some(mut history) = known.or(loaded.fingerprint.map(History::new)) else {
             return History::new(fresh);
         };
         if !self.node.replication.is_replica() {
-            history.begin(fresh, found.offset);
+            history.start_term(fresh, loaded.offset);
         }
         history
     }
 
     /// Whether the loaded files hold every acknowledged write, barring a power loss. A snapshot alone lacks whatever followed it.
-    fn is_complete(&self, found: &loading::Recovered) -> bool {
-        let increments = found.manifest.as_ref().map(|found| &found.increments);
+    fn is_complete(&self, loaded: &loader::Recovered) -> bool {
+        let increments = loaded.manifest.as_ref().map(|loaded| &loaded.increments);
         let has_increments = increments.is_some_and(|increments| !increments.is_empty());
         let is_new = self
             .node
             .cluster
             .as_ref()
             .is_some_and(|cluster| cluster.is_new);
-        is_new || (found.appendonly && has_increments)
+        is_new || (loaded.appendonly && has_increments)
     }
 
     /// Restarts the journal at the end of the loaded files and starts `PersistenceActor`.
-    fn start_persistence(&mut self, found: loading::Recovered, me: &Addr<Self>) {
+    fn start_persistence(&mut self, loaded: loader::Recovered, me: &Addr<Self>) {
         let Some(shard) = self.shards.first() else {
             return;
         };
-        let history = self.history_after(&found);
-        self.node.journal.restart(history, found.offset);
-        if found.fingerprint.is_some() || found.history.is_some() {
+        let history = self.history_after(&loaded);
+        self.node.journal.restart(history, loaded.offset);
+        if loaded.fingerprint.is_some() || loaded.history.is_some() {
             // Replicas resume from this history and members compare theirs with it, so no write may bypass the stream.
-            self.node.journal.turn_on();
+            self.node.journal.enable();
         }
-        self.node.saving.lock().loaded = found.keys;
+        self.node.persistence.lock().loaded = loaded.keys;
         let exit_guard = ExitGuard::new(Child::Persistence, me.clone().recipient());
         let (node, gates) = (self.node.clone(), self.all_gates.clone());
-        let actor = PersistenceActor::new(node, gates, found, shard.clone(), exit_guard);
+        let actor = PersistenceActor::new(node, gates, loaded, shard.clone(), exit_guard);
         let actor = match actor {
             Ok(actor) => actor,
             Err(error) => {
                 let cause = std::error::Error::source(&error).map(ToString::to_string);
-                error!(%error, cause, "the append-only file cannot be opened");
+                error!(%error, cause, "Cannot open the AOF");
                 System::current().stop_with_code(1);
                 return;
             }
@@ -290,9 +289,9 @@ impl NodeActor {
             .get_or_init(|| Box::new(move || writer.try_write()));
         let arbiter = Arbiter::new();
         let actor = PersistenceActor::start_in_arbiter(&arbiter.handle(), move |_| actor);
-        place(&self.addresses.persistence, &actor);
-        place(&self.addresses.shard, shard);
-        place(&shared.room.evictor, &shard.clone().recipient());
+        register(&self.addresses.persistence, &actor);
+        register(&self.addresses.shard, shard);
+        register(&shared.reservations.evictor, &shard.clone().recipient());
         self.persistence = Some(actor);
         self.arbiters.push(arbiter);
     }
@@ -318,8 +317,8 @@ impl NodeActor {
                 exit_guard,
             )
         });
-        place(&self.addresses.replication, &actor);
-        place(&self.connections.replication, &actor.clone().recipient());
+        register(&self.addresses.replication, &actor);
+        register(&self.connections.replication, &actor.clone().recipient());
         self.replication = Some(actor);
     }
 
@@ -331,7 +330,7 @@ impl NodeActor {
         let sockets = match self.http.try_clone() {
             Ok(sockets) => sockets,
             Err(error) => {
-                error!(%error, "the listening sockets for HTTP are lost");
+                error!(%error, "Cannot duplicate the HTTP listening sockets");
                 System::current().stop_with_code(1);
                 return;
             }
@@ -362,7 +361,7 @@ impl NodeActor {
         let actor = SentinelActor::start_in_arbiter(&arbiter.handle(), move |_| {
             SentinelActor::new(node, handshakes, exit_guard)
         });
-        place(&self.addresses.sentinel, &actor);
+        register(&self.addresses.sentinel, &actor);
         self.arbiters.push(arbiter);
     }
 
@@ -371,7 +370,7 @@ impl NodeActor {
         let sockets = match sockets.try_clone() {
             Ok(sockets) => sockets,
             Err(error) => {
-                error!(%error, "the listening sockets are lost");
+                error!(%error, "Cannot duplicate the listening sockets");
                 System::current().stop_with_code(1);
                 return;
             }
@@ -389,12 +388,12 @@ impl NodeActor {
 }
 
 /// Publishes an actor's address. Only one node runs per process; a second call is ignored.
-fn place<A: Clone>(at: &OnceLock<A>, actor: &A) {
+fn register<A: Clone>(at: &OnceLock<A>, actor: &A) {
     let _ = at.set(actor.clone());
 }
 
 /// Restores the replication history from a manifest's terms, if they are complete.
-fn recovered(terms: &[Term]) -> Option<History> {
+fn history_from_terms(terms: &[Term]) -> Option<History> {
     let (last, earlier) = terms.split_last()?;
     let earlier = earlier
         .iter()
@@ -408,10 +407,10 @@ impl Actor for NodeActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         let me = ctx.address();
-        place(&self.addresses.root, &me);
+        register(&self.addresses.root, &me);
         self.start_config(&me);
         if let Some((host, port)) = &self.node.params().replicaof {
-            self.node.replication.follow(host, *port, now_ms());
+            self.node.replication.become_replica(host, *port, now_ms());
         }
         self.start_workers(&me);
         self.start_http(&me);
@@ -420,8 +419,8 @@ impl Actor for NodeActor {
         }
         self.start_listener(&me);
         self.start_sentinel(&me);
-        scavenge::keep_house(&self.node, ctx);
-        self.begin_stages(ctx);
+        scavenger::start(&self.node, ctx);
+        self.start_stage_reports(ctx);
         let params = self.node.params();
         info!(
             threads = self.workers.len(),
@@ -435,9 +434,9 @@ impl Actor for NodeActor {
 impl Handler<Recovered> for NodeActor {
     type Result = ();
 
-    fn handle(&mut self, Recovered(found): Recovered, ctx: &mut Context<Self>) {
-        let is_complete = self.is_complete(&found);
-        self.start_persistence(found, &ctx.address());
+    fn handle(&mut self, Recovered(loaded): Recovered, ctx: &mut Context<Self>) {
+        let is_complete = self.is_complete(&loaded);
+        self.start_persistence(loaded, &ctx.address());
         self.start_replication(&ctx.address());
         let Some(shard) = self.shards.first() else {
             return;
@@ -450,7 +449,7 @@ impl Handler<Recovered> for NodeActor {
                 config.do_send(ShardRecovered(shard));
             }
         });
-        self.tell_when_served(ctx);
+        self.report_when_ready(ctx);
     }
 }
 
@@ -460,15 +459,15 @@ impl Handler<ChildExited> for NodeActor {
     fn handle(&mut self, ChildExited { child, exit }: ChildExited, ctx: &mut Context<Self>) {
         match (child, exit) {
             (Child::Connection(id), Exit::Panicked) => {
-                error!(client = id, "a connection has panicked and is closed")
+                error!(client = id, "Client connection panicked; closing it")
             }
             (Child::Connection(_), Exit::Stopped) => {}
             (Child::Listener, _) if !self.is_stopping => {
-                warn!("the listener is gone and is started again");
+                warn!("Listener exited; restarting it");
                 self.start_listener(&ctx.address());
             }
             (Child::Http, _) if !self.is_stopping => {
-                warn!("whoever answers HTTP is gone and is started again");
+                warn!("HTTP actor exited; restarting it");
                 self.start_http(&ctx.address());
             }
             _ if self.is_stopping => {}
@@ -476,7 +475,7 @@ impl Handler<ChildExited> for NodeActor {
                 error!(
                     actor = child.name(),
                     panicked = exit == Exit::Panicked,
-                    "the node cannot go on without this actor"
+                    "Essential actor exited; stopping the node"
                 );
                 System::current().stop_with_code(1);
             }

@@ -6,42 +6,42 @@ use almandine_engine::node::Stage;
 use tracing::info;
 
 use super::{NodeActor, Sockets};
-use crate::actors::shard::messages::Settle;
+use crate::actors::shard::messages::Drain;
 
 impl NodeActor {
     /// Reports the initial stage, and then periodically any stage other than `Ready`.
-    pub(super) fn begin_stages(&self, ctx: &mut Context<Self>) {
-        self.tell_stage();
-        ctx.run_interval(Stage::REPEAT, |me, _| {
+    pub(super) fn start_stage_reports(&self, ctx: &mut Context<Self>) {
+        self.report_stage();
+        ctx.run_interval(Stage::REPORT_INTERVAL, |me, _| {
             if me.stage() != Stage::Ready {
-                me.tell_stage();
+                me.report_stage();
             }
         });
     }
 
     /// Reports readiness once the shard has handled `Serve`.
-    pub(super) fn tell_when_served(&self, ctx: &mut Context<Self>) {
+    pub(super) fn report_when_ready(&self, ctx: &mut Context<Self>) {
         let Some(shard) = self.shards.first() else {
             return;
         };
-        let served = shard.send(Settle).into_actor(self);
+        let served = shard.send(Drain).into_actor(self);
         // If the shard has stopped, the process is exiting anyway.
         ctx.spawn(served.map(|_, me, _| {
             let kinds = me.sockets.as_ref().map(Sockets::kinds);
             for kind in kinds.into_iter().flatten() {
                 info!("Ready to accept connections {kind}");
             }
-            me.tell_stage();
+            me.report_stage();
         }));
     }
 
-    pub(super) fn tell_stage(&self) {
-        (self.node.origin.tell_stage)(self.stage());
+    pub(super) fn report_stage(&self) {
+        (self.node.process.report_stage)(self.stage());
     }
 
     fn stage(&self) -> Stage {
         match &self.persistence {
-            _ if self.is_stopping || !self.endings.is_empty() => Stage::Ending,
+            _ if self.is_stopping || !self.shutdown_requests.is_empty() => Stage::ShuttingDown,
             None => Stage::Loading,
             Some(_) => Stage::Ready,
         }

@@ -7,7 +7,7 @@ use almandine_catalog::params::{IoUring, Params};
 use almandine_engine::node::Node;
 use tracing::{error, info, warn};
 
-use super::super::connection::{Unfit, probe, start_ring, watch_ring};
+use super::super::connection::{ProbeError, probe, start_ring, watch_ring};
 
 /// The I/O backend for client connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub enum Transport {
     /// Completion-based I/O with io_uring.
     Ring {
         /// Whether failing to create a thread's ring is fatal.
-        is_demanded: bool,
+        is_required: bool,
     },
 }
 
@@ -32,51 +32,51 @@ impl Transport {
 
     fn choose_by<P>(setting: IoUring, probe: P) -> Result<Self, String>
     where
-        P: FnOnce() -> Result<(), Unfit>,
+        P: FnOnce() -> Result<(), ProbeError>,
     {
-        let is_demanded = setting == IoUring::Yes;
+        let is_required = setting == IoUring::Yes;
         if setting == IoUring::No {
-            info!("clients are served by epoll");
+            info!("Serving clients with epoll");
             return Ok(Transport::Epoll);
         }
         match probe() {
             Ok(()) => {
-                info!("clients are served by io_uring");
-                Ok(Transport::Ring { is_demanded })
+                info!("Serving clients with io_uring");
+                Ok(Transport::Ring { is_required })
             }
-            Err(Unfit::Refused(error)) if is_demanded => Err(format!(
-                "The kernel does not grant io_uring ({error}), which --io-uring yes demands; --io-uring auto does without"
+            Err(ProbeError::Unavailable(error)) if is_required => Err(format!(
+                "--io-uring yes is set, but io_uring is unavailable ({error}); use --io-uring auto to fall back to epoll"
             )),
-            Err(reason @ Unfit::Late(_)) => {
-                warn!("clients are served by epoll: {reason}");
+            Err(reason @ ProbeError::SlowWakeup(_)) => {
+                warn!("Serving clients with epoll: {reason}");
                 Ok(Transport::Epoll)
             }
-            Err(reason @ Unfit::Refused(_)) => {
-                info!("clients are served by epoll: {reason}");
+            Err(reason @ ProbeError::Unavailable(_)) => {
+                info!("Serving clients with epoll: {reason}");
                 Ok(Transport::Epoll)
             }
         }
     }
 
-    pub fn is_ring(self) -> bool {
+    pub fn is_io_uring(self) -> bool {
         self != Transport::Epoll
     }
 
     /// Sets up the backend on the thread of `arbiter`, and monitors its wake-ups from the current thread.
     pub(super) fn start_on(self, arbiter: &Arbiter, node: &Arc<Node>) {
-        let Transport::Ring { is_demanded } = self else {
+        let Transport::Ring { is_required } = self else {
             return;
         };
-        let watched = watch_ring(node.clone(), arbiter.handle());
+        let monitor = watch_ring(node.clone(), arbiter.handle());
         let node = node.clone();
         arbiter.spawn_fn(
-            move || match watched.and_then(|watched| start_ring(node, watched)) {
+            move || match monitor.and_then(|monitor| start_ring(node, monitor)) {
                 Ok(()) => {}
-                Err(error) if is_demanded => {
-                    error!(%error, "a thread gets no io_uring, which --io-uring yes demands");
+                Err(error) if is_required => {
+                    error!(%error, "Cannot set up io_uring on a worker, and --io-uring yes requires it");
                     System::current().stop_with_code(1);
                 }
-                Err(error) => warn!(%error, "a thread gets no io_uring and serves by epoll"),
+                Err(error) => warn!(%error, "Cannot set up io_uring on a worker; it uses epoll instead"),
             },
         );
     }
@@ -90,13 +90,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_decides_unless_it_is_told() {
-        type Probe = fn() -> Result<(), Unfit>;
+    fn chooses_from_setting_and_probe() {
+        type Probe = fn() -> Result<(), ProbeError>;
         let granted: Probe = || Ok(());
-        let refused: Probe = || Err(Unfit::Refused(ErrorKind::PermissionDenied.into()));
-        let late: Probe = || Err(Unfit::Late(Duration::from_millis(16)));
+        let refused: Probe = || Err(ProbeError::Unavailable(ErrorKind::PermissionDenied.into()));
+        let late: Probe = || Err(ProbeError::SlowWakeup(Duration::from_millis(16)));
         let choose = Transport::choose_by::<Probe>;
-        let ring = |is_demanded| Ok(Transport::Ring { is_demanded });
+        let ring = |is_required| Ok(Transport::Ring { is_required });
         assert_eq!(choose(IoUring::Auto, granted), ring(false));
         assert_eq!(choose(IoUring::Yes, granted), ring(true));
         assert_eq!(choose(IoUring::No, granted), Ok(Transport::Epoll));
@@ -104,10 +104,10 @@ mod tests {
         assert_eq!(choose(IoUring::Auto, late), Ok(Transport::Epoll));
         assert_eq!(choose(IoUring::Yes, late), Ok(Transport::Epoll));
         assert_eq!(choose(IoUring::No, refused), Ok(Transport::Epoll));
-        let reason = choose(IoUring::Yes, refused).expect_err("it is demanded");
+        let reason = choose(IoUring::Yes, refused).expect_err("io_uring is required");
         assert_eq!(
             reason,
-            "The kernel does not grant io_uring (permission denied), which --io-uring yes demands; --io-uring auto does without"
+            "--io-uring yes is set, but io_uring is unavailable (permission denied); use --io-uring auto to fall back to epoll"
         );
     }
 }

@@ -17,7 +17,7 @@ fn path(node: &Node) -> String {
 pub(super) fn save(node: &Node) -> io::Result<()> {
     let (journal, mut bytes) = (&node.journal, Vec::new());
     let (start, length) = journal.backlog();
-    let is_replicated = node.cluster.is_some() || node.replication.is_heard();
+    let is_replicated = node.cluster.is_some() || node.replication.has_recent_replicas();
     if !is_replicated || length == 0 || node.params().save.is_empty() {
         return Ok(());
     }
@@ -45,9 +45,9 @@ pub(super) fn restore(node: &Node) -> io::Result<()> {
         .checked_sub(start)
         .and_then(|it| usize::try_from(it).ok());
     if let Some(bytes) = length.and_then(|length| bytes.get(..length))
-        && journal.history().allows(id, offset)
+        && journal.history().has_prefix(id, offset)
     {
-        journal.recall(bytes);
+        journal.restore_backlog(bytes);
     }
     Ok(())
 }

@@ -12,31 +12,31 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use almandine_catalog::params::Params;
-use almandine_engine::node::file_locks::{BACKUP_LOG_NAME, DataFile};
-use almandine_engine::node::saving::{Backup, Stage};
+use almandine_engine::node::file_locks::{BACKUP_AOF_NAME, DataFile};
+use almandine_engine::node::persistence::{Backup, Stage};
 use almandine_engine::process::moment::now_ms;
-use almandine_storage::aof::{Beginning, LogError, Manifest};
+use almandine_storage::aof::{LogError, Manifest, StartPosition};
 use almandine_storage::disk::{Disk, DiskDir, DiskFile, RealDisk};
 use tracing::{error, info, warn};
 
-use super::replace::show_files;
+use super::replace::publish_files;
 use super::saves::Reason;
-use super::{Persistence, give_up, reason};
-use crate::actors::shard::messages::{AnswerWaiter, CutLog};
+use super::{Persistence, fatal, source_text};
+use crate::actors::shard::messages::{RotateAof, UnblockClient};
 
-const FAILED: &[u8] = b"-ERR The backup has failed, BACKUP STATUS says why\r\n";
+const FAILED: &[u8] = b"-ERR The backup has failed; see BACKUP STATUS for the reason\r\n";
 
 impl Persistence {
     /// Starts the snapshot of a pending backup, and returns `false` if there is none. This depends only on the backup's
     /// stage: a scheduled rewrite could outlive an ABORT and leave files that a restart would load.
-    pub(super) fn begin_backup(&mut self) -> bool {
-        if !self.move_on(Stage::Pending, Stage::Snapshotting, Vec::new()) {
+    pub(super) fn start_backup(&mut self) -> bool {
+        if !self.advance_backup(Stage::Pending, Stage::Snapshotting, Vec::new()) {
             return false;
         }
-        if !self.has_borrowed_log() {
-            self.remove_borrowed_files();
+        if !self.has_temporary_aof() {
+            self.remove_temporary_aof();
         }
-        self.begin_snapshot(Reason::Rewrite(self.base_form()));
+        self.start_snapshot(Reason::Rewrite(self.base_form()));
         if let Some(running) = &mut self.saves.running {
             running.is_for_backup = true;
         }
@@ -44,20 +44,20 @@ impl Persistence {
     }
 
     /// Links the new AOF base into the backup that is waiting for it, if any.
-    pub(super) fn keep_base(&mut self) {
-        let Some(log) = self
-            .log
+    pub(super) fn link_base(&mut self) {
+        let Some(aof) = self
+            .aof
             .as_ref()
             .filter(|_| self.stage() == Stage::Snapshotting)
         else {
             return;
         };
-        let base = log.manifest().base.iter().map(|base| log.path_of(base));
+        let base = aof.manifest().base.iter().map(|base| aof.path_of(base));
         let linked = self.link(base.collect());
         match linked {
             Ok(files) => {
                 // If the backup was aborted in the meantime, a request to remove the files is already queued.
-                self.move_on(Stage::Snapshotting, Stage::Incrementing, files);
+                self.advance_backup(Stage::Snapshotting, Stage::Incrementing, files);
             }
             Err(error) => self.fail_backup(&error.to_string()),
         }
@@ -65,8 +65,8 @@ impl Persistence {
 
     /// Advances the backup to the next stage and adds `files`. Returns `false` if a client has aborted it, which can
     /// happen at any time.
-    fn move_on(&self, from: Stage, to: Stage, files: Vec<PathBuf>) -> bool {
-        let backup = &mut self.node.saving.lock().backup;
+    fn advance_backup(&self, from: Stage, to: Stage, files: Vec<PathBuf>) -> bool {
+        let backup = &mut self.node.persistence.lock().backup;
         if backup.stage != from {
             return false;
         }
@@ -79,48 +79,46 @@ impl Persistence {
     }
 
     /// Returns whether a backup needs the AOF to stay open and not be rewritten.
-    pub(super) fn is_backed_up(&self) -> bool {
-        self.node.saving.lock().backup.needs_log()
+    pub(super) fn backup_needs_aof(&self) -> bool {
+        self.node.persistence.lock().backup.needs_aof()
     }
 
-    pub(super) fn begin_sealing(&mut self, client: u64) {
-        if self.stage() != Stage::Sealing || self.log.is_none() {
-            return self.answer(client, FAILED);
+    pub(super) fn start_sealing(&mut self, client: u64) {
+        if self.stage() != Stage::Sealing || self.aof.is_none() {
+            return self.reply(client, FAILED);
         }
-        self.sealing = Some(client);
-        self.shard.do_send(CutLog);
+        self.sealing_client = Some(client);
+        self.shard.do_send(RotateAof);
     }
 
     /// Completes the backup when the writer reaches the offset of BACKUP SEAL.
-    pub(super) fn seal(&mut self, beginning: Beginning, client: u64) {
-        let begun = match &mut self.log {
-            Some(log) => log
-                .begin_increment(beginning)
-                .map(|_| log.manifest().clone()),
-            None => return self.answer(client, FAILED),
+    pub(super) fn seal(&mut self, start: StartPosition, client: u64) {
+        let rotated = match &mut self.aof {
+            Some(aof) => aof.begin_increment(start).map(|_| aof.manifest().clone()),
+            None => return self.reply(client, FAILED),
         };
-        show_files(&self.node, self.log.as_ref());
-        let sealed = match begun {
+        publish_files(&self.node, self.aof.as_ref());
+        let sealed = match rotated {
             Ok(manifest) => self.link_increments(manifest),
-            Err(error) if error.is_final() => give_up(&error),
-            Err(error) => Err(io::Error::other(said(&error))),
+            Err(error) if error.is_fatal() => fatal(&error),
+            Err(error) => Err(io::Error::other(describe(&error))),
         };
-        match sealed.map(|files| self.move_on(Stage::Sealing, Stage::Sealed, files)) {
+        match sealed.map(|files| self.advance_backup(Stage::Sealing, Stage::Sealed, files)) {
             Ok(true) => {
-                info!("the backup is whole");
-                self.answer(client, b"+OK\r\n");
+                info!("Backup completed");
+                self.reply(client, b"+OK\r\n");
             }
             // The backup was aborted in the meantime, so remove the files that were just linked.
             Ok(false) => {
-                self.remove_files();
-                self.answer(client, FAILED);
+                self.remove_backup_files();
+                self.reply(client, FAILED);
             }
             Err(error) => {
                 self.fail_backup(&error.to_string());
-                self.answer(client, FAILED);
+                self.reply(client, FAILED);
             }
         }
-        self.release_log();
+        self.release_aof();
     }
 
     /// Links all incremental files except the newly opened one, and writes the manifest.
@@ -130,13 +128,13 @@ impl Persistence {
         let params = self.node.params();
         let from = Path::new(&params.appenddirname);
         let increments = manifest.increments.iter();
-        let mut files = self.link(increments.map(|one| from.join(&one.file)).collect())?;
+        let mut files = self.link(increments.map(|segment| from.join(&segment.file)).collect())?;
         let dir = Path::new(&params.backupdirname);
         let path = dir.join(format!("{}.manifest", params.appendfilename));
         let file = RealDisk.create(&path)?;
-        file.write_all(manifest.print().as_bytes())?;
+        file.write_all(manifest.to_text().as_bytes())?;
         file.sync()?;
-        RealDisk.open_dir(dir)?.sync_names()?;
+        RealDisk.open_dir(dir)?.sync_entries()?;
         files.push(std::path::absolute(path)?);
         Ok(files)
     }
@@ -145,66 +143,66 @@ impl Persistence {
     fn link(&self, files: Vec<PathBuf>) -> io::Result<Vec<PathBuf>> {
         let params = self.node.params();
         let dir = Path::new(&params.backupdirname);
-        RealDisk.make_dir(dir)?;
+        RealDisk.create_dir(dir)?;
         let mut linked = Vec::new();
         for file in files {
             let target = dir.join(file.file_name().unwrap_or_default());
             fs::hard_link(&file, &target)?;
             linked.push(std::path::absolute(target)?);
         }
-        RealDisk.open_dir(dir)?.sync_names()?;
+        RealDisk.open_dir(dir)?.sync_entries()?;
         Ok(linked)
     }
 
     /// Marks the running backup, if any, as failed.
-    pub(super) fn fail_backup(&mut self, why: &str) {
-        let mut state = self.node.saving.lock();
-        if !state.backup.is_under_way() || state.backup.stage == Stage::Pending {
+    pub(super) fn fail_backup(&mut self, cause: &str) {
+        let mut state = self.node.persistence.lock();
+        if !state.backup.is_in_progress() || state.backup.stage == Stage::Pending {
             return;
         }
-        error!(why, "the backup has failed");
-        state.backup.fail(why);
+        error!(cause, "Backup failed");
+        state.backup.fail(cause);
         drop(state);
-        if let Some(client) = self.sealing.take() {
-            self.answer(client, FAILED);
+        if let Some(client) = self.sealing_client.take() {
+            self.reply(client, FAILED);
         }
     }
 
     /// Returns the file name prefix for a new AOF.
-    pub(super) fn log_name(&self, params: &Params) -> String {
+    pub(super) fn aof_name(&self, params: &Params) -> String {
         let running = self.saves.running.as_ref();
         match !params.appendonly && running.is_some_and(|running| running.is_for_backup) {
-            true => BACKUP_LOG_NAME.to_owned(),
+            true => BACKUP_AOF_NAME.to_owned(),
             false => params.appendfilename.clone(),
         }
     }
 
     /// Returns whether the AOF exists only for a backup.
-    pub(super) fn has_borrowed_log(&self) -> bool {
-        self.log
+    pub(super) fn has_temporary_aof(&self) -> bool {
+        self.aof
             .as_ref()
-            .is_some_and(|log| log.name() == BACKUP_LOG_NAME)
+            .is_some_and(|aof| aof.name() == BACKUP_AOF_NAME)
     }
 
     /// Removes the backup files. A running backup has already been aborted.
     pub(super) fn remove_backup(&mut self, client: u64) {
-        self.remove_files();
+        self.remove_backup_files();
         // Only ABORT leaves this stage, and then the backup's snapshot and AOF are no longer needed.
         if self.stage() == Stage::Failed && !self.node.params().appendonly {
             match &self.saves.running {
-                Some(running) if running.is_for_backup => self.give_up_snapshot(),
+                Some(running) if running.is_for_backup => self.cancel_snapshot(),
                 // A rewrite started by BGREWRITEAOF continues.
                 Some(running) if matches!(running.reason, Reason::Rewrite(_)) => {}
-                _ => self.release_log(),
+                _ => self.release_aof(),
             }
         }
-        self.answer(client, b"+OK\r\n");
+        self.reply(client, b"+OK\r\n");
     }
 
     /// Removes a sealed backup that is older than `backup-sealed-ttl`.
     pub(super) fn remove_old_backup(&mut self) {
         let ttl = self.node.params().backup_sealed_ttl;
-        let mut state = self.node.saving.lock();
+        let mut state = self.node.persistence.lock();
         let age = (now_ms() / 1000).saturating_sub(state.backup.ended_s);
         let is_old = u64::try_from(age).is_ok_and(|age| age >= ttl);
         if ttl == 0 || !is_old || state.backup.stage != Stage::Sealed {
@@ -212,20 +210,20 @@ impl Persistence {
         }
         state.backup = Backup::default();
         drop(state);
-        info!("the backup has become too old");
-        self.remove_files();
+        info!("Removing the backup because backup-sealed-ttl has expired");
+        self.remove_backup_files();
     }
 
     /// Empties the directory of backups, and unlocks it unless the next backup has started.
-    fn remove_files(&self) {
+    fn remove_backup_files(&self) {
         let locks = &self.node.file_locks;
         match locks.acquire(DataFile::Backup, &self.node.params()) {
             Ok(()) => self.empty_backup_directory(),
-            Err(error) => warn!(%error, "the files of the backup are not removed"),
+            Err(error) => warn!(%error, "Cannot lock the backup directory to remove its files"),
         }
         // BACKUP START takes the lock while it holds this mutex.
-        let state = self.node.saving.lock();
-        if !state.backup.is_under_way() {
+        let state = self.node.persistence.lock();
+        if !state.backup.is_in_progress() {
             locks.release(DataFile::Backup);
         }
     }
@@ -240,55 +238,55 @@ impl Persistence {
             if file.file_type().is_ok_and(|kind| kind.is_file())
                 && let Err(error) = fs::remove_file(file.path())
             {
-                warn!(%error, file = %file.path().display(), "a file of a backup remains");
+                warn!(%error, file = %file.path().display(), "Cannot remove a backup file");
             }
         }
     }
 
     /// Closes the AOF after a backup, unless `appendonly` needs it.
-    pub(super) fn release_log(&mut self) {
-        if self.has_borrowed_log() {
-            self.end_log();
-            self.remove_borrowed_files();
-        } else if self.log.is_some() && !self.node.params().appendonly {
-            self.end_log();
+    pub(super) fn release_aof(&mut self) {
+        if self.has_temporary_aof() {
+            self.close_aof();
+            self.remove_temporary_aof();
+        } else if self.aof.is_some() && !self.node.params().appendonly {
+            self.close_aof();
         }
     }
 
     /// Removes the files of temporary backup AOFs, including those left by a crash.
-    pub(super) fn remove_borrowed_files(&self) {
+    pub(super) fn remove_temporary_aof(&self) {
         let (params, locks) = (self.node.params(), &self.node.file_locks);
         let Ok(files) = fs::read_dir(&params.appenddirname) else {
             return;
         };
-        if locks.acquire(DataFile::BackupLog, &params).is_err() {
+        if locks.acquire(DataFile::BackupAof, &params).is_err() {
             // They belong to the running backup of another node.
             return;
         }
-        let is_borrowed = |file: &fs::DirEntry| {
+        let is_temporary = |file: &fs::DirEntry| {
             let name = file.file_name();
             name.to_str()
-                .is_some_and(|name| name.starts_with(BACKUP_LOG_NAME))
+                .is_some_and(|name| name.starts_with(BACKUP_AOF_NAME))
         };
-        for file in files.flatten().filter(is_borrowed) {
+        for file in files.flatten().filter(is_temporary) {
             if let Err(error) = fs::remove_file(file.path()) {
-                warn!(%error, file = %file.path().display(), "a file that does not count any more remains");
+                warn!(%error, file = %file.path().display(), "Cannot remove a temporary AOF file");
             }
         }
-        locks.release(DataFile::BackupLog);
+        locks.release(DataFile::BackupAof);
     }
 
     fn stage(&self) -> Stage {
-        self.node.saving.lock().backup.stage
+        self.node.persistence.lock().backup.stage
     }
 
-    fn answer(&self, client: u64, answer: &'static [u8]) {
-        self.shard.do_send(AnswerWaiter { client, answer });
+    fn reply(&self, client: u64, reply: &'static [u8]) {
+        self.shard.do_send(UnblockClient { client, reply });
     }
 }
 
-fn said(error: &LogError) -> String {
-    match reason(error) {
+fn describe(error: &LogError) -> String {
+    match source_text(error) {
         Some(reason) => format!("{error}: {reason}"),
         None => error.to_string(),
     }

@@ -7,7 +7,7 @@
 use std::sync::{Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use almandine_catalog::params::Demand;
+use almandine_catalog::params::AofDurability;
 
 use super::Persistence;
 
@@ -49,20 +49,20 @@ impl Persistence {
     fn is_idle(&self) -> bool {
         let is_busy = self.is_syncing
             || self.is_suspended
-            || self.stuck.is_some()
+            || self.disk_full_since.is_some()
             || self.saves.running.is_some()
-            || self.sealing.is_some();
-        self.log.is_some()
+            || self.sealing_client.is_some();
+        self.aof.is_some()
             && !is_busy
-            && self.terms == Some(self.node.journal.term_changes())
-            && self.node.params().durability() != Demand::Synced
+            && self.saved_term_changes == Some(self.node.journal.term_changes())
+            && self.node.params().durability() != AofDurability::Synced
             && self.slow_at.is_none()
     }
 
     /// Records the duration of an append, on either thread.
-    pub(super) fn note_append(&mut self, began: Instant) {
+    pub(super) fn record_append(&mut self, started: Instant) {
         let now = Instant::now();
-        match now - began > SLOW {
+        match now - started > SLOW {
             true => self.slow_at = Some(now),
             false => drop(self.slow_at.take_if(|at| now - *at > BACK_OFF)),
         }

@@ -19,7 +19,7 @@ impl Persistence {
     pub(super) fn cancel_background_save(&mut self) {
         let running = self.saves.running.as_ref();
         if running.is_some_and(|running| running.reason == Reason::Background) {
-            self.give_up_snapshot();
+            self.cancel_snapshot();
         }
     }
 }
@@ -33,11 +33,11 @@ impl Handler<SaveFlushed> for PersistenceActor {
             && !matches!(running.reason, Reason::Rewrite(_))
         {
             running.is_superseded = true;
-            me.break_snapshot_off();
+            me.interrupt_snapshot();
         }
         if let Some(files) = &me.snapshot_files {
-            let tell = ctx.address().recipient();
-            files.do_send(WriteEmptySnapshot { snapshot, tell });
+            let reply_to = ctx.address().recipient();
+            files.do_send(WriteEmptySnapshot { snapshot, reply_to });
         }
     }
 }
@@ -47,7 +47,7 @@ impl Handler<EmptySnapshotWritten> for PersistenceActor {
 
     fn handle(&mut self, written: EmptySnapshotWritten, _: &mut Context<Self>) {
         let me = self.state();
-        let mut state = me.node.saving.lock();
+        let mut state = me.node.persistence.lock();
         // After a failure the save is retried, and writes are refused meanwhile, as after any other snapshot.
         state.snapshot.has_failed = written.outcome.is_err();
         state.snapshot.ended = Some(Instant::now());
@@ -59,6 +59,6 @@ impl Handler<EmptySnapshotWritten> for PersistenceActor {
             Ok(()) => info!("DB saved on disk"),
             Err(error) => error!(%error, "Error trying to save the DB after FLUSHALL"),
         }
-        me.refuse_or_not();
+        me.update_write_refusal();
     }
 }

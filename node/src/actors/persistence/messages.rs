@@ -4,8 +4,8 @@ use std::io;
 use std::path::PathBuf;
 
 use actix::{Message, Recipient};
-use almandine_engine::node::orders::{EmptySnapshot, FileOrder};
-use almandine_storage::aof::{Beginning, LogError};
+use almandine_engine::node::effects::{EmptySnapshot, PersistenceRequest};
+use almandine_storage::aof::{LogError, StartPosition};
 
 use crate::actors::shard::messages::Undone;
 
@@ -17,7 +17,7 @@ pub struct WritePending;
 /// A persistence operation. Sent by command handlers, which have validated it, and by `ConfigActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct CarryOut(pub FileOrder);
+pub struct Execute(pub PersistenceRequest);
 
 /// FLUSHALL has run with save points set: replace the snapshot file. Sent by the shard.
 #[derive(Debug, Message)]
@@ -37,12 +37,12 @@ pub struct EmptySnapshotWritten {
 /// Cancels any running snapshot and saves a final one for the shutdown. Sent by `NodeActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct SaveForEnd(pub Recipient<SavedForEnd>);
+pub struct FinalSave(pub Recipient<FinalSaveDone>);
 
 /// The reply to [`FinalSave`]: whether the snapshot is on disk. A failure has been logged.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct SavedForEnd(pub bool);
+pub struct FinalSaveDone(pub bool);
 
 /// Writes and fsyncs the rest of the journal after appends have stopped. Sent by `NodeActor`, which waits for the
 /// reply.
@@ -68,7 +68,7 @@ pub struct Synced {
     /// The written offset when the fsync started.
     pub offset: u64,
     /// Identifies the set of files that was fsynced.
-    pub replaced: u64,
+    pub file_epoch: u64,
     pub outcome: Result<(), LogError>,
 }
 
@@ -91,7 +91,7 @@ pub struct Replace {
     /// The snapshot file, which is renamed.
     pub base: PathBuf,
     /// The journal position that follows the snapshot.
-    pub beginning: Beginning,
+    pub start: StartPosition,
 }
 
 /// Like [`Suspend`], but only if the files can be rewound to `offset`; replies whether they can. Sent by

@@ -37,13 +37,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler};
-use almandine_catalog::params::{Demand, Fsync, Params};
-use almandine_engine::journal::Taken;
-use almandine_engine::node::saving::LogState;
-use almandine_engine::node::{Cause, Node};
-use almandine_engine::shard::loading::Recovered;
+use almandine_catalog::params::{AofDurability, Fsync, Params};
+use almandine_engine::journal::AofChunk;
+use almandine_engine::node::persistence::AofState;
+use almandine_engine::node::{Node, PersistenceFailure};
+use almandine_engine::shard::loader::Recovered;
 use almandine_engine::stats::process;
-use almandine_storage::aof::{Beginning, Log, LogError, Manifest, Rewrite};
+use almandine_storage::aof::{Log, LogError, Manifest, Rewrite, StartPosition};
 use almandine_storage::disk::RealDisk;
 use tracing::{error, info, warn};
 
@@ -54,17 +54,17 @@ use self::snapshot_file::SnapshotFileActor;
 use self::sync::{Sync, SyncActor};
 use super::exit_guard::{Child, ExitGuard};
 use super::shard::ShardActor;
-use crate::actors::gate::Gates;
+use crate::actors::reply_gate::ReplyGates;
 
 /// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 1024;
 /// The fsync interval for `appendfsync everysec`.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// The retry interval while the disk is full.
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long replies wait while the disk is full. A brief shortage goes unnoticed, and every client gets a reply within
 /// a second.
-const PATIENCE: Duration = Duration::from_millis(500);
+const DISK_FULL_GRACE: Duration = Duration::from_millis(500);
 
 /// Writes the AOF and schedules snapshots.
 pub struct PersistenceActor {
@@ -76,31 +76,31 @@ pub struct PersistenceActor {
 /// The open files and the operations in progress.
 struct Persistence {
     node: Arc<Node>,
-    gates: Arc<Gates>,
-    log: Option<Log<RealDisk>>,
+    gates: Arc<ReplyGates>,
+    aof: Option<Log<RealDisk>>,
     syncer: Option<Addr<SyncActor>>,
     /// Taken from the journal and not written yet.
     buffer: Vec<u8>,
     /// The journal offset at the end of `buffer`.
     buffer_end: u64,
     /// When writes started to fail for lack of disk space.
-    stuck: Option<Instant>,
+    disk_full_since: Option<Instant>,
     is_syncing: bool,
     saves: Saves,
     /// A rewrite whose new incremental file has been opened.
     rewrite: Option<Rewrite>,
     /// The client that is waiting for BACKUP SEAL.
-    sealing: Option<u64>,
+    sealing_client: Option<u64>,
     shard: Addr<ShardActor>,
     snapshot_files: Option<Addr<SnapshotFileActor>>,
     /// Whether all files are about to be replaced.
     is_suspended: bool,
     /// A replacement that is waiting for disk space.
-    replacing: Option<Replace>,
+    pending_replace: Option<Replace>,
     /// Incremented when the files are replaced or truncated, so that stale fsync results are ignored.
-    replaced: u64,
+    file_epoch: u64,
     /// The journal's count of replication ID changes when the manifest was last updated.
-    terms: Option<u64>,
+    saved_term_changes: Option<u64>,
     sync_thread: Arbiter,
     snapshot_thread: Arbiter,
     /// The time of the last slow append, if it was recent.
@@ -113,55 +113,59 @@ impl PersistenceActor {
     /// If `appendonly` was turned on during loading, no AOF holds the loaded keys; a rewrite creates it later.
     pub fn new(
         node: Arc<Node>,
-        gates: Arc<Gates>,
-        found: Recovered,
+        gates: Arc<ReplyGates>,
+        loaded: Recovered,
         shard: Addr<ShardActor>,
         exit_guard: ExitGuard,
     ) -> Result<Self, LogError> {
-        let (params, offset, db) = (node.params(), node.journal.offset(), found.db);
-        let mut log = match found.appendonly && params.appendonly {
-            true => Some(open(&params, found.manifest, Beginning { offset, db })?),
+        let (params, offset, db) = (node.params(), node.journal.offset(), loaded.db);
+        let mut aof = match loaded.appendonly && params.appendonly {
+            true => Some(open(
+                &params,
+                loaded.manifest,
+                StartPosition { offset, db },
+            )?),
             false => None,
         };
-        let terms = match &mut log {
-            Some(log) => replace::first_terms(&node, log)?,
+        let saved_term_changes = match &mut aof {
+            Some(aof) => replace::save_initial_terms(&node, aof)?,
             None => None,
         };
-        if let Some(log) = &log
-            && let Err(error) = replace::recall(&node, log)
+        if let Some(aof) = &aof
+            && let Err(error) = replace::restore_backlog(&node, aof)
         {
-            warn!(%error, "the end of the append-only file cannot be read again for replicas");
+            warn!(%error, "Cannot restore the replication backlog from the AOF");
         }
-        if log.is_none()
+        if aof.is_none()
             && let Err(error) = backlog::restore(&node)
         {
             warn!(%error, "Cannot restore the replication backlog");
         }
-        node.journal.set_written(log.is_some());
-        let size = log.as_ref().map(Log::size);
-        node.saving.lock().log = size.map(|size| LogState {
+        node.journal.set_aof_enabled(aof.is_some());
+        let size = aof.as_ref().map(Log::size);
+        node.persistence.lock().aof = size.map(|size| AofState {
             size,
             base_size: size,
-            is_stuck: false,
+            is_disk_full: false,
         });
         let state = Persistence {
             node,
             gates,
-            log,
+            aof,
             syncer: None,
             buffer: Vec::new(),
             buffer_end: 0,
-            stuck: None,
+            disk_full_since: None,
             is_syncing: false,
             saves: Saves::default(),
             rewrite: None,
-            sealing: None,
+            sealing_client: None,
             shard,
             snapshot_files: None,
             is_suspended: false,
-            replacing: None,
-            replaced: 0,
-            terms,
+            pending_replace: None,
+            file_epoch: 0,
+            saved_term_changes,
             sync_thread: Arbiter::new(),
             snapshot_thread: Arbiter::new(),
             slow_at: None,
@@ -181,17 +185,17 @@ impl PersistenceActor {
         // A panic here exits the process.
         self.state
             .lock()
-            .expect("nobody has panicked amid an append")
+            .expect("no thread has panicked during an append")
     }
 }
 
 impl Persistence {
-    fn write_down(&mut self) {
-        self.node.journal.answer_call();
+    fn write_pending(&mut self) {
+        self.node.journal.clear_writer_wakeup();
         if self.is_suspended {
             return;
         }
-        if !self.note_terms() {
+        if !self.save_terms() {
             return;
         }
         while self.write_next() {}
@@ -202,104 +206,108 @@ impl Persistence {
     fn write_next(&mut self) -> bool {
         if self.buffer.is_empty() {
             match self.node.journal.take_unwritten(&mut self.buffer) {
-                Taken::Bytes(end) => self.buffer_end = end,
-                Taken::Cut(beginning) => {
-                    self.begin_increment(beginning);
-                    return self.note_terms();
+                AofChunk::Bytes(end) => self.buffer_end = end,
+                AofChunk::Rotate(start) => {
+                    self.rotate(start);
+                    return self.save_terms();
                 }
             }
         }
         if self.buffer.is_empty() {
-            self.go_on();
+            self.clear_disk_full();
             return false;
         }
         self.write_buffer()
     }
 
     /// Refuses new writes because the disk is full. The pending data is retried later.
-    fn rest(&mut self, error: &std::io::Error) {
-        let since = *self.stuck.get_or_insert_with(|| {
-            warn!(%error, "the append-only file cannot be written: writes are refused until it can");
+    fn on_disk_full(&mut self, error: &std::io::Error) {
+        let since = *self.disk_full_since.get_or_insert_with(|| {
+            warn!(%error, "Cannot write to the AOF; refusing writes until it recovers");
             Instant::now()
         });
         self.node.journal.close_retired_files();
-        let reason = format!("MISCONF Errors writing to the AOF file: {}", cause(error));
-        self.node.refuse_writes(Cause::Log, Some(reason));
-        self.show_log();
-        if since.elapsed() > PATIENCE {
-            self.node.journal.set_stuck(true);
-            self.gates.tell();
+        let reason = format!(
+            "MISCONF Errors writing to the AOF file: {}",
+            os_error_text(error)
+        );
+        self.node
+            .set_write_error(PersistenceFailure::Aof, Some(reason));
+        self.publish_aof_status();
+        if since.elapsed() > DISK_FULL_GRACE {
+            self.node.journal.set_disk_full(true);
+            self.gates.notify();
         }
     }
 
-    fn go_on(&mut self) {
-        if self.stuck.take().is_some() {
-            info!("the append-only file can be written again");
-            self.node.journal.set_stuck(false);
-            self.node.refuse_writes(Cause::Log, None);
+    fn clear_disk_full(&mut self) {
+        if self.disk_full_since.take().is_some() {
+            info!("AOF writes have recovered");
+            self.node.journal.set_disk_full(false);
+            self.node.set_write_error(PersistenceFailure::Aof, None);
             // A rewrite that failed for lack of space may be retried immediately.
-            self.node.saving.lock().rewrite.failures = 0;
-            self.show_log();
+            self.node.persistence.lock().rewrite.consecutive_failures = 0;
+            self.publish_aof_status();
         }
     }
 
     /// Appends the buffer to the AOF. Returns `false` if the disk is full; the rest is retried later.
     fn write_buffer(&mut self) -> bool {
-        let Some(log) = &mut self.log else {
+        let Some(aof) = &mut self.aof else {
             self.buffer.clear();
             return true;
         };
-        let began = Instant::now();
-        let written = log
+        let started = Instant::now();
+        let written = aof
             .append(&self.buffer)
-            .unwrap_or_else(|error| give_up(&error));
+            .unwrap_or_else(|error| fatal(&error));
         let appended = written.as_ref().err().map(|full| full.appended);
         self.buffer.drain(..appended.unwrap_or(self.buffer.len()));
-        let is_synced = self.node.params().durability() == Demand::Synced;
-        if is_synced && let Err(error) = log.sync() {
-            give_up(&error);
+        let is_synced = self.node.params().durability() == AofDurability::Synced;
+        if is_synced && let Err(error) = aof.sync() {
+            fatal(&error);
         }
-        self.note_append(began);
+        self.record_append(started);
         self.advance(self.buffer_end - self.buffer.len() as u64, is_synced);
         if let Err(full) = written {
-            self.rest(&full.error);
+            self.on_disk_full(&full.error);
             return false;
         }
-        self.go_on();
-        self.show_log();
+        self.clear_disk_full();
+        self.publish_aof_status();
         true
     }
 
     /// Publishes the AOF's size and status for INFO.
-    fn show_log(&self) {
-        let Some(log) = &self.log else { return };
-        if let Some(shown) = &mut self.node.saving.lock().log {
-            (shown.size, shown.is_stuck) = (log.size(), self.stuck.is_some());
+    fn publish_aof_status(&self) {
+        let Some(aof) = &self.aof else { return };
+        if let Some(status) = &mut self.node.persistence.lock().aof {
+            (status.size, status.is_disk_full) = (aof.size(), self.disk_full_since.is_some());
         }
     }
 
     fn advance(&self, offset: u64, is_synced: bool) {
         self.node.journal.advance(offset, is_synced);
-        self.gates.tell();
+        self.gates.notify();
     }
 
-    fn begin_sync(&mut self) {
+    fn start_fsync(&mut self) {
         let (written, synced) = self.node.journal.watermarks();
         let params = self.node.params();
-        let rests = params.no_appendfsync_on_rewrite && self.saves.running.is_some();
-        let is_wanted = params.appendfsync == Fsync::EverySecond && !rests;
+        let is_deferred = params.no_appendfsync_on_rewrite && self.saves.running.is_some();
+        let is_wanted = params.appendfsync == Fsync::EverySecond && !is_deferred;
         if self.is_syncing || written == synced || !is_wanted {
             return;
         }
-        let (Some(log), Some(actor)) = (&self.log, &self.syncer) else {
+        let (Some(aof), Some(actor)) = (&self.aof, &self.syncer) else {
             return;
         };
-        let syncer = log.syncer();
+        let syncer = aof.syncer();
         self.is_syncing = true;
         actor.do_send(Sync {
             syncer,
             offset: written,
-            replaced: self.replaced,
+            file_epoch: self.file_epoch,
         });
     }
 }
@@ -308,18 +316,18 @@ impl Persistence {
 /// loaded.
 fn open(
     params: &Params,
-    found: Option<Manifest>,
-    end: Beginning,
+    loaded: Option<Manifest>,
+    end: StartPosition,
 ) -> Result<Log<RealDisk>, LogError> {
     let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
-    if let Some(found) = &found {
-        Log::begin_with(&RealDisk, dir, name, found, Path::new(&params.dbfilename))?;
+    if let Some(loaded) = &loaded {
+        Log::import_snapshot(&RealDisk, dir, name, loaded, Path::new(&params.dbfilename))?;
     }
-    Log::open(&RealDisk, dir, name, found, end)
+    Log::open(&RealDisk, dir, name, loaded, end)
 }
 
 /// Formats an OS error without its number, as Redis does.
-fn cause(error: &std::io::Error) -> String {
+fn os_error_text(error: &std::io::Error) -> String {
     let text = error.to_string();
     match text.split_once(" (os error ") {
         Some((cause, _)) => cause.to_owned(),
@@ -328,14 +336,14 @@ fn cause(error: &std::io::Error) -> String {
 }
 
 /// Returns the underlying cause of an AOF error.
-fn reason(error: &LogError) -> Option<String> {
+fn source_text(error: &LogError) -> Option<String> {
     std::error::Error::source(error).map(ToString::to_string)
 }
 
 /// Exits the process. The contents of the AOF are unknown, so no further write may be acknowledged.
-fn give_up(error: &LogError) -> ! {
-    let cause = reason(error);
-    error!(%error, cause, "the append-only file is lost: the node stops");
+fn fatal(error: &LogError) -> ! {
+    let cause = source_text(error);
+    error!(%error, cause, "Unrecoverable AOF error; exiting");
     std::process::exit(1);
 }
 
@@ -343,16 +351,16 @@ impl PersistenceActor {
     /// Starts the snapshots that are due, and retries a write that found the disk full.
     fn tick(&mut self, ctx: &mut Context<Self>) {
         let mut me = self.state();
-        me.look_after_files();
-        if me.stuck.is_some() {
+        me.run_due_jobs();
+        if me.disk_full_since.is_some() {
             me.replace();
-            me.write_down();
+            me.write_pending();
         }
         ctx.run_later(
-            if me.stuck.is_some() {
-                RETRY
+            if me.disk_full_since.is_some() {
+                RETRY_INTERVAL
             } else {
-                saves::LOOK
+                saves::CHECK_INTERVAL
             },
             Self::tick,
         );
@@ -365,26 +373,26 @@ impl Actor for PersistenceActor {
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(MAILBOX);
         // On a CPU shared with a shard, not preempting it lets each write cover many clients instead of one.
-        process::preempt_nobody();
+        process::disable_wakeup_preemption();
         let me = &mut *self.state();
-        let tell = ctx.address().recipient();
+        let reply_to = ctx.address().recipient();
         let thread = me.sync_thread.handle();
         let guard = || ExitGuard::new(Child::Persistence, self.exit_guard.parent().clone());
         let syncer = SyncActor {
-            tell,
+            reply_to,
             _exit_guard: guard(),
         };
         me.syncer = Some(SyncActor::start_in_arbiter(&thread, |_| syncer));
-        let (shard, tell) = (me.shard.clone(), ctx.address().recipient());
+        let (shard, reply_to) = (me.shard.clone(), ctx.address().recipient());
         let thread = me.snapshot_thread.handle();
         let (node, guard) = (me.node.clone(), guard());
-        let files = move |_: &mut Context<_>| SnapshotFileActor::new(node, shard, tell, guard);
+        let files = move |_: &mut Context<_>| SnapshotFileActor::new(node, shard, reply_to, guard);
         me.snapshot_files = Some(SnapshotFileActor::start_in_arbiter(&thread, files));
-        ctx.run_later(saves::LOOK, Self::tick);
-        ctx.run_interval(SYNC_INTERVAL, |me, _| me.state().begin_sync());
+        ctx.run_later(saves::CHECK_INTERVAL, Self::tick);
+        ctx.run_interval(SYNC_INTERVAL, |me, _| me.state().start_fsync());
 
         // Writes may have been journalled before this actor could be notified.
-        me.write_down();
+        me.write_pending();
     }
 }
 
@@ -392,7 +400,7 @@ impl Handler<WritePending> for PersistenceActor {
     type Result = ();
 
     fn handle(&mut self, _: WritePending, _: &mut Context<Self>) {
-        self.state().write_down();
+        self.state().write_pending();
     }
 }
 
@@ -400,18 +408,18 @@ impl Persistence {
     /// Applies parameter changes, which may alter the fsync policy or enable or disable the AOF.
     fn reconfigure(&mut self) {
         let params = self.node.params();
-        if params.durability() == Demand::Synced
-            && let Some(log) = &mut self.log
+        if params.durability() == AofDurability::Synced
+            && let Some(aof) = &mut self.aof
         {
-            if let Err(error) = log.sync() {
-                give_up(&error);
+            if let Err(error) = aof.sync() {
+                fatal(&error);
             }
             let (written, _) = self.node.journal.watermarks();
             self.node.journal.advance(written, true);
         }
-        self.look_after_files();
-        self.refuse_or_not();
-        self.gates.tell();
+        self.run_due_jobs();
+        self.update_write_refusal();
+        self.gates.notify();
     }
 }
 
@@ -420,21 +428,21 @@ impl Handler<Finish> for PersistenceActor {
 
     fn handle(&mut self, _: Finish, _: &mut Context<Self>) {
         let me = &mut *self.state();
-        me.write_down();
-        if let Some(log) = &mut me.log {
+        me.write_pending();
+        if let Some(aof) = &mut me.aof {
             info!("Calling fsync() on the AOF file.");
-            if let Err(error) = log.sync() {
-                give_up(&error);
+            if let Err(error) = aof.sync() {
+                fatal(&error);
             }
         }
-        if me.log.is_none()
+        if me.aof.is_none()
             && let Err(error) = backlog::save(&me.node)
         {
             warn!(%error, "Cannot save the replication backlog");
         }
-        if me.is_backed_up() {
-            me.fail_backup("the node ends");
-            me.release_log();
+        if me.backup_needs_aof() {
+            me.fail_backup("the node is shutting down");
+            me.release_aof();
         }
         me.remove_temporary();
     }
@@ -448,9 +456,9 @@ impl Handler<Synced> for PersistenceActor {
         me.is_syncing = false;
         match synced.outcome {
             // The fsync was for files that have since been replaced.
-            _ if synced.replaced != me.replaced => {}
+            _ if synced.file_epoch != me.file_epoch => {}
             Ok(()) => me.advance(synced.offset, true),
-            Err(error) => give_up(&error),
+            Err(error) => fatal(&error),
         }
     }
 }

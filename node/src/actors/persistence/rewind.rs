@@ -6,34 +6,35 @@ use actix::{Context, Handler};
 
 use super::messages::{SuspendForRewind, Truncate};
 use super::rewrite::remove_history;
-use super::{Persistence, PersistenceActor, give_up, replace};
+use super::{Persistence, PersistenceActor, fatal, replace};
 use crate::actors::shard::messages::Undone;
 
 impl Persistence {
     fn can_rewind(&self, offset: u64, undone: Undone) -> bool {
-        let Some(log) = &self.log else {
+        let Some(aof) = &self.aof else {
             return undone == Undone::Heartbeats;
         };
-        let is_ready = self.has_base() && self.node.params().appendonly && self.stuck.is_none();
-        let path = log.increment_at(offset).map(|it| log.path_of(it));
+        let is_ready =
+            self.has_base() && self.node.params().appendonly && self.disk_full_since.is_none();
+        let path = aof.increment_at(offset).map(|it| aof.path_of(it));
         // A sealed backup shares its increments by hard links.
-        let is_own = path.is_some_and(|path| path.metadata().is_ok_and(|it| it.nlink() == 1));
-        is_ready && is_own && !self.is_backed_up() && !self.is_suspended
+        let is_unshared = path.is_some_and(|path| path.metadata().is_ok_and(|it| it.nlink() == 1));
+        is_ready && is_unshared && !self.backup_needs_aof() && !self.is_suspended
     }
 }
 
 impl Handler<SuspendForRewind> for PersistenceActor {
     type Result = bool;
 
-    fn handle(&mut self, order: SuspendForRewind, _: &mut Context<Self>) -> bool {
+    fn handle(&mut self, request: SuspendForRewind, _: &mut Context<Self>) -> bool {
         let me = &mut *self.state();
-        me.write_down();
-        if !me.can_rewind(order.offset, order.undone) {
+        me.write_pending();
+        if !me.can_rewind(request.offset, request.undone) {
             return false;
         }
         if me.rewrite.take().is_some() {
             // Its base would be newer than the offset.
-            me.give_up_snapshot();
+            me.cancel_snapshot();
         }
         me.is_suspended = true;
         true
@@ -45,16 +46,16 @@ impl Handler<Truncate> for PersistenceActor {
 
     fn handle(&mut self, Truncate { offset }: Truncate, _: &mut Context<Self>) {
         let me = &mut *self.state();
-        me.replaced += 1;
-        if let Some(log) = &mut me.log {
-            if let Err(error) = log.truncate(offset) {
-                give_up(&error);
+        me.file_epoch += 1;
+        if let Some(aof) = &mut me.aof {
+            if let Err(error) = aof.truncate(offset) {
+                fatal(&error);
             }
-            remove_history(log);
+            remove_history(aof);
         }
-        replace::show_files(&me.node, me.log.as_ref());
-        me.show_log();
+        replace::publish_files(&me.node, me.aof.as_ref());
+        me.publish_aof_status();
         me.is_suspended = false;
-        me.write_down();
+        me.write_pending();
     }
 }

@@ -10,248 +10,249 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use almandine_engine::node::Cause;
-use almandine_engine::node::file_locks::{BACKUP_LOG_NAME, DataFile};
-use almandine_engine::node::saving::{Job, LogState};
+use almandine_engine::node::PersistenceFailure;
+use almandine_engine::node::file_locks::{BACKUP_AOF_NAME, DataFile};
+use almandine_engine::node::persistence::{AofState, Job};
 use almandine_engine::shard::snapshot::Purpose;
-use almandine_storage::aof::{BaseForm, Beginning, Log, LogError, Rewrite, temporary_base};
+use almandine_storage::aof::{BaseFormat, Log, LogError, Rewrite, StartPosition, temporary_base};
 use almandine_storage::disk::{Disk, RealDisk};
 use tracing::{error, info, warn};
 
-use super::replace::show_files;
+use super::replace::publish_files;
 use super::saves::Reason;
 use super::snapshot_file::WriteSnapshot;
-use super::{Persistence, give_up, reason};
+use super::{Persistence, fatal, source_text};
 
 /// Consecutive failures after which automatic rewrites back off, starting at one minute.
 const FAILURES_MAX: u64 = 3;
 /// The delay before retrying a failed attempt to create the AOF.
 const RETRY: Duration = Duration::from_secs(5);
 /// The longest backoff between automatic rewrites.
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
+const BACKOFF_MAX: Duration = Duration::from_secs(3600);
 
 impl Persistence {
     /// Builds the snapshot request for a new base.
-    pub(super) fn base_order(&self, id: u64, form: BaseForm) -> io::Result<WriteSnapshot> {
+    pub(super) fn base_request(&self, id: u64, form: BaseFormat) -> io::Result<WriteSnapshot> {
         let params = self.node.params();
         let dir = Path::new(&params.appenddirname);
-        RealDisk.make_dir(dir)?;
+        RealDisk.create_dir(dir)?;
         Ok(WriteSnapshot {
             id,
             purpose: Purpose::Base(form),
             temporary: temporary_base(dir, &params.appendfilename),
             name: None,
-            syncs_by_steps: params.aof_rewrite_incremental_fsync,
+            incremental_fsync: params.aof_rewrite_incremental_fsync,
         })
     }
 
-    pub(super) fn base_form(&self) -> BaseForm {
+    pub(super) fn base_form(&self) -> BaseFormat {
         match self.node.params().aof_use_rdb_preamble {
-            true => BaseForm::Rdb,
-            false => BaseForm::Requests,
+            true => BaseFormat::Rdb,
+            false => BaseFormat::Requests,
         }
     }
 
     /// Returns whether the AOF has grown enough for an automatic rewrite.
     pub(super) fn has_grown(&self) -> bool {
         let params = self.node.params();
-        let Some(log) = self.log.as_ref().filter(|_| self.stuck.is_none()) else {
+        let Some(aof) = self.aof.as_ref().filter(|_| self.disk_full_since.is_none()) else {
             return false;
         };
-        let (size, percentage) = (log.size(), u64::from(params.auto_aof_rewrite_percentage));
+        let (size, percentage) = (aof.size(), u64::from(params.auto_aof_rewrite_percentage));
         if percentage == 0 || size < params.auto_aof_rewrite_min_size.max(1) {
             return false;
         }
-        let state = self.node.saving.lock();
-        let base = state.log.map_or(0, |log| log.base_size).max(1);
+        let state = self.node.persistence.lock();
+        let base = state.aof.map_or(0, |aof| aof.base_size).max(1);
         let growth = u128::from(size) * 100 / u128::from(base);
-        growth >= u128::from(percentage) + 100 && !pauses(&state.rewrite)
+        growth >= u128::from(percentage) + 100 && !is_backing_off(&state.rewrite)
     }
 
     /// Switches to a new incremental file when the writer reaches a rotation point in the journal.
-    pub(super) fn begin_increment(&mut self, beginning: Beginning) {
-        if let Some(client) = self.sealing.take() {
-            return self.seal(beginning, client);
+    pub(super) fn rotate(&mut self, start: StartPosition) {
+        if let Some(client) = self.sealing_client.take() {
+            return self.seal(start, client);
         }
         let running = self.saves.running.as_ref();
-        let running = running.filter(|running| !running.is_given_up);
+        let running = running.filter(|running| !running.is_cancelled);
         let running = running.map(|running| (running.reason, running.temporary.clone()));
         let Some((Reason::Rewrite(form), temporary)) = running else {
             // The rewrite was cancelled before this point.
-            return self.without_new_log();
+            return self.unmark_missing_aof();
         };
-        let begun = match &mut self.log {
-            Some(log) => {
-                if let Err(error) = log.sync() {
-                    give_up(&error);
+        let started = match &mut self.aof {
+            Some(aof) => {
+                if let Err(error) = aof.sync() {
+                    fatal(&error);
                 }
-                log.begin_rewrite(beginning, form)
+                aof.begin_rewrite(start, form)
             }
-            None => self.open_anew(beginning, form),
+            None => self.create_aof(start, form),
         };
-        match begun {
+        match started {
             Ok(mut rewrite) => {
                 // The snapshot was named before it was known whether this AOF is a temporary one for a backup.
                 rewrite.temporary = temporary;
                 self.rewrite = Some(rewrite);
-                show_files(&self.node, self.log.as_ref());
+                publish_files(&self.node, self.aof.as_ref());
             }
-            Err(error) if error.is_final() => give_up(&error),
+            Err(error) if error.is_fatal() => fatal(&error),
             Err(error) => {
-                let cause = reason(&error);
-                error!(%error, cause, "the append-only file cannot be written anew");
-                self.without_new_log();
-                self.break_snapshot_off();
+                let cause = source_text(&error);
+                error!(%error, cause, "Cannot start the AOF rewrite");
+                self.unmark_missing_aof();
+                self.interrupt_snapshot();
             }
         }
     }
 
-    fn open_anew(&mut self, beginning: Beginning, form: BaseForm) -> Result<Rewrite, LogError> {
+    fn create_aof(&mut self, start: StartPosition, form: BaseFormat) -> Result<Rewrite, LogError> {
         let params = self.node.params();
         let dir = PathBuf::from(&params.appenddirname);
-        let name = self.log_name(&params);
-        let file = match name == BACKUP_LOG_NAME {
-            true => DataFile::BackupLog,
-            false => DataFile::Log,
+        let name = self.aof_name(&params);
+        let file = match name == BACKUP_AOF_NAME {
+            true => DataFile::BackupAof,
+            false => DataFile::Aof,
         };
         let locked = self.node.file_locks.acquire(file, &params);
         locked.map_err(|error| LogError::Io("lock", dir.join(&name), io::Error::other(error)))?;
-        let (log, rewrite) = Log::begin_anew(&RealDisk, &dir, &name, beginning, form)?;
-        self.log = Some(log);
+        let (aof, rewrite) = Log::start_fresh(&RealDisk, &dir, &name, start, form)?;
+        self.aof = Some(aof);
         // The new manifest has no replication IDs yet.
-        self.terms = None;
+        self.saved_term_changes = None;
         Ok(rewrite)
     }
 
     /// Completes or fails a rewrite once its snapshot has finished.
-    pub(super) fn base_ended(&mut self, outcome: io::Result<u64>) {
+    pub(super) fn on_base_written(&mut self, outcome: io::Result<u64>) {
         if let Err(error) = outcome {
             return self.rewrite_failed(&error);
         }
-        let (Some(rewrite), Some(log)) = (self.rewrite.take(), &mut self.log) else {
-            return self.rewrite_failed(&io::Error::other("no increment could be begun"));
+        let (Some(rewrite), Some(aof)) = (self.rewrite.take(), &mut self.aof) else {
+            return self.rewrite_failed(&io::Error::other("cannot open a new incremental file"));
         };
-        if let Err(error) = log.finish_rewrite(&rewrite) {
-            if error.is_final() {
-                give_up(&error);
+        if let Err(error) = aof.finish_rewrite(&rewrite) {
+            if error.is_fatal() {
+                fatal(&error);
             }
-            let said = format!("{error}: {}", reason(&error).unwrap_or_default());
-            return self.rewrite_failed(&io::Error::other(said));
+            let message = format!("{error}: {}", source_text(&error).unwrap_or_default());
+            return self.rewrite_failed(&io::Error::other(message));
         }
-        let size = log.size();
-        remove_history(log);
-        show_files(&self.node, self.log.as_ref());
-        self.keep_base();
-        let mut state = self.node.saving.lock();
-        state.rewrite.end(true);
-        state.log = Some(LogState {
+        let size = aof.size();
+        remove_history(aof);
+        publish_files(&self.node, self.aof.as_ref());
+        self.link_base();
+        let mut state = self.node.persistence.lock();
+        state.rewrite.finish(true);
+        state.aof = Some(AofState {
             size,
             base_size: size,
-            is_stuck: self.stuck.is_some(),
+            is_disk_full: self.disk_full_since.is_some(),
         });
         drop(state);
         info!(bytes = size, "Background AOF rewrite finished successfully");
-        self.follow_appendonly();
+        self.apply_appendonly();
     }
 
     pub(super) fn rewrite_failed(&mut self, error: &io::Error) {
         error!(%error, "Background AOF rewrite terminated with error");
         self.fail_backup(&error.to_string());
-        self.node.saving.lock().rewrite.end(false);
-        self.forget_rewrite();
+        self.node.persistence.lock().rewrite.finish(false);
+        self.abandon_rewrite();
     }
 
     /// Cleans up after a rewrite that produced no base. Its incremental file remains part of an existing AOF.
-    pub(super) fn forget_rewrite(&mut self) {
-        self.fail_backup("its snapshot was given up");
+    pub(super) fn abandon_rewrite(&mut self) {
+        self.fail_backup("the snapshot was cancelled");
         self.rewrite = None;
         if !self.has_base() {
             // The writes since the rotation have no base.
-            self.log = None;
-            self.remove_borrowed_files();
+            self.aof = None;
+            self.remove_temporary_aof();
         }
-        show_files(&self.node, self.log.as_ref());
-        self.without_new_log();
-        self.gates.tell();
+        publish_files(&self.node, self.aof.as_ref());
+        self.unmark_missing_aof();
+        self.gates.notify();
     }
 
-    fn without_new_log(&self) {
-        if self.log.is_none() {
-            self.node.journal.set_written(false);
+    fn unmark_missing_aof(&self) {
+        if self.aof.is_none() {
+            self.node.journal.set_aof_enabled(false);
         }
     }
 
     /// Returns whether the AOF is complete. One that is enabled at run time is complete only after its first rewrite.
     pub(super) fn has_base(&self) -> bool {
-        self.node.saving.lock().log.is_some()
+        self.node.persistence.lock().aof.is_some()
     }
 
     /// Returns whether the AOF is enabled but missing, and an attempt to create it is due.
-    pub(super) fn wants_log(&self) -> bool {
-        let state = self.node.saving.lock();
+    pub(super) fn needs_aof(&self) -> bool {
+        let state = self.node.persistence.lock();
         let may_try = |ended: Instant| ended.elapsed() > RETRY;
-        let is_missing = state.log.is_none() && self.node.params().appendonly;
-        is_missing && (state.rewrite.failures == 0 || state.rewrite.ended.is_none_or(may_try))
+        let is_missing = state.aof.is_none() && self.node.params().appendonly;
+        is_missing
+            && (state.rewrite.consecutive_failures == 0 || state.rewrite.ended.is_none_or(may_try))
     }
 
     /// Closes the AOF if `appendonly` has been turned off. Called before any snapshot starts, because the notification
     /// goes through `ConfigActor` and the client's next command may overtake it.
-    pub(super) fn follow_appendonly(&mut self) {
+    pub(super) fn apply_appendonly(&mut self) {
         if self.node.params().appendonly {
-            if self.has_borrowed_log() {
-                self.fail_backup("appendonly was switched on meanwhile");
-                self.release_log();
+            if self.has_temporary_aof() {
+                self.fail_backup("appendonly was enabled during the backup");
+                self.release_aof();
             }
-        } else if self.has_base() && !self.is_backed_up() {
-            self.release_log();
+        } else if self.has_base() && !self.backup_needs_aof() {
+            self.release_aof();
         }
     }
 
     /// Flushes and closes the AOF, leaving its files on disk.
-    pub(super) fn end_log(&mut self) {
-        self.write_down();
-        if let Some(log) = &mut self.log
-            && let Err(error) = log.sync()
+    pub(super) fn close_aof(&mut self) {
+        self.write_pending();
+        if let Some(aof) = &mut self.aof
+            && let Err(error) = aof.sync()
         {
-            give_up(&error);
+            fatal(&error);
         }
-        if self.stuck.take().is_some() {
-            warn!("what the disk had no room for is not in the append-only file, which ends");
+        if self.disk_full_since.take().is_some() {
+            warn!("Closing the AOF without the writes that did not fit on the disk");
             self.buffer.clear();
-            self.node.journal.set_stuck(false);
-            self.node.refuse_writes(Cause::Log, None);
+            self.node.journal.set_disk_full(false);
+            self.node.set_write_error(PersistenceFailure::Aof, None);
         }
         let running = self.saves.running.as_ref();
         if running.is_some_and(|running| matches!(running.reason, Reason::Rewrite(_))) {
-            self.give_up_snapshot();
+            self.cancel_snapshot();
         }
-        info!("the append-only file ends");
+        info!("AOF closed");
         self.rewrite = None;
-        self.log = None;
-        show_files(&self.node, None);
-        self.node.saving.lock().log = None;
-        self.node.journal.set_written(false);
-        self.gates.tell();
+        self.aof = None;
+        publish_files(&self.node, None);
+        self.node.persistence.lock().aof = None;
+        self.node.journal.set_aof_enabled(false);
+        self.gates.notify();
     }
 }
 
 /// Removes obsolete AOF files. A failure is retried after the next rewrite.
-pub(super) fn remove_history(log: &mut Log<RealDisk>) {
-    if let Err(error) = log.remove_history() {
-        if error.is_final() {
-            give_up(&error);
+pub(super) fn remove_history(aof: &mut Log<RealDisk>) {
+    if let Err(error) = aof.remove_history() {
+        if error.is_fatal() {
+            fatal(&error);
         }
-        let cause = reason(&error);
-        warn!(%error, cause, "files that do not count any more remain");
+        let cause = source_text(&error);
+        warn!(%error, cause, "Cannot remove obsolete AOF files");
     }
 }
 
 /// Returns whether rewrites are backing off after repeated failures: 1, 2, 4, ... minutes, as in Redis.
-fn pauses(rewrite: &Job) -> bool {
-    let Some(beyond) = rewrite.failures.checked_sub(FAILURES_MAX) else {
+fn is_backing_off(rewrite: &Job) -> bool {
+    let Some(beyond) = rewrite.consecutive_failures.checked_sub(FAILURES_MAX) else {
         return false;
     };
     let minutes = 1_u64 << beyond.min(6);
-    let pause = Duration::from_secs(60 * minutes).min(PAUSE_MAX);
-    rewrite.ended.is_some_and(|ended| ended.elapsed() < pause)
+    let delay = Duration::from_secs(60 * minutes).min(BACKOFF_MAX);
+    rewrite.ended.is_some_and(|ended| ended.elapsed() < delay)
 }

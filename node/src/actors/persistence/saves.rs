@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use actix::{Context, Handler, Recipient};
 use almandine_catalog::params::Params;
-use almandine_engine::node::Cause;
-use almandine_engine::node::orders::FileOrder;
+use almandine_engine::node::PersistenceFailure;
+use almandine_engine::node::effects::PersistenceRequest;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::shard::snapshot::Purpose;
-use almandine_storage::aof::BaseForm;
+use almandine_storage::aof::BaseFormat;
 use almandine_storage::disk::{Disk, RealDisk};
 use tracing::{error, info};
 
-use super::messages::{CarryOut, SaveForEnd, SavedForEnd, SnapshotWritten};
+use super::messages::{Execute, FinalSave, FinalSaveDone, SnapshotWritten};
 use super::snapshot_file::{CancelSnapshotFile, WriteSnapshot};
 use super::{Persistence, PersistenceActor};
-use crate::actors::shard::messages::{AnswerWaiter, ReloadLog};
+use crate::actors::shard::messages::{ReloadAof, UnblockClient};
 
 /// The interval between checks of save points and AOF growth.
-pub(super) const LOOK: Duration = Duration::from_millis(250);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Redis's error for writes after a failed snapshot.
 const MISCONF: &str = "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. \
@@ -35,7 +35,7 @@ pub(super) struct Saves {
     /// Clients that wait for a snapshot while another is being taken.
     waiting: VecDeque<u64>,
     /// The actor that is waiting for the final snapshot at shutdown.
-    end: Option<Recipient<SavedForEnd>>,
+    final_save: Option<Recipient<FinalSaveDone>>,
 }
 
 /// A snapshot that is being taken.
@@ -43,7 +43,7 @@ pub(super) struct Running {
     pub(super) id: u64,
     pub(super) reason: Reason,
     pub(super) temporary: PathBuf,
-    pub(super) is_given_up: bool,
+    pub(super) is_cancelled: bool,
     /// Whether FLUSHALL has written the snapshot file since this one was requested.
     pub(super) is_superseded: bool,
     /// Whether the snapshot was started for a backup, even one that has since been aborted.
@@ -55,8 +55,8 @@ pub(super) struct Running {
 pub(super) enum Reason {
     Background,
     Client(u64),
-    End,
-    Rewrite(BaseForm),
+    Shutdown,
+    Rewrite(BaseFormat),
 }
 
 /// Returns the name under which a snapshot is written until it is complete. It contains `dbfilename`, because processes in different
@@ -67,42 +67,42 @@ pub(super) fn temporary_snapshot(params: &Params) -> PathBuf {
 
 impl Persistence {
     /// Starts any backup, rewrite or save that is due. Called every [`CHECK_INTERVAL`].
-    pub(super) fn look_after_files(&mut self) {
-        self.follow_appendonly();
+    pub(super) fn run_due_jobs(&mut self) {
+        self.apply_appendonly();
         self.remove_old_backup();
-        if !self.misses_replica() {
+        if !self.has_absent_replica() {
             self.node.journal.close_retired_files();
         }
-        if self.saves.running.is_some() || self.begin_backup() {
+        if self.saves.running.is_some() || self.start_backup() {
             return;
         }
-        let (rewrites, saves, is_backed_up) = {
-            let state = self.node.saving.lock();
-            let is_backed_up = state.backup.needs_log();
+        let (rewrites, saves, backup_needs_aof) = {
+            let state = self.node.persistence.lock();
+            let backup_needs_aof = state.backup.needs_aof();
             (
                 state.rewrite.is_scheduled,
                 state.snapshot.is_scheduled,
-                is_backed_up,
+                backup_needs_aof,
             )
         };
         let params = self.node.params();
         // Automatic snapshots wait for the dataset, because the shard would refuse them.
         let has_data = !self.node.lacks_dataset();
-        let is_log_due = has_data && (self.wants_log() || self.has_grown());
-        if !is_backed_up && (rewrites || is_log_due) {
-            self.begin_snapshot(Reason::Rewrite(self.base_form()));
+        let is_rewrite_due = has_data && (self.needs_aof() || self.has_grown());
+        if !backup_needs_aof && (rewrites || is_rewrite_due) {
+            self.start_snapshot(Reason::Rewrite(self.base_form()));
         } else if saves {
-            self.begin_snapshot(Reason::Background);
-        } else if has_data && self.node.saving.is_due(&params.save, now_ms()) {
-            info!("a save point is reached. Saving...");
-            self.begin_snapshot(Reason::Background);
+            self.start_snapshot(Reason::Background);
+        } else if has_data && self.node.persistence.is_due(&params.save, now_ms()) {
+            info!("Save point reached. Saving...");
+            self.start_snapshot(Reason::Background);
         }
     }
 
     /// Returns whether a disconnected replica may need the incremental files that a rewrite has removed. They are kept
     /// open only if so: the kernel frees them before it closes the sockets of a killed process, which delays the
     /// failover.
-    fn misses_replica(&self) -> bool {
+    fn has_absent_replica(&self) -> bool {
         let replication = &self.node.replication;
         let view = self.node.cluster.as_ref().map(|it| it.cluster_view());
         let is_complete = view.is_some_and(|view| {
@@ -110,17 +110,17 @@ impl Persistence {
             let members = shard.map_or(0, |it| view.topology.replicas(it).count());
             replication.is_replica() || replication.replicas().len() >= members
         });
-        replication.expects_return() && !is_complete
+        replication.expects_reconnect() && !is_complete
     }
 
-    pub(super) fn begin_snapshot(&mut self, reason: Reason) {
+    pub(super) fn start_snapshot(&mut self, reason: Reason) {
         let Some(files) = self.snapshot_files.clone() else {
             return;
         };
-        let (id, params) = (self.node.next_snapshot(), self.node.params());
-        let order = match reason {
-            Reason::Rewrite(form) => match self.base_order(id, form) {
-                Ok(order) => order,
+        let (id, params) = (self.node.next_snapshot_id(), self.node.params());
+        let request = match reason {
+            Reason::Rewrite(form) => match self.base_request(id, form) {
+                Ok(request) => request,
                 Err(error) => return self.rewrite_failed(&error),
             },
             _ => WriteSnapshot {
@@ -128,42 +128,42 @@ impl Persistence {
                 purpose: Purpose::File,
                 temporary: temporary_snapshot(&params),
                 name: Some(PathBuf::from(&params.dbfilename)),
-                syncs_by_steps: params.rdb_save_incremental_fsync,
+                incremental_fsync: params.rdb_save_incremental_fsync,
             },
         };
-        let mut state = self.node.saving.lock();
+        let mut state = self.node.persistence.lock();
         match reason {
-            Reason::Rewrite(_) => state.rewrite.begin(),
-            _ => state.snapshot.begin(),
+            Reason::Rewrite(_) => state.rewrite.start(),
+            _ => state.snapshot.start(),
         }
         drop(state);
         match reason {
             Reason::Background => info!("Background saving started"),
             Reason::Rewrite(_) => info!("Background append only file rewriting started"),
-            Reason::End => info!("Saving the final RDB snapshot before exiting."),
+            Reason::Shutdown => info!("Saving the final RDB snapshot before exiting."),
             Reason::Client(_) => {}
         }
         self.saves.running = Some(Running {
             id,
             reason,
-            temporary: order.temporary.clone(),
-            is_given_up: false,
+            temporary: request.temporary.clone(),
+            is_cancelled: false,
             is_superseded: false,
             is_for_backup: false,
         });
-        files.do_send(order);
+        files.do_send(request);
     }
 
     /// Cancels the running snapshot without counting it as a failure.
-    pub(super) fn give_up_snapshot(&mut self) {
+    pub(super) fn cancel_snapshot(&mut self) {
         if let Some(running) = &mut self.saves.running {
-            running.is_given_up = true;
+            running.is_cancelled = true;
         }
-        self.break_snapshot_off();
+        self.interrupt_snapshot();
     }
 
     /// Makes `SnapshotFileActor` stop writing the running snapshot.
-    pub(super) fn break_snapshot_off(&self) {
+    pub(super) fn interrupt_snapshot(&self) {
         if let (Some(running), Some(files)) = (&self.saves.running, &self.snapshot_files) {
             files.do_send(CancelSnapshotFile(running.id));
         }
@@ -172,13 +172,13 @@ impl Persistence {
     /// Removes the running snapshot's temporary file at shutdown, even if it is still being written.
     pub(super) fn remove_temporary(&mut self) {
         if let Some(running) = self.saves.running.take() {
-            info!("There is a snapshot being written. It is given up.");
+            info!("Discarding the snapshot in progress");
             // The file may not exist yet, or may have been renamed.
             let _ = RealDisk.remove(&running.temporary);
         }
     }
 
-    fn snapshot_ended(
+    fn on_snapshot_done(
         &mut self,
         reason: Reason,
         outcome: Result<u64, std::io::Error>,
@@ -186,8 +186,8 @@ impl Persistence {
     ) {
         let is_done = outcome.is_ok();
         {
-            let mut state = self.node.saving.lock();
-            state.snapshot.end(is_done);
+            let mut state = self.node.persistence.lock();
+            state.snapshot.finish(is_done);
             if is_done {
                 (state.saved_ms, state.saved_changes) = (now_ms(), changes);
             }
@@ -200,15 +200,15 @@ impl Persistence {
             (Err(error), Reason::Background) => error!(%error, "Background saving error"),
             (Err(error), _) => error!(%error, "Error trying to save the DB"),
         }
-        self.refuse_or_not();
+        self.update_write_refusal();
         match reason {
-            Reason::Client(client) => self.shard.do_send(AnswerWaiter {
+            Reason::Client(client) => self.shard.do_send(UnblockClient {
                 client,
-                answer: if is_done { b"+OK\r\n" } else { b"-ERR\r\n" },
+                reply: if is_done { b"+OK\r\n" } else { b"-ERR\r\n" },
             }),
-            Reason::End => {
-                if let Some(end) = self.saves.end.take() {
-                    end.do_send(SavedForEnd(is_done));
+            Reason::Shutdown => {
+                if let Some(final_save) = self.saves.final_save.take() {
+                    final_save.do_send(FinalSaveDone(is_done));
                 }
             }
             Reason::Background | Reason::Rewrite(_) => {}
@@ -216,56 +216,57 @@ impl Persistence {
     }
 
     /// Refuses or allows writes according to the last snapshot's result and `stop-writes-on-bgsave-error`.
-    pub(super) fn refuse_or_not(&self) {
+    pub(super) fn update_write_refusal(&self) {
         let params = self.node.params();
-        let has_failed = self.node.saving.lock().snapshot.has_failed;
+        let has_failed = self.node.persistence.lock().snapshot.has_failed;
         let refuses = has_failed && params.stop_writes_on_bgsave_error && !params.save.is_empty();
         let reason = refuses.then(|| MISCONF.to_owned());
-        self.node.refuse_writes(Cause::Snapshot, reason);
+        self.node
+            .set_write_error(PersistenceFailure::Snapshot, reason);
     }
 }
 
-impl Handler<CarryOut> for PersistenceActor {
+impl Handler<Execute> for PersistenceActor {
     type Result = ();
 
-    fn handle(&mut self, CarryOut(order): CarryOut, _: &mut Context<Self>) {
+    fn handle(&mut self, Execute(request): Execute, _: &mut Context<Self>) {
         let me = &mut *self.state();
-        match order {
-            FileOrder::Reconfigure => me.reconfigure(),
-            FileOrder::Reload { client } => {
-                me.write_down();
-                me.shard.do_send(ReloadLog { client });
+        match request {
+            PersistenceRequest::Reconfigure => me.reconfigure(),
+            PersistenceRequest::Reload { client } => {
+                me.write_pending();
+                me.shard.do_send(ReloadAof { client });
             }
-            FileOrder::CancelBackgroundSave => me.cancel_background_save(),
-            FileOrder::BeginBackup => me.look_after_files(),
-            FileOrder::SealBackup { client } => me.begin_sealing(client),
-            FileOrder::RemoveBackup { client } => me.remove_backup(client),
-            FileOrder::Save { client } if me.saves.running.is_some() => {
+            PersistenceRequest::CancelBackgroundSave => me.cancel_background_save(),
+            PersistenceRequest::StartBackup => me.run_due_jobs(),
+            PersistenceRequest::SealBackup { client } => me.start_sealing(client),
+            PersistenceRequest::RemoveBackup { client } => me.remove_backup(client),
+            PersistenceRequest::Save { client } if me.saves.running.is_some() => {
                 me.saves.waiting.push_back(client);
             }
-            FileOrder::Save { client } => me.begin_snapshot(Reason::Client(client)),
+            PersistenceRequest::Save { client } => me.start_snapshot(Reason::Client(client)),
             // Scheduled work starts once no other snapshot is running.
-            FileOrder::SaveInBackground => {
-                me.node.saving.lock().snapshot.is_scheduled = true;
-                me.look_after_files();
+            PersistenceRequest::SaveInBackground => {
+                me.node.persistence.lock().snapshot.is_scheduled = true;
+                me.run_due_jobs();
             }
-            FileOrder::Rewrite => {
-                me.node.saving.lock().rewrite.is_scheduled = true;
-                me.look_after_files();
+            PersistenceRequest::Rewrite => {
+                me.node.persistence.lock().rewrite.is_scheduled = true;
+                me.run_due_jobs();
             }
         }
     }
 }
 
-impl Handler<SaveForEnd> for PersistenceActor {
+impl Handler<FinalSave> for PersistenceActor {
     type Result = ();
 
-    fn handle(&mut self, SaveForEnd(tell): SaveForEnd, _: &mut Context<Self>) {
+    fn handle(&mut self, FinalSave(reply_to): FinalSave, _: &mut Context<Self>) {
         let me = &mut *self.state();
-        me.saves.end = Some(tell);
+        me.saves.final_save = Some(reply_to);
         match me.saves.running {
-            Some(_) => me.give_up_snapshot(),
-            None => me.begin_snapshot(Reason::End),
+            Some(_) => me.cancel_snapshot(),
+            None => me.start_snapshot(Reason::Shutdown),
         }
     }
 }
@@ -282,7 +283,7 @@ impl Handler<SnapshotWritten> for PersistenceActor {
         } = message;
         if outcome.is_ok() {
             // Without writes since a rewrite started, its incremental file has not been opened yet.
-            me.write_down();
+            me.write_pending();
         }
         let Some(running) = me.saves.running.take_if(|running| running.id == id) else {
             return;
@@ -290,31 +291,31 @@ impl Handler<SnapshotWritten> for PersistenceActor {
         match running.reason {
             // SAVE and SHUTDOWN start over, below.
             Reason::Client(client) if running.is_superseded => me.saves.waiting.push_front(client),
-            Reason::Background | Reason::End if running.is_superseded => {
-                me.node.saving.lock().snapshot.began = None;
+            Reason::Background | Reason::Shutdown if running.is_superseded => {
+                me.node.persistence.lock().snapshot.started = None;
             }
             // Cancelled by a shutdown or FLUSHALL, which is not a failure.
-            Reason::Background if running.is_given_up && outcome.is_err() => {
-                me.node.saving.lock().snapshot.began = None;
+            Reason::Background if running.is_cancelled && outcome.is_err() => {
+                me.node.persistence.lock().snapshot.started = None;
             }
-            Reason::Rewrite(_) if running.is_given_up => {
+            Reason::Rewrite(_) if running.is_cancelled => {
                 // The file exists only if it was completed before the cancellation arrived.
                 let _ = RealDisk.remove(&running.temporary);
-                me.node.saving.lock().rewrite.began = None;
-                me.forget_rewrite();
+                me.node.persistence.lock().rewrite.started = None;
+                me.abandon_rewrite();
             }
-            Reason::Rewrite(_) => me.base_ended(outcome),
-            reason => me.snapshot_ended(reason, outcome, changes),
+            Reason::Rewrite(_) => me.on_base_written(outcome),
+            reason => me.on_snapshot_done(reason, outcome, changes),
         }
         if me.saves.running.is_some() {
             return;
         }
-        if me.saves.end.is_some() {
-            me.begin_snapshot(Reason::End);
+        if me.saves.final_save.is_some() {
+            me.start_snapshot(Reason::Shutdown);
         } else if let Some(client) = me.saves.waiting.pop_front() {
-            me.begin_snapshot(Reason::Client(client));
+            me.start_snapshot(Reason::Client(client));
         } else {
-            me.look_after_files();
+            me.run_due_jobs();
         }
     }
 }

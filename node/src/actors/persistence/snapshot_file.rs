@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, Recipient};
 use almandine_engine::node::Node;
+use almandine_engine::node::effects::EmptySnapshot;
 use almandine_engine::node::file_locks::DataFile;
-use almandine_engine::node::orders::EmptySnapshot;
 use almandine_engine::shard::snapshot::Purpose;
 use almandine_storage::disk::{Disk, DiskDir, DiskFile, RealDisk, parent};
 use tracing::warn;
@@ -23,7 +23,7 @@ use super::write_behind::WriteBehind;
 use crate::actors::exit_guard::ExitGuard;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{
-    AbortSnapshot, SnapshotPart, SnapshotPiece, SnapshotTaken, TakeSnapshot,
+    AbortSnapshot, SnapshotAck, SnapshotPart, SnapshotPiece, TakeSnapshot,
 };
 
 /// Mailbox capacity. Applies to `send` but not to `do_send`.
@@ -39,7 +39,7 @@ pub(super) struct WriteSnapshot {
     pub(super) temporary: PathBuf,
     /// The final path, or `None` if the sender renames the file.
     pub(super) name: Option<PathBuf>,
-    pub(super) syncs_by_steps: bool,
+    pub(super) incremental_fsync: bool,
 }
 
 /// Cancels a snapshot. Sent by `PersistenceActor`, which still receives a [`SnapshotWritten`].
@@ -53,22 +53,22 @@ pub(super) struct CancelSnapshotFile(pub(super) u64);
 #[rtype(result = "()")]
 pub(super) struct WriteEmptySnapshot {
     pub(super) snapshot: EmptySnapshot,
-    pub(super) tell: Recipient<EmptySnapshotWritten>,
+    pub(super) reply_to: Recipient<EmptySnapshotWritten>,
 }
 
 /// Writes one snapshot file at a time.
 pub(super) struct SnapshotFileActor {
     node: Arc<Node>,
     shard: Addr<ShardActor>,
-    tell: Recipient<SnapshotWritten>,
+    reply_to: Recipient<SnapshotWritten>,
     current: Option<Current>,
     _exit_guard: ExitGuard,
 }
 
 struct Current {
-    order: WriteSnapshot,
+    request: WriteSnapshot,
     file: File,
-    behind: WriteBehind,
+    write_behind: WriteBehind,
     size: u64,
     /// The keyspace change count at the start of the snapshot.
     changes: u64,
@@ -78,24 +78,24 @@ impl SnapshotFileActor {
     pub(super) fn new(
         node: Arc<Node>,
         shard: Addr<ShardActor>,
-        tell: Recipient<SnapshotWritten>,
+        reply_to: Recipient<SnapshotWritten>,
         exit_guard: ExitGuard,
     ) -> Self {
         SnapshotFileActor {
             node,
             shard,
-            tell,
+            reply_to,
             current: None,
             _exit_guard: exit_guard,
         }
     }
 
-    fn answer(&self, id: u64, outcome: io::Result<(u64, u64)>) {
+    fn reply(&self, id: u64, outcome: io::Result<(u64, u64)>) {
         let (outcome, changes) = match outcome {
             Ok((size, changes)) => (Ok(size), changes),
             Err(error) => (Err(error), 0),
         };
-        self.tell.do_send(SnapshotWritten {
+        self.reply_to.do_send(SnapshotWritten {
             id,
             outcome,
             changes,
@@ -106,22 +106,24 @@ impl SnapshotFileActor {
         let Some(current) = self.current.take() else {
             return;
         };
-        let id = current.order.id;
+        let id = current.request.id;
         self.shard.do_send(AbortSnapshot { id });
-        if let Err(error) = RealDisk.remove(&current.order.temporary) {
-            warn!(%error, file = %current.order.temporary.display(), "a file that is not whole remains");
+        if let Err(error) = RealDisk.remove(&current.request.temporary) {
+            warn!(%error, file = %current.request.temporary.display(), "Cannot remove an incomplete snapshot file");
         }
-        self.answer(id, Err(error));
+        self.reply(id, Err(error));
     }
 
-    fn take(&mut self, bytes: &[u8]) -> io::Result<()> {
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let Some(current) = &mut self.current else {
             return Ok(());
         };
         DiskFile::write_all(&current.file, bytes)?;
         current.size += bytes.len() as u64;
-        match current.order.syncs_by_steps {
-            true => current.behind.grown(&mut current.file, current.size),
+        match current.request.incremental_fsync {
+            true => current
+                .write_behind
+                .advance(&mut current.file, current.size),
             false => Ok(()),
         }
     }
@@ -131,8 +133,8 @@ impl SnapshotFileActor {
             return Ok(());
         };
         current.file.sync()?;
-        match &current.order.name {
-            Some(name) => rename_durably(&current.order.temporary, name),
+        match &current.request.name {
+            Some(name) => rename_durably(&current.request.temporary, name),
             None => Ok(()),
         }
     }
@@ -145,7 +147,7 @@ impl SnapshotFileActor {
         RealDisk.create(temporary)
     }
 
-    fn write_at_once(&self, bytes: &[u8]) -> io::Result<()> {
+    fn write_complete(&self, bytes: &[u8]) -> io::Result<()> {
         let params = self.node.params();
         let temporary = temporary_snapshot(&params);
         let file = self.create_locked(&temporary)?;
@@ -163,16 +165,16 @@ impl SnapshotFileActor {
 fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     let dir = RealDisk.open_dir(parent(to))?;
     RealDisk.rename(from, to)?;
-    dir.sync_names()
+    dir.sync_entries()
 }
 
 impl Handler<WriteEmptySnapshot> for SnapshotFileActor {
     type Result = ();
 
-    fn handle(&mut self, order: WriteEmptySnapshot, _: &mut Context<Self>) {
-        let WriteEmptySnapshot { snapshot, tell } = order;
-        let outcome = self.write_at_once(&snapshot.file);
-        tell.do_send(EmptySnapshotWritten { snapshot, outcome });
+    fn handle(&mut self, request: WriteEmptySnapshot, _: &mut Context<Self>) {
+        let WriteEmptySnapshot { snapshot, reply_to } = request;
+        let outcome = self.write_complete(&snapshot.file);
+        reply_to.do_send(EmptySnapshotWritten { snapshot, outcome });
     }
 }
 
@@ -187,25 +189,25 @@ impl Actor for SnapshotFileActor {
 impl Handler<WriteSnapshot> for SnapshotFileActor {
     type Result = ();
 
-    fn handle(&mut self, order: WriteSnapshot, ctx: &mut Context<Self>) {
-        let id = order.id;
-        let created = match order.name {
-            Some(_) => self.create_locked(&order.temporary),
-            None => RealDisk.create(&order.temporary),
+    fn handle(&mut self, request: WriteSnapshot, ctx: &mut Context<Self>) {
+        let id = request.id;
+        let created = match request.name {
+            Some(_) => self.create_locked(&request.temporary),
+            None => RealDisk.create(&request.temporary),
         };
         let file = match created {
             Ok(file) => file,
-            Err(error) => return self.answer(id, Err(error)),
+            Err(error) => return self.reply(id, Err(error)),
         };
         self.shard.do_send(TakeSnapshot {
             id,
-            purpose: order.purpose,
+            purpose: request.purpose,
             to: ctx.address().recipient(),
         });
         self.current = Some(Current {
-            order,
+            request,
             file,
-            behind: WriteBehind::default(),
+            write_behind: WriteBehind::default(),
             size: 0,
             changes: 0,
         });
@@ -217,18 +219,21 @@ impl Handler<SnapshotPart> for SnapshotFileActor {
 
     fn handle(&mut self, SnapshotPart { id, piece }: SnapshotPart, _: &mut Context<Self>) {
         let current = self.current.as_mut();
-        let Some(current) = current.filter(|current| current.order.id == id) else {
+        let Some(current) = current.filter(|current| current.request.id == id) else {
             return;
         };
         let outcome = match piece {
-            SnapshotPiece::Begun { changes, .. } => {
+            SnapshotPiece::Started {
+                change_count: changes,
+                ..
+            } => {
                 current.changes = changes;
                 Ok(())
             }
             SnapshotPiece::Bytes(bytes) => {
-                let outcome = self.take(&bytes);
+                let outcome = self.append(&bytes);
                 let bytes = bytes.len();
-                self.shard.do_send(SnapshotTaken { id, bytes });
+                self.shard.do_send(SnapshotAck { id, bytes });
                 outcome
             }
             SnapshotPiece::Ended => {
@@ -236,7 +241,7 @@ impl Handler<SnapshotPart> for SnapshotFileActor {
                 let outcome = self.finish();
                 if outcome.is_ok() {
                     self.current = None;
-                    self.answer(id, Ok(done));
+                    self.reply(id, Ok(done));
                 }
                 outcome
             }
@@ -254,8 +259,8 @@ impl Handler<CancelSnapshotFile> for SnapshotFileActor {
 
     fn handle(&mut self, CancelSnapshotFile(id): CancelSnapshotFile, _: &mut Context<Self>) {
         let current = self.current.as_ref();
-        if current.is_some_and(|current| current.order.id == id) {
-            self.fail(io::Error::other("it was given up"));
+        if current.is_some_and(|current| current.request.id == id) {
+            self.fail(io::Error::other("the snapshot was cancelled"));
         }
     }
 }

@@ -19,12 +19,12 @@ pub(super) struct Sync {
     /// The written offset when the message was sent.
     pub(super) offset: u64,
     /// Identifies the current set of files.
-    pub(super) replaced: u64,
+    pub(super) file_epoch: u64,
 }
 
 /// Runs background fsyncs.
 pub(super) struct SyncActor {
-    pub(super) tell: Recipient<Synced>,
+    pub(super) reply_to: Recipient<Synced>,
     pub(super) _exit_guard: ExitGuard,
 }
 
@@ -39,12 +39,12 @@ impl Handler<Sync> for SyncActor {
         let Sync {
             syncer,
             offset,
-            replaced,
+            file_epoch,
         } = sync;
         let outcome = syncer.sync();
-        self.tell.do_send(Synced {
+        self.reply_to.do_send(Synced {
             offset,
-            replaced,
+            file_epoch,
             outcome,
         });
     }

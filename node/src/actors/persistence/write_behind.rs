@@ -11,7 +11,7 @@
 
 #![cfg_attr(
     target_os = "linux",
-    expect(unsafe_code, reason = "a system call that no library offers")
+    expect(unsafe_code, reason = "sync_file_range has no safe wrapper")
 )]
 
 use std::fs::File;
@@ -29,7 +29,7 @@ pub(super) struct WriteBehind {
     /// Writeback has completed up to this offset.
     done: u64,
     /// Writeback has started up to this offset.
-    given: u64,
+    submitted: u64,
 }
 
 impl WriteBehind {
@@ -37,20 +37,20 @@ impl WriteBehind {
     ///
     /// # Errors
     /// Fails if writeback fails.
-    pub(super) fn grown(&mut self, file: &mut File, size: u64) -> io::Result<()> {
-        if size - self.given < STEP {
+    pub(super) fn advance(&mut self, file: &mut File, size: u64) -> io::Result<()> {
+        if size - self.submitted < STEP {
             return Ok(());
         }
-        write_out(file, self.done, self.given, Until::Done)?;
-        write_out(file, self.given, size, Until::Begun)?;
-        (self.done, self.given) = (self.given, size);
+        write_out(file, self.done, self.submitted, Until::Done)?;
+        write_out(file, self.submitted, size, Until::Started)?;
+        (self.done, self.submitted) = (self.submitted, size);
         Ok(())
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Until {
-    Begun,
+    Started,
     Done,
 }
 
@@ -63,7 +63,7 @@ fn write_out(file: &mut File, from: u64, to: u64, until: Until) -> io::Result<()
     let range = i64::try_from(from).and_then(|from| Ok((from, i64::try_from(to)? - from)));
     let (from, length) = range.map_err(io::Error::other)?;
     let flags = match until {
-        Until::Begun => libc::SYNC_FILE_RANGE_WRITE,
+        Until::Started => libc::SYNC_FILE_RANGE_WRITE,
         Until::Done => {
             libc::SYNC_FILE_RANGE_WAIT_BEFORE
                 | libc::SYNC_FILE_RANGE_WRITE
@@ -83,7 +83,7 @@ fn write_out(file: &mut File, from: u64, to: u64, until: Until) -> io::Result<()
 #[cfg(not(target_os = "linux"))]
 fn write_out(file: &mut File, _: u64, _: u64, until: Until) -> io::Result<()> {
     match until {
-        Until::Begun => file.sync_data(),
+        Until::Started => file.sync_data(),
         Until::Done => Ok(()),
     }
 }
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_given_to_the_disk_step_by_step_and_is_whole() {
+    fn writes_back_in_steps() {
         let path = std::env::temp_dir().join(format!("write-behind-{}", std::process::id()));
         let mut file = File::create(&path).expect("a file");
         let mut behind = WriteBehind::default();
@@ -104,8 +104,8 @@ mod tests {
         for _ in 0..10 {
             file.write_all(&part).expect("written");
             size += part.len() as u64;
-            behind.grown(&mut file, size).expect("given");
-            seen.push((behind.done >> 10, behind.given >> 10));
+            behind.advance(&mut file, size).expect("given");
+            seen.push((behind.done >> 10, behind.submitted >> 10));
         }
         let expected = [(0, 0), (0, 512), (512, 1024)]
             .map(|step| [step; 4])

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::queue::Queue;
 use super::records;
 use crate::actors::bus::codec::{BODY_MAX, Kind};
-use crate::actors::bus::messages::{DialOnce, Parcel};
+use crate::actors::bus::messages::{DialOnce, Payload};
 use crate::actors::bus::relay::PostToEarlier;
 
 /// At most 5,000 messages or 10 MB a second, in bursts of [`BURST`].
@@ -18,13 +18,13 @@ const PER_MESSAGE: Duration = Duration::from_micros(200);
 const PER_BYTE: Duration = Duration::from_nanos(100);
 const BURST: Duration = Duration::from_millis(5);
 /// How long the link may take to come up.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns when the queue is idle or the link is lost. The caller then finds out whether the node has been upgraded.
 pub(super) async fn send(queue: &Queue, target: &DialOnce) -> io::Result<()> {
-    let (cluster, began) = (queue.links.cluster(), Instant::now());
+    let (cluster, started) = (queue.links.cluster(), Instant::now());
     while !post(queue, target, None).await? {
-        if began.elapsed() > CONNECT {
+        if started.elapsed() > CONNECT_TIMEOUT {
             return Err(io::ErrorKind::NotConnected.into());
         }
         sleep(BURST).await;
@@ -47,7 +47,7 @@ pub(super) async fn send(queue: &Queue, target: &DialOnce) -> io::Result<()> {
             .to_bytes();
             // The bus drops and counts a larger one.
             pause += PER_MESSAGE + PER_BYTE * frame.len().min(BODY_MAX) as u32;
-            if !post(queue, target, Some(Parcel::new(Kind::Member, frame))).await? {
+            if !post(queue, target, Some(Payload::new(Kind::Member, frame))).await? {
                 queue.fail(left, &"the link is down");
                 return Ok(());
             }
@@ -61,7 +61,7 @@ pub(super) async fn send(queue: &Queue, target: &DialOnce) -> io::Result<()> {
 }
 
 /// Returns whether the node is linked and still runs the earlier release.
-async fn post(queue: &Queue, target: &DialOnce, frame: Option<Parcel>) -> io::Result<bool> {
+async fn post(queue: &Queue, target: &DialOnce, frame: Option<Payload>) -> io::Result<bool> {
     let to = target.clone();
     queue
         .links

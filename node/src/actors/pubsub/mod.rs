@@ -135,7 +135,7 @@ impl Handler<Incoming> for PubSubActor {
         let (peer, links) = (NodeId::new(incoming.peer()), self.links.clone());
         let task = actix_rt::spawn(async move {
             let Err(error) = receiver::run(incoming, &links).await;
-            debug!(peer = %peer.short(), %error, "A pub/sub connection has ended");
+            debug!(peer = %peer.short(), %error, "Pub/sub connection closed");
         });
         self.receivers.retain(|_, task| !task.is_finished());
         // The rest of the previous connection would arrive out of order, and the sender has counted it as dropped.

@@ -20,7 +20,7 @@ use crate::actors::bus::messages::DialOnce;
 /// Bytes that are kept for a node that is down, in case the next attempt reaches it.
 const DOWN_MAX: usize = 1 << 20;
 /// A connection is closed after this long without a message.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Queue {
     peer: NodeId,
@@ -87,7 +87,7 @@ impl Queue {
         state.bytes -= records.len();
         self.links
             .cluster()
-            .heard()
+            .observations()
             .traffic
             .add(Direction::To, "publish", count);
         Some((records, count))
@@ -97,7 +97,7 @@ impl Queue {
     pub(super) async fn wait(&self) -> bool {
         let is_empty = || self.state.borrow().batches.is_empty();
         while is_empty()
-            && tokio::time::timeout(IDLE, self.filled.notified())
+            && tokio::time::timeout(IDLE_TIMEOUT, self.filled.notified())
                 .await
                 .is_ok()
         {}
@@ -133,7 +133,7 @@ impl Queue {
                 .cluster_view()
                 .topology
                 .label(self.peer);
-            info!(%node, dropped, "Pub/sub messages reach a node again");
+            info!(%node, dropped, "Resumed pub/sub delivery to a node");
         }
     }
 

@@ -44,7 +44,7 @@ async fn deliver(
         let count = messages.len() as u64;
         links
             .cluster()
-            .heard()
+            .observations()
             .traffic
             .add(Direction::From, "publish", count);
         if let Some(shard) = links.shard.get() {

@@ -8,13 +8,13 @@ use std::io;
 
 use almandine_cluster::frame::Publish;
 
-const HEADER: usize = 17;
+const HEADER_LEN: usize = 17;
 
 pub(super) fn encode(messages: &[Publish]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(
         messages
             .iter()
-            .map(|it| HEADER + it.channel.len() + it.message.len())
+            .map(|it| HEADER_LEN + it.channel.len() + it.message.len())
             .sum(),
     );
     for Publish {
@@ -35,7 +35,7 @@ pub(super) fn encode(messages: &[Publish]) -> Vec<u8> {
 /// Returns the complete messages at the start of `bytes`, and their length. A channel or message may have `length_max` bytes.
 pub(super) fn decode(bytes: &[u8], length_max: u64) -> io::Result<(Vec<Publish>, usize)> {
     let (mut messages, mut rest) = (Vec::new(), bytes);
-    while let Some((header, body)) = rest.split_first_chunk::<HEADER>() {
+    while let Some((header, body)) = rest.split_first_chunk::<HEADER_LEN>() {
         let length = |at: usize| {
             header[at..at + 8]
                 .iter()
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_decodes_wherever_it_is_cut_and_damage_stays_in_bounds() {
+    fn decodes_split_and_corrupt_streams() {
         for seed in 0..500 {
             let mut rng = Rng::new(seed);
             let messages: Vec<Publish> = (0..5)
@@ -94,12 +94,12 @@ mod tests {
                 })
                 .collect();
             let mut bytes = encode(&messages);
-            let cut = rng.below(bytes.len());
-            let (mut decoded, used) = decode(&bytes[..cut], 40).unwrap();
+            let split = rng.below(bytes.len());
+            let (mut decoded, used) = decode(&bytes[..split], 40).unwrap();
             decoded.extend(decode(&bytes[used..], 40).unwrap().0);
             assert_eq!(decoded, messages, "seed {seed}");
 
-            bytes[cut] = rng.bits() as u8;
+            bytes[split] = rng.bits() as u8;
             if let Ok((decoded, used)) = decode(&bytes, 40) {
                 assert_eq!(encode(&decoded), bytes[..used], "seed {seed}");
             }

@@ -13,11 +13,11 @@ use super::queue::Queue;
 use crate::actors::bus::relay::{Reader, Writer};
 
 /// The maximum frame size in bytes.
-const FRAME: usize = 256 << 10;
+const FRAME_MAX: usize = 256 << 10;
 /// How long a node that takes no data may hold up publishers, unless `cluster-node-timeout` is longer.
-const STALL: Duration = Duration::from_secs(5);
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a failed connection.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Message counts for the current connection.
 #[derive(Default)]
@@ -35,13 +35,13 @@ pub(super) async fn run(queue: Rc<Queue>) {
                 counts.sent.get().saturating_sub(counts.acknowledged.get()),
                 &error,
             );
-            sleep(RETRY).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 }
 
 fn stall_timeout(queue: &Queue) -> Duration {
-    STALL.max(Duration::from_millis(
+    STALL_TIMEOUT.max(Duration::from_millis(
         queue.links.node.params().cluster_node_timeout.max_ms(),
     ))
 }
@@ -75,8 +75,8 @@ async fn send(mut writer: Writer, queue: &Queue, counts: &Counts) -> io::Result<
         let mut frame = Vec::new();
         while let Some((records, count)) = queue.pop() {
             counts.sent.set(counts.sent.get() + count);
-            for part in records.chunks(FRAME) {
-                if frame.len() + part.len() > FRAME {
+            for part in records.chunks(FRAME_MAX) {
+                if frame.len() + part.len() > FRAME_MAX {
                     write(&mut writer, std::mem::take(&mut frame), queue).await?;
                 }
                 frame.extend_from_slice(part);

@@ -3,14 +3,14 @@
 use std::io;
 
 /// Runs `work` on the runtime's pool for blocking calls.
-pub(super) async fn elsewhere<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await?
 }
 
 /// Drops open files on that pool: closing a large unlinked file frees its blocks. During shutdown they are dropped here.
-pub(super) fn close_elsewhere(files: impl Send + 'static) {
+pub(super) fn close_in_background(files: impl Send + 'static) {
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         runtime.spawn_blocking(move || drop(files));
     }

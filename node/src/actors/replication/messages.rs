@@ -1,7 +1,7 @@
 //! Messages that `ReplicationActor` accepts.
 
 use actix::Message;
-use almandine_engine::node::orders::Migrate;
+use almandine_engine::node::effects::Migrate;
 
 /// The node has a different primary, or none. Sent by the shard after it has changed the role.
 #[derive(Debug, Clone, Copy, Message)]
@@ -12,12 +12,12 @@ pub struct RoleChanged;
 /// `PrimaryLinkActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct TermBegan;
+pub struct TermStarted;
 
 /// Requests acknowledgements from the replicas. Sent by WAIT and during a shutdown.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct AskForAcknowledgements;
+pub struct RequestAcks;
 
 /// Moves keys to another server. Sent by the shard that ran MIGRATE, which then receives
 /// [`Migrated`](crate::actors::shard::messages::Migrated).

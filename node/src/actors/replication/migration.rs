@@ -7,8 +7,8 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use almandine_engine::node::orders::Migrate;
-use almandine_engine::shard::migrations::Moved;
+use almandine_engine::node::effects::Migrate;
+use almandine_engine::shard::migrations::MigrationResult;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -17,10 +17,10 @@ use crate::actors::handshake::Handshakes;
 use crate::actors::stream::Stream;
 
 /// The idle timeout and the maximum number of cached connections.
-const KEPT: Duration = Duration::from_secs(10);
-const KEPT_MAX: usize = 64;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+const POOL_MAX: usize = 64;
 /// Bytes per write. The timeout applies to each write separately.
-const STEP: usize = 64 << 10;
+const WRITE_SIZE: usize = 64 << 10;
 /// The maximum reply length in bytes.
 const LINE_MAX: usize = 64 << 10;
 
@@ -29,7 +29,7 @@ type Target = (String, String, bool);
 
 /// Idle connections, cached for later migrations.
 #[derive(Clone, Default)]
-pub(super) struct Idle(Rc<RefCell<HashMap<Target, (Stream, Instant)>>>);
+pub(super) struct ConnectionPool(Rc<RefCell<HashMap<Target, (Stream, Instant)>>>);
 
 /// The step at which a migration failed.
 enum Failure {
@@ -40,7 +40,7 @@ enum Failure {
 
 /// The target's replies.
 #[derive(Default)]
-struct Answers {
+struct Replies {
     /// The error replies to AUTH and SELECT.
     prelude: Vec<String>,
     /// The result of each RESTORE, with the error text on failure.
@@ -48,17 +48,18 @@ struct Answers {
     seen: usize,
 }
 
-impl Idle {
+impl ConnectionPool {
     fn take(&self, target: &Target) -> Option<Stream> {
-        let kept = self.0.borrow_mut().remove(target);
-        kept.filter(|(_, since)| since.elapsed() < KEPT)
+        let cached = self.0.borrow_mut().remove(target);
+        cached
+            .filter(|(_, since)| since.elapsed() < IDLE_TIMEOUT)
             .map(|(stream, _)| stream)
     }
 
-    fn keep(&self, target: Target, stream: Stream) {
-        let mut kept = self.0.borrow_mut();
-        if kept.len() < KEPT_MAX {
-            kept.insert(target, (stream, Instant::now()));
+    fn put(&self, target: Target, stream: Stream) {
+        let mut cached = self.0.borrow_mut();
+        if cached.len() < POOL_MAX {
+            cached.insert(target, (stream, Instant::now()));
         }
     }
 
@@ -66,115 +67,130 @@ impl Idle {
     pub(super) fn close_old(&self) {
         self.0
             .borrow_mut()
-            .retain(|_, (_, since)| since.elapsed() < KEPT);
+            .retain(|_, (_, since)| since.elapsed() < IDLE_TIMEOUT);
     }
 }
 
 /// Runs a migration, over TLS if `handshakes` is given. Retries once on a new connection if a cached one fails before
 /// any reply.
-pub(super) async fn migrate(idle: Idle, order: Migrate, handshakes: Option<Handshakes>) -> Moved {
-    let target = (order.host.clone(), order.port.clone(), handshakes.is_some());
-    let patience = Duration::from_millis(order.timeout_ms);
-    if let Some(stream) = idle.take(&target) {
-        let mut answers = Answers::default();
-        let outcome = talk(stream, &order, patience, &mut answers).await;
-        if outcome.is_ok() || answers.seen > 0 {
-            return conclude(&idle, target, outcome, answers);
+pub(super) async fn migrate(
+    pool: ConnectionPool,
+    request: Migrate,
+    handshakes: Option<Handshakes>,
+) -> MigrationResult {
+    let target = (
+        request.host.clone(),
+        request.port.clone(),
+        handshakes.is_some(),
+    );
+    let time_limit = Duration::from_millis(request.timeout_ms);
+    if let Some(stream) = pool.take(&target) {
+        let mut replies = Replies::default();
+        let outcome = exchange(stream, &request, time_limit, &mut replies).await;
+        if outcome.is_ok() || replies.seen > 0 {
+            return finish(&pool, target, outcome, replies);
         }
     }
-    let mut answers = Answers::default();
-    let outcome = match connect(&order, patience, handshakes).await {
-        Ok(stream) => talk(stream, &order, patience, &mut answers).await,
+    let mut replies = Replies::default();
+    let outcome = match connect(&request, time_limit, handshakes).await {
+        Ok(stream) => exchange(stream, &request, time_limit, &mut replies).await,
         // Redis reports a refused connection as a write error.
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Err(Failure::Writing),
         Err(_) => Err(Failure::Unreachable),
     };
-    conclude(&idle, target, outcome, answers)
+    finish(&pool, target, outcome, replies)
 }
 
 async fn connect(
-    order: &Migrate,
-    patience: Duration,
+    request: &Migrate,
+    time_limit: Duration,
     handshakes: Option<Handshakes>,
 ) -> io::Result<Stream> {
-    let port = order.port.parse::<u16>().map_err(io::Error::other)?;
-    let stream = timeout(patience, TcpStream::connect((order.host.as_str(), port))).await??;
+    let port = request.port.parse::<u16>().map_err(io::Error::other)?;
+    let stream = timeout(
+        time_limit,
+        TcpStream::connect((request.host.as_str(), port)),
+    )
+    .await??;
     stream.set_nodelay(true)?;
     match handshakes {
-        Some(handshakes) => timeout(patience, handshakes.dial(stream, &order.host)).await?,
+        Some(handshakes) => timeout(time_limit, handshakes.dial(stream, &request.host)).await?,
         None => Ok(Stream::plain(stream)),
     }
 }
 
-async fn talk(
+async fn exchange(
     mut stream: Stream,
-    order: &Migrate,
-    patience: Duration,
-    answers: &mut Answers,
+    request: &Migrate,
+    time_limit: Duration,
+    replies: &mut Replies,
 ) -> Result<Stream, Failure> {
-    for piece in order.requests.chunks(STEP) {
-        let written = timeout(patience, stream.write_all(piece)).await;
+    for chunk in request.requests.chunks(WRITE_SIZE) {
+        let written = timeout(time_limit, stream.write_all(chunk)).await;
         written
             .map_err(|_| Failure::Writing)?
             .map_err(|_| Failure::Writing)?;
     }
     let mut unread = Vec::new();
-    while answers.seen < order.prelude + order.keys {
+    while replies.seen < request.prelude + request.keys {
         let Some(end) = unread.iter().position(|byte| *byte == b'\n') else {
-            let read = timeout(patience, stream.read_buf(&mut unread)).await;
+            let read = timeout(time_limit, stream.read_buf(&mut unread)).await;
             match read {
                 Ok(Ok(count)) if count > 0 && unread.len() < LINE_MAX => continue,
                 _ => return Err(Failure::Reading),
             }
         };
         let line: Vec<u8> = unread.drain(..=end).collect();
-        answers.add(&line, order.prelude);
+        replies.add(&line, request.prelude);
     }
     Ok(stream)
 }
 
-impl Answers {
+impl Replies {
     fn add(&mut self, line: &[u8], prelude: usize) {
         let line = line.trim_ascii_end();
-        let answer = match line.strip_prefix(b"-") {
+        let reply = match line.strip_prefix(b"-") {
             Some(error) => Err(String::from_utf8_lossy(error).into_owned()),
             None => Ok(()),
         };
         if self.seen < prelude {
-            self.prelude.extend(answer.err());
+            self.prelude.extend(reply.err());
         } else {
-            self.keys.push(answer);
+            self.keys.push(reply);
         }
         self.seen += 1;
     }
 }
 
-fn conclude(
-    idle: &Idle,
+fn finish(
+    pool: &ConnectionPool,
     target: Target,
     outcome: Result<Stream, Failure>,
-    answers: Answers,
-) -> Moved {
-    let Answers { prelude, keys, .. } = answers;
+    replies: Replies,
+) -> MigrationResult {
+    let Replies { prelude, keys, .. } = replies;
     let refused = prelude
         .first()
         .or_else(|| keys.iter().find_map(|key| key.as_ref().err()));
     let refused = refused.map(|text| format!("ERR Target instance replied with error: {text}"));
     // If AUTH or SELECT failed, no key counts as migrated.
-    let taken = keys
+    let restored = keys
         .iter()
         .map(|key| key.is_ok() && prelude.is_empty())
         .collect();
     let error = match outcome {
         Ok(stream) => {
             if refused.is_none() {
-                idle.keep(target, stream);
+                pool.put(target, stream);
             }
             refused
         }
         Err(failure) => refused.or(Some(failure.text().to_owned())),
     };
-    Moved { taken, error }
+    MigrationResult {
+        accepted: restored,
+        error,
+    }
 }
 
 impl Failure {

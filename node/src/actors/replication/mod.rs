@@ -32,17 +32,15 @@ use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::{Failover, Upstream};
 use tracing::{error, info};
 
-use self::messages::{
-    AnnounceShutdown, AskForAcknowledgements, FailOver, MoveKeys, RoleChanged, TermBegan,
-};
-use self::migration::Idle;
-use self::primary::{Leave, PrimaryLinkActor};
+use self::messages::{AnnounceShutdown, FailOver, MoveKeys, RequestAcks, RoleChanged, TermStarted};
+use self::migration::ConnectionPool;
+use self::primary::{PrimaryLinkActor, Stop};
 use self::replica::{Disconnect, ReplicaLinkActor};
 use super::exit_guard::{Child, ChildExited, Exit, ExitGuard};
 use super::failure_detector::DetectorAddress;
-use super::gate::Gates;
 use super::handshake::Handshakes;
 use super::persistence::PersistenceActor;
+use super::reply_gate::ReplyGates;
 use super::shard::ShardActor;
 use super::shard::messages::{AdvanceFailover, Migrated};
 use crate::actors::connection::messages::Attach;
@@ -61,7 +59,7 @@ const GETACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
 /// Starts and stops the replication links.
 pub struct ReplicationActor {
     node: Arc<Node>,
-    gates: Arc<Gates>,
+    gates: Arc<ReplyGates>,
     handshakes: Handshakes,
     detector: DetectorAddress,
     shard: Addr<ShardActor>,
@@ -72,14 +70,14 @@ pub struct ReplicationActor {
     pinged_ms: i64,
     /// The Unix time since which no replica has been connected.
     alone_since_ms: i64,
-    idle: Idle,
+    migrate_pool: ConnectionPool,
     _exit_guard: ExitGuard,
 }
 
 impl ReplicationActor {
     pub fn new(
         node: Arc<Node>,
-        gates: Arc<Gates>,
+        gates: Arc<ReplyGates>,
         handshakes: Handshakes,
         detector: DetectorAddress,
         shard: Addr<ShardActor>,
@@ -98,15 +96,15 @@ impl ReplicationActor {
             replicas: BTreeMap::new(),
             pinged_ms: now_ms,
             alone_since_ms: now_ms,
-            idle: Idle::default(),
+            migrate_pool: ConnectionPool::default(),
             _exit_guard: exit_guard,
         }
     }
 
     /// Closes the link to the previous primary and connects to the current one, if any.
-    fn follow(&mut self, ctx: &mut Context<Self>) {
+    fn restart_primary_link(&mut self, ctx: &mut Context<Self>) {
         if let Some(link) = self.primary.take() {
-            link.do_send(Leave);
+            link.do_send(Stop);
         }
         let upstream = self.node.replication.upstream().clone();
         let upstream = upstream.filter(|upstream| upstream.host != Upstream::UNKNOWN);
@@ -131,17 +129,17 @@ impl ReplicationActor {
 
     fn append(&self, request: &[u8]) {
         self.node.journal.append(request);
-        self.node.call_writer();
+        self.node.wake_journal_consumers();
     }
 
     /// Returns whether another member is taking over at the current offset. Anything appended now would make this node
     /// diverge.
     fn is_handing_over(&self) -> bool {
-        let is_paused = self.node.pause.is_on(Purpose::Failover, now_ms());
+        let is_paused = self.node.pause.is_active(Purpose::Failover, now_ms());
         is_paused && !self.node.replication.is_failing_over()
     }
 
-    fn ask(&mut self) {
+    fn request_acks(&mut self) {
         let is_primary = !self.node.replication.is_replica();
         if is_primary && self.node.replication.has_replicas() && !self.is_handing_over() {
             self.append(GETACK);
@@ -162,20 +160,20 @@ impl ReplicationActor {
     }
 
     fn heartbeat(&mut self) {
-        self.idle.close_old();
+        self.migrate_pool.close_old();
         let (params, now_ms) = (self.node.params(), now_ms());
         if params.min_replicas_to_write > 0 {
             let replication = &self.node.replication;
             replication.count_good(params.min_replicas_max_lag, now_ms);
         }
         let has_replicas = self.node.replication.has_replicas();
-        if has_replicas || !self.node.journal.is_on() {
+        if has_replicas || !self.node.journal.is_enabled() {
             self.alone_since_ms = now_ms;
         }
         let replication = &self.node.replication;
         // A heartbeat after the final snapshot would put the replicas ahead of it.
         let is_frozen =
-            replication.is_failing_over() || self.is_handing_over() || self.node.is_ending();
+            replication.is_failing_over() || self.is_handing_over() || self.node.is_shutting_down();
         if replication.is_replica() || is_frozen {
             return;
         }
@@ -190,11 +188,11 @@ impl ReplicationActor {
         if ttl_ms == 0 || alone_ms <= ttl_ms {
             return;
         }
-        self.node.replication.expect_nobody();
+        self.node.replication.stop_expecting_replicas();
         if !params.appendonly {
-            info!("the replication backlog is given up, no replica has come for long");
+            info!("Freeing the replication backlog: no replica connected within repl-backlog-ttl");
             let id = Id::new(self.node.seed ^ now_ms as u64);
-            self.node.journal.turn_off(id);
+            self.node.journal.disable(id);
         }
     }
 }
@@ -205,7 +203,7 @@ impl Actor for ReplicationActor {
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(MAILBOX);
         ctx.run_interval(HEARTBEAT, |me, _| me.heartbeat());
-        self.follow(ctx);
+        self.restart_primary_link(ctx);
     }
 }
 
@@ -214,28 +212,28 @@ impl Handler<RoleChanged> for ReplicationActor {
 
     /// After a promotion, replicas must reconnect to learn the new replication ID or start a full resync.
     fn handle(&mut self, _: RoleChanged, ctx: &mut Context<Self>) {
-        self.follow(ctx);
+        self.restart_primary_link(ctx);
         if !self.node.replication.is_replica() {
             self.disconnect_replicas();
         }
     }
 }
 
-impl Handler<TermBegan> for ReplicationActor {
+impl Handler<TermStarted> for ReplicationActor {
     type Result = ();
 
-    fn handle(&mut self, _: TermBegan, _: &mut Context<Self>) {
+    fn handle(&mut self, _: TermStarted, _: &mut Context<Self>) {
         self.disconnect_replicas();
     }
 }
 
-impl Handler<AskForAcknowledgements> for ReplicationActor {
+impl Handler<RequestAcks> for ReplicationActor {
     type Result = ();
 
     /// One GETACK at the end of the stream covers all clients that are waiting.
-    fn handle(&mut self, _: AskForAcknowledgements, _: &mut Context<Self>) {
+    fn handle(&mut self, _: RequestAcks, _: &mut Context<Self>) {
         if !self.node.replication.is_failing_over() {
-            self.ask();
+            self.request_acks();
         }
     }
 }
@@ -255,7 +253,7 @@ impl Handler<FailOver> for ReplicationActor {
 
     /// This GETACK is the last command in the stream, so a replica that has received it has every write.
     fn handle(&mut self, _: FailOver, ctx: &mut Context<Self>) {
-        self.ask();
+        self.request_acks();
         self.watch_failover(ctx);
     }
 }
@@ -263,8 +261,12 @@ impl Handler<FailOver> for ReplicationActor {
 impl Handler<MoveKeys> for ReplicationActor {
     type Result = ();
 
-    fn handle(&mut self, MoveKeys(order): MoveKeys, _: &mut Context<Self>) {
-        let (idle, shard, ticket) = (self.idle.clone(), self.shard.clone(), order.ticket);
+    fn handle(&mut self, MoveKeys(request): MoveKeys, _: &mut Context<Self>) {
+        let (migrate_pool, shard, ticket) = (
+            self.migrate_pool.clone(),
+            self.shard.clone(),
+            request.ticket,
+        );
         // As in Redis, MIGRATE uses TLS if `tls-cluster` is set.
         let handshakes = self
             .node
@@ -272,7 +274,7 @@ impl Handler<MoveKeys> for ReplicationActor {
             .tls_cluster
             .then(|| self.handshakes.clone());
         actix_rt::spawn(async move {
-            let moved = migration::migrate(idle, order, handshakes).await;
+            let moved = migration::migrate(migrate_pool, request, handshakes).await;
             shard.do_send(Migrated { ticket, moved });
         });
     }
@@ -295,7 +297,7 @@ impl Handler<Attach> for ReplicationActor {
             Ok(link) => {
                 self.replicas.insert(id, link);
             }
-            Err(error) => error!(%error, "the connection of a replica cannot be used"),
+            Err(error) => error!(%error, "Cannot set up a replica's connection"),
         }
     }
 }
@@ -305,7 +307,7 @@ impl Handler<ChildExited> for ReplicationActor {
 
     fn handle(&mut self, ChildExited { child, exit }: ChildExited, ctx: &mut Context<Self>) {
         if exit == Exit::Panicked {
-            error!(actor = child.name(), "a link has panicked");
+            error!(actor = child.name(), "Replication link panicked");
         }
         match child {
             Child::ReplicaLink(id) => {
@@ -314,7 +316,7 @@ impl Handler<ChildExited> for ReplicationActor {
             }
             Child::PrimaryLink if exit == Exit::Panicked => {
                 // The link may have stopped in the middle of a full resync.
-                self.follow(ctx);
+                self.restart_primary_link(ctx);
             }
             _ => {}
         }

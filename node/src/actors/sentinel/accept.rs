@@ -19,13 +19,13 @@ use tracing::{debug, warn};
 
 use super::connection::Connection;
 use crate::actors::handshake::Handshakes;
-use crate::actors::listener::{prepare, protection};
+use crate::actors::listener::{prepare, protected_mode_error};
 use crate::actors::stream::{Stream, TLS_HANDSHAKE};
 
 /// Delay after a failed accept (out of file descriptors), to avoid a busy loop.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// A TLS client speaks first, so a client that is silent for this long uses plain text.
-const FIRST_BYTE: Duration = Duration::from_secs(2);
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Connections that may wait for their first byte or their handshake.
 const PENDING_MAX: usize = 1024;
 
@@ -35,17 +35,19 @@ type SharedPort = Rc<RefCell<Port>>;
 pub(super) struct Ports {
     plain: Option<SharedPort>,
     tls: Option<SharedPort>,
-    data: Arc<Node>,
+    data_node: Arc<Node>,
     handshakes: Handshakes,
 }
 
 impl Ports {
-    pub(super) fn new(data: &Arc<Node>, handshakes: Handshakes) -> Ports {
-        let (params, port) = (data.params(), || Port::new(data.clone(), data.seed));
+    pub(super) fn new(data_node: &Arc<Node>, handshakes: Handshakes) -> Ports {
+        let (params, port) = (data_node.params(), || {
+            Port::new(data_node.clone(), data_node.seed)
+        });
         Ports {
             plain: (!params.sentinel_tls_only).then(|| Rc::new(port().into())),
             tls: (params.tls_port != 0).then(|| Rc::new(port().over_tls().into())),
-            data: data.clone(),
+            data_node: data_node.clone(),
             handshakes,
         }
     }
@@ -62,7 +64,7 @@ impl Ports {
                 accepted = listener.accept(), if pending.len() < PENDING_MAX => match accepted {
                     Ok((stream, _)) => drop(pending.spawn_local(self.clone().admit(stream))),
                     Err(error) => {
-                        warn!(%error, "Accepting a client of the Sentinel port");
+                        warn!(%error, "Cannot accept a connection on the Sentinel port");
                         tokio::time::sleep(ACCEPT_RETRY).await;
                     }
                 },
@@ -76,7 +78,9 @@ impl Ports {
     async fn negotiate(&self, stream: TcpStream) -> io::Result<(Stream, Option<&SharedPort>)> {
         let mut first = [0];
         if self.tls.is_some()
-            && timeout(FIRST_BYTE, stream.peek(&mut first)).await.is_ok()
+            && timeout(FIRST_BYTE_TIMEOUT, stream.peek(&mut first))
+                .await
+                .is_ok()
             && first == [TLS_HANDSHAKE]
         {
             let established = self
@@ -91,16 +95,16 @@ impl Ports {
 
     async fn admit(self: Rc<Self>, stream: TcpStream) -> io::Result<()> {
         let (peer, local) = (stream.peer_addr()?, stream.local_addr()?);
-        prepare(&stream, &self.data.params())?;
+        prepare(&stream, &self.data_node.params())?;
         let (mut stream, port) = self.negotiate(stream).await?;
         let Some(port) = port else {
             return stream.write_all(b"-ERR This port requires TLS\r\n").await;
         };
         let node = port.borrow().node().clone();
         let params = node.params();
-        let refusal = match node.clients.count() >= params.maxclients || !spare::keep() {
+        let refusal = match node.clients.count() >= params.maxclients || !spare::refill() {
             true => Some("-ERR max number of clients reached\r\n"),
-            false => protection(&params, port.borrow().has_password(), Some(peer.ip())),
+            false => protected_mode_error(&params, port.borrow().has_password(), Some(peer.ip())),
         };
         if let Some(refusal) = refusal {
             node.traffic.listeners.refuse();

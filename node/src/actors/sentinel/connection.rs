@@ -20,16 +20,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::mail::{Mail, Slot};
+use super::inbox::{Inbox, InboxSender};
 use crate::actors::stream::Stream;
 
 /// Unsent reply bytes at which reading pauses.
-const UNREAD: usize = 64 * 1024;
+const UNSENT_MAX: usize = 64 * 1024;
 /// The read size, and the maximum size of an incomplete request.
-const READ: usize = 16 * 1024;
-const UNFINISHED: usize = 1 << 20;
+const READ_SIZE: usize = 16 * 1024;
+const QUERY_MAX: usize = 1 << 20;
 /// Request limits. The longest arguments on this port are channel names.
-const BOUNDS: Limits = Limits {
+const LIMITS: Limits = Limits {
     bulk: 64 * 1024,
     arguments: 1024,
     line: 64 * 1024,
@@ -38,14 +38,14 @@ const BOUNDS: Limits = Limits {
     is_unauthenticated: false,
 };
 /// How long a client may take to read the last reply.
-const FAREWELL: Duration = Duration::from_secs(1);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A Sentinel client. Dropping it unregisters the client and its subscriptions.
 pub(super) struct Connection {
     stream: Stream,
     port: Rc<RefCell<Port>>,
-    visitor: PortClient,
-    mail: Arc<Mail>,
+    session: PortClient,
+    inbox: Arc<Inbox>,
     parser: Parser,
     /// Input that has not been executed yet.
     unread: Vec<u8>,
@@ -55,14 +55,14 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn new(stream: Stream, port: Rc<RefCell<Port>>, identity: Identity) -> Self {
-        let mail = Arc::new(Mail::default());
-        let client = Client::new(identity, Some(Box::new(Slot(mail.clone()))));
-        let visitor = port.borrow().admit(Arc::new(client));
+        let inbox = Arc::new(Inbox::default());
+        let client = Client::new(identity, Some(Box::new(InboxSender(inbox.clone()))));
+        let session = port.borrow().add_client(Arc::new(client));
         Connection {
             stream,
             port,
-            visitor,
-            mail,
+            session,
+            inbox,
             parser: Parser::default(),
             unread: Vec::new(),
             unsent: Vec::new(),
@@ -71,42 +71,42 @@ impl Connection {
 
     /// Serves the client until the connection closes.
     pub(super) async fn serve(mut self) {
-        let client = self.visitor.client().clone();
-        match self.converse().await {
+        let client = self.session.client().clone();
+        match self.serve_requests().await {
             // The client may have disconnected already.
-            Ok(()) => drop(timeout(FAREWELL, self.part()).await),
+            Ok(()) => drop(timeout(LINGER_TIMEOUT, self.close()).await),
             Err(error) => {
-                debug!(client = client.id, %error, "a connection to the Sentinel port has ended")
+                debug!(client = client.id, %error, "Sentinel connection closed")
             }
         }
     }
 
     /// Sends the remaining output and drains the input. Closing with unread input could discard the last reply.
-    async fn part(&mut self) -> io::Result<()> {
+    async fn close(&mut self) -> io::Result<()> {
         self.stream.write_all(&self.unsent).await?;
         self.stream.shutdown().await?;
-        let mut unwanted = [0; 4096];
-        while self.stream.read(&mut unwanted).await? > 0 {}
+        let mut discarded = [0; 4096];
+        while self.stream.read(&mut discarded).await? > 0 {}
         Ok(())
     }
 
-    async fn converse(&mut self) -> io::Result<()> {
+    async fn serve_requests(&mut self) -> io::Result<()> {
         // A request may have arrived with the end of the TLS handshake.
         if !self.read()? {
             return Ok(());
         }
         loop {
-            self.show();
-            let has_room = self.unsent.len() < UNREAD;
+            self.publish_sizes();
+            let can_read = self.unsent.len() < UNSENT_MAX;
             let has_output = !self.unsent.is_empty();
-            let interest = match (has_room, has_output) {
+            let interest = match (can_read, has_output) {
                 (true, true) => Interest::READABLE | Interest::WRITABLE,
                 (true, false) => Interest::READABLE,
                 (false, _) => Interest::WRITABLE,
             };
             tokio::select! {
-                letters = self.mail.receive() => match letters {
-                    Some(letters) => self.unsent.extend_from_slice(&letters),
+                messages = self.inbox.receive() => match messages {
+                    Some(messages) => self.unsent.extend_from_slice(&messages),
                     None => return Err(ErrorKind::ConnectionAborted.into()),
                 },
                 ready = self.stream.ready_for(interest) => {
@@ -114,7 +114,7 @@ impl Connection {
                     if has_output && ready.is_writable() {
                         self.write()?;
                     }
-                    if has_room && ready.is_readable() && !self.read()? {
+                    if can_read && ready.is_readable() && !self.read()? {
                         return Ok(());
                     }
                 }
@@ -122,7 +122,7 @@ impl Connection {
             let OutputLimit { hard, .. } = self.output_limit();
             if hard > 0 && self.unsent.len() as u64 > hard {
                 self.traffic(|cell| cell.output_too_long());
-                return Err(io::Error::other("it does not read what it is sent"));
+                return Err(io::Error::other("output buffer limit exceeded"));
             }
         }
     }
@@ -130,7 +130,7 @@ impl Connection {
     /// Reads and runs requests. Returns `false` if the connection should close once its output is sent.
     fn read(&mut self) -> io::Result<bool> {
         let start = self.unread.len();
-        self.unread.reserve(READ);
+        self.unread.reserve(READ_SIZE);
         let count = match self.stream.try_read(&mut self.unread) {
             Ok(0) => return Ok(false),
             Ok(count) => count,
@@ -138,40 +138,40 @@ impl Connection {
             Err(error) => return Err(error),
         };
         debug_assert_eq!(self.unread.len(), start + count);
-        let client = self.visitor.client();
+        let client = self.session.client();
         client.active_ms.store(now_ms(), Ordering::Relaxed);
         bump(&client.bytes_in, count as u64);
         self.traffic(|cell| cell.read(count as u64));
-        let goes_on = self.run();
-        if self.unread.len() > UNFINISHED {
+        let keep_open = self.run();
+        if self.unread.len() > QUERY_MAX {
             self.traffic(|cell| cell.query_too_long());
-            return Err(io::Error::other("its request is too long"));
+            return Err(io::Error::other("query buffer limit exceeded"));
         }
         if self.unread.is_empty() {
             self.unread = Vec::new();
         }
-        Ok(goes_on)
+        Ok(keep_open)
     }
 
     /// Runs all complete requests. Returns `false` if the connection should close.
     fn run(&mut self) -> bool {
-        let (mut batch, mut used, mut goes_on) = (Batch::default(), 0, true);
-        while goes_on {
-            let bounds = match self.visitor.is_authenticated() {
-                true => BOUNDS,
-                false => BOUNDS.unauthenticated(),
+        let (mut batch, mut used, mut keep_open) = (Batch::default(), 0, true);
+        while keep_open {
+            let limits = match self.session.is_authenticated() {
+                true => LIMITS,
+                false => LIMITS.unauthenticated(),
             };
             let rest = &self.unread[used..];
-            let parsed = self.parser.parse(rest, &bounds, &mut batch);
+            let parsed = self.parser.parse(rest, &limits, &mut batch);
             if !batch.requests.is_empty() {
                 let requests = Requests {
                     buffer: rest,
                     batch: &batch,
                 };
-                goes_on = self
-                    .port
-                    .borrow_mut()
-                    .run(requests, &mut self.visitor, &mut self.unsent);
+                keep_open =
+                    self.port
+                        .borrow_mut()
+                        .run(requests, &mut self.session, &mut self.unsent);
             }
             match parsed {
                 Ok(0) => break,
@@ -179,20 +179,20 @@ impl Connection {
                 Err(error) => {
                     Reply::new(&mut self.unsent, Version::Resp2).error(&error.text());
                     self.traffic(|cell| cell.protocol_error());
-                    goes_on = false;
+                    keep_open = false;
                 }
             }
         }
         self.unread.drain(..used);
         deliver(&self.port);
-        goes_on
+        keep_open
     }
 
     fn write(&mut self) -> io::Result<()> {
         match self.stream.try_write(&self.unsent) {
             Ok(count) => {
                 self.unsent.drain(..count);
-                bump(&self.visitor.client().bytes_out, count as u64);
+                bump(&self.session.client().bytes_out, count as u64);
                 self.traffic(|cell| cell.wrote(count as u64));
                 Ok(())
             }
@@ -202,18 +202,18 @@ impl Connection {
     }
 
     /// Publishes the buffer sizes for CLIENT LIST and the output limits.
-    fn show(&self) {
-        let client = self.visitor.client();
-        let show = |size: &std::sync::atomic::AtomicU64, bytes: usize| {
+    fn publish_sizes(&self) {
+        let client = self.session.client();
+        let publish_sizes = |size: &std::sync::atomic::AtomicU64, bytes: usize| {
             size.store(bytes as u64, Ordering::Relaxed);
         };
-        show(&client.query_buffer, self.unread.len());
-        show(&client.output_buffer, self.unsent.len());
-        show(&client.buffer_memory, self.unread.len() + self.unsent.len());
+        publish_sizes(&client.query_buffer, self.unread.len());
+        publish_sizes(&client.output_buffer, self.unsent.len());
+        publish_sizes(&client.buffer_memory, self.unread.len() + self.unsent.len());
     }
 
     fn output_limit(&self) -> OutputLimit {
-        let is_subscribed = self.visitor.client().profile().is_subscribed();
+        let is_subscribed = self.session.client().profile().is_subscribed();
         self.port
             .borrow()
             .node()
@@ -221,21 +221,21 @@ impl Connection {
             .output_limit(is_subscribed)
     }
 
-    fn traffic(&self, count: impl FnOnce(&almandine_engine::stats::traffic::Cell)) {
-        count(self.port.borrow().node().traffic.of(0));
+    fn traffic(&self, count: impl FnOnce(&almandine_engine::stats::traffic::ThreadCounters)) {
+        count(self.port.borrow().node().traffic.for_worker(0));
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.port.borrow_mut().forget(&self.visitor);
+        self.port.borrow_mut().remove_client(&self.session);
     }
 }
 
 /// Delivers the port's pending messages to their clients.
 pub(super) fn deliver(port: &Rc<RefCell<Port>>) {
-    let parcels = port.borrow_mut().take_parcels();
-    for parcel in parcels {
-        parcel.client.deliver(parcel.bytes, parcel.next, None);
+    let deliveries = port.borrow_mut().take_deliveries();
+    for delivery in deliveries {
+        delivery.client.deliver(delivery.bytes, delivery.next, None);
     }
 }

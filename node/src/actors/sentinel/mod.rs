@@ -12,7 +12,7 @@
 
 mod accept;
 mod connection;
-mod mail;
+mod inbox;
 pub mod messages;
 
 use std::io;
@@ -29,7 +29,7 @@ use tracing::{info, warn};
 
 use self::accept::Ports;
 use self::connection::deliver;
-use self::messages::LookAtGroup;
+use self::messages::GroupViewChanged;
 use super::exit_guard::ExitGuard;
 use super::handshake::Handshakes;
 use super::listener::{self, close_overdue};
@@ -39,7 +39,7 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// Serves the Sentinel port.
 pub struct SentinelActor {
-    data: Arc<Node>,
+    data_node: Arc<Node>,
     ports: Rc<Ports>,
     /// The accept tasks. Empty while the port is closed.
     listeners: Vec<SpawnHandle>,
@@ -61,20 +61,20 @@ pub fn check(params: &Params) -> Result<(), String> {
 
 impl SentinelActor {
     /// Creates the actor for `data_node`. The port stays closed until the group is known.
-    pub fn new(data: Arc<Node>, handshakes: Handshakes, exit_guard: ExitGuard) -> Self {
+    pub fn new(data_node: Arc<Node>, handshakes: Handshakes, exit_guard: ExitGuard) -> Self {
         SentinelActor {
-            ports: Rc::new(Ports::new(&data, handshakes)),
-            data,
+            ports: Rc::new(Ports::new(&data_node, handshakes)),
+            data_node,
             listeners: Vec::new(),
             has_warned: false,
             _exit_guard: exit_guard,
         }
     }
 
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn refresh(&mut self, ctx: &mut Context<Self>) {
         let mut is_served = true;
         for port in self.ports.all() {
-            is_served &= port.borrow_mut().look();
+            is_served &= port.borrow_mut().refresh();
             deliver(port);
         }
         match (is_served, self.listeners.is_empty()) {
@@ -85,7 +85,7 @@ impl SentinelActor {
     }
 
     fn open(&mut self, ctx: &mut Context<Self>) {
-        let params = self.data.params();
+        let params = self.data_node.params();
         let sockets = listener::bind_all(&params, params.sentinel_port);
         let listeners = sockets.and_then(|sockets| {
             let listeners = sockets.into_iter().map(TcpListener::from_std);
@@ -102,14 +102,14 @@ impl SentinelActor {
                 }
             }
             Err(reason) if !std::mem::replace(&mut self.has_warned, true) => {
-                warn!(reason, "The Sentinel port cannot be opened");
+                warn!(reason, "Cannot open the Sentinel port");
             }
             Err(_) => {}
         }
     }
 
     fn close(&mut self, ctx: &mut Context<Self>) {
-        info!("The Sentinel port is closed: this node does not hear who leads its group");
+        info!("The Sentinel port is closed: this node cannot determine the group's primary");
         for listener in self.listeners.drain(..) {
             ctx.cancel_future(listener);
         }
@@ -124,9 +124,9 @@ impl Actor for SentinelActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        self.look(ctx);
+        self.refresh(ctx);
         ctx.run_interval(TICK, |me, ctx| {
-            me.look(ctx);
+            me.refresh(ctx);
             for port in me.ports.all() {
                 let node = port.borrow().node().clone();
                 close_overdue(&node, now_ms());
@@ -135,10 +135,10 @@ impl Actor for SentinelActor {
     }
 }
 
-impl Handler<LookAtGroup> for SentinelActor {
+impl Handler<GroupViewChanged> for SentinelActor {
     type Result = ();
 
-    fn handle(&mut self, _: LookAtGroup, ctx: &mut Context<Self>) {
-        self.look(ctx);
+    fn handle(&mut self, _: GroupViewChanged, ctx: &mut Context<Self>) {
+        self.refresh(ctx);
     }
 }

@@ -6,7 +6,7 @@ use super::handle::LocalShard;
 
 impl LocalShard {
     /// Runs one slice at each turn of the event loop, if the cycle needs more.
-    pub(super) fn go_on_expiring(&self) {
+    pub(super) fn continue_expiry(&self) {
         if !self.0.shard.borrow().is_expiring() || self.0.is_expiring.replace(true) {
             return;
         }
@@ -14,8 +14,8 @@ impl LocalShard {
         actix_rt::spawn(async move {
             while local.0.is_expiring.get() {
                 tokio::task::yield_now().await;
-                local.with_share(|shard| {
-                    shard.begin(Moment::now());
+                local.with_owned_slots(|shard| {
+                    shard.start_batch(Moment::now());
                     shard.expire_slice();
                     local.0.is_expiring.set(shard.is_expiring());
                 });

@@ -7,27 +7,27 @@ use std::time::{Duration, Instant};
 
 use actix::Addr;
 use almandine_engine::clients::session::Session;
-use almandine_engine::journal::Awaited;
+use almandine_engine::interests::Delivery;
+use almandine_engine::journal::WriteBarrier;
 use almandine_engine::node::Node;
-use almandine_engine::others::Parcel;
 use almandine_engine::process::moment::Moment;
-use almandine_engine::shard::share::{Place, place};
+use almandine_engine::shard::partition::{RequestScope, request_scope};
 use almandine_engine::shard::{Journalled, Progress, Requests, Shard, Stop};
 use almandine_protocol::Batch;
 use tokio::sync::Notify;
 
 use super::ShardActor;
 use super::messages::{ExecuteBatches, Forget, RemoteBatch};
-use crate::actors::gate;
+use crate::actors::reply_gate;
 use crate::actors::shard::Shared;
 
 /// A connection's route to one shard.
 #[derive(Clone)]
 pub enum ShardHandle {
     /// The shard runs on this thread.
-    Here(LocalShard),
+    Local(LocalShard),
     /// The shard runs on another thread.
-    There(Rc<ShardLink>),
+    Remote(Rc<ShardLink>),
 }
 
 /// The shard of this thread.
@@ -39,7 +39,7 @@ pub(super) struct Local {
     pub(super) node: Arc<Node>,
     pub(super) shared: Arc<Shared>,
     /// Whether a journal flush is scheduled.
-    is_calling: Cell<bool>,
+    is_flush_scheduled: Cell<bool>,
     /// Whether the shard was borrowed since its last tick; `used` ends an idle pause.
     pub(super) was_used: Cell<bool>,
     pub(super) used: Notify,
@@ -48,9 +48,9 @@ pub(super) struct Local {
     /// Whether the background expiry task is running.
     pub(super) is_expiring: Cell<bool>,
     /// The secondary shards. Set only on the first shard.
-    pub(super) others: RefCell<Vec<Addr<ShardActor>>>,
+    pub(super) secondaries: RefCell<Vec<Addr<ShardActor>>>,
     /// When the slots were last reclaimed.
-    pub(super) gathered: Cell<Instant>,
+    pub(super) reclaimed_at: Cell<Instant>,
 }
 
 /// A link to a shard on another thread. The batches posted during one event loop iteration are sent as one message.
@@ -58,21 +58,21 @@ pub struct ShardLink {
     shard: Addr<ShardActor>,
     posted: RefCell<Vec<RemoteBatch>>,
     is_flushing: Cell<bool>,
-    spare: RefCell<Vec<Parts>>,
+    spare: RefCell<Vec<BatchBuffers>>,
 }
 
 /// The writes that must be confirmed before a batch's output is sent.
 #[derive(Clone, Copy)]
-struct Awaits {
+struct Barriers {
     /// The batch's own writes.
-    written: Option<Awaited>,
+    written: Option<WriteBarrier>,
     /// In a durable shard, all writes that the batch may have seen.
-    observed: Option<Awaited>,
+    observed: Option<WriteBarrier>,
 }
 
 /// Empty buffers for a [`RemoteBatch`], reused between batches.
 #[derive(Debug, Default)]
-pub struct Parts {
+pub struct BatchBuffers {
     /// Holds the raw requests.
     pub buffer: Vec<u8>,
     /// Holds the parsed requests.
@@ -83,7 +83,7 @@ pub struct Parts {
 
 /// Writes are batched for at most this long, or until this many event loop iterations add none. It takes two, because
 /// with io_uring one iteration may pass between a request's arrival and its execution.
-const GATHER: Duration = Duration::from_micros(200);
+const BATCH_WINDOW: Duration = Duration::from_micros(200);
 const QUIET_TURNS: u32 = 2;
 /// Spare buffers kept per thread, and the size beyond which one is not kept.
 const SPARES: usize = 256;
@@ -93,66 +93,62 @@ const SPARE_BYTES: usize = 1 << 18;
 #[derive(Clone)]
 pub struct Shards {
     first: ShardHandle,
-    others: Rc<[ShardHandle]>,
+    secondaries: Rc<[ShardHandle]>,
 }
 
 impl Shards {
     /// Creates the handles for the current thread. On the first shard's thread, this also registers the secondary
     /// shards with it.
-    pub fn from_here(shards: Vec<Addr<ShardActor>>) -> Self {
+    pub fn for_this_thread(shards: Vec<Addr<ShardActor>>) -> Self {
         let local = LOCAL.with(|local| local.borrow().clone());
         if let Some((0, first)) = &local {
-            first.lead(shards[1..].to_vec());
+            first.set_secondaries(shards[1..].to_vec());
         }
         let handles = shards.into_iter().enumerate();
-        let mut handles = handles.map(|(number, shard)| match &local {
-            Some((here, local)) if *here == number => ShardHandle::Here(local.clone()),
-            _ => ShardHandle::There(ShardLink::new(shard)),
+        let mut handles = handles.map(|(index, shard)| match &local {
+            Some((local_index, local)) if *local_index == index => {
+                ShardHandle::Local(local.clone())
+            }
+            _ => ShardHandle::Remote(ShardLink::new(shard)),
         });
         let first = handles.next();
         Shards {
             first: first.expect("a node has a shard"),
-            others: handles.collect(),
+            secondaries: handles.collect(),
         }
     }
 
     /// Returns the shard at `index`.
     #[inline]
-    pub fn get(&self, number: usize) -> &ShardHandle {
-        let other = number.checked_sub(1).and_then(|n| self.others.get(n));
+    pub fn get(&self, index: usize) -> &ShardHandle {
+        let other = index.checked_sub(1).and_then(|n| self.secondaries.get(n));
         other.unwrap_or(&self.first)
     }
 
     /// Returns the index of the shard for request `i`, according to this thread's possibly stale view.
     #[inline]
-    pub fn number(
-        &self,
-        node: &Node,
-        requests: Requests<'_>,
-        i: usize,
-        session: &Session,
-    ) -> usize {
-        match self.others.is_empty() {
+    pub fn route(&self, node: &Node, requests: Requests<'_>, i: usize, session: &Session) -> usize {
+        match self.secondaries.is_empty() {
             true => 0,
-            false => find(node, requests, i, session),
+            false => route_by_slot(node, requests, i, session),
         }
     }
 
     /// Removes the state of a closed connection.
     pub fn forget(&self, client: u64) {
         match &self.first {
-            ShardHandle::Here(shard) => shard.forget(client),
-            ShardHandle::There(link) => link.shard.do_send(Forget(client)),
+            ShardHandle::Local(shard) => shard.forget(client),
+            ShardHandle::Remote(link) => link.shard.do_send(Forget(client)),
         }
     }
 }
 
-fn find(node: &Node, requests: Requests<'_>, i: usize, session: &Session) -> usize {
-    let stretches = node.spread.stretches();
-    match &*stretches {
-        Some(stretches) if i < requests.len() => match place(requests.args(i), session) {
-            Place::Slot(slot) => stretches.shard_of(slot),
-            Place::First | Place::Gathered => 0,
+fn route_by_slot(node: &Node, requests: Requests<'_>, i: usize, session: &Session) -> usize {
+    let ranges = node.slot_distribution.ranges();
+    match &*ranges {
+        Some(ranges) if i < requests.len() => match request_scope(requests.args(i), session) {
+            RequestScope::Slot(slot) => ranges.shard_of(slot),
+            RequestScope::FirstShard | RequestScope::AllSlots => 0,
         },
         _ => 0,
     }
@@ -163,7 +159,7 @@ thread_local! {
     static LOCAL: RefCell<Option<(usize, LocalShard)>> = const { RefCell::new(None) };
 }
 
-/// Prefetches the first keys in the input of at most [`Db::TOGETHER`](almandine_storage::Db::TOGETHER) connections. See
+/// Prefetches the first keys in the input of at most [`Db::PREFETCH_BATCH`](almandine_storage::Db::PREFETCH_BATCH) connections. See
 /// [`Shard::prefetch_first_keys`].
 pub fn prefetch_first_keys<'b>(bytes: impl Iterator<Item = &'b [u8]>) {
     LOCAL.with_borrow(|local| {
@@ -175,12 +171,12 @@ pub fn prefetch_first_keys<'b>(bytes: impl Iterator<Item = &'b [u8]>) {
 
 impl LocalShard {
     /// Registers this as shard `index`, on the current thread.
-    pub fn settle(self, number: usize) {
-        LOCAL.with(|local| *local.borrow_mut() = Some((number, self)));
+    pub fn register(self, index: usize) {
+        LOCAL.with(|local| *local.borrow_mut() = Some((index, self)));
     }
 
     /// Returns the current thread's shard, if any.
-    pub fn of_this_thread() -> Option<Self> {
+    pub fn current() -> Option<Self> {
         LOCAL.with_borrow(|local| local.as_ref().map(|(_, shard)| shard.clone()))
     }
 
@@ -190,13 +186,13 @@ impl LocalShard {
             shard: RefCell::new(shard),
             node,
             shared,
-            is_calling: Cell::new(false),
+            is_flush_scheduled: Cell::new(false),
             was_used: Cell::new(true),
             used: Notify::new(),
             is_evicting: Cell::new(false),
             is_expiring: Cell::new(false),
-            others: RefCell::default(),
-            gathered: Cell::new(Instant::now()),
+            secondaries: RefCell::default(),
+            reclaimed_at: Cell::new(Instant::now()),
         }))
     }
 
@@ -211,96 +207,99 @@ impl LocalShard {
         first: usize,
         session: &mut Session,
         out: &mut Vec<u8>,
-    ) -> (Progress, Option<Awaited>, Moment) {
-        let mut outcome = self.run_share(requests, first, session, out);
-        if outcome.0.stop == Stop::Elsewhere && outcome.0.done == first && self.gather() {
+    ) -> (Progress, Option<WriteBarrier>, Moment) {
+        let mut outcome = self.run_owned(requests, first, session, out);
+        if outcome.0.stop == Stop::OtherShard && outcome.0.done == first && self.reclaim_slots() {
             let before = outcome.1;
-            outcome = self.run_share(requests, first, session, out);
+            outcome = self.run_owned(requests, first, session, out);
             outcome.1 = outcome.1.or(before);
         }
         outcome
     }
 
     /// Like [`LocalShard::run`], but only with the slots that the shard currently owns.
-    fn run_share(
+    fn run_owned(
         &self,
         requests: Requests<'_>,
         first: usize,
         session: &mut Session,
         out: &mut Vec<u8>,
-    ) -> (Progress, Option<Awaited>, Moment) {
-        let ((progress, now), Awaits { written, observed }) = self.lend(|shard| {
+    ) -> (Progress, Option<WriteBarrier>, Moment) {
+        let ((progress, now), Barriers { written, observed }) = self.with_barriers(|shard| {
             shard.prefetch(requests, first, session);
             let now = Moment::now();
             shard.prefetch_more(session);
-            shard.begin(now);
+            shard.start_batch(now);
             let progress = shard.run(now.at, requests, first, session, out);
             (progress, now)
         });
         if let Some(written) = written {
-            session.written = written.offset;
+            session.last_write_offset = written.offset;
         }
         (progress, written.or(observed), now)
     }
 
     /// Removes the state of a closed connection.
     pub fn forget(&self, client: u64) {
-        self.with_share(|shard| shard.forget(client));
+        self.with_owned_slots(|shard| shard.remove_client(client));
     }
 
     /// Like [`LocalShard::with_owned_slots`], but the first shard reclaims all slots beforehand.
-    pub fn with<T>(&self, work: impl FnOnce(&mut Shard) -> T) -> (T, Option<Awaited>) {
-        self.gather();
-        self.with_share(work)
+    pub fn with<T>(&self, work: impl FnOnce(&mut Shard) -> T) -> (T, Option<WriteBarrier>) {
+        self.reclaim_slots();
+        self.with_owned_slots(work)
     }
 
     /// Runs `work` on the shard with its current slots and journals the changes. Also returns their barrier, if any. A
     /// panic exits the process, because the data may be inconsistent.
-    pub fn with_share<T>(&self, work: impl FnOnce(&mut Shard) -> T) -> (T, Option<Awaited>) {
-        let (outcome, awaits) = self.lend(work);
-        (outcome, awaits.written)
+    pub fn with_owned_slots<T>(
+        &self,
+        work: impl FnOnce(&mut Shard) -> T,
+    ) -> (T, Option<WriteBarrier>) {
+        let (outcome, barriers) = self.with_barriers(work);
+        (outcome, barriers.written)
     }
 
-    fn lend<T>(&self, work: impl FnOnce(&mut Shard) -> T) -> (T, Awaits) {
+    fn with_barriers<T>(&self, work: impl FnOnce(&mut Shard) -> T) -> (T, Barriers) {
         if !self.0.was_used.replace(true) {
             self.0.used.notify_waiters();
         }
         let guard = AbortOnPanic;
-        let must_gather = {
+        let must_reclaim = {
             let shard = self.0.shard.borrow();
-            shard.is_spread() && shard.must_gather()
+            shard.is_distributed() && shard.must_reclaim()
         };
-        if must_gather {
-            self.gather();
+        if must_reclaim {
+            self.reclaim_slots();
         }
         let mut shard = self.0.shard.borrow_mut();
         let outcome = work(&mut shard);
-        let (parcels, broadcasts) = (shard.take_parcels(), shard.take_broadcasts());
-        let (evicts, ack_epoch) = (shard.takes_order_to_evict(), shard.ack_epoch());
-        let journalled = shard.journal();
+        let (deliveries, broadcasts) = (shard.take_deliveries(), shard.take_broadcasts());
+        let (evicts, ack_epoch) = (shard.take_eviction_request(), shard.ack_epoch());
+        let journalled = shard.flush_journal();
         let observed = shard.take_observed(journalled);
         drop(shard);
         std::mem::forget(guard);
         if evicts && !self.0.is_evicting.get() {
-            self.0.shared.room.call_evictor();
+            self.0.shared.reservations.start_eviction();
         }
         if journalled.is_some() {
-            self.call_writer();
+            self.schedule_flush();
         }
         let written = journalled.filter(|journalled| journalled.is_awaited);
-        let written = written.map(|Journalled { offset, .. }| Awaited { offset, ack_epoch });
-        let awaits = Awaits { written, observed };
-        send(parcels, awaits);
+        let written = written.map(|Journalled { offset, .. }| WriteBarrier { offset, ack_epoch });
+        let barriers = Barriers { written, observed };
+        send(deliveries, barriers);
         if !broadcasts.is_empty() {
-            gate::broadcast(&self.0.node, observed, broadcasts);
+            reply_gate::broadcast(&self.0.node, observed, broadcasts);
         }
-        (outcome, awaits)
+        (outcome, barriers)
     }
 
     /// Schedules a journal flush for after the ready connections have run. If the flush would wake another thread or a
     /// replica, it also waits for connections that become ready meanwhile, because larger batches are cheaper.
-    fn call_writer(&self) {
-        if !self.0.is_calling.replace(true) {
+    fn schedule_flush(&self) {
+        if !self.0.is_flush_scheduled.replace(true) {
             actix_rt::spawn(self.0.clone().flush_journal());
         }
     }
@@ -310,11 +309,11 @@ impl Local {
     async fn flush_journal(self: Rc<Self>) {
         let has_replicas = self.node.replication.has_replicas();
         if !has_replicas && self.write_directly() {
-            self.is_calling.set(false);
+            self.is_flush_scheduled.set(false);
             return self.node.journal.wake_readers();
         }
-        self.gather().await;
-        self.is_calling.set(false);
+        self.collect_writes().await;
+        self.is_flush_scheduled.set(false);
         if self.node.journal.awaits_replicas() {
             // The links run first, so that the replicas work while the AOF is written.
             self.node.journal.wake_readers();
@@ -327,7 +326,7 @@ impl Local {
     fn write(&self) {
         match self.write_directly() {
             true => self.node.journal.wake_readers(),
-            false => self.node.call_writer(),
+            false => self.node.wake_journal_consumers(),
         }
     }
 
@@ -339,10 +338,10 @@ impl Local {
     }
 
     /// Yields until no more writes arrive, for at most [`BATCH_WINDOW`].
-    async fn gather(&self) {
-        let (began, mut quiet) = (Instant::now(), 0);
+    async fn collect_writes(&self) {
+        let (started, mut quiet) = (Instant::now(), 0);
         let mut offset = self.node.journal.offset();
-        while quiet < QUIET_TURNS && began.elapsed() < GATHER {
+        while quiet < QUIET_TURNS && started.elapsed() < BATCH_WINDOW {
             tokio::task::yield_now().await;
             let now = self.node.journal.offset();
             quiet = match now == offset {
@@ -359,7 +358,7 @@ pub(super) struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {
-        tracing::error!("the shard has panicked, its data cannot be trusted: the node stops");
+        tracing::error!("Shard panicked and its data may be inconsistent; exiting");
         std::process::exit(1);
     }
 }
@@ -375,18 +374,18 @@ impl ShardLink {
     }
 
     /// Takes empty buffers from the pool.
-    pub fn parts(&self) -> Parts {
+    pub fn take_buffers(&self) -> BatchBuffers {
         self.spare.borrow_mut().pop().unwrap_or_default()
     }
 
     /// Returns buffers to the pool.
-    pub fn give_back(&self, mut buffer: Vec<u8>, mut batch: Batch, mut out: Vec<u8>) {
+    pub fn recycle(&self, mut buffer: Vec<u8>, mut batch: Batch, mut out: Vec<u8>) {
         let mut spare = self.spare.borrow_mut();
         if spare.len() < SPARES && buffer.capacity() + out.capacity() < SPARE_BYTES {
             buffer.clear();
             batch.clear();
             out.clear();
-            spare.push(Parts { buffer, batch, out });
+            spare.push(BatchBuffers { buffer, batch, out });
         }
     }
 
@@ -404,15 +403,15 @@ impl ShardLink {
 }
 
 /// Passes deliveries to their connections, which hold them until `barriers` are confirmed.
-fn send(parcels: Vec<Parcel>, awaits: Awaits) {
-    for Parcel {
+fn send(deliveries: Vec<Delivery>, barriers: Barriers) {
+    for Delivery {
         client,
         bytes,
         next,
         reveals_data,
-    } in parcels
+    } in deliveries
     {
-        let observed = awaits.observed.filter(|_| reveals_data);
-        client.deliver(bytes, next, awaits.written.or(observed));
+        let observed = barriers.observed.filter(|_| reveals_data);
+        client.deliver(bytes, next, barriers.written.or(observed));
     }
 }

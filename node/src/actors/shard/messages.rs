@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
 use actix::{Message, Recipient};
-use almandine_cluster::failover::Beat;
+use almandine_cluster::failover::SeqNo;
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::topology::Applied;
 use almandine_engine::clients::session::Session;
-use almandine_engine::journal::{Awaited, History, Id};
+use almandine_engine::journal::{History, Id, WriteBarrier};
 use almandine_engine::node::role::RoleMessage;
-use almandine_engine::replication::Obstacle;
+use almandine_engine::replication::Incompatibility;
 use almandine_engine::report::{Detail, ShardReport};
-use almandine_engine::shard::following::Copy;
-use almandine_engine::shard::migrations::Moved;
+use almandine_engine::shard::migrations::MigrationResult;
+use almandine_engine::shard::replica_stream::FullSync;
 use almandine_engine::shard::role_notice::RoleNotice;
 use almandine_engine::shard::snapshot::Purpose;
-use almandine_engine::shard::{Progress, loading};
+use almandine_engine::shard::{Progress, loader};
 use almandine_protocol::Batch;
 use almandine_storage::KeyTransfer;
 
@@ -39,7 +39,7 @@ pub struct RemoteBatch {
     pub session: Box<Session>,
     /// The buffer for the replies.
     pub out: Vec<u8>,
-    pub answer_to: Recipient<Answered>,
+    pub reply_to: Recipient<BatchReply>,
 }
 
 /// The result of a [`RemoteBatch`], which also returns its buffers and session.
@@ -57,7 +57,7 @@ pub struct BatchDone {
     /// Where and why execution stopped.
     pub progress: Progress,
     /// The journal position that must be confirmed before the replies are sent.
-    pub awaits: Option<Awaited>,
+    pub barrier: Option<WriteBarrier>,
 }
 
 /// Assigns slots to a secondary shard. Sent by the first shard when it distributes the slots.
@@ -66,7 +66,7 @@ pub struct BatchDone {
 pub struct AssignSlots {
     pub slots: Range<u16>,
     /// The keys in those slots.
-    pub portion: KeyTransfer,
+    pub keys: KeyTransfer,
 }
 
 /// Takes all slots and keys back from a secondary shard. Sent by the first shard, which blocks until all have replied.
@@ -126,15 +126,15 @@ pub struct Report(pub Detail);
 /// Replies once all earlier messages have been handled. Sent by `NodeActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct Settle;
+pub struct Drain;
 
 /// Replies to a client that is blocked on another actor's operation. Sent by `PersistenceActor` and `NodeActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct AnswerWaiter {
+pub struct UnblockClient {
     pub client: u64,
     /// A simple string or an error.
-    pub answer: &'static [u8],
+    pub reply: &'static [u8],
 }
 
 /// The memory of a client's FLUSHALL SYNC has been freed. Sent by the
@@ -149,7 +149,7 @@ pub struct Flushed {
 /// pending journal.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct ReloadLog {
+pub struct ReloadAof {
     pub client: u64,
 }
 
@@ -158,7 +158,7 @@ pub struct ReloadLog {
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct TakeSnapshot {
-    /// A unique ID from [`Node::next_snapshot`](almandine_engine::node::Node::next_snapshot), included in every part.
+    /// A unique ID from [`Node::next_snapshot_id`](almandine_engine::node::Node::next_snapshot_id), included in every part.
     pub id: u64,
     pub purpose: Purpose,
     /// The receiver. The snapshot is discarded if it stops.
@@ -177,13 +177,13 @@ pub struct SnapshotPart {
 #[derive(Debug)]
 pub enum SnapshotPiece {
     /// The snapshot has started and reflects the dataset at this moment.
-    Begun {
+    Started {
         /// The journal offset of the snapshot. Later writes are not included, and start with a SELECT.
         offset: u64,
         /// The number of keys.
         keys: u64,
         /// The number of keyspace changes since the node started.
-        changes: u64,
+        change_count: u64,
     },
     /// The next bytes of the file.
     Bytes(Vec<u8>),
@@ -198,7 +198,7 @@ pub enum SnapshotPiece {
 /// The receiver of a snapshot has consumed `bytes`, so the shard may send more.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct SnapshotTaken {
+pub struct SnapshotAck {
     pub id: u64,
     pub bytes: usize,
 }
@@ -213,23 +213,23 @@ pub struct AbortSnapshot {
 /// Runs the next slice of the snapshot. Sent by the shard to itself after yielding.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub(super) struct Walk;
+pub(super) struct ContinueSnapshot;
 
 /// A migration has finished. Sent by `ReplicationActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Migrated {
     pub ticket: u64,
-    pub moved: Moved,
+    pub moved: MigrationResult,
 }
 
 /// The reason that the shard rejects a request from the link to the primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FollowError {
     /// The node's role has changed since the link was created.
-    Outdated,
+    RoleChanged,
     /// A replicated command could not be applied.
-    Refused(Obstacle),
+    Refused(Incompatibility),
     /// The node has data that has not been compared with the primary's history.
     Unpreserved,
 }
@@ -239,7 +239,7 @@ pub enum FollowError {
 #[rtype(result = "Result<(), FollowError>")]
 pub struct ContinueStream {
     /// The node's count of role changes when the link was created.
-    pub changes: u64,
+    pub role_epoch: u64,
     /// The primary's replication ID, which may be new.
     pub id: Option<Id>,
     /// The primary's history, if it is a member.
@@ -251,7 +251,7 @@ pub struct ContinueStream {
 #[rtype(result = "Result<(), FollowError>")]
 pub struct Rewind {
     /// The node's count of role changes when the link was created.
-    pub changes: u64,
+    pub role_epoch: u64,
     /// Proof that the rest of the stream is in quarantine.
     pub preserved: Preserved,
     /// The last offset that the primary shares.
@@ -273,17 +273,17 @@ pub enum Undone {
 /// follows with [`InstallDataset`] or [`CancelFullSync`].
 #[derive(Debug, Message)]
 #[rtype(result = "Result<bool, FollowError>")]
-pub struct MakeRoom {
+pub struct DiscardDataset {
     /// The node's count of role changes when the link was created.
-    pub changes: u64,
+    pub role_epoch: u64,
     /// Required in a cluster or group.
     pub preserved: Option<Preserved>,
-    pub room: Room,
+    pub mode: DiscardMode,
 }
 
 /// The condition for [`DiscardDataset`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Room {
+pub enum DiscardMode {
     /// Discard any existing keys.
     Always,
     /// Proceed only if there are no keys.
@@ -293,20 +293,20 @@ pub enum Room {
 /// Replaces the dataset with the primary's snapshot. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), FollowError>")]
-pub struct Adopt {
+pub struct InstallDataset {
     /// The node's count of role changes when the link was created.
-    pub changes: u64,
+    pub role_epoch: u64,
     /// Required in a cluster or group.
     pub preserved: Option<Preserved>,
-    pub copy: Box<Copy>,
+    pub dataset: Box<FullSync>,
 }
 
 /// The full resync has failed after the dataset was discarded. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), FollowError>")]
-pub struct CancelCopy {
+pub struct CancelFullSync {
     /// The node's count of role changes when the link was created.
-    pub changes: u64,
+    pub role_epoch: u64,
 }
 
 /// Checks whether a pending FAILOVER can proceed. Sent periodically by `ReplicationActor`.
@@ -319,9 +319,9 @@ pub struct AdvanceFailover;
 #[rtype(result = "Result<(), FollowError>")]
 pub struct EndFailover {
     /// The node's count of role changes when the link was created.
-    pub changes: u64,
+    pub role_epoch: u64,
     /// Whether the target is now the primary.
-    pub leads: bool,
+    pub is_promoted: bool,
 }
 
 /// A replica has acknowledged an offset that clients may be waiting for. Sent by `ReplicaLinkActor`.
@@ -333,7 +333,7 @@ pub struct Acknowledged;
 /// [`ChangeCluster`](crate::actors::config::messages::ChangeCluster).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
-pub struct Decided {
+pub struct ClusterReply {
     pub ticket: u64,
     /// The result of the request's last proposal.
     pub outcome: Result<Applied, Refusal>,
@@ -350,10 +350,10 @@ pub struct ChangeRole(pub RoleMessage);
 #[rtype(result = "()")]
 pub struct PauseWrites {
     /// Identifies the pause in the reply.
-    pub round: Beat,
+    pub round: SeqNo,
     /// Unix time in milliseconds.
     pub until_ms: i64,
-    pub tell: Recipient<WritesPaused>,
+    pub reply_to: Recipient<WritesPaused>,
 }
 
 /// Ends a [`PauseWrites`]. Sent by `FailureDetectorActor` through `ConfigActor`.
@@ -369,19 +369,19 @@ pub struct NotifyClients(pub RoleNotice);
 /// Marks the point in the journal at which the AOF rotates to a new incremental file. Sent by `PersistenceActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct CutLog;
+pub struct RotateAof;
 
 /// Returns a batch that ran on another thread to its `ConnectionActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct Answered(pub BatchDone);
+pub struct BatchReply(pub BatchDone);
 
 /// The reply to [`PauseWrites`]: no write is in progress.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct WritesPaused {
     /// The `round` of the request.
-    pub round: Beat,
+    pub round: SeqNo,
     /// The journal offset at which writes are paused.
     pub offset: u64,
 }
@@ -389,4 +389,4 @@ pub struct WritesPaused {
 /// The data has been loaded from disk. Sent to `NodeActor`, which replies with [`Serve`] once persistence is ready.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct Recovered(pub loading::Recovered);
+pub struct Recovered(pub loader::Recovered);

@@ -6,14 +6,14 @@
 //!
 //! The secondary shards own slots only while the first shard has distributed them (`slots.rs`).
 
+pub mod eviction;
 mod expiry;
-mod following;
 pub mod handle;
 pub mod messages;
 mod reload;
+mod replication;
 mod rewind;
-pub mod room;
-mod sharing;
+mod slots;
 mod snapshots;
 
 use std::rc::Rc;
@@ -27,14 +27,14 @@ use almandine_engine::node::Node;
 use almandine_engine::process::moment::Moment;
 use almandine_engine::replication::Tick;
 use almandine_engine::report::ShardReport;
-use almandine_engine::shard::loading::{self, Loader};
+use almandine_engine::shard::loader::{self, Loader};
 use almandine_engine::shard::{Requests, Shard};
 use tracing::error;
 
 use self::handle::LocalShard;
 use self::messages::{
-    AnswerWaiter, Answered, BatchDone, Decided, ExecuteBatches, Flushed, Forget, Load, Migrated,
-    Recovered, RemoteBatch, Report, Serve, Settle,
+    BatchDone, BatchReply, ClusterReply, Drain, ExecuteBatches, Flushed, Forget, Load, Migrated,
+    Recovered, RemoteBatch, Report, Serve, UnblockClient,
 };
 use self::snapshots::Snapshots;
 use super::exit_guard::ExitGuard;
@@ -52,7 +52,7 @@ const MAILBOX: usize = 4096;
 #[derive(Default)]
 pub struct Shared {
     /// Reserves memory under `maxmemory` for large requests.
-    pub room: room::Room,
+    pub reservations: eviction::Reservations,
     /// Appends the pending journal to the AOF on the calling thread. Returns `false` if the disk thread must do it.
     pub write_directly: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// Set when clients are served for the first time.
@@ -68,9 +68,9 @@ pub struct ShardActor {
     snapshots: Snapshots,
     /// Set while the AOF is reloaded after a rewind.
     rewinding: Option<rewind::Rewinding>,
-    ticked: Tick,
+    last_tick: Tick,
     /// 0 for the first shard.
-    number: usize,
+    index: usize,
     /// Notified when loading completes.
     root: Recipient<Recovered>,
     _exit_guard: ExitGuard,
@@ -88,39 +88,40 @@ impl ShardActor {
     ) -> Self {
         let mut shard = Shard::new(node.clone(), Rc::default(), seed);
         // Clients wait until all actors are running, because a command may send an effect to any of them.
-        shard.make_clients_wait();
-        node.saving.set_loading(loading::has_files(&node.params()));
+        shard.start_loading();
+        node.persistence
+            .set_loading(loader::has_files(&node.params()));
         ShardActor {
             shard: LocalShard::new(node.clone(), shared, shard),
-            ticked: Tick::now(&node.journal),
+            last_tick: Tick::now(&node.journal),
             node,
             loader: None,
             snapshots: Snapshots::default(),
             rewinding: None,
-            number: 0,
+            index: 0,
             root,
             _exit_guard: exit_guard,
         }
     }
 
     /// Creates a secondary shard, which runs requests for the slots that it is assigned.
-    pub fn beside_the_first(
-        number: usize,
+    pub fn new_secondary(
+        index: usize,
         node: Arc<Node>,
         shared: Arc<Shared>,
         seed: u64,
         root: Recipient<Recovered>,
         exit_guard: ExitGuard,
     ) -> Self {
-        let shard = Shard::new(node.clone(), Rc::default(), seed).beside_the_first();
+        let shard = Shard::new(node.clone(), Rc::default(), seed).into_secondary();
         ShardActor {
             shard: LocalShard::new(node.clone(), shared, shard),
-            ticked: Tick::now(&node.journal),
+            last_tick: Tick::now(&node.journal),
             node,
             loader: None,
             snapshots: Snapshots::default(),
             rewinding: None,
-            number,
+            index,
             root,
             _exit_guard: exit_guard,
         }
@@ -135,14 +136,14 @@ impl ShardActor {
     fn note_tick(&mut self) {
         let (grace, journal) = (&self.node.replication.grace, &self.node.journal);
         let tick = Tick::now(journal);
-        grace.note(std::mem::replace(&mut self.ticked, tick), tick, journal);
-        if self.number == 0 {
-            grace.note_progress(tick);
+        grace.record_tick(std::mem::replace(&mut self.last_tick, tick), tick, journal);
+        if self.index == 0 {
+            grace.record_progress(tick);
         }
         if self.shard.0.shard.borrow().is_busy() {
-            self.node.note_script(self.number);
+            self.node.record_script(self.index);
         } else {
-            self.node.note_progress(self.number);
+            self.node.record_progress(self.index);
         }
     }
 
@@ -150,12 +151,12 @@ impl ShardActor {
     fn tick(&mut self, ctx: &mut Context<Self>) {
         let local = self.shard.0.clone();
         let was_used = local.was_used.replace(true);
-        let began = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         self.note_tick();
-        self.keep_house();
-        self.urge_receiver();
+        self.maintain();
+        self.signal_backpressure();
         // A snapshot may have waited for the end of a script.
-        self.begin_next(ctx);
+        self.start_next_snapshot(ctx);
         let is_idle =
             !was_used && !local.shard.borrow().has_timed_work() && !self.snapshots.is_running();
         local.was_used.set(false);
@@ -167,7 +168,7 @@ impl ShardActor {
                 }
             }
             // Requests get a turn even after a tick that overran.
-            tokio::time::sleep(TICK.saturating_sub(began.elapsed()).max(TICK / 10)).await;
+            tokio::time::sleep(TICK.saturating_sub(started.elapsed()).max(TICK / 10)).await;
         };
         ctx.spawn(pause.into_actor(self).map(|(), me, ctx| me.tick(ctx)));
     }
@@ -178,9 +179,9 @@ impl Actor for ShardActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(MAILBOX);
-        match self.number {
+        match self.index {
             0 => drop(ctx.run_later(TICK, Self::tick)),
-            _ => Self::keep_house_beside(ctx),
+            _ => Self::start_secondary_ticks(ctx),
         }
     }
 }
@@ -195,24 +196,24 @@ impl Handler<ExecuteBatches> for ShardActor {
             first,
             mut session,
             mut out,
-            answer_to,
+            reply_to,
         } in batches
         {
-            let whole = session.whole.clone();
+            let large = session.large_request.clone();
             let requests = Requests {
-                buffer: whole.as_ref().map_or(&buffer, |whole| &whole.block),
+                buffer: large.as_ref().map_or(&buffer, |large| &large.block),
                 batch: &batch,
             };
             // Run only once: after a large amount of output, the connection first checks its output limit.
-            let (progress, awaits, _) = self.shard.run(requests, first, &mut session, &mut out);
-            answer_to.do_send(Answered(BatchDone {
+            let (progress, barrier, _) = self.shard.run(requests, first, &mut session, &mut out);
+            reply_to.do_send(BatchReply(BatchDone {
                 buffer,
                 batch,
                 first,
                 session,
                 out,
                 progress,
-                awaits,
+                barrier,
             }));
         }
     }
@@ -228,21 +229,21 @@ impl Handler<Load> for ShardActor {
         };
         let outcome = loader.and_then(|mut loader| {
             let (outcome, _) = self.shard.with(|shard| loader.step(shard, LOAD_SLICE));
-            outcome.map(|found| (loader, found))
+            outcome.map(|loaded| (loader, loaded))
         });
         match outcome {
-            Ok((_, Some(found))) => {
+            Ok((_, Some(loaded))) => {
                 self.shard.with(|shard| {
-                    shard.follow_in(found.db);
-                    shard.tell_keys();
+                    shard.reset_stream(loaded.db);
+                    shard.publish_has_keys();
                 });
                 match self.rewinding.take() {
-                    Some(rewinding) => self.end_rewind(rewinding, found.offset),
-                    None => self.root.do_send(Recovered(found)),
+                    Some(rewinding) => self.end_rewind(rewinding, loaded.offset),
+                    None => self.root.do_send(Recovered(loaded)),
                 }
             }
             Ok((loader, None)) => {
-                loader.report_progress(&self.node.saving);
+                loader.report_progress(&self.node.persistence);
                 self.loader = Some(loader);
                 let me = ctx.address();
                 // Yield, so that clients get LOADING errors in the meantime.
@@ -253,7 +254,7 @@ impl Handler<Load> for ShardActor {
             }
             Err(error) => {
                 let cause = std::error::Error::source(&error).map(ToString::to_string);
-                error!(%error, cause, "the data on the disk cannot be loaded: the node does not start");
+                error!(%error, cause, "Cannot load the data from disk; exiting");
                 std::process::exit(1);
             }
         }
@@ -269,7 +270,7 @@ impl Handler<Serve> for ShardActor {
     fn handle(&mut self, Serve { is_complete }: Serve, _: &mut Context<Self>) {
         if self.node.cluster.is_some() {
             let now_ms = Moment::now().ms;
-            self.node.pause.begin(
+            self.node.pause.start(
                 Purpose::Startup,
                 now_ms + STARTUP_MS,
                 PauseScope::All,
@@ -277,14 +278,14 @@ impl Handler<Serve> for ShardActor {
             );
         }
         let (changes, _) = self.shard.with(|shard| {
-            shard.set_whole(is_complete);
+            shard.set_complete(is_complete);
             shard.serve_clients();
             shard.change_count()
         });
         // Loaded keys do not count as unsaved changes.
-        self.node.saving.lock().saved_changes = changes;
-        self.node.saving.set_changes(changes);
-        self.node.saving.set_loading(false);
+        self.node.persistence.lock().saved_changes = changes;
+        self.node.persistence.set_changes(changes);
+        self.node.persistence.set_loading(false);
         self.shard.0.shared.is_served.get_or_init(|| ());
     }
 }
@@ -294,7 +295,7 @@ impl Handler<Migrated> for ShardActor {
 
     fn handle(&mut self, Migrated { ticket, moved }: Migrated, _: &mut Context<Self>) {
         self.shard.with(|shard| {
-            shard.begin(Moment::now());
+            shard.start_batch(Moment::now());
             shard.finish_migration(ticket, moved);
         });
     }
@@ -308,13 +309,13 @@ impl Handler<Forget> for ShardActor {
     }
 }
 
-impl Handler<AnswerWaiter> for ShardActor {
+impl Handler<UnblockClient> for ShardActor {
     type Result = ();
 
-    fn handle(&mut self, AnswerWaiter { client, answer }: AnswerWaiter, _: &mut Context<Self>) {
+    fn handle(&mut self, UnblockClient { client, reply }: UnblockClient, _: &mut Context<Self>) {
         self.shard.with(|shard| {
-            shard.begin(Moment::now());
-            shard.release(client, answer.to_vec());
+            shard.start_batch(Moment::now());
+            shard.unblock(client, reply.to_vec());
         });
     }
 }
@@ -324,19 +325,19 @@ impl Handler<Flushed> for ShardActor {
 
     fn handle(&mut self, Flushed { client }: Flushed, _: &mut Context<Self>) {
         self.shard.with(|shard| {
-            shard.begin(Moment::now());
-            shard.end_flush(client);
+            shard.start_batch(Moment::now());
+            shard.finish_flush(client);
         });
     }
 }
 
-impl Handler<Decided> for ShardActor {
+impl Handler<ClusterReply> for ShardActor {
     type Result = ();
 
-    fn handle(&mut self, Decided { ticket, outcome }: Decided, _: &mut Context<Self>) {
+    fn handle(&mut self, ClusterReply { ticket, outcome }: ClusterReply, _: &mut Context<Self>) {
         self.shard.with(|shard| {
-            shard.begin(Moment::now());
-            shard.decide(ticket, outcome);
+            shard.start_batch(Moment::now());
+            shard.finish_cluster_request(ticket, outcome);
         });
     }
 }
@@ -346,19 +347,19 @@ impl Handler<Report> for ShardActor {
 
     /// Does not reclaim distributed slots, because monitoring must not slow the node down.
     fn handle(&mut self, Report(detail): Report, _: &mut Context<Self>) -> Arc<ShardReport> {
-        let (report, _) = self.shard.with_share(|shard| {
-            shard.begin(Moment::now());
+        let (report, _) = self.shard.with_owned_slots(|shard| {
+            shard.start_batch(Moment::now());
             shard.report(detail)
         });
         Arc::new(report)
     }
 }
 
-impl Handler<Settle> for ShardActor {
+impl Handler<Drain> for ShardActor {
     type Result = ();
 
     /// Reclaiming the slots ensures that no other shard is still running a command.
-    fn handle(&mut self, _: Settle, _: &mut Context<Self>) {
-        self.shard.gather();
+    fn handle(&mut self, _: Drain, _: &mut Context<Self>) {
+        self.shard.reclaim_slots();
     }
 }

@@ -8,12 +8,12 @@ use almandine_engine::process::moment::Moment;
 use tracing::{error, info};
 
 use super::ShardActor;
-use super::messages::ReloadLog;
+use super::messages::ReloadAof;
 
 /// How long to wait for the AOF to receive the writes made since the request.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between checks of the written offset.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 const FAILED: &[u8] = b"-ERR Error trying to load the AOF files, check server logs.\r\n";
 
@@ -21,29 +21,29 @@ impl ShardActor {
     /// Blocks the shard's thread, so that nothing more is appended, until the AOF has caught up. Returns `false` on
     /// timeout or without an AOF.
     fn wait_for_writer(&self) -> bool {
-        self.node.call_writer();
-        let began = Instant::now();
+        self.node.wake_journal_consumers();
+        let started = Instant::now();
         while self.node.journal.watermarks().0 < self.node.journal.offset() {
-            if began.elapsed() > PATIENCE {
+            if started.elapsed() > TIMEOUT {
                 return false;
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
-        self.node.journal.has_log()
+        self.node.journal.has_aof()
     }
 }
 
-impl Handler<ReloadLog> for ShardActor {
+impl Handler<ReloadAof> for ShardActor {
     type Result = ();
 
-    fn handle(&mut self, ReloadLog { client }: ReloadLog, _: &mut Context<Self>) {
+    fn handle(&mut self, ReloadAof { client }: ReloadAof, _: &mut Context<Self>) {
         let is_written = self.wait_for_writer();
         self.shard.with(|shard| {
             let loaded = match is_written {
-                true => shard.reload_log().map_err(|error| error.to_string()),
-                false => Err("it does not hold everything".to_owned()),
+                true => shard.reload_aof().map_err(|error| error.to_string()),
+                false => Err("the AOF does not contain all writes".to_owned()),
             };
-            let answer: &[u8] = match &loaded {
+            let reply: &[u8] = match &loaded {
                 Ok(()) => {
                     info!("Append Only File loaded by DEBUG LOADAOF");
                     b"+OK\r\n"
@@ -53,8 +53,8 @@ impl Handler<ReloadLog> for ShardActor {
                     FAILED
                 }
             };
-            shard.begin(Moment::now());
-            shard.release(client, answer.to_vec());
+            shard.start_batch(Moment::now());
+            shard.unblock(client, reply.to_vec());
         });
     }
 }

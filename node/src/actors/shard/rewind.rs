@@ -12,7 +12,7 @@ use super::messages::{FollowError, Rewind, Undone};
 #[derive(Debug)]
 pub(super) struct Rewinding {
     /// Whether the data was complete before.
-    was_whole: bool,
+    was_complete: bool,
     /// Whether a promotion waits for the keys. A later role cancels it.
     pub(super) defers_promotion: bool,
 }
@@ -22,10 +22,10 @@ impl Handler<Rewind> for ShardActor {
 
     fn handle(&mut self, rewind: Rewind, _: &mut Context<Self>) -> Self::Result {
         let cluster = self.node.cluster.as_ref();
-        let was_whole = cluster.and_then(|cluster| cluster.is_whole()) == Some(true);
-        self.shard.if_still(rewind.changes, |shard| {
+        let was_complete = cluster.and_then(|cluster| cluster.is_complete()) == Some(true);
+        self.shard.if_role_unchanged(rewind.role_epoch, |shard| {
             self.check_preserved(Some(rewind.preserved))?;
-            shard.begin(Moment::now());
+            shard.start_batch(Moment::now());
             if rewind.undone == Undone::Writes {
                 shard.unload();
             }
@@ -33,7 +33,7 @@ impl Handler<Rewind> for ShardActor {
             Ok(())
         })?;
         self.rewinding = (rewind.undone == Undone::Writes).then_some(Rewinding {
-            was_whole,
+            was_complete,
             defers_promotion: false,
         });
         Ok(())
@@ -52,7 +52,7 @@ impl ShardActor {
             std::process::exit(1);
         }
         self.shard
-            .with(|shard| shard.end_reload(rewinding.was_whole));
+            .with(|shard| shard.finish_reload(rewinding.was_complete));
         info!(
             offset,
             "Rewound the dataset to the offset that the primary shares"

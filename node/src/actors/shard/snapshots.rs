@@ -15,12 +15,13 @@ use std::time::Duration;
 use actix::{AsyncContext, Context, Handler};
 use almandine_engine::process::buffers::{Account, Charge};
 use almandine_engine::process::moment::Moment;
-use almandine_engine::shard::eviction::room_for_snapshot;
+use almandine_engine::shard::eviction::snapshot_buffer_limit;
 use almandine_engine::shard::snapshot::{Purpose, Slice};
 
 use super::ShardActor;
 use super::messages::{
-    AbortSnapshot, CutLog, SnapshotPart, SnapshotPiece, SnapshotTaken, TakeSnapshot, Walk,
+    AbortSnapshot, ContinueSnapshot, RotateAof, SnapshotAck, SnapshotPart, SnapshotPiece,
+    TakeSnapshot,
 };
 
 /// How long the walk runs before it yields.
@@ -34,9 +35,9 @@ const SLICES_PER_TURN: u32 = 5;
 const SLICES_FOR_REPLICA: u32 = 60;
 /// The length of a sleep; timer resolution makes it about 1 ms. A continuous walk would take an entire core from other
 /// threads, including the kernel's network threads, and delay one request in ten by more than 1 ms.
-const REST: Duration = Duration::from_micros(300);
+const SLEEP: Duration = Duration::from_micros(300);
 /// Unacknowledged bytes at which the walk pauses.
-const UNDER_WAY_MAX: usize = 8 << 20;
+const IN_FLIGHT_MAX: usize = 8 << 20;
 
 /// The running snapshot and the queued requests.
 #[derive(Debug, Default)]
@@ -54,16 +55,16 @@ impl Snapshots {
 #[derive(Debug)]
 struct Running {
     /// `None` once the snapshot is cancelled.
-    order: Option<TakeSnapshot>,
+    request: Option<TakeSnapshot>,
     /// Bytes sent but not acknowledged. Must exclude `unsent`, or the walk would wait for an acknowledgement that never
     /// arrives.
-    under_way: usize,
+    in_flight: usize,
     /// Exempts `in_flight` and `unsent` from `maxmemory`.
     charge: Charge,
     /// Whether a [`ContinueSnapshot`] is scheduled.
     is_walking: bool,
     /// The output of the slices since the last send.
-    found: Vec<u8>,
+    unsent: Vec<u8>,
     walk_rate: WalkRate,
 }
 
@@ -75,33 +76,33 @@ struct WalkRate {
     /// Slices since the last sleep.
     slices: u32,
     /// Whether any client batch has run since the last sleep.
-    sees_others: bool,
-    slices_per_rest: u32,
-    rests: bool,
+    saw_clients: bool,
+    slices_per_sleep: u32,
+    should_sleep: bool,
 }
 
 impl WalkRate {
     /// Records a slice. `batches` is the shard's total batch count, and `is_awaited` is whether clients are blocked by
     /// the snapshot.
-    fn note(&mut self, batches: u64, is_awaited: bool) {
+    fn record(&mut self, batches: u64, is_awaited: bool) {
         let before = std::mem::replace(&mut self.batches, batches);
-        self.sees_others |= batches != before;
+        self.saw_clients |= batches != before;
         self.slices = self.slices.saturating_add(1);
-        self.rests = self.sees_others && !is_awaited && self.slices >= self.slices_per_rest;
-        if self.rests {
-            (self.slices, self.sees_others) = (0, false);
+        self.should_sleep = self.saw_clients && !is_awaited && self.slices >= self.slices_per_sleep;
+        if self.should_sleep {
+            (self.slices, self.saw_clients) = (0, false);
         }
     }
 
     /// Returns whether the output should be sent now.
     fn ends_turn(&self) -> bool {
-        self.rests || self.slices.is_multiple_of(SLICES_PER_TURN)
+        self.should_sleep || self.slices.is_multiple_of(SLICES_PER_TURN)
     }
 
     /// Waits until the next slice.
-    async fn pause(rests: bool) {
-        match rests {
-            true => tokio::time::sleep(REST).await,
+    async fn pause(should_sleep: bool) {
+        match should_sleep {
+            true => tokio::time::sleep(SLEEP).await,
             false => tokio::task::yield_now().await,
         }
     }
@@ -117,82 +118,82 @@ impl TakeSnapshot {
 }
 
 impl ShardActor {
-    pub(super) fn begin_next(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn start_next_snapshot(&mut self, ctx: &mut Context<Self>) {
         while self.snapshots.running.is_none()
             && !self.snapshots.waiting.is_empty()
-            && !self.shard.with_share(|shard| shard.is_busy()).0
-            && let Some(order) = self.snapshots.waiting.pop_front()
+            && !self.shard.with_owned_slots(|shard| shard.is_busy()).0
+            && let Some(request) = self.snapshots.waiting.pop_front()
         {
-            let (begun, _) = self.shard.with(|shard| {
-                if !shard.holds_data() {
+            let (first_piece, _) = self.shard.with(|shard| {
+                if !shard.has_valid_dataset() {
                     return SnapshotPiece::Refused;
                 }
                 let now = Moment::now();
-                shard.begin(now);
-                let offset = shard.begin_snapshot(order.purpose, now.ms);
-                SnapshotPiece::Begun {
+                shard.start_batch(now);
+                let offset = shard.start_snapshot(request.purpose, now.ms);
+                SnapshotPiece::Started {
                     offset,
                     keys: shard.key_count(),
-                    changes: shard.change_count(),
+                    change_count: shard.change_count(),
                 }
             });
-            let has_begun = matches!(begun, SnapshotPiece::Begun { .. });
-            let is_heard = order.send(begun);
-            if has_begun {
-                let slices_per_rest = match order.purpose {
+            let has_started = matches!(first_piece, SnapshotPiece::Started { .. });
+            let is_connected = request.send(first_piece);
+            if has_started {
+                let slices_per_sleep = match request.purpose {
                     Purpose::Replica(..) => SLICES_FOR_REPLICA,
                     Purpose::File | Purpose::Base(_) => SLICES_PER_TURN,
                 };
                 self.snapshots.running = Some(Running {
-                    order: Some(order),
-                    under_way: 0,
+                    request: Some(request),
+                    in_flight: 0,
                     charge: Charge::new(Account::Replication, 0),
                     is_walking: false,
-                    found: Vec::new(),
+                    unsent: Vec::new(),
                     walk_rate: WalkRate {
-                        slices_per_rest,
+                        slices_per_sleep,
                         ..WalkRate::default()
                     },
                 });
-                if !is_heard {
+                if !is_connected {
                     self.discard();
                 }
-                self.go_on(ctx);
+                self.schedule_slice(ctx);
             }
         }
     }
 
     /// Notifies a replica link when its slow socket is about to block writers.
-    pub(super) fn urge_receiver(&self) {
+    pub(super) fn signal_backpressure(&self) {
         let running = self.snapshots.running.as_ref();
-        let resting = running.filter(|running| running.under_way >= self.under_way_max());
-        if let Some(order) = resting.and_then(|running| running.order.as_ref())
-            && matches!(order.purpose, Purpose::Replica(..))
+        let stalled = running.filter(|running| running.in_flight >= self.in_flight_max());
+        if let Some(request) = stalled.and_then(|running| running.request.as_ref())
+            && matches!(request.purpose, Purpose::Replica(..))
             && self.shard.with(|shard| shard.snapshot_delays_writers()).0
         {
-            order.send(SnapshotPiece::Urgent);
+            request.send(SnapshotPiece::Urgent);
         }
     }
 
-    fn under_way_max(&self) -> usize {
-        room_for_snapshot(UNDER_WAY_MAX, &self.node.params())
+    fn in_flight_max(&self) -> usize {
+        snapshot_buffer_limit(IN_FLIGHT_MAX, &self.node.params())
     }
 
     /// Schedules the next slice, unless too many bytes are in flight.
-    fn go_on(&mut self, ctx: &mut Context<Self>) {
-        let most = self.under_way_max();
+    fn schedule_slice(&mut self, ctx: &mut Context<Self>) {
+        let limit = self.in_flight_max();
         if let Some(running) = &mut self.snapshots.running {
-            let buffered = running.under_way + running.found.capacity();
+            let buffered = running.in_flight + running.unsent.capacity();
             running.charge.set(buffered);
         }
         if let Some(running) = &mut self.snapshots.running
-            && running.under_way < most
+            && running.in_flight < limit
             && !std::mem::replace(&mut running.is_walking, true)
         {
-            let (me, rests) = (ctx.address(), running.walk_rate.rests);
+            let (me, should_sleep) = (ctx.address(), running.walk_rate.should_sleep);
             actix_rt::spawn(async move {
-                WalkRate::pause(rests).await;
-                me.do_send(Walk);
+                WalkRate::pause(should_sleep).await;
+                me.do_send(ContinueSnapshot);
             });
         }
     }
@@ -200,11 +201,11 @@ impl ShardActor {
     fn discard(&mut self) {
         if let Some(running) = &mut self.snapshots.running {
             // The link may have closed before the snapshot attached its reader.
-            if let Some(Purpose::Replica(_, reader)) = running.order.take().map(|it| it.purpose) {
+            if let Some(Purpose::Replica(_, reader)) = running.request.take().map(|it| it.purpose) {
                 self.node.journal.detach(reader);
             }
-            running.under_way = 0;
-            running.found = Vec::new();
+            running.in_flight = 0;
+            running.unsent = Vec::new();
             self.shard.with(|shard| shard.discard_snapshot());
         }
     }
@@ -213,21 +214,24 @@ impl ShardActor {
 impl Handler<TakeSnapshot> for ShardActor {
     type Result = ();
 
-    fn handle(&mut self, order: TakeSnapshot, ctx: &mut Context<Self>) {
-        self.snapshots.waiting.push_back(order);
-        self.begin_next(ctx);
+    fn handle(&mut self, request: TakeSnapshot, ctx: &mut Context<Self>) {
+        self.snapshots.waiting.push_back(request);
+        self.start_next_snapshot(ctx);
     }
 }
 
-impl Handler<SnapshotTaken> for ShardActor {
+impl Handler<SnapshotAck> for ShardActor {
     type Result = ();
 
-    fn handle(&mut self, SnapshotTaken { id, bytes }: SnapshotTaken, ctx: &mut Context<Self>) {
+    fn handle(&mut self, SnapshotAck { id, bytes }: SnapshotAck, ctx: &mut Context<Self>) {
         if let Some(running) = &mut self.snapshots.running
-            && running.order.as_ref().is_some_and(|order| order.id == id)
+            && running
+                .request
+                .as_ref()
+                .is_some_and(|request| request.id == id)
         {
-            running.under_way = running.under_way.saturating_sub(bytes);
-            self.go_on(ctx);
+            running.in_flight = running.in_flight.saturating_sub(bytes);
+            self.schedule_slice(ctx);
         }
     }
 }
@@ -236,35 +240,35 @@ impl Handler<AbortSnapshot> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, AbortSnapshot { id }: AbortSnapshot, ctx: &mut Context<Self>) {
-        self.snapshots.waiting.retain(|order| order.id != id);
+        self.snapshots.waiting.retain(|request| request.id != id);
         let running = self.snapshots.running.as_ref();
-        let order = running.and_then(|running| running.order.as_ref());
-        if order.is_some_and(|order| order.id == id) {
+        let request = running.and_then(|running| running.request.as_ref());
+        if request.is_some_and(|request| request.id == id) {
             self.discard();
-            self.go_on(ctx);
+            self.schedule_slice(ctx);
         }
     }
 }
 
-impl Handler<Walk> for ShardActor {
+impl Handler<ContinueSnapshot> for ShardActor {
     type Result = ();
 
-    fn handle(&mut self, _: Walk, ctx: &mut Context<Self>) {
-        let most = self.under_way_max();
+    fn handle(&mut self, _: ContinueSnapshot, ctx: &mut Context<Self>) {
+        let limit = self.in_flight_max();
         let Some(running) = &mut self.snapshots.running else {
             return;
         };
         running.is_walking = false;
         let walk_rate = &mut running.walk_rate;
         let (slice, _) = self.shard.with(|shard| {
-            shard.begin(Moment::now());
+            shard.start_batch(Moment::now());
             let holds_eviction = shard.eviction_waits();
             let slice = shard.walk_snapshot(if holds_eviction {
                 EVICTION_SLICE
             } else {
                 WALK_SLICE
             });
-            walk_rate.note(
+            walk_rate.record(
                 shard.batch_count(),
                 holds_eviction || shard.snapshot_is_awaited(),
             );
@@ -275,35 +279,35 @@ impl Handler<Walk> for ShardActor {
             Some(Slice::Last(bytes)) => (bytes, true),
             Some(Slice::Discarded) | None => (Vec::new(), true),
         };
-        let mut is_heard = true;
-        if let Some(order) = &running.order {
-            running.found.extend_from_slice(&bytes);
-            let is_full = running.under_way + running.found.len() >= most;
-            if (is_last || is_full || running.walk_rate.ends_turn()) && !running.found.is_empty() {
-                let found = std::mem::take(&mut running.found);
-                running.under_way += found.len();
-                is_heard = order.send(SnapshotPiece::Bytes(found));
+        let mut is_connected = true;
+        if let Some(request) = &running.request {
+            running.unsent.extend_from_slice(&bytes);
+            let is_full = running.in_flight + running.unsent.len() >= limit;
+            if (is_last || is_full || running.walk_rate.ends_turn()) && !running.unsent.is_empty() {
+                let unsent = std::mem::take(&mut running.unsent);
+                running.in_flight += unsent.len();
+                is_connected = request.send(SnapshotPiece::Bytes(unsent));
             }
             if is_last {
-                order.send(SnapshotPiece::Ended);
+                request.send(SnapshotPiece::Ended);
             }
         }
         if is_last {
             self.snapshots.running = None;
-            return self.begin_next(ctx);
+            return self.start_next_snapshot(ctx);
         }
-        if !is_heard {
+        if !is_connected {
             self.discard();
         }
-        self.go_on(ctx);
+        self.schedule_slice(ctx);
     }
 }
 
-impl Handler<CutLog> for ShardActor {
+impl Handler<RotateAof> for ShardActor {
     type Result = ();
 
-    fn handle(&mut self, _: CutLog, _: &mut Context<Self>) {
-        self.shard.with(|shard| shard.cut_log());
+    fn handle(&mut self, _: RotateAof, _: &mut Context<Self>) {
+        self.shard.with(|shard| shard.rotate_aof());
     }
 }
 
@@ -312,27 +316,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_walk_rests_while_others_are_served_and_nobody_waits_for_it() {
+    fn sleeps_under_load_unless_clients_wait() {
         let mut walk_rate = WalkRate {
-            slices_per_rest: SLICES_PER_TURN,
+            slices_per_sleep: SLICES_PER_TURN,
             ..WalkRate::default()
         };
-        let mut rests = |batches, is_awaited| {
-            walk_rate.note(batches, is_awaited);
-            walk_rate.rests
+        let mut pauses = |batches, is_awaited| {
+            walk_rate.record(batches, is_awaited);
+            walk_rate.should_sleep
         };
         for _ in 0..10 {
-            assert!(!rests(0, false), "nobody is there");
+            assert!(!pauses(0, false), "no client is active");
         }
-        assert!(rests(7, false));
+        assert!(pauses(7, false));
         for slice in 1..SLICES_PER_TURN {
-            assert!(!rests(8, false), "a turn begins, {slice}");
+            assert!(!pauses(8, false), "no sleep within a turn, slice {slice}");
         }
-        assert!(rests(8, false), "others were there in this turn");
+        assert!(pauses(8, false), "clients were active in this turn");
         for _ in 0..10 {
-            assert!(!rests(8, false), "they have gone");
+            assert!(!pauses(8, false), "the clients are idle again");
         }
-        assert!(!rests(9, true), "one of them waits");
-        assert!(rests(9, false));
+        assert!(!pauses(9, true), "a client is waiting for the snapshot");
+        assert!(pauses(9, false));
     }
 }

@@ -12,8 +12,8 @@ use crate::Credentials;
 
 /// Returns credentials signed by a test CA that both endpoints trust.
 fn credentials() -> &'static Credentials {
-    static MADE: OnceLock<Credentials> = OnceLock::new();
-    MADE.get_or_init(|| {
+    static CREDENTIALS: OnceLock<Credentials> = OnceLock::new();
+    CREDENTIALS.get_or_init(|| {
         let dir = std::env::temp_dir().join(format!("almandine-tls-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let issuer_key = KeyPair::generate().unwrap();
@@ -22,8 +22,8 @@ fn credentials() -> &'static Credentials {
         let root = authority.self_signed(&issuer_key).unwrap();
         let issuer = rcgen::Issuer::new(authority, issuer_key);
         let key = KeyPair::generate().unwrap();
-        let own = CertificateParams::new(vec!["node".to_owned()]).unwrap();
-        let own = own.signed_by(&key, &issuer).unwrap();
+        let leaf = CertificateParams::new(vec!["node".to_owned()]).unwrap();
+        let leaf = leaf.signed_by(&key, &issuer).unwrap();
         let write = |name: &str, text: String| {
             let path: PathBuf = dir.join(name);
             fs::write(&path, text).unwrap();
@@ -31,7 +31,7 @@ fn credentials() -> &'static Credentials {
         };
         let params = Params {
             tls_port: 1,
-            tls_cert_file: write("node.crt", own.pem()),
+            tls_cert_file: write("node.crt", leaf.pem()),
             tls_key_file: write("node.key", key.serialize_pem()),
             tls_ca_cert_file: write("ca.crt", root.pem()),
             ..Params::default()
@@ -48,14 +48,14 @@ struct Side {
     wire: VecDeque<u8>,
 }
 
-fn greeted() -> (Side, Side) {
+fn connected_pair() -> (Side, Side) {
     let mut dialler = credentials().dial("node").unwrap();
     let mut listener = credentials().accept_client().unwrap();
-    let (mut is_over, mut to_dialler) = ((false, false), Vec::new());
-    while is_over != (true, true) {
-        is_over.0 = dialler.greet(&to_dialler).unwrap();
-        is_over.1 = listener.greet(&dialler.answers()).unwrap();
-        to_dialler = listener.answers();
+    let (mut is_done, mut to_dialler) = ((false, false), Vec::new());
+    while is_done != (true, true) {
+        is_done.0 = dialler.handshake(&to_dialler).unwrap();
+        is_done.1 = listener.handshake(&dialler.take_outgoing()).unwrap();
+        to_dialler = listener.take_outgoing();
     }
     let mut sides = [dialler, listener].map(|session| Side {
         session,
@@ -67,9 +67,9 @@ fn greeted() -> (Side, Side) {
 }
 
 /// Writes a prefix of `bytes` to a wire that holds at most `capacity` bytes.
-fn write(from: &mut Session, to: &mut VecDeque<u8>, bytes: &[u8], room: usize) -> usize {
+fn write(from: &mut Session, to: &mut VecDeque<u8>, bytes: &[u8], capacity: usize) -> usize {
     let written = from.write(bytes, |records| {
-        let count = records.len().min(room.saturating_sub(to.len()));
+        let count = records.len().min(capacity.saturating_sub(to.len()));
         to.extend(&records[..count]);
         match count {
             0 => Err(ErrorKind::WouldBlock.into()),
@@ -83,16 +83,21 @@ fn write(from: &mut Session, to: &mut VecDeque<u8>, bytes: &[u8], room: usize) -
 }
 
 /// Reads at most `max_len` bytes, delivering records `chunk_size` bytes at a time.
-fn read(side: &mut Side, heard: &mut Vec<u8>, most: usize, piece: usize) -> io::Result<usize> {
+fn read(
+    side: &mut Side,
+    received: &mut Vec<u8>,
+    max_len: usize,
+    chunk_size: usize,
+) -> io::Result<usize> {
     let Side { session, wire } = side;
-    let mut left = most;
+    let mut left = max_len;
     let take = |bytes: &[u8]| {
         let count = bytes.len().min(left);
-        heard.extend_from_slice(&bytes[..count]);
+        received.extend_from_slice(&bytes[..count]);
         left -= count;
         count
     };
-    let read = session.read(take, |records| match wire.len().min(piece) {
+    let read = session.read(take, |records| match wire.len().min(chunk_size) {
         0 => Poll::Pending,
         count => {
             records.extend(wire.drain(..count));
@@ -100,126 +105,131 @@ fn read(side: &mut Side, heard: &mut Vec<u8>, most: usize, piece: usize) -> io::
         }
     });
     match read {
-        Poll::Ready(outcome) => outcome,
+        Poll::Ready(result) => result,
         Poll::Pending => Ok(0),
     }
 }
 
 #[test]
-fn what_is_written_is_read_however_it_is_cut() {
+fn round_trips_with_any_fragmentation() {
     for seed in 0..60 {
         let mut rng = Rng::new(seed);
-        let (mut one, mut other) = greeted();
-        let said: Vec<u8> = (0..rng.below(300_000)).map(|_| rng.bits() as u8).collect();
-        let (mut sent, mut heard) = (0, Vec::new());
-        let room = 1 + rng.below(100_000);
-        while heard.len() < said.len() {
-            let end = said.len().min(sent + 1 + rng.below(200_000));
+        let (mut client, mut server) = connected_pair();
+        let payload: Vec<u8> = (0..rng.below(300_000)).map(|_| rng.bits() as u8).collect();
+        let (mut sent, mut received) = (0, Vec::new());
+        let capacity = 1 + rng.below(100_000);
+        while received.len() < payload.len() {
+            let end = payload.len().min(sent + 1 + rng.below(200_000));
             // A blocked write must be retried with at least the same bytes.
-            let least = sent + one.session.promised;
+            let min_end = sent + client.session.pending_write;
             sent += write(
-                &mut one.session,
-                &mut other.wire,
-                &said[sent..end.max(least)],
-                room,
+                &mut client.session,
+                &mut server.wire,
+                &payload[sent..end.max(min_end)],
+                capacity,
             );
-            let (most, piece) = (1 + rng.below(70_000), 1 + rng.below(40_000));
-            read(&mut other, &mut heard, most, piece).unwrap();
+            let (max_len, chunk_size) = (1 + rng.below(70_000), 1 + rng.below(40_000));
+            read(&mut server, &mut received, max_len, chunk_size).unwrap();
         }
-        assert!(heard == said, "seed {seed}");
-        one.session.close(|records| {
-            other.wire.extend(records);
+        assert!(received == payload, "seed {seed}");
+        client.session.close(|records| {
+            server.wire.extend(records);
             Ok(records.len())
         });
-        assert_eq!(read(&mut other, &mut heard, 9, 99).unwrap(), 0);
-        assert!(other.session.has_ended);
+        assert_eq!(read(&mut server, &mut received, 9, 99).unwrap(), 0);
+        assert!(server.session.peer_closed);
     }
 }
 
 #[test]
 fn a_batch_of_replies_is_one_record() {
-    let (mut one, mut other) = greeted();
+    let (mut client, mut server) = connected_pair();
     let replies = b"+OK\r\n".repeat(3000);
     assert_eq!(
-        write(&mut one.session, &mut other.wire, &replies, usize::MAX),
+        write(&mut client.session, &mut server.wire, &replies, usize::MAX),
         replies.len()
     );
-    let length = usize::from(other.wire[3]) << 8 | usize::from(other.wire[4]);
-    assert_eq!(other.wire.len(), 5 + length);
+    let length = usize::from(server.wire[3]) << 8 | usize::from(server.wire[4]);
+    assert_eq!(server.wire.len(), 5 + length);
 }
 
 #[test]
-fn new_keys_are_answered_between_other_things() {
-    let (mut one, mut other) = greeted();
-    let mut heard = Vec::new();
+fn key_updates_interleave_with_data() {
+    let (mut client, mut server) = connected_pair();
+    let mut received = Vec::new();
     for round in 0..10_u8 {
-        let End::Dialled(end) = &mut one.session.end else {
-            panic!("it has dialled")
+        let Connection::Client(end) = &mut client.session.connection else {
+            panic!("expected the client endpoint")
         };
         let UnbufferedStatus { state, .. } = end.process_tls_records(&mut []);
         let Ok(ConnectionState::WriteTraffic(traffic)) = state else {
-            panic!("it may speak")
+            panic!("expected a writable session")
         };
         traffic.refresh_traffic_keys().unwrap();
         assert_eq!(
-            write(&mut one.session, &mut other.wire, &[round; 9], usize::MAX),
+            write(
+                &mut client.session,
+                &mut server.wire,
+                &[round; 9],
+                usize::MAX
+            ),
             9
         );
-        while read(&mut other, &mut heard, 9, 7).unwrap() == 0 {}
-        assert_eq!(heard, [round; 9]);
-        heard.clear();
-        let Side { session, .. } = &mut other;
-        let wire = &mut one.wire;
+        while read(&mut server, &mut received, 9, 7).unwrap() == 0 {}
+        assert_eq!(received, [round; 9]);
+        received.clear();
+        let Side { session, .. } = &mut server;
+        let wire = &mut client.wire;
         assert_eq!(write(session, wire, &[round; 5], usize::MAX), 5);
-        while read(&mut one, &mut heard, 9, 7).unwrap() == 0 {}
-        assert_eq!(heard, [round; 5]);
-        heard.clear();
+        while read(&mut client, &mut received, 9, 7).unwrap() == 0 {}
+        assert_eq!(received, [round; 5]);
+        received.clear();
     }
 }
 
 #[test]
-fn what_is_damaged_is_refused_and_nothing_follows() {
+fn corruption_fails_the_session() {
     for seed in 0..300 {
         let mut rng = Rng::new(seed);
-        let (mut one, mut other) = greeted();
-        let said = vec![b'x'; 1 + rng.below(400)];
-        write(&mut one.session, &mut other.wire, &said, usize::MAX);
-        let at = rng.below(other.wire.len());
-        other.wire[at] ^= 1 << rng.below(8);
+        let (mut client, mut server) = connected_pair();
+        let payload = vec![b'x'; 1 + rng.below(400)];
+        write(&mut client.session, &mut server.wire, &payload, usize::MAX);
+        let at = rng.below(server.wire.len());
+        server.wire[at] ^= 1 << rng.below(8);
         let noise = rng.below(60);
-        other.wire.extend((0..noise).map(|_| rng.bits() as u8));
-        let (mut heard, mut outcome) = (Vec::new(), Ok(0));
-        while outcome.is_ok() && !other.wire.is_empty() {
-            outcome = read(&mut other, &mut heard, 1000, 1 + rng.below(500));
+        server.wire.extend((0..noise).map(|_| rng.bits() as u8));
+        let (mut received, mut result) = (Vec::new(), Ok(0));
+        while result.is_ok() && !server.wire.is_empty() {
+            result = read(&mut server, &mut received, 1000, 1 + rng.below(500));
         }
         // Only corruption of the record header's type and version bytes may go undetected.
-        let is_whole = at < 3 && heard == said;
-        assert!(heard.is_empty() || is_whole, "seed {seed}");
-        if outcome.is_err() {
-            assert!(read(&mut other, &mut heard, 9, 9).is_err() || other.wire.is_empty());
-            let written = other.session.write(b"x", |records| Ok(records.len()));
+        let is_intact = at < 3 && received == payload;
+        assert!(received.is_empty() || is_intact, "seed {seed}");
+        if result.is_err() {
+            assert!(read(&mut server, &mut received, 9, 9).is_err() || server.wire.is_empty());
+            let written = server.session.write(b"x", |records| Ok(records.len()));
             assert!(written.is_err(), "seed {seed}");
         }
     }
 }
 
 #[test]
-fn half_a_handshake_and_noise_are_no_panic() {
+fn malformed_handshake_does_not_panic() {
     for seed in 0..300 {
         let mut rng = Rng::new(seed);
         let mut dialler = credentials().dial("node").unwrap();
-        dialler.greet(&[]).unwrap();
-        let mut hello = dialler.answers();
+        dialler.handshake(&[]).unwrap();
+        let mut hello = dialler.take_outgoing();
         for _ in 0..rng.below(4) {
             let at = rng.below(hello.len());
             hello[at] = rng.bits() as u8;
         }
         let mut listener = credentials().accept_client().unwrap();
-        let cut = rng.below(hello.len());
-        let parts = [&hello[..cut], &hello[cut..], &hello];
-        let failed = parts.iter().find_map(|part| listener.greet(part).err());
+        let split_at = rng.below(hello.len());
+        let parts = [&hello[..split_at], &hello[split_at..], &hello];
+        let failed = parts.iter().find_map(|part| listener.handshake(part).err());
         if failed.is_some() {
-            assert!(listener.greet(&hello).is_err());
+            assert!(listener.handshake(&hello).is_err());
         }
     }
 }

@@ -33,7 +33,7 @@ fn long_doubles_add_as_x86_does() {
 }
 
 #[test]
-fn short_numbers_are_read_as_all_others() {
+fn fast_path_matches_general_parser() {
     let mut state = 7_u64;
     for _ in 0..20_000 {
         state = state
@@ -47,21 +47,21 @@ fn short_numbers_are_read_as_all_others() {
         let slow = LongDouble::round(false, numerator, denominator, exponent);
         assert_eq!(quick, slow.ok(), "{text}");
         // Addition must also match the big-integer result.
-        let far = LongDouble::from(state as i64);
+        let addend = LongDouble::from(state as i64);
         let (a, b) = (
-            BigUint::from(far.mantissa),
+            BigUint::from(addend.mantissa),
             BigUint::from(quick.unwrap().mantissa),
         );
-        let low = far.exponent.min(quick.unwrap().exponent);
+        let low = addend.exponent.min(quick.unwrap().exponent);
         let shift = |number: LongDouble| (number.exponent - low) as u64;
-        let sum = (a << shift(far)) + (b << shift(quick.unwrap()));
+        let sum = (a << shift(addend)) + (b << shift(quick.unwrap()));
         let one = BigUint::from(1_u8);
         let slow = LongDouble::round(false, sum, one, low);
-        let far = LongDouble {
+        let addend = LongDouble {
             negative: false,
-            ..far
+            ..addend
         };
-        assert_eq!(far.plus(quick.unwrap()), slow, "{text} and {far}");
+        assert_eq!(addend.plus(quick.unwrap()), slow, "{text} and {addend}");
     }
 }
 
@@ -84,14 +84,14 @@ fn long_doubles_print_with_17_digits() {
     ] {
         let mut out = Vec::new();
         let number = LongDouble::parse(text.as_bytes()).unwrap();
-        number.write_in_full(&mut out);
+        number.write_g17(&mut out);
         assert_eq!(String::from_utf8_lossy(&out), full);
     }
 }
 
 #[test]
-fn whole_numbers_come_back_without_their_decimals() {
-    for (text, whole) in [
+fn to_i64_truncates() {
+    for (text, expected) in [
         ("0", Some(0)),
         ("-2.5", Some(-2)),
         ("0.9", Some(0)),
@@ -101,7 +101,7 @@ fn whole_numbers_come_back_without_their_decimals() {
         ("1e400", None),
     ] {
         let number = LongDouble::parse(text.as_bytes()).unwrap();
-        assert_eq!(number.to_i64(), whole, "{text}");
+        assert_eq!(number.to_i64(), expected, "{text}");
     }
     assert_eq!(
         LongDouble::from(i64::MIN),

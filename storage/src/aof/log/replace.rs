@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::super::manifest::{FileKind, Manifest, Segment, Term};
-use super::{BaseForm, Beginning, Log, LogError};
+use super::{BaseFormat, Log, LogError, StartPosition};
 use crate::disk::Disk;
 
 impl<D: Disk> Log<D> {
@@ -17,7 +17,7 @@ impl<D: Disk> Log<D> {
             terms,
             ..self.manifest.clone()
         };
-        self.place.write_manifest(&manifest)?;
+        self.aof_dir.write_manifest(&manifest)?;
         self.manifest = manifest;
         Ok(())
     }
@@ -32,7 +32,7 @@ impl<D: Disk> Log<D> {
     /// so a crash leaves a prefix of the stream.
     pub fn truncate(&mut self, offset: u64) -> Result<(), LogError> {
         let last = self.increment_at(offset).cloned();
-        let last = last.ok_or_else(|| LogError::Missing(self.place.dir.clone()))?;
+        let last = last.ok_or_else(|| LogError::Missing(self.aof_dir.dir.clone()))?;
         let mut manifest = self.manifest.clone();
         let later = manifest.increments.extract_if(.., |it| it.seq > last.seq);
         let later = later.map(|it| Segment {
@@ -41,18 +41,18 @@ impl<D: Disk> Log<D> {
         });
         manifest.history.extend(later);
         if manifest != self.manifest {
-            self.place.write_manifest(&manifest)?;
+            self.aof_dir.write_manifest(&manifest)?;
         }
-        let path = self.place.path(&last.file);
+        let path = self.aof_dir.path(&last.file);
         let length = offset - last.start_offset.unwrap_or(offset) + last.preamble;
         let failed = |error| LogError::Io("truncate", path.clone(), error);
-        self.place.disk.truncate(&path, length).map_err(failed)?;
-        let file = self.place.disk.append(&path).map_err(failed)?;
+        self.aof_dir.disk.truncate(&path, length).map_err(failed)?;
+        let file = self.aof_dir.disk.append(&path).map_err(failed)?;
         let files = manifest.base.iter().chain(&manifest.increments);
         let size = files
-            .map(|it| self.place.length(it))
+            .map(|it| self.aof_dir.length(it))
             .sum::<Result<u64, _>>()?;
-        (self.manifest, self.earlier) = (manifest, size - length);
+        (self.manifest, self.sealed_size) = (manifest, size - length);
         (self.file, self.length, self.is_dirty) = (Arc::new(file), length, true);
         self.sync()
     }
@@ -65,25 +65,25 @@ impl<D: Disk> Log<D> {
     pub fn replace(
         &mut self,
         base: &Path,
-        beginning: Beginning,
+        start: StartPosition,
         terms: Vec<Term>,
     ) -> Result<(), LogError> {
-        let seq = self.place.next_base(&self.manifest, BaseForm::Rdb);
+        let seq = self.aof_dir.next_base_seq(&self.manifest, BaseFormat::Rdb);
         let segment = Segment {
-            file: self.place.base(seq, BaseForm::Rdb),
+            file: self.aof_dir.base_name(seq, BaseFormat::Rdb),
             seq,
             kind: FileKind::Base,
             start_offset: None,
             preamble: 0,
         };
-        let path = self.place.path(&segment.file);
-        let dir = self.place.open_dir()?;
-        let (increment, file) = self.place.create_increment(&self.manifest, beginning)?;
+        let path = self.aof_dir.path(&segment.file);
+        let dir = self.aof_dir.open_dir()?;
+        let (increment, file) = self.aof_dir.create_increment(&self.manifest, start)?;
         let length = increment.preamble;
-        let renamed = self.place.disk.rename(base, &path);
+        let renamed = self.aof_dir.disk.rename(base, &path);
         renamed.map_err(|error| LogError::Io("rename", base.to_owned(), error))?;
         // The directory entries must be durable before the manifest refers to them.
-        self.place.sync_names(&dir)?;
+        self.aof_dir.sync_dir(&dir)?;
         let old = self.manifest.base.iter().chain(&self.manifest.increments);
         let old = old.chain(&self.manifest.history).cloned();
         let history = old.map(|segment| Segment {
@@ -96,17 +96,17 @@ impl<D: Disk> Log<D> {
             increments: vec![increment],
             terms,
         };
-        let earlier = self.place.length(&segment);
-        let written = earlier.and_then(|earlier| {
-            self.place.write_manifest(&manifest)?;
-            Ok(earlier)
+        let sealed_size = self.aof_dir.length(&segment);
+        let written = sealed_size.and_then(|sealed_size| {
+            self.aof_dir.write_manifest(&manifest)?;
+            Ok(sealed_size)
         });
-        if written.as_ref().is_err_and(|error| !error.is_final()) {
+        if written.as_ref().is_err_and(|error| !error.is_fatal()) {
             // Undo the rename so that the caller can retry.
-            let back = self.place.disk.rename(&path, base);
-            back.map_err(|error| LogError::Io("rename", path, error))?;
+            let restored = self.aof_dir.disk.rename(&path, base);
+            restored.map_err(|error| LogError::Io("rename", path, error))?;
         }
-        self.earlier = written?;
+        self.sealed_size = written?;
         self.manifest = manifest;
         (self.file, self.length, self.is_dirty) = (Arc::new(file), length, false);
         Ok(())
@@ -126,19 +126,26 @@ mod tests {
     const SELECT: &str = "*2\r\n$6\r\nSELECT\r\n$1\r\n5\r\n";
 
     fn open(disk: &CrashDisk) -> Log<CrashDisk> {
-        let manifest = Log::find(disk, Path::new(DIR), NAME).expect("a sound directory");
-        Log::open(disk, Path::new(DIR), NAME, manifest, Beginning::default()).expect("it opens")
+        let manifest = Log::find(disk, Path::new(DIR), NAME).expect("valid AOF directory");
+        Log::open(
+            disk,
+            Path::new(DIR),
+            NAME,
+            manifest,
+            StartPosition::default(),
+        )
+        .expect("open AOF")
     }
 
     fn append(log: &mut Log<CrashDisk>, bytes: &[u8]) {
-        let done = log.append(bytes).expect("sound");
-        done.expect("there is room");
+        let result = log.append(bytes).expect("sound");
+        result.expect("disk has space");
         log.sync().expect("synced");
     }
 
     /// Concatenates all files in load order.
     fn read(disk: &CrashDisk) -> String {
-        let manifest = Log::find(disk, Path::new(DIR), NAME).expect("a sound directory");
+        let manifest = Log::find(disk, Path::new(DIR), NAME).expect("valid AOF directory");
         let manifest = manifest.expect("a manifest");
         let mut text = String::new();
         for segment in manifest.base.iter().chain(&manifest.increments) {
@@ -150,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn another_data_set_is_there_whole_or_not_at_all_after_a_power_loss() {
+    fn replace_is_atomic_across_power_loss() {
         for seed in 0..100 {
             let mut rng = Rng::new(seed);
             let disk = CrashDisk::default();
@@ -167,8 +174,8 @@ mod tests {
             );
             let term = |id: &str, end| Term { id: id.into(), end };
             let terms = vec![term("a", Some(50)), term("b", None)];
-            let beginning = Beginning { offset: 100, db: 5 };
-            log.replace(&base, beginning, terms.clone()).expect("done");
+            let start = StartPosition { offset: 100, db: 5 };
+            log.replace(&base, start, terms.clone()).expect("done");
             log.remove_history().expect("removed");
             assert_eq!(log.size(), 5 + SELECT.len() as u64);
             append(&mut log, b"new");
@@ -176,7 +183,7 @@ mod tests {
             assert_eq!(
                 read(&after),
                 format!("base {SELECT}new"),
-                "seed {seed}: a server that begins in database 0 selects that of the stream"
+                "seed {seed}: the increment must start by selecting the stream's database"
             );
             let manifest = open(&after).manifest().clone();
             assert_eq!(manifest.terms, terms);
@@ -188,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ids_of_the_stream_are_kept_and_written_only_when_they_change() {
+    fn persists_replication_ids_only_on_change() {
         let disk = CrashDisk::default();
         let mut log = open(&disk);
         let terms = vec![Term {

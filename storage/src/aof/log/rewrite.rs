@@ -4,61 +4,61 @@ use std::io;
 use std::sync::Arc;
 
 use super::super::manifest::{FileKind, Segment};
-use super::{BaseForm, Beginning, Log, LogError, Rewrite};
+use super::{BaseFormat, Log, LogError, Rewrite, StartPosition};
 use crate::disk::Disk;
 
 impl<D: Disk> Log<D> {
     /// Switches to a new increment at `start`. The caller must take a snapshot at exactly that position.
     pub fn begin_rewrite(
         &mut self,
-        beginning: Beginning,
-        form: BaseForm,
+        start: StartPosition,
+        format: BaseFormat,
     ) -> Result<Rewrite, LogError> {
-        let first_increment = self.begin_increment(beginning)?;
-        Ok(self.rewrite(first_increment, form))
+        let first_increment = self.begin_increment(start)?;
+        Ok(self.rewrite(first_increment, format))
     }
 
     /// Switches to a new increment, keeping the earlier files. Returns its sequence number.
-    pub fn begin_increment(&mut self, beginning: Beginning) -> Result<u64, LogError> {
+    pub fn begin_increment(&mut self, start: StartPosition) -> Result<u64, LogError> {
         self.sync()?;
-        let (segment, file) = self.place.create_increment(&self.manifest, beginning)?;
+        let (segment, file) = self.aof_dir.create_increment(&self.manifest, start)?;
         let (seq, length) = (segment.seq, segment.preamble);
         let mut manifest = self.manifest.clone();
         manifest.increments.push(segment);
-        self.place.write_manifest(&manifest)?;
+        self.aof_dir.write_manifest(&manifest)?;
         self.manifest = manifest;
         self.file = Arc::new(file);
-        self.earlier += std::mem::replace(&mut self.length, length);
+        self.sealed_size += std::mem::replace(&mut self.length, length);
         Ok(seq)
     }
 
     /// Installs the fsynced snapshot of `rewrite` as the base and marks the files it supersedes as history.
     pub fn finish_rewrite(&mut self, rewrite: &Rewrite) -> Result<(), LogError> {
-        let seq = self.place.next_base(&self.manifest, rewrite.form);
+        let seq = self.aof_dir.next_base_seq(&self.manifest, rewrite.format);
         let base = Segment {
-            file: self.place.base(seq, rewrite.form),
+            file: self.aof_dir.base_name(seq, rewrite.format),
             seq,
             kind: FileKind::Base,
             start_offset: None,
             preamble: 0,
         };
-        let path = self.place.path(&base.file);
-        let done = self.put_in_place(rewrite, base);
-        if done.as_ref().is_err_and(|error| !error.is_final()) {
+        let path = self.aof_dir.path(&base.file);
+        let result = self.install_base(rewrite, base);
+        if result.as_ref().is_err_and(|error| !error.is_fatal()) {
             // No manifest lists the snapshot, so delete it. It exists under only one of the two names.
-            let _ = self.place.disk.remove(&rewrite.temporary);
-            let _ = self.place.disk.remove(&path);
+            let _ = self.aof_dir.disk.remove(&rewrite.temporary);
+            let _ = self.aof_dir.disk.remove(&path);
         }
-        done
+        result
     }
 
-    fn put_in_place(&mut self, rewrite: &Rewrite, base: Segment) -> Result<(), LogError> {
-        let (temporary, path) = (&rewrite.temporary, self.place.path(&base.file));
-        let dir = self.place.open_dir()?;
-        let renamed = self.place.disk.rename(temporary, &path);
+    fn install_base(&mut self, rewrite: &Rewrite, base: Segment) -> Result<(), LogError> {
+        let (temporary, path) = (&rewrite.temporary, self.aof_dir.path(&base.file));
+        let dir = self.aof_dir.open_dir()?;
+        let renamed = self.aof_dir.disk.rename(temporary, &path);
         renamed.map_err(|error| LogError::Io("rename", temporary.clone(), error))?;
         // The rename must be durable before the manifest refers to the file.
-        self.place.sync_names(&dir)?;
+        self.aof_dir.sync_dir(&dir)?;
         let mut manifest = self.manifest.clone();
         let old_base = manifest.base.replace(base);
         let is_old = |segment: &Segment| segment.seq < rewrite.first_increment;
@@ -70,13 +70,13 @@ impl<D: Disk> Log<D> {
             segment.kind = FileKind::History;
             manifest.history.push(segment);
         }
-        let mut earlier = 0;
+        let mut total_size = 0;
         for segment in manifest.base.iter().chain(&manifest.increments) {
-            earlier += self.place.length(segment)?;
+            total_size += self.aof_dir.length(segment)?;
         }
-        self.place.write_manifest(&manifest)?;
+        self.aof_dir.write_manifest(&manifest)?;
         self.manifest = manifest;
-        self.earlier = earlier - self.length;
+        self.sealed_size = total_size - self.length;
         Ok(())
     }
 
@@ -86,8 +86,8 @@ impl<D: Disk> Log<D> {
             return Ok(());
         }
         for segment in &self.manifest.history {
-            let path = self.place.path(&segment.file);
-            match self.place.disk.remove(&path) {
+            let path = self.aof_dir.path(&segment.file);
+            match self.aof_dir.disk.remove(&path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(LogError::Io("remove", path, error));
                 }
@@ -96,7 +96,7 @@ impl<D: Disk> Log<D> {
         }
         let mut manifest = self.manifest.clone();
         manifest.history.clear();
-        self.place.write_manifest(&manifest)?;
+        self.aof_dir.write_manifest(&manifest)?;
         self.manifest = manifest;
         Ok(())
     }

@@ -1,4 +1,4 @@
-use super::super::read::{Requests, Tail};
+use super::super::read::{RequestReader, Tail};
 use super::*;
 use crate::Rng;
 use crate::disk::CrashDisk;
@@ -20,7 +20,7 @@ fn request(number: u64) -> Vec<u8> {
 
 /// Loads the AOF from `disk` as a node does at startup.
 fn recover(disk: &CrashDisk) -> (Vec<u64>, Log<CrashDisk>) {
-    let manifest = Log::find(disk, Path::new(DIR), NAME).expect("a sound directory");
+    let manifest = Log::find(disk, Path::new(DIR), NAME).expect("valid AOF directory");
     let mut numbers = Vec::new();
     if let Some(manifest) = &manifest {
         let path = |segment: &Segment| Path::new(DIR).join(&segment.file);
@@ -36,9 +36,9 @@ fn recover(disk: &CrashDisk) -> (Vec<u64>, Log<CrashDisk>) {
         for (i, segment) in manifest.increments.iter().enumerate() {
             let is_last = i + 1 == manifest.increments.len();
             let file = disk.read(&path(segment)).expect("an increment");
-            let mut requests = Requests::new(file, 0);
+            let mut requests = RequestReader::new(file, 0);
             let tail = loop {
-                match requests.next_unit().expect("a sound increment") {
+                match requests.next_unit().expect("valid increment") {
                     Ok(unit) => {
                         let text = std::str::from_utf8(unit.bytes()).expect("digits");
                         numbers.push(text.parse().expect("a number"));
@@ -46,14 +46,24 @@ fn recover(disk: &CrashDisk) -> (Vec<u64>, Log<CrashDisk>) {
                     Err(tail) => break tail,
                 }
             };
-            if let Tail::Torn { good, .. } = tail {
+            if let Tail::Torn {
+                valid_len: good, ..
+            } = tail
+            {
                 assert!(is_last, "only the end of the last file may be torn");
-                disk.truncate(&path(segment), good).expect("it is cut");
+                disk.truncate(&path(segment), good)
+                    .expect("truncate torn tail");
             }
         }
     }
-    let log =
-        Log::open(disk, Path::new(DIR), NAME, manifest, Beginning::default()).expect("it opens");
+    let log = Log::open(
+        disk,
+        Path::new(DIR),
+        NAME,
+        manifest,
+        StartPosition::default(),
+    )
+    .expect("open AOF");
     (numbers, log)
 }
 
@@ -71,8 +81,8 @@ impl Model {
     fn rewrite(&mut self, disk: &CrashDisk, finish: bool) {
         let rewrite = self
             .log
-            .begin_rewrite(Beginning::default(), BaseForm::Rdb)
-            .expect("it begins");
+            .begin_rewrite(StartPosition::default(), BaseFormat::Rdb)
+            .expect("start rewrite");
         self.synced = self.numbers.len();
         let file = disk.create(&rewrite.temporary).expect("a file");
         for number in &self.numbers {
@@ -81,19 +91,19 @@ impl Model {
         }
         if finish {
             file.sync().expect("synced");
-            self.log.finish_rewrite(&rewrite).expect("it ends");
+            self.log.finish_rewrite(&rewrite).expect("finish rewrite");
             self.log.remove_history().expect("removed");
         }
     }
 }
 
 #[test]
-fn whatever_was_synced_survives_any_number_of_power_losses() {
+fn synced_writes_survive_repeated_power_loss() {
     for seed in 0..400 {
         let mut rng = Rng::new(seed);
         let mut disk = CrashDisk::default();
         let mut next = 0;
-        for life in 0..4 {
+        for restart in 0..4 {
             let mut model = Model::new(&disk);
             for _ in 0..rng.below(60) {
                 match rng.below(12) {
@@ -107,90 +117,95 @@ fn whatever_was_synced_survives_any_number_of_power_losses() {
                     }
                     _ => {
                         next += 1;
-                        let done = model.log.append(&request(next)).expect("sound");
-                        done.expect("there is room");
+                        let result = model.log.append(&request(next)).expect("sound");
+                        result.expect("disk has space");
                         model.numbers.push(next);
                     }
                 }
             }
             disk = disk.after_power_loss(&mut rng);
             let (found, _) = recover(&disk);
-            assert!(found.len() >= model.synced, "seed {seed}, life {life}");
+            assert!(
+                found.len() >= model.synced,
+                "seed {seed}, restart {restart}"
+            );
             assert_eq!(
                 found,
                 model.numbers[..found.len()],
-                "seed {seed}, life {life}"
+                "seed {seed}, restart {restart}"
             );
         }
     }
 }
 
 #[test]
-fn a_full_disk_refuses_a_write_and_keeps_what_was_there() {
+fn full_disk_rejects_append_and_keeps_data() {
     let disk = CrashDisk::default();
     let mut model = Model::new(&disk);
-    let done = model.log.append(&request(1)).expect("sound");
-    done.expect("there is room");
-    disk.set_room(Some(3));
+    let result = model.log.append(&request(1)).expect("sound");
+    result.expect("disk has space");
+    disk.set_free_space(Some(3));
     let refused = model.log.append(&request(2)).expect("sound");
     let full = refused.expect_err("full");
     assert_eq!(full.error.kind(), io::ErrorKind::StorageFull);
     assert_eq!(full.appended, 0);
-    disk.set_room(None);
-    let done = model.log.append(&request(3)).expect("sound");
-    done.expect("there is room again");
+    disk.set_free_space(None);
+    let result = model.log.append(&request(3)).expect("sound");
+    result.expect("disk has space");
     assert_eq!(recover(&disk).0, [1, 3]);
 }
 
 #[test]
-fn a_long_write_comes_as_far_as_there_is_room_and_goes_on_there() {
+fn partial_append_can_be_resumed() {
     let disk = CrashDisk::default();
     let mut model = Model::new(&disk);
     let numbers: Vec<u64> = (1..200_000).collect();
     let bytes = numbers.iter().copied().flat_map(request);
     let bytes: Vec<u8> = bytes.collect();
-    assert!(bytes.len() > 2 * PIECE);
-    disk.set_room(Some(bytes.len() as u64 / 2));
+    assert!(bytes.len() > 2 * WRITE_CHUNK);
+    disk.set_free_space(Some(bytes.len() as u64 / 2));
     let refused = model.log.append(&bytes).expect("sound");
     let full = refused.expect_err("full");
-    assert_eq!(full.appended, bytes.len() / 2 / PIECE * PIECE);
+    assert_eq!(full.appended, bytes.len() / 2 / WRITE_CHUNK * WRITE_CHUNK);
     assert_eq!(model.log.size(), full.appended as u64);
-    disk.set_room(None);
-    let done = model.log.append(&bytes[full.appended..]).expect("sound");
-    done.expect("there is room again");
+    disk.set_free_space(None);
+    let result = model.log.append(&bytes[full.appended..]).expect("sound");
+    result.expect("disk has space");
     assert_eq!(recover(&disk).0, numbers);
 }
 
 #[test]
-fn a_rewrite_for_which_there_is_no_room_leaves_everything_as_it_was() {
+fn rewrite_on_full_disk_changes_nothing() {
     let disk = CrashDisk::default();
     let mut model = Model::new(&disk);
     let append = |number, log: &mut Log<CrashDisk>| {
-        let done = log.append(&request(number)).expect("sound");
-        done.expect("there is room");
+        let result = log.append(&request(number)).expect("sound");
+        result.expect("disk has space");
         log.sync().expect("synced");
     };
     append(1, &mut model.log);
-    disk.set_room(Some(0));
-    let refused = model.log.begin_rewrite(Beginning::default(), BaseForm::Rdb);
-    assert!(!refused.expect_err("no room for a manifest").is_final());
-    disk.set_room(None);
+    disk.set_free_space(Some(0));
+    let refused = model
+        .log
+        .begin_rewrite(StartPosition::default(), BaseFormat::Rdb);
+    assert!(!refused.expect_err("no space for the manifest").is_fatal());
+    disk.set_free_space(None);
     append(2, &mut model.log);
     assert_eq!(recover(&disk).0, [1, 2]);
 
     let rewrite = model
         .log
-        .begin_rewrite(Beginning::default(), BaseForm::Rdb)
-        .expect("it begins");
+        .begin_rewrite(StartPosition::default(), BaseFormat::Rdb)
+        .expect("start rewrite");
     let file = disk.create(&rewrite.temporary).expect("a file");
     file.write_all(b"1\n2\n").expect("written");
     file.sync().expect("synced");
-    disk.set_room(Some(0));
+    disk.set_free_space(Some(0));
     let refused = model.log.finish_rewrite(&rewrite);
-    assert!(!refused.expect_err("no room for a manifest").is_final());
+    assert!(!refused.expect_err("no space for the manifest").is_fatal());
     assert!(!disk.exists(&rewrite.temporary));
     assert!(!disk.exists(&Path::new(DIR).join("appendonly.aof.1.base.rdb")));
-    disk.set_room(None);
+    disk.set_free_space(None);
     append(3, &mut model.log);
     assert_eq!(recover(&disk).0, [1, 2, 3]);
     model.numbers = vec![1, 2, 3];
@@ -198,44 +213,49 @@ fn a_rewrite_for_which_there_is_no_room_leaves_everything_as_it_was() {
     assert_eq!(recover(&disk).0, [1, 2, 3]);
 
     disk.set_sync_fails(true);
-    let lost = model.log.begin_rewrite(Beginning::default(), BaseForm::Rdb);
-    assert!(lost.expect_err("it does not sync").is_final());
+    let failed = model
+        .log
+        .begin_rewrite(StartPosition::default(), BaseFormat::Rdb);
+    assert!(failed.expect_err("fsync fails").is_fatal());
 }
 
 #[test]
-fn a_sync_that_fails_is_an_error() {
+fn reports_fsync_failure() {
     let disk = CrashDisk::default();
     let mut model = Model::new(&disk);
-    let done = model.log.append(&request(1)).expect("sound");
-    done.expect("there is room");
+    let result = model.log.append(&request(1)).expect("sound");
+    result.expect("disk has space");
     disk.set_sync_fails(true);
-    let error = model.log.sync().expect_err("it fails");
+    let error = model.log.sync().expect_err("fsync fails");
     assert!(error.to_string().starts_with("cannot sync"), "{error}");
 }
 
 #[test]
-fn a_file_that_is_missing_is_named() {
+fn reports_missing_file() {
     let disk = CrashDisk::default();
     drop(Model::new(&disk));
     let file = Path::new(DIR).join("appendonly.aof.1.incr.aof");
-    disk.remove(&file).expect("it was there");
+    disk.remove(&file).expect("remove file");
     let error = Log::find(&disk, Path::new(DIR), NAME).expect_err("missing");
-    let text = format!("{} is missing, the manifest names it", file.display());
+    let text = format!(
+        "{} is listed in the AOF manifest but does not exist",
+        file.display()
+    );
     assert_eq!(error.to_string(), text);
 }
 
 #[test]
-fn a_rewrite_leaves_one_base_and_one_increment() {
+fn rewrite_leaves_one_base_and_one_increment() {
     let disk = CrashDisk::default();
     let mut model = Model::new(&disk);
     for number in 1..=5 {
-        let done = model.log.append(&request(number)).expect("sound");
-        done.expect("there is room");
+        let result = model.log.append(&request(number)).expect("sound");
+        result.expect("disk has space");
         model.numbers.push(number);
     }
     model.rewrite(&disk, true);
     assert_eq!(
-        model.log.manifest().print(),
+        model.log.manifest().to_text(),
         "file appendonly.aof.1.base.rdb seq 1 type b\n\
          file appendonly.aof.2.incr.aof seq 2 type i startoffset 0\n"
     );

@@ -3,7 +3,9 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::db::Ttl;
 use crate::list::End;
-use crate::rdb::{Compression, Entries, Item, Reader, Sum, UsageKept, Verify, Writer};
+use crate::rdb::{
+    ChecksumMode, Compression, Item, RdbKeyEncoder, Reader, SaveUsage, Verify, Writer,
+};
 use crate::stream::Id;
 use crate::tables::tests::LAYOUTS;
 use crate::{Databases, Layout, Rng, Thresholds, ValueRef};
@@ -41,7 +43,7 @@ fn text(value: ValueRef<'_>) -> String {
             paths.map(|path| format!("{path:?}")).collect()
         }
         ValueRef::Array(array) => {
-            let elements = array.range(0..=crate::array::LAST);
+            let elements = array.range(0..=crate::array::MAX_INDEX);
             elements.map(|element| format!("{element:?}")).collect()
         }
         ValueRef::VectorSet(set) => {
@@ -84,32 +86,32 @@ fn contents(db: &Db) -> Contents {
 
 /// Decodes a snapshot. Panics on a duplicate key.
 fn saved(bytes: &[u8]) -> Contents {
-    let mut writer = Writer::new(Vec::new(), Compression::None, Sum::Crc64);
-    writer.pieces(bytes).expect("memory");
+    let mut writer = Writer::new(Vec::new(), Compression::None, ChecksumMode::Crc64);
+    writer.write_encoded(bytes).expect("memory");
     let file = writer.finish().expect("memory");
     let limits = Thresholds::default();
     let reader = Reader::new(file.as_slice(), &limits, &mut Rng::new(1), Verify::Yes);
     let (mut reader, mut contents) = (reader.expect("a file"), Contents::new());
-    while let Some(item) = reader.next_item().expect("a sound file") {
+    while let Some(item) = reader.next_item().expect("valid RDB") {
         let Item::Entry(entry) = item else {
-            panic!("nothing but keys");
+            panic!("expected only keys");
         };
-        let value = text(entry.value.lend());
+        let value = text(entry.value.as_value_ref());
         let old = contents.insert(entry.key.to_vec(), (value, entry.expire_at));
-        assert!(old.is_none(), "{} twice", entry.key.escape_ascii());
+        assert!(old.is_none(), "duplicate key {}", entry.key.escape_ascii());
     }
     contents
 }
 
-fn form() -> Box<dyn Form> {
-    Box::new(Entries::new(Compression::Lzf, UsageKept::No))
+fn encoder() -> Box<dyn KeyEncoder> {
+    Box::new(RdbKeyEncoder::new(Compression::Lzf, SaveUsage::No))
 }
 
 /// Generates random writes, optionally checking `must_wait` first.
 struct Clients {
     rng: Rng,
     limits: Thresholds,
-    are_polite: bool,
+    check_must_wait: bool,
     waited: usize,
 }
 
@@ -168,7 +170,7 @@ impl Clients {
     fn change(&mut self, db: &mut Db) {
         let key = format!("key:{}", self.rng.below(60)).into_bytes();
         let other = format!("key:{}", self.rng.below(60)).into_bytes();
-        if self.are_polite && (db.must_wait(&key) || db.must_wait(&other)) {
+        if self.check_must_wait && (db.must_wait(&key) || db.must_wait(&other)) {
             self.waited += 1;
             return;
         }
@@ -212,11 +214,11 @@ impl Clients {
     }
 }
 
-fn play(layout: Layout, seed: u64, are_polite: bool) -> usize {
+fn run(layout: Layout, seed: u64, check_must_wait: bool) -> usize {
     let mut clients = Clients {
         rng: Rng::new(seed),
         limits: Thresholds::default(),
-        are_polite,
+        check_must_wait,
         waited: 0,
     };
     let mut dbs = Databases::new(1, layout, seed);
@@ -227,10 +229,10 @@ fn play(layout: Layout, seed: u64, are_polite: bool) -> usize {
     }
     for round in 0..4 {
         let expected = contents(&dbs[0]);
-        dbs[0].begin_walk(0, form(), usize::MAX);
-        let is_given_up = clients.rng.below(6) == 0;
+        dbs[0].start_snapshot(0, encoder(), usize::MAX);
+        let is_cancelled = clients.rng.below(6) == 0;
         let mut bytes = Vec::new();
-        while !dbs[0].walk_some(1 + clients.rng.below(20_000)) {
+        while !dbs[0].advance_snapshot(1 + clients.rng.below(20_000)) {
             for _ in 0..clients.rng.below(8) {
                 clients.change(&mut dbs[0]);
             }
@@ -241,7 +243,7 @@ fn play(layout: Layout, seed: u64, are_polite: bool) -> usize {
                     let slot = layout.slot_of(key.as_bytes());
                     drop(slot.map(|slot| dbs[0].take_slot(slot)));
                 }
-                1 if is_given_up => dbs[0].discard_walk(),
+                1 if is_cancelled => dbs[0].cancel_snapshot(),
                 _ => {}
             }
             now += clients.rng.below(10) as i64;
@@ -249,8 +251,8 @@ fn play(layout: Layout, seed: u64, are_polite: bool) -> usize {
             bytes.extend(dbs[0].take_saved());
         }
         bytes.extend(dbs[0].take_saved());
-        drop(dbs[0].end_walk());
-        if !is_given_up {
+        drop(dbs[0].finish_snapshot());
+        if !is_cancelled {
             assert!(saved(&bytes) == expected, "seed {seed}, round {round}");
         }
     }
@@ -258,58 +260,58 @@ fn play(layout: Layout, seed: u64, are_polite: bool) -> usize {
 }
 
 #[test]
-fn a_snapshot_holds_exactly_what_there_was_when_it_began() {
+fn snapshot_is_point_in_time() {
     for seed in 0..40 {
         for layout in LAYOUTS {
-            play(layout, seed, false);
+            run(layout, seed, false);
         }
     }
 }
 
 #[test]
-fn clients_that_wait_find_no_long_value_half_saved() {
-    let play = |seed| LAYOUTS.map(|layout| play(layout, seed, true));
-    let waited: usize = (0..40).flat_map(play).sum();
-    assert!(waited > 0, "nobody had to wait");
+fn snapshot_is_point_in_time_with_waiting_writers() {
+    let run = |seed| LAYOUTS.map(|layout| run(layout, seed, true));
+    let waited: usize = (0..40).flat_map(run).sum();
+    assert!(waited > 0, "no client had to wait");
 }
 
 #[test]
-fn a_long_value_is_saved_in_parts_and_who_changes_it_waits() {
-    let (mut db, limits) = (Db::new(Layout::Whole, 1), Thresholds::default());
+fn large_value_is_saved_incrementally_and_blocks_writers() {
+    let (mut db, limits) = (Db::new(Layout::Single, 1), Thresholds::default());
     let list = db.list_or_create(b"long").expect("a list");
     for n in 0..100_000 {
         list.push(End::Right, format!("element {n}").as_bytes(), &limits);
     }
     db.set_string(b"short", b"x", Ttl::Clear);
     let expected = contents(&db);
-    db.begin_walk(0, form(), usize::MAX);
+    db.start_snapshot(0, encoder(), usize::MAX);
     assert!(!db.must_wait(b"short") && !db.must_wait(b"none"));
     let (mut parts, mut bytes) = (0, Vec::new());
     loop {
         let is_waiting = db.must_wait(b"long");
-        let is_over = db.walk_some(1 << 14);
+        let is_done = db.advance_snapshot(1 << 14);
         let part = db.take_saved();
         assert!(part.len() < 1 << 17, "{} bytes at a time", part.len());
         bytes.extend(part);
         parts += 1;
-        if is_over {
+        if is_done {
             break;
         }
         assert!(is_waiting);
     }
     assert!(parts > 20, "{parts} parts");
     assert!(!db.must_wait(b"long"));
-    drop(db.end_walk());
+    drop(db.finish_snapshot());
     assert!(saved(&bytes) == expected);
 }
 
 #[test]
-fn who_has_saved_much_for_others_lets_the_walk_go_first() {
-    let mut db = Db::new(Layout::Whole, 1);
+fn writers_wait_when_their_budget_is_exhausted() {
+    let mut db = Db::new(Layout::Single, 1);
     for n in 0..1000 {
         db.set_string(format!("{n}").as_bytes(), &[b'x'; 2000], Ttl::Clear);
     }
-    db.begin_walk(0, form(), usize::MAX);
+    db.start_snapshot(0, encoder(), usize::MAX);
     let changed = (0..1000)
         .take_while(|n| !db.must_wait(format!("{n}").as_bytes()))
         .count();
@@ -319,46 +321,44 @@ fn who_has_saved_much_for_others_lets_the_walk_go_first() {
 }
 
 #[test]
-fn who_changes_unsaved_keys_waits_while_too_much_is_not_taken() {
-    let mut db = Db::new(Layout::Whole, 1);
+fn writers_wait_when_output_buffer_is_full() {
+    let mut db = Db::new(Layout::Single, 1);
     for n in 0..100 {
         db.set_string(format!("{n}").as_bytes(), &[b'x'; 2000], Ttl::Clear);
     }
-    db.begin_walk(0, form(), 1000);
+    db.start_snapshot(0, encoder(), 1000);
     let key = |n: usize| format!("{n}").into_bytes();
     let saved = (0..100).take_while(|n| !db.must_wait(&key(*n))).count();
     assert!((1..99).contains(&saved), "{saved}");
-    assert!(!db.must_wait(&key(0)), "it is saved");
+    assert!(!db.must_wait(&key(0)), "key is already saved");
     assert!(db.must_wait(&key(99)));
     drop(db.take_saved());
     assert!(!db.must_wait(&key(99)));
 }
 
 #[test]
-fn emptying_a_database_leaves_its_snapshot_whole() {
-    LAYOUTS
-        .into_iter()
-        .for_each(emptying_leaves_the_snapshot_whole);
+fn snapshot_survives_flush() {
+    LAYOUTS.into_iter().for_each(check_snapshot_survives_flush);
 }
 
-fn emptying_leaves_the_snapshot_whole(layout: Layout) {
+fn check_snapshot_survives_flush(layout: Layout) {
     let mut db = Db::new(layout, 1);
     for n in 0..100 {
         db.set_string(format!("{n}").as_bytes(), b"x", Ttl::Clear);
     }
     let expected = contents(&db);
-    db.begin_walk(0, form(), usize::MAX);
-    assert!(!db.walk_some(1));
+    db.start_snapshot(0, encoder(), usize::MAX);
+    assert!(!db.advance_snapshot(1));
     drop(db.take_all());
     db.set_string(b"7", b"new", Ttl::Clear);
     drop(db.take_all());
     db.set_string(b"8", b"newer", Ttl::Clear);
-    while !db.walk_some(1 << 20) {}
+    while !db.advance_snapshot(1 << 20) {}
     assert!(saved(&db.take_saved()) == expected);
-    drop(db.end_walk());
+    drop(db.finish_snapshot());
     let expected = contents(&db);
-    db.begin_walk(0, form(), usize::MAX);
-    while !db.walk_some(1 << 20) {}
+    db.start_snapshot(0, encoder(), usize::MAX);
+    while !db.advance_snapshot(1 << 20) {}
     assert!(saved(&db.take_saved()) == expected);
-    drop(db.end_walk());
+    drop(db.finish_snapshot());
 }

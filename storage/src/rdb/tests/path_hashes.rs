@@ -2,13 +2,13 @@
 
 use std::ops::Bound::Unbounded;
 
-use super::super::{Compression, Sum, Verify, Writer, crc64, dump, restore};
-use super::{each, load};
+use super::super::{ChecksumMode, Compression, Verify, Writer, crc64, dump, restore};
+use super::{for_each_key, load};
 use crate::{Databases, Hash, Layout, PathHash, Rng, Thresholds, Value, ValueRef};
 
 type Paths = Vec<(Vec<u8>, Vec<(Vec<u8>, Vec<u8>)>, &'static str)>;
 
-fn all(hash: &PathHash) -> Paths {
+fn contents(hash: &PathHash) -> Paths {
     let fields = |fields: &Hash| {
         let pairs = fields.iter().map(|(f, v)| (f.to_vec(), v.to_vec()));
         let mut pairs: Vec<_> = pairs.collect();
@@ -44,7 +44,7 @@ fn payload(number: u8, body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn payloads_are_those_of_valkey() {
+fn payloads_match_valkey() {
     let (limits, mut rng) = (Thresholds::default(), Rng::new(1));
     let mut hash = PathHash::default();
     for path in [b"p".as_slice(), b""] {
@@ -68,13 +68,13 @@ fn payloads_are_those_of_valkey() {
         let Ok(Value::PathHash(read)) = read else {
             panic!("a path hash: {read:?}")
         };
-        assert_eq!(all(&read), all(&hash));
+        assert_eq!(contents(&read), contents(&hash));
         assert_eq!(read.fields(), hash.fields());
     }
 }
 
 #[test]
-fn damaged_ones_are_refused() {
+fn rejects_corrupt_payloads() {
     for body in [
         &b"\0"[..],
         b"\x01\x01p\0",
@@ -95,24 +95,29 @@ fn damaged_ones_are_refused() {
 }
 
 #[test]
-fn a_file_with_path_hashes_states_a_version_that_redis_and_valkey_refuse() {
-    let mut dbs = Databases::new(1, Layout::Whole, 1);
-    let mut timed = Hash::default();
-    timed.set(b"f", b"v", &Thresholds::default(), &mut Rng::new(1));
-    timed.set_time(b"f", Some(1 << 40));
-    dbs[0].insert(b"hash", Value::Hash(timed), None);
+fn path_hashes_require_version_81() {
+    let mut dbs = Databases::new(1, Layout::Single, 1);
+    let mut ttl_hash = Hash::default();
+    ttl_hash.set(b"f", b"v", &Thresholds::default(), &mut Rng::new(1));
+    ttl_hash.set_expiry(b"f", Some(1 << 40));
+    dbs[0].insert(b"hash", Value::Hash(ttl_hash), None);
     assert_eq!(dbs.rdb_version(), 12);
     dbs[0].insert(b"paths", Value::PathHash(sample()), None);
     let version = dbs.rdb_version();
-    let mut writer = Writer::of_version(version, Vec::new(), Compression::Lzf, Sum::Crc64);
+    let mut writer =
+        Writer::with_version(version, Vec::new(), Compression::Lzf, ChecksumMode::Crc64);
     writer.select(0, 2, 0).expect("memory");
-    each(&dbs[0], &mut |stored| writer.entry(stored).expect("memory"));
+    for_each_key(&dbs[0], &mut |stored| writer.entry(stored).expect("memory"));
     let bytes = writer.finish().expect("memory");
     assert!(bytes.starts_with(b"REDIS0081"));
     let (mut loaded, _) = load(&bytes[..], Verify::Yes).expect("a good file");
     let read = loaded[0].path_hash(b"paths").expect("a path hash");
-    assert_eq!(all(read.expect("it is there")), all(&sample()));
-    assert_eq!(loaded[0].timed_keys(), 1, "types of Redis stand beside it");
+    assert_eq!(contents(read.expect("key exists")), contents(&sample()));
+    assert_eq!(
+        loaded[0].keys_with_field_ttls(),
+        1,
+        "Redis types load from the same file"
+    );
     dbs[0].take_all();
     assert_eq!(dbs.rdb_version(), 10);
 }

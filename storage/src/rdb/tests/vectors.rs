@@ -64,7 +64,7 @@ fn vectors(set: &VectorSet) -> Vec<(&[u8], Vec<f32>)> {
 }
 
 #[test]
-fn sets_of_redis_are_read_to_the_last_bit() {
+fn loads_redis_payloads_exactly() {
     let set = set_of(INT8).expect("a set");
     let a = vec![0.992_125_9, 2.007_874, 3.0];
     let b = vec![1.007_874, -1.984_251_9, 4.0];
@@ -92,7 +92,7 @@ fn sets_of_redis_are_read_to_the_last_bit() {
 }
 
 #[test]
-fn sets_come_back_with_their_graph() {
+fn round_trips_vectors_attributes_and_links() {
     let quantizations = [Quantization::None, Quantization::Int8, Quantization::Binary];
     for (seed, quantization) in (1..).zip(quantizations) {
         let (mut rng, shape) = (
@@ -140,7 +140,7 @@ fn sets_come_back_with_their_graph() {
 }
 
 #[test]
-fn damaged_sets_do_no_harm() {
+fn corrupt_sets_are_rejected_or_usable() {
     let (mut refused, mut used) = (0, 0);
     for payload in [INT8, FLOATS, BITS, REDUCED] {
         for at in 1..payload.len() - 10 {
@@ -154,8 +154,8 @@ fn damaged_sets_do_no_harm() {
                 used += 1;
                 let vector = vec![1.0; set.shape().dimensions];
                 let mut search = set.search(&vector, 10, Some(100));
-                assert!(set.go_on(&mut search, &mut { usize::MAX }, |_| (true, 0)));
-                assert!(set.found(search).count() <= set.len());
+                assert!(set.resume_search(&mut search, &mut { usize::MAX }, |_| (true, 0)));
+                assert!(set.results(search).count() <= set.len());
                 set.add(b"new", &vector, 10, &mut Rng::new(1));
                 while let Some(name) = set.name(0).map(<[u8]>::to_vec) {
                     assert!(set.remove(&name));
@@ -163,8 +163,8 @@ fn damaged_sets_do_no_harm() {
             }
         }
         for end in 0..payload.len() - 10 {
-            let cut = [&payload[..end], &payload[payload.len() - 10..]].concat();
-            assert!(set_of(&cut).is_none(), "{end}");
+            let truncated = [&payload[..end], &payload[payload.len() - 10..]].concat();
+            assert!(set_of(&truncated).is_none(), "{end}");
         }
     }
     assert!(refused > 1000 && used > 100, "{refused} {used}");

@@ -9,8 +9,8 @@
 //! `ms` and `seq` are relative to the node's ID; `length` counts the entry's preceding elements.
 
 use super::{
-    DELETED, DELETED_COUNT, LIVE_COUNT, NAMES, Node, REDIS_BYTES, SAME_NAMES, Start, string_count,
-    write_end, write_start, write_string,
+    DELETED, DELETED_COUNT, EntryHeader, LIVE_COUNT, NAMES, Node, REDIS_BYTES, SAME_NAMES,
+    string_count, write_header, write_string, write_trailer,
 };
 use crate::listpack::{EMPTY_SIZE, Iter, element_size};
 use crate::stream::Id;
@@ -30,16 +30,16 @@ impl Node {
         (number(&mut elements)? == 0).then_some(())?;
         let (mut seen, mut before) = ([0; 2], None);
         while let Some(flags) = elements.next() {
-            let start @ (flags, own, fields) = read_start(flags, &mut elements, id, names)?;
+            let header @ (flags, entry_id, fields) = read_header(flags, &mut elements, id, names)?;
             let at = block.len();
-            write_start(&mut block, id, start);
+            write_header(&mut block, id, header);
             redis_bytes += copy(&mut elements, string_count(flags, fields), &mut block)?;
-            redis_bytes += numbers_size(id, start);
-            write_end(&mut block, at);
-            if before >= Some(own) || number(&mut elements)? != length(start) {
+            redis_bytes += framing_size(id, header);
+            write_trailer(&mut block, at);
+            if before >= Some(entry_id) || number(&mut elements)? != length(header) {
                 return None;
             }
-            before = Some(own);
+            before = Some(entry_id);
             seen[usize::from(flags & DELETED)] += 1;
         }
         if seen != counts || seen[0] == 0 || block.len() > BLOCK_MAX {
@@ -59,13 +59,13 @@ impl Node {
         let head = [live, deleted, self.names().len() as i64].map(StrRef::Int);
         let head = head.into_iter().chain(self.names()).chain([StrRef::Int(0)]);
         let entries = self.entries().flat_map(|entry| {
-            let start @ (flags, ..) = (entry.flags(), entry.id, entry.fields.len());
+            let header @ (flags, ..) = (entry.flags(), entry.id, entry.fields.len());
             let strings = entry.fields.flat_map(move |(name, value)| {
                 let name = (flags & SAME_NAMES == 0).then_some(name);
                 name.into_iter().chain([value])
             });
-            let numbers = first_numbers(self.id, start).map(StrRef::Int);
-            numbers.chain(strings).chain([StrRef::Int(length(start))])
+            let numbers = header_values(self.id, header).map(StrRef::Int);
+            numbers.chain(strings).chain([StrRef::Int(length(header))])
         });
         let mut pack = Listpack::new();
         pack.push_all(head.chain(entries));
@@ -89,8 +89,8 @@ pub(super) fn head_size(names: usize) -> usize {
 
 /// Returns the listpack size of an entry's header and trailer.
 #[inline]
-pub(super) fn numbers_size(node: Id, start: Start) -> usize {
-    size_of_all(first_numbers(node, start)) + size_of_all([length(start)])
+pub(super) fn framing_size(node: Id, header: EntryHeader) -> usize {
+    size_of_all(header_values(node, header)) + size_of_all([length(header)])
 }
 
 #[inline]
@@ -100,7 +100,7 @@ fn size_of_all(numbers: impl IntoIterator<Item = i64>) -> usize {
 
 /// Returns the integers that precede an entry's strings.
 #[inline]
-fn first_numbers(node: Id, (flags, id, fields): Start) -> impl Iterator<Item = i64> {
+fn header_values(node: Id, (flags, id, fields): EntryHeader) -> impl Iterator<Item = i64> {
     let ms = id.ms.wrapping_sub(node.ms).cast_signed();
     let seq = id.seq.wrapping_sub(node.seq).cast_signed();
     let fields = (flags & SAME_NAMES == 0).then_some(fields as i64);
@@ -109,12 +109,17 @@ fn first_numbers(node: Id, (flags, id, fields): Start) -> impl Iterator<Item = i
 
 /// Returns an entry's trailing element count.
 #[inline]
-fn length((flags, _, fields): Start) -> i64 {
+fn length((flags, _, fields): EntryHeader) -> i64 {
     (3 + usize::from(flags & SAME_NAMES == 0) + string_count(flags, fields)) as i64
 }
 
 /// The inverse of [`header_values`], for a node with `names` field names.
-fn read_start(flags: StrRef<'_>, rest: &mut Iter<'_>, node: Id, names: usize) -> Option<Start> {
+fn read_header(
+    flags: StrRef<'_>,
+    rest: &mut Iter<'_>,
+    node: Id,
+    names: usize,
+) -> Option<EntryHeader> {
     let StrRef::Int(flags @ 0..=3) = flags else {
         return None;
     };
@@ -152,7 +157,7 @@ mod tests {
     use crate::Rng;
 
     /// Generates integers of every width, including those stored as text, and strings of every header size.
-    fn some_string(rng: &mut Rng) -> Vec<u8> {
+    fn random_string(rng: &mut Rng) -> Vec<u8> {
         match rng.below(3) {
             0 => (rng.bits().cast_signed() >> rng.below(64))
                 .to_string()
@@ -165,17 +170,17 @@ mod tests {
     }
 
     #[test]
-    fn a_node_knows_the_size_of_its_listpack_and_comes_back_from_it() {
+    fn listpack_round_trips_with_predicted_size() {
         for seed in 0..60 {
             let mut rng = Rng::new(seed);
             let first = Id { ms: 5, seq: 1000 };
-            let names = [some_string(&mut rng), some_string(&mut rng)];
+            let names = [random_string(&mut rng), random_string(&mut rng)];
             let mut node = Node::new(first, names.iter().map(|name| (&name[..], &name[..])));
             let (mut id, mut model) = (first, Vec::new());
             for _ in 0..140 {
                 let mut fields = names
                     .clone()
-                    .map(|name| (name, some_string(&mut rng)))
+                    .map(|name| (name, random_string(&mut rng)))
                     .to_vec();
                 fields.truncate(1 + rng.below(5));
                 node.push(
@@ -187,17 +192,17 @@ mod tests {
                 let step = 1 + (rng.bits() >> (24 + rng.below(40)));
                 (id.ms, id.seq) = [(id.ms, id.seq + step), (id.ms + step, 0)][rng.below(2)];
             }
-            let places: Vec<usize> = node
+            let offsets: Vec<usize> = node
                 .entries()
                 .take(rng.below(140))
                 .map(|entry| entry.at)
                 .collect();
-            node.delete(&places);
+            node.delete(&offsets);
             let pack = node.to_listpack();
             assert_eq!(node.listpack_size(), pack.size(), "seed {seed}");
-            let again = Node::from_listpack(first, &pack).expect("sound");
+            let reloaded = Node::from_listpack(first, &pack).expect("sound");
             assert!(
-                again.block.as_slice() == node.block.as_slice(),
+                reloaded.block.as_slice() == node.block.as_slice(),
                 "seed {seed}"
             );
             let owned = |entry: super::super::Entry<'_>| {

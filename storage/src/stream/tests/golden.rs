@@ -48,7 +48,7 @@ pub(super) const PAYLOADS: &[(&str, &str)] = &[
 ];
 
 /// Redis 8.10's payload after `XADD t IDMP p first * a 1`, and the millisecond part of the entry's ID.
-pub(super) const SENT: (&str, u64) = (
+pub(super) const IDEMPOTENT: (&str, u64) = (
     "1b0110000001a29f4c6dae00000000000000001c1c0000000a00010100010101816102000102010001000101010401ff0181000001a29f4c6dae0081\
      000001a29f4c6dae0000000100406440640101700105666972737481000001a29f4c6dae0001000f00c74b5cb2052704b9",
     1797968915886,

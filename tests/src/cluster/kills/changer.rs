@@ -13,13 +13,13 @@ use crate::resp::{Client, Value};
 /// Slots per client; few, so that each moves repeatedly.
 const SLOTS: usize = 8;
 /// Time after which a request's outcome counts as unknown.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node that receives changes.
 #[derive(Debug, Clone)]
-pub(super) struct Place {
+pub(super) struct Target {
     pub(super) address: SocketAddr,
-    pub(super) name: String,
+    pub(super) id: String,
     /// Whether it was a primary at the start of the round.
     pub(super) is_primary: bool,
 }
@@ -36,7 +36,7 @@ pub(super) struct Changer {
 struct Owners {
     acknowledged: Option<String>,
     /// Requested owners whose outcome is unknown.
-    unheard: BTreeSet<String>,
+    unacknowledged: BTreeSet<String>,
 }
 
 impl Changer {
@@ -56,22 +56,22 @@ impl Changer {
     }
 
     /// Makes random changes until `stop` is set.
-    pub(super) fn change(
+    pub(super) fn run(
         &mut self,
-        places: &[Place],
-        mut dice: Rng,
+        targets: &[Target],
+        mut rng: Rng,
         acknowledged: &AtomicU64,
-        is_over: &AtomicU64,
+        stop: &AtomicU64,
     ) -> Result<(), String> {
-        while is_over.load(Ordering::Relaxed) == 0 {
-            let primaries: Vec<&Place> = places.iter().filter(|place| place.is_primary).collect();
-            let asked = &places[dice.below(places.len())];
-            let is_done = match dice.below(4) {
-                0 => self.bump(primaries[dice.below(primaries.len())])?,
+        while stop.load(Ordering::Relaxed) == 0 {
+            let primaries: Vec<&Target> = targets.iter().filter(|node| node.is_primary).collect();
+            let target = &targets[rng.below(targets.len())];
+            let is_done = match rng.below(4) {
+                0 => self.bump(primaries[rng.below(primaries.len())])?,
                 _ => {
-                    let slot = self.slots[dice.below(self.slots.len())];
-                    let owner = &primaries[dice.below(primaries.len())].name;
-                    self.assign(slot, owner, asked)?
+                    let slot = self.slots[rng.below(self.slots.len())];
+                    let owner = &primaries[rng.below(primaries.len())].id;
+                    self.assign(slot, owner, target)?
                 }
             };
             acknowledged.fetch_add(u64::from(is_done), Ordering::Relaxed);
@@ -79,32 +79,32 @@ impl Changer {
         Ok(())
     }
 
-    fn bump(&mut self, at: &Place) -> Result<bool, String> {
-        let Some(answer) = ask(at, "CLUSTER BUMPEPOCH") else {
+    fn bump(&mut self, target: &Target) -> Result<bool, String> {
+        let Some(reply) = request(target, "CLUSTER BUMPEPOCH") else {
             return Ok(false);
         };
-        let text = answer.text().unwrap_or_default();
+        let text = reply.text().unwrap_or_default();
         let Some(epoch) = text.strip_prefix("BUMPED ").or(text.strip_prefix("STILL ")) else {
-            return refused(&text);
+            return check_rejection(&text);
         };
         let epoch = epoch
             .parse::<u64>()
-            .map_err(|_| format!("BUMPEPOCH says {text}"))?;
+            .map_err(|_| format!("unexpected BUMPEPOCH reply: {text}"))?;
         self.epoch = self.epoch.max(epoch);
         Ok(true)
     }
 
-    fn assign(&mut self, slot: usize, owner: &str, at: &Place) -> Result<bool, String> {
+    fn assign(&mut self, slot: usize, owner: &str, target: &Target) -> Result<bool, String> {
         let owners = self.owners.entry(slot).or_default();
-        let answer = ask(at, &format!("CLUSTER SETSLOT {slot} NODE {owner}"));
-        let text = answer.and_then(|answer| answer.text());
+        let reply = request(target, &format!("CLUSTER SETSLOT {slot} NODE {owner}"));
+        let text = reply.and_then(|reply| reply.text());
         if text.as_deref() == Some("OK") {
             // Keep the unacknowledged requests: they may still be in flight and commit later.
             owners.acknowledged = Some(owner.to_owned());
             return Ok(true);
         }
-        owners.unheard.insert(owner.to_owned());
-        text.map_or(Ok(false), |text| refused(&text))
+        owners.unacknowledged.insert(owner.to_owned());
+        text.map_or(Ok(false), |text| check_rejection(&text))
     }
 
     /// Checks that each slot has its last acknowledged owner or an unacknowledged one. Returns the number of the
@@ -115,48 +115,53 @@ impl Changer {
         found: &BTreeMap<usize, &String>,
     ) -> Result<u64, String> {
         // After a failover, the slot belongs to the shard's new primary.
-        let leads_for = |owner: &String, name: &String| {
-            let place = topology.nodes.get(name);
-            let primary = place.and_then(|place| place.primary.as_ref());
-            primary.unwrap_or(name) == owner
+        let is_primary_of = |owner: &String, id: &String| {
+            let node = topology.nodes.get(id);
+            let primary = node.and_then(|node| node.primary.as_ref());
+            primary.unwrap_or(id) == owner
         };
-        let mut unheard = 0;
+        let mut unacknowledged = 0;
         for (slot, owners) in &mut self.owners {
             let owner = found[slot];
             let acknowledged = owners.acknowledged.as_ref();
-            let is_acknowledged = acknowledged.is_some_and(|name| leads_for(owner, name));
+            let is_acknowledged = acknowledged.is_some_and(|id| is_primary_of(owner, id));
             // Until the first acknowledgement, the slot may still have its initial owner.
-            let may_be =
-                acknowledged.is_none() || owners.unheard.iter().any(|name| leads_for(owner, name));
-            if !is_acknowledged && !may_be {
-                return Err(format!("slot {slot} is at {owner}, of {owners:?}"));
+            let is_possible = acknowledged.is_none()
+                || owners
+                    .unacknowledged
+                    .iter()
+                    .any(|id| is_primary_of(owner, id));
+            if !is_acknowledged && !is_possible {
+                return Err(format!(
+                    "slot {slot} is owned by {owner}, expected one of {owners:?}"
+                ));
             }
-            unheard += u64::from(!is_acknowledged);
+            unacknowledged += u64::from(!is_acknowledged);
             owners.acknowledged = Some(owner.clone());
-            owners.unheard.clear();
+            owners.unacknowledged.clear();
         }
-        Ok(unheard)
+        Ok(unacknowledged)
     }
 }
 
 /// Returns the reply, or `None` if the node is down or times out.
-fn ask(place: &Place, line: &str) -> Option<Value> {
-    let mut client = Client::connect(place.address).ok()?;
-    client.timeout(PATIENCE);
+fn request(node: &Target, line: &str) -> Option<Value> {
+    let mut client = Client::connect(node.address).ok()?;
+    client.timeout(TIMEOUT);
     client.line(line).ok()
 }
 
 /// Accepts the errors that are expected without a quorum or right after a restart.
-fn refused(text: &str) -> Result<bool, String> {
-    let may_be = [
+fn check_rejection(text: &str) -> Result<bool, String> {
+    let allowed = [
         "LOADING ",
         "TRYAGAIN ",
         "CLUSTERDOWN ",
         "ERR Please use SETSLOT only with masters",
         "ERR Target node is not a master",
     ];
-    match may_be.iter().any(|start| text.starts_with(start)) {
+    match allowed.iter().any(|start| text.starts_with(start)) {
         true => Ok(false),
-        false => Err(format!("a change is answered by {text}")),
+        false => Err(format!("unexpected reply to a topology change: {text}")),
     }
 }

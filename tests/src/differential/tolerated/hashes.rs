@@ -5,10 +5,10 @@ use super::{ANY_REDIS, Tolerated, is_encoding};
 pub(super) const IMPORTED: Tolerated = Tolerated {
     family: "redis",
     versions: ((8, 10), (u32::MAX, 0)),
-    reason: "OBJECT ENCODING of a hash that HIMPORT has made: it keeps the names of fields apart, and says so until a field gets \
-             a time to live; ours is a hash as all others",
-    ends_chapter: false,
-    is_it: |step, ours, theirs| {
+    reason: "OBJECT ENCODING of a hash created by HIMPORT: Redis uses a template encoding until a field gets a TTL; Almandine \
+     uses an ordinary hash",
+    ends_round: false,
+    matches: |step, ours, theirs| {
         let theirs = |ours_is| {
             ["template-listpack", "template-array"]
                 .iter()
@@ -21,9 +21,9 @@ pub(super) const IMPORTED: Tolerated = Tolerated {
 pub(super) const CONDITIONS: Tolerated = Tolerated {
     family: "redis",
     versions: ANY_REDIS,
-    reason: "HSETEX and INCREX do not know NX and XX, which Valkey has",
-    ends_chapter: true,
-    is_it: |step, _, theirs| {
+    reason: "HSETEX and INCREX lack Valkey's NX and XX options",
+    ends_round: true,
+    matches: |step, _, theirs| {
         let is_condition =
             |word: &Vec<u8>| word.eq_ignore_ascii_case(b"NX") || word.eq_ignore_ascii_case(b"XX");
         let takes_one = matches!(step.name().as_str(), "HSETEX" | "INCREX");

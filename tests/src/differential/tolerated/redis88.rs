@@ -1,6 +1,6 @@
 //! Differences that only Redis 8.8 has.
 
-use super::{Tolerated, Value, is_text};
+use super::{Tolerated, Value, is_error_text};
 
 const REDIS_8_8: ((u32, u32), (u32, u32)) = ((8, 8), (8, 8));
 
@@ -8,8 +8,8 @@ pub(super) const TWO_CONDITIONS: Tolerated = Tolerated {
     family: "redis",
     versions: REDIS_8_8,
     reason: "SET accepts NX or XX after IFEQ, IFNE, IFDEQ or IFDNE",
-    ends_chapter: true,
-    is_it: |step, ours, _| {
+    ends_round: true,
+    matches: |step, ours, _| {
         let has = |options: &[&str]| {
             let mut words = step.request.iter().skip(3);
             words.any(|word| {
@@ -19,7 +19,7 @@ pub(super) const TWO_CONDITIONS: Tolerated = Tolerated {
             })
         };
         step.name() == "SET"
-            && is_text(ours, "ERR syntax error")
+            && is_error_text(ours, "ERR syntax error")
             && has(&["NX", "XX"])
             && has(&["IFEQ", "IFNE", "IFDEQ", "IFDNE"])
     },
@@ -29,8 +29,8 @@ pub(super) const SEARCH_FROM_BEYOND_THE_END: Tolerated = Tolerated {
     family: "redis",
     versions: REDIS_8_8,
     reason: "ARGREP from an index beyond the last element to `+` finds the last element",
-    ends_chapter: false,
-    is_it: |step, ours, theirs| {
+    ends_round: false,
+    matches: |step, ours, theirs| {
         step.name() == "ARGREP"
             && step.request.get(3).is_some_and(|end| end == b"+")
             && matches!(ours, Value::Array(found) if found.is_empty())

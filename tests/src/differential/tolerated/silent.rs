@@ -1,12 +1,12 @@
 //! Accepted differences that change the dataset without showing in the reply.
 
-use super::{Identity, Step, Value, is_text};
+use super::{Identity, Step, Value, is_error_text};
 
 /// Returns whether the datasets may differ after both servers returned `reply`.
-pub(in crate::differential) fn parts_them(peer: &Identity, step: &Step, reply: &Value) -> bool {
+pub(in crate::differential) fn may_diverge(peer: &Identity, step: &Step, reply: &Value) -> bool {
     // Peers partially modify a corrupt HyperLogLog before they detect the corruption. Almandine leaves it unchanged, so
     // that its replicas do not diverge.
-    let is_damaged = is_text(reply, "INVALIDOBJ Corrupted HLL object detected");
+    let is_damaged = is_error_text(reply, "INVALIDOBJ Corrupted HLL object detected");
     let adds_to_damaged = is_damaged && step.name() == "PFADD" && step.request.len() > 3;
     adds_to_damaged || (peer.family == "valkey" && adds_minus_zero_and_a_long_member(step))
 }
@@ -14,6 +14,6 @@ pub(in crate::differential) fn parts_them(peer: &Identity, step: &Step, reply: &
 /// A listpack stores -0 as 0. Redis and Almandine convert the set when they reach the long member; Valkey converts it
 /// before adding any.
 fn adds_minus_zero_and_a_long_member(step: &Step) -> bool {
-    let has = |is_it: fn(&Vec<u8>) -> bool| step.request.iter().any(is_it);
+    let has = |predicate: fn(&Vec<u8>) -> bool| step.request.iter().any(predicate);
     step.name() == "ZADD" && has(|word| word == b"-0") && has(|word| word.len() > 64)
 }

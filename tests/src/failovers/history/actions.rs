@@ -11,8 +11,8 @@ use almandine_storage::Rng;
 
 use super::clients::{Workload, pause};
 use super::deployment::{Deployment, poll, retry};
-use crate::cluster::Formation;
-use crate::process::{Break, StartError};
+use crate::cluster::ClusterMode;
+use crate::process::{LinkFault, StartError};
 use crate::resp::Value;
 
 /// The longest random pause between two steps of an action.
@@ -143,10 +143,10 @@ impl Operator<'_> {
     }
 
     fn choose_target(&mut self) -> Result<Target, String> {
-        let stage = &self.deployment.stage;
+        let fixture = &self.deployment.fixture;
         let shard = self.rng.below(self.deployment.shards);
-        let primary = retry(|| stage.primary(shard))?;
-        let mut replicas = stage.members(shard).to_vec();
+        let primary = retry(|| fixture.primary(shard))?;
+        let mut replicas = fixture.members(shard).to_vec();
         replicas.retain(|member| *member != primary);
         let replica = replicas[self.rng.below(replicas.len())];
         Ok(Target {
@@ -176,9 +176,9 @@ impl Operator<'_> {
 
     /// Gives the shard time to replace its unreachable primary, and the clients time to find the successor.
     fn await_successor(&mut self, target: Target) {
-        let stage = &self.deployment.stage;
+        let fixture = &self.deployment.fixture;
         let is_replaced = poll(FAILOVER_TIMEOUT, || {
-            stage
+            fixture
                 .primary_other_than(target.shard, target.primary)
                 .is_some()
         });
@@ -207,10 +207,10 @@ impl Operator<'_> {
     }
 
     fn isolate(&mut self, number: usize) {
-        let how = [Break::Closed, Break::Silent][self.rng.below(2)];
-        let event = format!("isolate node {number}: {how:?}");
+        let fault = [LinkFault::Closed, LinkFault::Silent][self.rng.below(2)];
+        let event = format!("isolate node {number}: {fault:?}");
         self.deployment.note(event);
-        self.deployment.nodes().isolate(number, how);
+        self.deployment.nodes().isolate(number, fault);
     }
 
     fn crash(&mut self, number: usize) -> Result<(), String> {
@@ -231,7 +231,7 @@ impl Operator<'_> {
     fn partition(&mut self, target: Target) {
         self.isolate(target.primary);
         self.await_successor(target);
-        self.deployment.nodes().mend();
+        self.deployment.nodes().heal();
     }
 
     fn flap(&mut self) {
@@ -239,7 +239,7 @@ impl Operator<'_> {
             let number = self.rng.below(self.deployment.nodes().count());
             self.isolate(number);
             self.pause_randomly(PAUSE_MAX_MS * 3 / 4);
-            self.deployment.nodes().mend();
+            self.deployment.nodes().heal();
             self.pause_randomly(PAUSE_MAX_MS / 8);
         }
     }
@@ -255,7 +255,7 @@ impl Operator<'_> {
     }
 
     fn fail_over(&mut self, target: Target) -> Result<(), String> {
-        let [planned, _] = self.deployment.stage.succession_commands();
+        let [planned, _] = self.deployment.fixture.promotion_commands();
         self.command(target.replica, planned)
     }
 
@@ -263,7 +263,7 @@ impl Operator<'_> {
         self.deployment.note(format!("SIGTERM to node {number}"));
         let nodes = self.deployment.nodes();
         nodes.signal(number, libc::SIGTERM);
-        retry(|| match nodes.has_ended(number) {
+        retry(|| match nodes.has_exited(number) {
             true => Ok(()),
             false => Err(format!("node {number} does not exit on SIGTERM")),
         })?;
@@ -274,10 +274,10 @@ impl Operator<'_> {
     fn restart_stale_primary(&mut self, target: Target) -> Result<(), String> {
         self.kill(target.primary);
         self.await_successor(target);
-        let stage = &self.deployment.stage;
-        let mut victims = stage.members(target.shard).to_vec();
+        let fixture = &self.deployment.fixture;
+        let mut victims = fixture.members(target.shard).to_vec();
         victims.retain(|member| *member != target.primary);
-        if let Ok(successor) = stage.primary(target.shard)
+        if let Ok(successor) = fixture.primary(target.shard)
             && self.rng.below(2) == 0
         {
             victims = vec![successor];
@@ -309,12 +309,12 @@ impl Operator<'_> {
         erased.map_err(|error| format!("cannot erase node {victim}: {error}"))?;
         self.pause_randomly(PAUSE_MAX_MS / 2);
         self.start(victim)?;
-        if self.deployment.formation == Formation::Group {
+        if self.deployment.mode == ClusterMode::Group {
             return Ok(());
         }
-        let stage = &self.deployment.stage;
+        let fixture = &self.deployment.fixture;
         let primary = retry(|| {
-            let primary = stage.primary_other_than(shard, victim);
+            let primary = fixture.primary_other_than(shard, victim);
             primary.ok_or_else(|| format!("no replica of node {victim} is promoted"))
         })?;
         self.command(primary, &format!("CLUSTER FORGET {old_id}"))?;
@@ -332,10 +332,10 @@ impl Operator<'_> {
         let number = self.deployment.nodes().add(&["--cluster-seeds", &seeds]);
         self.deployment.note(format!("added node {number}"));
         self.deployment.joined += 1;
-        self.deployment.stage.add_member(target.shard, number);
+        self.deployment.fixture.add_member(target.shard, number);
         let address = self.deployment.address(number);
         self.workload.add_node(target.shard, number, address);
-        if self.deployment.formation == Formation::Cluster {
+        if self.deployment.mode == ClusterMode::Cluster {
             self.attach(number, target.primary)?;
         }
         if self.rng.below(2) == 0 {
@@ -376,7 +376,7 @@ impl Operator<'_> {
                 let outcome = self.wait_for_writes("while a copy of a node runs");
                 (self.deployment.nodes().remove_last(), outcome)
             }
-            Err(StartError::Ended { log, .. }) if !log.contains("panicked") => (log, Ok(())),
+            Err(StartError::Exited { log, .. }) if !log.contains("panicked") => (log, Ok(())),
             Err(error) => return Err(format!("the copy of node {number}: {error}")),
         };
         let event = format!("the copy of node {number} has stopped; its log:\n{log}");

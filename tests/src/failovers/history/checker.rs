@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::operation::{Histories, to_json};
-use crate::process::{Tool, said_if_missing};
+use crate::process::{Tool, report_if_missing};
 
 /// Names the program that `tests/data/porcupine/install` builds.
 pub const CHECKER_VARIABLE: &str = "HISTORY_CHECKER";
@@ -30,7 +30,7 @@ impl Checker {
     /// If it is not set although `CI` is.
     pub fn if_installed() -> Option<Checker> {
         let tool = Tool::from_variable(CHECKER_VARIABLE);
-        said_if_missing(tool, "the history checker (tests/data/porcupine/install)").map(Checker)
+        report_if_missing(tool, "the history checker (tests/data/porcupine/install)").map(Checker)
     }
 
     /// Returns a verdict for every history. Those that do not pass are drawn as HTML pages in `pages`.

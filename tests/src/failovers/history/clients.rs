@@ -76,10 +76,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Workload {
     pub(super) fn new(round: usize, deployment: &Deployment) -> Workload {
         let shard = |shard: usize| {
-            let members = deployment.stage.members(shard).iter();
+            let members = deployment.fixture.members(shard).iter();
             let nodes = members.map(|number| (*number, deployment.address(*number)));
             Shard {
-                tag: deployment.stage.tag(shard, round),
+                tag: deployment.fixture.tag(shard, round),
                 nodes: Mutex::new(nodes.collect()),
                 acknowledged_writes: AtomicU64::new(0),
             }

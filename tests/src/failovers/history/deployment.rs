@@ -8,9 +8,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::clients::pause;
 use super::{Action, Plan};
-use crate::cluster::{Cluster, Formation};
-use crate::failovers::cast::Cast;
-use crate::failovers::stage::{PATIENCE, Stage};
+use crate::cluster::{Cluster, ClusterMode};
+use crate::failovers::fixture::{Fixture, TIMEOUT};
+use crate::failovers::scenario::Layout;
 
 /// Every poll opens connections to several nodes, so polling faster would cost more CPU than the clients do.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -28,8 +28,8 @@ const ARGS: &[&str] = &[
 
 /// A group or a cluster that lives for a number of rounds.
 pub(super) struct Deployment {
-    pub(super) stage: Stage,
-    pub(super) formation: Formation,
+    pub(super) fixture: Fixture,
+    pub(super) mode: ClusterMode,
     pub(super) shards: usize,
     /// The value of `cluster-seeds` on every node.
     pub(super) seeds: String,
@@ -54,40 +54,42 @@ pub(super) fn poll(timeout: Duration, mut condition: impl FnMut() -> bool) -> bo
 /// Repeats `attempt` until it succeeds; returns its last error if it does not in time.
 pub(super) fn retry<T>(mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
     let mut outcome = Err(String::new());
-    poll(PATIENCE, || {
+    poll(TIMEOUT, || {
         outcome = attempt();
         outcome.is_ok()
     });
-    outcome.map_err(|error| format!("after {PATIENCE:?}: {error}"))
+    outcome.map_err(|error| format!("after {TIMEOUT:?}: {error}"))
 }
 
 impl Deployment {
     pub(super) fn start(plan: &Plan) -> Result<Deployment, String> {
-        let replicas = match (plan.formation, plan.shards) {
+        let replicas = match (plan.mode, plan.shards) {
             (_, 1) => 2,
-            (Formation::Cluster, 2..=8) => 1,
+            (ClusterMode::Cluster, 2..=8) => 1,
             _ => return Err("a group has one shard, a cluster 1 to 8".to_owned()),
         };
-        let mut stage = Stage::start(&Cast {
-            formation: plan.formation,
+        let mut fixture = Fixture::start(&Layout {
+            mode: plan.mode,
             shards: plan.shards,
             replicas,
             ack_mode: plan.ack_mode,
             breaks_links: true,
             args: ARGS,
             // Warnings are expected here. A crash is still caught, because recovery fails.
-            announced: &["WARN", "ERROR"],
-            ..Cast::default()
+            allowed_warnings: &["WARN", "ERROR"],
+            ..Layout::default()
         })?;
-        let seeds = stage.cluster.seeds();
-        for number in 0..stage.cluster.count() {
+        let seeds = fixture.cluster.seeds();
+        for number in 0..fixture.cluster.count() {
             let line = format!("CONFIG SET cluster-seeds {seeds}");
-            stage.cluster.order(number, &line);
-            stage.cluster.add_args(number, &["--cluster-seeds", &seeds]);
+            fixture.cluster.call_ok(number, &line);
+            fixture
+                .cluster
+                .add_args(number, &["--cluster-seeds", &seeds]);
         }
         Ok(Deployment {
-            stage,
-            formation: plan.formation,
+            fixture,
+            mode: plan.mode,
             shards: plan.shards,
             seeds,
             joined: 0,
@@ -96,7 +98,7 @@ impl Deployment {
     }
 
     pub(super) fn nodes(&mut self) -> &mut Cluster {
-        &mut self.stage.cluster
+        &mut self.fixture.cluster
     }
 
     /// Returns whether `action` stays within the limit on added replicas.
@@ -106,7 +108,7 @@ impl Deployment {
 
     /// Where clients reach a node. They bypass the proxies, which only partition nodes from each other.
     pub(super) fn address(&self, number: usize) -> SocketAddr {
-        SocketAddr::from((Ipv4Addr::LOCALHOST, self.stage.cluster.port(number)))
+        SocketAddr::from((Ipv4Addr::LOCALHOST, self.fixture.cluster.port(number)))
     }
 
     pub(super) fn note(&mut self, event: String) {
@@ -119,14 +121,14 @@ impl Deployment {
 
     /// Waits until every shard has one primary with all its replicas linked and, in durable mode, in sync.
     pub(super) fn wait_until_recovered(&self) -> Result<(), String> {
-        retry(|| match self.stage.missing() {
+        retry(|| match self.fixture.health_problem() {
             Some(missing) => Err(format!("no recovery: {missing}")),
             None => Ok(()),
         })
     }
 
     pub(super) fn wait_until_replicas_agree(&self) -> Result<(), String> {
-        retry(|| match self.stage.is_same_everywhere() {
+        retry(|| match self.fixture.digests_match() {
             true => Ok(()),
             false => Err("a replica's data differs from its primary's".to_owned()),
         })
@@ -134,7 +136,7 @@ impl Deployment {
 
     /// Kills the nodes, and saves their directories and the events in `dir`.
     pub(super) fn preserve(&mut self, dir: &Path) -> io::Result<()> {
-        self.stage.cluster.preserve(dir)?;
+        self.fixture.cluster.preserve(dir)?;
         fs::write(dir.join("events.txt"), self.events.concat())
     }
 }

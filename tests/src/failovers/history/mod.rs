@@ -37,7 +37,7 @@ use self::clients::{CLIENTS, Workload};
 use self::deployment::Deployment;
 use self::operation::Histories;
 pub use self::report::Report;
-use super::Formation;
+use super::ClusterMode;
 use crate::process::build;
 
 /// Rounds after which the nodes are replaced by new ones, which bounds their number and the size of their logs.
@@ -46,7 +46,7 @@ const ROUNDS_PER_DEPLOYMENT: usize = 30;
 /// The parameters of a run.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    pub formation: Formation,
+    pub mode: ClusterMode,
     /// One shard has two replicas; several have one each.
     pub shards: usize,
     pub ack_mode: AckMode,
@@ -215,8 +215,8 @@ impl Run<'_> {
 
     fn evidence_dir(&self) -> PathBuf {
         let (plan, process, round) = (self.plan, std::process::id(), self.report.rounds);
-        let (formation, mode, seed) = (plan.formation, plan.ack_mode.name(), plan.seed);
-        let name = format!("history-{formation:?}-{mode}-{seed}-{process}-round-{round}");
+        let (cluster_mode, mode, seed) = (plan.mode, plan.ack_mode.name(), plan.seed);
+        let name = format!("history-{cluster_mode:?}-{mode}-{seed}-{process}-round-{round}");
         build::scratch_dir().join(name.to_lowercase())
     }
 }

@@ -2,15 +2,15 @@
 
 use almandine_catalog::{Flags, Group, Secrets, Traits};
 
-use super::{ask, roles, store, users};
+use super::{query, roles, store, users};
 use crate::commands::{Command, Run};
 
 /// Flags of the subcommands that modify or reveal users.
-const ADMIN: Flags = OPEN.union(Flags::ADMIN);
+const ADMIN: Flags = NON_ADMIN.union(Flags::ADMIN);
 /// Flags of the non-administrative subcommands.
-const OPEN: Flags = Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE);
+const NON_ADMIN: Flags = Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE);
 /// Tips that make cluster clients send the command to all nodes, because users are configured per node.
-const EVERYWHERE: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
+const ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 
 /// Defaults for all ACL entries.
 const ACL: Command = Command {
@@ -25,38 +25,38 @@ pub static COMMANDS: &[Command] = &[Command {
     name: "acl",
     arity: -2,
     flags: Flags::empty(),
-    summary: "Contains the commands around users and their rules.",
+    summary: "Groups the subcommands that manage users and permissions.",
     complexity: "Depends on the subcommand.",
     run: Run::Container(&[
         Command {
             name: "acl|cat",
             arity: -2,
-            flags: OPEN,
-            summary: "Lists the categories, or the commands of one.",
+            flags: NON_ADMIN,
+            summary: "Lists the ACL categories, or the commands in one category.",
             complexity: "O(1) since the categories and commands are a fixed set",
             args: "[category]",
-            run: Run::Node(ask::cat),
+            run: Run::Node(query::cat),
             ..ACL
         },
         Command {
             name: "acl|delrole",
             arity: -3,
             since: "9.2.0",
-            summary: "Removes roles that no user has.",
+            summary: "Deletes roles that are not assigned to any user.",
             complexity: "O(N) with N users",
             args: "role...",
-            tips: EVERYWHERE,
+            tips: ALL_NODES,
             run: Run::Node(roles::delrole),
             ..ACL
         },
         Command {
             name: "acl|deluser",
             arity: -3,
-            summary: "Removes users, and ends their connections.",
+            summary: "Deletes users and closes their connections.",
             complexity: "O(1) amortized time considering the typical user",
             args: "username...",
-            secrets: Secrets::OfSubcommand,
-            tips: EVERYWHERE,
+            secrets: Secrets::AfterSubcommand,
+            tips: ALL_NODES,
             run: Run::Node(users::deluser),
             ..ACL
         },
@@ -73,19 +73,19 @@ pub static COMMANDS: &[Command] = &[Command {
             name: "acl|dryrun",
             arity: -4,
             since: "7.0.0",
-            summary: "Tells whether a user may have a command run, without running it.",
+            summary: "Checks whether a user may run a command, without running it.",
             args: "username command [arg...]",
-            run: Run::Node(ask::dryrun),
+            run: Run::Node(query::dryrun),
             ..ACL
         },
         Command {
             name: "acl|genpass",
             arity: -2,
-            flags: OPEN,
-            summary: "Makes a password that nobody guesses.",
+            flags: NON_ADMIN,
+            summary: "Generates a secure random password.",
             args: "[bits:integer]",
             traits: Traits::LIGHT,
-            run: Run::Node(ask::genpass),
+            run: Run::Node(query::genpass),
             ..ACL
         },
         Command {
@@ -104,7 +104,7 @@ pub static COMMANDS: &[Command] = &[Command {
             summary: "Returns the rules of a user.",
             complexity: "O(N) with N rules",
             args: "username",
-            secrets: Secrets::OfSubcommand,
+            secrets: Secrets::AfterSubcommand,
             run: Run::Node(users::getuser),
             ..ACL
         },
@@ -112,14 +112,14 @@ pub static COMMANDS: &[Command] = &[Command {
             name: "acl|help",
             arity: 2,
             flags: Flags::LOADING.union(Flags::STALE),
-            summary: "Explains the subcommands.",
-            run: Run::Node(ask::help_text),
+            summary: "Describes the subcommands.",
+            run: Run::Node(query::help_text),
             ..ACL
         },
         Command {
             name: "acl|list",
             arity: 2,
-            summary: "Lists roles and users as files hold them.",
+            summary: "Lists all roles and users in ACL file format.",
             complexity: "O(N) with N users",
             run: Run::Node(users::list),
             ..ACL
@@ -127,7 +127,7 @@ pub static COMMANDS: &[Command] = &[Command {
         Command {
             name: "acl|load",
             arity: 2,
-            summary: "Reads the ACL file again.",
+            summary: "Reloads the ACL file.",
             complexity: "O(N) with N users",
             run: Run::Node(store::load),
             ..ACL
@@ -135,7 +135,7 @@ pub static COMMANDS: &[Command] = &[Command {
         Command {
             name: "acl|log",
             arity: -2,
-            summary: "Returns what was refused lately.",
+            summary: "Returns recent permission denials and authentication failures.",
             complexity: "O(N) with N entries returned",
             args: "[operation=<count:integer|RESET>]",
             run: Run::Node(store::log),
@@ -155,7 +155,7 @@ pub static COMMANDS: &[Command] = &[Command {
             arity: 2,
             summary: "Writes the ACL file.",
             complexity: "O(N) with N users",
-            tips: EVERYWHERE,
+            tips: ALL_NODES,
             run: Run::Node(store::save),
             ..ACL
         },
@@ -163,21 +163,21 @@ pub static COMMANDS: &[Command] = &[Command {
             name: "acl|setrole",
             arity: -3,
             since: "9.2.0",
-            summary: "Makes or changes a role.",
+            summary: "Creates or modifies a role.",
             complexity: "O(N) with N rules",
             args: "role [rule...]",
-            tips: EVERYWHERE,
+            tips: ALL_NODES,
             run: Run::Node(roles::setrole),
             ..ACL
         },
         Command {
             name: "acl|setuser",
             arity: -3,
-            summary: "Makes or changes a user.",
+            summary: "Creates or modifies a user.",
             complexity: "O(N) with N rules",
             args: "username [rule...]",
-            secrets: Secrets::OfSubcommand,
-            tips: EVERYWHERE,
+            secrets: Secrets::AfterSubcommand,
+            tips: ALL_NODES,
             run: Run::Node(users::setuser),
             ..ACL
         },
@@ -192,8 +192,8 @@ pub static COMMANDS: &[Command] = &[Command {
         Command {
             name: "acl|whoami",
             arity: 2,
-            flags: OPEN,
-            summary: "Tells whose rules hold for the connection.",
+            flags: NON_ADMIN,
+            summary: "Returns the name of the connection's user.",
             traits: Traits::LIGHT,
             run: Run::Node(users::whoami),
             ..ACL

@@ -1,12 +1,12 @@
 //! The ACL command. The rules themselves are implemented in `crate::acl`.
 
-mod ask;
 mod entries;
+mod query;
 mod roles;
 mod store;
 mod users;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 
 pub use self::entries::COMMANDS;
 use super::{Call, client};
@@ -14,15 +14,15 @@ use crate::acl::{AclSnapshot, ChangeError, User};
 use crate::clients::Peer;
 
 /// Builds the error reply for a failed ACL SETUSER or ACL SETROLE.
-fn refusal(command: &str, error: ChangeError) -> Fault {
+fn change_error(command: &str, error: ChangeError) -> CommandError {
     match error {
-        ChangeError::Name(reason) => Fault::text(format!("ERR {reason}")),
-        ChangeError::Open(word) => Fault::quoting(
+        ChangeError::Name(reason) => CommandError::text(format!("ERR {reason}")),
+        ChangeError::UnclosedSelector(word) => CommandError::quoting(
             "ERR Unmatched parenthesis in acl selector starting at '",
             &word,
             "'.",
         ),
-        ChangeError::Rule(rule, error) => Fault::quoting(
+        ChangeError::Rule(rule, error) => CommandError::quoting(
             &format!("ERR Error in ACL {command} modifier '"),
             &rule,
             &format!("': {error}"),
@@ -31,7 +31,7 @@ fn refusal(command: &str, error: ChangeError) -> Fault {
 }
 
 /// Disconnects clients whose user was deleted or no longer permits their subscriptions or MONITOR.
-fn end_the_forbidden(call: &mut Call<'_>, users: &AclSnapshot) {
+fn disconnect_unauthorized(call: &mut Call<'_>, users: &AclSnapshot) {
     for client in call.services.clients().all() {
         let profile = client.profile().clone();
         // The link to the primary is exempt from ACL checks.
@@ -39,13 +39,14 @@ fn end_the_forbidden(call: &mut Call<'_>, users: &AclSnapshot) {
             continue;
         }
         let user = users.user(&profile.user);
-        let is_allowed = user.is_some_and(|user| !profile.monitors || user.may_call(&[b"monitor"]));
-        let may_hear = |user: &User, kind, name: &[u8]| {
-            let user = users.same(user);
-            user.is_some_and(|user| user.may_hear(kind, name))
+        let is_allowed =
+            user.is_some_and(|user| !profile.is_monitor || user.may_call(&[b"monitor"]));
+        let may_subscribe = |user: &User, kind, name: &[u8]| {
+            let user = users.current_version_of(user);
+            user.is_some_and(|user| user.may_access_channel(kind, name))
         };
-        if !is_allowed || !call.others.pubsub.borrow().all(client.id, may_hear) {
-            client::end(call, &client);
+        if !is_allowed || !call.interests.pubsub.borrow().all(client.id, may_subscribe) {
+            client::disconnect(call, &client);
         }
     }
 }

@@ -1,31 +1,34 @@
 //! ACL subcommands for roles, which are sets of rules shared by several users.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 
 use super::users::{write_fields, write_selectors};
-use super::{end_the_forbidden, refusal};
+use super::{change_error, disconnect_unauthorized};
 use crate::acl::Defaults;
-use crate::commands::{Call, Outcome, table};
+use crate::commands::{Call, CommandResult, table};
 
-pub(super) fn setrole(call: &mut Call<'_>) -> Outcome {
-    let (args, defaults) = (call.args, Defaults::of(call.params, table::index()));
+pub(super) fn setrole(call: &mut Call<'_>) -> CommandResult {
+    let (args, defaults) = (
+        call.args,
+        Defaults::from_params(call.params, table::index()),
+    );
     let changed = call
         .services
         .accounts()
         .change(|acl| acl.set_role(args.at(2), args.from(3), defaults));
-    let (_, after) = changed.map_err(|error| refusal("SETROLE", error))?;
-    end_the_forbidden(call, &after);
+    let (_, after) = changed.map_err(|error| change_error("SETROLE", error))?;
+    disconnect_unauthorized(call, &after);
     call.reply.ok();
     Ok(())
 }
 
 /// Deletes the roles atomically: on error, none is deleted.
-pub(super) fn delrole(call: &mut Call<'_>) -> Outcome {
+pub(super) fn delrole(call: &mut Call<'_>) -> CommandResult {
     let (args, mut removed) = (call.args, 0);
     call.services.accounts().change(|acl| {
         for name in args.from(2) {
             if acl.users_of(name).next().is_some() {
-                return Err(Fault::quoting(
+                return Err(CommandError::quoting(
                     "ERR Role '",
                     name,
                     "' is assigned to one or more users. Remove it from them first.",
@@ -39,10 +42,10 @@ pub(super) fn delrole(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn getrole(call: &mut Call<'_>) -> Outcome {
+pub(super) fn getrole(call: &mut Call<'_>) -> CommandResult {
     let acl = call.services.accounts().acl();
     let role = acl.role(call.args.at(2));
-    let Some((role, (own, others))) =
+    let Some((role, (root, additional))) =
         role.and_then(|role| Some((role, role.selectors.split_first()?)))
     else {
         call.reply.null();
@@ -50,26 +53,26 @@ pub(super) fn getrole(call: &mut Call<'_>) -> Outcome {
     };
     let reply = &mut call.reply;
     reply.map(6);
-    write_fields(reply, own);
-    if own.databases().is_none() {
+    write_fields(reply, root);
+    if root.databases().is_none() {
         reply.bulk(b"databases");
         reply.bulk(b"alldbs");
     }
-    write_selectors(reply, others);
+    write_selectors(reply, additional);
     reply.bulk(b"users");
     reply.array(acl.users_of(&role.name).count());
     acl.users_of(&role.name).for_each(|user| reply.bulk(user));
     Ok(())
 }
 
-pub(super) fn roles(call: &mut Call<'_>) -> Outcome {
+pub(super) fn roles(call: &mut Call<'_>) -> CommandResult {
     let acl = call.services.accounts().acl();
     call.reply.array(acl.roles().count());
     acl.roles().for_each(|role| call.reply.bulk(&role.name));
     Ok(())
 }
 
-pub(super) fn digest(call: &mut Call<'_>) -> Outcome {
+pub(super) fn digest(call: &mut Call<'_>) -> CommandResult {
     let digest = call.services.accounts().acl().digest();
     call.reply.bulk(digest.as_bytes());
     Ok(())

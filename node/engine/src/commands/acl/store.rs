@@ -1,53 +1,53 @@
 //! ACL LOAD, ACL SAVE and ACL LOG.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::index::wrong_subcommand_syntax;
 
-use super::end_the_forbidden;
+use super::disconnect_unauthorized;
 use crate::acl::file;
-use crate::commands::{Call, Outcome, table};
+use crate::commands::{Call, CommandResult, table};
 
 /// Default number of entries that ACL LOG returns.
 const DEFAULT_COUNT: usize = 10;
 
-const NO_FILE: Fault = Fault::new(
+const NO_FILE: CommandError = CommandError::new(
     "ERR This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL SETUSER command \
      and then issue a CONFIG REWRITE (assuming you have a Redis configuration file set) in order to store users in the Redis \
      configuration.",
 );
 
 /// Replaces all users with those in the ACL file. Changes nothing if the file contains an error.
-pub(super) fn load(call: &mut Call<'_>) -> Outcome {
+pub(super) fn load(call: &mut Call<'_>) -> CommandResult {
     if call.params.aclfile.is_empty() {
         return Err(NO_FILE);
     }
     // Read the file outside `change`, so that concurrent user lookups do not wait for the disk.
     let read = file::read(&call.services.latest_params(), table::index());
-    let read = read.map_err(|errors| Fault::text(format!("ERR {errors}")))?;
+    let read = read.map_err(|errors| CommandError::text(format!("ERR {errors}")))?;
     let (_, after) = call.services.accounts().change(|acl| {
-        acl.replace_by(read);
-        Ok::<(), Fault>(())
+        acl.replace_with(read);
+        Ok::<(), CommandError>(())
     })?;
-    end_the_forbidden(call, &after);
+    disconnect_unauthorized(call, &after);
     call.reply.ok();
     Ok(())
 }
 
 /// Writes the ACL file. Blocks on disk I/O, like CONFIG REWRITE.
-pub(super) fn save(call: &mut Call<'_>) -> Outcome {
+pub(super) fn save(call: &mut Call<'_>) -> CommandResult {
     if call.params.aclfile.is_empty() {
         return Err(NO_FILE);
     }
     let saved = file::save(call.params, &call.services.accounts().acl());
     saved.map_err(|error| {
         tracing::warn!(%error, "ACL SAVE failed");
-        Fault::new("ERR There was an error trying to save the ACLs. Please check the server logs for more information")
+        CommandError::new("ERR There was an error trying to save the ACLs. Please check the server logs for more information")
     })?;
     call.reply.ok();
     Ok(())
 }
 
-pub(super) fn log(call: &mut Call<'_>) -> Outcome {
+pub(super) fn log(call: &mut Call<'_>) -> CommandResult {
     let count = match call.args.len() {
         2 => DEFAULT_COUNT,
         3 if call.args.is(2, "reset") => {
@@ -58,8 +58,8 @@ pub(super) fn log(call: &mut Call<'_>) -> Outcome {
         3 => usize::try_from(call.args.integer(2)?).unwrap_or(0),
         _ => return Err(wrong_subcommand_syntax(call.args)),
     };
-    let kept = usize::try_from(call.params.acllog_max_len).unwrap_or(usize::MAX);
-    let entries = call.services.accounts().log.newest(count.min(kept));
+    let max_len = usize::try_from(call.params.acllog_max_len).unwrap_or(usize::MAX);
+    let entries = call.services.accounts().log.newest(count.min(max_len));
     let now_ms = call.now_ms;
     let reply = &mut call.reply;
     reply.array(entries.len());

@@ -1,52 +1,57 @@
 //! ACL subcommands that create, modify, list and delete users.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_protocol::Reply;
 
-use super::{end_the_forbidden, refusal};
-use crate::acl::{DEFAULT_USER, Defaults, Reader, Selector};
-use crate::commands::{Call, Outcome, table};
+use super::{change_error, disconnect_unauthorized};
+use crate::acl::{DEFAULT_USER, Defaults, RuleFormat, Selector};
+use crate::commands::{Call, CommandResult, table};
 
-pub(super) fn setuser(call: &mut Call<'_>) -> Outcome {
-    let (args, defaults) = (call.args, Defaults::of(call.params, table::index()));
+pub(super) fn setuser(call: &mut Call<'_>) -> CommandResult {
+    let (args, defaults) = (
+        call.args,
+        Defaults::from_params(call.params, table::index()),
+    );
     let changed = call
         .services
         .accounts()
         .change(|acl| acl.set_user(args.at(2), args.from(3), defaults));
-    let (_, after) = changed.map_err(|error| refusal("SETUSER", error))?;
-    end_the_forbidden(call, &after);
+    let (_, after) = changed.map_err(|error| change_error("SETUSER", error))?;
+    disconnect_unauthorized(call, &after);
     call.reply.ok();
     Ok(())
 }
 
-pub(super) fn deluser(call: &mut Call<'_>) -> Outcome {
+pub(super) fn deluser(call: &mut Call<'_>) -> CommandResult {
     let (args, mut removed) = (call.args, 0);
     let changed = call.services.accounts().change(|acl| {
         if args.from(2).any(|name| name == DEFAULT_USER) {
-            return Err(Fault::new("ERR The 'default' user cannot be removed"));
+            return Err(CommandError::new(
+                "ERR The 'default' user cannot be removed",
+            ));
         }
         let names = args.from(2);
         removed = names.filter(|name| acl.remove_user(name)).count();
         Ok(())
     });
     let (_, after) = changed?;
-    end_the_forbidden(call, &after);
+    disconnect_unauthorized(call, &after);
     call.reply.length(removed);
     Ok(())
 }
 
-pub(super) fn getuser(call: &mut Call<'_>) -> Outcome {
+pub(super) fn getuser(call: &mut Call<'_>) -> CommandResult {
     let acl = call.services.accounts().acl();
     let Some(user) = acl.user(call.args.at(2)) else {
         call.reply.null();
         return Ok(());
     };
     let reply = &mut call.reply;
-    let Some((own, others)) = user.selectors.split_first() else {
+    let Some((root, additional)) = user.selectors.split_first() else {
         reply.null();
         return Ok(());
     };
-    let fields = 3 + fields_of(own);
+    let fields = 3 + field_count(root);
     reply.map(fields + usize::from(!user.roles.is_empty()));
     reply.bulk(b"flags");
     let flags = user.flags();
@@ -57,8 +62,8 @@ pub(super) fn getuser(call: &mut Call<'_>) -> Outcome {
     for hash in user.passwords() {
         reply.bulk(hash.to_string().as_bytes());
     }
-    write_fields(reply, own);
-    write_selectors(reply, others);
+    write_fields(reply, root);
+    write_selectors(reply, additional);
     if !user.roles.is_empty() {
         reply.bulk(b"roles");
         reply.array(user.roles.len());
@@ -68,7 +73,7 @@ pub(super) fn getuser(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Returns the number of fields that [`write_fields`] writes.
-fn fields_of(selector: &Selector) -> usize {
+fn field_count(selector: &Selector) -> usize {
     3 + usize::from(selector.databases().is_some())
 }
 
@@ -94,27 +99,27 @@ pub(super) fn write_selectors(reply: &mut Reply<'_>, selectors: &[std::sync::Arc
     reply.bulk(b"selectors");
     reply.array(selectors.len());
     for selector in selectors {
-        reply.map(fields_of(selector));
+        reply.map(field_count(selector));
         write_fields(reply, selector);
     }
 }
 
-pub(super) fn list(call: &mut Call<'_>) -> Outcome {
+pub(super) fn list(call: &mut Call<'_>) -> CommandResult {
     let acl = call.services.accounts().acl();
-    let lines: Vec<Vec<u8>> = acl.lines(Reader::People).collect();
+    let lines: Vec<Vec<u8>> = acl.lines(RuleFormat::Display).collect();
     call.reply.array(lines.len());
     lines.iter().for_each(|line| call.reply.bulk(line));
     Ok(())
 }
 
-pub(super) fn users(call: &mut Call<'_>) -> Outcome {
+pub(super) fn users(call: &mut Call<'_>) -> CommandResult {
     let acl = call.services.accounts().acl();
     call.reply.array(acl.users().count());
     acl.users().for_each(|user| call.reply.bulk(&user.name));
     Ok(())
 }
 
-pub(super) fn whoami(call: &mut Call<'_>) -> Outcome {
+pub(super) fn whoami(call: &mut Call<'_>) -> CommandResult {
     call.reply.bulk(&call.session.login.user().name);
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec};
 
-use super::{insert, places, search, totals};
+use super::{access, aggregate, insert, search};
 use crate::commands::{Command, Run};
 
 /// Defaults for all array entries.
@@ -22,7 +22,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Counts the elements of an array.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(places::arcount),
+        run: Run::Shard(access::arcount),
         ..ARRAY
     },
     Command {
@@ -30,10 +30,10 @@ pub static COMMANDS: &[Command] = &[
         arity: -3,
         flags: Flags::FAST.union(Flags::WRITE),
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
-        summary: "Deletes the elements at some places of an array.",
-        complexity: "O(N) where N is the number of places",
+        summary: "Deletes the array elements at the given indexes.",
+        complexity: "O(N) where N is the number of indexes",
         args: "key:key index:integer...",
-        run: Run::Shard(places::ardel),
+        run: Run::Shard(access::ardel),
         ..ARRAY
     },
     Command {
@@ -41,10 +41,10 @@ pub static COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::WRITE,
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
-        summary: "Deletes the elements in ranges of places of an array.",
+        summary: "Deletes the array elements in the given index ranges.",
         complexity: "O(N) where N is the number of elements deleted",
         args: "key:key range=(start:integer end:integer)...",
-        run: Run::Shard(places::ardelrange),
+        run: Run::Shard(access::ardelrange),
         ..ARRAY
     },
     Command {
@@ -52,10 +52,10 @@ pub static COMMANDS: &[Command] = &[
         arity: 3,
         flags: Flags::FAST.union(Flags::READONLY),
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        summary: "Returns the element at a place of an array.",
+        summary: "Returns the array element at an index.",
         complexity: "O(1)",
         args: "key:key index:integer",
-        run: Run::Shard(places::arget),
+        run: Run::Shard(access::arget),
         ..ARRAY
     },
     Command {
@@ -63,10 +63,10 @@ pub static COMMANDS: &[Command] = &[
         arity: 4,
         flags: Flags::READONLY,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        summary: "Returns what stands at each place of a range.",
+        summary: "Returns the element at each index of a range, or null for unset indexes.",
         complexity: "O(N) where N is the length of the range",
         args: "key:key start:integer end:integer",
-        run: Run::Shard(places::argetrange),
+        run: Run::Shard(access::argetrange),
         ..ARRAY
     },
     Command {
@@ -74,7 +74,7 @@ pub static COMMANDS: &[Command] = &[
         arity: -6,
         flags: Flags::READONLY,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        summary: "Finds the elements of a range that meet conditions.",
+        summary: "Finds the elements of a range that match the given conditions.",
         complexity: "O(N*M) where N is the number of elements in the range and M is the number of conditions",
         args: "key:key start end predicate=<exact=(EXACT string)|match=(MATCH string)|glob=(GLOB pattern)|re=(RE pattern)>... [options=<AND|OR|LIMIT limit:integer|WITHVALUES|NOCASE>...]",
         run: Run::Shard(search::argrep),
@@ -85,10 +85,10 @@ pub static COMMANDS: &[Command] = &[
         arity: -2,
         flags: Flags::READONLY,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        summary: "Tells how an array is kept.",
+        summary: "Returns details of an array's internal layout.",
         complexity: "O(1)",
         args: "key:key [FULL]",
-        run: Run::Shard(places::arinfo),
+        run: Run::Shard(access::arinfo),
         ..ARRAY
     },
     Command {
@@ -96,7 +96,7 @@ pub static COMMANDS: &[Command] = &[
         arity: -3,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        summary: "Puts elements at the next places of an array.",
+        summary: "Inserts elements at the insertion cursor of an array.",
         complexity: "O(N) where N is the number of elements to insert",
         args: "key:key value...",
         run: Run::Shard(insert::arinsert),
@@ -118,10 +118,10 @@ pub static COMMANDS: &[Command] = &[
         arity: 2,
         flags: Flags::FAST.union(Flags::READONLY),
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        summary: "Returns the length of an array, which is the highest place in use plus one.",
+        summary: "Returns the length of an array: the highest index in use plus one.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(places::arlen),
+        run: Run::Shard(access::arlen),
         ..ARRAY
     },
     Command {
@@ -129,10 +129,10 @@ pub static COMMANDS: &[Command] = &[
         arity: -3,
         flags: Flags::FAST.union(Flags::READONLY),
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        summary: "Returns the elements at some places of an array.",
-        complexity: "O(N) where N is the number of places",
+        summary: "Returns the array elements at the given indexes.",
+        complexity: "O(N) where N is the number of indexes",
         args: "key:key index:integer...",
-        run: Run::Shard(places::armget),
+        run: Run::Shard(access::armget),
         ..ARRAY
     },
     Command {
@@ -140,10 +140,10 @@ pub static COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        summary: "Puts elements at places of an array.",
+        summary: "Sets the array elements at the given indexes.",
         complexity: "O(N) where N is the number of elements",
         args: "key:key data=(index:integer value)...",
-        run: Run::Shard(places::armset),
+        run: Run::Shard(access::armset),
         ..ARRAY
     },
     Command {
@@ -151,7 +151,7 @@ pub static COMMANDS: &[Command] = &[
         arity: 2,
         flags: Flags::FAST.union(Flags::READONLY),
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        summary: "Tells where ARINSERT would put the next element.",
+        summary: "Returns the index that the next ARINSERT will use.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Shard(insert::arnext),
@@ -162,10 +162,10 @@ pub static COMMANDS: &[Command] = &[
         arity: -5,
         flags: Flags::READONLY,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        summary: "Adds up, compares, joins or counts the elements of a range.",
+        summary: "Computes a sum, minimum, maximum, count or bitwise result over a range of elements.",
         complexity: "O(N) where N is the number of elements in the range",
         args: "key:key start:integer end:integer operation=<SUM|MIN|MAX|AND|OR|XOR|match=(MATCH value)|USED>",
-        run: Run::Shard(totals::arop),
+        run: Run::Shard(aggregate::arop),
         ..ARRAY
     },
     Command {
@@ -173,8 +173,8 @@ pub static COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::DENYOOM.union(Flags::WRITE),
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        summary: "Puts elements into a ring of a fixed size, over the oldest ones.",
-        complexity: "O(N) where N is the number of elements to insert, and of all that stay where the size changes",
+        summary: "Inserts elements into a fixed-size ring buffer, overwriting the oldest ones.",
+        complexity: "O(N) where N is the number of elements inserted, plus those retained if the size changes",
         args: "key:key size:integer value...",
         run: Run::Shard(insert::arring),
         ..ARRAY
@@ -184,10 +184,10 @@ pub static COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::READONLY,
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
-        summary: "Returns the elements of a range with their places.",
+        summary: "Returns the elements of a range with their indexes.",
         complexity: "O(N) where N is the number of elements returned",
         args: "key:key start:integer end:integer [LIMIT limit:integer]",
-        run: Run::Shard(places::arscan),
+        run: Run::Shard(access::arscan),
         ..ARRAY
     },
     Command {
@@ -195,7 +195,7 @@ pub static COMMANDS: &[Command] = &[
         arity: 3,
         flags: Flags::FAST.union(Flags::WRITE),
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        summary: "Says where the next element is to go that ARINSERT or ARRING brings.",
+        summary: "Moves the insertion cursor used by ARINSERT and ARRING.",
         complexity: "O(1)",
         args: "key:key index:integer",
         run: Run::Shard(insert::arseek),
@@ -206,10 +206,10 @@ pub static COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
-        summary: "Puts elements side by side into an array, from a place on.",
+        summary: "Sets consecutive array elements, starting at an index.",
         complexity: "O(N) where N is the number of elements",
         args: "key:key index:integer value...",
-        run: Run::Shard(places::arset),
+        run: Run::Shard(access::arset),
         ..ARRAY
     },
 ];

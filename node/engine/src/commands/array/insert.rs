@@ -1,72 +1,72 @@
 //! Commands that use an array's insertion cursor instead of explicit indexes.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_protocol::number;
-use almandine_storage::array::LAST;
+use almandine_storage::array::MAX_INDEX;
 
-use super::{BAD_PLACE, Call, Outcome, write_place};
+use super::{BAD_INDEX, Call, CommandResult, write_index};
 
-const OVERFLOW: Fault = Fault::new("ERR insert index overflow");
-const BAD_SIZE: Fault = Fault::new("ERR invalid size");
-const NO_SIZE: Fault = Fault::new("ERR size must be positive");
-const BAD_COUNT: Fault = Fault::new("ERR invalid COUNT");
+const OVERFLOW: CommandError = CommandError::new("ERR insert index overflow");
+const BAD_SIZE: CommandError = CommandError::new("ERR invalid size");
+const SIZE_NOT_POSITIVE: CommandError = CommandError::new("ERR size must be positive");
+const BAD_COUNT: CommandError = CommandError::new("ERR invalid COUNT");
 
-pub(super) fn arinsert(call: &mut Call<'_>) -> Outcome {
-    let (key, texts) = (call.args.at(1), call.args.from(2));
+pub(super) fn arinsert(call: &mut Call<'_>) -> CommandResult {
+    let (key, values) = (call.args.at(1), call.args.from(2));
     let db = &mut call.dbs[call.db];
     if let Some(array) = db.array_mut(key)? {
-        let left = array.next().map_or(0, |next| LAST - next + 1);
-        if left < texts.len() as u64 {
+        let left = array.next().map_or(0, |next| MAX_INDEX - next + 1);
+        if left < values.len() as u64 {
             return Err(OVERFLOW);
         }
     }
-    let (array, count) = (db.array_or_create(key)?, texts.len());
-    let last = texts.filter_map(|text| array.push(text)).last();
+    let (array, count) = (db.array_or_create(key)?, values.len());
+    let last = values.filter_map(|value| array.push(value)).last();
     call.changes
         .modified_by(count, call.db, key, Class::ARRAY, "arinsert");
-    write_place(&mut call.reply, last.unwrap_or(0));
+    write_index(&mut call.reply, last.unwrap_or(0));
     Ok(())
 }
 
-pub(super) fn arring(call: &mut Call<'_>) -> Outcome {
-    let (key, texts) = (call.args.at(1), call.args.from(3));
+pub(super) fn arring(call: &mut Call<'_>) -> CommandResult {
+    let (key, values) = (call.args.at(1), call.args.from(3));
     let size = number::parse_i64(call.args.at(2)).ok_or(BAD_SIZE)?;
     let size = u64::try_from(size).ok().filter(|size| *size > 0);
-    let size = size.ok_or(NO_SIZE)?;
+    let size = size.ok_or(SIZE_NOT_POSITIVE)?;
     let array = call.dbs[call.db].array_or_create(key)?;
-    array.become_ring(size);
-    let count = texts.len();
-    let last = texts.map(|text| array.push_in_ring(size, text)).last();
+    array.resize_ring(size);
+    let count = values.len();
+    let last = values.map(|value| array.push_in_ring(size, value)).last();
     call.changes
         .modified_by(count, call.db, key, Class::ARRAY, "arring");
-    write_place(&mut call.reply, last.unwrap_or(0));
+    write_index(&mut call.reply, last.unwrap_or(0));
     Ok(())
 }
 
-pub(super) fn arseek(call: &mut Call<'_>) -> Outcome {
+pub(super) fn arseek(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
-    let place = number::parse_u64(call.args.at(2)).ok_or(BAD_PLACE)?;
+    let index = number::parse_u64(call.args.at(2)).ok_or(BAD_INDEX)?;
     let Some(array) = call.dbs[call.db].array_mut(key)? else {
         call.reply.integer(0);
         return Ok(());
     };
-    array.seek(place);
+    array.seek(index);
     call.changes.modified(call.db, key, Class::ARRAY, "arseek");
     call.reply.integer(1);
     Ok(())
 }
 
-pub(super) fn arnext(call: &mut Call<'_>) -> Outcome {
+pub(super) fn arnext(call: &mut Call<'_>) -> CommandResult {
     let array = call.dbs[call.db].array(call.args.at(1))?;
     match array.map_or(Some(0), |array| array.next()) {
-        Some(place) => write_place(&mut call.reply, place),
+        Some(index) => write_index(&mut call.reply, index),
         None => call.reply.null(),
     }
     Ok(())
 }
 
-pub(super) fn arlastitems(call: &mut Call<'_>) -> Outcome {
+pub(super) fn arlastitems(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let count = number::parse_i64(args.at(2)).ok_or(BAD_COUNT)?;
     let count = usize::try_from(count).unwrap_or(0);
@@ -80,7 +80,7 @@ pub(super) fn arlastitems(call: &mut Call<'_>) -> Outcome {
     let newest_first = match args.len() {
         3 => false,
         4 if args.is(3, "rev") => true,
-        _ => return Err(Fault::SYNTAX),
+        _ => return Err(CommandError::SYNTAX),
     };
     let array = call.dbs[call.db].array(args.at(1))?;
     let mut items: Vec<_> = array.map_or_else(Vec::new, |array| array.newest(count).collect());
@@ -90,7 +90,7 @@ pub(super) fn arlastitems(call: &mut Call<'_>) -> Outcome {
     call.reply.array(items.len());
     for item in items {
         match item {
-            Some(text) => call.reply.bulk(text),
+            Some(value) => call.reply.bulk(value),
             None => call.reply.null(),
         }
     }

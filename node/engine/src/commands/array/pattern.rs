@@ -5,30 +5,32 @@
 
 use std::fmt::Write;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use regex::bytes::{Regex, RegexBuilder};
 
 /// Maximum pattern length in bytes.
 const LENGTH_MAX: usize = 2048;
 /// Maximum repetition count in braces.
-const TIMES_MAX: u32 = 255;
+const REPEAT_MAX: u32 = 255;
 /// Memory limit in bytes, applied separately to the compiled expression and to its DFA cache.
 const COMPILED_MAX: usize = 1 << 20;
 
-const EMPTY: Fault = Fault::new("ERR regular expression is empty");
-const TOO_LONG: Fault = Fault::new("ERR regular expression is too long, maximum is 2048 bytes");
-const REFERENCE: Fault = Fault::new("ERR regular expression backreferences are not supported");
+const EMPTY: CommandError = CommandError::new("ERR regular expression is empty");
+const TOO_LONG: CommandError =
+    CommandError::new("ERR regular expression is too long, maximum is 2048 bytes");
+const BACKREFERENCE: CommandError =
+    CommandError::new("ERR regular expression backreferences are not supported");
 
 /// The reason why a pattern is invalid.
 type Reason = &'static str;
 
 const UNKNOWN_GROUP: Reason = "Invalid regexp";
-const NO_REFERENCE: Reason = "Invalid back reference";
+const BAD_BACKREFERENCE: Reason = "Invalid back reference";
 const NO_BRACKET: Reason = "Missing ']'";
 const NO_PARENTHESIS: Reason = "Missing ')'";
 const NO_BRACE: Reason = "Missing '}'";
-const BAD_TIMES: Reason = "Invalid contents of {}";
-const TOO_OFTEN: Reason = "Maximum repetition in {} larger than 255";
+const BAD_BOUNDS: Reason = "Invalid contents of {}";
+const REPEAT_TOO_LARGE: Reason = "Maximum repetition in {} larger than 255";
 const BAD_RANGE: Reason = "Invalid character range";
 const BAD_CLASS: Reason = "Unknown character class name";
 const BAD_ELEMENT: Reason = "Unknown collating element";
@@ -37,18 +39,18 @@ const LONE_BACKSLASH: Reason = "Trailing backslash";
 const TOO_LARGE: Reason = "Out of memory";
 
 /// Translates and compiles a POSIX pattern.
-pub(super) fn compile(pattern: &[u8], ignores_case: bool) -> Result<Regex, Fault> {
+pub(super) fn compile(pattern: &[u8], ignores_case: bool) -> Result<Regex, CommandError> {
     match pattern.len() {
         0 => return Err(EMPTY),
         1..=LENGTH_MAX => {}
         _ => return Err(TOO_LONG),
     }
-    let invalid = |reason| Fault::text(format!("ERR invalid regular expression: {reason}"));
-    let mut translation = Translation::of(pattern);
+    let invalid = |reason| CommandError::text(format!("ERR invalid regular expression: {reason}"));
+    let mut translation = Translation::new(pattern);
     translation.run().map_err(invalid)?;
     match translation.reference {
-        Some(group) if group > translation.groups => return Err(invalid(NO_REFERENCE)),
-        Some(_) => return Err(REFERENCE),
+        Some(group) if group > translation.groups => return Err(invalid(BAD_BACKREFERENCE)),
+        Some(_) => return Err(BACKREFERENCE),
         None => {}
     }
     let mut builder = RegexBuilder::new(&translation.out);
@@ -67,7 +69,7 @@ struct Translation<'a> {
     /// Offsets in `out` of the unclosed groups.
     open: Vec<usize>,
     /// Offset in `out` of the last repeatable atom, or `None` at the start of an alternative.
-    piece: Option<usize>,
+    atom: Option<usize>,
     /// Whether the previous token was a repetition operator.
     is_repeated: bool,
     groups: usize,
@@ -76,12 +78,12 @@ struct Translation<'a> {
 }
 
 impl<'a> Translation<'a> {
-    fn of(pattern: &'a [u8]) -> Self {
+    fn new(pattern: &'a [u8]) -> Self {
         Translation {
             rest: pattern,
             out: String::new(),
             open: Vec::new(),
-            piece: None,
+            atom: None,
             is_repeated: false,
             groups: 0,
             reference: None,
@@ -95,11 +97,11 @@ impl<'a> Translation<'a> {
                 b'(' => self.open_group()?,
                 b')' if !self.open.is_empty() => {
                     self.out.push(')');
-                    self.piece = self.open.pop();
+                    self.atom = self.open.pop();
                 }
                 b'|' => {
                     self.out.push('|');
-                    self.piece = None;
+                    self.atom = None;
                 }
                 // Lazy repetition does not affect whether a pattern matches.
                 b'?' if was_repeated => {}
@@ -108,8 +110,8 @@ impl<'a> Translation<'a> {
                 b'+' => self.repeat("+"),
                 b'?' => self.repeat("?"),
                 b'{' => {
-                    let times = self.times()?;
-                    self.repeat(&times);
+                    let repetition = self.repetition()?;
+                    self.repeat(&repetition);
                 }
                 b'[' => self.set()?,
                 b'.' => self.push("."),
@@ -140,9 +142,9 @@ impl<'a> Translation<'a> {
     }
 
     /// Emits a repeatable atom.
-    fn push(&mut self, piece: &str) {
-        self.piece = Some(self.out.len());
-        self.out.push_str(piece);
+    fn push(&mut self, atom: &str) {
+        self.atom = Some(self.out.len());
+        self.out.push_str(atom);
     }
 
     fn literal(&mut self, byte: u8) {
@@ -151,11 +153,11 @@ impl<'a> Translation<'a> {
     }
 
     /// Applies a repetition operator to the last atom, if there is one.
-    fn repeat(&mut self, times: &str) {
-        if let Some(start) = self.piece {
+    fn repeat(&mut self, repetition: &str) {
+        if let Some(start) = self.atom {
             self.out.insert_str(start, "(?:");
             self.out.push(')');
-            self.out.push_str(times);
+            self.out.push_str(repetition);
         }
         self.is_repeated = true;
     }
@@ -166,7 +168,7 @@ impl<'a> Translation<'a> {
             self.groups += 1;
             self.out.push_str("(?:");
             self.open.push(start);
-            self.piece = None;
+            self.atom = None;
             return Ok(());
         };
         self.rest = rest;
@@ -195,7 +197,7 @@ impl<'a> Translation<'a> {
                     if end == b':' {
                         let _ = write!(self.out, "(?{flags}:");
                         self.open.push(start);
-                        self.piece = None;
+                        self.atom = None;
                     } else if !flags.is_empty() {
                         let _ = write!(self.out, "(?{flags})");
                     }
@@ -207,28 +209,28 @@ impl<'a> Translation<'a> {
     }
 
     /// Translates the repetition bounds in `{...}`.
-    fn times(&mut self) -> Result<String, Reason> {
+    fn repetition(&mut self) -> Result<String, Reason> {
         let text = self.take_to(b'}').ok_or(NO_BRACE)?;
-        let text = std::str::from_utf8(text).map_err(|_| BAD_TIMES)?;
+        let text = std::str::from_utf8(text).map_err(|_| BAD_BOUNDS)?;
         let number = |text: &str| match text.trim_end() {
             "" => Ok(None),
-            digits if !digits.bytes().all(|byte| byte.is_ascii_digit()) => Err(BAD_TIMES),
+            digits if !digits.bytes().all(|byte| byte.is_ascii_digit()) => Err(BAD_BOUNDS),
             digits => match digits.parse() {
-                Ok(times @ 0..=TIMES_MAX) => Ok(Some(times)),
-                _ => Err(TOO_OFTEN),
+                Ok(repetition @ 0..=REPEAT_MAX) => Ok(Some(repetition)),
+                _ => Err(REPEAT_TOO_LARGE),
             },
         };
         match text.split_once(',') {
             None => {
-                let times = number(text)?.ok_or(BAD_TIMES)?;
-                Ok(format!("{{{times}}}"))
+                let repetition = number(text)?.ok_or(BAD_BOUNDS)?;
+                Ok(format!("{{{repetition}}}"))
             }
-            Some((least, most)) => {
-                let (least, most) = (number(least)?.unwrap_or(0), number(most)?);
-                match most {
-                    None => Ok(format!("{{{least},}}")),
-                    Some(most) if most < least => Err(BAD_TIMES),
-                    Some(most) => Ok(format!("{{{least},{most}}}")),
+            Some((min, max)) => {
+                let (min, max) = (number(min)?.unwrap_or(0), number(max)?);
+                match max {
+                    None => Ok(format!("{{{min},}}")),
+                    Some(max) if max < min => Err(BAD_BOUNDS),
+                    Some(max) => Ok(format!("{{{min},{max}}}")),
                 }
             }
         }

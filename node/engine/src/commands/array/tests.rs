@@ -1,9 +1,9 @@
 use super::pattern::compile;
-use crate::commands::testing::Bench;
+use crate::commands::testing::Fixture;
 
 #[test]
-fn expressions_find_what_posix_says() {
-    for (pattern, found, passed_over) in [
+fn patterns_follow_posix() {
+    for (pattern, matching, non_matching) in [
         ("^foo", &["foo", "foo.bar"][..], &["Foo", "a foo"][..]),
         ("a|b", &["xa", "b"], &["c", ""]),
         ("(ab){2}$", &["abab", "xabab"], &["ab", "ababa"]),
@@ -22,10 +22,10 @@ fn expressions_find_what_posix_says() {
         ("a+?b{1}{2}", &["aabb"], &["ab"]),
     ] {
         let expression = compile(pattern.as_bytes(), false).expect(pattern);
-        for text in found {
+        for text in matching {
             assert!(expression.is_match(text.as_bytes()), "{pattern} {text}");
         }
-        for text in passed_over {
+        for text in non_matching {
             assert!(!expression.is_match(text.as_bytes()), "{pattern} {text}");
         }
     }
@@ -51,16 +51,16 @@ fn expressions_are_bounded() {
 }
 
 #[test]
-fn a_far_place_takes_no_memory_and_no_time() {
-    let mut bench = Bench::new();
-    assert_eq!(bench.run("ARSET a 18446744073709551614 x"), ":1\r\n");
-    assert_eq!(bench.run("ARSET a 0 x"), ":1\r\n");
-    let memory = bench.run("MEMORY USAGE a");
+fn huge_index_is_cheap() {
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.run("ARSET a 18446744073709551614 x"), ":1\r\n");
+    assert_eq!(fixture.run("ARSET a 0 x"), ":1\r\n");
+    let memory = fixture.run("MEMORY USAGE a");
     let memory: usize = memory
         .trim_matches([':', '\r', '\n'])
         .parse()
         .expect("bytes");
     assert!(memory < 500, "{memory}");
     let all = "ARDELRANGE a 0 18446744073709551614";
-    assert_eq!(bench.told(all), "2 | ardelrange a, del a");
+    assert_eq!(fixture.side_effects(all), "2 | ardelrange a, del a");
 }

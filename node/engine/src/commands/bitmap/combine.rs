@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_storage::bits::{Operation, combine};
 use almandine_storage::{Kind, StrRef, Value, ValueRef};
 
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, CommandResult};
 
 pub(super) const OPERATIONS: [(&str, Operation); 8] = [
     ("AND", Operation::And),
@@ -20,21 +20,21 @@ pub(super) const OPERATIONS: [(&str, Operation); 8] = [
     ("ONE", Operation::One),
 ];
 
-pub(super) fn bitop(call: &mut Call<'_>) -> Outcome {
+pub(super) fn bitop(call: &mut Call<'_>) -> CommandResult {
     let (args, target) = (call.args, call.args.at(2));
     let named = OPERATIONS.iter().find(|(name, _)| args.is(1, name));
-    let (name, operation) = *named.ok_or(Fault::SYNTAX)?;
-    let is_two_sided = matches!(
+    let (name, operation) = *named.ok_or(CommandError::SYNTAX)?;
+    let needs_two_sources = matches!(
         operation,
         Operation::Diff | Operation::Diff1 | Operation::AndOr
     );
     if operation == Operation::Not && args.len() > 4 {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR BITOP NOT must be called with a single source key.",
         ));
     }
-    if is_two_sided && args.len() < 5 {
-        return Err(Fault::text(format!(
+    if needs_two_sources && args.len() < 5 {
+        return Err(CommandError::text(format!(
             "ERR BITOP {name} must be called with at least two source keys."
         )));
     }
@@ -53,17 +53,17 @@ pub(super) fn bitop(call: &mut Call<'_>) -> Outcome {
     let result = combine(operation, &sources);
     let len = result.len();
     // Operations added in Redis 8.2 are propagated as their result, so that older servers can apply them.
-    let is_known = is_known_to_all(operation);
+    let portable = is_portable(operation);
     if len > 0 {
-        if !is_known {
+        if !portable {
             call.changes.journal(&[b"SET", target, &result]);
         }
         call.changes
-            .overwrites(call.dbs, call.db, target, Kind::String);
+            .before_overwrite(call.dbs, call.db, target, Kind::String);
         call.dbs[call.db].insert(target, Value::Edited(result), None);
         call.changes.modified(call.db, target, Class::STRING, "set");
     } else if db.delete(target) {
-        if !is_known {
+        if !portable {
             call.changes.journal(&[b"DEL", target]);
         }
         call.changes
@@ -73,7 +73,7 @@ pub(super) fn bitop(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn is_known_to_all(operation: Operation) -> bool {
+fn is_portable(operation: Operation) -> bool {
     use Operation::{And, Not, Or, Xor};
     matches!(operation, And | Or | Xor | Not)
 }

@@ -2,30 +2,30 @@
 
 use std::ops::Range;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_storage::bits::count_ones;
 
-use super::range::{Part, Unit};
-use crate::commands::{Call, Outcome};
+use super::range::{BitRange, Unit};
+use crate::commands::{Call, CommandResult};
 
-pub(super) fn bitcount(call: &mut Call<'_>) -> Outcome {
+pub(super) fn bitcount(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
-    let part = match args.len() {
-        2 => Part::ALL,
-        4 | 5 => Part {
+    let range = match args.len() {
+        2 => BitRange::ALL,
+        4 | 5 => BitRange {
             start: args.integer(2)?,
             end: args.integer(3)?,
             unit: Unit::parse(args, 4)?,
         },
-        _ => return Err(Fault::SYNTAX),
+        _ => return Err(CommandError::SYNTAX),
     };
     // A reversed range is empty even if both indexes lie before the start and would be clamped to 0.
-    let is_reversed = part.end < part.start && part.start < 0;
+    let is_reversed = range.end < range.start && range.start < 0;
     let mut digits = itoa::Buffer::new();
     let count = match call.dbs[call.db].string(args.at(1))? {
         Some(value) if !is_reversed => {
             let bytes = value.bytes(&mut digits);
-            ones_within(bytes, part.bits(bytes.len()))
+            ones_within(bytes, range.bits(bytes.len()))
         }
         _ => 0,
     };

@@ -1,12 +1,12 @@
 //! BITFIELD: gets, sets and increments variable-width integers in a string.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_protocol::{before_nul, number};
 
 use super::integer::{Integer, Overflow};
-use super::{lengthen, offset, offset_of_nth};
-use crate::commands::{Call, Outcome};
+use super::{offset, offset_of_nth, zero_extend};
+use crate::commands::{Call, CommandResult};
 
 #[derive(Debug, Clone, Copy)]
 enum Action {
@@ -20,7 +20,7 @@ struct Step {
     action: Action,
 }
 
-pub(super) fn bitfield(call: &mut Call<'_>) -> Outcome {
+pub(super) fn bitfield(call: &mut Call<'_>) -> CommandResult {
     let steps = parse(call)?;
     match bytes_to_write(&steps) {
         Some(len) => write(call, &steps, len),
@@ -28,10 +28,10 @@ pub(super) fn bitfield(call: &mut Call<'_>) -> Outcome {
     }
 }
 
-pub(super) fn bitfield_ro(call: &mut Call<'_>) -> Outcome {
+pub(super) fn bitfield_ro(call: &mut Call<'_>) -> CommandResult {
     let steps = parse(call)?;
     match bytes_to_write(&steps) {
-        Some(_) => Err(Fault::new(
+        Some(_) => Err(CommandError::new(
             "ERR BITFIELD_RO only supports the GET subcommand",
         )),
         None => read(call, &steps),
@@ -46,7 +46,7 @@ fn bytes_to_write(steps: &[Step]) -> Option<usize> {
     writes.map(|step| step.integer.end()).max()
 }
 
-fn parse(call: &Call<'_>) -> Result<Vec<Step>, Fault> {
+fn parse(call: &Call<'_>) -> Result<Vec<Step>, CommandError> {
     let args = call.args;
     let (mut steps, mut overflow, mut i) = (Vec::new(), Overflow::Wrap, 2);
     while i < args.len() {
@@ -58,7 +58,7 @@ fn parse(call: &Call<'_>) -> Result<Vec<Step>, Fault> {
         }
         let (is_get, is_set) = (has("get", 2), has("set", 3));
         if !is_get && !is_set && !has("incrby", 3) {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         let integer = parse_integer(call, i + 1)?;
         let action = if is_get {
@@ -74,33 +74,33 @@ fn parse(call: &Call<'_>) -> Result<Vec<Step>, Fault> {
     Ok(steps)
 }
 
-fn parse_overflow(call: &Call<'_>, i: usize) -> Result<Overflow, Fault> {
+fn parse_overflow(call: &Call<'_>, i: usize) -> Result<Overflow, CommandError> {
     let words = [
         ("wrap", Overflow::Wrap),
         ("sat", Overflow::Saturate),
         ("fail", Overflow::Fail),
     ];
     let found = words.iter().find(|(word, _)| call.args.is(i, word));
-    let (_, overflow) = found.ok_or(Fault::new("ERR Invalid OVERFLOW type specified"))?;
+    let (_, overflow) = found.ok_or(CommandError::new("ERR Invalid OVERFLOW type specified"))?;
     Ok(*overflow)
 }
 
 /// Parses a type such as `u8` or `i16` at argument `i`, followed by a bit offset or a `#`-prefixed field index.
-fn parse_integer(call: &Call<'_>, i: usize) -> Result<Integer, Fault> {
+fn parse_integer(call: &Call<'_>, i: usize) -> Result<Integer, CommandError> {
     let (is_signed, width) = match before_nul(call.args.at(i)) {
         [b'i', width @ ..] => (true, width),
         [b'u', width @ ..] => (false, width),
         _ => return Err(BAD_TYPE),
     };
     let width = number::parse_i64(width).and_then(|width| usize::try_from(width).ok());
-    let most = if is_signed { 64 } else { 63 };
+    let max_width = if is_signed { 64 } else { 63 };
     let width = width
-        .filter(|width| (1..=most).contains(width))
+        .filter(|width| (1..=max_width).contains(width))
         .ok_or(BAD_TYPE)?;
-    let place = call.args.at(i + 1);
-    let offset = match place.strip_prefix(b"#") {
+    let offset_arg = call.args.at(i + 1);
+    let offset = match offset_arg.strip_prefix(b"#") {
         Some(nth) => offset_of_nth(nth, width, call.params)?,
-        None => offset(place, call.params)?,
+        None => offset(offset_arg, call.params)?,
     };
     Ok(Integer {
         offset,
@@ -109,11 +109,11 @@ fn parse_integer(call: &Call<'_>, i: usize) -> Result<Integer, Fault> {
     })
 }
 
-const BAD_TYPE: Fault = Fault::new(
+const BAD_TYPE: CommandError = CommandError::new(
     "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
 );
 
-fn read(call: &mut Call<'_>, steps: &[Step]) -> Outcome {
+fn read(call: &mut Call<'_>, steps: &[Step]) -> CommandResult {
     let mut digits = itoa::Buffer::new();
     let value = call.dbs[call.db].string(call.args.at(1))?;
     let bytes = value.map_or(b"".as_slice(), |value| value.bytes(&mut digits));
@@ -124,17 +124,17 @@ fn read(call: &mut Call<'_>, steps: &[Step]) -> Outcome {
     Ok(())
 }
 
-fn write(call: &mut Call<'_>, steps: &[Step], len: usize) -> Outcome {
+fn write(call: &mut Call<'_>, steps: &[Step], len: usize) -> CommandResult {
     let (key, reply) = (call.args.at(1), &mut call.reply);
     let (changes, is_longer) = call.dbs[call.db].edit_string(key, |bytes| {
-        let (mut changes, is_longer) = (0, lengthen(bytes, len));
+        let (mut changes, is_longer) = (0, zero_extend(bytes, len));
         reply.array(steps.len());
         for step in steps {
             match step.run(bytes) {
-                Done::Read(number) => reply.integer(number),
-                Done::Refused => reply.null(),
-                Done::Written { answer, is_changed } => {
-                    reply.integer(answer);
+                StepResult::Read(number) => reply.integer(number),
+                StepResult::Overflowed => reply.null(),
+                StepResult::Written { value, is_changed } => {
+                    reply.integer(value);
                     changes += usize::from(is_changed || is_longer);
                 }
             }
@@ -153,26 +153,26 @@ fn write(call: &mut Call<'_>, steps: &[Step], len: usize) -> Outcome {
     Ok(())
 }
 
-enum Done {
+enum StepResult {
     Read(i64),
-    Refused,
-    Written { answer: i64, is_changed: bool },
+    Overflowed,
+    Written { value: i64, is_changed: bool },
 }
 
 impl Step {
-    fn run(&self, bytes: &mut [u8]) -> Done {
+    fn run(&self, bytes: &mut [u8]) -> StepResult {
         let old = self.integer.get(bytes);
         let (number, overflow) = match self.action {
-            Action::Get => return Done::Read(old),
-            Action::Set(number, overflow) => (self.integer.meant(number), overflow),
+            Action::Get => return StepResult::Read(old),
+            Action::Set(number, overflow) => (self.integer.widen_operand(number), overflow),
             Action::Add(number, overflow) => (i128::from(old) + i128::from(number), overflow),
         };
         let Some(new) = self.integer.fit(number, overflow) else {
-            return Done::Refused;
+            return StepResult::Overflowed;
         };
         self.integer.set(bytes, new);
-        Done::Written {
-            answer: match self.action {
+        StepResult::Written {
+            value: match self.action {
                 Action::Set(..) => old,
                 _ => new,
             },

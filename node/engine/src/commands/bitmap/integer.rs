@@ -30,7 +30,7 @@ impl Integer {
     /// Reads the field. Bits past the end of the string are 0.
     pub(super) fn get(self, bytes: &[u8]) -> i64 {
         let window = self.window(bytes) << (self.offset % 8);
-        self.highest_of((window >> 64) as u64)
+        self.decode_top_bits((window >> 64) as u64)
     }
 
     /// Writes the field.
@@ -42,21 +42,21 @@ impl Integer {
         let mask = u128::MAX << left >> down;
         let new = (number as u128) << left >> down;
         let window = self.window(bytes) & !mask | new;
-        let place = &mut bytes[self.offset / 8..self.end()];
-        place.copy_from_slice(&window.to_be_bytes()[..place.len()]);
+        let target = &mut bytes[self.offset / 8..self.end()];
+        target.copy_from_slice(&window.to_be_bytes()[..target.len()]);
     }
 
     /// Applies the overflow policy. Returns the value to store, or `None` if the write fails.
     pub(super) fn fit(self, number: i128, overflow: Overflow) -> Option<i64> {
         let lowest = if self.is_signed {
-            -self.highest() - 1
+            -self.max_value() - 1
         } else {
             0
         };
-        let nearest = number.clamp(lowest.into(), self.highest().into());
+        let nearest = number.clamp(lowest.into(), self.max_value().into());
         match overflow {
             _ if nearest == number => Some(number as i64),
-            Overflow::Wrap => Some(self.highest_of((number as u64) << (64 - self.width))),
+            Overflow::Wrap => Some(self.decode_top_bits((number as u64) << (64 - self.width))),
             Overflow::Saturate => Some(nearest as i64),
             Overflow::Fail => None,
         }
@@ -64,20 +64,20 @@ impl Integer {
 
     /// Widens the operand of SET. A negative value is reinterpreted as `u64` if the field is unsigned or, as in Redis,
     /// if its distance from the field's maximum overflows `i64`.
-    pub(super) fn meant(self, number: i64) -> i128 {
-        let is_near = self.width == 64 || self.highest().checked_sub(number).is_some();
+    pub(super) fn widen_operand(self, number: i64) -> i128 {
+        let is_near = self.width == 64 || self.max_value().checked_sub(number).is_some();
         match self.is_signed && is_near {
             true => number.into(),
             false => (number as u64).into(),
         }
     }
 
-    fn highest(self) -> i64 {
+    fn max_value(self) -> i64 {
         i64::MAX >> (64 - self.width - usize::from(!self.is_signed))
     }
 
     /// Decodes the top `width` bits of `bits`.
-    fn highest_of(self, bits: u64) -> i64 {
+    fn decode_top_bits(self, bits: u64) -> i64 {
         let down = 64 - self.width;
         match self.is_signed {
             true => bits as i64 >> down,

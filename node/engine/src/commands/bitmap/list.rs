@@ -1,60 +1,61 @@
 //! BITRANGEINTARRAY: lists the offsets of set or clear bits.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 
 use super::count::ones_within;
 use super::position::first_within;
-use super::range::{Part, Unit};
-use crate::commands::{Call, Outcome};
+use super::range::{BitRange, Unit};
+use crate::commands::{Call, CommandResult};
 
 /// Maximum number of offsets per reply. The reply is about 100 times larger than the bits it describes.
-const AT_ONCE: usize = 1 << 22;
-const TOO_MANY: Fault = Fault::new("ERR too many bits, give a LIMIT or a shorter range");
+const OFFSETS_MAX: usize = 1 << 22;
+const TOO_MANY: CommandError =
+    CommandError::new("ERR too many bits, give a LIMIT or a shorter range");
 
-pub(super) fn bitrangeintarray(call: &mut Call<'_>) -> Outcome {
+pub(super) fn bitrangeintarray(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
-    let mut part = Part {
+    let mut range = BitRange {
         start: args.integer(2)?,
         end: args.integer(3)?,
         unit: Unit::Byte,
     };
-    let (mut most, mut bit, mut i) = (usize::MAX, true, 4);
+    let (mut max_count, mut bit, mut i) = (usize::MAX, true, 4);
     while i < args.len() {
         if args.is(i, "byte") {
-            part.unit = Unit::Byte;
+            range.unit = Unit::Byte;
         } else if args.is(i, "bit") {
-            part.unit = Unit::Bit;
+            range.unit = Unit::Bit;
         } else if args.is(i, "zeros") {
             bit = false;
         } else if args.is(i, "limit") && i + 1 < args.len() {
             i += 1;
             let limit = usize::try_from(args.integer(i)?);
-            most = limit.map_err(|_| Fault::new("ERR LIMIT can't be negative"))?;
+            max_count = limit.map_err(|_| CommandError::new("ERR LIMIT can't be negative"))?;
         } else {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         i += 1;
     }
     let mut digits = itoa::Buffer::new();
     let value = call.dbs[call.db].string(args.at(1))?;
     let bytes = value.map_or(&[][..], |value| value.bytes(&mut digits));
-    let mut left = part.bits(bytes.len());
-    let ones = ones_within(bytes, left.clone());
-    let found = if bit { ones } else { left.len() - ones };
-    if found.min(most) > AT_ONCE {
+    let mut remaining = range.bits(bytes.len());
+    let ones = ones_within(bytes, remaining.clone());
+    let found = if bit { ones } else { remaining.len() - ones };
+    if found.min(max_count) > OFFSETS_MAX {
         return Err(TOO_MANY);
     }
     let (reply, mut count) = (&mut call.reply, 0);
     let header = reply.reserve();
-    while count < most
-        && let Some(position) = first_within(bytes, left.clone(), bit)
+    while count < max_count
+        && let Some(position) = first_within(bytes, remaining.clone(), bit)
     {
         reply.length(position);
-        (count, left.start) = (count + 1, position + 1);
+        (count, remaining.start) = (count + 1, position + 1);
         // In BYTE mode, finish the current byte even if that exceeds the limit.
-        if count == most && part.unit == Unit::Byte {
-            left.end = left.end.min(left.start.next_multiple_of(8));
-            most += usize::from(first_within(bytes, left.clone(), bit).is_some());
+        if count == max_count && range.unit == Unit::Byte {
+            remaining.end = remaining.end.min(remaining.start.next_multiple_of(8));
+            max_count += usize::from(first_within(bytes, remaining.clone(), bit).is_some());
         }
     }
     reply.fill_array(header, count);

@@ -21,18 +21,19 @@ mod range;
 #[cfg(test)]
 mod tests;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
 use almandine_protocol::number;
 
 pub use self::entries::COMMANDS;
-use super::{Call, Outcome};
+use super::{Call, CommandResult};
 
-const BAD_OFFSET: Fault = Fault::new("ERR bit offset is not an integer or out of range");
-const BAD_BIT: Fault = Fault::new("ERR bit is not an integer or out of range");
+const BAD_OFFSET: CommandError =
+    CommandError::new("ERR bit offset is not an integer or out of range");
+const BAD_BIT: CommandError = CommandError::new("ERR bit is not an integer or out of range");
 
-fn setbit(call: &mut Call<'_>) -> Outcome {
+fn setbit(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let offset = offset(call.args.at(2), call.params)?;
     let bit = match call.args.at(3) {
@@ -40,9 +41,9 @@ fn setbit(call: &mut Call<'_>) -> Outcome {
         b"1" => true,
         _ => return Err(BAD_BIT),
     };
-    let (at, mask) = place(offset);
+    let (at, mask) = byte_and_mask(offset);
     let (old, is_changed) = call.dbs[call.db].edit_string(key, |bytes| {
-        let is_longer = lengthen(bytes, at + 1);
+        let is_longer = zero_extend(bytes, at + 1);
         let old = bytes[at] & mask != 0;
         if old != bit {
             bytes[at] ^= mask;
@@ -56,8 +57,8 @@ fn setbit(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn getbit(call: &mut Call<'_>) -> Outcome {
-    let (at, mask) = place(offset(call.args.at(2), call.params)?);
+fn getbit(call: &mut Call<'_>) -> CommandResult {
+    let (at, mask) = byte_and_mask(offset(call.args.at(2), call.params)?);
     let mut digits = itoa::Buffer::new();
     let value = call.dbs[call.db].string(call.args.at(1))?;
     let byte = value.and_then(|value| value.bytes(&mut digits).get(at));
@@ -67,12 +68,12 @@ fn getbit(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Parses a bit offset, which must lie within `proto-max-bulk-len` bytes.
-fn offset(text: &[u8], params: &Params) -> Result<usize, Fault> {
+fn offset(text: &[u8], params: &Params) -> Result<usize, CommandError> {
     offset_of_nth(text, 1, params)
 }
 
 /// Parses a field index and returns its bit offset, for fields of `width` bits.
-fn offset_of_nth(text: &[u8], width: usize, params: &Params) -> Result<usize, Fault> {
+fn offset_of_nth(text: &[u8], width: usize, params: &Params) -> Result<usize, CommandError> {
     let bits = params.proto_max_bulk_len.saturating_mul(8);
     number::parse_i64(text)
         .and_then(|number| usize::try_from(number).ok()?.checked_mul(width))
@@ -81,12 +82,12 @@ fn offset_of_nth(text: &[u8], width: usize, params: &Params) -> Result<usize, Fa
 }
 
 /// Returns the byte index and the mask for a bit offset.
-fn place(offset: usize) -> (usize, u8) {
+fn byte_and_mask(offset: usize) -> (usize, u8) {
     (offset / 8, 0x80 >> (offset % 8))
 }
 
 /// Zero-pads `bytes` to `len`. Returns whether it grew.
-fn lengthen(bytes: &mut Vec<u8>, len: usize) -> bool {
+fn zero_extend(bytes: &mut Vec<u8>, len: usize) -> bool {
     let is_shorter = bytes.len() < len;
     if bytes.is_empty() {
         // A zeroed allocation need not be written, so a large offset is cheap.

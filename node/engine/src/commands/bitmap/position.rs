@@ -2,34 +2,34 @@
 
 use std::ops::Range;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 
-use super::range::{Part, Unit};
-use crate::commands::{Call, Outcome};
+use super::range::{BitRange, Unit};
+use crate::commands::{Call, CommandResult};
 
-pub(super) fn bitpos(call: &mut Call<'_>) -> Outcome {
+pub(super) fn bitpos(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let bit = match args.integer(2)? {
         0 => false,
         1 => true,
-        _ => return Err(Fault::new("ERR The bit argument must be 1 or 0.")),
+        _ => return Err(CommandError::new("ERR The bit argument must be 1 or 0.")),
     };
     let has_end = args.len() > 4;
-    let part = match args.len() {
-        3 => Part::ALL,
-        4..=6 => Part {
+    let range = match args.len() {
+        3 => BitRange::ALL,
+        4..=6 => BitRange {
             start: args.integer(3)?,
             unit: Unit::parse(args, 5)?,
             end: if has_end { args.integer(4)? } else { -1 },
         },
-        _ => return Err(Fault::SYNTAX),
+        _ => return Err(CommandError::SYNTAX),
     };
     let mut digits = itoa::Buffer::new();
     let position = match call.dbs[call.db].string(args.at(1))? {
         None => (!bit).then_some(0),
         Some(value) => {
             let bytes = value.bytes(&mut digits);
-            let bits = part.bits(bytes.len());
+            let bits = range.bits(bytes.len());
             // Without an explicit end, the string is treated as padded with zeros.
             let is_open = !bit && !has_end && !bits.is_empty();
             first_within(bytes, bits, bit).or(is_open.then_some(bytes.len() * 8))
@@ -45,14 +45,14 @@ pub(super) fn first_within(bytes: &[u8], bits: Range<usize>, bit: bool) -> Optio
     if bits.is_empty() {
         return None;
     }
-    let without = if bit { 0x00 } else { 0xff };
+    let skip_byte = if bit { 0x00 } else { 0xff };
     let first = bits.start / 8;
-    let found = (bytes[first] ^ without) & (0xff >> (bits.start % 8));
+    let found = (bytes[first] ^ skip_byte) & (0xff >> (bits.start % 8));
     let (at, found) = match found {
         0 => {
             let at = first + 1;
-            let at = at + leading(&bytes[at..bits.end.div_ceil(8)], without);
-            (at, bytes.get(at)? ^ without)
+            let at = at + leading(&bytes[at..bits.end.div_ceil(8)], skip_byte);
+            (at, bytes.get(at)? ^ skip_byte)
         }
         _ => (first, found),
     };
@@ -64,7 +64,7 @@ pub(super) fn first_within(bytes: &[u8], bits: Range<usize>, bit: bool) -> Optio
 fn leading(bytes: &[u8], byte: u8) -> usize {
     let (blocks, _) = bytes.as_chunks::<64>();
     let blocks = blocks.iter().take_while(|block| **block == [byte; 64]);
-    let known = blocks.count() * 64;
-    let rest = bytes[known..].iter().take_while(|other| **other == byte);
-    known + rest.count()
+    let skipped = blocks.count() * 64;
+    let rest = bytes[skipped..].iter().take_while(|other| **other == byte);
+    skipped + rest.count()
 }

@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 
 /// An inclusive range. Negative indexes count from the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Part {
+pub(super) struct BitRange {
     pub(super) start: i64,
     pub(super) end: i64,
     pub(super) unit: Unit,
@@ -21,19 +21,19 @@ pub(super) enum Unit {
 
 impl Unit {
     /// Parses the optional BYTE or BIT at argument `i`.
-    pub(super) fn parse(args: Args<'_>, i: usize) -> Result<Unit, Fault> {
+    pub(super) fn parse(args: Args<'_>, i: usize) -> Result<Unit, CommandError> {
         if args.len() <= i || args.is(i, "byte") {
             Ok(Unit::Byte)
         } else if args.is(i, "bit") {
             Ok(Unit::Bit)
         } else {
-            Err(Fault::SYNTAX)
+            Err(CommandError::SYNTAX)
         }
     }
 }
 
-impl Part {
-    pub(super) const ALL: Part = Part {
+impl BitRange {
+    pub(super) const ALL: BitRange = BitRange {
         start: 0,
         end: -1,
         unit: Unit::Byte,

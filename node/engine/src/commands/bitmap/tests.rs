@@ -10,11 +10,11 @@ use super::combine::OPERATIONS;
 use super::count::ones_within;
 use super::integer::{Integer, Overflow};
 use super::position::first_within;
-use crate::commands::testing::Bench;
+use crate::commands::testing::Fixture;
 
 #[test]
-fn changes_are_told_as_redis_tells_them() {
-    let mut bench = Bench::new();
+fn side_effects_match_redis() {
+    let mut fixture = Fixture::new();
     for (line, expected) in [
         ("SETBIT b 7 0", "1 | setbit b"),
         ("SETBIT b 7 0", "0 | "),
@@ -37,29 +37,29 @@ fn changes_are_told_as_redis_tells_them() {
         ("BITOP OR d nokey", "1 | del d"),
         ("BITOP OR d nokey", "0 | "),
     ] {
-        assert_eq!(bench.told(line), expected, "{line}");
+        assert_eq!(fixture.side_effects(line), expected, "{line}");
     }
 }
 
 /// The journal must contain only commands that older servers understand.
 #[test]
-fn changes_of_newer_operations_are_told_by_their_result() {
-    let mut bench = Bench::new();
-    bench.run("SET a abc");
-    bench.run("SET b b");
+fn newer_operations_propagate_their_result() {
+    let mut fixture = Fixture::new();
+    fixture.run("SET a abc");
+    fixture.run("SET b b");
     for (line, expected) in [
         ("BITOP DIFF d a b", r"1 | set d | SET d \x01bc"),
         ("BITOP ONE d a", "1 | set d | SET d abc"),
         ("BITOP ANDOR d nokey nokey", "1 | del d | DEL d"),
         ("BITOP ANDOR d nokey nokey", "0 | "),
     ] {
-        assert_eq!(bench.told(line), expected, "{line}");
+        assert_eq!(fixture.side_effects(line), expected, "{line}");
     }
 }
 
 /// Generates bytes with long runs of equal bits.
-fn bytes(rng: &mut Rng, most: usize) -> Vec<u8> {
-    let mut bytes = vec![[0x00, 0xff][rng.below(2)]; rng.below(most)];
+fn bytes(rng: &mut Rng, max_len: usize) -> Vec<u8> {
+    let mut bytes = vec![[0x00, 0xff][rng.below(2)]; rng.below(max_len)];
     for _ in 0..rng.below(4) {
         let end = rng.below(bytes.len() + 1);
         let start = rng.below(end + 1);
@@ -98,12 +98,12 @@ fn strings_are_combined_bit_by_bit() {
     for seed in 0..400 {
         let mut rng = Rng::new(seed);
         // Occasionally exceed the block size.
-        let most = match seed % 40 {
+        let max_len = match seed % 40 {
             0 => 150_000,
             _ => [20, 5000][rng.below(2)],
         };
         let sources: Vec<Cow<'_, [u8]>> = (0..1 + rng.below(4))
-            .map(|_| bytes(&mut rng, most).into())
+            .map(|_| bytes(&mut rng, max_len).into())
             .collect();
         let len = sources.iter().map(|source| source.len()).max();
         for (name, operation) in OPERATIONS {
@@ -111,16 +111,16 @@ fn strings_are_combined_bit_by_bit() {
             assert_eq!(Some(result.len()), len);
             for at in (0..result.len() * 8).step_by(1 + rng.below(9)) {
                 let first = bit(&sources[0], at);
-                let others = sources[1..].iter().filter(|other| bit(other, at)).count();
-                let ones = others + usize::from(first);
+                let other_ones = sources[1..].iter().filter(|other| bit(other, at)).count();
+                let ones = other_ones + usize::from(first);
                 let expected = match operation {
                     Operation::And => ones == sources.len(),
                     Operation::Or => ones > 0,
                     Operation::Xor => ones % 2 == 1,
                     Operation::Not => !first,
-                    Operation::Diff => first && others == 0,
-                    Operation::Diff1 => !first && others > 0,
-                    Operation::AndOr => first && others > 0,
+                    Operation::Diff => first && other_ones == 0,
+                    Operation::Diff1 => !first && other_ones > 0,
+                    Operation::AndOr => first && other_ones > 0,
                     Operation::One => ones == 1,
                 };
                 assert_eq!(bit(&result, at), expected, "seed {seed} {name} bit {at}");
@@ -130,7 +130,7 @@ fn strings_are_combined_bit_by_bit() {
 }
 
 #[test]
-fn integers_are_written_where_they_stand_and_nowhere_else() {
+fn field_writes_leave_other_bits_unchanged() {
     for seed in 0..3000 {
         let mut rng = Rng::new(seed);
         let is_signed = rng.below(2) == 0;

@@ -1,6 +1,6 @@
 //! Filters of CLIENT LIST and CLIENT KILL.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 
 use crate::clients::{Client, Peer, Profile};
 
@@ -42,12 +42,16 @@ fn kind_of(profile: &Profile) -> &'static str {
     }
 }
 
-pub(super) fn parse_kind(name: &[u8]) -> Result<&'static str, Fault> {
+pub(super) fn parse_kind(name: &[u8]) -> Result<&'static str, CommandError> {
     match name.to_ascii_lowercase().as_slice() {
         b"normal" => Ok("normal"),
         b"pubsub" => Ok("pubsub"),
         b"master" | b"primary" => Ok("master"),
         b"replica" | b"slave" => Ok("replica"),
-        _ => Err(Fault::quoting("ERR Unknown client type '", name, "'")),
+        _ => Err(CommandError::quoting(
+            "ERR Unknown client type '",
+            name,
+            "'",
+        )),
     }
 }

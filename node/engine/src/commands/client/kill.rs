@@ -1,23 +1,23 @@
 //! CLIENT KILL.
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::number;
 use almandine_storage::Databases;
 
 use super::filter::{Filter, parse_kind};
 use crate::acl::AclSnapshot;
 use crate::clients::{Client, Clients};
-use crate::commands::{Call, Outcome};
-use crate::others::OtherClients;
+use crate::commands::{Call, CommandResult};
+use crate::interests::ClientInterests;
 
-pub(in crate::commands) fn kill(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn kill(call: &mut Call<'_>) -> CommandResult {
     if call.args.len() == 3 {
         let filter = Filter {
             addr: Some(call.args.at(2).to_vec()),
             ..Filter::default()
         };
         if kill_matching(call, &filter, false) == 0 {
-            return Err(Fault::new("ERR No such client"));
+            return Err(CommandError::new("ERR No such client"));
         }
         call.reply.ok();
         return Ok(());
@@ -28,19 +28,21 @@ pub(in crate::commands) fn kill(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn parse_kill(args: Args<'_>, users: &AclSnapshot) -> Result<(Filter, bool), Fault> {
+fn parse_kill(args: Args<'_>, users: &AclSnapshot) -> Result<(Filter, bool), CommandError> {
     let (mut filter, mut skip_me, mut i) = (Filter::default(), true, 2);
     while i < args.len() {
-        let value = args.get(i + 1).ok_or(Fault::SYNTAX)?;
+        let value = args.get(i + 1).ok_or(CommandError::SYNTAX)?;
         if args.is(i, "id") {
             let id = number::parse_i64(value).filter(|id| *id > 0);
-            filter.ids = vec![id.ok_or(Fault::new("ERR client-id should be greater than 0"))?];
+            filter.ids =
+                vec![id.ok_or(CommandError::new("ERR client-id should be greater than 0"))?];
             filter.has_ids = true;
         } else if args.is(i, "maxage") {
-            let age = number::parse_i64(value)
-                .ok_or(Fault::new("ERR maxage is not an integer or out of range"))?;
+            let age = number::parse_i64(value).ok_or(CommandError::new(
+                "ERR maxage is not an integer or out of range",
+            ))?;
             if age <= 0 {
-                return Err(Fault::new("ERR maxage should be greater than 0"));
+                return Err(CommandError::new("ERR maxage should be greater than 0"));
             }
             filter.min_age_s = Some(age);
         } else if args.is(i, "type") {
@@ -51,17 +53,17 @@ fn parse_kill(args: Args<'_>, users: &AclSnapshot) -> Result<(Filter, bool), Fau
             filter.laddr = Some(value.to_vec());
         } else if args.is(i, "user") {
             if users.user(value).is_none() {
-                return Err(Fault::quoting("ERR No such user '", value, "'"));
+                return Err(CommandError::quoting("ERR No such user '", value, "'"));
             }
             filter.user = Some(value.to_vec());
         } else if args.is(i, "skipme") {
             skip_me = match value {
                 yes if yes.eq_ignore_ascii_case(b"yes") => true,
                 no if no.eq_ignore_ascii_case(b"no") => false,
-                _ => return Err(Fault::SYNTAX),
+                _ => return Err(CommandError::SYNTAX),
             };
         } else {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         i += 2;
     }
@@ -76,27 +78,32 @@ fn kill_matching(call: &mut Call<'_>, filter: &Filter, skip_me: bool) -> usize {
             continue;
         }
         killed += 1;
-        end(call, &client);
+        disconnect(call, &client);
     }
     killed
 }
 
 /// Closes a connection. The calling client receives its reply first.
-pub(in crate::commands) fn end(call: &mut Call<'_>, client: &Client) {
+pub(in crate::commands) fn disconnect(call: &mut Call<'_>, client: &Client) {
     if client.id == call.session.id() {
         call.session.closing = true;
     } else {
         client.kill();
-        forget(call.services.clients(), call.others, call.dbs, client.id);
+        unregister(call.services.clients(), call.interests, call.dbs, client.id);
     }
 }
 
 /// Unregisters a killed client at once, so that later commands cannot reach it before its thread closes the connection.
 /// Its keys stay watched, because an in-flight EXEC must still fail if they change.
-pub(crate) fn forget(clients: &Clients, others: &mut OtherClients, dbs: &mut Databases, id: u64) {
+pub(crate) fn unregister(
+    clients: &Clients,
+    interests: &mut ClientInterests,
+    dbs: &mut Databases,
+    id: u64,
+) {
     clients.remove(id);
-    others.pubsub.borrow_mut().drop_client(id);
-    if let Some(waiter) = others.blocked.remove(id) {
+    interests.pubsub.borrow_mut().drop_client(id);
+    if let Some(waiter) = interests.blocked.remove(id) {
         waiter.stop_waiting(dbs);
     }
 }

@@ -2,22 +2,22 @@
 
 use std::sync::atomic::Ordering;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_protocol::number;
 
 use super::filter::{Filter, parse_kind};
 use crate::clients::{Client, Peer, Profile};
-use crate::commands::{Call, Outcome, table};
+use crate::commands::{Call, CommandResult, table};
 
-pub(in crate::commands) fn info(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn info(call: &mut Call<'_>) -> CommandResult {
     let client = &call.session.client;
-    let arguments = call.args.from(0).map(<[u8]>::len).sum();
-    let line = describe(client, &client.profile(), call.now_ms, arguments) + "\n";
+    let argv_bytes = call.args.from(0).map(<[u8]>::len).sum();
+    let line = describe(client, &client.profile(), call.now_ms, argv_bytes) + "\n";
     call.reply.verbatim(b"txt", line.as_bytes());
     Ok(())
 }
 
-pub(in crate::commands) fn list(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn list(call: &mut Call<'_>) -> CommandResult {
     let filter = match call.args.len() {
         2 => Filter::default(),
         4 if call.args.is(2, "type") => Filter {
@@ -25,7 +25,7 @@ pub(in crate::commands) fn list(call: &mut Call<'_>) -> Outcome {
             ..Filter::default()
         },
         count if count > 3 && call.args.is(2, "id") => {
-            let invalid = Fault::new("ERR Invalid client ID");
+            let invalid = CommandError::new("ERR Invalid client ID");
             let ids = call
                 .args
                 .from(3)
@@ -36,17 +36,17 @@ pub(in crate::commands) fn list(call: &mut Call<'_>) -> Outcome {
                 ..Filter::default()
             }
         }
-        _ => return Err(Fault::SYNTAX),
+        _ => return Err(CommandError::SYNTAX),
     };
     let mut text = String::new();
     for client in call.services.clients().all() {
         let profile = client.profile();
         if filter.matches(&client, &profile, call.now_ms) {
-            let arguments = match client.id == call.session.id() {
+            let argv_bytes = match client.id == call.session.id() {
                 true => call.args.from(0).map(<[u8]>::len).sum(),
                 false => profile.blocked_memory,
             };
-            text.push_str(&describe(&client, &profile, call.now_ms, arguments));
+            text.push_str(&describe(&client, &profile, call.now_ms, argv_bytes));
             text.push('\n');
         }
     }
@@ -59,7 +59,7 @@ pub(crate) fn describe(
     client: &Client,
     profile: &Profile,
     now_ms: i64,
-    arguments: usize,
+    argv_bytes: usize,
 ) -> String {
     let load = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
     let last = client.last_command.load(Ordering::Relaxed);
@@ -68,11 +68,13 @@ pub(crate) fn describe(
         .map_or("NULL", |id| table::entry(id).name);
     let (query, output) = (load(&client.query_buffer), load(&client.output_buffer));
     let total = client.memory(profile);
-    let redirect = profile.tracking.map_or(-1, |how| how.redirect as i64);
+    let redirect = profile
+        .tracking
+        .map_or(-1, |tracking| tracking.redirect as i64);
     let [channels, patterns, shards] = profile.subscriptions;
     format!(
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} ssub={shards} \
-         multi={} watch={} qbuf={query} qbuf-free=0 argv-mem={arguments} multi-mem={} rbs=0 rbp=0 obl={output} oll=0 omem={output} \
+         multi={} watch={} qbuf={query} qbuf-free=0 argv-mem={argv_bytes} multi-mem={} rbs=0 rbp=0 obl={output} oll=0 omem={output} \
          tot-mem={total} events={} cmd={command} user={} redir={} resp={} lib-name={} lib-ver={} io-thread={} \
          tot-net-in={} tot-net-out={} tot-cmds={}",
         client.id,
@@ -88,7 +90,7 @@ pub(crate) fn describe(
         profile.watched,
         profile.multi_memory,
         if output > 0 { "rw" } else { "r" },
-        shown(&profile.user),
+        escape_control(&profile.user),
         redirect,
         profile.resp,
         String::from_utf8_lossy(&profile.lib_name),
@@ -101,27 +103,35 @@ pub(crate) fn describe(
 }
 
 /// Escapes control characters in a user name, which could otherwise manipulate the operator's terminal.
-fn shown(name: &[u8]) -> String {
+fn escape_control(name: &[u8]) -> String {
     let text = String::from_utf8_lossy(name);
-    let shown = |letter: char| match letter.is_control() {
+    let escape_control = |letter: char| match letter.is_control() {
         true => letter.escape_default().collect(),
         false => String::from(letter),
     };
-    text.chars().map(shown).collect()
+    text.chars().map(escape_control).collect()
 }
 
 /// Formats the `flags=` field; `N` means that no flag is set.
 fn flags(client: &Client, profile: &Profile) -> String {
     let letters = [
-        (profile.monitors, 'O'),
+        (profile.is_monitor, 'O'),
         (profile.peer == Peer::Replica, 'S'),
         (profile.peer == Peer::Primary, 'M'),
         (profile.is_subscribed(), 'P'),
         (profile.multi.is_some(), 'x'),
         (profile.blocked, 'b'),
         (profile.tracking.is_some(), 't'),
-        (profile.tracking.is_some_and(|how| how.is_broken), 'R'),
-        (profile.tracking.is_some_and(|how| how.broadcast), 'B'),
+        (
+            profile
+                .tracking
+                .is_some_and(|tracking| tracking.is_redirect_broken),
+            'R',
+        ),
+        (
+            profile.tracking.is_some_and(|tracking| tracking.broadcast),
+            'B',
+        ),
         (client.is_unix(), 'U'),
         (profile.is_readonly, 'r'),
         (profile.no_evict, 'e'),

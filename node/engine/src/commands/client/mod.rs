@@ -7,25 +7,25 @@ mod list;
 mod tracking;
 
 use almandine_catalog::index::wrong_subcommand_syntax;
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 
 pub(super) use self::entries::CLIENT;
-pub(super) use self::kill::end;
-pub(crate) use self::kill::forget;
+pub(super) use self::kill::disconnect;
+pub(crate) use self::kill::unregister;
 pub(crate) use self::list::describe;
 use super::help::help;
-use super::{Call, Outcome};
+use super::{Call, CommandResult};
 use crate::clients::pause::{PauseScope, Purpose};
-use crate::clients::session::Replies;
-use crate::others::Waiter;
+use crate::clients::session::ReplyMode;
+use crate::interests::Waiter;
 
-pub(in crate::commands) fn id(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn id(call: &mut Call<'_>) -> CommandResult {
     call.reply.integer(call.session.id() as i64);
     Ok(())
 }
 
-pub(in crate::commands) fn getname(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn getname(call: &mut Call<'_>) -> CommandResult {
     match call.session.client.profile().name.as_slice() {
         [] => call.reply.null(),
         name => call.reply.bulk(name),
@@ -33,37 +33,41 @@ pub(in crate::commands) fn getname(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(in crate::commands) fn setname(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn setname(call: &mut Call<'_>) -> CommandResult {
     rename(call, call.args.at(2))?;
     call.reply.ok();
     Ok(())
 }
 
 /// Sets the client name, for CLIENT SETNAME and HELLO SETNAME.
-pub(in crate::commands) fn rename(call: &Call<'_>, name: &[u8]) -> Result<(), Fault> {
+pub(in crate::commands) fn rename(call: &Call<'_>, name: &[u8]) -> Result<(), CommandError> {
     check_name(name)?;
     call.session.client.profile().name = name.to_vec();
     Ok(())
 }
 
 /// Validates a client name.
-pub(in crate::commands) fn check_name(name: &[u8]) -> Result<(), Fault> {
+pub(in crate::commands) fn check_name(name: &[u8]) -> Result<(), CommandError> {
     if is_plain(name) {
         return Ok(());
     }
-    Err(Fault::new(
+    Err(CommandError::new(
         "ERR Client names cannot contain spaces, newlines or special characters.",
     ))
 }
 
-pub(in crate::commands) fn setinfo(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn setinfo(call: &mut Call<'_>) -> CommandResult {
     let (option, value) = (call.args.at(2), call.args.at(3));
     let is_name = call.args.is(2, "lib-name");
     if !is_name && !call.args.is(2, "lib-ver") {
-        return Err(Fault::quoting("ERR Unrecognized option '", option, "'"));
+        return Err(CommandError::quoting(
+            "ERR Unrecognized option '",
+            option,
+            "'",
+        ));
     }
     if !is_plain(value) {
-        return Err(Fault::quoting(
+        return Err(CommandError::quoting(
             "ERR ",
             option,
             " cannot contain spaces, newlines or special characters.",
@@ -79,61 +83,65 @@ pub(in crate::commands) fn setinfo(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(in crate::commands) fn pause(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn pause(call: &mut Call<'_>) -> CommandResult {
     if call.args.len() > 4 {
         return Err(wrong_subcommand_syntax(call.args));
     }
-    let whom = match call.args.get(3) {
+    let scope = match call.args.get(3) {
         None => PauseScope::All,
         Some(_) if call.args.is(3, "write") => PauseScope::Writers,
         Some(_) if call.args.is(3, "all") => PauseScope::All,
-        Some(_) => return Err(Fault::new("ERR CLIENT PAUSE mode must be WRITE or ALL")),
+        Some(_) => {
+            return Err(CommandError::new(
+                "ERR CLIENT PAUSE mode must be WRITE or ALL",
+            ));
+        }
     };
-    let invalid = Fault::new("ERR timeout is not an integer or out of range");
+    let invalid = CommandError::new("ERR timeout is not an integer or out of range");
     let millis = call.args.integer(2).map_err(|_| invalid.clone())?;
     if millis < 0 {
-        return Err(Fault::new("ERR timeout is negative"));
+        return Err(CommandError::new("ERR timeout is negative"));
     }
     let until_ms = call
         .now_ms
         .checked_add(millis)
-        .ok_or(Fault::new("ERR timeout is out of range"))?;
+        .ok_or(CommandError::new("ERR timeout is out of range"))?;
     let pause = call.services.pause();
-    pause.begin(Purpose::Client, until_ms, whom, call.now_ms);
+    pause.start(Purpose::Client, until_ms, scope, call.now_ms);
     call.reply.ok();
     Ok(())
 }
 
-pub(in crate::commands) fn unpause(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn unpause(call: &mut Call<'_>) -> CommandResult {
     call.services.pause().end(Purpose::Client);
     call.reply.ok();
     Ok(())
 }
 
-pub(in crate::commands) fn reply(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn reply(call: &mut Call<'_>) -> CommandResult {
     if call.args.is(2, "on") {
-        call.session.replies = Replies::On;
+        call.session.replies = ReplyMode::On;
         call.reply.ok();
     } else if call.args.is(2, "off") {
-        call.session.replies = Replies::Off;
+        call.session.replies = ReplyMode::Off;
     } else if call.args.is(2, "skip") {
-        if call.session.replies != Replies::Off {
-            call.session.replies = Replies::SkipNext;
+        if call.session.replies != ReplyMode::Off {
+            call.session.replies = ReplyMode::SkipNext;
         }
     } else {
-        return Err(Fault::SYNTAX);
+        return Err(CommandError::SYNTAX);
     }
     Ok(())
 }
 
-pub(in crate::commands) fn no_evict(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn no_evict(call: &mut Call<'_>) -> CommandResult {
     call.session.no_evict = on_or_off(call.args)?;
     call.session.client.profile().no_evict = call.session.no_evict;
     call.reply.ok();
     Ok(())
 }
 
-pub(in crate::commands) fn no_touch(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn no_touch(call: &mut Call<'_>) -> CommandResult {
     call.session.no_touch = on_or_off(call.args)?;
     call.session.client.profile().no_touch = call.session.no_touch;
     call.dbs.set_touches(!call.session.no_touch);
@@ -142,16 +150,16 @@ pub(in crate::commands) fn no_touch(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Accepts only OFF. Valkey's import mode, which suspends expiry and eviction during a bulk load, is not implemented.
-pub(in crate::commands) fn import_source(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn import_source(call: &mut Call<'_>) -> CommandResult {
     if !call.args.is(2, "off") {
-        return Err(Fault::new("ERR Server is not in import mode"));
+        return Err(CommandError::new("ERR Server is not in import mode"));
     }
     call.reply.ok();
     Ok(())
 }
 
 /// Capabilities that a client announces; unknown ones are ignored by contract.
-pub(in crate::commands) fn capa(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn capa(call: &mut Call<'_>) -> CommandResult {
     call.session.follows_redirects |= call
         .args
         .from(2)
@@ -160,7 +168,7 @@ pub(in crate::commands) fn capa(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(in crate::commands) fn unblock(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn unblock(call: &mut Call<'_>) -> CommandResult {
     if call.args.len() > 4 {
         return Err(wrong_subcommand_syntax(call.args));
     }
@@ -169,7 +177,7 @@ pub(in crate::commands) fn unblock(call: &mut Call<'_>) -> Outcome {
         Some(_) if call.args.is(3, "timeout") => false,
         Some(_) if call.args.is(3, "error") => true,
         Some(_) => {
-            return Err(Fault::new(
+            return Err(CommandError::new(
                 "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR",
             ));
         }
@@ -178,46 +186,46 @@ pub(in crate::commands) fn unblock(call: &mut Call<'_>) -> Outcome {
     let waiter = u64::try_from(id)
         .ok()
         .filter(|id| {
-            call.others
+            call.interests
                 .blocked
                 .get(*id)
-                .is_some_and(Waiter::may_give_up)
+                .is_some_and(Waiter::is_cancellable)
         })
-        .and_then(|id| call.others.blocked.remove(id));
+        .and_then(|id| call.interests.blocked.remove(id));
     call.reply.integer(i64::from(waiter.is_some()));
     if let Some(waiter) = waiter {
         waiter.stop_waiting(call.dbs);
-        let mut answer = Vec::new();
-        let mut reply = Reply::new(&mut answer, waiter.session.version);
+        let mut reply_bytes = Vec::new();
+        let mut reply = Reply::new(&mut reply_bytes, waiter.session.version);
         let failed = if with_error {
             reply.error(b"UNBLOCKED client unblocked via CLIENT UNBLOCK");
             Some("UNBLOCKED")
         } else {
-            match waiter.waiting.wait.acknowledgements {
+            match waiter.command.wait.acknowledgements {
                 None => reply.null_array(),
-                Some(wanted) => wanted.answer(call.services, &mut reply),
+                Some(acks) => acks.write_reply(call.services, &mut reply),
             }
             None
         };
-        waiter.count(call.stats, answer.len(), failed, call.now_ms);
+        waiter.record_stats(call.stats, reply_bytes.len(), failed, call.now_ms);
         let client = &waiter.session.client;
-        call.others.outgoing.unblock(client, answer, false);
+        call.interests.outgoing.unblock(client, reply_bytes, false);
     }
     Ok(())
 }
 
-pub(in crate::commands) fn client_help(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn client_help(call: &mut Call<'_>) -> CommandResult {
     help(&mut call.reply, "CLIENT", HELP);
     Ok(())
 }
 
-fn on_or_off(args: Args<'_>) -> Result<bool, Fault> {
+fn on_or_off(args: Args<'_>) -> Result<bool, CommandError> {
     if args.is(2, "on") {
         Ok(true)
     } else if args.is(2, "off") {
         Ok(false)
     } else {
-        Err(Fault::SYNTAX)
+        Err(CommandError::SYNTAX)
     }
 }
 

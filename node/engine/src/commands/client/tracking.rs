@@ -1,11 +1,11 @@
-//! CLIENT TRACKING and related subcommands; see [`crate::others::tracking`].
+//! CLIENT TRACKING and related subcommands; see [`crate::interests::tracking`].
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 
-use crate::clients::session::Tracks;
-use crate::commands::{Call, Outcome};
-use crate::others::tracking::{Options, Tracker};
+use crate::clients::session::TrackingMode;
+use crate::commands::{Call, CommandResult};
+use crate::interests::tracking::{Options, Tracker};
 
 /// The modes of CLIENT TRACKING.
 #[derive(Debug, Default)]
@@ -18,12 +18,12 @@ struct Modes<'a> {
     prefixes: Vec<&'a [u8]>,
 }
 
-pub(in crate::commands) fn tracking(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn tracking(call: &mut Call<'_>) -> CommandResult {
     let modes = parse(call)?;
     let id = call.session.id();
     if call.args.is(2, "on") {
-        modes.check(call.session.tracking, call.others.tracking.get(id))?;
-        call.session.tracking = modes.tracks(call.session.tracking);
+        modes.check(call.session.tracking, call.interests.tracking.get(id))?;
+        call.session.tracking = modes.next_state(call.session.tracking);
         // The batch may have started with no tracking clients, and its later commands may modify the keys that this
         // client reads.
         call.changes.watched = true;
@@ -37,31 +37,33 @@ pub(in crate::commands) fn tracking(call: &mut Call<'_>) -> Outcome {
                 .map(|prefix| prefix.to_vec())
                 .collect(),
         };
-        call.others.tracking.enable(&call.session.client, options);
+        call.interests
+            .tracking
+            .enable(&call.session.client, options);
     } else if call.args.is(2, "off") {
-        call.session.tracking = Tracks::Nothing;
-        call.others.tracking.disable(id);
+        call.session.tracking = TrackingMode::Off;
+        call.interests.tracking.disable(id);
     } else {
-        return Err(Fault::SYNTAX);
+        return Err(CommandError::SYNTAX);
     }
     call.reply.ok();
     Ok(())
 }
 
-fn parse<'a>(call: &Call<'a>) -> Result<Modes<'a>, Fault> {
+fn parse<'a>(call: &Call<'a>) -> Result<Modes<'a>, CommandError> {
     let (args, mut modes, mut i): (Args<'a>, _, _) = (call.args, Modes::default(), 3);
     while i < args.len() {
         match args.get(i + 1) {
             Some(_) if args.is(i, "redirect") => {
                 if modes.redirect.is_some() {
-                    return Err(Fault::new(
+                    return Err(CommandError::new(
                         "ERR A client can only redirect to a single other client",
                     ));
                 }
                 let id = u64::try_from(args.integer(i + 1)?).ok();
                 modes.redirect = id.filter(|id| call.services.clients().get(*id).is_some());
                 if modes.redirect.is_none() {
-                    return Err(Fault::new(
+                    return Err(CommandError::new(
                         "ERR The client ID you want redirect to does not exist",
                     ));
                 }
@@ -75,7 +77,7 @@ fn parse<'a>(call: &Call<'a>) -> Result<Modes<'a>, Fault> {
             _ if args.is(i, "optin") => modes.opt_in = true,
             _ if args.is(i, "optout") => modes.opt_out = true,
             _ if args.is(i, "noloop") => modes.no_loop = true,
-            _ => return Err(Fault::SYNTAX),
+            _ => return Err(CommandError::SYNTAX),
         }
         i += 1;
     }
@@ -84,27 +86,27 @@ fn parse<'a>(call: &Call<'a>) -> Result<Modes<'a>, Fault> {
 
 impl Modes<'_> {
     /// Checks that the modes are compatible with each other and with the client's current mode.
-    fn check(&self, now: Tracks, tracker: Option<&Tracker>) -> Result<(), Fault> {
-        let is_refused = |text| Err(Fault::new(text));
+    fn check(&self, current: TrackingMode, tracker: Option<&Tracker>) -> Result<(), CommandError> {
+        let reject = |text| Err(CommandError::new(text));
         if !self.broadcast && !self.prefixes.is_empty() {
-            return is_refused("ERR PREFIX option requires BCAST mode to be enabled");
+            return reject("ERR PREFIX option requires BCAST mode to be enabled");
         }
         if tracker.is_some_and(|tracker| tracker.broadcast != self.broadcast) {
-            return is_refused(
+            return reject(
                 "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then re-enabling \
                  it with a different mode.",
             );
         }
         if self.broadcast && (self.opt_in || self.opt_out) {
-            return is_refused("ERR OPTIN and OPTOUT are not compatible with BCAST");
+            return reject("ERR OPTIN and OPTOUT are not compatible with BCAST");
         }
         if self.opt_in && self.opt_out {
-            return is_refused("ERR You can't specify both OPTIN mode and OPTOUT mode");
+            return reject("ERR You can't specify both OPTIN mode and OPTOUT mode");
         }
-        let switches = (self.opt_in && matches!(now, Tracks::OptOut(_)))
-            || (self.opt_out && matches!(now, Tracks::OptIn(_)));
+        let switches = (self.opt_in && matches!(current, TrackingMode::OptOut(_)))
+            || (self.opt_out && matches!(current, TrackingMode::OptIn(_)));
         if switches {
-            return is_refused(
+            return reject(
                 "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then re-enabling \
                  it with a different mode.",
             );
@@ -112,7 +114,7 @@ impl Modes<'_> {
         self.check_prefixes(tracker)
     }
 
-    fn check_prefixes(&self, tracker: Option<&Tracker>) -> Result<(), Fault> {
+    fn check_prefixes(&self, tracker: Option<&Tracker>) -> Result<(), CommandError> {
         let overlap = |one: &[u8], other: &[u8], kind: &str| {
             if !one.starts_with(other) && !other.starts_with(one) {
                 return Ok(());
@@ -124,7 +126,7 @@ impl Modes<'_> {
                 b" prefix '",
                 other,
             ];
-            Err(Fault::quoting(
+            Err(CommandError::quoting(
                 "ERR Prefix '",
                 &both.concat(),
                 "'. Prefixes for a single client must not overlap.",
@@ -142,72 +144,72 @@ impl Modes<'_> {
     }
 
     /// Returns the session's new tracking state. A pending CLIENT CACHING is kept if the mode is unchanged.
-    fn tracks(&self, now: Tracks) -> Tracks {
-        match now {
-            _ if self.broadcast => Tracks::Prefixes,
-            Tracks::OptIn(is_said) if self.opt_in => Tracks::OptIn(is_said),
-            Tracks::OptOut(is_said) if self.opt_out => Tracks::OptOut(is_said),
-            _ if self.opt_in => Tracks::OptIn(false),
-            _ if self.opt_out => Tracks::OptOut(false),
-            _ => Tracks::Reads,
+    fn next_state(&self, current: TrackingMode) -> TrackingMode {
+        match current {
+            _ if self.broadcast => TrackingMode::Broadcast,
+            TrackingMode::OptIn(caching_set) if self.opt_in => TrackingMode::OptIn(caching_set),
+            TrackingMode::OptOut(caching_set) if self.opt_out => TrackingMode::OptOut(caching_set),
+            _ if self.opt_in => TrackingMode::OptIn(false),
+            _ if self.opt_out => TrackingMode::OptOut(false),
+            _ => TrackingMode::Reads,
         }
     }
 }
 
-pub(in crate::commands) fn caching(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn caching(call: &mut Call<'_>) -> CommandResult {
     let (yes, no) = (call.args.is(2, "yes"), call.args.is(2, "no"));
     match &mut call.session.tracking {
-        Tracks::Nothing => Err(Fault::new(
+        TrackingMode::Off => Err(CommandError::new(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
         )),
-        Tracks::OptIn(is_said) if yes => {
-            *is_said = true;
+        TrackingMode::OptIn(caching_set) if yes => {
+            *caching_set = true;
             Ok(())
         }
-        Tracks::OptOut(is_said) if no => {
-            *is_said = true;
+        TrackingMode::OptOut(caching_set) if no => {
+            *caching_set = true;
             Ok(())
         }
-        _ if yes => Err(Fault::new(
+        _ if yes => Err(CommandError::new(
             "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.",
         )),
-        _ if no => Err(Fault::new(
+        _ if no => Err(CommandError::new(
             "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.",
         )),
-        _ => Err(Fault::SYNTAX),
+        _ => Err(CommandError::SYNTAX),
     }?;
     call.reply.ok();
     Ok(())
 }
 
-pub(in crate::commands) fn getredir(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn getredir(call: &mut Call<'_>) -> CommandResult {
     call.reply.integer(redirection(call));
     Ok(())
 }
 
 /// Returns the redirect target's ID, 0 if there is no redirect, or -1 if tracking is off.
 fn redirection(call: &Call<'_>) -> i64 {
-    let tracker = call.others.tracking.get(call.session.id());
+    let tracker = call.interests.tracking.get(call.session.id());
     tracker.map_or(-1, |tracker| tracker.redirect.unwrap_or(0) as i64)
 }
 
-pub(in crate::commands) fn trackinginfo(call: &mut Call<'_>) -> Outcome {
+pub(in crate::commands) fn trackinginfo(call: &mut Call<'_>) -> CommandResult {
     let redirect = redirection(call);
-    let tracker = call.others.tracking.get(call.session.id());
+    let tracker = call.interests.tracking.get(call.session.id());
     let tracks = call.session.tracking;
     let mut flags = vec![if tracker.is_some() { "on" } else { "off" }];
     flags.extend(match tracks {
-        Tracks::Nothing | Tracks::Reads => [].as_slice(),
-        Tracks::Prefixes => &["bcast"],
-        Tracks::OptIn(false) => &["optin"],
-        Tracks::OptIn(true) => &["optin", "caching-yes"],
-        Tracks::OptOut(false) => &["optout"],
-        Tracks::OptOut(true) => &["optout", "caching-no"],
+        TrackingMode::Off | TrackingMode::Reads => [].as_slice(),
+        TrackingMode::Broadcast => &["bcast"],
+        TrackingMode::OptIn(false) => &["optin"],
+        TrackingMode::OptIn(true) => &["optin", "caching-yes"],
+        TrackingMode::OptOut(false) => &["optout"],
+        TrackingMode::OptOut(true) => &["optout", "caching-no"],
     });
     if tracker.is_some_and(|tracker| tracker.no_loop) {
         flags.push("noloop");
     }
-    if tracker.is_some_and(|tracker| tracker.is_broken) {
+    if tracker.is_some_and(|tracker| tracker.is_redirect_broken) {
         flags.push("broken_redirect");
     }
     let reply: &mut Reply<'_> = &mut call.reply;

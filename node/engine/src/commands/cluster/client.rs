@@ -1,17 +1,17 @@
 //! READONLY, READWRITE and ASKING, which affect how a connection's commands are routed.
 
 use super::myself;
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, CommandResult};
 
-pub(super) fn readonly(call: &mut Call<'_>) -> Outcome {
+pub(super) fn readonly(call: &mut Call<'_>) -> CommandResult {
     allow_replica(call, true)
 }
 
-pub(super) fn readwrite(call: &mut Call<'_>) -> Outcome {
+pub(super) fn readwrite(call: &mut Call<'_>) -> CommandResult {
     allow_replica(call, false)
 }
 
-fn allow_replica(call: &mut Call<'_>, is_readonly: bool) -> Outcome {
+fn allow_replica(call: &mut Call<'_>, is_readonly: bool) -> CommandResult {
     // As in Valkey, clients with the `redirect` capability may use this outside cluster mode.
     if !call.session.follows_redirects {
         myself(call)?;
@@ -22,7 +22,7 @@ fn allow_replica(call: &mut Call<'_>, is_readonly: bool) -> Outcome {
     Ok(())
 }
 
-pub(super) fn asking(call: &mut Call<'_>) -> Outcome {
+pub(super) fn asking(call: &mut Call<'_>) -> CommandResult {
     myself(call)?;
     call.session.is_asking = true;
     call.reply.ok();

@@ -6,14 +6,14 @@ use super::{client, members, quarantine, scan, show, slots, usage};
 use crate::commands::{Command, Handler, Run};
 
 /// Flags of the subcommands that change the cluster.
-const CHANGES: Flags = Flags::ADMIN
+const MUTATION: Flags = Flags::ADMIN
     .union(Flags::NO_ASYNC_LOADING)
     .union(Flags::STALE);
-const SHOWS: Flags = Flags::STALE;
+const QUERY: Flags = Flags::STALE;
 /// Tools also query nodes that are loading a dataset.
-const SHOWS_EARLY: Flags = Flags::LOADING.union(Flags::STALE);
-const INSPECTS: Flags = Flags::ADMIN.union(Flags::STALE);
-const INSPECTS_EARLY: Flags = INSPECTS.union(Flags::LOADING);
+const QUERY_LOADING: Flags = Flags::LOADING.union(Flags::STALE);
+const ADMIN: Flags = Flags::ADMIN.union(Flags::STALE);
+const ADMIN_LOADING: Flags = ADMIN.union(Flags::LOADING);
 
 /// Builds an entry with no keys and no explicit ACL categories.
 const fn entry(name: &'static str, arity: i32, flags: Flags, run: Handler) -> Command {
@@ -31,7 +31,7 @@ const fn entry(name: &'static str, arity: i32, flags: Flags, run: Handler) -> Co
 }
 
 /// Adds documentation to an entry.
-const fn told(
+const fn documented(
     summary: &'static str,
     complexity: &'static str,
     args: &'static str,
@@ -55,8 +55,8 @@ const RANGES: &str = "range=(start-slot:integer end-slot:integer)...";
 pub static COMMANDS: &[Command] = &[
     Command {
         acl: Acl::CONNECTION,
-        ..told(
-            "Lets the next command use a slot that is on its way here.",
+        ..documented(
+            "Allows the next command to access a slot that the node is importing.",
             "O(1)",
             "",
             entry("asking", 1, Flags::FAST, client::asking),
@@ -64,8 +64,8 @@ pub static COMMANDS: &[Command] = &[
     },
     Command {
         run: Run::Container(SUBCOMMANDS),
-        ..told(
-            "The cluster: what the node knows of it, and changes of it.",
+        ..documented(
+            "Groups the subcommands that inspect and change the cluster.",
             "Depends on the subcommand.",
             "",
             entry("cluster", -2, Flags::empty(), show::show_help),
@@ -74,8 +74,8 @@ pub static COMMANDS: &[Command] = &[
     scan::CLUSTERSCAN,
     Command {
         acl: Acl::CONNECTION,
-        ..told(
-            "Lets a replica answer reads of this connection.",
+        ..documented(
+            "Allows the connection to read from a replica.",
             "O(1)",
             "",
             Command {
@@ -83,7 +83,7 @@ pub static COMMANDS: &[Command] = &[
                 ..entry(
                     "readonly",
                     1,
-                    Flags::FAST.union(SHOWS_EARLY),
+                    Flags::FAST.union(QUERY_LOADING),
                     client::readonly,
                 )
             },
@@ -91,8 +91,8 @@ pub static COMMANDS: &[Command] = &[
     },
     Command {
         acl: Acl::CONNECTION,
-        ..told(
-            "Takes READONLY back.",
+        ..documented(
+            "Cancels READONLY for the connection.",
             "O(1)",
             "",
             Command {
@@ -100,7 +100,7 @@ pub static COMMANDS: &[Command] = &[
                 ..entry(
                     "readwrite",
                     1,
-                    Flags::FAST.union(SHOWS_EARLY),
+                    Flags::FAST.union(QUERY_LOADING),
                     client::readwrite,
                 )
             },
@@ -109,32 +109,32 @@ pub static COMMANDS: &[Command] = &[
 ];
 
 const SUBCOMMANDS: &[Command] = &[
-    told(
-        "Gives free slots to the node's shard.",
+    documented(
+        "Assigns unassigned slots to the node's shard.",
         "O(N) with N slots",
         "slot:integer...",
-        entry("cluster|addslots", -3, CHANGES, slots::addslots),
+        entry("cluster|addslots", -3, MUTATION, slots::addslots),
     ),
     since(
         "7.0.0",
-        told(
-            "Gives ranges of free slots to the node's shard.",
+        documented(
+            "Assigns ranges of unassigned slots to the node's shard.",
             "O(N) with N slots",
             RANGES,
-            entry("cluster|addslotsrange", -4, CHANGES, slots::addslotsrange),
+            entry("cluster|addslotsrange", -4, MUTATION, slots::addslotsrange),
         ),
     ),
-    told(
-        "Raises the epoch of the node's shard above all others.",
+    documented(
+        "Makes the config epoch of the node's shard the highest in the cluster.",
         "O(1)",
         "",
         Command {
             tips: &["nondeterministic_output"],
-            ..entry("cluster|bumpepoch", 2, CHANGES, members::bumpepoch)
+            ..entry("cluster|bumpepoch", 2, MUTATION, members::bumpepoch)
         },
     ),
-    told(
-        "Tells whether the node misses another one.",
+    documented(
+        "Returns 1 if this node cannot reach the given node, otherwise 0.",
         "O(1)",
         "node-id",
         Command {
@@ -142,248 +142,248 @@ const SUBCOMMANDS: &[Command] = &[
             ..entry(
                 "cluster|count-failure-reports",
                 3,
-                INSPECTS_EARLY,
+                ADMIN_LOADING,
                 show::count_failure_reports,
             )
         },
     ),
-    told(
+    documented(
         "Counts the node's keys in a slot.",
         "O(1)",
         "slot:integer",
         Command {
             traits: Traits::INSPECTS_DATA,
-            ..entry("cluster|countkeysinslot", 3, SHOWS, usage::countkeysinslot)
+            ..entry("cluster|countkeysinslot", 3, QUERY, usage::countkeysinslot)
         },
     ),
-    told(
-        "Takes slots from whoever owns them.",
+    documented(
+        "Unassigns slots, whichever shard owns them.",
         "O(N) with N slots",
         "slot:integer...",
-        entry("cluster|delslots", -3, CHANGES, slots::delslots),
+        entry("cluster|delslots", -3, MUTATION, slots::delslots),
     ),
     since(
         "7.0.0",
-        told(
-            "Takes ranges of slots from whoever owns them.",
+        documented(
+            "Unassigns ranges of slots, whichever shard owns them.",
             "O(N) with N slots",
             RANGES,
-            entry("cluster|delslotsrange", -4, CHANGES, slots::delslotsrange),
+            entry("cluster|delslotsrange", -4, MUTATION, slots::delslotsrange),
         ),
     ),
-    told(
-        "Makes a replica the primary of its shard.",
+    documented(
+        "Promotes a replica to primary of its shard.",
         "O(1)",
         "[options=<FORCE|TAKEOVER>]",
-        entry("cluster|failover", -2, CHANGES, members::failover),
+        entry("cluster|failover", -2, MUTATION, members::failover),
     ),
-    told(
-        "Takes all slots from the node's shard.",
+    documented(
+        "Unassigns all slots of the node's shard.",
         "O(1)",
         "",
-        entry("cluster|flushslots", 2, CHANGES, slots::flushslots),
+        entry("cluster|flushslots", 2, MUTATION, slots::flushslots),
     ),
-    told(
-        "Takes a node out of the cluster.",
+    documented(
+        "Removes a node from the cluster.",
         "O(1)",
         "node-id",
-        entry("cluster|forget", 3, CHANGES, members::forget),
+        entry("cluster|forget", 3, MUTATION, members::forget),
     ),
-    told(
-        "Returns some of the node's keys in a slot.",
+    documented(
+        "Returns up to a given number of the node's keys in a slot.",
         "O(N) with N keys",
         "slot:integer count:integer",
         Command {
             tips: &["nondeterministic_output"],
             traits: Traits::INSPECTS_DATA,
-            ..entry("cluster|getkeysinslot", 4, SHOWS, usage::getkeysinslot)
+            ..entry("cluster|getkeysinslot", 4, QUERY, usage::getkeysinslot)
         },
     ),
     since(
         "5.0.0",
-        told(
-            "Explains the subcommands.",
+        documented(
+            "Describes the subcommands.",
             "O(1)",
             "",
             Command {
                 traits: Traits::LIGHT,
-                ..entry("cluster|help", 2, SHOWS_EARLY, show::show_help)
+                ..entry("cluster|help", 2, QUERY_LOADING, show::show_help)
             },
         ),
     ),
-    told(
+    documented(
         "Returns the state of the cluster.",
         "O(N) with N nodes",
         "",
         Command {
             traits: Traits::LIGHT,
             tips: &["nondeterministic_output"],
-            ..entry("cluster|info", 2, SHOWS_EARLY, show::info)
+            ..entry("cluster|info", 2, QUERY_LOADING, show::info)
         },
     ),
-    told(
+    documented(
         "Returns the slot of a key.",
         "O(N) with N bytes",
         "key",
         Command {
             traits: Traits::LIGHT,
-            ..entry("cluster|keyslot", 3, SHOWS_EARLY, show::keyslot)
+            ..entry("cluster|keyslot", 3, QUERY_LOADING, show::keyslot)
         },
     ),
     since(
         "7.0.0",
-        told(
-            "Lists the node's connections to others.",
+        documented(
+            "Lists the node's cluster bus connections.",
             "O(N) with N nodes",
             "",
             Command {
                 traits: Traits::LIGHT,
                 tips: &["nondeterministic_output"],
-                ..entry("cluster|links", 2, SHOWS_EARLY, show::links)
+                ..entry("cluster|links", 2, QUERY_LOADING, show::links)
             },
         ),
     ),
-    told(
-        "Brings the node and another one into one cluster.",
+    documented(
+        "Joins this node and another node into one cluster.",
         "O(1)",
         "ip port:integer [cluster-bus-port:integer]",
         Command {
             notes: &[Note::on("cluster-bus-port").since("4.0.0")],
-            ..entry("cluster|meet", -4, CHANGES, members::meet)
+            ..entry("cluster|meet", -4, MUTATION, members::meet)
         },
     ),
-    told(
-        "Returns the node's name.",
+    documented(
+        "Returns the node's ID.",
         "O(1)",
         "",
         Command {
             traits: Traits::LIGHT,
-            ..entry("cluster|myid", 2, SHOWS_EARLY, show::myid)
+            ..entry("cluster|myid", 2, QUERY_LOADING, show::myid)
         },
     ),
     since(
         "7.2.0",
-        told(
-            "Returns the name of the node's shard.",
+        documented(
+            "Returns the ID of the node's shard.",
             "O(1)",
             "",
             Command {
                 traits: Traits::LIGHT,
                 tips: &["nondeterministic_output"],
-                ..entry("cluster|myshardid", 2, SHOWS_EARLY, show::myshardid)
+                ..entry("cluster|myshardid", 2, QUERY_LOADING, show::myshardid)
             },
         ),
     ),
-    told(
+    documented(
         "Lists all nodes.",
         "O(N) with N nodes",
         "",
         Command {
             traits: Traits::LIGHT,
             tips: &["nondeterministic_output"],
-            ..entry("cluster|nodes", 2, SHOWS_EARLY, show::nodes)
+            ..entry("cluster|nodes", 2, QUERY_LOADING, show::nodes)
         },
     ),
     since(
         "7.4.0",
-        told(
-            "Lists what the node had and its primary had not, shows the requests of it, removes it.",
+        documented(
+            "Lists, shows or deletes quarantined writes, which this node had but its new primary did not.",
             "O(N) with N files or requests",
             "subcommand=<list=LIST|SHOW show=(file [OFFSET offset:integer] [COUNT count:integer])|DROP file>",
             Command {
                 tips: &["nondeterministic_output"],
-                ..entry("cluster|quarantine", -3, INSPECTS, quarantine::quarantine)
+                ..entry("cluster|quarantine", -3, ADMIN, quarantine::quarantine)
             },
         ),
     ),
     since(
         "5.0.0",
-        told(
+        documented(
             "Lists the replicas of a primary.",
             "O(N) with N nodes",
             "node-id",
             Command {
                 tips: &["nondeterministic_output"],
-                ..entry("cluster|replicas", 3, INSPECTS_EARLY, show::replicas)
+                ..entry("cluster|replicas", 3, ADMIN_LOADING, show::replicas)
             },
         ),
     ),
-    told(
+    documented(
         "Makes the node a replica of a primary.",
         "O(1)",
         "node-id",
-        entry("cluster|replicate", 3, CHANGES, members::replicate),
+        entry("cluster|replicate", 3, MUTATION, members::replicate),
     ),
-    told(
-        "Takes the node out of its cluster.",
+    documented(
+        "Resets the node, removing it from its cluster.",
         "O(N) with N nodes",
         "[reset-type=<HARD|SOFT>]",
         entry(
             "cluster|reset",
             -2,
-            INSPECTS.union(Flags::NOSCRIPT),
+            ADMIN.union(Flags::NOSCRIPT),
             members::reset,
         ),
     ),
-    told(
-        "Writes the copy of the cluster's state anew.",
+    documented(
+        "Rewrites the node's on-disk copy of the cluster state.",
         "O(1)",
         "",
-        entry("cluster|saveconfig", 2, CHANGES, members::saveconfig),
+        entry("cluster|saveconfig", 2, MUTATION, members::saveconfig),
     ),
-    told(
-        "Sets the epoch of a node that knows no other.",
+    documented(
+        "Sets the config epoch of a node that has no peers yet.",
         "O(1)",
         "config-epoch:integer",
         entry(
             "cluster|set-config-epoch",
             3,
-            CHANGES,
+            MUTATION,
             members::set_config_epoch,
         ),
     ),
-    told(
-        "Moves a slot, step by step.",
+    documented(
+        "Sets the owner or migration state of a slot.",
         "O(1)",
         "slot:integer subcommand=<IMPORTING importing|MIGRATING migrating|NODE node|stable=STABLE>",
-        entry("cluster|setslot", -4, CHANGES, slots::setslot),
+        entry("cluster|setslot", -4, MUTATION, slots::setslot),
     ),
     since(
         "7.0.0",
-        told(
+        documented(
             "Lists the shards with their slots and nodes.",
             "O(N) with N nodes",
             "",
             Command {
                 traits: Traits::LIGHT,
                 tips: &["nondeterministic_output"],
-                ..entry("cluster|shards", 2, SHOWS_EARLY, show::shards)
+                ..entry("cluster|shards", 2, QUERY_LOADING, show::shards)
             },
         ),
     ),
-    told(
-        "The old name of CLUSTER REPLICAS.",
+    documented(
+        "Lists the replicas of a primary; an alias of CLUSTER REPLICAS.",
         "O(N) with N nodes",
         "node-id",
         Command {
             tips: &["nondeterministic_output"],
             deprecated: Deprecated::since("5.0.0", "`CLUSTER REPLICAS`"),
-            ..entry("cluster|slaves", 3, INSPECTS_EARLY, show::replicas)
+            ..entry("cluster|slaves", 3, ADMIN_LOADING, show::replicas)
         },
     ),
     since(
         "8.2.0",
-        told(
-            "Counts what is in the slots of the node's shard.",
+        documented(
+            "Returns statistics for the slots of the node's shard.",
             "O(N log N) with N slots",
             "filter=<SLOTSRANGE slotsrange=(start-slot:integer end-slot:integer)|ORDERBY orderby=(metric [LIMIT limit:integer] [order=<ASC|DESC>])>",
             Command {
                 tips: &["nondeterministic_output", "request_policy:all_shards"],
-                ..entry("cluster|slot-stats", -4, SHOWS_EARLY, usage::slot_stats)
+                ..entry("cluster|slot-stats", -4, QUERY_LOADING, usage::slot_stats)
             },
         ),
     ),
-    told(
+    documented(
         "Lists the ranges of slots with their nodes.",
         "O(N) with N nodes",
         "",
@@ -391,19 +391,19 @@ const SUBCOMMANDS: &[Command] = &[
             traits: Traits::LIGHT,
             tips: &["nondeterministic_output"],
             deprecated: Deprecated::since("7.0.0", "`CLUSTER SHARDS`"),
-            ..entry("cluster|slots", 2, SHOWS_EARLY, show::slots)
+            ..entry("cluster|slots", 2, QUERY_LOADING, show::slots)
         },
     ),
     since(
         "7.4.0",
-        told(
-            "Tells who votes on changes of the cluster, and who leads.",
+        documented(
+            "Returns the Raft leader, voters and learners.",
             "O(N) with N nodes",
             "",
             Command {
                 traits: Traits::LIGHT,
                 tips: &["nondeterministic_output"],
-                ..entry("cluster|voters", 2, SHOWS, show::voters)
+                ..entry("cluster|voters", 2, QUERY, show::voters)
             },
         ),
     ),

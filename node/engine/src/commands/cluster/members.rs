@@ -2,46 +2,49 @@
 
 use std::net::IpAddr;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::params::{BUS_OFFSET, is_host_name};
 use almandine_cluster::topology::Change;
 use almandine_protocol::number;
 
-use super::{DISABLED, member, myself, named, propose, refused, topology, unknown};
+use super::{
+    DISABLED, member, myself, parse_node_id, propose, refusal_error, topology, unknown_node,
+};
 use crate::cluster::change::{ClusterChange, Force};
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, CommandResult};
 
 /// Requests a join. It needs both nodes' agreement, so later commands in the same transaction do not see the other
 /// node.
-pub(super) fn meet(call: &mut Call<'_>) -> Outcome {
+pub(super) fn meet(call: &mut Call<'_>) -> CommandResult {
     member(call)?;
     let args = call.args;
     if args.len() > 5 {
         return Err(wrong_subcommand_syntax(args));
     }
-    let port = number::parse_i64(args.at(3))
-        .ok_or_else(|| Fault::quoting("ERR Invalid base port specified: ", args.at(3), ""))?;
-    let bus_port = match args.get(4) {
-        None => port.checked_add(BUS_OFFSET.into()),
-        Some(text) => Some(
-            number::parse_i64(text)
-                .ok_or_else(|| Fault::quoting("ERR Invalid bus port specified: ", text, ""))?,
-        ),
-    };
+    let port = number::parse_i64(args.at(3)).ok_or_else(|| {
+        CommandError::quoting("ERR Invalid base port specified: ", args.at(3), "")
+    })?;
+    let bus_port =
+        match args.get(4) {
+            None => port.checked_add(BUS_OFFSET.into()),
+            Some(text) => Some(number::parse_i64(text).ok_or_else(|| {
+                CommandError::quoting("ERR Invalid bus port specified: ", text, "")
+            })?),
+        };
     let host = std::str::from_utf8(args.at(2)).ok();
     let host = host.filter(|text| text.parse::<IpAddr>().is_ok() || is_host_name(text));
     let valid = |port: i64| u16::try_from(port).ok().filter(|&port| port > 0);
     let (Some(host), Some(port), Some(bus_port)) = (host, valid(port), bus_port.and_then(valid))
     else {
-        let place = [args.at(2), b":", args.at(3)].concat();
-        return Err(Fault::quoting(
+        let address = [args.at(2), b":", args.at(3)].concat();
+        return Err(CommandError::quoting(
             "ERR Invalid node address specified: ",
-            &place,
+            &address,
             "",
         ));
     };
-    call.cluster.want(match host.parse() {
+    call.cluster.request(match host.parse() {
         Ok(ip) => ClusterChange::Meet { ip, bus_port },
         Err(_) => ClusterChange::MeetHost {
             host: host.to_owned(),
@@ -53,21 +56,21 @@ pub(super) fn meet(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn forget(call: &mut Call<'_>) -> Outcome {
+pub(super) fn forget(call: &mut Call<'_>) -> CommandResult {
     let by = member(call)?;
-    let node = named(call.args, 2).ok_or_else(|| unknown(call.args, 2))?;
-    call.cluster.forget(by, node).map_err(refused)?;
+    let node = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
+    call.cluster.forget(by, node).map_err(refusal_error)?;
     call.reply.ok();
     Ok(())
 }
 
-pub(super) fn replicate(call: &mut Call<'_>) -> Outcome {
+pub(super) fn replicate(call: &mut Call<'_>) -> CommandResult {
     let node = myself(call)?;
-    let primary = named(call.args, 2).ok_or_else(|| unknown(call.args, 2))?;
+    let primary = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
     let topology = topology(call)?;
-    let is_another = node != primary && topology.leads(primary);
-    if is_another && topology.owns_keys(node) && !call.dbs[0].is_empty() {
-        return Err(Fault::new(
+    let is_other_primary = node != primary && topology.is_primary(primary);
+    if is_other_primary && topology.owns_keys(node) && !call.dbs[0].is_empty() {
+        return Err(CommandError::new(
             "ERR To set a master the node must be empty and without assigned slots.",
         ));
     }
@@ -75,42 +78,42 @@ pub(super) fn replicate(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Resets the node. Rejected in a transaction, which could not continue after the node has left its cluster.
-pub(super) fn reset(call: &mut Call<'_>) -> Outcome {
+pub(super) fn reset(call: &mut Call<'_>) -> CommandResult {
     let node = member(call)?;
     let args = call.args;
     let is_hard = match args.len() {
         2 => false,
         3 if args.is(2, "hard") => true,
         3 if args.is(2, "soft") => false,
-        3 => return Err(Fault::SYNTAX),
+        3 => return Err(CommandError::SYNTAX),
         _ => return Err(wrong_subcommand_syntax(args)),
     };
     if call.in_exec {
         let text = "ERR CLUSTER RESET is not allowed in transactions";
-        return Err(Fault::new(text));
+        return Err(CommandError::new(text));
     }
     let topology = call.cluster.topology().ok_or(DISABLED)?;
-    if !call.cluster.shows_slots() && topology.leads(node) && topology.members().len() > 1 {
-        return Err(Fault::new(
+    if !call.cluster.shows_slots() && topology.is_primary(node) && topology.members().len() > 1 {
+        return Err(CommandError::new(
             "ERR The primary of a group cannot be reset: run FAILOVER first, or reset its replicas",
         ));
     }
     let owns_keys = topology.owns_keys(node);
     if owns_keys && call.dbs.iter().any(|db| !db.is_empty()) {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR CLUSTER RESET can't be called with master nodes containing keys",
         ));
     }
-    call.cluster.want(ClusterChange::Reset {
+    call.cluster.request(ClusterChange::Reset {
         is_hard,
-        gives_keys_up: !owns_keys,
+        flush_keys: !owns_keys,
     });
     call.reply.ok();
     Ok(())
 }
 
 /// Replies only after completion: `+OK` means that this node is now the primary.
-pub(super) fn failover(call: &mut Call<'_>) -> Outcome {
+pub(super) fn failover(call: &mut Call<'_>) -> CommandResult {
     let node = member(call)?;
     let args = call.args;
     let force = match args.len() {
@@ -119,47 +122,47 @@ pub(super) fn failover(call: &mut Call<'_>) -> Outcome {
         3 if args.is(2, "takeover") => Force::Takeover,
         3 if args.is(2, "abort") => {
             // Either side of a switchover may abort it.
-            call.cluster.want(ClusterChange::AbortFailover);
+            call.cluster.request(ClusterChange::AbortFailover);
             call.reply.ok();
             return Ok(());
         }
-        3 => return Err(Fault::SYNTAX),
+        3 => return Err(CommandError::SYNTAX),
         _ => return Err(wrong_subcommand_syntax(args)),
     };
     // TAKEOVER lets a primary that has lost quorum continue alone.
     let is_primary = call
         .cluster
         .topology()
-        .is_some_and(|topology| topology.leads(node));
+        .is_some_and(|topology| topology.is_primary(node));
     if is_primary && force != Force::Takeover {
         let text = "ERR You should send CLUSTER FAILOVER to a replica";
-        return Err(Fault::new(text));
+        return Err(CommandError::new(text));
     }
     call.session.client.profile().wants_promotion = true;
-    call.cluster.want(ClusterChange::FailOver(force));
+    call.cluster.request(ClusterChange::Failover(force));
     call.reply.ok();
     Ok(())
 }
 
-pub(super) fn set_config_epoch(call: &mut Call<'_>) -> Outcome {
+pub(super) fn set_config_epoch(call: &mut Call<'_>) -> CommandResult {
     let node = myself(call)?;
     let epoch = call.args.integer(2)?;
     let Ok(epoch) = u64::try_from(epoch) else {
-        return Err(Fault::text(format!(
+        return Err(CommandError::text(format!(
             "ERR Invalid config epoch specified: {epoch}"
         )));
     };
     propose(call, Change::SetConfigEpoch { node, epoch })
 }
 
-pub(super) fn bumpepoch(call: &mut Call<'_>) -> Outcome {
+pub(super) fn bumpepoch(call: &mut Call<'_>) -> CommandResult {
     let node = myself(call)?;
     propose(call, Change::BumpEpoch { node })
 }
 
-pub(super) fn saveconfig(call: &mut Call<'_>) -> Outcome {
+pub(super) fn saveconfig(call: &mut Call<'_>) -> CommandResult {
     member(call)?;
-    call.cluster.want(ClusterChange::Save);
+    call.cluster.request(ClusterChange::Save);
     call.reply.ok();
     Ok(())
 }

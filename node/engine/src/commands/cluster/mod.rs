@@ -25,45 +25,45 @@ mod slots;
 mod tests;
 mod usage;
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::{Change, Topology};
 use almandine_protocol::number;
 
 pub use self::entries::COMMANDS;
-use super::{Call, Outcome};
-use crate::cluster::errors::refused;
+use super::{Call, CommandResult};
+use crate::cluster::errors::refusal_error;
 
-const DISABLED: Fault = Fault::new("ERR This instance has cluster support disabled");
-const NOT_A_SLOT: Fault = Fault::new("ERR Invalid or out of range slot");
+const DISABLED: CommandError = CommandError::new("ERR This instance has cluster support disabled");
+const NOT_A_SLOT: CommandError = CommandError::new("ERR Invalid or out of range slot");
 
 /// Returns this node's ID, or an error outside cluster mode.
-fn myself(call: &Call<'_>) -> Result<NodeId, Fault> {
+fn myself(call: &Call<'_>) -> Result<NodeId, CommandError> {
     let cluster_view = call.cluster.slots().ok_or(DISABLED)?;
     Ok(cluster_view.myself)
 }
 
 /// This node's ID in a cluster or a replication group, for the repair commands that both have.
-fn member(call: &Call<'_>) -> Result<NodeId, Fault> {
+fn member(call: &Call<'_>) -> Result<NodeId, CommandError> {
     Ok(call.cluster.cluster_view().ok_or(DISABLED)?.myself)
 }
 
 /// Returns the topology, including the current transaction's uncommitted changes.
-fn topology<'a>(call: &'a Call<'_>) -> Result<&'a Topology, Fault> {
+fn topology<'a>(call: &'a Call<'_>) -> Result<&'a Topology, CommandError> {
     myself(call)?;
     call.cluster.topology().ok_or(DISABLED)
 }
 
 /// Proposes a change and writes its result as the reply.
-fn propose(call: &mut Call<'_>, change: Change) -> Outcome {
-    let applied = call.cluster.propose(change).map_err(refused)?;
+fn propose(call: &mut Call<'_>, change: Change) -> CommandResult {
+    let applied = call.cluster.propose(change).map_err(refusal_error)?;
     call.reply.simple(&applied.to_string());
     Ok(())
 }
 
 /// Parses argument `i` as a node ID.
-fn named(args: Args<'_>, i: usize) -> Option<NodeId> {
+fn parse_node_id(args: Args<'_>, i: usize) -> Option<NodeId> {
     let text = std::str::from_utf8(args.at(i)).ok()?;
     // IDs are lowercase and compared case-sensitively.
     let is_lower = !text.bytes().any(|byte| byte.is_ascii_uppercase());
@@ -71,12 +71,12 @@ fn named(args: Args<'_>, i: usize) -> Option<NodeId> {
 }
 
 /// Returns the "Unknown node" error for argument `i`.
-fn unknown(args: Args<'_>, i: usize) -> Fault {
-    Fault::quoting("ERR Unknown node ", args.at(i), "")
+fn unknown_node(args: Args<'_>, i: usize) -> CommandError {
+    CommandError::quoting("ERR Unknown node ", args.at(i), "")
 }
 
 /// Parses argument `i` as a slot number.
-fn slot(args: Args<'_>, i: usize) -> Result<Slot, Fault> {
+fn slot(args: Args<'_>, i: usize) -> Result<Slot, CommandError> {
     let number = number::parse_i64(args.at(i));
     let number = number.and_then(|number| u16::try_from(number).ok());
     number

@@ -3,18 +3,18 @@
 use std::io;
 
 use almandine_catalog::index::wrong_subcommand_syntax;
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_cluster::view::Tree;
 
 use super::member;
 use super::show::write;
-use crate::commands::{Call, Outcome};
-use crate::quarantine::{Form, Kept, Quarantine};
+use crate::commands::{Call, CommandResult};
+use crate::quarantine::{FileFormat, Quarantine, QuarantineFile};
 
 /// Default number of requests that SHOW returns.
-const COUNT: usize = 100;
+const DEFAULT_COUNT: usize = 100;
 
-pub(super) fn quarantine(call: &mut Call<'_>) -> Outcome {
+pub(super) fn quarantine(call: &mut Call<'_>) -> CommandResult {
     member(call)?;
     let args = call.args;
     match args.len() {
@@ -25,38 +25,38 @@ pub(super) fn quarantine(call: &mut Call<'_>) -> Outcome {
     }
 }
 
-fn list(call: &mut Call<'_>) -> Outcome {
+fn list(call: &mut Call<'_>) -> CommandResult {
     let files = Quarantine::default()
         .list()
-        .map_err(|error| failed(&error))?;
-    let tree = Tree::Array(files.iter().map(described).collect());
+        .map_err(|error| io_error(&error))?;
+    let tree = Tree::Array(files.iter().map(describe).collect());
     write(&mut call.reply, &tree);
     Ok(())
 }
 
-fn described(kept: &Kept) -> Tree {
-    let suffix = &kept.suffix;
+fn describe(file: &QuarantineFile) -> Tree {
+    let suffix = &file.suffix;
     Tree::Map(vec![
-        ("file", kept.name().into()),
+        ("file", file.name().into()),
         ("node", suffix.node.clone().into()),
         ("term", suffix.term.to_string().into()),
         ("from", suffix.from.into()),
         ("to", suffix.to.into()),
-        ("bytes", kept.bytes.into()),
-        ("time", kept.time_ms.into()),
+        ("bytes", file.bytes.into()),
+        ("time", file.time_ms.into()),
     ])
 }
 
-fn show(call: &mut Call<'_>) -> Outcome {
-    let (quarantine, kept) = named(call.args)?;
-    if kept.form == Form::Snapshot {
-        return Err(Fault::new(
+fn show(call: &mut Call<'_>) -> CommandResult {
+    let (quarantine, file) = find_file(call.args)?;
+    if file.format == FileFormat::Snapshot {
+        return Err(CommandError::new(
             "ERR That file is an RDB snapshot: to read it, start a standalone node with a copy of it as dump.rdb",
         ));
     }
-    let (skipped, count) = part(call.args)?;
-    let requests = quarantine.requests(&kept, skipped, count);
-    let requests = requests.map_err(|error| failed(&error))?;
+    let (skipped, count) = parse_page(call.args)?;
+    let requests = quarantine.requests(&file, skipped, count);
+    let requests = requests.map_err(|error| io_error(&error))?;
     call.reply.array(requests.len());
     for words in &requests {
         call.reply.array(words.len());
@@ -66,43 +66,43 @@ fn show(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Parses `[OFFSET n] [COUNT n]`; both count requests.
-fn part(args: Args<'_>) -> Result<(usize, usize), Fault> {
-    let (mut skipped, mut count) = (0, COUNT);
+fn parse_page(args: Args<'_>) -> Result<(usize, usize), CommandError> {
+    let (mut skipped, mut count) = (0, DEFAULT_COUNT);
     for i in (4..args.len()).step_by(2) {
         let number = || {
             let number = args.integer(i + 1)?;
-            usize::try_from(number).map_err(|_| Fault::NOT_POSITIVE)
+            usize::try_from(number).map_err(|_| CommandError::NOT_POSITIVE)
         };
         if i + 1 == args.len() {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         if args.is(i, "offset") {
             skipped = number()?;
         } else if args.is(i, "count") {
             count = number()?;
         } else {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
     }
     Ok((skipped, count))
 }
 
-fn drop_file(call: &mut Call<'_>) -> Outcome {
-    let (quarantine, kept) = named(call.args)?;
-    quarantine.remove(&kept).map_err(|error| failed(&error))?;
+fn drop_file(call: &mut Call<'_>) -> CommandResult {
+    let (quarantine, file) = find_file(call.args)?;
+    quarantine.remove(&file).map_err(|error| io_error(&error))?;
     call.reply.ok();
     Ok(())
 }
 
 /// Looks up the quarantine file named by argument 3.
-fn named(args: Args<'_>) -> Result<(Quarantine, Kept), Fault> {
+fn find_file(args: Args<'_>) -> Result<(Quarantine, QuarantineFile), CommandError> {
     let quarantine = Quarantine::default();
     let found = quarantine
         .find(args.at(3))
-        .map_err(|error| failed(&error))?;
+        .map_err(|error| io_error(&error))?;
     match found {
-        Some(kept) => Ok((quarantine, kept)),
-        None => Err(Fault::quoting(
+        Some(file) => Ok((quarantine, file)),
+        None => Err(CommandError::quoting(
             "ERR No such file in quarantine: ",
             args.at(3),
             "",
@@ -110,8 +110,6 @@ fn named(args: Args<'_>) -> Result<(Quarantine, Kept), Fault> {
     }
 }
 
-fn failed(error: &io::Error) -> Fault {
-    Fault::text(format!(
-        "ERR The quarantine cannot be read or changed: {error}"
-    ))
+fn io_error(error: &io::Error) -> CommandError {
+    CommandError::text(format!("ERR Cannot access quarantine files: {error}"))
 }

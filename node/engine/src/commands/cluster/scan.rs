@@ -6,17 +6,17 @@
 
 use std::sync::LazyLock;
 
-use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec, Traits};
+use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Traits};
 use almandine_cluster::slot::{SLOTS, Slot};
 use almandine_protocol::{Reply, number};
 use almandine_storage::Db;
 use sha1_smol::Sha1;
 
 use super::DISABLED;
-use crate::commands::scan::{Options, Subject};
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::scan::{Options, ScanKind};
+use crate::commands::{Call, Command, CommandResult, Run};
 
-const INVALID_CURSOR: Fault = Fault::new("ERR Invalid cursor");
+const INVALID_CURSOR: CommandError = CommandError::new("ERR Invalid cursor");
 
 /// For each slot the lowest number whose decimal digits hash to it.
 static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
@@ -82,14 +82,16 @@ fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
 }
 
 /// Parses the SCAN options plus SLOT.
-fn options(args: Args<'_>) -> Result<(Options<'_>, Option<Slot>), Fault> {
+fn options(args: Args<'_>) -> Result<(Options<'_>, Option<Slot>), CommandError> {
     let mut slot = None;
-    let options = Options::parse_with(args, 2, Subject::Keys, |at| {
+    let options = Options::parse_with(args, 2, ScanKind::Keys, |at| {
         if !args.is(at, "slot") {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         if slot.is_some() {
-            return Err(Fault::new("ERR SLOT option can only be specified once"));
+            return Err(CommandError::new(
+                "ERR SLOT option can only be specified once",
+            ));
         }
         slot = Some(super::slot(args, at + 1)?);
         Ok(())
@@ -98,33 +100,39 @@ fn options(args: Args<'_>) -> Result<(Options<'_>, Option<Slot>), Fault> {
 }
 
 /// Writes an empty page whose cursor points to the start of `slot`, or ends the scan if it is `None`.
-fn skip_to(slot: Option<Slot>, db: &Db, reply: &mut Reply<'_>) -> Outcome {
-    let place = reply.reserve();
-    reply.fill_page(place, &Cursor::print(slot.map(Cursor::start_of), db), 0);
+fn skip_to(slot: Option<Slot>, db: &Db, reply: &mut Reply<'_>) -> CommandResult {
+    let header = reply.reserve();
+    reply.fill_page(header, &Cursor::print(slot.map(Cursor::start_of), db), 0);
     Ok(())
 }
 
-fn clusterscan(call: &mut Call<'_>) -> Outcome {
+fn clusterscan(call: &mut Call<'_>) -> CommandResult {
     let routing = &call.cluster.slots().ok_or(DISABLED)?.routing;
-    let (options, named) = options(call.args)?;
-    let matched = options.pattern().and_then(slot_of_pattern);
-    let (only, db, reply) = (named.or(matched), &call.dbs[call.db], &mut call.reply);
-    if matched.is_some() && matched != only {
+    let (options, explicit_slot) = options(call.args)?;
+    let pattern_slot = options.pattern().and_then(slot_of_pattern);
+    let (only, db, reply) = (
+        explicit_slot.or(pattern_slot),
+        &call.dbs[call.db],
+        &mut call.reply,
+    );
+    if pattern_slot.is_some() && pattern_slot != only {
         return skip_to(None, db, reply);
     }
     if call.args.at(1) == b"0" {
         return skip_to(only.or(Slot::all().next()), db, reply);
     }
     let start = Cursor::parse(call.args.at(1), db).ok_or(INVALID_CURSOR)?;
-    if named.is_some_and(|slot| slot != start.slot) {
-        return Err(Fault::new("ERR Cursor slot mismatch with SLOT argument"));
+    if explicit_slot.is_some_and(|slot| slot != start.slot) {
+        return Err(CommandError::new(
+            "ERR Cursor slot mismatch with SLOT argument",
+        ));
     }
-    if matched.is_some_and(|slot| slot != start.slot) {
-        return skip_to(matched.filter(|slot| *slot > start.slot), db, reply);
+    if pattern_slot.is_some_and(|slot| slot != start.slot) {
+        return skip_to(pattern_slot.filter(|slot| *slot > start.slot), db, reply);
     }
     let shard_of = |slot| routing.owner(slot).map(|owner| owner.shard);
     let is_local = |slot| shard_of(slot) == shard_of(start.slot);
-    let (place, mut cursor) = (reply.reserve(), Some(start));
+    let (header, mut cursor) = (reply.reserve(), Some(start));
     let written = options.fill(reply, |page| {
         let Some(Cursor { slot, position }) = cursor.filter(|cursor| is_local(cursor.slot)) else {
             return false;
@@ -142,7 +150,7 @@ fn clusterscan(call: &mut Call<'_>) -> Outcome {
         };
         true
     });
-    reply.fill_page(place, &Cursor::print(cursor, db), written);
+    reply.fill_page(header, &Cursor::print(cursor, db), written);
     Ok(())
 }
 
@@ -154,7 +162,7 @@ pub(super) const CLUSTERSCAN: Command = Command {
     keys: &[KeySpec::key(1, KeyFlags::NOT_KEY)],
     group: Group::Cluster,
     since: "9.1.0",
-    summary: "Walks over the keys of all shards with one cursor.",
+    summary: "Iterates over the keys of all shards with one cursor.",
     complexity: "O(1) for every call",
     args: "cursor [MATCH match-pattern:pattern] [COUNT count:integer] [TYPE type] [SLOT slot:integer]",
     traits: Traits::ROUTED_BY_CURSOR,

@@ -1,7 +1,7 @@
 //! Read-only CLUSTER subcommands.
 
-use almandine_catalog::Fault;
-use almandine_cluster::failover::Succession;
+use almandine_catalog::CommandError;
+use almandine_cluster::failover::FailoverRecord;
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::machine::Voters;
 use almandine_cluster::slot::Slot;
@@ -9,22 +9,22 @@ use almandine_cluster::topology::Role;
 use almandine_cluster::view::{State, Tree, Verdict, View};
 use almandine_protocol::Reply;
 
-use super::{DISABLED, myself, named, refused, unknown};
+use super::{DISABLED, myself, parse_node_id, refusal_error, unknown_node};
 use crate::cluster::ClusterView;
-use crate::cluster::Heard;
+use crate::cluster::Observations;
 use crate::commands::help::help;
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, CommandResult};
 use crate::replication::LinkState;
 
 /// Calls `show` with the node's current view, including the current transaction's uncommitted changes.
 pub(super) fn with_view<T>(
     call: &Call<'_>,
-    show: impl FnOnce(&View<'_>, &Heard) -> T,
-) -> Result<T, Fault> {
+    show: impl FnOnce(&View<'_>, &Observations) -> T,
+) -> Result<T, CommandError> {
     let (cluster, cluster_view) = (call.services.cluster(), call.cluster.slots());
     let (cluster, cluster_view) = cluster.zip(cluster_view).ok_or(DISABLED)?;
-    let heard = cluster.heard();
-    let mut peers = heard.peers.clone();
+    let liveness = cluster.observations();
+    let mut peers = liveness.peers.clone();
     // This node's replication progress comes from local state.
     let own = peers.entry(cluster_view.myself).or_default();
     own.offset = call.services.journal().offset();
@@ -39,9 +39,9 @@ pub(super) fn with_view<T>(
         topology,
         peers: &peers,
         over_tls: call.session.client.tls.is_some(),
-        ..cluster_view.view(&heard)
+        ..cluster_view.view(&liveness)
     };
-    Ok(show(&view, &heard))
+    Ok(show(&view, &liveness))
 }
 
 pub(super) fn write(reply: &mut Reply<'_>, tree: &Tree) {
@@ -63,47 +63,49 @@ pub(super) fn write(reply: &mut Reply<'_>, tree: &Tree) {
     }
 }
 
-pub(super) fn nodes(call: &mut Call<'_>) -> Outcome {
+pub(super) fn nodes(call: &mut Call<'_>) -> CommandResult {
     let text = with_view(call, |view, _| view.nodes())?;
     call.reply.verbatim(b"txt", text.as_bytes());
     Ok(())
 }
 
-pub(super) fn slots(call: &mut Call<'_>) -> Outcome {
+pub(super) fn slots(call: &mut Call<'_>) -> CommandResult {
     let tree = with_view(call, |view, _| view.slots())?;
     write(&mut call.reply, &tree);
     Ok(())
 }
 
-pub(super) fn shards(call: &mut Call<'_>) -> Outcome {
+pub(super) fn shards(call: &mut Call<'_>) -> CommandResult {
     let tree = with_view(call, |view, _| view.shards())?;
     write(&mut call.reply, &tree);
     Ok(())
 }
 
-pub(super) fn links(call: &mut Call<'_>) -> Outcome {
-    let tree = with_view(call, |view, heard| view.links(heard.links.iter().copied()))?;
+pub(super) fn links(call: &mut Call<'_>) -> CommandResult {
+    let tree = with_view(call, |view, liveness| {
+        view.links(liveness.links.iter().copied())
+    })?;
     write(&mut call.reply, &tree);
     Ok(())
 }
 
-pub(super) fn info(call: &mut Call<'_>) -> Outcome {
+pub(super) fn info(call: &mut Call<'_>) -> CommandResult {
     let cluster_view = call.cluster.slots().ok_or(DISABLED)?;
     // Clients and tools start sending requests once they see "ok", but a primary without a lease would reject them.
-    let leads = cluster_view.topology.leads(cluster_view.myself);
-    let state = match leads && call.cluster.lacks_lease() {
+    let is_primary = cluster_view.topology.is_primary(cluster_view.myself);
+    let state = match is_primary && call.cluster.lacks_lease() {
         true => State::Fail,
         false => cluster_view.routing.state(),
     };
-    let text = with_view(call, |view, heard| view.info(state, &heard.traffic))?;
+    let text = with_view(call, |view, liveness| view.info(state, &liveness.traffic))?;
     call.reply.verbatim(b"txt", text.as_bytes());
     Ok(())
 }
 
-pub(super) fn replicas(call: &mut Call<'_>) -> Outcome {
+pub(super) fn replicas(call: &mut Call<'_>) -> CommandResult {
     myself(call)?;
-    let primary = named(call.args, 2).ok_or_else(|| unknown(call.args, 2))?;
-    let lines = with_view(call, |view, _| view.replicas(primary))?.map_err(refused)?;
+    let primary = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
+    let lines = with_view(call, |view, _| view.replicas(primary))?.map_err(refusal_error)?;
     call.reply.array(lines.len());
     for line in &lines {
         call.reply.bulk(line.as_bytes());
@@ -111,21 +113,21 @@ pub(super) fn replicas(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn myid(call: &mut Call<'_>) -> Outcome {
+pub(super) fn myid(call: &mut Call<'_>) -> CommandResult {
     let name = myself(call)?.to_hex();
     call.reply.bulk(name.as_bytes());
     Ok(())
 }
 
 /// Replies with an empty string on a witness, which belongs to no shard.
-pub(super) fn myshardid(call: &mut Call<'_>) -> Outcome {
+pub(super) fn myshardid(call: &mut Call<'_>) -> CommandResult {
     let shard = with_view(call, |view, _| view.my_shard())?;
     let name = shard.map_or_else(String::new, |shard| shard.to_hex());
     call.reply.bulk(name.as_bytes());
     Ok(())
 }
 
-pub(super) fn keyslot(call: &mut Call<'_>) -> Outcome {
+pub(super) fn keyslot(call: &mut Call<'_>) -> CommandResult {
     myself(call)?;
     let slot = u16::from(Slot::of(call.args.at(2)));
     call.reply.integer(slot.into());
@@ -133,23 +135,28 @@ pub(super) fn keyslot(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Nodes do not exchange failure reports, so the count is 1 if this node cannot reach the given node and 0 otherwise.
-pub(super) fn count_failure_reports(call: &mut Call<'_>) -> Outcome {
+pub(super) fn count_failure_reports(call: &mut Call<'_>) -> CommandResult {
     myself(call)?;
-    let node = named(call.args, 2).ok_or_else(|| unknown(call.args, 2))?;
-    let count = with_view(call, |view, heard| {
+    let node = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
+    let count = with_view(call, |view, liveness| {
         view.topology.member(node)?;
-        let verdict = heard.peers.get(&node).map(|peer| peer.verdict);
+        let verdict = liveness.peers.get(&node).map(|peer| peer.verdict);
         Some(verdict.unwrap_or_default() != Verdict::Reachable)
     })?;
-    let count = count.ok_or_else(|| unknown(call.args, 2))?;
+    let count = count.ok_or_else(|| unknown_node(call.args, 2))?;
     call.reply.integer(count.into());
     Ok(())
 }
 
 /// Reports Raft membership and log progress, unreachable nodes, and the latest failover of each shard.
-pub(super) fn voters(call: &mut Call<'_>) -> Outcome {
+pub(super) fn voters(call: &mut Call<'_>) -> CommandResult {
     let cluster_view = call.cluster.cluster_view().ok_or(DISABLED)?;
-    let heard = call.services.cluster().ok_or(DISABLED)?.heard().clone();
+    let liveness = call
+        .services
+        .cluster()
+        .ok_or(DISABLED)?
+        .observations()
+        .clone();
     let Voters {
         generation,
         term,
@@ -162,17 +169,17 @@ pub(super) fn voters(call: &mut Call<'_>) -> Outcome {
     let names =
         |nodes: Vec<NodeId>| Tree::Array(nodes.iter().map(|node| node.to_hex().into()).collect());
 
-    let thought = |verdict: Verdict| {
-        let peers = heard.peers.iter();
+    let nodes_with = |verdict: Verdict| {
+        let peers = liveness.peers.iter();
         let peers = peers.filter(|(_, peer)| peer.verdict == verdict);
         peers.map(|(&node, _)| node).collect::<Vec<NodeId>>()
     };
-    let failovers = heard.successions.iter();
+    let failovers = liveness.last_failovers.iter();
     let failovers = failovers.map(|(shard, last)| failover(*shard, last));
 
     let tree = Tree::Map(vec![
         ("generation", generation.counter.into()),
-        ("generation-maker", generation.maker.to_hex().into()),
+        ("generation-maker", generation.creator.to_hex().into()),
         ("term", term.into()),
         (
             "leader",
@@ -182,21 +189,21 @@ pub(super) fn voters(call: &mut Call<'_>) -> Outcome {
         ("learners", names(learners)),
         ("committed", committed.into()),
         ("applied", applied.into()),
-        ("suspected", names(thought(Verdict::Suspected))),
-        ("failed", names(thought(Verdict::Failed))),
+        ("suspected", names(nodes_with(Verdict::Suspected))),
+        ("failed", names(nodes_with(Verdict::Failed))),
         ("failovers", Tree::Array(failovers.collect())),
         (
             "spare-voters",
-            (heard.availability.spare_voters as u64).into(),
+            (liveness.availability.spare_voters as u64).into(),
         ),
-        ("members", members(cluster_view, &heard)),
+        ("members", members(cluster_view, &liveness)),
     ]);
     write(&mut call.reply, &tree);
     Ok(())
 }
 
 /// Describes the latest failover of a shard.
-fn failover(shard: ShardId, last: &Succession) -> Tree {
+fn failover(shard: ShardId, last: &FailoverRecord) -> Tree {
     Tree::Map(vec![
         ("shard", shard.to_hex().into()),
         ("cause", last.cause.name().into()),
@@ -208,7 +215,7 @@ fn failover(shard: ShardId, last: &Succession) -> Tree {
     ])
 }
 
-pub(super) fn show_help(call: &mut Call<'_>) -> Outcome {
+pub(super) fn show_help(call: &mut Call<'_>) -> CommandResult {
     myself(call)?;
     help(&mut call.reply, "CLUSTER", HELP);
     Ok(())
@@ -279,7 +286,7 @@ const HELP: &[(&str, &[&str])] = &[
         "FAILOVER [FORCE|TAKEOVER|ABORT]",
         &[
             "Promote current replica node to being a master.",
-            "ABORT gives up the promotion that waits for the master or for this replica to catch up.",
+            "ABORT cancels a promotion that is waiting for the master or for this replica to catch up.",
         ],
     ),
     (
@@ -320,20 +327,18 @@ const HELP: &[(&str, &[&str])] = &[
     (
         "VOTERS",
         &[
-            "Return who votes on changes of the cluster, who leads, how far the log has come, who is",
-            "not heard, and the last failover of each shard.",
+            "Return the Raft leader, voters and learners, the progress of the Raft log,",
+            "unreachable nodes, and the last failover of each shard.",
         ],
     ),
     (
         "QUARANTINE (LIST|SHOW <file> [OFFSET <n>] [COUNT <n>]|DROP <file>)",
-        &[
-            "What the node had and its primary had not: list the files, show requests, remove a file.",
-        ],
+        &["List, show or delete files of writes that this node had but its new primary did not."],
     ),
 ];
 
 /// One line for each member. A group has no CLUSTER NODES, so this is where its operator finds node IDs.
-fn members(view: &ClusterView, heard: &Heard) -> Tree {
+fn members(view: &ClusterView, liveness: &Observations) -> Tree {
     let lines = view.topology.members().iter().map(|(node, member)| {
         let ip = member
             .address
@@ -351,7 +356,7 @@ fn members(view: &ClusterView, heard: &Heard) -> Tree {
         } else {
             "learner"
         };
-        let state = match heard
+        let state = match liveness
             .peers
             .get(node)
             .map(|peer| peer.verdict)
@@ -361,7 +366,7 @@ fn members(view: &ClusterView, heard: &Heard) -> Tree {
             Verdict::Suspected => "suspected",
             Verdict::Failed => "failed",
         };
-        let zone = heard
+        let zone = liveness
             .zones
             .get(node)
             .map_or("", String::as_str)

@@ -1,53 +1,53 @@
 //! CLUSTER subcommands that change slot ownership.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::{Slot, SlotSet};
-use almandine_cluster::topology::{Change, EmptyShardPolicy, Naming};
+use almandine_cluster::topology::{Change, EmptyShardPolicy, SlotOperation};
 
-use super::{myself, named, propose, refused, slot, topology, unknown};
-use crate::commands::{Call, Outcome};
+use super::{myself, parse_node_id, propose, refusal_error, slot, topology, unknown_node};
+use crate::commands::{Call, CommandResult};
 
-pub(super) fn addslots(call: &mut Call<'_>) -> Outcome {
-    let named = single(call)?;
-    add(call, named)
+pub(super) fn addslots(call: &mut Call<'_>) -> CommandResult {
+    let requested = parse_slots(call)?;
+    add(call, requested)
 }
 
-pub(super) fn addslotsrange(call: &mut Call<'_>) -> Outcome {
-    let named = ranges(call)?;
-    add(call, named)
+pub(super) fn addslotsrange(call: &mut Call<'_>) -> CommandResult {
+    let requested = parse_ranges(call)?;
+    add(call, requested)
 }
 
-pub(super) fn delslots(call: &mut Call<'_>) -> Outcome {
-    let named = single(call)?;
-    delete(call, named)
+pub(super) fn delslots(call: &mut Call<'_>) -> CommandResult {
+    let requested = parse_slots(call)?;
+    delete(call, requested)
 }
 
-pub(super) fn delslotsrange(call: &mut Call<'_>) -> Outcome {
-    let named = ranges(call)?;
-    delete(call, named)
+pub(super) fn delslotsrange(call: &mut Call<'_>) -> CommandResult {
+    let requested = parse_ranges(call)?;
+    delete(call, requested)
 }
 
-fn add(call: &mut Call<'_>, named: Vec<Slot>) -> Outcome {
+fn add(call: &mut Call<'_>, requested: Vec<Slot>) -> CommandResult {
     let node = myself(call)?;
-    let slots = topology(call)?.named_slots(Naming::ToAdd, named);
-    let slots = slots.map_err(refused)?;
+    let slots = topology(call)?.collect_slots(SlotOperation::Add, requested);
+    let slots = slots.map_err(refusal_error)?;
     propose(call, Change::AddSlots { node, slots })
 }
 
-fn delete(call: &mut Call<'_>, named: Vec<Slot>) -> Outcome {
-    let slots = topology(call)?.named_slots(Naming::ToDelete, named);
-    let slots = slots.map_err(refused)?;
+fn delete(call: &mut Call<'_>, requested: Vec<Slot>) -> CommandResult {
+    let slots = topology(call)?.collect_slots(SlotOperation::Delete, requested);
+    let slots = slots.map_err(refusal_error)?;
     propose(call, Change::DelSlots { slots })
 }
 
-fn single(call: &Call<'_>) -> Result<Vec<Slot>, Fault> {
+fn parse_slots(call: &Call<'_>) -> Result<Vec<Slot>, CommandError> {
     myself(call)?;
     (2..call.args.len()).map(|i| slot(call.args, i)).collect()
 }
 
 /// Expands the range arguments in order. Duplicates are kept so that the caller can report them.
-fn ranges(call: &Call<'_>) -> Result<Vec<Slot>, Fault> {
+fn parse_ranges(call: &Call<'_>) -> Result<Vec<Slot>, CommandError> {
     myself(call)?;
     if call.args.len() % 2 == 1 {
         return Err(call.command.wrong_arity());
@@ -56,7 +56,7 @@ fn ranges(call: &Call<'_>) -> Result<Vec<Slot>, Fault> {
     for i in (2..call.args.len()).step_by(2) {
         let (from, to) = (slot(call.args, i)?, slot(call.args, i + 1)?);
         if from > to {
-            return Err(Fault::text(format!(
+            return Err(CommandError::text(format!(
                 "ERR start slot number {from} is greater than end slot number {to}"
             )));
         }
@@ -72,77 +72,79 @@ fn ranges(call: &Call<'_>) -> Result<Vec<Slot>, Fault> {
         .collect())
 }
 
-pub(super) fn flushslots(call: &mut Call<'_>) -> Outcome {
+pub(super) fn flushslots(call: &mut Call<'_>) -> CommandResult {
     let node = myself(call)?;
     if !call.dbs[0].is_empty() {
         let text = "ERR DB must be empty to perform CLUSTER FLUSHSLOTS.";
-        return Err(Fault::new(text));
+        return Err(CommandError::new(text));
     }
     propose(call, Change::FlushSlots { node })
 }
 
-pub(super) fn setslot(call: &mut Call<'_>) -> Outcome {
+pub(super) fn setslot(call: &mut Call<'_>) -> CommandResult {
     let node = myself(call)?;
-    if !topology(call)?.leads(node) {
-        return Err(Fault::new("ERR Please use SETSLOT only with masters."));
+    if !topology(call)?.is_primary(node) {
+        return Err(CommandError::new(
+            "ERR Please use SETSLOT only with masters.",
+        ));
     }
     let (args, slot) = (call.args, slot(call.args, 2)?);
     match args.len() {
         5 if args.is(3, "migrating") => migrating(call, node, slot),
         5 if args.is(3, "importing") => importing(call, node, slot),
-        5 if args.is(3, "node") => give(call, node, slot),
-        4 if args.is(3, "stable") => propose(call, Change::CloseSlot { node, slot }),
-        _ => Err(Fault::new(
+        5 if args.is(3, "node") => assign(call, node, slot),
+        4 if args.is(3, "stable") => propose(call, Change::MarkStable { node, slot }),
+        _ => Err(CommandError::new(
             "ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP",
         )),
     }
 }
 
-fn stranger(call: &Call<'_>) -> Fault {
-    Fault::quoting("ERR I don't know about node ", call.args.at(4), "")
+fn unknown_peer(call: &Call<'_>) -> CommandError {
+    CommandError::quoting("ERR I don't know about node ", call.args.at(4), "")
 }
 
 /// Returns whether `node` is the primary of the shard that owns `slot`.
-fn owns(call: &Call<'_>, node: NodeId, slot: Slot) -> Result<bool, Fault> {
+fn owns(call: &Call<'_>, node: NodeId, slot: Slot) -> Result<bool, CommandError> {
     let owner = topology(call)?.owner(slot);
     Ok(owner.is_some_and(|(_, shard)| shard.primary == node))
 }
 
-fn migrating(call: &mut Call<'_>, node: NodeId, slot: Slot) -> Outcome {
-    match (named(call.args, 4), owns(call, node, slot)?) {
+fn migrating(call: &mut Call<'_>, node: NodeId, slot: Slot) -> CommandResult {
+    match (parse_node_id(call.args, 4), owns(call, node, slot)?) {
         (Some(to), _) => propose(call, Change::MarkMigrating { node, slot, to }),
-        (None, true) => Err(stranger(call)),
-        (None, false) => Err(Fault::text(format!(
+        (None, true) => Err(unknown_peer(call)),
+        (None, false) => Err(CommandError::text(format!(
             "ERR I'm not the owner of hash slot {slot}"
         ))),
     }
 }
 
-fn importing(call: &mut Call<'_>, node: NodeId, slot: Slot) -> Outcome {
-    match (named(call.args, 4), owns(call, node, slot)?) {
+fn importing(call: &mut Call<'_>, node: NodeId, slot: Slot) -> CommandResult {
+    match (parse_node_id(call.args, 4), owns(call, node, slot)?) {
         (Some(from), _) => propose(call, Change::MarkImporting { node, slot, from }),
-        (None, false) => Err(stranger(call)),
-        (None, true) => Err(Fault::text(format!(
+        (None, false) => Err(unknown_peer(call)),
+        (None, true) => Err(CommandError::text(format!(
             "ERR I'm already the owner of hash slot {slot}"
         ))),
     }
 }
 
 /// Handles SETSLOT NODE. The check for remaining keys is made here, because only this node knows about them.
-fn give(call: &mut Call<'_>, by: NodeId, slot: Slot) -> Outcome {
-    let to = named(call.args, 4).ok_or_else(|| unknown(call.args, 4))?;
-    let is_leader = topology(call)?.leads(to);
+fn assign(call: &mut Call<'_>, by: NodeId, slot: Slot) -> CommandResult {
+    let to = parse_node_id(call.args, 4).ok_or_else(|| unknown_node(call.args, 4))?;
+    let is_primary = topology(call)?.is_primary(to);
     let has_keys = call.dbs[0].count_in_slot(slot.into()) > 0;
-    if is_leader && to != by && has_keys && owns(call, by, slot)? {
-        return Err(Fault::text(format!(
+    if is_primary && to != by && has_keys && owns(call, by, slot)? {
+        return Err(CommandError::text(format!(
             "ERR Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
         )));
     }
     let emptied = match call.params.cluster_allow_replica_migration {
-        true => EmptyShardPolicy::Follows,
-        false => EmptyShardPolicy::Stays,
+        true => EmptyShardPolicy::Replicate,
+        false => EmptyShardPolicy::Keep,
     };
-    let change = Change::GiveSlots {
+    let change = Change::AssignSlots {
         by,
         slots: SlotSet::from_iter([slot]),
         to,

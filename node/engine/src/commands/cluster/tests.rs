@@ -1,25 +1,33 @@
 //! Tests of CLUSTER commands against a fixed topology: three shards, the first of which has a replica.
 
-use almandine_cluster::machine::Order;
+use almandine_cluster::machine::Proposal;
 use almandine_cluster::topology::Change;
 
 use crate::cluster::change::ClusterChange;
 use crate::cluster::testing::{cluster_view, name};
-use crate::commands::testing::Bench;
+use crate::commands::testing::Fixture;
 
 /// Returns the pending cluster changes in `Debug` form.
-fn wanted(bench: &Bench) -> Vec<String> {
-    let told = |wanted: &ClusterChange| match wanted {
-        ClusterChange::Orders(orders) => orders.iter().map(|order| format!("{order:?}")).collect(),
+fn pending_changes(fixture: &Fixture) -> Vec<String> {
+    let describe = |pending_changes: &ClusterChange| match pending_changes {
+        ClusterChange::Proposals(proposals) => proposals
+            .iter()
+            .map(|proposal| format!("{proposal:?}"))
+            .collect(),
         other => vec![format!("{other:?}")],
     };
-    bench.cluster.wanted().iter().flat_map(told).collect()
+    fixture
+        .cluster
+        .pending_changes()
+        .iter()
+        .flat_map(describe)
+        .collect()
 }
 
 #[track_caller]
-fn expect(bench: &mut Bench, conversation: &[(&str, &str)]) {
-    for (line, reply) in conversation {
-        assert_eq!(bench.run(line), format!("{reply}\r\n"), "{line}");
+fn expect(fixture: &mut Fixture, transcript: &[(&str, &str)]) {
+    for (line, reply) in transcript {
+        assert_eq!(fixture.run(line), format!("{reply}\r\n"), "{line}");
     }
 }
 
@@ -174,10 +182,10 @@ const REFUSED: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn errors_are_those_of_redis_and_want_nothing() {
-    let mut bench = Bench::in_cluster(cluster_view(1));
+fn errors_match_redis_and_propose_nothing() {
+    let mut fixture = Fixture::in_cluster(cluster_view(1));
     let (me, other, replica) = (name(1), name(2), name(4));
-    expect(&mut bench, REFUSED);
+    expect(&mut fixture, REFUSED);
     for (line, reply) in [
         (
             format!("CLUSTER REPLICATE {me}"),
@@ -208,14 +216,14 @@ fn errors_are_those_of_redis_and_want_nothing() {
             "-ERR Target node is not a master",
         ),
     ] {
-        assert_eq!(bench.run(&line), format!("{reply}\r\n"), "{line}");
+        assert_eq!(fixture.run(&line), format!("{reply}\r\n"), "{line}");
     }
-    assert_eq!(wanted(&bench), [""; 0]);
+    assert_eq!(pending_changes(&fixture), [""; 0]);
 }
 
 #[test]
-fn without_a_cluster_nothing_of_it_is_there() {
-    let mut bench = Bench::new();
+fn rejected_outside_cluster_mode() {
+    let mut fixture = Fixture::new();
     let disabled = "-ERR This instance has cluster support disabled";
     for line in [
         "CLUSTER HELP",
@@ -229,18 +237,18 @@ fn without_a_cluster_nothing_of_it_is_there() {
         "READWRITE",
         "ASKING",
     ] {
-        expect(&mut bench, &[(line, disabled)]);
+        expect(&mut fixture, &[(line, disabled)]);
     }
 }
 
 #[test]
-fn files_in_quarantine_are_named_by_no_path() {
-    let mut bench = Bench::in_cluster(cluster_view(1));
+fn quarantine_rejects_paths() {
+    let mut fixture = Fixture::in_cluster(cluster_view(1));
     let syntax =
         "-ERR unknown subcommand or wrong number of arguments for 'QUARANTINE'. Try CLUSTER HELP.";
     let none = |name: &str| format!("-ERR No such file in quarantine: {name}");
     expect(
-        &mut bench,
+        &mut fixture,
         &[
             ("CLUSTER QUARANTINE LIST", "*0"),
             ("CLUSTER QUARANTINE LIST x", syntax),
@@ -261,11 +269,11 @@ fn files_in_quarantine_are_named_by_no_path() {
 }
 
 #[test]
-fn what_a_command_wants_goes_to_the_log_and_shows_in_the_draft() {
-    let mut bench = Bench::in_cluster(cluster_view(1));
+fn proposals_are_batched_and_visible_before_commit() {
+    let mut fixture = Fixture::in_cluster(cluster_view(1));
     let other = name(2);
     expect(
-        &mut bench,
+        &mut fixture,
         &[
             ("CLUSTER DELSLOTS 0 1", "+OK"),
             ("CLUSTER ADDSLOTS 1", "+OK"),
@@ -275,16 +283,16 @@ fn what_a_command_wants_goes_to_the_log_and_shows_in_the_draft() {
         ],
     );
     let line = format!("CLUSTER SETSLOT 1 MIGRATING {other}");
-    expect(&mut bench, &[(&line, "+OK")]);
-    let nodes = bench.run("CLUSTER NODES");
+    expect(&mut fixture, &[(&line, "+OK")]);
+    let nodes = fixture.run("CLUSTER NODES");
     let own = nodes.lines().find(|line| line.contains("myself"));
     assert!(
         own.is_some_and(|own| own.ends_with(&format!(" 1-5460 [1->-{other}]"))),
         "{nodes}"
     );
-    let wants = wanted(&bench);
-    let kinds = wants.iter().map(|order| {
-        let change = order.trim_start_matches("Change(");
+    let pending = pending_changes(&fixture);
+    let kinds = pending.iter().map(|proposal| {
+        let change = proposal.trim_start_matches("Change(");
         change.split([' ', '{']).next().unwrap_or_default()
     });
     let kinds: Vec<_> = kinds.collect();
@@ -299,17 +307,17 @@ fn what_a_command_wants_goes_to_the_log_and_shows_in_the_draft() {
         ]
     );
     assert_eq!(
-        bench.cluster.wanted().len(),
+        fixture.cluster.pending_changes().len(),
         1,
-        "orders in a row are one request"
+        "consecutive proposals should be batched into one request"
     );
 }
 
 #[test]
-fn what_no_draft_can_show_is_a_request_of_its_own() {
-    let mut bench = Bench::in_cluster(cluster_view(1));
+fn meet_and_saveconfig_are_separate_requests() {
+    let mut fixture = Fixture::in_cluster(cluster_view(1));
     expect(
-        &mut bench,
+        &mut fixture,
         &[
             ("CLUSTER MEET 127.0.0.1 7000", "+OK"),
             ("CLUSTER MEET ::1 7000 7001", "+OK"),
@@ -317,7 +325,7 @@ fn what_no_draft_can_show_is_a_request_of_its_own() {
         ],
     );
     assert_eq!(
-        wanted(&bench),
+        pending_changes(&fixture),
         [
             "Meet { ip: 127.0.0.1, bus_port: 17000 }",
             "Meet { ip: ::1, bus_port: 7001 }",
@@ -327,15 +335,15 @@ fn what_no_draft_can_show_is_a_request_of_its_own() {
 }
 
 #[test]
-fn a_node_with_keys_keeps_its_place() {
-    let mut bench = Bench::in_cluster(cluster_view(1));
+fn node_with_keys_cannot_release_slots_or_reset() {
+    let mut fixture = Fixture::in_cluster(cluster_view(1));
     let other = name(2);
     // Slot 5061.
-    bench.run("SET bar v");
+    fixture.run("SET bar v");
     let line = format!("CLUSTER SETSLOT 5061 NODE {other}");
     let text = "-ERR Can't assign hashslot 5061 to a different node while I still hold keys for this hash slot.";
     expect(
-        &mut bench,
+        &mut fixture,
         &[
             (&line, text),
             (
@@ -354,22 +362,25 @@ fn a_node_with_keys_keeps_its_place() {
             ),
         ],
     );
-    assert_eq!(wanted(&bench), [""; 0]);
-    bench.run("DEL bar");
-    expect(&mut bench, &[(&line, "+OK"), ("CLUSTER FLUSHSLOTS", "+OK")]);
-    let changes = bench.cluster.wanted();
+    assert_eq!(pending_changes(&fixture), [""; 0]);
+    fixture.run("DEL bar");
+    expect(
+        &mut fixture,
+        &[(&line, "+OK"), ("CLUSTER FLUSHSLOTS", "+OK")],
+    );
+    let changes = fixture.cluster.pending_changes();
     assert!(
-        matches!(changes, [ClusterChange::Orders(orders)] if matches!(
-            orders[..],
-            [Order::Change(Change::GiveSlots { .. }), Order::Change(Change::FlushSlots { .. })]
+        matches!(changes, [ClusterChange::Proposals(proposals)] if matches!(
+            proposals[..],
+            [Proposal::Change(Change::AssignSlots { .. }), Proposal::Change(Change::FlushSlots { .. })]
         )),
         "{changes:?}"
     );
 }
 
 #[test]
-fn sort_looks_at_no_key_of_another_slot() {
-    let mut bench = Bench::in_cluster(cluster_view(1));
+fn sort_rejects_cross_slot_patterns() {
+    let mut fixture = Fixture::in_cluster(cluster_view(1));
     let denied = |option: &str| {
         format!(
             "-ERR {option} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."
@@ -377,7 +388,7 @@ fn sort_looks_at_no_key_of_another_slot() {
     };
     let (by, get) = (denied("BY"), denied("GET"));
     expect(
-        &mut bench,
+        &mut fixture,
         &[
             ("RPUSH l 2 1", ":2"),
             ("SORT l BY w_*", &by),
@@ -395,11 +406,11 @@ fn sort_looks_at_no_key_of_another_slot() {
 }
 
 #[test]
-fn a_node_shows_its_cluster() {
-    let mut bench = Bench::in_cluster(cluster_view(1));
+fn reports_topology() {
+    let mut fixture = Fixture::in_cluster(cluster_view(1));
     let (me, other, replica) = (name(1), name(2), name(4));
     expect(
-        &mut bench,
+        &mut fixture,
         &[
             ("CLUSTER MYID", &format!("$40\r\n{me}")),
             ("CLUSTER KEYSLOT foo{bar}x", ":5061"),
@@ -412,60 +423,64 @@ fn a_node_shows_its_cluster() {
             ),
         ],
     );
-    let slots = bench.run("CLUSTER SLOTS");
+    let slots = fixture.run("CLUSTER SLOTS");
     assert!(
         slots.starts_with("*3\r\n*3\r\n:0\r\n:5460\r\n*4\r\n"),
         "{slots}"
     );
-    let replicas = bench.run(&format!("CLUSTER REPLICAS {me}"));
+    let replicas = fixture.run(&format!("CLUSTER REPLICAS {me}"));
     assert!(replicas.starts_with("*1\r\n"), "{replicas}");
     assert!(replicas.contains(&format!("{replica} ")), "{replicas}");
-    let info = bench.run("CLUSTER INFO");
+    let info = fixture.run("CLUSTER INFO");
     assert!(
         info.contains("cluster_state:ok\r\ncluster_slots_assigned:16383\r\n"),
         "{info}"
     );
-    let voters = bench.run("CLUSTER VOTERS");
+    let voters = fixture.run("CLUSTER VOTERS");
     assert!(
         voters.contains(&format!(
             "$6\r\nleader\r\n$40\r\n{me}\r\n$6\r\nvoters\r\n*3\r\n"
         )),
         "{voters}"
     );
-    let shards = bench.run("CLUSTER SHARDS");
+    let shards = fixture.run("CLUSTER SHARDS");
     assert!(
         shards.starts_with("*3\r\n*4\r\n$5\r\nslots\r\n"),
         "{shards}"
     );
     assert!(
-        bench
+        fixture
             .run("HELLO")
             .contains("$4\r\nmode\r\n$7\r\ncluster\r\n")
     );
-    assert!(bench.run("INFO server").contains("redis_mode:cluster\r\n"));
-    let help = bench.run("CLUSTER HELP");
+    assert!(
+        fixture
+            .run("INFO server")
+            .contains("redis_mode:cluster\r\n")
+    );
+    let help = fixture.run("CLUSTER HELP");
     assert!(help.starts_with("*66\r\n+CLUSTER <subcommand>"), "{help}");
 }
 
 #[test]
-fn what_a_connection_says_of_itself_is_kept_until_it_is_reset() {
-    let mut bench = Bench::in_cluster(cluster_view(4));
-    expect(&mut bench, &[("READONLY", "+OK"), ("ASKING", "+OK")]);
-    assert!(bench.session.is_readonly && bench.session.is_asking);
-    assert!(bench.run("CLIENT INFO").contains(" flags=r "));
-    expect(&mut bench, &[("READWRITE", "+OK")]);
-    assert!(!bench.session.is_readonly);
-    expect(&mut bench, &[("READONLY", "+OK"), ("RESET", "+RESET")]);
-    assert!(!bench.session.is_readonly && !bench.session.is_asking);
+fn routing_flags_persist_until_reset() {
+    let mut fixture = Fixture::in_cluster(cluster_view(4));
+    expect(&mut fixture, &[("READONLY", "+OK"), ("ASKING", "+OK")]);
+    assert!(fixture.session.is_readonly && fixture.session.is_asking);
+    assert!(fixture.run("CLIENT INFO").contains(" flags=r "));
+    expect(&mut fixture, &[("READWRITE", "+OK")]);
+    assert!(!fixture.session.is_readonly);
+    expect(&mut fixture, &[("READONLY", "+OK"), ("RESET", "+RESET")]);
+    assert!(!fixture.session.is_readonly && !fixture.session.is_asking);
 }
 
 #[test]
-fn a_replica_may_leave_and_give_no_slots_away() {
-    let mut bench = Bench::in_cluster(cluster_view(4));
-    bench.run("SET bar v");
+fn replica_can_reset_but_not_setslot() {
+    let mut fixture = Fixture::in_cluster(cluster_view(4));
+    fixture.run("SET bar v");
     let primary = name(1);
     expect(
-        &mut bench,
+        &mut fixture,
         &[
             (
                 "CLUSTER SETSLOT 1 STABLE",
@@ -479,7 +494,7 @@ fn a_replica_may_leave_and_give_no_slots_away() {
             ("CLUSTER RESET HARD", "+OK"),
         ],
     );
-    let wants = wanted(&bench);
-    assert_eq!(wants.len(), 2, "{wants:?}");
-    assert_eq!(wants[1], "Reset { is_hard: true, gives_keys_up: true }");
+    let pending = pending_changes(&fixture);
+    assert_eq!(pending.len(), 2, "{pending:?}");
+    assert_eq!(pending[1], "Reset { is_hard: true, gives_keys_up: true }");
 }

@@ -1,30 +1,30 @@
 //! CLUSTER subcommands that count and list the keys in slots.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_cluster::slot::Slot;
-use almandine_cluster::view::{Metric, Order, SlotUsage};
+use almandine_cluster::view::{Metric, SlotUsage, SortOrder};
 
 use super::show::{with_view, write};
 use super::{myself, slot};
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, CommandResult};
 
-fn known_slot(number: i64) -> Option<Slot> {
+fn valid_slot(number: i64) -> Option<Slot> {
     Slot::try_from(u16::try_from(number).ok()?).ok()
 }
 
-pub(super) fn countkeysinslot(call: &mut Call<'_>) -> Outcome {
+pub(super) fn countkeysinslot(call: &mut Call<'_>) -> CommandResult {
     myself(call)?;
-    let slot = known_slot(call.args.integer(2)?).ok_or(Fault::new("ERR Invalid slot"))?;
+    let slot = valid_slot(call.args.integer(2)?).ok_or(CommandError::new("ERR Invalid slot"))?;
     call.reply.length(call.dbs[0].count_in_slot(slot.into()));
     Ok(())
 }
 
-pub(super) fn getkeysinslot(call: &mut Call<'_>) -> Outcome {
+pub(super) fn getkeysinslot(call: &mut Call<'_>) -> CommandResult {
     myself(call)?;
     let (number, count) = (call.args.integer(2)?, call.args.integer(3)?);
-    let slot = known_slot(number).filter(|_| count >= 0);
-    let slot = slot.ok_or(Fault::new("ERR Invalid slot or number of keys"))?;
+    let slot = valid_slot(number).filter(|_| count >= 0);
+    let slot = slot.ok_or(CommandError::new("ERR Invalid slot or number of keys"))?;
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     let keys = call.dbs[0].keys_in_slot(slot.into(), count);
     call.reply.array(keys.len());
@@ -34,7 +34,7 @@ pub(super) fn getkeysinslot(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn slot_stats(call: &mut Call<'_>) -> Outcome {
+pub(super) fn slot_stats(call: &mut Call<'_>) -> CommandResult {
     myself(call)?;
     let args = call.args;
     let usage = |slot: Slot| SlotUsage {
@@ -44,7 +44,7 @@ pub(super) fn slot_stats(call: &mut Call<'_>) -> Outcome {
     let tree = if args.len() == 5 && args.is(2, "slotsrange") {
         let (from, to) = (slot(args, 3)?, slot(args, 4)?);
         if from > to {
-            return Err(Fault::text(format!(
+            return Err(CommandError::text(format!(
                 "ERR Start slot number {from} is greater than end slot number {to}"
             )));
         }
@@ -53,7 +53,9 @@ pub(super) fn slot_stats(call: &mut Call<'_>) -> Outcome {
         })?
     } else if args.is(2, "orderby") {
         let by = Metric::ALWAYS.into_iter().find(|by| args.is(3, by.name()));
-        let by = by.ok_or(Fault::new("ERR Unrecognized sort metric for ORDERBY."))?;
+        let by = by.ok_or(CommandError::new(
+            "ERR Unrecognized sort metric for ORDERBY.",
+        ))?;
         let (order, limit) = ordering(call)?;
         with_view(call, |view, _| {
             view.slots_by(by, order, limit, &Metric::ALWAYS, usage)
@@ -66,34 +68,34 @@ pub(super) fn slot_stats(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Parses `[LIMIT limit] [ASC|DESC]`; each may appear once.
-fn ordering(call: &Call<'_>) -> Result<(Order, usize), Fault> {
-    const MOST: i64 = almandine_cluster::slot::SLOTS as i64;
+fn ordering(call: &Call<'_>) -> Result<(SortOrder, usize), CommandError> {
+    const LIMIT_MAX: i64 = almandine_cluster::slot::SLOTS as i64;
     let args = call.args;
     let (mut order, mut limit, mut i) = (None, None, 4);
     while i < args.len() {
-        let is_again = if args.is(i, "limit") && i + 1 < args.len() {
+        let is_duplicate = if args.is(i, "limit") && i + 1 < args.len() {
             let number = args.integer(i + 1).ok();
-            let number = number.filter(|number| (1..=MOST).contains(number));
-            let number = number.ok_or(Fault::new(
+            let number = number.filter(|number| (1..=LIMIT_MAX).contains(number));
+            let number = number.ok_or(CommandError::new(
                 "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).",
             ))?;
             i += 1;
             limit.replace(number as usize).is_some()
         } else if args.is(i, "asc") {
-            order.replace(Order::Ascending).is_some()
+            order.replace(SortOrder::Ascending).is_some()
         } else if args.is(i, "desc") {
-            order.replace(Order::Descending).is_some()
+            order.replace(SortOrder::Descending).is_some()
         } else {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         };
-        if is_again {
+        if is_duplicate {
             let text = "ERR Multiple filters of the same type are disallowed.";
-            return Err(Fault::new(text));
+            return Err(CommandError::new(text));
         }
         i += 1;
     }
     Ok((
-        order.unwrap_or(Order::Descending),
-        limit.unwrap_or(MOST as usize),
+        order.unwrap_or(SortOrder::Descending),
+        limit.unwrap_or(LIMIT_MAX as usize),
     ))
 }

@@ -1,33 +1,33 @@
 //! BLESS: protects keys from eviction, as in Redis 8.12.
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Acl, Fault, Flags, Group, KeyFlags, KeySpec};
+use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec};
 
 use crate::commands::scan::{self, Options};
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 
 /// Default COUNT of BLESS SCAN.
-const COUNT: usize = 1024;
+const DEFAULT_COUNT: usize = 1024;
 /// The only supported flag.
 const FLAG: &str = "no-evict";
 
-fn set(call: &mut Call<'_>) -> Outcome {
-    keep(call, true, "bless")
+fn set(call: &mut Call<'_>) -> CommandResult {
+    set_no_evict(call, true, "bless")
 }
 
-fn clear(call: &mut Call<'_>) -> Outcome {
-    keep(call, false, "unbless")
+fn clear(call: &mut Call<'_>) -> CommandResult {
+    set_no_evict(call, false, "unbless")
 }
 
-fn keep(call: &mut Call<'_>, is_kept: bool, event: &'static str) -> Outcome {
+fn set_no_evict(call: &mut Call<'_>, no_evict: bool, event: &'static str) -> CommandResult {
     if !call.args.is(3, FLAG) {
-        return Err(Fault::SYNTAX);
+        return Err(CommandError::SYNTAX);
     }
     let (key, db) = (call.args.at(2), &mut call.dbs[call.db]);
     if !db.contains(key) {
-        return Err(Fault::NO_SUCH_KEY);
+        return Err(CommandError::NO_SUCH_KEY);
     }
-    let has_changed = db.set_kept(key, is_kept);
+    let has_changed = db.set_no_evict(key, no_evict);
     if has_changed {
         call.changes.modified(call.db, key, Class::GENERIC, event);
     }
@@ -35,9 +35,9 @@ fn keep(call: &mut Call<'_>, is_kept: bool, event: &'static str) -> Outcome {
     Ok(())
 }
 
-fn get(call: &mut Call<'_>) -> Outcome {
-    let is_kept = call.dbs[call.db].is_kept(call.args.at(2));
-    if is_kept.ok_or(Fault::NO_SUCH_KEY)? {
+fn get(call: &mut Call<'_>) -> CommandResult {
+    let no_evict = call.dbs[call.db].is_no_evict(call.args.at(2));
+    if no_evict.ok_or(CommandError::NO_SUCH_KEY)? {
         call.reply.array(1);
         call.reply.bulk(FLAG.as_bytes());
     } else {
@@ -46,31 +46,33 @@ fn get(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn scan(call: &mut Call<'_>) -> Outcome {
+fn scan(call: &mut Call<'_>) -> CommandResult {
     let cursor = scan::cursor(call.args.at(2))?;
     if !call.args.is(3, FLAG) {
-        return Err(Fault::SYNTAX);
+        return Err(CommandError::SYNTAX);
     }
     let count = match call.args.len() {
-        4 => COUNT,
+        4 => DEFAULT_COUNT,
         6 if call.args.is(4, "count") => {
             let count = usize::try_from(call.args.integer(5)?).ok();
-            count.filter(|count| *count > 0).ok_or(Fault::SYNTAX)?
+            count
+                .filter(|count| *count > 0)
+                .ok_or(CommandError::SYNTAX)?
         }
-        _ => return Err(Fault::SYNTAX),
+        _ => return Err(CommandError::SYNTAX),
     };
     let db = &call.dbs[call.db];
-    if db.kept() == 0 {
-        scan::no_page(&mut call.reply);
+    if db.no_evict_count() == 0 {
+        scan::empty_page(&mut call.reply);
         return Ok(());
     }
-    Options::by(count).page(&mut call.reply, cursor, |cursor, page| {
-        db.scan_kept(cursor, &mut |key| page.member(key))
+    Options::with_count(count).page(&mut call.reply, cursor, |cursor, page| {
+        db.scan_no_evict(cursor, &mut |key| page.member(key))
     });
     Ok(())
 }
 
-const PART: Command = Command {
+const DEFAULTS: Command = Command {
     group: Group::Generic,
     since: "8.12.0",
     complexity: "O(1)",
@@ -80,7 +82,7 @@ const PART: Command = Command {
 pub(super) const BLESS: Command = Command {
     name: "bless",
     arity: -2,
-    summary: "Keeps keys from being evicted.",
+    summary: "Groups the subcommands that protect keys from eviction.",
     complexity: "Depends on the subcommand.",
     run: Run::Container(&[
         Command {
@@ -89,10 +91,10 @@ pub(super) const BLESS: Command = Command {
             flags: Flags::FAST.union(Flags::WRITE),
             acl: Acl::DANGEROUS,
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::UPDATE))],
-            summary: "Lets a key be evicted again.",
+            summary: "Removes a key's protection from eviction.",
             args: "key:key NO-EVICT",
             run: Run::Shard(clear),
-            ..PART
+            ..DEFAULTS
         },
         Command {
             name: "bless|get",
@@ -100,21 +102,21 @@ pub(super) const BLESS: Command = Command {
             flags: Flags::FAST,
             acl: Acl::KEYSPACE,
             keys: &[KeySpec::key(2, KeyFlags::RO)],
-            summary: "Says whether a key is kept from being evicted.",
+            summary: "Returns whether a key is protected from eviction.",
             args: "key:key",
             run: Run::Shard(get),
-            ..PART
+            ..DEFAULTS
         },
         Command {
             name: "bless|scan",
             arity: -4,
             acl: Acl::KEYSPACE,
-            summary: "Walks over the keys that are kept from being evicted.",
+            summary: "Iterates over the keys that are protected from eviction.",
             complexity: "O(1) for every call",
             args: "cursor:integer NO-EVICT [COUNT count:integer]",
             tips: &["request_policy:special", "response_policy:special"],
             run: Run::Shard(scan),
-            ..PART
+            ..DEFAULTS
         },
         Command {
             name: "bless|set",
@@ -122,11 +124,11 @@ pub(super) const BLESS: Command = Command {
             flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
             acl: Acl::DANGEROUS,
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::UPDATE))],
-            summary: "Keeps a key from being evicted.",
+            summary: "Protects a key from eviction.",
             args: "key:key NO-EVICT",
             run: Run::Shard(set),
-            ..PART
+            ..DEFAULTS
         },
     ]),
-    ..PART
+    ..DEFAULTS
 };

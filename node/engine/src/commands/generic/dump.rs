@@ -1,27 +1,34 @@
 //! DUMP and RESTORE, which serialize values for transfer between servers.
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Note};
 use almandine_storage::rdb::{self, Verify};
 use almandine_storage::{Usage, Value};
 
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 
-const BUSY: Fault = Fault::new("BUSYKEY Target key name already exists.");
-const NEGATIVE_TTL: Fault = Fault::new("ERR Invalid TTL value, must be >= 0");
-const NEGATIVE_IDLE: Fault = Fault::new("ERR Invalid IDLETIME value, must be >= 0");
-const NO_FREQUENCY: Fault = Fault::new("ERR Invalid FREQ value, must be >= 0 and <= 255");
-const BAD_FOOTER: Fault = Fault::new("ERR DUMP payload version or checksum are wrong");
-const BAD_VALUE: Fault = Fault::new("ERR Bad data format");
+const BUSY: CommandError = CommandError::new("BUSYKEY Target key name already exists.");
+const NEGATIVE_TTL: CommandError = CommandError::new("ERR Invalid TTL value, must be >= 0");
+const NEGATIVE_IDLE: CommandError = CommandError::new("ERR Invalid IDLETIME value, must be >= 0");
+const BAD_FREQUENCY: CommandError =
+    CommandError::new("ERR Invalid FREQ value, must be >= 0 and <= 255");
+const BAD_FOOTER: CommandError =
+    CommandError::new("ERR DUMP payload version or checksum are wrong");
+const BAD_VALUE: CommandError = CommandError::new("ERR Bad data format");
 
-pub(super) fn dump(call: &mut Call<'_>) -> Outcome {
+pub(super) fn dump(call: &mut Call<'_>) -> CommandResult {
     let compression = call.params.rdb_compression();
     let Some(value) = call.dbs[call.db].get(call.args.at(1)) else {
         call.reply.null();
         return Ok(());
     };
     let mut payload = Vec::new();
-    rdb::dump_for(call.params.rdb_readers(), value, compression, &mut payload);
+    rdb::dump_for(
+        call.params.rdb_target_family(),
+        value,
+        compression,
+        &mut payload,
+    );
     call.reply.bulk(&payload);
     Ok(())
 }
@@ -35,7 +42,7 @@ struct Options {
 }
 
 impl Options {
-    fn parse(args: Args<'_>) -> Result<Self, Fault> {
+    fn parse(args: Args<'_>) -> Result<Self, CommandError> {
         let (mut options, mut i) = (Options::default(), 4);
         while i < args.len() {
             let has_value = i + 1 < args.len();
@@ -52,10 +59,10 @@ impl Options {
                 i += 1;
             } else if args.is(i, "freq") && has_value && !matches!(options.usage, Usage::Idle(_)) {
                 let counter = u8::try_from(args.integer(i + 1)?);
-                options.usage = Usage::Frequency(counter.map_err(|_| NO_FREQUENCY)?);
+                options.usage = Usage::Frequency(counter.map_err(|_| BAD_FREQUENCY)?);
                 i += 1;
             } else {
-                return Err(Fault::SYNTAX);
+                return Err(CommandError::SYNTAX);
             }
             i += 1;
         }
@@ -63,10 +70,10 @@ impl Options {
     }
 }
 
-pub(super) fn restore(call: &mut Call<'_>) -> Outcome {
+pub(super) fn restore(call: &mut Call<'_>) -> CommandResult {
     let (key, options) = (call.args.at(1), Options::parse(call.args)?);
-    let was_there = call.dbs[call.db].contains(key);
-    if was_there && !options.replaces {
+    let existed = call.dbs[call.db].contains(key);
+    if existed && !options.replaces {
         return Err(BUSY);
     }
     let ttl = call.args.integer(2)?;
@@ -75,7 +82,7 @@ pub(super) fn restore(call: &mut Call<'_>) -> Outcome {
     }
     let payload = call.args.at(3);
     let value = rdb::restore(payload, call.thresholds, call.rng, Verify::Yes);
-    let value = value.map_err(|error| refusal(error, key))?;
+    let value = value.map_err(|error| restore_error(error, key))?;
     let expire_at = match (ttl, options.is_absolute) {
         (0, _) => None,
         (at, true) => Some(at),
@@ -84,7 +91,7 @@ pub(super) fn restore(call: &mut Call<'_>) -> Outcome {
     };
     match expire_at {
         Some(at) if at <= call.now_ms => {
-            if was_there {
+            if existed {
                 call.dbs[call.db].delete(key);
                 call.changes.modified(call.db, key, Class::GENERIC, "del");
                 call.changes.journal(&[b"DEL", key]);
@@ -97,12 +104,14 @@ pub(super) fn restore(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Maps a decoding error to Redis's error text, adding detail for value types that Almandine does not support.
-fn refusal(error: rdb::DumpError, key: &[u8]) -> Fault {
+fn restore_error(error: rdb::DumpError, key: &[u8]) -> CommandError {
     match error {
         rdb::DumpError::Footer(_) => BAD_FOOTER,
-        rdb::DumpError::Value(mut error) if matches!(error.flaw, rdb::Flaw::Foreign(_)) => {
+        rdb::DumpError::Value(mut error)
+            if matches!(error.cause, rdb::DecodeError::Unsupported(_)) =>
+        {
             error.key = Some(key.to_vec());
-            Fault::text(format!("ERR Bad data format: {}", error.what()))
+            CommandError::text(format!("ERR Bad data format: {}", error.description()))
         }
         rdb::DumpError::Value(_) => BAD_VALUE,
     }
@@ -113,34 +122,39 @@ fn put(call: &mut Call<'_>, value: Value, expire_at: Option<i64>, options: Optio
     let compression = call.params.rdb_compression();
     let db = &mut call.dbs[call.db];
     // Delete the old key so that its LRU/LFU data is discarded too.
-    let is_kept = db.is_kept(key) == Some(true);
+    let no_evict = db.is_no_evict(key) == Some(true);
     let (old, new) = (call.changes.kind_before(db, key), value.kind());
     db.delete(key);
     db.insert(key, value, expire_at);
-    db.set_kept(key, is_kept);
+    db.set_no_evict(key, no_evict);
     db.set_usage(key, options.usage);
     call.changes
         .modified(call.db, key, Class::GENERIC, "restore");
     call.changes.overwritten(call.db, key, old, new);
-    let counts_from_now = expire_at.is_some() && !options.is_absolute;
+    let is_relative = expire_at.is_some() && !options.is_absolute;
     let is_portable = rdb::payload_version(payload).is_some_and(|version| version <= rdb::VERSION);
-    if !counts_from_now && is_portable {
+    if !is_relative && is_portable {
         return;
     }
     // Replicas and AOF readers may be older than the payload's producer, and their clocks differ. Propagate a portable
     // payload and an absolute time.
-    let mut own = Vec::new();
+    let mut reencoded = Vec::new();
     if !is_portable && let Some(value) = db.view(key) {
-        rdb::dump_for(call.params.rdb_readers(), value, compression, &mut own);
+        rdb::dump_for(
+            call.params.rdb_target_family(),
+            value,
+            compression,
+            &mut reencoded,
+        );
     }
     let mut digits = itoa::Buffer::new();
     let at = digits.format(expire_at.unwrap_or(0)).as_bytes();
     let mut command: Vec<&[u8]> = call.args.from(0).collect();
     command[2] = at;
     if !is_portable {
-        command[3] = &own;
+        command[3] = &reencoded;
     }
-    if counts_from_now {
+    if is_relative {
         command.push(b"ABSTTL");
     }
     call.changes.journal(&command);
@@ -154,7 +168,7 @@ pub(super) const RESTORE: Command = Command {
     keys: &[KeySpec::key(1, KeyFlags::OW.union(KeyFlags::UPDATE))],
     group: Group::Generic,
     since: "2.6.0",
-    summary: "Makes a key from what DUMP has serialized.",
+    summary: "Creates a key from a DUMP payload.",
     complexity: "O(N) where N is the size of the value; O(N*log(N)) for sorted sets",
     args: "key:key ttl:integer serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds:integer] [FREQ frequency:integer]",
     notes: &[
@@ -173,34 +187,34 @@ pub(super) const RESTORE_ASKING: Command = Command {
     flags: RESTORE.flags.union(Flags::ASKING),
     group: Group::Server,
     since: "3.0.0",
-    summary: "As RESTORE, in a slot that is on its way here.",
+    summary: "Runs RESTORE in a slot that the node is importing.",
     ..RESTORE
 };
 
 #[cfg(test)]
 mod tests {
-    use crate::commands::testing::Bench;
+    use crate::commands::testing::Fixture;
 
     /// `10`, as Redis 7.0 and Redis 8.2 dump it.
     const TEN: &str = r#""\x00\xc0\n\n\x00n\x9fWE\x0e\xaec\xbb""#;
-    const TEN_OF_82: &str = r#""\x00\xc0\n\x0c\x00\xa5\xe9c\x85\xf4\x84\xfd\xf2""#;
-    const TOLD: &str = r"\x00\xc0\n\n\x00n\x9fWE\x0e\xaec\xbb";
+    const TEN_REDIS_82: &str = r#""\x00\xc0\n\x0c\x00\xa5\xe9c\x85\xf4\x84\xfd\xf2""#;
+    const PROPAGATED: &str = r"\x00\xc0\n\n\x00n\x9fWE\x0e\xaec\xbb";
 
     #[test]
-    fn the_journal_gets_absolute_times_and_payloads_that_everybody_reads() {
-        let mut bench = Bench::new();
-        let now_ms = bench.now_ms;
+    fn propagates_absolute_ttl_and_portable_payload() {
+        let mut fixture = Fixture::new();
+        let now_ms = fixture.now_ms;
         for (line, expected) in [
             (format!("RESTORE k 0 {TEN}"), "1 | restore k".to_owned()),
             (format!("RESTORE k 0 {TEN}"), "0 | ".to_owned()),
             (
-                format!("RESTORE k 0 {TEN_OF_82} REPLACE"),
-                format!("1 | restore k | RESTORE k 0 {TOLD} REPLACE"),
+                format!("RESTORE k 0 {TEN_REDIS_82} REPLACE"),
+                format!("1 | restore k | RESTORE k 0 {PROPAGATED} REPLACE"),
             ),
             (
-                format!("RESTORE k 500 {TEN_OF_82} REPLACE IDLETIME 7"),
+                format!("RESTORE k 500 {TEN_REDIS_82} REPLACE IDLETIME 7"),
                 format!(
-                    "1 | restore k | RESTORE k {} {TOLD} REPLACE IDLETIME 7 ABSTTL",
+                    "1 | restore k | RESTORE k {} {PROPAGATED} REPLACE IDLETIME 7 ABSTTL",
                     now_ms + 500
                 ),
             ),
@@ -209,9 +223,9 @@ mod tests {
                 "1 | restore k".to_owned(),
             ),
             (
-                format!("RESTORE k {} {TEN_OF_82} absttl replace", now_ms + 500),
+                format!("RESTORE k {} {TEN_REDIS_82} absttl replace", now_ms + 500),
                 format!(
-                    "1 | restore k | RESTORE k {} {TOLD} absttl replace",
+                    "1 | restore k | RESTORE k {} {PROPAGATED} absttl replace",
                     now_ms + 500
                 ),
             ),
@@ -225,31 +239,30 @@ mod tests {
             ),
             (format!("RESTORE k {} {TEN}", i64::MAX), "0 | ".to_owned()),
         ] {
-            assert_eq!(bench.told(&line), expected, "{line}");
+            assert_eq!(fixture.side_effects(&line), expected, "{line}");
         }
     }
 
     #[test]
-    fn usage_is_restored_where_the_policy_remembers_it() {
-        let mut bench = Bench::new();
-        bench.run(&format!("RESTORE k 0 {TEN} IDLETIME 1000"));
-        assert_eq!(bench.run("OBJECT IDLETIME k"), ":1000\r\n");
-        bench.run(&format!("RESTORE k 0 {TEN} REPLACE FREQ 9"));
-        assert_eq!(bench.run("OBJECT IDLETIME k"), ":0\r\n");
+    fn restores_usage_tracked_by_eviction_policy() {
+        let mut fixture = Fixture::new();
+        fixture.run(&format!("RESTORE k 0 {TEN} IDLETIME 1000"));
+        assert_eq!(fixture.run("OBJECT IDLETIME k"), ":1000\r\n");
+        fixture.run(&format!("RESTORE k 0 {TEN} REPLACE FREQ 9"));
+        assert_eq!(fixture.run("OBJECT IDLETIME k"), ":0\r\n");
     }
 
     /// Redis 8.10 propagates compact hashes without a checksum.
     #[test]
-    fn payloads_without_a_checksum_are_taken_and_values_without_a_place_are_named() {
-        let mut bench = Bench::new();
+    fn accepts_zero_checksum_and_reports_unsupported_types() {
+        let mut fixture = Fixture::new();
         let zeros = r"\x00".repeat(9);
-        let ten = bench.run(&format!(r#"RESTORE k 0 "\x00\xc0\n\n{zeros}""#));
+        let ten = fixture.run(&format!(r#"RESTORE k 0 "\x00\xc0\n\n{zeros}""#));
         assert_eq!(ten, "+OK\r\n");
-        assert_eq!(bench.run("GET k"), "$2\r\n10\r\n");
-        let foreign = bench.run(&format!(r#"RESTORE k 0 "\x21\x0f{zeros}" REPLACE"#));
-        let named =
-            "-ERR Bad data format: key \"k\" is a rate limiter, which Almandine does not have\r\n";
-        assert_eq!(foreign, named);
-        assert_eq!(bench.run("GET k"), "$2\r\n10\r\n");
+        assert_eq!(fixture.run("GET k"), "$2\r\n10\r\n");
+        let foreign = fixture.run(&format!(r#"RESTORE k 0 "\x21\x0f{zeros}" REPLACE"#));
+        let expected = "-ERR Bad data format: key \"k\" is a rate limiter, which Almandine does not support\r\n";
+        assert_eq!(foreign, expected);
+        assert_eq!(fixture.run("GET k"), "$2\r\n10\r\n");
     }
 }

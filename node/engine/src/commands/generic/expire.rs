@@ -1,10 +1,10 @@
 //! Commands that set, read and remove key TTLs.
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 
-use crate::commands::expiry::Form;
-use crate::commands::{Call, Outcome};
+use crate::commands::expiry::ExpiryUnit;
+use crate::commands::{Call, CommandResult};
 
 /// NX, XX, GT, LT.
 #[derive(Debug, Clone, Copy, Default)]
@@ -15,35 +15,35 @@ struct Conditions {
     if_earlier: bool,
 }
 
-pub(super) fn expire(call: &mut Call<'_>) -> Outcome {
-    set(call, Form::Seconds)
+pub(super) fn expire(call: &mut Call<'_>) -> CommandResult {
+    set(call, ExpiryUnit::Seconds)
 }
 
-pub(super) fn pexpire(call: &mut Call<'_>) -> Outcome {
-    set(call, Form::Millis)
+pub(super) fn pexpire(call: &mut Call<'_>) -> CommandResult {
+    set(call, ExpiryUnit::Millis)
 }
 
-pub(super) fn expireat(call: &mut Call<'_>) -> Outcome {
-    set(call, Form::UnixSeconds)
+pub(super) fn expireat(call: &mut Call<'_>) -> CommandResult {
+    set(call, ExpiryUnit::UnixSeconds)
 }
 
-pub(super) fn pexpireat(call: &mut Call<'_>) -> Outcome {
-    set(call, Form::UnixMillis)
+pub(super) fn pexpireat(call: &mut Call<'_>) -> CommandResult {
+    set(call, ExpiryUnit::UnixMillis)
 }
 
-fn set(call: &mut Call<'_>, form: Form) -> Outcome {
+fn set(call: &mut Call<'_>, unit: ExpiryUnit) -> CommandResult {
     let key = call.args.at(1);
     let conditions = Conditions::parse(call.args)?;
     let time = call.args.integer(2)?;
-    let at = form
+    let at = unit
         .unix_ms(time, call.now_ms)
-        .ok_or_else(|| Fault::invalid_expire(call.command.name))?;
+        .ok_or_else(|| CommandError::invalid_expire(call.command.name))?;
     let db = &mut call.dbs[call.db];
-    let is_wanted = db
-        .expire_at_to_change(key)
+    let applies = db
+        .expire_at_for_write(key)
         .is_some_and(|old| conditions.allow(old, at));
-    call.reply.integer(i64::from(is_wanted));
-    if !is_wanted {
+    call.reply.integer(i64::from(applies));
+    if !applies {
         return Ok(());
     }
     if at <= call.now_ms {
@@ -61,7 +61,7 @@ fn set(call: &mut Call<'_>, form: Form) -> Outcome {
 }
 
 impl Conditions {
-    fn parse(args: Args<'_>) -> Result<Self, Fault> {
+    fn parse(args: Args<'_>) -> Result<Self, CommandError> {
         let mut conditions = Conditions::default();
         for i in 3..args.len() {
             let flag = if args.is(i, "nx") {
@@ -73,19 +73,23 @@ impl Conditions {
             } else if args.is(i, "lt") {
                 &mut conditions.if_earlier
             } else {
-                return Err(Fault::quoting("ERR Unsupported option ", args.at(i), ""));
+                return Err(CommandError::quoting(
+                    "ERR Unsupported option ",
+                    args.at(i),
+                    "",
+                ));
             };
             *flag = true;
         }
         if conditions.if_none
             && (conditions.if_some || conditions.if_later || conditions.if_earlier)
         {
-            return Err(Fault::new(
+            return Err(CommandError::new(
                 "ERR NX and XX, GT or LT options at the same time are not compatible",
             ));
         }
         if conditions.if_later && conditions.if_earlier {
-            return Err(Fault::new(
+            return Err(CommandError::new(
                 "ERR GT and LT options at the same time are not compatible",
             ));
         }
@@ -104,10 +108,10 @@ impl Conditions {
     }
 }
 
-pub(super) fn persist(call: &mut Call<'_>) -> Outcome {
+pub(super) fn persist(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let db = &mut call.dbs[call.db];
-    let had_expiry = db.expire_at_to_change(key).flatten().is_some();
+    let had_expiry = db.expire_at_for_write(key).flatten().is_some();
     if had_expiry {
         db.set_expire_at(key, None);
         call.changes
@@ -117,30 +121,30 @@ pub(super) fn persist(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn ttl(call: &mut Call<'_>) -> Outcome {
+pub(super) fn ttl(call: &mut Call<'_>) -> CommandResult {
     let now_ms = call.now_ms;
-    answer(call, |at| (at - now_ms + 500) / 1000)
+    reply_expiry(call, |at| (at - now_ms + 500) / 1000)
 }
 
-pub(super) fn pttl(call: &mut Call<'_>) -> Outcome {
+pub(super) fn pttl(call: &mut Call<'_>) -> CommandResult {
     let now_ms = call.now_ms;
-    answer(call, |at| at - now_ms)
+    reply_expiry(call, |at| at - now_ms)
 }
 
-pub(super) fn expiretime(call: &mut Call<'_>) -> Outcome {
-    answer(call, |at| (at.saturating_add(500)) / 1000)
+pub(super) fn expiretime(call: &mut Call<'_>) -> CommandResult {
+    reply_expiry(call, |at| (at.saturating_add(500)) / 1000)
 }
 
-pub(super) fn pexpiretime(call: &mut Call<'_>) -> Outcome {
-    answer(call, |at| at)
+pub(super) fn pexpiretime(call: &mut Call<'_>) -> CommandResult {
+    reply_expiry(call, |at| at)
 }
 
 /// Replies with the converted expiry time, -2 if the key is missing, or -1 if it has no TTL.
-fn answer(call: &mut Call<'_>, of: impl Fn(i64) -> i64) -> Outcome {
+fn reply_expiry(call: &mut Call<'_>, convert: impl Fn(i64) -> i64) -> CommandResult {
     let time = match call.dbs[call.db].expire_at(call.args.at(1)) {
         None => -2,
         Some(None) => -1,
-        Some(Some(at)) => of(at),
+        Some(Some(at)) => convert(at),
     };
     call.reply.integer(time);
     Ok(())

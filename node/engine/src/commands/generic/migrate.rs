@@ -5,18 +5,18 @@
 
 use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{
-    Acl, Args, Begin, Fault, Find, Flags, Group, KeyFlags, KeySpec, Secrets, Traits, keys,
+    Acl, Args, Begin, CommandError, Find, Flags, Group, KeyFlags, KeySpec, Secrets, Traits, keys,
 };
 use almandine_protocol::write_request;
 use almandine_storage::rdb;
 
-use crate::commands::{Call, Command, Outcome, Run};
-use crate::node::orders::{Migrate, Order};
-use crate::others::migrations::Migration;
-use crate::others::wait::Wait;
+use crate::commands::{Call, Command, CommandResult, Run};
+use crate::interests::migrations::Migration;
+use crate::interests::wait::Wait;
+use crate::node::effects::{Effect, Migrate};
 
 /// Used if the request's timeout is not positive.
-const TIMEOUT_MS: u64 = 1000;
+const DEFAULT_TIMEOUT_MS: u64 = 1000;
 
 /// The options of MIGRATE.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    fn parse(args: Args<'a>) -> Result<Self, Fault> {
+    fn parse(args: Args<'a>) -> Result<Self, CommandError> {
         let (mut options, mut i) = (Options::default(), 6);
         while let Some(word) = args.get(i) {
             let more = args.len() - i - 1;
@@ -43,13 +43,13 @@ impl<'a> Options<'a> {
                 i += 2;
             } else if word.eq_ignore_ascii_case(b"keys") {
                 if !args.at(3).is_empty() {
-                    return Err(Fault::new(
+                    return Err(CommandError::new(
                         "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string",
                     ));
                 }
                 break;
             } else {
-                return Err(Fault::SYNTAX);
+                return Err(CommandError::SYNTAX);
             }
             i += 1;
         }
@@ -57,12 +57,12 @@ impl<'a> Options<'a> {
     }
 }
 
-fn migrate(call: &mut Call<'_>) -> Outcome {
+fn migrate(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse(call.args)?;
     let timeout = call.args.integer(5)?;
     let target_db = call.args.integer(4)?;
     let mut found = Vec::new();
-    let _ = keys::each(call.command, call.args, |key| found.push(key.at));
+    let _ = keys::for_each(call.command, call.args, |key| found.push(key.at));
     let (args, db) = (call.args, call.db);
     found.retain(|at| call.dbs[db].get(args.at(*at)).is_some());
     if found.is_empty() {
@@ -70,7 +70,7 @@ fn migrate(call: &mut Call<'_>) -> Outcome {
         return Ok(());
     }
     if call.in_exec {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR MIGRATE is not possible inside a transaction",
         ));
     }
@@ -85,31 +85,31 @@ fn migrate(call: &mut Call<'_>) -> Outcome {
         restore(call, name, options.replaces, &mut requests);
     }
     let count = names.len();
-    let ticket = call.others.migrations.begin(Migration {
+    let ticket = call.interests.migrations.start(Migration {
         client: call.session.id(),
         db,
         keys: names,
         copies: options.copies,
     });
-    let is_begun = call.services.orders().give(Order::Migrate(Migrate {
+    let started = call.services.effects().emit(Effect::Migrate(Migrate {
         ticket,
         host: String::from_utf8_lossy(args.at(1)).into_owned(),
         port: String::from_utf8_lossy(args.at(2)).into_owned(),
         timeout_ms: u64::try_from(timeout)
             .ok()
             .filter(|ms| *ms > 0)
-            .unwrap_or(TIMEOUT_MS),
+            .unwrap_or(DEFAULT_TIMEOUT_MS),
         requests,
         prelude: 1 + usize::from(auth.is_some()),
         keys: count,
     }));
-    if !is_begun {
-        call.others.migrations.end(ticket);
-        return Err(Fault::new(
+    if !started {
+        call.interests.migrations.finish(ticket);
+        return Err(CommandError::new(
             "IOERR error or timeout connecting to the client",
         ));
     }
-    call.wait(Wait::for_others())
+    call.wait(Wait::for_completion())
 }
 
 /// Appends a RESTORE request for an existing key.
@@ -125,7 +125,12 @@ fn restore(call: &mut Call<'_>, key: &[u8], replaces: bool, requests: &mut Vec<u
     };
     let (ttl, mut payload) = (ttl.to_string(), Vec::new());
     if let Some(value) = db.view(key) {
-        rdb::dump_for(call.params.rdb_readers(), value, compression, &mut payload);
+        rdb::dump_for(
+            call.params.rdb_target_family(),
+            value,
+            compression,
+            &mut payload,
+        );
     }
     // In cluster mode, the target is still importing the slot.
     let name = match call.services.mode().shows_slots() {
@@ -164,12 +169,12 @@ pub(super) const MIGRATE: Command = Command {
     group: Group::Generic,
     since: "2.6.0",
     summary: "Moves keys to another server.",
-    complexity: "O(N) with the size of the values",
+    complexity: "O(N) where N is the total size of the values",
     args: "host port:integer key-selector=<key:key|empty-string=\"\"> destination-db:integer timeout:integer [COPY] [REPLACE] \
            [authentication=<AUTH auth|AUTH2 auth2=(username password)>] [KEYS keys:key...]",
     tips: &["nondeterministic_output"],
     traits: Traits::BEYOND_KEYS.union(Traits::MIGRATES_KEYS),
-    secrets: Secrets::OfMigrate,
+    secrets: Secrets::MigrateAuth,
     run: Run::Shard(migrate),
     ..Command::PLAIN
 };

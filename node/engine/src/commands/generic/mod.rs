@@ -9,17 +9,17 @@ mod sort;
 #[cfg(test)]
 mod tests;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_storage::glob::Glob;
 use almandine_storage::{Db, Kind, StringEncoding, ValueRef};
 
 pub use self::entries::COMMANDS;
 use super::help::help;
-use super::scan::{Options, Subject};
-use super::{Call, Outcome};
+use super::scan::{Options, ScanKind};
+use super::{Call, CommandResult};
 
-fn copy(call: &mut Call<'_>) -> Outcome {
+fn copy(call: &mut Call<'_>) -> CommandResult {
     let (args, mut target_db, mut replaces, mut i) = (call.args, call.db, false, 3);
     while i < args.len() {
         if args.is(i, "replace") {
@@ -28,7 +28,7 @@ fn copy(call: &mut Call<'_>) -> Outcome {
             target_db = call.database(i + 1)?;
             i += 1;
         } else {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         i += 1;
     }
@@ -37,11 +37,11 @@ fn copy(call: &mut Call<'_>) -> Outcome {
         return Err(SAME_OBJECT);
     }
     let found = call.dbs[call.db].get(source).map(ValueRef::kind);
-    let is_there = found.is_some();
-    let is_free = is_there && !call.dbs[target_db].touch(target);
-    let is_possible = is_there && (is_free || replaces);
+    let source_exists = found.is_some();
+    let is_free = source_exists && !call.dbs[target_db].touch(target);
+    let is_possible = source_exists && (is_free || replaces);
     if is_possible && found == Some(Kind::VectorSet) {
-        return Err(NOT_COPIED);
+        return Err(COPY_UNSUPPORTED);
     }
     let old = call.changes.kind_before(&mut call.dbs[target_db], target);
     if is_possible && !is_free {
@@ -60,10 +60,11 @@ fn copy(call: &mut Call<'_>) -> Outcome {
 }
 
 /// COPY of a vector set is rejected because a Redis replica could not apply it.
-const NOT_COPIED: Fault = Fault::new("ERR not supported for this module key");
-const SAME_OBJECT: Fault = Fault::new("ERR source and destination objects are the same");
+const COPY_UNSUPPORTED: CommandError = CommandError::new("ERR not supported for this module key");
+const SAME_OBJECT: CommandError =
+    CommandError::new("ERR source and destination objects are the same");
 
-fn move_(call: &mut Call<'_>) -> Outcome {
+fn move_(call: &mut Call<'_>) -> CommandResult {
     // REPLACE comes from Valkey 9.2.
     let replaces = match call.args.len() {
         3 => false,
@@ -71,7 +72,7 @@ fn move_(call: &mut Call<'_>) -> Outcome {
         _ => return Err(call.command.wrong_arity()),
     };
     if call.services.mode().shows_slots() {
-        return Err(Fault::new("ERR MOVE is not allowed in cluster mode"));
+        return Err(CommandError::new("ERR MOVE is not allowed in cluster mode"));
     }
     let (key, target_db) = (call.args.at(1), call.database(2)?);
     if target_db == call.db {
@@ -90,7 +91,7 @@ fn move_(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn del(call: &mut Call<'_>) -> Outcome {
+fn del(call: &mut Call<'_>) -> CommandResult {
     let mut count = 0;
     call.for_keys(1, 1, |call, key, _| {
         if call.dbs[call.db].delete(key) {
@@ -103,16 +104,16 @@ fn del(call: &mut Call<'_>) -> Outcome {
 }
 
 /// UNLINK frees values with more elements than this on the lazyfree thread.
-const DROPPED_HERE: usize = 64;
+const LAZYFREE_THRESHOLD: usize = 64;
 
-fn unlink(call: &mut Call<'_>) -> Outcome {
+fn unlink(call: &mut Call<'_>) -> CommandResult {
     let mut count = 0;
     call.for_keys(1, 1, |call, key, _| {
         let Some(value) = call.dbs[call.db].remove(key) else {
             return;
         };
         count += 1;
-        if value.len() > DROPPED_HERE {
+        if value.len() > LAZYFREE_THRESHOLD {
             call.services.lazyfree().discard(value, 1);
         }
         call.changes.modified(call.db, key, Class::GENERIC, "del");
@@ -121,7 +122,7 @@ fn unlink(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn exists(call: &mut Call<'_>) -> Outcome {
+fn exists(call: &mut Call<'_>) -> CommandResult {
     let mut count = 0;
     call.for_keys(1, 1, |call, key, _| {
         count += usize::from(call.dbs[call.db].exists(key));
@@ -130,7 +131,7 @@ fn exists(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn touch(call: &mut Call<'_>) -> Outcome {
+fn touch(call: &mut Call<'_>) -> CommandResult {
     // TOUCH updates the access time even under CLIENT NO-TOUCH.
     call.dbs.set_touches(true);
     let mut count = 0;
@@ -142,27 +143,27 @@ fn touch(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn type_(call: &mut Call<'_>) -> Outcome {
+fn type_(call: &mut Call<'_>) -> CommandResult {
     let kind = call.dbs[call.db].kind(call.args.at(1));
     call.reply.simple(kind.map_or("none", |kind| kind.name()));
     Ok(())
 }
 
-fn keys(call: &mut Call<'_>) -> Outcome {
-    let (pattern, place) = (call.args.at(1), call.reply.reserve());
-    let (reply, mut count, takes_all) = (&mut call.reply, 0, pattern == b"*");
+fn keys(call: &mut Call<'_>) -> CommandResult {
+    let (pattern, header) = (call.args.at(1), call.reply.reserve());
+    let (reply, mut count, matches_all) = (&mut call.reply, 0, pattern == b"*");
     let pattern = Glob::new(pattern);
     call.dbs[call.db].for_each(&mut |key, _| {
-        if takes_all || pattern.matches(key) {
+        if matches_all || pattern.matches(key) {
             reply.bulk(key);
             count += 1;
         }
     });
-    reply.fill_array(place, count);
+    reply.fill_array(header, count);
     Ok(())
 }
 
-fn randomkey(call: &mut Call<'_>) -> Outcome {
+fn randomkey(call: &mut Call<'_>) -> CommandResult {
     match call.dbs[call.db].random_key(call.rng) {
         Some(key) => call.reply.bulk(&key),
         None => call.reply.null(),
@@ -170,24 +171,24 @@ fn randomkey(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn rename(call: &mut Call<'_>) -> Outcome {
-    change_name(call, true)?;
+fn rename(call: &mut Call<'_>) -> CommandResult {
+    rename_key(call, true)?;
     call.reply.ok();
     Ok(())
 }
 
-fn renamenx(call: &mut Call<'_>) -> Outcome {
-    let is_done = change_name(call, false)?;
+fn renamenx(call: &mut Call<'_>) -> CommandResult {
+    let is_done = rename_key(call, false)?;
     call.reply.integer(i64::from(is_done));
     Ok(())
 }
 
 /// Moves the value and TTL to the new key. Returns `false` if that key exists and `replaces` is not set.
-fn change_name(call: &mut Call<'_>, replaces: bool) -> Result<bool, Fault> {
+fn rename_key(call: &mut Call<'_>, replaces: bool) -> Result<bool, CommandError> {
     let (source, target) = (call.args.at(1), call.args.at(2));
     let db = &mut call.dbs[call.db];
     if !db.touch(source) {
-        return Err(Fault::NO_SUCH_KEY);
+        return Err(CommandError::NO_SUCH_KEY);
     }
     if source == target {
         return Ok(replaces);
@@ -200,7 +201,7 @@ fn change_name(call: &mut Call<'_>, replaces: bool) -> Result<bool, Fault> {
         db.delete(target);
     }
     let Some((value, expire_at)) = db.take(source) else {
-        return Err(Fault::NO_SUCH_KEY);
+        return Err(CommandError::NO_SUCH_KEY);
     };
     let new = value.kind();
     db.insert(target, value, expire_at);
@@ -213,9 +214,9 @@ fn change_name(call: &mut Call<'_>, replaces: bool) -> Result<bool, Fault> {
     Ok(true)
 }
 
-fn scan(call: &mut Call<'_>) -> Outcome {
+fn scan(call: &mut Call<'_>) -> CommandResult {
     let cursor = super::scan::cursor(call.args.at(1))?;
-    let options = Options::parse(call.args, 2, Subject::Keys)?;
+    let options = Options::parse(call.args, 2, ScanKind::Keys)?;
     let db = &mut call.dbs[call.db];
     options.page(&mut call.reply, cursor, |cursor, page| {
         db.scan(cursor, &mut |key, value| page.key(key, value.kind()))
@@ -223,7 +224,7 @@ fn scan(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn object_encoding(call: &mut Call<'_>) -> Outcome {
+fn object_encoding(call: &mut Call<'_>) -> CommandResult {
     match encoding(&mut call.dbs[call.db], call.args.at(2)) {
         Some(encoding) => call.reply.bulk(encoding.as_bytes()),
         None => call.reply.null(),
@@ -244,7 +245,7 @@ pub(crate) fn encoding(db: &mut Db, key: &[u8]) -> Option<&'static str> {
     }
 }
 
-fn object_refcount(call: &mut Call<'_>) -> Outcome {
+fn object_refcount(call: &mut Call<'_>) -> CommandResult {
     if call.dbs[call.db].contains(call.args.at(2)) {
         call.reply.integer(1);
     } else {
@@ -253,13 +254,13 @@ fn object_refcount(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn object_idletime(call: &mut Call<'_>) -> Outcome {
+fn object_idletime(call: &mut Call<'_>) -> CommandResult {
     let Some(idle) = call.dbs[call.db].idle_seconds(call.args.at(2)) else {
         call.reply.null();
         return Ok(());
     };
     if call.params.maxmemory_policy.is_lfu() {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between \
              policies at runtime LRU and LFU data will take some time to adjust.",
         ));
@@ -268,13 +269,13 @@ fn object_idletime(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn object_freq(call: &mut Call<'_>) -> Outcome {
+fn object_freq(call: &mut Call<'_>) -> CommandResult {
     let Some(frequency) = call.dbs[call.db].frequency(call.args.at(2)) else {
         call.reply.null();
         return Ok(());
     };
     if !call.params.maxmemory_policy.is_lfu() {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching \
              between policies at runtime LRU and LFU data will take some time to adjust.",
         ));
@@ -283,7 +284,7 @@ fn object_freq(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn object_help(call: &mut Call<'_>) -> Outcome {
+fn object_help(call: &mut Call<'_>) -> CommandResult {
     help(&mut call.reply, "OBJECT", HELP);
     Ok(())
 }

@@ -2,14 +2,14 @@
 
 use std::cmp::Ordering;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_cluster::slot::Slot;
 use almandine_protocol::number;
 use almandine_storage::{Db, Kind, List, Set, StrRef, Value, ValueRef};
 
 use crate::acl::{Access, Request};
-use crate::commands::{Call, Outcome, table};
+use crate::commands::{Call, CommandResult, table};
 
 /// The options of SORT.
 #[derive(Debug, Default)]
@@ -32,17 +32,17 @@ enum Weight {
     Text(Option<Vec<u8>>),
 }
 
-pub(super) fn sort(call: &mut Call<'_>) -> Outcome {
+pub(super) fn sort(call: &mut Call<'_>) -> CommandResult {
     let query = Query::parse(call, true)?;
     run(call, &query)
 }
 
-pub(super) fn sort_ro(call: &mut Call<'_>) -> Outcome {
+pub(super) fn sort_ro(call: &mut Call<'_>) -> CommandResult {
     let query = Query::parse(call, false)?;
     run(call, &query)
 }
 
-fn run(call: &mut Call<'_>, query: &Query<'_>) -> Outcome {
+fn run(call: &mut Call<'_>, query: &Query<'_>) -> CommandResult {
     let db = &mut call.dbs[call.db];
     // Redis permanently converts a sorted set out of its compact encoding to sort it.
     if let Ok(Some(zset)) = db.zset_mut(call.args.at(1)) {
@@ -54,9 +54,9 @@ fn run(call: &mut Call<'_>, query: &Query<'_>) -> Outcome {
     // Set iteration order is undefined, so STORE sorts a set even if BY disables sorting.
     let keeps_order = query.keeps_order() && !(is_set && query.store.is_some());
     if !keeps_order {
-        elements = ordered(db, elements, query, is_set && query.keeps_order())?;
+        elements = sorted(db, elements, query, is_set && query.keeps_order())?;
     }
-    let elements = cut(elements, query);
+    let elements = apply_limit(elements, query);
     let results: Vec<Option<Vec<u8>>> = if query.gets.is_empty() {
         elements.into_iter().map(Some).collect()
     } else {
@@ -64,7 +64,7 @@ fn run(call: &mut Call<'_>, query: &Query<'_>) -> Outcome {
         elements
             .iter()
             .flat_map(|element| gets.iter().map(move |pattern| (*pattern, element)))
-            .map(|(pattern, element)| look_up(db, pattern, element))
+            .map(|(pattern, element)| resolve_pattern(db, pattern, element))
             .collect()
     };
     match query.store {
@@ -87,12 +87,12 @@ fn store(call: &mut Call<'_>, target: &[u8], results: Vec<Option<Vec<u8>>>) {
     if count > 0 {
         let mut list = List::default();
         let results: Vec<Vec<u8>> = results.into_iter().map(Option::unwrap_or_default).collect();
-        list.expect(count, results.iter().map(Vec::len).sum(), limits);
+        list.prepare_insert(count, results.iter().map(Vec::len).sum(), limits);
         for element in &results {
             list.push(almandine_storage::list::End::Right, element, limits);
         }
         call.changes
-            .overwrites(call.dbs, call.db, target, Kind::List);
+            .before_overwrite(call.dbs, call.db, target, Kind::List);
         call.dbs[call.db].insert(target, Value::List(list), None);
         call.changes
             .modified_by(count, call.db, target, Class::LIST, "sortstore");
@@ -104,7 +104,7 @@ fn store(call: &mut Call<'_>, target: &[u8], results: Vec<Option<Vec<u8>>>) {
 }
 
 impl<'a> Query<'a> {
-    fn parse(call: &Call<'a>, may_store: bool) -> Result<Self, Fault> {
+    fn parse(call: &Call<'a>, may_store: bool) -> Result<Self, CommandError> {
         let args = call.args;
         let is_in_cluster = call.services.mode().shows_slots();
         let slot = is_in_cluster.then(|| Slot::of(args.at(1)));
@@ -131,18 +131,18 @@ impl<'a> Query<'a> {
                 query.by = Some(args.at(i + 1));
                 if !query.keeps_order() {
                     check_slot("BY", args.at(i + 1), slot)?;
-                    check_rights("BY", call)?;
+                    check_acl("BY", call)?;
                 }
                 i += 1;
             } else if args.is(i, "get") && left >= 1 {
                 if args.at(i + 1) != b"#" {
                     check_slot("GET", args.at(i + 1), slot)?;
                 }
-                check_rights("GET", call)?;
+                check_acl("GET", call)?;
                 query.gets.push(args.at(i + 1));
                 i += 1;
             } else {
-                return Err(Fault::SYNTAX);
+                return Err(CommandError::SYNTAX);
             }
             i += 1;
         }
@@ -156,7 +156,7 @@ impl<'a> Query<'a> {
 }
 
 /// Requires read access to all keys, because the keys that a pattern expands to are not known in advance.
-fn check_rights(option: &str, call: &Call<'_>) -> Outcome {
+fn check_acl(option: &str, call: &Call<'_>) -> CommandResult {
     let login = &call.session.login;
     if login.access() == Access::Full {
         return Ok(());
@@ -167,30 +167,30 @@ fn check_rights(option: &str, call: &Call<'_>) -> Outcome {
         db: call.db,
         db_count: call.dbs.count(),
     };
-    let id = table::index().find_own(call.command.name.as_bytes());
+    let id = table::index().find_canonical(call.command.name.as_bytes());
     match id.is_some_and(|id| login.user().may_read_all_keys(&request(id))) {
         true => Ok(()),
-        false => Err(Fault::text(format!(
+        false => Err(CommandError::text(format!(
             "ERR {option} option of SORT denied due to insufficient ACL permissions."
         ))),
     }
 }
 
 /// In cluster mode, requires every key that the pattern can expand to to be in the sorted key's slot.
-fn check_slot(option: &str, pattern: &[u8], slot: Option<Slot>) -> Result<(), Fault> {
+fn check_slot(option: &str, pattern: &[u8], slot: Option<Slot>) -> Result<(), CommandError> {
     let Some(slot) = slot else { return Ok(()) };
     let star = pattern.iter().position(|byte| *byte == b'*');
     // A hash tag before the `*` fixes the slot for every substitution.
     let is_fixed = star.is_none_or(|star| Slot::of_prefix(&pattern[..star]).is_some());
     match is_fixed && Slot::of(pattern) == slot {
         true => Ok(()),
-        false => Err(Fault::text(format!(
+        false => Err(CommandError::text(format!(
             "ERR {option} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."
         ))),
     }
 }
 
-fn read(db: &mut Db, key: &[u8], query: &Query<'_>) -> Result<Vec<Vec<u8>>, Fault> {
+fn read(db: &mut Db, key: &[u8], query: &Query<'_>) -> Result<Vec<Vec<u8>>, CommandError> {
     match db.get(key) {
         None => Ok(Vec::new()),
         Some(ValueRef::List(list)) => {
@@ -211,29 +211,29 @@ fn read(db: &mut Db, key: &[u8], query: &Query<'_>) -> Result<Vec<Vec<u8>>, Faul
                 _ => Ok(zset.iter().map(names).collect()),
             }
         }
-        Some(_) => Err(Fault::WRONG_TYPE),
+        Some(_) => Err(CommandError::WRONG_TYPE),
     }
 }
 
 /// Sorts the elements. `by_name` forces lexicographic order, for storing a set when BY disables sorting.
-fn ordered(
+fn sorted(
     db: &mut Db,
     elements: Vec<Vec<u8>>,
     query: &Query<'_>,
     by_name: bool,
-) -> Result<Vec<Vec<u8>>, Fault> {
+) -> Result<Vec<Vec<u8>>, CommandError> {
     let mut weighted = Vec::with_capacity(elements.len());
     for element in elements {
         let by = query.by.filter(|_| !by_name);
         let text = match by {
-            Some(pattern) => look_up(db, pattern, &element),
+            Some(pattern) => resolve_pattern(db, pattern, &element),
             None => Some(element.clone()),
         };
         let weight = if query.alpha || by_name {
             Weight::Text(text)
         } else {
             let number = text.map_or(Some(0.0), |text| number::parse_double(&text));
-            Weight::Number(number.ok_or(Fault::new(
+            Weight::Number(number.ok_or(CommandError::new(
                 "ERR One or more scores can't be converted into double",
             ))?)
         };
@@ -261,7 +261,7 @@ fn compare(a: &(Weight, Vec<u8>), b: &(Weight, Vec<u8>)) -> Ordering {
     }
 }
 
-fn cut(mut elements: Vec<Vec<u8>>, query: &Query<'_>) -> Vec<Vec<u8>> {
+fn apply_limit(mut elements: Vec<Vec<u8>>, query: &Query<'_>) -> Vec<Vec<u8>> {
     let start = usize::try_from(query.offset)
         .unwrap_or(0)
         .min(elements.len());
@@ -272,7 +272,7 @@ fn cut(mut elements: Vec<Vec<u8>>, query: &Query<'_>) -> Vec<Vec<u8>> {
 }
 
 /// Resolves `pattern` for an element: `#` is the element itself, `key_*` a string and `key_*->field` a hash field.
-fn look_up(db: &mut Db, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
+fn resolve_pattern(db: &mut Db, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
     if pattern == b"#" {
         return Some(element.to_vec());
     }

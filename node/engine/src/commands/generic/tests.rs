@@ -1,11 +1,11 @@
 //! Tests of propagation and notifications for generic key commands. Transcript tests cover the replies.
 
-use crate::commands::testing::Bench;
+use crate::commands::testing::Fixture;
 
 #[test]
-fn changes_are_told_as_redis_tells_them() {
-    let mut bench = Bench::new();
-    bench.run("RPUSH l 2 1");
+fn side_effects_match_redis() {
+    let mut fixture = Fixture::new();
+    fixture.run("RPUSH l 2 1");
     for (line, expected) in [
         ("MSET a 1 b 2 c 3", "3 | set a, set b, set c"),
         ("DEL a nokey b", "2 | del a, del b"),
@@ -50,20 +50,20 @@ fn changes_are_told_as_redis_tells_them() {
         ("SORT nokey STORE d", "0 | "),
         ("EXPIRE l 100 XX", "0 | "),
     ] {
-        assert_eq!(bench.told(line), expected, "{line}");
+        assert_eq!(fixture.side_effects(line), expected, "{line}");
     }
 }
 
 #[test]
 fn a_key_is_idle_until_it_is_used() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let mut idle_after = |line: &str| {
-        bench.run("SET k 1");
-        bench.now_ms += 5_000;
-        bench.run(line);
-        bench.run("OBJECT IDLETIME k")
+        fixture.run("SET k 1");
+        fixture.now_ms += 5_000;
+        fixture.run(line);
+        fixture.run("OBJECT IDLETIME k")
     };
-    let looks = [
+    let non_touching = [
         "EXISTS k",
         "TYPE k",
         "TTL k",
@@ -73,10 +73,10 @@ fn a_key_is_idle_until_it_is_used() {
         "RANDOMKEY",
         "WATCH k",
     ];
-    for line in looks {
+    for line in non_touching {
         assert_eq!(idle_after(line), ":5\r\n", "{line}");
     }
-    let uses = [
+    let touching = [
         "TOUCH k",
         "GET k",
         "INCR k",
@@ -91,7 +91,7 @@ fn a_key_is_idle_until_it_is_used() {
         "COPY k other",
         "LLEN k",
     ];
-    for line in uses {
+    for line in touching {
         assert_eq!(idle_after(line), ":0\r\n", "{line}");
     }
 }

@@ -2,14 +2,14 @@
 
 use std::f64::consts::FRAC_PI_2;
 
-use super::place::{BITS_MAX, Cell, DEGREE, Degrees, EARTH_RADIUS_M, GridRange, LATITUDES, Point};
+use super::point::{BITS_MAX, Cell, DEGREE, Degrees, EARTH_RADIUS_M, GridRange, LATITUDES, Point};
 use super::polygon::Polygon;
 
 /// Half the width of the Web Mercator map, in metres.
 const MAP_HALF_M: f64 = 20_037_726.37;
 
 /// `(east, north)` offsets of the cells around the centre cell. Their order determines the order of unsorted results.
-const AROUND: [(i32, i32); 8] = [
+const NEIGHBOURS: [(i32, i32); 8] = [
     (0, 1),
     (0, -1),
     (1, 0),
@@ -31,7 +31,7 @@ pub(super) struct Area {
     shape: Shape,
     /// Metres per unit of the request's sizes and distances.
     pub(super) unit_m: f64,
-    reach: ScoreBounds,
+    score_bounds: ScoreBounds,
 }
 
 /// The shape of an area, with sizes in the area's unit.
@@ -59,49 +59,49 @@ struct ScoreBounds {
 
 impl Area {
     pub(super) fn new(center: Point, shape: Shape, unit_m: f64) -> Area {
-        let reach = ScoreBounds::of(center, &shape, unit_m);
+        let score_bounds = ScoreBounds::new(center, &shape, unit_m);
         Area {
             center,
             shape,
             unit_m,
-            reach,
+            score_bounds,
         }
     }
 
     /// Creates an area centred on the polygon's centroid, with distances in metres.
-    pub(super) fn of_polygon(polygon: Polygon) -> Area {
+    pub(super) fn from_polygon(polygon: Polygon) -> Area {
         Area::new(polygon.center(), Shape::Polygon(polygon), 1.0)
     }
 
     /// Returns the distance in metres from the centre to the point encoded by `score`, if that point is in the area.
     pub(super) fn distance_within(&mut self, score: f64) -> Option<f64> {
-        if !self.reach.rows.contains(score) || !self.reach.columns.contains(score) {
+        if !self.score_bounds.rows.contains(score) || !self.score_bounds.columns.contains(score) {
             return None;
         }
-        let place = Point::of_score(score);
+        let point = Point::from_score(score);
         match &mut self.shape {
             Shape::Circle { radius } => {
-                let distance = self.center.distance_to(place);
+                let distance = self.center.distance_to(point);
                 (distance <= *radius * self.unit_m).then_some(distance)
             }
             Shape::Rectangle { width, height } => {
-                let beside = Point {
+                let on_meridian = Point {
                     longitude: self.center.longitude,
-                    latitude: place.latitude,
+                    latitude: point.latitude,
                 };
-                let is_within = place.distance_north(self.center) <= *height * self.unit_m / 2.0
-                    && place.distance_to(beside) <= *width * self.unit_m / 2.0;
-                is_within.then(|| self.center.distance_to(place))
+                let is_within = point.distance_north(self.center) <= *height * self.unit_m / 2.0
+                    && point.distance_to(on_meridian) <= *width * self.unit_m / 2.0;
+                is_within.then(|| self.center.distance_to(point))
             }
             Shape::Polygon(polygon) => polygon
-                .contains(place)
-                .then(|| self.center.distance_to(place)),
+                .contains(point)
+                .then(|| self.center.distance_to(point)),
         }
     }
 
     /// Returns whether the search exceeded its work limit, in which case results may be missing.
-    pub(super) fn is_given_up(&self) -> bool {
-        matches!(&self.shape, Shape::Polygon(polygon) if polygon.is_given_up())
+    pub(super) fn is_aborted(&self) -> bool {
+        matches!(&self.shape, Shape::Polygon(polygon) if polygon.is_aborted())
     }
 
     /// Returns the distinct cells to search: the centre cell and the neighbours that the area may overlap.
@@ -113,10 +113,10 @@ impl Area {
             ..self.center
         };
         let mut bits = grid_bits(self.radius_m(&bounds), self.center.latitude);
-        let mut middle = Cell::of(center, bits);
-        if bits > 1 && bounds.end_beyond(middle) {
+        let mut middle = Cell::containing(center, bits);
+        if bits > 1 && bounds.exceeds_neighbours(middle) {
             bits -= 1;
-            middle = Cell::of(center, bits);
+            middle = Cell::containing(center, bits);
         }
         let (longitudes, latitudes) = (middle.longitudes(), middle.latitudes());
         let is_reached = |east: i32, north: i32| {
@@ -126,9 +126,9 @@ impl Area {
                 || (east > 0 && longitudes.max > bounds.longitudes.max);
             bits == 1 || !is_beyond
         };
-        let mut cells = Vec::with_capacity(1 + AROUND.len());
+        let mut cells = Vec::with_capacity(1 + NEIGHBOURS.len());
         cells.push(middle);
-        for (east, north) in AROUND {
+        for (east, north) in NEIGHBOURS {
             let cell = middle.neighbour(east, north);
             // In the coarsest grid, opposite neighbours are the same cell.
             let is_same = cells.len() > 1 && cells.last() == Some(&cell);
@@ -201,7 +201,7 @@ impl Bounds {
     }
 
     /// Returns whether the bounds extend beyond the neighbours of `cell`.
-    fn end_beyond(&self, cell: Cell) -> bool {
+    fn exceeds_neighbours(&self, cell: Cell) -> bool {
         cell.neighbour(0, 1).latitudes().max < self.latitudes.max
             || cell.neighbour(0, -1).latitudes().min > self.latitudes.min
             || cell.neighbour(1, 0).longitudes().max < self.longitudes.max
@@ -210,9 +210,9 @@ impl Bounds {
 }
 
 impl ScoreBounds {
-    const EVERYWHERE: f64 = f64::INFINITY;
+    const UNBOUNDED: f64 = f64::INFINITY;
 
-    fn of(center: Point, shape: &Shape, unit_m: f64) -> ScoreBounds {
+    fn new(center: Point, shape: &Shape, unit_m: f64) -> ScoreBounds {
         let angle = |size: f64| size * unit_m / EARTH_RADIUS_M;
         let latitude = center.latitude.abs() * DEGREE;
         let (east, north) = match shape {
@@ -221,7 +221,7 @@ impl ScoreBounds {
                 let angle = angle(*radius);
                 let east = match angle + latitude < FRAC_PI_2 {
                     true => arcsine(angle.sin() / latitude.cos()),
-                    false => Self::EVERYWHERE,
+                    false => Self::UNBOUNDED,
                 };
                 (east, angle)
             }
@@ -231,11 +231,11 @@ impl ScoreBounds {
                 let narrowest = (latitude + north).min(LATITUDES.max * DEGREE);
                 let east = match quarter < FRAC_PI_2 {
                     true => 2.0 * arcsine(quarter.sin() / narrowest.cos()),
-                    false => Self::EVERYWHERE,
+                    false => Self::UNBOUNDED,
                 };
                 (east, north)
             }
-            Shape::Polygon(_) => (Self::EVERYWHERE, Self::EVERYWHERE),
+            Shape::Polygon(_) => (Self::UNBOUNDED, Self::UNBOUNDED),
         };
         let around = |at: f64, angle: f64| {
             let degrees = angle / DEGREE * SLACK + SLACK_DEGREES;

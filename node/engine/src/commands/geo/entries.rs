@@ -7,11 +7,10 @@ use super::{members, search};
 use crate::commands::{Command, Run};
 
 const SOURCE: KeySpec = KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS));
-const SEARCH_COMPLEXITY: &str =
-    "O(log(M)+N) where M is the number of members and N that of those in the cells around the area";
+const SEARCH_COMPLEXITY: &str = "O(log(M)+N) where M is the number of members and N is the number in the cells that cover the area";
 
 /// Builds the key spec for STORE or STOREDIST. It is incomplete because the last occurrence of the option wins.
-const fn stored_behind(word: &'static str, from: i32) -> KeySpec {
+const fn store_key_spec(word: &'static str, from: i32) -> KeySpec {
     KeySpec {
         flags: KeyFlags::OW
             .union(KeyFlags::UPDATE)
@@ -34,7 +33,7 @@ pub static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         group: Group::Geo,
         since: "3.2.0",
-        summary: "Adds members, or sets their places.",
+        summary: "Adds members to a geospatial index or updates their coordinates.",
         complexity: "O(log(N)) for each member",
         args: "key:key [condition=<NX|XX>] [change=CH] data=(longitude:double latitude:double member)...",
         notes: &[
@@ -66,7 +65,7 @@ pub static COMMANDS: &[Command] = &[
         keys: &[SOURCE],
         group: Group::Geo,
         since: "3.2.0",
-        summary: "Returns the places of members as geohashes.",
+        summary: "Returns the coordinates of members as geohashes.",
         complexity: "O(1) for each member",
         args: "key:key [member...]",
         run: Run::Shard(members::geohash),
@@ -93,13 +92,13 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::GEO,
         keys: &[
             SOURCE,
-            stored_behind("STORE", 6),
-            stored_behind("STOREDIST", 6),
+            store_key_spec("STORE", 6),
+            store_key_spec("STOREDIST", 6),
         ],
         key_parser: Some(KeyParser::Georadius),
         group: Group::Geo,
         since: "3.2.0",
-        summary: "Returns or stores the members around a place.",
+        summary: "Returns or stores the members within a radius of a point.",
         complexity: SEARCH_COMPLEXITY,
         args: "key:key longitude:double latitude:double radius:double unit=<M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
                [count-block=(COUNT count:integer [ANY])] [order=<ASC|DESC>] [store=<STORE storekey:key|STOREDIST storedistkey:key>]",
@@ -119,7 +118,7 @@ pub static COMMANDS: &[Command] = &[
         keys: &[SOURCE],
         group: Group::Geo,
         since: "3.2.10",
-        summary: "Returns the members around a place.",
+        summary: "Returns the members within a radius of a point.",
         complexity: SEARCH_COMPLEXITY,
         args: "key:key longitude:double latitude:double radius:double unit=<M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
                [count-block=(COUNT count:integer [ANY])] [order=<ASC|DESC>]",
@@ -135,13 +134,13 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::GEO,
         keys: &[
             SOURCE,
-            stored_behind("STORE", 5),
-            stored_behind("STOREDIST", 5),
+            store_key_spec("STORE", 5),
+            store_key_spec("STOREDIST", 5),
         ],
         key_parser: Some(KeyParser::Georadius),
         group: Group::Geo,
         since: "3.2.0",
-        summary: "Returns or stores the members around one of them.",
+        summary: "Returns or stores the members within a radius of a given member.",
         complexity: SEARCH_COMPLEXITY,
         args: "key:key member radius:double unit=<M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
                [count-block=(COUNT count:integer [ANY])] [order=<ASC|DESC>] [store=<STORE storekey:key|STOREDIST storedistkey:key>]",
@@ -160,7 +159,7 @@ pub static COMMANDS: &[Command] = &[
         keys: &[SOURCE],
         group: Group::Geo,
         since: "3.2.10",
-        summary: "Returns the members around one of them.",
+        summary: "Returns the members within a radius of a given member.",
         complexity: SEARCH_COMPLEXITY,
         args: "key:key member radius:double unit=<M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
                [count-block=(COUNT count:integer [ANY])] [order=<ASC|DESC>]",

@@ -1,30 +1,30 @@
 //! GEOADD, GEOPOS, GEOHASH and GEODIST.
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 use almandine_protocol::number::Itoa;
 
-use super::place::Point;
-use super::{place, unit_m};
-use crate::commands::sorted_set::add::{self, Flavour};
-use crate::commands::{Call, Outcome};
+use super::point::Point;
+use super::{parse_point, unit_m};
+use crate::commands::sorted_set::add::{self, AddOptions};
+use crate::commands::{Call, CommandResult};
 
 /// Adds members with geohash scores. Propagated as ZADD.
-pub(super) fn geoadd(call: &mut Call<'_>) -> Outcome {
+pub(super) fn geoadd(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
-    let (flavour, at) = parse_flavour(args)?;
-    let places = (at..args.len()).step_by(3);
-    let scores: Result<Vec<u64>, Fault> = places
+    let (options, at) = parse_options(args)?;
+    let indexes = (at..args.len()).step_by(3);
+    let scores: Result<Vec<u64>, CommandError> = indexes
         .clone()
-        .map(|i| Ok(place(args, i)?.score()))
+        .map(|i| Ok(parse_point(args, i)?.score()))
         .collect();
     let scores = scores?;
-    let members = places.map(|i| args.at(i + 2));
+    let members = indexes.map(|i| args.at(i + 2));
     let pairs = scores
         .iter()
         .map(|score| *score as f64)
         .zip(members.clone());
-    add::put(call, flavour, pairs.map(Ok))?;
+    add::put(call, options, pairs.map(Ok))?;
     if call.changes.dirty > 0 {
         let texts: Vec<String> = scores
             .iter()
@@ -40,60 +40,63 @@ pub(super) fn geoadd(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Parses NX, XX and CH. Also returns the index of the first coordinate argument.
-fn parse_flavour(args: Args<'_>) -> Result<(Flavour, usize), Fault> {
-    let (mut flavour, mut i) = (Flavour::default(), 2);
+fn parse_options(args: Args<'_>) -> Result<(AddOptions, usize), CommandError> {
+    let (mut options, mut i) = (AddOptions::default(), 2);
     while i < args.len() {
         let flag = match () {
-            () if args.is(i, "nx") => &mut flavour.only_new,
-            () if args.is(i, "xx") => &mut flavour.only_present,
-            () if args.is(i, "ch") => &mut flavour.counts_changes,
+            () if args.is(i, "nx") => &mut options.only_new,
+            () if args.is(i, "xx") => &mut options.only_present,
+            () if args.is(i, "ch") => &mut options.counts_changes,
             () => break,
         };
         *flag = true;
         i += 1;
     }
     let words = args.len() - i;
-    if words == 0 || !words.is_multiple_of(3) || (flavour.only_new && flavour.only_present) {
-        return Err(Fault::SYNTAX);
+    if words == 0 || !words.is_multiple_of(3) || (options.only_new && options.only_present) {
+        return Err(CommandError::SYNTAX);
     }
-    Ok((flavour, i))
+    Ok((options, i))
 }
 
-pub(super) fn geopos(call: &mut Call<'_>) -> Outcome {
-    each_member(call, |reply, place| match place {
-        Some(place) => place.tell(reply),
+pub(super) fn geopos(call: &mut Call<'_>) -> CommandResult {
+    each_member(call, |reply, point| match point {
+        Some(point) => point.write(reply),
         None => reply.null_array(),
     })
 }
 
-pub(super) fn geohash(call: &mut Call<'_>) -> Outcome {
-    each_member(call, |reply, place| match place {
-        Some(place) => reply.bulk(&place.geohash()),
+pub(super) fn geohash(call: &mut Call<'_>) -> CommandResult {
+    each_member(call, |reply, point| match point {
+        Some(point) => reply.bulk(&point.geohash()),
         None => reply.null(),
     })
 }
 
 /// Replies with an array, calling `write` with each member's position, or `None` for a missing member.
-fn each_member(call: &mut Call<'_>, tell: impl Fn(&mut Reply<'_>, Option<Point>)) -> Outcome {
+fn each_member(
+    call: &mut Call<'_>,
+    write: impl Fn(&mut Reply<'_>, Option<Point>),
+) -> CommandResult {
     let zset = call.dbs[call.db].zset(call.args.at(1))?;
     call.reply.array(call.args.len() - 2);
     for member in call.args.from(2) {
         let score = zset.and_then(|zset| zset.score(member));
-        tell(&mut call.reply, score.map(Point::of_score));
+        write(&mut call.reply, score.map(Point::from_score));
     }
     Ok(())
 }
 
-pub(super) fn geodist(call: &mut Call<'_>) -> Outcome {
+pub(super) fn geodist(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let unit_m = match args.len() {
         4 => 1.0,
         5 => unit_m(args, 4)?,
-        _ => return Err(Fault::SYNTAX),
+        _ => return Err(CommandError::SYNTAX),
     };
     let zset = call.dbs[call.db].zset(args.at(1))?;
-    let place = |i: usize| Some(Point::of_score(zset?.score(args.at(i))?));
-    match (place(2), place(3)) {
+    let point = |i: usize| Some(Point::from_score(zset?.score(args.at(i))?));
+    match (point(2), point(3)) {
         (Some(from), Some(to)) => call.reply.bulk_fixed(from.distance_to(to) / unit_m),
         _ => call.reply.null(),
     }
@@ -102,7 +105,7 @@ pub(super) fn geodist(call: &mut Call<'_>) -> Outcome {
 
 impl Point {
     /// Writes longitude and latitude.
-    pub(super) fn tell(self, reply: &mut Reply<'_>) {
+    pub(super) fn write(self, reply: &mut Reply<'_>) {
         reply.array(2);
         reply.double(self.longitude);
         reply.double(self.latitude);

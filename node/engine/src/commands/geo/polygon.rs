@@ -4,10 +4,10 @@
 //! each test examines only some of them.
 
 use super::area::Bounds;
-use super::place::{DEGREE, Degrees, Point};
+use super::point::{DEGREE, Degrees, Point};
 
 /// Determines the initial number of bands.
-const CORNERS_PER_BAND: usize = 8;
+const VERTICES_PER_BAND: usize = 8;
 /// An edge is listed in every band it touches. The band count is halved until the average per edge is at most this.
 const BANDS_PER_EDGE: usize = 4;
 
@@ -22,26 +22,26 @@ const ROUNDING: f64 = 1e-9;
 /// A polygon that may intersect itself. Coordinates are planar: no edge crosses the antimeridian.
 #[derive(Debug)]
 pub(super) struct Polygon {
-    corners: Vec<Point>,
+    vertices: Vec<Point>,
     bounds: Bounds,
     /// The edges that touch each band, from south to north. An edge is identified by the index of its end vertex.
     bands: Vec<Vec<usize>>,
     /// Edge tests performed beyond the per-point allowance.
-    looked_at: usize,
+    edge_tests: usize,
 }
 
 impl Polygon {
     /// Creates a polygon. `vertices` must not be empty.
-    pub(super) fn new(corners: Vec<Point>) -> Polygon {
+    pub(super) fn new(vertices: Vec<Point>) -> Polygon {
         let bounds = Bounds {
-            longitudes: range(corners.iter().map(|corner| corner.longitude)),
-            latitudes: range(corners.iter().map(|corner| corner.latitude)),
+            longitudes: range(vertices.iter().map(|vertex| vertex.longitude)),
+            latitudes: range(vertices.iter().map(|vertex| vertex.latitude)),
         };
         let mut polygon = Polygon {
-            bands: vec![Vec::new(); 1 + corners.len() / CORNERS_PER_BAND],
-            corners,
+            bands: vec![Vec::new(); 1 + vertices.len() / VERTICES_PER_BAND],
+            vertices,
             bounds,
-            looked_at: 0,
+            edge_tests: 0,
         };
         polygon.sort_edges();
         polygon
@@ -53,7 +53,7 @@ impl Polygon {
             let (a, b) = (polygon.band(a.latitude), polygon.band(b.latitude));
             a.min(b)..a.max(b) + 1
         };
-        let edges = 0..self.corners.len();
+        let edges = 0..self.vertices.len();
         while edges
             .clone()
             .map(|edge| touched(self, edge).len())
@@ -76,8 +76,8 @@ impl Polygon {
     /// Returns the 3D centroid of the vertices, projected onto the surface.
     pub(super) fn center(&self) -> Point {
         let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
-        for corner in &self.corners {
-            let (longitude, latitude) = (corner.longitude * DEGREE, corner.latitude * DEGREE);
+        for vertex in &self.vertices {
+            let (longitude, latitude) = (vertex.longitude * DEGREE, vertex.latitude * DEGREE);
             x += latitude.cos() * longitude.cos();
             y += latitude.cos() * longitude.sin();
             z += latitude.sin();
@@ -89,45 +89,45 @@ impl Polygon {
     }
 
     /// Returns whether `point` is inside. Always `false` once the search is aborted.
-    pub(super) fn contains(&mut self, place: Point) -> bool {
+    pub(super) fn contains(&mut self, point: Point) -> bool {
         let Degrees { min, max } = self.bounds.longitudes;
-        let is_beside = place.longitude < min - ROUNDING || place.longitude > max + ROUNDING;
-        if is_beside || !self.bounds.latitudes.contains(place.latitude) || self.is_given_up() {
+        let is_outside = point.longitude < min - ROUNDING || point.longitude > max + ROUNDING;
+        if is_outside || !self.bounds.latitudes.contains(point.latitude) || self.is_aborted() {
             return false;
         }
-        let edges = &self.bands[self.band(place.latitude)];
-        let crossed = edges.iter().filter(|edge| self.is_crossed(**edge, place));
+        let edges = &self.bands[self.band(point.latitude)];
+        let crossed = edges.iter().filter(|edge| self.is_crossed(**edge, point));
         let is_inside = crossed.count() % 2 == 1;
-        self.looked_at += edges.len().saturating_sub(EDGES_FREE);
+        self.edge_tests += edges.len().saturating_sub(EDGES_FREE);
         is_inside
     }
 
     /// Returns whether the limit on edge tests was exceeded.
-    pub(super) fn is_given_up(&self) -> bool {
-        self.looked_at > EDGES_MAX
+    pub(super) fn is_aborted(&self) -> bool {
+        self.edge_tests > EDGES_MAX
     }
 
     /// Returns whether an eastward ray from `point` crosses the edge.
-    fn is_crossed(&self, edge: usize, place: Point) -> bool {
+    fn is_crossed(&self, edge: usize, point: Point) -> bool {
         let (a, b) = self.edge(edge);
-        (a.latitude > place.latitude) != (b.latitude > place.latitude)
-            && place.longitude
-                < (b.longitude - a.longitude) * (place.latitude - a.latitude)
+        (a.latitude > point.latitude) != (b.latitude > point.latitude)
+            && point.longitude
+                < (b.longitude - a.longitude) * (point.latitude - a.latitude)
                     / (b.latitude - a.latitude)
                     + a.longitude
     }
 
     /// Returns the end and start vertices of an edge.
     fn edge(&self, edge: usize) -> (Point, Point) {
-        let before = edge.checked_sub(1).unwrap_or(self.corners.len() - 1);
-        (self.corners[edge], self.corners[before])
+        let before = edge.checked_sub(1).unwrap_or(self.vertices.len() - 1);
+        (self.vertices[edge], self.vertices[before])
     }
 
     /// Returns the band of a latitude within the bounds. The mapping is monotonic despite rounding.
     fn band(&self, latitude: f64) -> usize {
         let Degrees { min, max } = self.bounds.latitudes;
-        let share = (latitude - min) / (max - min);
-        let band = (share * self.bands.len() as f64) as usize;
+        let fraction = (latitude - min) / (max - min);
+        let band = (fraction * self.bands.len() as f64) as usize;
         band.min(self.bands.len() - 1)
     }
 }
@@ -145,72 +145,77 @@ mod tests {
 
     use super::*;
 
-    fn place(longitude: f64, latitude: f64) -> Point {
+    fn point_at(longitude: f64, latitude: f64) -> Point {
         Point {
             longitude,
             latitude,
         }
     }
 
-    fn dice(rng: &mut Rng) -> f64 {
+    fn random_degrees(rng: &mut Rng) -> f64 {
         rng.below(1_000) as f64 / 10.0 - 50.0
     }
 
     #[test]
-    fn bands_change_nothing() {
+    fn bands_match_brute_force() {
         for seed in 0..40 {
             let mut rng = Rng::new(seed);
-            let corners = 3 + rng.below(300);
-            let corners = (0..corners).map(|_| place(dice(&mut rng), dice(&mut rng)));
-            let mut polygon = Polygon::new(corners.collect());
+            let vertices = 3 + rng.below(300);
+            let vertices =
+                (0..vertices).map(|_| point_at(random_degrees(&mut rng), random_degrees(&mut rng)));
+            let mut polygon = Polygon::new(vertices.collect());
             for _ in 0..500 {
-                let place = place(dice(&mut rng), dice(&mut rng));
-                let edges = 0..polygon.corners.len();
+                let point = point_at(random_degrees(&mut rng), random_degrees(&mut rng));
+                let edges = 0..polygon.vertices.len();
                 let crossed = edges
-                    .filter(|edge| polygon.is_crossed(*edge, place))
+                    .filter(|edge| polygon.is_crossed(*edge, point))
                     .count();
-                assert_eq!(polygon.contains(place), crossed % 2 == 1, "seed {seed}");
+                assert_eq!(polygon.contains(point), crossed % 2 == 1, "seed {seed}");
             }
         }
     }
 
     /// Even with thousands of vertices, a circle has few edges per band.
     #[test]
-    fn bands_spare_most_edges() {
-        let corner = |n: i32| {
+    fn bands_skip_most_edges() {
+        let vertex = |n: i32| {
             let (sine, cosine) = (f64::from(n) / 1_000.0).sin_cos();
-            place(cosine * 40.0, sine * 40.0)
+            point_at(cosine * 40.0, sine * 40.0)
         };
-        let mut polygon = Polygon::new((0..6_283).map(corner).collect());
-        assert!(polygon.contains(place(39.0, 1.0)) && !polygon.contains(place(39.0, 20.0)));
+        let mut polygon = Polygon::new((0..6_283).map(vertex).collect());
+        assert!(polygon.contains(point_at(39.0, 1.0)) && !polygon.contains(point_at(39.0, 20.0)));
         let longest = polygon.bands.iter().map(Vec::len).max();
         assert!(longest < Some(600), "{longest:?}");
         assert_eq!(polygon.bands.len(), 786);
     }
 
     #[test]
-    fn flat_polygons_hold_nothing() {
-        let mut line = Polygon::new(vec![place(1.0, 5.0), place(2.0, 5.0), place(9.0, 5.0)]);
-        assert!(!line.contains(place(3.0, 5.0)) && !line.contains(place(3.0, 4.0)));
-        let mut point = Polygon::new(vec![place(1.0, 1.0); 100]);
-        assert!(!point.contains(place(1.0, 1.0)));
+    fn degenerate_polygons_are_empty() {
+        let mut line = Polygon::new(vec![
+            point_at(1.0, 5.0),
+            point_at(2.0, 5.0),
+            point_at(9.0, 5.0),
+        ]);
+        assert!(!line.contains(point_at(3.0, 5.0)) && !line.contains(point_at(3.0, 4.0)));
+        let mut point = Polygon::new(vec![point_at(1.0, 1.0); 100]);
+        assert!(!point.contains(point_at(1.0, 1.0)));
     }
 
     #[test]
-    fn a_search_that_would_take_too_long_is_given_up() {
-        let corner = |n: usize| {
-            place(
+    fn expensive_search_is_aborted() {
+        let vertex = |n: usize| {
+            point_at(
                 n as f64 / 1_000.0,
                 if n.is_multiple_of(2) { -50.0 } else { 50.0 },
             )
         };
-        let mut polygon = Polygon::new((0..100_000).map(corner).collect());
-        let mut asked = 0;
-        while !polygon.is_given_up() {
-            polygon.contains(place(50.0, f64::from(asked) / 1_000.0));
-            asked += 1;
+        let mut polygon = Polygon::new((0..100_000).map(vertex).collect());
+        let mut queries = 0;
+        while !polygon.is_aborted() {
+            polygon.contains(point_at(50.0, f64::from(queries) / 1_000.0));
+            queries += 1;
         }
-        assert!((600..700).contains(&asked), "{asked}");
-        assert!(!polygon.contains(place(50.0, 0.0)));
+        assert!((600..700).contains(&queries), "{queries}");
+        assert!(!polygon.contains(point_at(50.0, 0.0)));
     }
 }

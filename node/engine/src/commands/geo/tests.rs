@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use almandine_storage::Rng;
 
 use super::area::{Area, Shape};
-use super::place::Point;
-use crate::commands::testing::Bench;
+use super::point::Point;
+use crate::commands::testing::Fixture;
 
 fn words(line: &str) -> Vec<Vec<u8>> {
     line.split(' ')
@@ -14,7 +14,7 @@ fn words(line: &str) -> Vec<Vec<u8>> {
         .collect()
 }
 
-fn some_place(rng: &mut Rng) -> Point {
+fn random_point(rng: &mut Rng) -> Point {
     Point {
         longitude: rng.below(3_600_001) as f64 / 1e4 - 180.0,
         latitude: rng.below(1_700_001) as f64 / 1e4 - 85.0,
@@ -22,25 +22,25 @@ fn some_place(rng: &mut Rng) -> Point {
 }
 
 /// Builds a fixture with `members` random points.
-fn earth(members: usize) -> Bench {
-    let (mut bench, mut rng) = (Bench::new(), Rng::new(9));
+fn earth(members: usize) -> Fixture {
+    let (mut fixture, mut rng) = (Fixture::new(), Rng::new(9));
     for chunk in (0..members).step_by(1_000) {
         let mut request = words("GEOADD earth");
         for member in chunk..members.min(chunk + 1_000) {
-            let place = some_place(&mut rng);
+            let point = random_point(&mut rng);
             request.extend(words(&format!(
                 "{} {} m{member}",
-                place.longitude, place.latitude
+                point.longitude, point.latitude
             )));
         }
-        assert!(bench.request(&request).starts_with(b":"));
+        assert!(fixture.request(&request).starts_with(b":"));
     }
-    bench
+    fixture
 }
 
 #[test]
-fn replicas_are_told_of_scores() {
-    let mut bench = Bench::new();
+fn geoadd_propagates_as_zadd() {
+    let mut fixture = Fixture::new();
     for (line, expected) in [
         (
             "GEOADD g 13.361389 38.115556 Palermo 2 2 x",
@@ -62,17 +62,17 @@ fn replicas_are_told_of_scores() {
         ("GEORADIUS g 2 2 1 m STORE d", "1 | del d"),
         ("GEORADIUS g 2 2 1 m STORE d", "0 | "),
     ] {
-        assert_eq!(bench.told(line), expected, "{line}");
+        assert_eq!(fixture.side_effects(line), expected, "{line}");
     }
 }
 
 /// The bounding-box filter must not reject a point that the distance check accepts.
 #[test]
-fn no_place_of_an_area_is_refused_at_a_glance() {
+fn bounding_box_has_no_false_negatives() {
     let mut rng = Rng::new(3);
     let mut found = 0;
     for _ in 0..20_000 {
-        let center = some_place(&mut rng);
+        let center = random_point(&mut rng);
         let size = 10_f64.powi(rng.below(9) as i32) * (1 + rng.below(99)) as f64 / 10.0;
         // Use points on the boundary, where rounding matters.
         let (north, east) = (
@@ -82,23 +82,23 @@ fn no_place_of_an_area_is_refused_at_a_glance() {
         let degrees = size / 111_226.0;
         let latitude = (center.latitude + north * degrees).clamp(-85.0, 85.0);
         let longitude = center.longitude + east * degrees / latitude.to_radians().cos();
-        let place = Point {
+        let point = Point {
             longitude: (longitude + 540.0).rem_euclid(360.0) - 180.0,
             latitude,
         };
-        let score = place.score() as f64;
-        let place = Point::of_score(score);
-        let distance = center.distance_to(place);
+        let score = point.score() as f64;
+        let point = Point::from_score(score);
+        let distance = center.distance_to(point);
         let circle = Shape::Circle { radius: distance };
         let within = Area::new(center, circle, 1.0).distance_within(score);
-        assert_eq!(within, Some(distance), "{center:?} {place:?}");
-        let beside = Point {
+        assert_eq!(within, Some(distance), "{center:?} {point:?}");
+        let on_meridian = Point {
             longitude: center.longitude,
-            latitude: place.latitude,
+            latitude: point.latitude,
         };
         let rectangle = Shape::Rectangle {
-            width: 2.0 * place.distance_to(beside),
-            height: 2.0 * place.distance_north(center),
+            width: 2.0 * point.distance_to(on_meridian),
+            height: 2.0 * point.distance_north(center),
         };
         let within = Area::new(center, rectangle, 1.0).distance_within(score);
         found += usize::from(within.is_some());
@@ -107,9 +107,9 @@ fn no_place_of_an_area_is_refused_at_a_glance() {
 }
 
 #[test]
-fn sizes_without_measure_are_answered_at_once() {
-    let mut bench = earth(1_000);
-    let begin = Instant::now();
+fn extreme_sizes_finish_quickly() {
+    let mut fixture = earth(1_000);
+    let start = Instant::now();
     for size in [
         "0",
         "-0",
@@ -121,23 +121,23 @@ fn sizes_without_measure_are_answered_at_once() {
         "20037726.37",
     ] {
         for unit in ["m", "km", "ft", "mi"] {
-            for place in ["0 0", "180 85.05112878", "-180 -85.05112878", "13.3 38.1"] {
-                let from = format!("GEOSEARCH earth FROMLONLAT {place}");
+            for point in ["0 0", "180 85.05112878", "-180 -85.05112878", "13.3 38.1"] {
+                let from = format!("GEOSEARCH earth FROMLONLAT {point}");
                 for by in [
                     format!("BYRADIUS {size} {unit}"),
                     format!("BYBOX {size} 1 {unit}"),
                 ] {
                     for count in ["", " COUNT 1", " COUNT 9223372036854775807 ANY DESC"] {
-                        let reply = bench.run(&format!("{from} {by}{count}"));
+                        let reply = fixture.run(&format!("{from} {by}{count}"));
                         assert!(reply.starts_with('*'), "{reply}");
                     }
                 }
             }
         }
     }
-    assert!(begin.elapsed() < Duration::from_secs(60));
+    assert!(start.elapsed() < Duration::from_secs(60));
     assert_eq!(
-        bench
+        fixture
             .run("GEOSEARCH earth FROMLONLAT 0 0 BYRADIUS inf m COUNT 2 ANY")
             .lines()
             .count(),
@@ -147,14 +147,14 @@ fn sizes_without_measure_are_answered_at_once() {
 
 /// Uses a polygon that fits in a 1 MiB request and whose edges all overlap.
 #[test]
-fn a_polygon_that_would_take_too_long_is_refused() {
-    let mut bench = earth(20_000);
+fn rejects_expensive_polygon() {
+    let mut fixture = earth(20_000);
     let corners = 70_000;
     let mut request = words(&format!("GEOSEARCH earth BYPOLYGON {corners}"));
     for corner in 0..corners {
         request.extend(words(if corner % 2 == 0 { "-90 85" } else { "90 -85" }));
     }
-    let reply = String::from_utf8(bench.request(&request)).expect("text");
+    let reply = String::from_utf8(fixture.request(&request)).expect("text");
     assert!(
         reply.starts_with("-ERR the polygon has too many edges"),
         "{reply}"

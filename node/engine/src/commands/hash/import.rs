@@ -4,16 +4,16 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Acl, Fault, Flags, Group, KeyFlags, KeySpec};
+use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_storage::{Hash, Kind, Value};
 
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 
-fn prepare(call: &mut Call<'_>) -> Outcome {
+fn prepare(call: &mut Call<'_>) -> CommandResult {
     let fields: Arc<[Vec<u8>]> = call.args.from(3).map(<[u8]>::to_vec).collect();
     let mut seen = HashSet::new();
     if !fields.iter().all(|field| seen.insert(field)) {
-        return Err(Fault::new("ERR duplicate field name in fieldset"));
+        return Err(CommandError::new("ERR duplicate field name in fieldset"));
     }
     let name = call.args.at(2).to_vec();
     call.session
@@ -24,14 +24,16 @@ fn prepare(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn set(call: &mut Call<'_>) -> Outcome {
+fn set(call: &mut Call<'_>) -> CommandResult {
     let (key, values) = (call.args.at(2), call.args.from(4));
-    let is_there = call.dbs[call.db].hash_mut(key)?.is_some();
+    let existed = call.dbs[call.db].hash_mut(key)?.is_some();
     let sets = call.session.field_sets.as_ref();
     let fields = sets.and_then(|sets| sets.get(call.args.at(3)));
-    let fields = fields.ok_or(Fault::new("ERR no such fieldset"))?.clone();
+    let fields = fields
+        .ok_or(CommandError::new("ERR no such fieldset"))?
+        .clone();
     if fields.len() != values.len() {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR value count does not match fieldset field count",
         ));
     }
@@ -40,16 +42,17 @@ fn set(call: &mut Call<'_>) -> Outcome {
     let longest = |texts: &mut dyn Iterator<Item = usize>| texts.max().unwrap_or(0);
     let longest = longest(&mut fields.iter().map(Vec::len))
         .max(longest(&mut values.clone().map(<[u8]>::len)));
-    hash.expect(fields.len(), longest, limits, call.rng);
+    hash.prepare_insert(fields.len(), longest, limits, call.rng);
     for (field, value) in names.clone().zip(values.clone()) {
         hash.set(field, value, limits, call.rng);
     }
-    call.changes.overwrites(call.dbs, call.db, key, Kind::Hash);
+    call.changes
+        .before_overwrite(call.dbs, call.db, key, Kind::Hash);
     call.dbs[call.db].insert(key, Value::Hash(hash), None);
     call.changes.modified(call.db, key, Class::HASH, "hset");
-    call.changes.about(names.clone());
+    call.changes.set_subkeys(names.clone());
     // Fieldsets belong to the connection, so replicas and the AOF get a plain HSET.
-    if is_there {
+    if existed {
         call.changes.journal(&[b"DEL", key]);
     }
     let pairs = names.zip(values).flat_map(|(field, value)| [field, value]);
@@ -59,14 +62,14 @@ fn set(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn discard(call: &mut Call<'_>) -> Outcome {
+fn discard(call: &mut Call<'_>) -> CommandResult {
     let sets = call.session.field_sets.as_mut();
     let removed = sets.and_then(|sets| sets.remove(call.args.at(2)));
     call.reply.integer(i64::from(removed.is_some()));
     Ok(())
 }
 
-fn discardall(call: &mut Call<'_>) -> Outcome {
+fn discardall(call: &mut Call<'_>) -> CommandResult {
     let sets = call.session.field_sets.take();
     call.reply.length(sets.map_or(0, |sets| sets.len()));
     Ok(())
@@ -82,13 +85,13 @@ const IMPORT: Command = Command {
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     name: "himport",
     arity: -2,
-    summary: "Makes many hashes with the same fields.",
+    summary: "Groups the subcommands that create many hashes with the same fields.",
     complexity: "Depends on the subcommand.",
     run: Run::Container(&[
         Command {
             name: "himport|discard",
             arity: 3,
-            summary: "Forgets names of fields that were prepared.",
+            summary: "Discards a prepared fieldset.",
             complexity: "O(N) where N is the number of names",
             args: "fieldset-name",
             tips: &["request_policy:all_shards"],
@@ -98,7 +101,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
         Command {
             name: "himport|discardall",
             arity: 2,
-            summary: "Forgets all names of fields that were prepared.",
+            summary: "Discards all of the connection's prepared fieldsets.",
             complexity: "O(N) where N is the number of names",
             tips: &["request_policy:all_shards"],
             run: Run::Session(discardall),
@@ -108,7 +111,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             name: "himport|prepare",
             arity: -4,
             flags: Flags::DENYOOM,
-            summary: "Says which fields hashes will have, for this connection.",
+            summary: "Defines a named list of fields (a fieldset) for this connection.",
             complexity: "O(N) where N is the number of fields",
             args: "fieldset-name field...",
             tips: &["request_policy:all_shards"],
@@ -120,7 +123,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             arity: -5,
             flags: Flags::DENYOOM.union(Flags::WRITE),
             keys: &[KeySpec::key(2, KeyFlags::OW.union(KeyFlags::UPDATE))],
-            summary: "Writes a hash of prepared fields over the one that is there.",
+            summary: "Creates or replaces a hash from a prepared fieldset and its values.",
             complexity: "O(N) where N is the number of fields",
             args: "key:key fieldset-name value...",
             run: Run::Shard(set),

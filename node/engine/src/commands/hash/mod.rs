@@ -11,7 +11,7 @@ pub mod import;
 mod read;
 #[cfg(test)]
 mod tests;
-pub mod times;
+pub mod ttl;
 mod write;
 
 use almandine_catalog::{Acl, Deprecated, Flags, Group, KeyFlags, KeySpec};
@@ -29,8 +29,8 @@ pub static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
         group: Group::Hash,
         since: "2.0.0",
-        summary: "Takes fields out of a hash, and deletes the hash when none is left.",
-        complexity: "O(N) where N is the number of fields to take out",
+        summary: "Deletes fields from a hash, and the key if none remain.",
+        complexity: "O(N) where N is the number of fields to delete",
         args: "key:key field...",
         run: Run::Shard(hdel),
         ..Command::PLAIN
@@ -43,7 +43,7 @@ pub static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO)],
         group: Group::Hash,
         since: "2.0.0",
-        summary: "Says whether a hash has a field.",
+        summary: "Returns whether a hash has a field.",
         complexity: "O(1)",
         args: "key:key field",
         run: Run::Shard(hexists),
@@ -89,7 +89,7 @@ pub static COMMANDS: &[Command] = &[
         )],
         group: Group::Hash,
         since: "8.0.0",
-        summary: "Takes fields out of a hash and returns their values.",
+        summary: "Deletes fields from a hash and returns their values.",
         complexity: "O(N) where N is the number of fields",
         args: "key:key FIELDS fields=(numfields:integer field...)",
         run: Run::Shard(hgetdel),
@@ -167,7 +167,7 @@ pub static COMMANDS: &[Command] = &[
         group: Group::Hash,
         since: "2.0.0",
         summary: "Returns the values of several fields of a hash.",
-        complexity: "O(N) where N is the number of fields asked for",
+        complexity: "O(N) where N is the number of fields requested",
         args: "key:key field...",
         run: Run::Shard(hmget),
         ..Command::PLAIN
@@ -210,8 +210,8 @@ pub static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::Hash,
         since: "2.8.0",
-        summary: "Returns the fields of a hash page by page.",
-        complexity: "O(1) for each call, O(N) for a full walk through N fields",
+        summary: "Iterates over the fields of a hash.",
+        complexity: "O(1) for each call, O(N) for a full iteration over N fields",
         args: "key:key cursor:integer [MATCH pattern:pattern] [COUNT count:integer] [NOVALUES]",
         tips: &["nondeterministic_output"],
         run: Run::Shard(hscan),
@@ -225,7 +225,7 @@ pub static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         group: Group::Hash,
         since: "2.0.0",
-        summary: "Sets fields of a hash, and makes the hash if there is none.",
+        summary: "Sets fields of a hash, creating the hash if needed.",
         complexity: "O(1) for each field",
         args: "key:key data=(field value)...",
         run: Run::Shard(hset),
@@ -239,7 +239,7 @@ pub static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::INSERT))],
         group: Group::Hash,
         since: "2.0.0",
-        summary: "Sets a field of a hash unless it is there.",
+        summary: "Sets a field of a hash unless it already exists.",
         complexity: "O(1)",
         args: "key:key field value",
         run: Run::Shard(hsetnx),

@@ -1,35 +1,35 @@
 //! Read-only hash commands.
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::number::Itoa;
 use almandine_protocol::{Reply, Version};
 use almandine_storage::{Databases, Hash, StrRef};
 
 use super::super::random::{Count, repeat};
-use super::super::scan::{self, Options, Subject};
-use super::super::{Call, Outcome, element};
+use super::super::scan::{self, Options, ScanKind};
+use super::super::{Call, CommandResult, element};
 
 /// Looks up the hash at argument 1, after lazily expiring the fields listed from argument 2.
 #[inline]
-fn look_up<'a>(
+fn lookup<'a>(
     dbs: &'a mut Databases,
     db: usize,
     args: Args<'_>,
-) -> Result<Option<&'a Hash>, Fault> {
+) -> Result<Option<&'a Hash>, CommandError> {
     let (db, key) = (&mut dbs[db], args.at(1));
-    db.settle_fields(key, args.from(2));
+    db.expire_named_fields(key, args.from(2));
     Ok(db.hash(key)?)
 }
 
-pub(super) fn hget(call: &mut Call<'_>) -> Outcome {
-    let hash = look_up(call.dbs, call.db, call.args)?;
+pub(super) fn hget(call: &mut Call<'_>) -> CommandResult {
+    let hash = lookup(call.dbs, call.db, call.args)?;
     let value = hash.and_then(|hash| hash.get(call.args.at(2)));
     element::bulk_or_null(&mut call.reply, value);
     Ok(())
 }
 
-pub(super) fn hmget(call: &mut Call<'_>) -> Outcome {
-    let hash = look_up(call.dbs, call.db, call.args)?;
+pub(super) fn hmget(call: &mut Call<'_>) -> CommandResult {
+    let hash = lookup(call.dbs, call.db, call.args)?;
     call.reply.array(call.args.len() - 2);
     for field in call.args.from(2) {
         let value = hash.and_then(|hash| hash.get(field));
@@ -38,32 +38,32 @@ pub(super) fn hmget(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn hexists(call: &mut Call<'_>) -> Outcome {
-    let hash = look_up(call.dbs, call.db, call.args)?;
+pub(super) fn hexists(call: &mut Call<'_>) -> CommandResult {
+    let hash = lookup(call.dbs, call.db, call.args)?;
     let exists = hash.is_some_and(|hash| hash.contains(call.args.at(2)));
     call.reply.length(usize::from(exists));
     Ok(())
 }
 
-pub(super) fn hlen(call: &mut Call<'_>) -> Outcome {
+pub(super) fn hlen(call: &mut Call<'_>) -> CommandResult {
     let hash = call.dbs[call.db].hash(call.args.at(1))?;
     call.reply.length(hash.map_or(0, Hash::len));
     Ok(())
 }
 
-pub(super) fn hstrlen(call: &mut Call<'_>) -> Outcome {
-    let hash = look_up(call.dbs, call.db, call.args)?;
+pub(super) fn hstrlen(call: &mut Call<'_>) -> CommandResult {
+    let hash = lookup(call.dbs, call.db, call.args)?;
     let value = hash.and_then(|hash| hash.get(call.args.at(2)));
     call.reply.length(value.map_or(0, StrRef::len));
     Ok(())
 }
 
-pub(super) fn hgetall(call: &mut Call<'_>) -> Outcome {
+pub(super) fn hgetall(call: &mut Call<'_>) -> CommandResult {
     let Some(hash) = call.dbs[call.db].hash(call.args.at(1))? else {
         call.reply.map(0);
         return Ok(());
     };
-    call.reply.map(hash.living());
+    call.reply.map(hash.live_len());
     for (field, value) in hash {
         element::bulk(&mut call.reply, field);
         element::bulk(&mut call.reply, value);
@@ -71,35 +71,35 @@ pub(super) fn hgetall(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn hkeys(call: &mut Call<'_>) -> Outcome {
+pub(super) fn hkeys(call: &mut Call<'_>) -> CommandResult {
     let Some(hash) = call.dbs[call.db].hash(call.args.at(1))? else {
         call.reply.array(0);
         return Ok(());
     };
-    call.reply.array(hash.living());
+    call.reply.array(hash.live_len());
     hash.iter()
         .for_each(|(field, _)| element::bulk(&mut call.reply, field));
     Ok(())
 }
 
-pub(super) fn hvals(call: &mut Call<'_>) -> Outcome {
+pub(super) fn hvals(call: &mut Call<'_>) -> CommandResult {
     let Some(hash) = call.dbs[call.db].hash(call.args.at(1))? else {
         call.reply.array(0);
         return Ok(());
     };
-    call.reply.array(hash.living());
+    call.reply.array(hash.live_len());
     hash.iter()
         .for_each(|(_, value)| element::bulk(&mut call.reply, value));
     Ok(())
 }
 
-pub(super) fn hscan(call: &mut Call<'_>) -> Outcome {
+pub(super) fn hscan(call: &mut Call<'_>) -> CommandResult {
     let cursor = scan::cursor(call.args.at(2))?;
     let Some(hash) = call.dbs[call.db].hash(call.args.at(1))? else {
-        scan::no_page(&mut call.reply);
+        scan::empty_page(&mut call.reply);
         return Ok(());
     };
-    let options = Options::parse(call.args, 3, Subject::Fields)?;
+    let options = Options::parse(call.args, 3, ScanKind::Fields)?;
     let mut digits = Itoa::new();
     options.page(&mut call.reply, cursor, |cursor, page| {
         hash.scan(cursor, &mut |field, value| {
@@ -111,10 +111,10 @@ pub(super) fn hscan(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn hrandfield(call: &mut Call<'_>) -> Outcome {
+pub(super) fn hrandfield(call: &mut Call<'_>) -> CommandResult {
     if call.args.len() == 2 {
         let db = &mut call.dbs[call.db];
-        db.settle_due(call.args.at(1));
+        db.expire_due_fields(call.args.at(1));
         let hash = db.hash(call.args.at(1))?;
         let field = hash.and_then(|hash| hash.random(call.rng));
         element::bulk_or_null(&mut call.reply, field.map(|(field, _)| field));
@@ -123,43 +123,45 @@ pub(super) fn hrandfield(call: &mut Call<'_>) -> Outcome {
     let count = Count::parse(call.args, 2)?;
     let values = call.args.len() > 3;
     if values && (call.args.len() > 4 || !call.args.is(3, "withvalues")) {
-        return Err(Fault::SYNTAX);
+        return Err(CommandError::SYNTAX);
     }
     if values && count.size() > i64::MAX as usize / 2 {
-        return Err(Fault::OUT_OF_RANGE);
+        return Err(CommandError::OUT_OF_RANGE);
     }
     let db = &mut call.dbs[call.db];
-    db.settle_due(call.args.at(1));
+    db.expire_due_fields(call.args.at(1));
     let hash = db.hash(call.args.at(1))?;
-    let Some(hash) = hash.filter(|hash| hash.living() > 0) else {
+    let Some(hash) = hash.filter(|hash| hash.live_len() > 0) else {
         call.reply.array(0);
         return Ok(());
     };
     let length = match count {
-        Count::Distinct(count) => count.min(hash.living()),
+        Count::Distinct(count) => count.min(hash.live_len()),
         Count::Repeated(count) => count,
     };
-    let shape = Shape::of(values, call.reply.version());
-    shape.begin(&mut call.reply, length);
+    let layout = Layout::new(values, call.reply.version());
+    layout.write_header(&mut call.reply, length);
     match count {
         Count::Distinct(_) => {
             let reply = &mut call.reply;
             hash.sample(length, call.rng, &mut |(field, value)| {
-                shape.write(reply, field, value)
+                layout.write(reply, field, value)
             });
             Ok(())
         }
-        Count::Repeated(_) if hash.due() == 0 => repeat(&mut call.reply, length, |reply| {
-            if let Some((field, value)) = hash.random(call.rng) {
-                shape.write(reply, field, value);
-            }
-        }),
+        Count::Repeated(_) if hash.count_expired() == 0 => {
+            repeat(&mut call.reply, length, |reply| {
+                if let Some((field, value)) = hash.random(call.rng) {
+                    layout.write(reply, field, value);
+                }
+            })
+        }
         // Collect the live fields once instead of skipping expired ones on every draw.
         Count::Repeated(_) => {
-            let living: Vec<_> = hash.iter().collect();
+            let live: Vec<_> = hash.iter().collect();
             repeat(&mut call.reply, length, |reply| {
-                let (field, value) = living[call.rng.below(living.len())];
-                shape.write(reply, field, value);
+                let (field, value) = live[call.rng.below(live.len())];
+                layout.write(reply, field, value);
             })
         }
     }
@@ -167,7 +169,7 @@ pub(super) fn hrandfield(call: &mut Call<'_>) -> Outcome {
 
 /// The layout of an HRANDFIELD reply.
 #[derive(Debug, Clone, Copy)]
-enum Shape {
+enum Layout {
     Fields,
     /// Alternating fields and values (RESP2).
     Flat,
@@ -175,28 +177,28 @@ enum Shape {
     Pairs,
 }
 
-impl Shape {
-    fn of(values: bool, version: Version) -> Self {
+impl Layout {
+    fn new(values: bool, version: Version) -> Self {
         match version {
-            _ if !values => Shape::Fields,
-            Version::Resp2 => Shape::Flat,
-            Version::Resp3 => Shape::Pairs,
+            _ if !values => Layout::Fields,
+            Version::Resp2 => Layout::Flat,
+            Version::Resp3 => Layout::Pairs,
         }
     }
 
-    fn begin(self, reply: &mut Reply<'_>, fields: usize) {
+    fn write_header(self, reply: &mut Reply<'_>, fields: usize) {
         match self {
-            Shape::Fields | Shape::Pairs => reply.array(fields),
-            Shape::Flat => reply.array(fields * 2),
+            Layout::Fields | Layout::Pairs => reply.array(fields),
+            Layout::Flat => reply.array(fields * 2),
         }
     }
 
     fn write(self, reply: &mut Reply<'_>, field: StrRef<'_>, value: StrRef<'_>) {
-        if matches!(self, Shape::Pairs) {
+        if matches!(self, Layout::Pairs) {
             reply.array(2);
         }
         element::bulk(reply, field);
-        if !matches!(self, Shape::Fields) {
+        if !matches!(self, Layout::Fields) {
             element::bulk(reply, value);
         }
     }

@@ -1,10 +1,10 @@
 //! Tests of propagation and notifications for hash commands. Transcript tests cover the replies.
 
-use crate::commands::testing::Bench;
+use crate::commands::testing::Fixture;
 
 #[test]
-fn changes_are_told_as_redis_tells_them() {
-    let mut bench = Bench::new();
+fn side_effects_match_redis() {
+    let mut fixture = Fixture::new();
     for (line, expected) in [
         ("HSET h a 1 b 2", "2 | hset h"),
         ("HSET h a 1", "1 | hset h"),
@@ -34,13 +34,13 @@ fn changes_are_told_as_redis_tells_them() {
         ("HDEL h a", "1 | hdel h, del h"),
         ("HDEL h a", "0 | "),
     ] {
-        assert_eq!(bench.told(line), expected, "{line}");
+        assert_eq!(fixture.side_effects(line), expected, "{line}");
     }
 }
 
 #[test]
 fn a_refused_write_leaves_no_empty_hash() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     for line in [
         "HSET h a",
         "HSET h a 1 b",
@@ -48,23 +48,23 @@ fn a_refused_write_leaves_no_empty_hash() {
         "HINCRBYFLOAT h a x",
         "HINCRBYFLOAT h a inf",
     ] {
-        assert!(bench.run(line).starts_with("-ERR "), "{line}");
-        assert!(!bench.dbs[0].contains(b"h"), "{line}");
+        assert!(fixture.run(line).starts_with("-ERR "), "{line}");
+        assert!(!fixture.dbs[0].contains(b"h"), "{line}");
     }
 }
 
 #[test]
-fn a_reply_of_too_many_repeats_is_refused() {
-    let mut bench = Bench::new();
-    bench.run("HSET h a 1");
+fn hrandfield_rejects_oversized_reply() {
+    let mut fixture = Fixture::new();
+    fixture.run("HSET h a 1");
     let refused = "-ERR value is out of range, the reply would exceed 1 GiB\r\n";
-    assert_eq!(bench.run("HRANDFIELD h -9223372036854775807"), refused);
+    assert_eq!(fixture.run("HRANDFIELD h -9223372036854775807"), refused);
     assert_eq!(
-        bench.run("HRANDFIELD h -4000000000000000000 WITHVALUES"),
+        fixture.run("HRANDFIELD h -4000000000000000000 WITHVALUES"),
         refused
     );
     assert!(
-        bench
+        fixture
             .run("HRANDFIELD h -1000 WITHVALUES")
             .starts_with("*2000\r\n")
     );

@@ -1,30 +1,30 @@
 //! Commands that set, increment and delete hash fields.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_protocol::number::{self, Infinite, Itoa, LongDouble};
 use almandine_storage::StrRef;
 
-use super::super::lifetimes::{Parts::Fields, deleted_parts};
-use super::super::{Call, Outcome, element};
+use super::super::field_ttl::{ElementKind::Fields, record_removed};
+use super::super::{Call, CommandResult, element};
 
-const NOT_INTEGER: Fault = Fault::new("ERR hash value is not an integer");
-const NOT_FLOAT: Fault = Fault::new("ERR hash value is not a float");
-const INFINITE: Fault = Fault::new("ERR value is NaN or Infinity");
-pub(super) fn hset(call: &mut Call<'_>) -> Outcome {
+const NOT_INTEGER: CommandError = CommandError::new("ERR hash value is not an integer");
+const NOT_FLOAT: CommandError = CommandError::new("ERR hash value is not a float");
+const INFINITE: CommandError = CommandError::new("ERR value is NaN or Infinity");
+pub(super) fn hset(call: &mut Call<'_>) -> CommandResult {
     let added = set_fields(call)?;
     call.reply.length(added);
     Ok(())
 }
 
-pub(super) fn hmset(call: &mut Call<'_>) -> Outcome {
+pub(super) fn hmset(call: &mut Call<'_>) -> CommandResult {
     set_fields(call)?;
     call.reply.ok();
     Ok(())
 }
 
 /// Sets the field-value pairs starting at argument 2 and returns the number of new fields.
-fn set_fields(call: &mut Call<'_>) -> Result<usize, Fault> {
+fn set_fields(call: &mut Call<'_>) -> Result<usize, CommandError> {
     let (key, count) = (call.args.at(1), call.args.len() - 2);
     if count % 2 == 1 {
         return Err(call.command.wrong_arity());
@@ -32,39 +32,39 @@ fn set_fields(call: &mut Call<'_>) -> Result<usize, Fault> {
     let (limits, rng) = (call.thresholds, &mut *call.rng);
     let hash = call.dbs[call.db].hash_or_create(key)?;
     let longest = call.args.from(2).map(<[u8]>::len).max().unwrap_or(0);
-    hash.expect(count / 2, longest, limits, rng);
-    let had_times = hash.nearest_time().is_some();
+    hash.prepare_insert(count / 2, longest, limits, rng);
+    let had_ttls = hash.min_expiry().is_some();
     let mut added = 0;
     for at in (2..call.args.len()).step_by(2) {
         let is_new = hash.set(call.args.at(at), call.args.at(at + 1), limits, rng);
         added += usize::from(is_new);
     }
-    if had_times {
-        call.dbs[call.db].note_times(key);
+    if had_ttls {
+        call.dbs[call.db].update_field_expiry(key);
     }
     call.changes
         .modified_by(count / 2, call.db, key, Class::HASH, "hset");
-    call.changes.about(call.args.from(2).step_by(2));
+    call.changes.set_subkeys(call.args.from(2).step_by(2));
     Ok(added)
 }
 
-pub(super) fn hsetnx(call: &mut Call<'_>) -> Outcome {
+pub(super) fn hsetnx(call: &mut Call<'_>) -> CommandResult {
     let (key, field, value) = (call.args.at(1), call.args.at(2), call.args.at(3));
-    call.dbs[call.db].settle_fields(key, std::iter::once(field));
+    call.dbs[call.db].expire_named_fields(key, std::iter::once(field));
     let hash = call.dbs[call.db].hash_or_create(key)?;
     let is_new = !hash.contains(field);
     if is_new {
         hash.set(field, value, call.thresholds, call.rng);
         call.changes.modified(call.db, key, Class::HASH, "hset");
-        call.changes.about(std::iter::once(field));
+        call.changes.set_subkeys(std::iter::once(field));
     }
     call.reply.length(usize::from(is_new));
     Ok(())
 }
 
-pub(super) fn hincrby(call: &mut Call<'_>) -> Outcome {
+pub(super) fn hincrby(call: &mut Call<'_>) -> CommandResult {
     let (key, field, increment) = (call.args.at(1), call.args.at(2), call.args.integer(3)?);
-    call.dbs[call.db].settle_fields(key, std::iter::once(field));
+    call.dbs[call.db].expire_named_fields(key, std::iter::once(field));
     let hash = call.dbs[call.db].hash_or_create(key)?;
     let old = match hash.get(field) {
         None => 0,
@@ -73,7 +73,7 @@ pub(super) fn hincrby(call: &mut Call<'_>) -> Outcome {
     };
     let new = old
         .checked_add(increment)
-        .ok_or(Fault::INCREMENT_OVERFLOW)?;
+        .ok_or(CommandError::INCREMENT_OVERFLOW)?;
     hash.set_value(
         field,
         Itoa::new().format(new).as_bytes(),
@@ -81,18 +81,18 @@ pub(super) fn hincrby(call: &mut Call<'_>) -> Outcome {
         call.rng,
     );
     call.changes.modified(call.db, key, Class::HASH, "hincrby");
-    call.changes.about(std::iter::once(field));
+    call.changes.set_subkeys(std::iter::once(field));
     call.reply.integer(new);
     Ok(())
 }
 
-pub(super) fn hincrbyfloat(call: &mut Call<'_>) -> Outcome {
+pub(super) fn hincrbyfloat(call: &mut Call<'_>) -> CommandResult {
     let (key, field, increment) = (call.args.at(1), call.args.at(2), call.args.at(3));
     if LongDouble::is_infinity(increment) {
         return Err(INFINITE);
     }
-    let increment = LongDouble::parse(increment).ok_or(Fault::NOT_FLOAT)?;
-    call.dbs[call.db].settle_fields(key, std::iter::once(field));
+    let increment = LongDouble::parse(increment).ok_or(CommandError::NOT_FLOAT)?;
+    call.dbs[call.db].expire_named_fields(key, std::iter::once(field));
     let hash = call.dbs[call.db].hash_or_create(key)?;
     let sum = match hash.get(field) {
         None => increment,
@@ -100,21 +100,21 @@ pub(super) fn hincrbyfloat(call: &mut Call<'_>) -> Outcome {
             let mut digits = Itoa::new();
             let old = old.bytes(&mut digits);
             if LongDouble::is_infinity(old) {
-                return Err(Fault::INCREMENT_NAN);
+                return Err(CommandError::INCREMENT_NAN);
             }
             let old = LongDouble::parse(old).ok_or(NOT_FLOAT)?;
             old.plus(increment)
-                .map_err(|Infinite| Fault::INCREMENT_NAN)?
+                .map_err(|Infinite| CommandError::INCREMENT_NAN)?
         }
     };
     let new = sum.to_string();
     hash.set_value(field, new.as_bytes(), call.thresholds, call.rng);
-    let has_time = hash.time(field).flatten().is_some();
+    let has_ttl = hash.expiry(field).flatten().is_some();
     call.changes
         .modified(call.db, key, Class::HASH, "hincrbyfloat");
-    call.changes.about(std::iter::once(field));
+    call.changes.set_subkeys(std::iter::once(field));
     // Prefer HSET, which older servers understand, unless it would clear the field's TTL.
-    let command: &[&[u8]] = match has_time {
+    let command: &[&[u8]] = match has_ttl {
         false => &[b"HSET", key, field, new.as_bytes()],
         true => &[
             b"HSETEX",
@@ -131,30 +131,30 @@ pub(super) fn hincrbyfloat(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn hdel(call: &mut Call<'_>) -> Outcome {
+pub(super) fn hdel(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let Some(hash) = call.dbs[call.db].hash_mut(key)? else {
         call.reply.length(0);
         return Ok(());
     };
-    let (mut named, names_fields) = (Vec::new(), call.changes.names_fields());
+    let (mut deleted_names, needs_names) = (Vec::new(), call.changes.notifies_subkeys());
     let deleted = call.args.from(2).filter(|field| hash.remove(field));
     let deleted = deleted.inspect(|field| {
-        if names_fields {
-            named.push(*field);
+        if needs_names {
+            deleted_names.push(*field);
         }
     });
     let deleted = deleted.count();
-    deleted_parts(call, Fields, deleted, &named);
+    record_removed(call, Fields, deleted, &deleted_names);
     call.reply.length(deleted);
     Ok(())
 }
 
-pub(super) fn hgetdel(call: &mut Call<'_>) -> Outcome {
+pub(super) fn hgetdel(call: &mut Call<'_>) -> CommandResult {
     let (key, args) = (call.args.at(1), call.args);
     call.dbs[call.db].hash_mut(key)?;
-    let fields = Fields.listed(args)?;
-    call.dbs[call.db].settle_fields(key, args.from(fields));
+    let fields = Fields.parse_list(args)?;
+    call.dbs[call.db].expire_named_fields(key, args.from(fields));
     call.reply.array(args.len() - fields);
     let Some(hash) = call.dbs[call.db].hash_mut(key)? else {
         args.from(fields).for_each(|_| call.reply.null());
@@ -167,7 +167,7 @@ pub(super) fn hgetdel(call: &mut Call<'_>) -> Outcome {
             deleted.push(field);
         }
     }
-    deleted_parts(call, Fields, deleted.len(), &deleted);
+    record_removed(call, Fields, deleted.len(), &deleted);
     if !deleted.is_empty() {
         let command: Vec<&[u8]> = [b"HDEL", key]
             .into_iter()

@@ -1,21 +1,21 @@
 //! PFDEBUG: inspects and converts the encoding of a HyperLogLog.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_storage::hyperloglog::{self, Encoding, Registers, Run};
 
 use super::{corrupt, read};
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, CommandResult};
 
-pub(super) fn pfdebug(call: &mut Call<'_>) -> Outcome {
+pub(super) fn pfdebug(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(2));
     if args.is(1, "simd") {
         return simd(call);
     }
     let bytes = read(&mut call.dbs[call.db], key)?
-        .ok_or(Fault::new("ERR The specified key does not exist"))?;
+        .ok_or(CommandError::new("ERR The specified key does not exist"))?;
     if args.is(1, "getreg") {
         let mut registers = Registers::default();
-        registers.unite(bytes).map_err(corrupt)?;
+        registers.merge(bytes).map_err(corrupt)?;
         make_dense(call, key)?;
         call.reply.array(registers.values().len());
         for value in registers.values() {
@@ -33,7 +33,7 @@ pub(super) fn pfdebug(call: &mut Call<'_>) -> Outcome {
         let was_sparse = make_dense(call, key)?;
         call.reply.integer(i64::from(was_sparse));
     } else {
-        return Err(Fault::quoting(
+        return Err(CommandError::quoting(
             "ERR Unknown PFDEBUG subcommand '",
             args.at(1),
             "'",
@@ -43,20 +43,20 @@ pub(super) fn pfdebug(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Accepts PFDEBUG SIMD for compatibility. There is only one implementation, which the compiler vectorises.
-fn simd(call: &mut Call<'_>) -> Outcome {
+fn simd(call: &mut Call<'_>) -> CommandResult {
     if call.args.is(2, "on") {
         call.reply.simple("enabled");
     } else if call.args.is(2, "off") {
         call.reply.simple("disabled");
     } else {
-        return Err(Fault::new("ERR Argument must be ON or OFF"));
+        return Err(CommandError::new("ERR Argument must be ON or OFF"));
     }
     Ok(())
 }
 
 /// Converts to the dense encoding. The change is propagated, but triggers no notifications because the contents are the
 /// same.
-fn make_dense(call: &mut Call<'_>, key: &[u8]) -> Result<bool, Fault> {
+fn make_dense(call: &mut Call<'_>, key: &[u8]) -> Result<bool, CommandError> {
     let was_sparse = call.dbs[call.db]
         .edit_string(key, hyperloglog::make_dense)?
         .map_err(corrupt)?;
@@ -64,9 +64,9 @@ fn make_dense(call: &mut Call<'_>, key: &[u8]) -> Result<bool, Fault> {
     Ok(was_sparse)
 }
 
-fn decode(bytes: &[u8]) -> Result<String, Fault> {
+fn decode(bytes: &[u8]) -> Result<String, CommandError> {
     if hyperloglog::encoding(bytes) != Some(Encoding::Sparse) {
-        return Err(Fault::new("ERR HLL encoding is not sparse"));
+        return Err(CommandError::new("ERR HLL encoding is not sparse"));
     }
     let runs = hyperloglog::runs(bytes).map_err(corrupt)?;
     let words: Vec<String> = runs

@@ -7,30 +7,31 @@ mod self_test;
 #[cfg(test)]
 mod tests;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_storage::hyperloglog::{self, Corrupt, Registers};
 use almandine_storage::{Db, StrRef, StringEncoding};
 
 pub use self::entries::COMMANDS;
-use super::{Call, Outcome};
+use super::{Call, CommandResult};
 
-const NO_HYPERLOGLOG: Fault = Fault::new("WRONGTYPE Key is not a valid HyperLogLog string value.");
+const NOT_HYPERLOGLOG: CommandError =
+    CommandError::new("WRONGTYPE Key is not a valid HyperLogLog string value.");
 
-fn corrupt(Corrupt: Corrupt) -> Fault {
-    Fault::new("INVALIDOBJ Corrupted HLL object detected")
+fn corrupt(Corrupt: Corrupt) -> CommandError {
+    CommandError::new("INVALIDOBJ Corrupted HLL object detected")
 }
 
 /// Looks up a HyperLogLog without validating its registers.
-fn read<'d>(db: &'d mut Db, key: &[u8]) -> Result<Option<&'d [u8]>, Fault> {
+fn read<'d>(db: &'d mut Db, key: &[u8]) -> Result<Option<&'d [u8]>, CommandError> {
     match db.string(key)? {
         None => Ok(None),
         Some(StrRef::Bytes(bytes)) if hyperloglog::encoding(bytes).is_some() => Ok(Some(bytes)),
-        Some(_) => Err(NO_HYPERLOGLOG),
+        Some(_) => Err(NOT_HYPERLOGLOG),
     }
 }
 
-fn pfadd(call: &mut Call<'_>) -> Outcome {
+fn pfadd(call: &mut Call<'_>) -> CommandResult {
     let (key, elements) = (call.args.at(1), call.args.from(2));
     let sparse_max = call.params.hll_sparse_max_bytes;
     let db = &mut call.dbs[call.db];
@@ -41,7 +42,7 @@ fn pfadd(call: &mut Call<'_>) -> Outcome {
         }
         let added = hyperloglog::add(bytes, elements, sparse_max)?;
         if is_new || added > 0 {
-            hyperloglog::forget(bytes);
+            hyperloglog::invalidate_cache(bytes);
         }
         Ok(added)
     })?;
@@ -54,10 +55,10 @@ fn pfadd(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn pfcount(call: &mut Call<'_>) -> Outcome {
+fn pfcount(call: &mut Call<'_>) -> CommandResult {
     let count = match call.args.len() {
         2 => count_one(call)?,
-        _ => unite(call)?.count(),
+        _ => merge_keys(call)?.count(),
     };
     // An estimate that overflows becomes negative, as in Redis.
     call.reply.integer(count as i64);
@@ -65,13 +66,13 @@ fn pfcount(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Returns the cardinality of a single key and caches it in the value, which counts as a modification.
-fn count_one(call: &mut Call<'_>) -> Result<u64, Fault> {
+fn count_one(call: &mut Call<'_>) -> Result<u64, CommandError> {
     let key = call.args.at(1);
     let db = &mut call.dbs[call.db];
     let Some(bytes) = read(db, key)? else {
         return Ok(0);
     };
-    if let Some(count) = hyperloglog::remembered(bytes) {
+    if let Some(count) = hyperloglog::cached_cardinality(bytes) {
         // As in Redis, OBJECT ENCODING reports `raw` afterwards.
         if db.string_encoding(key) == Some(StringEncoding::Embstr) {
             db.edit_string(key, |_| ())?;
@@ -79,29 +80,29 @@ fn count_one(call: &mut Call<'_>) -> Result<u64, Fault> {
         return Ok(count);
     }
     let count = hyperloglog::count(bytes).map_err(corrupt)?;
-    db.edit_string(key, |bytes| hyperloglog::remember(bytes, count))?;
+    db.edit_string(key, |bytes| hyperloglog::cache_cardinality(bytes, count))?;
     call.changes.touch(call.db, key);
     call.changes.dirty += 1;
     Ok(count)
 }
 
 /// Merges the registers of all keys in the request.
-fn unite(call: &mut Call<'_>) -> Result<Registers, Fault> {
+fn merge_keys(call: &mut Call<'_>) -> Result<Registers, CommandError> {
     let mut union = Registers::default();
     for key in call.args.from(1) {
         if let Some(bytes) = read(&mut call.dbs[call.db], key)? {
-            union.unite(bytes).map_err(corrupt)?;
+            union.merge(bytes).map_err(corrupt)?;
         }
     }
     Ok(union)
 }
 
-fn pfmerge(call: &mut Call<'_>) -> Outcome {
-    let (key, union) = (call.args.at(1), unite(call)?);
+fn pfmerge(call: &mut Call<'_>) -> CommandResult {
+    let (key, union) = (call.args.at(1), merge_keys(call)?);
     let sparse_max = call.params.hll_sparse_max_bytes;
     let written = call.dbs[call.db].edit_string(key, |bytes| -> Result<(), Corrupt> {
         union.write(bytes, sparse_max)?;
-        hyperloglog::forget(bytes);
+        hyperloglog::invalidate_cache(bytes);
         Ok(())
     })?;
     written.map_err(corrupt)?;

@@ -1,10 +1,10 @@
 //! Tests of propagation and notifications for HyperLogLog commands. Transcript tests cover the replies.
 
-use crate::commands::testing::Bench;
+use crate::commands::testing::Fixture;
 
 #[test]
-fn changes_are_told_as_redis_tells_them() {
-    let mut bench = Bench::new();
+fn side_effects_match_redis() {
+    let mut fixture = Fixture::new();
     for (line, expected) in [
         ("PFADD h", "1 | pfadd h"),
         ("PFADD h", "0 | "),
@@ -22,39 +22,39 @@ fn changes_are_told_as_redis_tells_them() {
         ("PFDEBUG TODENSE new", "1 | "),
         ("PFSELFTEST", "0 | "),
     ] {
-        assert_eq!(bench.told(line), expected, "{line}");
+        assert_eq!(fixture.side_effects(line), expected, "{line}");
     }
 }
 
 /// PFCOUNT caches its result in the value, so it must invalidate WATCH.
 #[test]
-fn a_cardinality_that_is_remembered_is_a_change_of_the_key() {
-    let mut bench = Bench::new();
-    bench.run("PFADD h a");
-    bench.changes.watched = true;
-    bench.run("PFCOUNT h");
-    assert_eq!(bench.changes.touched, [(0, b"h".to_vec())]);
-    bench.run("PFCOUNT h");
-    assert!(bench.changes.touched.is_empty());
+fn caching_cardinality_touches_key() {
+    let mut fixture = Fixture::new();
+    fixture.run("PFADD h a");
+    fixture.changes.watched = true;
+    fixture.run("PFCOUNT h");
+    assert_eq!(fixture.changes.touched, [(0, b"h".to_vec())]);
+    fixture.run("PFCOUNT h");
+    assert!(fixture.changes.touched.is_empty());
 }
 
 #[test]
-fn a_value_that_is_refused_stays_as_it_was() {
-    let mut bench = Bench::new();
+fn corrupt_value_is_left_unchanged() {
+    let mut fixture = Fixture::new();
     let damaged = r#"SET h "HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80\x7f\x00""#;
-    let refusal = "-INVALIDOBJ Corrupted HLL object detected\r\n";
-    bench.run(damaged);
-    let before = bench.run("GET h");
+    let error = "-INVALIDOBJ Corrupted HLL object detected\r\n";
+    fixture.run(damaged);
+    let before = fixture.run("GET h");
     let many = (0..2000).map(|i| format!(" {i}")).collect::<String>();
-    assert_eq!(bench.run(&format!("PFADD h{many}")), refusal);
-    assert_eq!(bench.changes.dirty, 0);
-    assert_eq!(bench.run("GET h"), before);
+    assert_eq!(fixture.run(&format!("PFADD h{many}")), error);
+    assert_eq!(fixture.changes.dirty, 0);
+    assert_eq!(fixture.run("GET h"), before);
     for line in [
         "PFCOUNT h",
         "PFCOUNT h n",
         "PFMERGE n h",
         "PFDEBUG TODENSE h",
     ] {
-        assert_eq!(bench.run(line), refusal, "{line}");
+        assert_eq!(fixture.run(line), error, "{line}");
     }
 }

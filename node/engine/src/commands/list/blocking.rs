@@ -1,25 +1,25 @@
 //! Blocking list commands and LMPOP. They pop from the first key that has, or receives, an element.
 
-use almandine_catalog::{Acl, Deprecated, Fault, Flags, Group, KeyFlags, KeySpec};
+use almandine_catalog::{Acl, CommandError, Deprecated, Flags, Group, KeyFlags, KeySpec};
 use almandine_storage::Kind;
 use almandine_storage::list::End;
 
 use super::ends::{move_element, pop_many};
-use super::{end_at, note_popped, pop_name};
+use super::{parse_end, pop_name, record_pop};
 use crate::commands::element::bulk;
 use crate::commands::wait::{PopQuery, deadline, wait_for};
-use crate::commands::{Call, Command, Outcome, Run};
-use crate::others::wait::Nothing;
+use crate::commands::{Call, Command, CommandResult, Run};
+use crate::interests::wait::NullReply;
 
-fn blpop(call: &mut Call<'_>) -> Outcome {
+fn blpop(call: &mut Call<'_>) -> CommandResult {
     pop_first(call, End::Left)
 }
 
-fn brpop(call: &mut Call<'_>) -> Outcome {
+fn brpop(call: &mut Call<'_>) -> CommandResult {
     pop_first(call, End::Right)
 }
 
-fn pop_first(call: &mut Call<'_>, end: End) -> Outcome {
+fn pop_first(call: &mut Call<'_>, end: End) -> CommandResult {
     let (args, last) = (call.args, call.args.len() - 1);
     let deadline = deadline(args, last, call.now_ms)?;
     for key in args.from(1).take(last - 1) {
@@ -32,7 +32,7 @@ fn pop_first(call: &mut Call<'_>, end: End) -> Outcome {
         if let Some(list) = call.dbs[call.db].list_mut(key)? {
             list.pop(end, limits, |element| bulk(reply, element));
         }
-        note_popped(call, key, end);
+        record_pop(call, key, end);
         call.changes.journal(&[pop_name(end), key]);
         return Ok(());
     }
@@ -41,12 +41,12 @@ fn pop_first(call: &mut Call<'_>, end: End) -> Outcome {
         Kind::List,
         args.from(1).take(last - 1),
         deadline,
-        Nothing::Array,
+        NullReply::Array,
     )
 }
 
-fn blmove(call: &mut Call<'_>) -> Outcome {
-    let (from, to) = (end_at(call.args, 3)?, end_at(call.args, 4)?);
+fn blmove(call: &mut Call<'_>) -> CommandResult {
+    let (from, to) = (parse_end(call.args, 3)?, parse_end(call.args, 4)?);
     let deadline = deadline(call.args, 5, call.now_ms)?;
     if move_element(call, from, to)? {
         let side = |end| {
@@ -70,11 +70,11 @@ fn blmove(call: &mut Call<'_>) -> Outcome {
         Kind::List,
         std::iter::once(call.args.at(1)),
         deadline,
-        Nothing::Value,
+        NullReply::Bulk,
     )
 }
 
-fn brpoplpush(call: &mut Call<'_>) -> Outcome {
+fn brpoplpush(call: &mut Call<'_>) -> CommandResult {
     let deadline = deadline(call.args, 3, call.now_ms)?;
     if move_element(call, End::Right, End::Left)? {
         call.changes
@@ -86,30 +86,30 @@ fn brpoplpush(call: &mut Call<'_>) -> Outcome {
         Kind::List,
         std::iter::once(call.args.at(1)),
         deadline,
-        Nothing::Value,
+        NullReply::Bulk,
     )
 }
 
-fn lmpop(call: &mut Call<'_>) -> Outcome {
-    let query = PopQuery::parse(call.args, 1, end_at)?;
+fn lmpop(call: &mut Call<'_>) -> CommandResult {
+    let query = PopQuery::parse(call.args, 1, parse_end)?;
     if !pop_from_first(call, query)? {
         call.reply.null_array();
     }
     Ok(())
 }
 
-fn blmpop(call: &mut Call<'_>) -> Outcome {
-    let query = PopQuery::parse(call.args, 2, end_at)?;
+fn blmpop(call: &mut Call<'_>) -> CommandResult {
+    let query = PopQuery::parse(call.args, 2, parse_end)?;
     let deadline = deadline(call.args, 1, call.now_ms)?;
     if pop_from_first(call, query)? {
         return Ok(());
     }
     let keys = query.keys(call.args);
-    wait_for(call, Kind::List, keys, deadline, Nothing::Array)
+    wait_for(call, Kind::List, keys, deadline, NullReply::Array)
 }
 
 /// Pops from the first non-empty list. Returns `false` if there is none.
-fn pop_from_first(call: &mut Call<'_>, query: PopQuery<End>) -> Result<bool, Fault> {
+fn pop_from_first(call: &mut Call<'_>, query: PopQuery<End>) -> Result<bool, CommandError> {
     let end = query.end;
     for key in query.keys(call.args) {
         if call.db().list(key)?.is_none() {
@@ -117,7 +117,7 @@ fn pop_from_first(call: &mut Call<'_>, query: PopQuery<End>) -> Result<bool, Fau
         }
         call.reply.array(2);
         call.reply.bulk(key);
-        let popped = pop_many(call, key, end, query.most)?;
+        let popped = pop_many(call, key, end, query.max_count)?;
         let popped = itoa::Buffer::new().format(popped).to_owned();
         call.changes
             .journal(&[pop_name(end), key, popped.as_bytes()]);
@@ -141,7 +141,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         ],
         group: Group::List,
         since: "6.2.0",
-        summary: "Moves an element from one list to another, waits for one if need be.",
+        summary: "Moves an element from one list to another, blocking while the source is empty.",
         complexity: "O(1)",
         args: "source:key destination:key wherefrom=<LEFT|RIGHT> whereto=<LEFT|RIGHT> timeout:double",
         run: Run::Shard(blmove),
@@ -160,7 +160,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         )],
         group: Group::List,
         since: "7.0.0",
-        summary: "Pops elements of the first list that has any, waits for some if need be.",
+        summary: "Pops elements from the first non-empty list, blocking while all are empty.",
         complexity: "O(N+M) for N keys and M elements",
         args: "timeout:double numkeys:integer key:key... where=<LEFT|RIGHT> [COUNT count:integer]",
         run: Run::Shard(blmpop),
@@ -178,7 +178,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         )],
         group: Group::List,
         since: "2.0.0",
-        summary: "Pops the head of the first list that has one, waits for one if need be.",
+        summary: "Pops the head of the first non-empty list, blocking while all are empty.",
         complexity: "O(N) for N keys",
         args: "key:key... timeout:double",
         run: Run::Shard(blpop),
@@ -196,7 +196,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         )],
         group: Group::List,
         since: "2.0.0",
-        summary: "Pops the tail of the first list that has one, waits for one if need be.",
+        summary: "Pops the tail of the first non-empty list, blocking while all are empty.",
         complexity: "O(N) for N keys",
         args: "key:key... timeout:double",
         run: Run::Shard(brpop),
@@ -216,7 +216,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         ],
         group: Group::List,
         since: "2.2.0",
-        summary: "Moves the tail of a list to the head of another, waits for one if need be.",
+        summary: "Moves the tail of a list to the head of another, blocking while the source is empty.",
         complexity: "O(1)",
         args: "source:key destination:key timeout:double",
         deprecated: Deprecated::since("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments"),
@@ -234,7 +234,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         )],
         group: Group::List,
         since: "7.0.0",
-        summary: "Pops elements of the first list that has any.",
+        summary: "Pops elements from the first non-empty list.",
         complexity: "O(N+M) for N keys and M elements",
         args: "numkeys:integer key:key... where=<LEFT|RIGHT> [COUNT count:integer]",
         run: Run::Shard(lmpop),

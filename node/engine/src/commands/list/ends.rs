@@ -1,29 +1,29 @@
 //! Commands that push, pop and move elements at the ends of a list.
 
-use almandine_catalog::{Acl, Deprecated, Fault, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{Acl, CommandError, Deprecated, Flags, Group, KeyFlags, KeySpec, Note};
 use almandine_storage::list::End;
 
-use super::{end_at, note_popped, note_pushed};
+use super::{parse_end, record_pop, record_push};
 use crate::commands::element::bulk;
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 
-fn lpush(call: &mut Call<'_>) -> Outcome {
+fn lpush(call: &mut Call<'_>) -> CommandResult {
     push(call, End::Left)
 }
 
-fn rpush(call: &mut Call<'_>) -> Outcome {
+fn rpush(call: &mut Call<'_>) -> CommandResult {
     push(call, End::Right)
 }
 
-fn lpushx(call: &mut Call<'_>) -> Outcome {
+fn lpushx(call: &mut Call<'_>) -> CommandResult {
     push_if_present(call, End::Left)
 }
 
-fn rpushx(call: &mut Call<'_>) -> Outcome {
+fn rpushx(call: &mut Call<'_>) -> CommandResult {
     push_if_present(call, End::Right)
 }
 
-fn push_if_present(call: &mut Call<'_>, end: End) -> Outcome {
+fn push_if_present(call: &mut Call<'_>, end: End) -> CommandResult {
     if call.dbs[call.db].list_mut(call.args.at(1))?.is_none() {
         call.reply.integer(0);
         return Ok(());
@@ -31,59 +31,59 @@ fn push_if_present(call: &mut Call<'_>, end: End) -> Outcome {
     push(call, end)
 }
 
-fn push(call: &mut Call<'_>, end: End) -> Outcome {
+fn push(call: &mut Call<'_>, end: End) -> CommandResult {
     let (key, limits) = (call.args.at(1), call.thresholds);
     let list = call.dbs[call.db].list_or_create(key)?;
     let elements = call.args.from(2);
-    list.expect(
+    list.prepare_insert(
         elements.len(),
         elements.clone().map(<[u8]>::len).sum(),
         limits,
     );
     for element in elements {
-        list.push_expected(end, element, limits);
+        list.push_prepared(end, element, limits);
     }
     let length = list.len();
-    note_pushed(call, key, end);
+    record_push(call, key, end);
     call.reply.length(length);
     Ok(())
 }
 
-fn lpop(call: &mut Call<'_>) -> Outcome {
+fn lpop(call: &mut Call<'_>) -> CommandResult {
     pop(call, End::Left)
 }
 
-fn rpop(call: &mut Call<'_>) -> Outcome {
+fn rpop(call: &mut Call<'_>) -> CommandResult {
     pop(call, End::Right)
 }
 
-fn pop(call: &mut Call<'_>, end: End) -> Outcome {
+fn pop(call: &mut Call<'_>, end: End) -> CommandResult {
     let (args, key, limits) = (call.args, call.args.at(1), call.thresholds);
-    let most = match args.len() {
+    let max_count = match args.len() {
         2 => None,
         3 => Some(
             args.integer(2)
                 .ok()
                 .and_then(|count| usize::try_from(count).ok())
-                .ok_or(Fault::NOT_POSITIVE)?,
+                .ok_or(CommandError::NOT_POSITIVE)?,
         ),
         _ => return Err(call.command.wrong_arity()),
     };
     let reply = &mut call.reply;
     let Some(list) = call.dbs[call.db].list_mut(key)? else {
-        if most.is_some() {
+        if max_count.is_some() {
             reply.null_array()
         } else {
             reply.null()
         }
         return Ok(());
     };
-    match most {
+    match max_count {
         Some(0) => reply.array(0),
-        Some(most) => drop(pop_many(call, key, end, most)?),
+        Some(max_count) => drop(pop_many(call, key, end, max_count)?),
         None => {
             list.pop(end, limits, |element| bulk(reply, element));
-            note_popped(call, key, end);
+            record_pop(call, key, end);
         }
     }
     Ok(())
@@ -94,30 +94,30 @@ pub(super) fn pop_many(
     call: &mut Call<'_>,
     key: &[u8],
     end: End,
-    most: usize,
-) -> Result<usize, Fault> {
+    max_count: usize,
+) -> Result<usize, CommandError> {
     let (reply, limits) = (&mut call.reply, call.thresholds);
     let Some(list) = call.dbs[call.db].list_mut(key)? else {
         return Ok(0);
     };
-    let count = most.min(list.len());
+    let count = max_count.min(list.len());
     reply.array(count);
     for _ in 0..count {
         list.pop(end, limits, |element| bulk(reply, element));
     }
-    note_popped(call, key, end);
+    record_pop(call, key, end);
     Ok(count)
 }
 
-fn lmove(call: &mut Call<'_>) -> Outcome {
-    let (from, to) = (end_at(call.args, 3)?, end_at(call.args, 4)?);
+fn lmove(call: &mut Call<'_>) -> CommandResult {
+    let (from, to) = (parse_end(call.args, 3)?, parse_end(call.args, 4)?);
     if !move_element(call, from, to)? {
         call.reply.null();
     }
     Ok(())
 }
 
-fn rpoplpush(call: &mut Call<'_>) -> Outcome {
+fn rpoplpush(call: &mut Call<'_>) -> CommandResult {
     if !move_element(call, End::Right, End::Left)? {
         call.reply.null();
     }
@@ -126,7 +126,7 @@ fn rpoplpush(call: &mut Call<'_>) -> Outcome {
 
 /// Moves one element from the list at argument 1 to the list at argument 2 and replies with it. Returns `false` if the
 /// source is missing.
-pub(super) fn move_element(call: &mut Call<'_>, from: End, to: End) -> Result<bool, Fault> {
+pub(super) fn move_element(call: &mut Call<'_>, from: End, to: End) -> Result<bool, CommandError> {
     let (source, target, limits) = (call.args.at(1), call.args.at(2), call.thresholds);
     let db = &mut call.dbs[call.db];
     if db.list(source)?.is_none() {
@@ -140,8 +140,8 @@ pub(super) fn move_element(call: &mut Call<'_>, from: End, to: End) -> Result<bo
         return Ok(false);
     };
     db.list_or_create(target)?.push(to, &element, limits);
-    note_pushed(call, target, to);
-    note_popped(call, source, from);
+    record_push(call, target, to);
+    record_pop(call, source, from);
     call.reply.bulk(&element);
     Ok(true)
 }
@@ -178,7 +178,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         )],
         group: Group::List,
         since: "1.0.0",
-        summary: "Pops elements from the head.",
+        summary: "Pops elements from the head of a list.",
         complexity: "O(N) for N elements",
         args: "key:key [count:integer]",
         notes: &[Note::on("count").since("6.2.0")],
@@ -193,7 +193,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::INSERT))],
         group: Group::List,
         since: "1.0.0",
-        summary: "Pushes elements to the head.",
+        summary: "Pushes elements to the head of a list.",
         complexity: "O(N) for N elements",
         args: "key:key element...",
         run: Run::Shard(lpush),
@@ -224,7 +224,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         )],
         group: Group::List,
         since: "1.0.0",
-        summary: "Pops elements from the tail.",
+        summary: "Pops elements from the tail of a list.",
         complexity: "O(N) for N elements",
         args: "key:key [count:integer]",
         notes: &[Note::on("count").since("6.2.0")],
@@ -260,7 +260,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::INSERT))],
         group: Group::List,
         since: "1.0.0",
-        summary: "Pushes elements to the tail.",
+        summary: "Pushes elements to the tail of a list.",
         complexity: "O(N) for N elements",
         args: "key:key element...",
         run: Run::Shard(rpush),

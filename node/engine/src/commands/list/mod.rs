@@ -8,33 +8,33 @@
 //!   blocking.rs    blocking pops and moves; LMPOP
 //! ```
 
+pub(super) mod access;
 pub(super) mod blocking;
 pub(super) mod ends;
-pub(super) mod places;
+pub(super) mod multi_move;
 pub(super) mod search;
-pub(super) mod several;
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_storage::list::End;
 
 use super::Call;
 
 /// Records a push and signals the key, since blocked clients may be waiting for the list to grow.
-fn note_pushed(call: &mut Call<'_>, key: &[u8], end: End) {
+fn record_push(call: &mut Call<'_>, key: &[u8], end: End) {
     let event = if end == End::Left { "lpush" } else { "rpush" };
     call.changes.modified(call.db, key, Class::LIST, event);
-    call.dbs[call.db].announce_change(key);
+    call.dbs[call.db].signal_modified(key);
 }
 
 /// Records a pop and deletes the key if the list is now empty.
-fn note_popped(call: &mut Call<'_>, key: &[u8], end: End) {
+fn record_pop(call: &mut Call<'_>, key: &[u8], end: End) {
     let event = if end == End::Left { "lpop" } else { "rpop" };
     call.changes.modified(call.db, key, Class::LIST, event);
-    note_if_empty(call, key);
+    delete_if_empty(call, key);
 }
 
-fn note_if_empty(call: &mut Call<'_>, key: &[u8]) {
+fn delete_if_empty(call: &mut Call<'_>, key: &[u8]) {
     if call.dbs[call.db].remove_if_empty(key) {
         call.changes.notify(call.db, key, Class::GENERIC, "del");
     }
@@ -44,12 +44,12 @@ fn pop_name(end: End) -> &'static [u8] {
     if end == End::Left { b"LPOP" } else { b"RPOP" }
 }
 
-fn end_at(args: Args<'_>, i: usize) -> Result<End, Fault> {
+fn parse_end(args: Args<'_>, i: usize) -> Result<End, CommandError> {
     if args.is(i, "left") {
         Ok(End::Left)
     } else if args.is(i, "right") {
         Ok(End::Right)
     } else {
-        Err(Fault::SYNTAX)
+        Err(CommandError::SYNTAX)
     }
 }

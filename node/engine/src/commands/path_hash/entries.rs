@@ -34,7 +34,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "phdel",
         arity: -3,
-        summary: "Deletes fields of a path of a path hash, or the path.",
+        summary: "Deletes fields at a path in a path hash, or the path itself.",
         complexity: "O(N+log(P)) where N is the number of fields deleted and P is the number of paths",
         args: "key:key path [field...]",
         run: Run::Shard(write::phdel),
@@ -44,8 +44,8 @@ pub static COMMANDS: &[Command] = &[
         name: "phget",
         arity: -4,
         flags: Flags::FAST.union(Flags::READONLY),
-        summary: "Returns the values of fields of a path of a path hash.",
-        complexity: "O(N+log(P)) where N is the number of fields asked for and P is the number of paths",
+        summary: "Returns the values of fields at a path in a path hash.",
+        complexity: "O(N+log(P)) where N is the number of fields requested and P is the number of paths",
         args: "key:key path field...",
         run: Run::Shard(read::phget),
         ..READ
@@ -53,7 +53,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "phgetall",
         arity: 3,
-        summary: "Returns all fields of a path of a path hash with their values.",
+        summary: "Returns all fields and values at a path in a path hash.",
         complexity: "O(N+log(P)) where N is the number of fields and P is the number of paths",
         args: "key:key path",
         tips: &["nondeterministic_output_order"],
@@ -64,8 +64,8 @@ pub static COMMANDS: &[Command] = &[
         name: "phmget",
         arity: -6,
         flags: Flags::FAST.union(Flags::READONLY),
-        summary: "Returns the values of fields of several paths of a path hash.",
-        complexity: "O(N*log(P)) where N is the number of fields asked for and P is the number of paths",
+        summary: "Returns the values of fields at several paths in a path hash.",
+        complexity: "O(N*log(P)) where N is the number of fields requested and P is the number of paths",
         args: "key:key group=(path FIELDS fields=(numfields:integer field...))...",
         run: Run::Shard(read::phmget),
         ..READ
@@ -73,7 +73,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "phmset",
         arity: -7,
-        summary: "Sets fields of several paths of a path hash.",
+        summary: "Sets fields at several paths in a path hash.",
         args: "key:key group=(path FIELDS fields=(numfields:integer data=(field value)...))...",
         run: Run::Shard(write::phmset),
         ..SET
@@ -81,8 +81,8 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "phpathcount",
         arity: -2,
-        summary: "Counts the paths of a path hash, or those that begin with a prefix.",
-        complexity: "O(1), with PREFIX O(N+log(P)) where N is the number of paths counted and P is the number of all",
+        summary: "Counts the paths in a path hash, optionally only those with a prefix.",
+        complexity: "O(1), or with PREFIX O(N+log(P)) where N is the number of paths counted and P is the total number of paths",
         args: "key:key [PREFIX prefix]",
         run: Run::Shard(read::phpathcount),
         ..READ
@@ -90,8 +90,8 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "phpathdel",
         arity: -3,
-        summary: "Deletes a path of a path hash, with WITHSUBPATHS all that begin with it.",
-        complexity: "O(N*log(P)) where N is the number of paths deleted and P is the number of all",
+        summary: "Deletes a path from a path hash; WITHSUBPATHS deletes all paths with that prefix.",
+        complexity: "O(N*log(P)) where N is the number of paths deleted and P is the total number of paths",
         args: "key:key path [WITHSUBPATHS]",
         run: Run::Shard(write::phpathdel),
         ..DELETE
@@ -101,7 +101,7 @@ pub static COMMANDS: &[Command] = &[
         arity: 3,
         flags: Flags::FAST.union(Flags::READONLY),
         keys: &[KeySpec::key(1, KeyFlags::RO)],
-        summary: "Says whether a path hash has a path.",
+        summary: "Returns whether a path exists in a path hash.",
         complexity: "O(log(P)) where P is the number of paths",
         args: "key:key path",
         run: Run::Shard(read::phpathexists),
@@ -110,8 +110,8 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "phpathscan",
         arity: -3,
-        summary: "Returns the paths of a path hash page by page, in the order of their bytes.",
-        complexity: "O(N+log(P)) where N is the number of paths returned and P is the number of all",
+        summary: "Iterates over the paths in a path hash in lexicographic order.",
+        complexity: "O(N+log(P)) where N is the number of paths returned and P is the total number of paths",
         args: "key:key cursor [PREFIX prefix] [COUNT count:integer]",
         run: Run::Shard(scan::phpathscan),
         ..READ
@@ -119,8 +119,8 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "phprefixes",
         arity: -3,
-        summary: "Returns the paths of a path hash that a text begins with, the longest first.",
-        complexity: "O(N*log(P)) where N is the number of paths looked at and P is the number of all",
+        summary: "Returns the paths in a path hash that are prefixes of a string, longest first.",
+        complexity: "O(N*log(P)) where N is the number of paths examined and P is the total number of paths",
         args: "key:key query [LENGTHS] [payload=<WITHVALUES|fields=(FIELDS numfields:integer field...)>] [COUNT count:integer] [MAXPATHLEN length:integer] [EXCLUDESELF]",
         run: Run::Shard(prefixes::phprefixes),
         ..READ
@@ -128,8 +128,8 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "phscan",
         arity: -4,
-        summary: "Returns the fields of a path of a path hash page by page.",
-        complexity: "O(1) for each call, O(N) for a full walk through N fields",
+        summary: "Iterates over the fields at a path in a path hash.",
+        complexity: "O(1) for each call, O(N) for a full iteration over N fields",
         args: "key:key path cursor:integer [MATCH pattern:pattern] [COUNT count:integer]",
         tips: &["nondeterministic_output"],
         run: Run::Shard(scan::phscan),
@@ -138,7 +138,7 @@ pub static COMMANDS: &[Command] = &[
     Command {
         name: "phset",
         arity: -7,
-        summary: "Sets fields of a path of a path hash.",
+        summary: "Sets fields at a path in a path hash.",
         args: "key:key path [condition=<FNX|FXX>] FIELDS fields=(numfields:integer data=(field value)...)",
         run: Run::Shard(write::phset),
         ..SET

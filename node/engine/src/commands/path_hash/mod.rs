@@ -17,31 +17,31 @@ mod write;
 
 use std::ops::Range;
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 
 pub use self::entries::COMMANDS;
-use super::{Call, Outcome};
+use super::{Call, CommandResult};
 
 /// Parses argument `i` as an integer of at least `min`.
-fn number(args: Args<'_>, i: usize, least: usize) -> Result<usize, Fault> {
+fn number(args: Args<'_>, i: usize, min: usize) -> Result<usize, CommandError> {
     if i >= args.len() {
-        return Err(Fault::SYNTAX);
+        return Err(CommandError::SYNTAX);
     }
     let number = usize::try_from(args.integer(i)?).ok();
-    let number = number.filter(|number| *number >= least);
-    number.ok_or(Fault::NOT_POSITIVE)
+    let number = number.filter(|number| *number >= min);
+    number.ok_or(CommandError::NOT_POSITIVE)
 }
 
 /// Parses `FIELDS n` at argument `i` and returns the range of the next `n * width` arguments.
-fn listed(args: Args<'_>, i: usize, width: usize) -> Result<Range<usize>, Fault> {
+fn parse_fields(args: Args<'_>, i: usize, width: usize) -> Result<Range<usize>, CommandError> {
     if !args.is(i, "fields") {
-        return Err(Fault::SYNTAX);
+        return Err(CommandError::SYNTAX);
     }
     let (count, first) = (number(args, i + 1, 1)?, i + 2);
     let end = count.checked_mul(width).and_then(|n| n.checked_add(first));
     match end {
         Some(end) if end <= args.len() => Ok(first..end),
-        _ => Err(Fault::SYNTAX),
+        _ => Err(CommandError::SYNTAX),
     }
 }
 
@@ -49,13 +49,13 @@ fn listed(args: Args<'_>, i: usize, width: usize) -> Result<Range<usize>, Fault>
 type Groups<'a> = Vec<(&'a [u8], Range<usize>)>;
 
 /// Parses repeated `path FIELDS n ...` groups, starting at argument 2.
-fn groups(args: Args<'_>, width: usize) -> Result<Groups<'_>, Fault> {
+fn groups(args: Args<'_>, width: usize) -> Result<Groups<'_>, CommandError> {
     let (mut groups, mut i) = (Vec::new(), 2);
     while i < args.len() {
-        let places = listed(args, i + 1, width)?;
+        let arg_range = parse_fields(args, i + 1, width)?;
         let path = args.at(i);
-        i = places.end;
-        groups.push((path, places));
+        i = arg_range.end;
+        groups.push((path, arg_range));
     }
     Ok(groups)
 }

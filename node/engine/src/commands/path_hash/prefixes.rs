@@ -2,17 +2,17 @@
 
 use std::ops::Range;
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 
-use super::read::{all, values};
-use super::{Call, Outcome, listed, number};
+use super::read::{write_all, write_values};
+use super::{Call, CommandResult, number, parse_fields};
 use crate::commands::random::check_length;
 
 /// The data returned with each path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Payload {
     /// All fields and values.
-    Everything,
+    All,
     /// The values of the fields at these arguments.
     Fields(Range<usize>),
 }
@@ -23,37 +23,37 @@ struct Options {
     lengths: Option<()>,
     payload: Option<Payload>,
     count: Option<usize>,
-    longest: Option<usize>,
-    without_self: Option<()>,
+    max_len: Option<usize>,
+    exclude_self: Option<()>,
 }
 
 impl Options {
-    fn parse(args: Args<'_>) -> Result<Self, Fault> {
+    fn parse(args: Args<'_>) -> Result<Self, CommandError> {
         let (mut options, mut i) = (Options::default(), 3);
         while i < args.len() {
             let (is_repeated, next) = if args.is(i, "lengths") {
                 (options.lengths.replace(()).is_some(), i + 1)
             } else if args.is(i, "excludeself") {
-                (options.without_self.replace(()).is_some(), i + 1)
+                (options.exclude_self.replace(()).is_some(), i + 1)
             } else if args.is(i, "withvalues") {
-                let before = options.payload.replace(Payload::Everything);
+                let before = options.payload.replace(Payload::All);
                 (before.is_some(), i + 1)
             } else if args.is(i, "fields") {
-                let places = listed(args, i, 1)?;
-                let end = places.end;
-                let before = options.payload.replace(Payload::Fields(places));
+                let arg_range = parse_fields(args, i, 1)?;
+                let end = arg_range.end;
+                let before = options.payload.replace(Payload::Fields(arg_range));
                 (before.is_some(), end)
             } else if args.is(i, "count") {
                 let before = options.count.replace(number(args, i + 1, 1)?);
                 (before.is_some(), i + 2)
             } else if args.is(i, "maxpathlen") {
-                let before = options.longest.replace(number(args, i + 1, 0)?);
+                let before = options.max_len.replace(number(args, i + 1, 0)?);
                 (before.is_some(), i + 2)
             } else {
                 (true, i)
             };
             if is_repeated {
-                return Err(Fault::SYNTAX);
+                return Err(CommandError::SYNTAX);
             }
             i = next;
         }
@@ -61,22 +61,22 @@ impl Options {
     }
 
     /// Truncates `text` to the longest permitted match. Returns `None` if even the empty path is excluded.
-    fn within<'a>(&self, text: &'a [u8]) -> Option<&'a [u8]> {
-        let longest = match self.without_self {
+    fn truncate<'a>(&self, text: &'a [u8]) -> Option<&'a [u8]> {
+        let max_len = match self.exclude_self {
             Some(()) => text.len().checked_sub(1)?,
             None => text.len(),
         };
-        Some(&text[..longest.min(self.longest.unwrap_or(longest))])
+        Some(&text[..max_len.min(self.max_len.unwrap_or(max_len))])
     }
 }
 
-pub(super) fn phprefixes(call: &mut Call<'_>) -> Outcome {
+pub(super) fn phprefixes(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let options = Options::parse(args)?;
     let hash = call.dbs[call.db].path_hash(args.at(1))?;
     let (reply, mut count) = (&mut call.reply, 0);
     let (start, header) = (reply.position(), reply.reserve());
-    let found = hash.zip(options.within(args.at(2)));
+    let found = hash.zip(options.truncate(args.at(2)));
     let found = found
         .into_iter()
         .flat_map(|(hash, text)| hash.prefixes(text));
@@ -90,10 +90,10 @@ pub(super) fn phprefixes(call: &mut Call<'_>) -> Outcome {
         }
         match &options.payload {
             None => {}
-            Some(Payload::Everything) => all(reply, fields),
-            Some(Payload::Fields(places)) => {
-                reply.array(places.len());
-                values(reply, Some(fields), places.clone().map(|i| args.at(i)));
+            Some(Payload::All) => write_all(reply, fields),
+            Some(Payload::Fields(arg_range)) => {
+                reply.array(arg_range.len());
+                write_values(reply, Some(fields), arg_range.clone().map(|i| args.at(i)));
             }
         }
         count += 1;

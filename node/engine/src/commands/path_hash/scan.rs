@@ -2,25 +2,26 @@
 
 use std::ops::Bound::{Excluded, Included};
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::number::Itoa;
 
-use super::{Call, Outcome, number};
+use super::{Call, CommandResult, number};
 use crate::commands::element;
 use crate::commands::scan::{self, INVALID_CURSOR, Options};
 
-const COUNT: usize = 10;
-const OTHER_CURSOR: Fault = Fault::new("ERR cursor does not belong to this PREFIX");
+const DEFAULT_COUNT: usize = 10;
+const PREFIX_MISMATCH: CommandError =
+    CommandError::new("ERR cursor does not belong to this PREFIX");
 
 /// Precedes the hex-encoded path in a cursor.
-const NAMES_PATH: &[u8] = b"1:";
+const CURSOR_PREFIX: &[u8] = b"1:";
 
 /// Returns the path after which the scan resumes, or `None` for the initial cursor.
-fn behind(cursor: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+fn decode_cursor(cursor: &[u8]) -> Result<Option<Vec<u8>>, CommandError> {
     if cursor == b"0" {
         return Ok(None);
     }
-    let digits = cursor.strip_prefix(NAMES_PATH).ok_or(INVALID_CURSOR)?;
+    let digits = cursor.strip_prefix(CURSOR_PREFIX).ok_or(INVALID_CURSOR)?;
     let (pairs, []) = digits.as_chunks::<2>() else {
         return Err(INVALID_CURSOR);
     };
@@ -33,11 +34,11 @@ fn behind(cursor: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
 }
 
 /// Returns a cursor that resumes after `path`.
-fn cursor_of(path: &[u8]) -> Vec<u8> {
+fn encode_cursor(path: &[u8]) -> Vec<u8> {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let digits = path.iter().flat_map(|byte| [byte >> 4, byte & 15]);
     let digits = digits.map(|digit| DIGITS[usize::from(digit)]);
-    NAMES_PATH.iter().copied().chain(digits).collect()
+    CURSOR_PREFIX.iter().copied().chain(digits).collect()
 }
 
 /// Parses `[word text] [COUNT n]` starting at argument `i`; each may appear once.
@@ -45,10 +46,10 @@ fn options<'a>(
     args: Args<'a>,
     mut i: usize,
     word: &str,
-) -> Result<(Option<&'a [u8]>, usize), Fault> {
+) -> Result<(Option<&'a [u8]>, usize), CommandError> {
     let (mut text, mut count) = (None, None);
     while i < args.len() {
-        let value = args.get(i + 1).ok_or(Fault::SYNTAX)?;
+        let value = args.get(i + 1).ok_or(CommandError::SYNTAX)?;
         let is_repeated = if args.is(i, word) {
             text.replace(value).is_some()
         } else if args.is(i, "count") {
@@ -57,19 +58,19 @@ fn options<'a>(
             true
         };
         if is_repeated {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         i += 2;
     }
-    Ok((text, count.unwrap_or(COUNT)))
+    Ok((text, count.unwrap_or(DEFAULT_COUNT)))
 }
 
-pub(super) fn phpathscan(call: &mut Call<'_>) -> Outcome {
-    let behind = behind(call.args.at(2))?;
+pub(super) fn phpathscan(call: &mut Call<'_>) -> CommandResult {
+    let after = decode_cursor(call.args.at(2))?;
     let (prefix, count) = options(call.args, 3, "prefix")?;
     let prefix = prefix.unwrap_or_default();
-    let from = match &behind {
-        Some(path) if !path.starts_with(prefix) => return Err(OTHER_CURSOR),
+    let from = match &after {
+        Some(path) if !path.starts_with(prefix) => return Err(PREFIX_MISMATCH),
         Some(path) => Excluded(path.as_slice()),
         None => Included(prefix),
     };
@@ -79,7 +80,7 @@ pub(super) fn phpathscan(call: &mut Call<'_>) -> Outcome {
     let mut paths = paths.take_while(|path| path.starts_with(prefix));
     let page: Vec<&[u8]> = paths.by_ref().take(count).collect();
     let cursor = match (page.last(), paths.next()) {
-        (Some(last), Some(_)) => cursor_of(last),
+        (Some(last), Some(_)) => encode_cursor(last),
         _ => b"0".to_vec(),
     };
     call.reply.array(2);
@@ -89,16 +90,16 @@ pub(super) fn phpathscan(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn phscan(call: &mut Call<'_>) -> Outcome {
+pub(super) fn phscan(call: &mut Call<'_>) -> CommandResult {
     let cursor = scan::cursor(call.args.at(3))?;
     let (pattern, count) = options(call.args, 4, "match")?;
     let hash = call.dbs[call.db].path_hash(call.args.at(1))?;
     let Some(fields) = hash.and_then(|hash| hash.get(call.args.at(2))) else {
-        scan::no_page(&mut call.reply);
+        scan::empty_page(&mut call.reply);
         return Ok(());
     };
     let mut digits = Itoa::new();
-    let options = Options::by(count).matching(pattern);
+    let options = Options::with_count(count).matching(pattern);
     options.page(&mut call.reply, cursor, |cursor, page| {
         fields.scan(cursor, &mut |field, value| {
             page.pair(field.bytes(&mut digits), |reply| {

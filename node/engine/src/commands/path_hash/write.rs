@@ -3,53 +3,56 @@
 use std::ops::Range;
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 
-use super::{Call, Outcome, groups, listed};
+use super::{Call, CommandResult, groups, parse_fields};
 
 /// Returns the field-value pairs in `arg_range`.
-fn pairs<'a>(args: Args<'a>, places: &Range<usize>) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
-    let fields = places.clone().step_by(2);
+fn pairs<'a>(
+    args: Args<'a>,
+    arg_range: &Range<usize>,
+) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+    let fields = arg_range.clone().step_by(2);
     fields.map(move |i| (args.at(i), args.at(i + 1)))
 }
 
-pub(super) fn phset(call: &mut Call<'_>) -> Outcome {
+pub(super) fn phset(call: &mut Call<'_>) -> CommandResult {
     let (args, key, path) = (call.args, call.args.at(1), call.args.at(2));
     // FXX requires all fields to exist; FNX requires that none do.
-    let wanted = match (args.is(3, "fxx"), args.is(3, "fnx")) {
+    let must_exist = match (args.is(3, "fxx"), args.is(3, "fnx")) {
         (false, false) => None,
-        (is_there, _) => Some(is_there),
+        (exists, _) => Some(exists),
     };
-    let places = listed(args, 3 + usize::from(wanted.is_some()), 2)?;
-    if places.end != args.len() {
-        return Err(Fault::SYNTAX);
+    let arg_range = parse_fields(args, 3 + usize::from(must_exist.is_some()), 2)?;
+    if arg_range.end != args.len() {
+        return Err(CommandError::SYNTAX);
     }
     let db = &mut call.dbs[call.db];
-    if let Some(wanted) = wanted {
+    if let Some(must_exist) = must_exist {
         let hash = db.path_hash_mut(key)?;
         let fields = hash.and_then(|hash| hash.get(path));
-        let is_there = |field| fields.is_some_and(|fields| fields.contains(field));
-        if !pairs(args, &places).all(|(field, _)| is_there(field) == wanted) {
+        let exists = |field| fields.is_some_and(|fields| fields.contains(field));
+        if !pairs(args, &arg_range).all(|(field, _)| exists(field) == must_exist) {
             call.reply.null();
             return Ok(());
         }
     }
     let hash = db.path_hash_or_create(key)?;
-    hash.set(path, pairs(args, &places), call.thresholds, call.rng);
+    hash.set(path, pairs(args, &arg_range), call.thresholds, call.rng);
     call.changes
-        .modified_by(places.len() / 2, call.db, key, Class::PATH_HASH, "phset");
+        .modified_by(arg_range.len() / 2, call.db, key, Class::PATH_HASH, "phset");
     call.reply.ok();
     Ok(())
 }
 
-pub(super) fn phmset(call: &mut Call<'_>) -> Outcome {
+pub(super) fn phmset(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
     let groups = groups(args, 2)?;
     let hash = call.dbs[call.db].path_hash_or_create(key)?;
     let mut written = 0;
-    for (path, places) in groups {
-        hash.set(path, pairs(args, &places), call.thresholds, call.rng);
-        written += places.len() / 2;
+    for (path, arg_range) in groups {
+        hash.set(path, pairs(args, &arg_range), call.thresholds, call.rng);
+        written += arg_range.len() / 2;
     }
     call.changes
         .modified_by(written, call.db, key, Class::PATH_HASH, "phmset");
@@ -57,7 +60,7 @@ pub(super) fn phmset(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn phdel(call: &mut Call<'_>) -> Outcome {
+pub(super) fn phdel(call: &mut Call<'_>) -> CommandResult {
     let (args, path) = (call.args, call.args.at(2));
     let Some(hash) = call.dbs[call.db].path_hash_mut(args.at(1))? else {
         call.reply.length(0);
@@ -69,33 +72,33 @@ pub(super) fn phdel(call: &mut Call<'_>) -> Outcome {
         _ => hash.remove(path, args.from(3)),
     };
     let fields = before - hash.fields();
-    told_of_deletion(call, fields, "phdel");
+    record_deletion(call, fields, "phdel");
     call.reply.length(deleted);
     Ok(())
 }
 
-pub(super) fn phpathdel(call: &mut Call<'_>) -> Outcome {
+pub(super) fn phpathdel(call: &mut Call<'_>) -> CommandResult {
     let (args, path) = (call.args, call.args.at(2));
-    let goes_deeper = match args.len() {
+    let with_subpaths = match args.len() {
         3 => false,
         4 if args.is(3, "withsubpaths") => true,
-        _ => return Err(Fault::SYNTAX),
+        _ => return Err(CommandError::SYNTAX),
     };
     let Some(hash) = call.dbs[call.db].path_hash_mut(args.at(1))? else {
         call.reply.length(0);
         return Ok(());
     };
-    let deleted = match goes_deeper {
+    let deleted = match with_subpaths {
         false => usize::from(hash.remove_path(path)),
-        true => hash.remove_below(path),
+        true => hash.remove_prefix(path),
     };
-    told_of_deletion(call, deleted, "phpathdel");
+    record_deletion(call, deleted, "phpathdel");
     call.reply.length(deleted);
     Ok(())
 }
 
 /// Records deletions from the key at argument 1 and removes the key if no paths remain.
-fn told_of_deletion(call: &mut Call<'_>, changes: usize, event: &'static str) {
+fn record_deletion(call: &mut Call<'_>, changes: usize, event: &'static str) {
     let key = call.args.at(1);
     if changes == 0 {
         return;

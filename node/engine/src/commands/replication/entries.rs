@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Acl, Flags, Group};
 
-use super::{acknowledged, attach, failover, follow, role};
+use super::{acks, failover, handshake, replicaof, role};
 use crate::commands::{Command, Run};
 
 pub static COMMANDS: &[Command] = &[
@@ -12,7 +12,7 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE),
         group: Group::Server,
         since: "6.2.0",
-        summary: "Hands the place of a primary over to one of its replicas.",
+        summary: "Hands the primary role over to a replica.",
         complexity: "O(1)",
         args: "[TO target=(host port:integer [FORCE])] [ABORT] [TIMEOUT milliseconds:integer]",
         run: Run::Node(failover::failover),
@@ -27,10 +27,10 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::NOSCRIPT),
         group: Group::Server,
         since: "2.8.0",
-        summary: "Begins the stream to a replica, where it has stopped or with a copy.",
-        complexity: "O(N) with N keys to copy, else O(1)",
+        summary: "Starts replication with a partial or full resync. Sent by replicas.",
+        complexity: "O(N) for a full resync of N keys, otherwise O(1)",
         args: "replicationid offset:integer",
-        run: Run::Session(attach::psync),
+        run: Run::Session(handshake::psync),
         ..Command::PLAIN
     },
     Command {
@@ -43,9 +43,9 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::STALE),
         group: Group::Server,
         since: "3.0.0",
-        summary: "What a replica says of itself.",
+        summary: "Sets options of a replication link. Sent by replicas.",
         complexity: "O(1)",
-        run: Run::Session(attach::replconf),
+        run: Run::Session(handshake::replconf),
         ..Command::PLAIN
     },
     Command {
@@ -57,10 +57,10 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::STALE),
         group: Group::Server,
         since: "5.0.0",
-        summary: "Makes the server a replica of another one, or a primary.",
+        summary: "Makes the server a replica of another server, or promotes it to primary.",
         complexity: "O(1)",
         args: "args=<host-port=(host port:integer)|no-one=(NO ONE)>",
-        run: Run::Node(follow::replicaof),
+        run: Run::Node(replicaof::replicaof),
         ..Command::PLAIN
     },
     Command {
@@ -73,7 +73,7 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::ADMIN.union(Acl::DANGEROUS),
         group: Group::Server,
         since: "2.8.12",
-        summary: "Tells whether the server is a primary or a replica, and of whom.",
+        summary: "Returns the server's role, its replication offset, and its primary or replicas.",
         complexity: "O(1)",
         run: Run::Node(role::role),
         ..Command::PLAIN
@@ -87,10 +87,10 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::STALE),
         group: Group::Server,
         since: "1.0.0",
-        summary: "The old name of REPLICAOF.",
+        summary: "Changes the server's primary; an alias of REPLICAOF.",
         complexity: "O(1)",
         args: "args=<host-port=(host port:integer)|no-one=(NO ONE)>",
-        run: Run::Node(follow::replicaof),
+        run: Run::Node(replicaof::replicaof),
         ..Command::PLAIN
     },
     Command {
@@ -102,9 +102,9 @@ pub static COMMANDS: &[Command] = &[
             .union(Flags::NOSCRIPT),
         group: Group::Server,
         since: "1.0.0",
-        summary: "The old form of PSYNC: a copy, then the stream.",
+        summary: "Starts replication with a full resync; the predecessor of PSYNC.",
         complexity: "O(N) with N keys",
-        run: Run::Session(attach::sync),
+        run: Run::Session(handshake::sync),
         ..Command::PLAIN
     },
     Command {
@@ -114,11 +114,11 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::CONNECTION,
         group: Group::Generic,
         since: "3.0.0",
-        summary: "Waits until replicas have what this connection has written.",
+        summary: "Waits until replicas acknowledge this connection's writes.",
         complexity: "O(1)",
         args: "numreplicas:integer timeout:integer",
         tips: &["request_policy:all_shards", "response_policy:agg_min"],
-        run: Run::Session(acknowledged::wait),
+        run: Run::Session(acks::wait),
         ..Command::PLAIN
     },
     Command {
@@ -128,11 +128,11 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::CONNECTION,
         group: Group::Generic,
         since: "7.2.0",
-        summary: "Waits until what this connection has written is on disk here and with replicas.",
+        summary: "Waits until this connection's writes are fsynced to the AOF locally, on replicas, or both.",
         complexity: "O(1)",
         args: "numlocal:integer numreplicas:integer timeout:integer",
         tips: &["request_policy:all_shards", "response_policy:agg_min"],
-        run: Run::Session(acknowledged::waitaof),
+        run: Run::Session(acks::waitaof),
         ..Command::PLAIN
     },
 ];

@@ -1,23 +1,23 @@
 //! FAILOVER: a switchover from this primary to one of its replicas.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 
 use super::group;
-use crate::commands::{Call, Outcome};
-use crate::node::orders::Order;
+use crate::commands::{Call, CommandResult};
+use crate::node::effects::Effect;
 use crate::replication::{Plan, ReplicaState};
 
-pub(super) fn failover(call: &mut Call<'_>) -> Outcome {
+pub(super) fn failover(call: &mut Call<'_>) -> CommandResult {
     if call.services.mode().shows_slots() {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
         ));
     }
     let is_switching = group::is_switching(call);
-    let is_on = call.services.replication().is_failing_over() || is_switching;
+    let in_progress = call.services.replication().is_failing_over() || is_switching;
     if call.args.len() == 2 && call.args.is(1, "abort") {
-        if !is_on {
-            return Err(Fault::new("ERR No failover in progress."));
+        if !in_progress {
+            return Err(CommandError::new("ERR No failover in progress."));
         }
         if is_switching {
             return group::abort(call);
@@ -28,41 +28,46 @@ pub(super) fn failover(call: &mut Call<'_>) -> Outcome {
         return Ok(());
     }
     let (target, timeout_ms, is_forced) = parse(call)?;
-    if is_on {
-        return Err(Fault::new("ERR FAILOVER already in progress."));
+    if in_progress {
+        return Err(CommandError::new("ERR FAILOVER already in progress."));
     }
     let replication = call.services.replication();
     if replication.is_replica() {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR FAILOVER is not valid when server is a replica.",
         ));
     }
     if !replication.has_replicas() {
-        return Err(Fault::new("ERR FAILOVER requires connected replicas."));
+        return Err(CommandError::new(
+            "ERR FAILOVER requires connected replicas.",
+        ));
     }
     if is_forced && (timeout_ms.is_none() || target.is_none()) {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR FAILOVER with force option requires both a timeout and target HOST and IP.",
         ));
     }
     let target = target
-        .map(|(host, port)| check(call, host, port))
+        .map(|(host, port)| check_target(call, host, port))
         .transpose()?;
     let plan = Plan {
         target,
         deadline_ms: timeout_ms.map(|timeout_ms| call.now_ms.saturating_add(timeout_ms)),
         is_forced,
     };
-    let is_decided_by_group = call.services.mode().is_in_group() && group::begin(call, &plan);
-    if is_decided_by_group {
+    let is_group_switchover =
+        call.services.mode().is_in_group() && group::start_switchover(call, &plan);
+    if is_group_switchover {
         call.reply.ok();
         return Ok(());
     }
     if call.services.mode().is_in_group() && plan.target.is_none() {
-        return Err(Fault::new("ERR FAILOVER requires connected replicas."));
+        return Err(CommandError::new(
+            "ERR FAILOVER requires connected replicas.",
+        ));
     }
-    call.role_change().begin_failover(plan);
-    call.services.orders().give(Order::FailOver);
+    call.role_change().start_failover(plan);
+    call.services.effects().emit(Effect::DriveFailover);
     call.reply.ok();
     Ok(())
 }
@@ -70,7 +75,7 @@ pub(super) fn failover(call: &mut Call<'_>) -> Outcome {
 /// The parsed `[TO host port [FORCE]] [TIMEOUT ms]`. As in Redis, the options may appear in any order.
 type Options = (Option<(String, i64)>, Option<i64>, bool);
 
-fn parse(call: &Call<'_>) -> Result<Options, Fault> {
+fn parse(call: &Call<'_>) -> Result<Options, CommandError> {
     let args = call.args;
     let (mut target, mut timeout_ms, mut is_forced) = (None, None, false);
     let mut i = 1;
@@ -78,7 +83,9 @@ fn parse(call: &Call<'_>) -> Result<Options, Fault> {
         if args.is(i, "timeout") && i + 1 < args.len() && timeout_ms.is_none() {
             let timeout = args.integer(i + 1)?;
             if timeout <= 0 {
-                return Err(Fault::new("ERR FAILOVER timeout must be greater than 0"));
+                return Err(CommandError::new(
+                    "ERR FAILOVER timeout must be greater than 0",
+                ));
             }
             timeout_ms = Some(timeout);
             i += 2;
@@ -91,20 +98,22 @@ fn parse(call: &Call<'_>) -> Result<Options, Fault> {
             is_forced = true;
             i += 1;
         } else {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
     }
     Ok((target, timeout_ms, is_forced))
 }
 
 /// Checks that the address belongs to an online replica.
-fn check(call: &Call<'_>, host: String, port: i64) -> Result<(String, u16), Fault> {
+fn check_target(call: &Call<'_>, host: String, port: i64) -> Result<(String, u16), CommandError> {
     let port = u16::try_from(port).ok();
     let found = port.and_then(|port| Some((port, call.services.replication().find(&host, port)?)));
     match found {
         Some((port, ReplicaState::Online)) => Ok((host, port)),
-        Some(_) => Err(Fault::new("ERR FAILOVER target replica is not online.")),
-        None => Err(Fault::new(
+        Some(_) => Err(CommandError::new(
+            "ERR FAILOVER target replica is not online.",
+        )),
+        None => Err(CommandError::new(
             "ERR FAILOVER target HOST and PORT is not a replica.",
         )),
     }

@@ -9,65 +9,69 @@
 
 use std::net::IpAddr;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Change, ExternalPrimary, Topology};
 
 use crate::cluster::change::{ClusterChange, Force};
-use crate::cluster::errors::refused;
-use crate::commands::{Call, Outcome};
-use crate::node::orders::{Order, Switch};
+use crate::cluster::errors::refusal_error;
+use crate::commands::{Call, CommandResult};
+use crate::node::effects::{Effect, SwitchoverRequest};
 use crate::replication::Plan;
 
-const NO_GROUP: Fault = Fault::new("ERR This instance is of no replication group");
+const NO_GROUP: CommandError =
+    CommandError::new("ERR This instance is not a member of a replication group");
 
 /// Handles REPLICAOF. `target` is `None` for NO ONE.
-pub(super) fn replicaof(call: &mut Call<'_>, outside: Option<ExternalPrimary>) -> Outcome {
+pub(super) fn replicaof(call: &mut Call<'_>, target: Option<ExternalPrimary>) -> CommandResult {
     let cluster_view = call.cluster.cluster_view().ok_or(NO_GROUP)?.clone();
     let (node, topology) = (cluster_view.myself, &cluster_view.topology);
-    let member = outside
+    let member = target
         .as_ref()
-        .and_then(|outside| member_at(topology, outside));
+        .and_then(|target| member_at(topology, target));
     let is_handing_over = call
         .services
         .cluster()
-        .is_some_and(|it| !matches!(it.heard().hand_over_state, "" | "no-failover"));
-    match (topology.leads(node), outside) {
+        .is_some_and(|it| !matches!(it.observations().switchover_state, "" | "no-failover"));
+    match (topology.is_primary(node), target) {
         // After a promotion, tools send this command to all other nodes, which may not have applied the promotion yet.
         _ if member.is_some() && (member == cluster_view.primary() || is_handing_over) => {
             call.reply.ok();
             Ok(())
         }
-        (true, Some(_)) if member.is_some() => Err(Fault::new(
-            "ERR That is a node of this replication group. To make it the primary, say FAILOVER TO host port",
+        (true, Some(_)) if member.is_some() => Err(CommandError::new(
+            "ERR The target is a member of this replication group. To make it the primary, run FAILOVER TO host port",
         )),
-        (true, outside) => {
-            let change = Change::FollowOutside { node, outside };
+        (true, target) => {
+            let change = Change::SetExternalPrimary {
+                node,
+                external_primary: target,
+            };
             let applied = call.cluster.propose(change);
-            applied.map_err(refused)?;
+            applied.map_err(refusal_error)?;
             call.reply.ok();
             Ok(())
         }
         // Promote this node, through a lossless switchover if the primary is reachable.
         (false, None) => {
             call.session.client.profile().wants_promotion = true;
-            call.cluster.want(ClusterChange::FailOver(Force::IfDown));
+            call.cluster.request(ClusterChange::Failover(Force::IfDown));
             call.reply.ok();
             Ok(())
         }
-        (false, Some(_)) => Err(Fault::new(
-            "ERR The replication group decides whom this node follows: say REPLICAOF to the primary of the group",
+        (false, Some(_)) => Err(CommandError::new(
+            "ERR The replication group manages this node's primary. Run REPLICAOF on the group's primary instead",
         )),
     }
 }
 
-fn member_at(topology: &Topology, place: &ExternalPrimary) -> Option<NodeId> {
-    let ip = place.host.parse::<IpAddr>().ok();
+fn member_at(topology: &Topology, endpoint: &ExternalPrimary) -> Option<NodeId> {
+    let ip = endpoint.host.parse::<IpAddr>().ok();
     let mut members = topology.members().iter();
     let found = members.find(|(_, member)| {
         let address = &member.address;
-        let is_named = !address.hostname.is_empty() && address.hostname == place.host;
-        [address.port, address.tls_port].contains(&place.port)
+        let is_named = !address.hostname.is_empty() && address.hostname == endpoint.host;
+        [address.port, address.tls_port].contains(&endpoint.port)
             && (is_named || (ip.is_some() && address.ip == ip))
     });
     found.map(|(node, _)| *node)
@@ -76,24 +80,28 @@ fn member_at(topology: &Topology, place: &ExternalPrimary) -> Option<NodeId> {
 /// Returns whether a switchover within the group is in progress.
 pub(super) fn is_switching(call: &Call<'_>) -> bool {
     let cluster = call.services.cluster();
-    cluster.is_some_and(|cluster| cluster.has_switchover(&cluster.heard()))
+    cluster.is_some_and(|cluster| cluster.has_switchover(&cluster.observations()))
 }
 
 /// Aborts the group's switchover.
-pub(super) fn abort(call: &mut Call<'_>) -> Outcome {
-    call.services.orders().give(Order::Switch(Switch::Abort));
+pub(super) fn abort(call: &mut Call<'_>) -> CommandResult {
+    call.services
+        .effects()
+        .emit(Effect::Switch(SwitchoverRequest::Abort));
     call.reply.ok();
     Ok(())
 }
 
 /// Starts a switchover to a replica in the group. Returns `false` if the target is external or no connected replica is
 /// a member.
-pub(super) fn begin(call: &mut Call<'_>, plan: &Plan) -> bool {
+pub(super) fn start_switchover(call: &mut Call<'_>, plan: &Plan) -> bool {
     let Some(cluster_view) = call.cluster.cluster_view() else {
         return false;
     };
-    let is_meant = |host: &str, port: u16| match &plan.target {
-        Some((wanted, wanted_port)) => wanted.eq_ignore_ascii_case(host) && *wanted_port == port,
+    let is_target = |host: &str, port: u16| match &plan.target {
+        Some((target_host, target_port)) => {
+            target_host.eq_ignore_ascii_case(host) && *target_port == port
+        }
         None => true,
     };
     let replicas = call.services.replication().replicas();
@@ -101,7 +109,7 @@ pub(super) fn begin(call: &mut Call<'_>, plan: &Plan) -> bool {
         let node = replica
             .node
             .filter(|node| cluster_view.topology.member(*node).is_some());
-        node.filter(|_| is_meant(&replica.ip, replica.port))
+        node.filter(|_| is_target(&replica.ip, replica.port))
     });
     let members: Vec<NodeId> = members.collect();
     if members.is_empty() {
@@ -111,9 +119,11 @@ pub(super) fn begin(call: &mut Call<'_>, plan: &Plan) -> bool {
     if let Some(cluster) = call.services.cluster() {
         cluster.count_switchover_request();
     }
-    call.services.orders().give(Order::Switch(Switch::Begin {
-        to: plan.target.as_ref().and_then(|_| members.first().copied()),
-        deadline_ms: plan.deadline_ms,
-        is_forced: plan.is_forced,
-    }))
+    call.services
+        .effects()
+        .emit(Effect::Switch(SwitchoverRequest::Start {
+            to: plan.target.as_ref().and_then(|_| members.first().copied()),
+            deadline_ms: plan.deadline_ms,
+            is_forced: plan.is_forced,
+        }))
 }

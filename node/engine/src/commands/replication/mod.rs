@@ -1,11 +1,11 @@
 //! Replication commands: role changes, the replica handshake and WAIT.
 
-mod acknowledged;
-mod attach;
+mod acks;
 mod entries;
 mod failover;
-mod follow;
 mod group;
+mod handshake;
+mod replicaof;
 mod role;
 
 pub use entries::COMMANDS;

@@ -1,43 +1,48 @@
 //! EVAL, EVALSHA, FCALL and their read-only variants.
 
-use almandine_catalog::{Acl, Begin, Fault, Find, Flags, Group, KeyFlags, KeySpec};
+use almandine_catalog::{Acl, Begin, CommandError, Find, Flags, Group, KeyFlags, KeySpec};
 use almandine_lua::Dialect;
 
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 use crate::scripting::scripts::{self, Digest};
-use crate::scripting::{Program, Script};
+use crate::scripting::{Compound, Script};
 
-const NO_SCRIPT: Fault = Fault::new("NOSCRIPT No matching script. Please use EVAL.");
+const NO_SCRIPT: CommandError = CommandError::new("NOSCRIPT No matching script. Please use EVAL.");
 
-fn eval(call: &mut Call<'_>) -> Outcome {
+fn eval(call: &mut Call<'_>) -> CommandResult {
     evaluate(call, false)
 }
 
-fn eval_ro(call: &mut Call<'_>) -> Outcome {
+fn eval_ro(call: &mut Call<'_>) -> CommandResult {
     evaluate(call, true)
 }
 
-fn evalsha(call: &mut Call<'_>) -> Outcome {
+fn evalsha(call: &mut Call<'_>) -> CommandResult {
     evaluate_digest(call, false)
 }
 
-fn evalsha_ro(call: &mut Call<'_>) -> Outcome {
+fn evalsha_ro(call: &mut Call<'_>) -> CommandResult {
     evaluate_digest(call, true)
 }
 
-fn evaluate(call: &mut Call<'_>, is_read_only: bool) -> Outcome {
-    let keys = key_count(call, Fault::NOT_INTEGER)?;
+fn evaluate(call: &mut Call<'_>, is_read_only: bool) -> CommandResult {
+    let keys = key_count(call, CommandError::NOT_INTEGER)?;
     let digest = call.scripting.scripts.add(call.args.at(1), false)?;
     run_script(call, &digest, keys, is_read_only)
 }
 
-fn evaluate_digest(call: &mut Call<'_>, is_read_only: bool) -> Outcome {
+fn evaluate_digest(call: &mut Call<'_>, is_read_only: bool) -> CommandResult {
     let digest = scripts::parse_digest(call.args.at(1)).ok_or(NO_SCRIPT)?;
-    let keys = key_count(call, Fault::NOT_INTEGER)?;
+    let keys = key_count(call, CommandError::NOT_INTEGER)?;
     run_script(call, &digest, keys, is_read_only)
 }
 
-fn run_script(call: &mut Call<'_>, digest: &Digest, keys: usize, is_read_only: bool) -> Outcome {
+fn run_script(
+    call: &mut Call<'_>,
+    digest: &Digest,
+    keys: usize,
+    is_read_only: bool,
+) -> CommandResult {
     let (chunk, flags) = call.scripting.scripts.find(digest)?.ok_or(NO_SCRIPT)?;
     run(
         call,
@@ -53,21 +58,21 @@ fn run_script(call: &mut Call<'_>, digest: &Digest, keys: usize, is_read_only: b
     )
 }
 
-fn fcall(call: &mut Call<'_>) -> Outcome {
+fn fcall(call: &mut Call<'_>) -> CommandResult {
     call_function(call, false)
 }
 
-fn fcall_ro(call: &mut Call<'_>) -> Outcome {
+fn fcall_ro(call: &mut Call<'_>) -> CommandResult {
     call_function(call, true)
 }
 
-fn call_function(call: &mut Call<'_>, is_read_only: bool) -> Outcome {
+fn call_function(call: &mut Call<'_>, is_read_only: bool) -> CommandResult {
     let name = call.args.at(1);
     let found = call.scripting.functions.find(name)?;
     let (chunk, flags) = found
         .map(|function| (function.chunk, function.flags))
-        .ok_or(Fault::new("ERR Function not found"))?;
-    let keys = key_count(call, Fault::new("ERR Bad number of keys provided"))?;
+        .ok_or(CommandError::new("ERR Function not found"))?;
+    let keys = key_count(call, CommandError::new("ERR Bad number of keys provided"))?;
     run(
         call,
         Script {
@@ -83,24 +88,24 @@ fn call_function(call: &mut Call<'_>, is_read_only: bool) -> Outcome {
 }
 
 /// Parses and validates `numkeys` at argument 2.
-fn key_count(call: &Call<'_>, no_number: Fault) -> Result<usize, Fault> {
-    let count = call.args.integer(2).map_err(|_| no_number)?;
-    let most = call.args.len() as i64 - 3;
-    if count > most {
-        return Err(Fault::new(
+fn key_count(call: &Call<'_>, parse_error: CommandError) -> Result<usize, CommandError> {
+    let count = call.args.integer(2).map_err(|_| parse_error)?;
+    let max_keys = call.args.len() as i64 - 3;
+    if count > max_keys {
+        return Err(CommandError::new(
             "ERR Number of keys can't be greater than number of args",
         ));
     }
-    usize::try_from(count).map_err(|_| Fault::new("ERR Number of keys can't be negative"))
+    usize::try_from(count).map_err(|_| CommandError::new("ERR Number of keys can't be negative"))
 }
 
-fn run(call: &mut Call<'_>, script: Script) -> Outcome {
+fn run(call: &mut Call<'_>, script: Script) -> CommandResult {
     let arguments = call.scripting.lua(script.dialect).get()?.arguments();
     arguments.clear();
     call.args
         .from(3)
         .for_each(|argument| arguments.push(argument));
-    *call.program = Some(Program::Script(script));
+    *call.program = Some(Compound::Script(script));
     Ok(())
 }
 
@@ -126,7 +131,7 @@ const KEYS: &[KeySpec] = &[keys(
     KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE),
 )];
 const READ_KEYS: &[KeySpec] = &[keys(KeyFlags::RO.union(KeyFlags::ACCESS))];
-const COMPLEXITY: &str = "Depends on what is run.";
+const COMPLEXITY: &str = "Depends on the script or function.";
 
 pub static COMMANDS: &[Command] = &[
     Command {
@@ -137,7 +142,7 @@ pub static COMMANDS: &[Command] = &[
         keys: KEYS,
         group: Group::Scripting,
         since: "2.6.0",
-        summary: "Runs a script.",
+        summary: "Runs a Lua script.",
         complexity: COMPLEXITY,
         args: "script numkeys:integer [key:key...] [arg...]",
         run: Run::Session(eval),
@@ -151,7 +156,7 @@ pub static COMMANDS: &[Command] = &[
         keys: READ_KEYS,
         group: Group::Scripting,
         since: "7.0.0",
-        summary: "Runs a script that writes nothing.",
+        summary: "Runs a read-only Lua script.",
         complexity: COMPLEXITY,
         args: "script numkeys:integer [key:key...] [arg...]",
         run: Run::Session(eval_ro),
@@ -165,7 +170,7 @@ pub static COMMANDS: &[Command] = &[
         keys: KEYS,
         group: Group::Scripting,
         since: "2.6.0",
-        summary: "Runs a script that was sent before, by its SHA1.",
+        summary: "Runs a cached script by its SHA1 digest.",
         complexity: COMPLEXITY,
         args: "sha1 numkeys:integer [key:key...] [arg...]",
         run: Run::Session(evalsha),
@@ -179,7 +184,7 @@ pub static COMMANDS: &[Command] = &[
         keys: READ_KEYS,
         group: Group::Scripting,
         since: "7.0.0",
-        summary: "Runs a script that was sent before and writes nothing, by its SHA1.",
+        summary: "Runs a cached read-only script by its SHA1 digest.",
         complexity: COMPLEXITY,
         args: "sha1 numkeys:integer [key:key...] [arg...]",
         run: Run::Session(evalsha_ro),
@@ -207,7 +212,7 @@ pub static COMMANDS: &[Command] = &[
         keys: READ_KEYS,
         group: Group::Scripting,
         since: "7.0.0",
-        summary: "Calls a function that writes nothing.",
+        summary: "Calls a read-only function.",
         complexity: COMPLEXITY,
         args: "function numkeys:integer [key:key...] [arg...]",
         run: Run::Session(fcall_ro),

@@ -1,84 +1,84 @@
 //! FUNCTION: manages the libraries of functions that FCALL runs.
 
 use almandine_catalog::index::wrong_subcommand_syntax;
-use almandine_catalog::{Acl, Fault, Flags, Group, Traits};
+use almandine_catalog::{Acl, CommandError, Flags, Group, Traits};
 use almandine_lua::Dialect;
 use almandine_storage::glob::Glob;
 use almandine_storage::rdb::{dump_functions, restore_functions};
 
 use super::script::ONE_SHARD;
 use crate::commands::help::help;
-use crate::commands::{Call, Command, Outcome, Run};
-use crate::scripting::functions::{Functions, Policy};
+use crate::commands::{Call, Command, CommandResult, Run};
+use crate::scripting::functions::{Functions, RestorePolicy};
 
-fn delete(call: &mut Call<'_>) -> Outcome {
+fn delete(call: &mut Call<'_>) -> CommandResult {
     call.scripting.functions.delete(call.args.at(2))?;
-    changed(call);
+    mark_dirty(call);
     call.reply.ok();
     Ok(())
 }
 
 /// Marks the command for verbatim propagation to replicas and the AOF.
-fn changed(call: &mut Call<'_>) {
+fn mark_dirty(call: &mut Call<'_>) {
     call.changes.dirty += 1;
 }
 
-fn dump(call: &mut Call<'_>) -> Outcome {
+fn dump(call: &mut Call<'_>) -> CommandResult {
     let mut payload = Vec::new();
     dump_functions(call.scripting.functions.codes(), &mut payload);
     call.reply.bulk(&payload);
     Ok(())
 }
 
-fn restore(call: &mut Call<'_>) -> Outcome {
+fn restore(call: &mut Call<'_>) -> CommandResult {
     let policy = match call.args.len() {
-        3 => Policy::Append,
-        4 if call.args.is(3, "append") => Policy::Append,
-        4 if call.args.is(3, "replace") => Policy::Replace,
-        4 if call.args.is(3, "flush") => Policy::Flush,
+        3 => RestorePolicy::Append,
+        4 if call.args.is(3, "append") => RestorePolicy::Append,
+        4 if call.args.is(3, "replace") => RestorePolicy::Replace,
+        4 if call.args.is(3, "flush") => RestorePolicy::Flush,
         4 => {
-            return Err(Fault::new(
+            return Err(CommandError::new(
                 "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
             ));
         }
         _ => return Err(wrong_subcommand_syntax(call.args)),
     };
-    let codes = restore_functions(call.args.at(2)).map_err(Fault::new)?;
+    let codes = restore_functions(call.args.at(2)).map_err(CommandError::new)?;
     call.scripting.functions.restore(&codes, policy)?;
-    changed(call);
+    mark_dirty(call);
     call.reply.ok();
     Ok(())
 }
 
-fn flush(call: &mut Call<'_>) -> Outcome {
+fn flush(call: &mut Call<'_>) -> CommandResult {
     match call.args.len() {
         2 => {}
         3 if call.args.is(2, "sync") || call.args.is(2, "async") => {}
         3 => {
-            return Err(Fault::new(
+            return Err(CommandError::new(
                 "ERR FUNCTION FLUSH only supports SYNC|ASYNC option",
             ));
         }
         _ => return Err(wrong_subcommand_syntax(call.args)),
     }
     call.scripting.functions.clear();
-    changed(call);
+    mark_dirty(call);
     call.reply.ok();
     Ok(())
 }
 
-fn kill(call: &mut Call<'_>) -> Outcome {
+fn kill(call: &mut Call<'_>) -> CommandResult {
     call.scripting.kill(Dialect::Functions)?;
     call.reply.ok();
     Ok(())
 }
 
-fn load(call: &mut Call<'_>) -> Outcome {
+fn load(call: &mut Call<'_>) -> CommandResult {
     let last = call.args.len() - 1;
     let mut replaces = false;
     for i in 2..last {
         if !call.args.is(i, "replace") {
-            return Err(Fault::quoting(
+            return Err(CommandError::quoting(
                 "ERR Unknown option given: ",
                 call.args.at(i),
                 "",
@@ -90,12 +90,12 @@ fn load(call: &mut Call<'_>) -> Outcome {
         .scripting
         .functions
         .load(call.args.at(last), replaces)?;
-    changed(call);
+    mark_dirty(call);
     call.reply.bulk(&name);
     Ok(())
 }
 
-fn list(call: &mut Call<'_>) -> Outcome {
+fn list(call: &mut Call<'_>) -> CommandResult {
     let (mut pattern, mut has_code, mut i) = (None, false, 2);
     while let Some(word) = call.args.get(i) {
         if !has_code && call.args.is(i, "withcode") {
@@ -103,9 +103,10 @@ fn list(call: &mut Call<'_>) -> Outcome {
         } else if pattern.is_none() && call.args.is(i, "libraryname") {
             i += 1;
             let given = call.args.get(i);
-            pattern = Some(given.ok_or(Fault::new("ERR library name argument was not given"))?);
+            pattern =
+                Some(given.ok_or(CommandError::new("ERR library name argument was not given"))?);
         } else {
-            return Err(Fault::quoting("ERR Unknown argument ", word, ""));
+            return Err(CommandError::quoting("ERR Unknown argument ", word, ""));
         }
         i += 1;
     }
@@ -114,14 +115,14 @@ fn list(call: &mut Call<'_>) -> Outcome {
     } = call;
     let functions = &scripting.functions;
     let pattern = pattern.map(|pattern| Glob::new(pattern.to_ascii_lowercase()));
-    let is_wanted = |name: &[u8]| {
+    let is_match = |name: &[u8]| {
         let pattern = pattern.as_ref();
         pattern.is_none_or(|pattern| pattern.matches(&name.to_ascii_lowercase()))
     };
     let libraries = functions.libraries().iter();
-    let wanted: Vec<_> = libraries.filter(|(name, _)| is_wanted(name)).collect();
-    reply.array(wanted.len());
-    for (name, library) in wanted {
+    let matching: Vec<_> = libraries.filter(|(name, _)| is_match(name)).collect();
+    reply.array(matching.len());
+    for (name, library) in matching {
         reply.map(if has_code { 4 } else { 3 });
         reply.bulk(b"library_name");
         reply.bulk(name);
@@ -130,7 +131,7 @@ fn list(call: &mut Call<'_>) -> Outcome {
         reply.bulk(b"functions");
         reply.array(library.functions.len());
         for name in &library.functions {
-            tell_function(reply, functions, name);
+            write_function(reply, functions, name);
         }
         if has_code {
             reply.bulk(b"library_code");
@@ -140,7 +141,7 @@ fn list(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn tell_function(reply: &mut almandine_protocol::Reply<'_>, functions: &Functions, name: &[u8]) {
+fn write_function(reply: &mut almandine_protocol::Reply<'_>, functions: &Functions, name: &[u8]) {
     let function = functions.function(name);
     reply.map(3);
     reply.bulk(b"name");
@@ -156,7 +157,7 @@ fn tell_function(reply: &mut almandine_protocol::Reply<'_>, functions: &Function
     flags.iter().for_each(|flag| reply.simple(flag));
 }
 
-fn stats(call: &mut Call<'_>) -> Outcome {
+fn stats(call: &mut Call<'_>) -> CommandResult {
     let Call {
         scripting, reply, ..
     } = call;
@@ -186,7 +187,7 @@ fn stats(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn tell_help(call: &mut Call<'_>) -> Outcome {
+fn function_help(call: &mut Call<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "FUNCTION",
@@ -270,7 +271,7 @@ const fn entry(
         group: Group::Scripting,
         since: "7.0.0",
         summary,
-        complexity: "O(N) where N is the number of functions that are named, or are there",
+        complexity: "O(N) where N is the number of functions involved",
         args,
         tips,
         run,
@@ -297,7 +298,7 @@ pub static COMMANDS: &[Command] = &[Command {
     keys: &[],
     group: Group::Scripting,
     since: "7.0.0",
-    summary: "Commands about functions.",
+    summary: "Groups the subcommands that manage function libraries.",
     complexity: "Depends on subcommand.",
     args: "",
     run: Run::Container(&[
@@ -305,7 +306,7 @@ pub static COMMANDS: &[Command] = &[Command {
             "function|delete",
             3,
             WRITES,
-            "Forgets a library.",
+            "Deletes a function library.",
             "library-name",
             ALL_SHARDS,
             Run::Session(delete),
@@ -316,7 +317,7 @@ pub static COMMANDS: &[Command] = &[Command {
                 "function|dump",
                 2,
                 PLAIN,
-                "Writes all libraries as one payload.",
+                "Serializes all libraries for FUNCTION RESTORE.",
                 "",
                 &[],
                 Run::Session(dump),
@@ -326,7 +327,7 @@ pub static COMMANDS: &[Command] = &[Command {
             "function|flush",
             -2,
             WRITES,
-            "Forgets all libraries.",
+            "Deletes all function libraries.",
             "[flush-type=<ASYNC|SYNC>]",
             ALL_SHARDS,
             Run::Session(flush),
@@ -335,16 +336,16 @@ pub static COMMANDS: &[Command] = &[Command {
             "function|help",
             2,
             Flags::LOADING.union(Flags::STALE),
-            "Lists the subcommands.",
+            "Describes the subcommands.",
             "",
             &[],
-            Run::Session(tell_help),
+            Run::Session(function_help),
         ),
         entry(
             "function|kill",
             2,
             PLAIN.union(Flags::ALLOW_BUSY),
-            "Ends the function that runs, if it has written nothing.",
+            "Stops the running function, unless it has performed a write.",
             "",
             ONE_SHARD,
             Run::Session(kill),
@@ -355,7 +356,7 @@ pub static COMMANDS: &[Command] = &[Command {
                 "function|list",
                 -2,
                 PLAIN,
-                "Tells of libraries.",
+                "Lists the libraries and their functions.",
                 "[LIBRARYNAME library-name-pattern] [WITHCODE]",
                 ORDER,
                 Run::Session(list),
@@ -365,7 +366,7 @@ pub static COMMANDS: &[Command] = &[Command {
             "function|load",
             -3,
             GROWS,
-            "Loads a library.",
+            "Loads a function library.",
             "[REPLACE] function-code",
             ALL_SHARDS,
             Run::Session(load),
@@ -374,7 +375,7 @@ pub static COMMANDS: &[Command] = &[Command {
             "function|restore",
             -3,
             GROWS,
-            "Loads the libraries of a payload.",
+            "Loads libraries from a FUNCTION DUMP payload.",
             "serialized-value [policy=<FLUSH|APPEND|REPLACE>]",
             ALL_SHARDS,
             Run::Session(restore),
@@ -383,7 +384,7 @@ pub static COMMANDS: &[Command] = &[Command {
             "function|stats",
             2,
             PLAIN.union(Flags::ALLOW_BUSY),
-            "Tells of the function that runs, and how many there are.",
+            "Returns the running function and the number of libraries and functions.",
             "",
             SPECIAL,
             Run::Session(stats),

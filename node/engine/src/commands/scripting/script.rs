@@ -1,44 +1,46 @@
 //! SCRIPT: manages the script cache.
 
-use almandine_catalog::{Acl, Fault, Flags, Group};
+use almandine_catalog::{Acl, CommandError, Flags, Group};
 use almandine_lua::Dialect;
 
 use crate::commands::help::help;
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 use crate::scripting::scripts;
 
-fn debug(call: &mut Call<'_>) -> Outcome {
+fn debug(call: &mut Call<'_>) -> CommandResult {
     match ["no", "yes", "sync"]
         .iter()
         .any(|word| call.args.is(2, word))
     {
-        true if !call.args.is(2, "no") => Err(Fault::new("ERR There is no debugger for scripts")),
+        true if !call.args.is(2, "no") => {
+            Err(CommandError::new("ERR Script debugging is not supported"))
+        }
         true => {
             call.reply.ok();
             Ok(())
         }
-        false => Err(Fault::new("ERR Use SCRIPT DEBUG YES/SYNC/NO")),
+        false => Err(CommandError::new("ERR Use SCRIPT DEBUG YES/SYNC/NO")),
     }
 }
 
-fn exists(call: &mut Call<'_>) -> Outcome {
+fn exists(call: &mut Call<'_>) -> CommandResult {
     call.reply.array(call.args.len() - 2);
     for digest in call.args.from(2) {
         let digest = scripts::parse_digest(digest);
-        let is_there = digest.is_some_and(|digest| call.scripting.scripts.contains(&digest));
-        call.reply.integer(i64::from(is_there));
+        let is_cached = digest.is_some_and(|digest| call.scripting.scripts.contains(&digest));
+        call.reply.integer(i64::from(is_cached));
     }
     Ok(())
 }
 
-fn flush(call: &mut Call<'_>) -> Outcome {
-    let is_sound = match call.args.len() {
+fn flush(call: &mut Call<'_>) -> CommandResult {
+    let is_valid = match call.args.len() {
         2 => true,
         3 => call.args.is(2, "sync") || call.args.is(2, "async"),
         _ => false,
     };
-    if !is_sound {
-        return Err(Fault::new(
+    if !is_valid {
+        return Err(CommandError::new(
             "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
         ));
     }
@@ -47,29 +49,29 @@ fn flush(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn kill(call: &mut Call<'_>) -> Outcome {
+fn kill(call: &mut Call<'_>) -> CommandResult {
     call.scripting.kill(Dialect::Scripts)?;
     call.reply.ok();
     Ok(())
 }
 
-fn load(call: &mut Call<'_>) -> Outcome {
+fn load(call: &mut Call<'_>) -> CommandResult {
     let digest = call.scripting.scripts.add(call.args.at(2), true)?;
     call.reply.bulk(&digest);
     Ok(())
 }
 
-fn show(call: &mut Call<'_>) -> Outcome {
+fn show(call: &mut Call<'_>) -> CommandResult {
     let digest = scripts::parse_digest(call.args.at(2));
     let source = digest.and_then(|digest| call.scripting.scripts.source(&digest));
     match source {
         Some(source) => call.reply.bulk(source),
-        None => return Err(Fault::new("NOSCRIPT No matching script.")),
+        None => return Err(CommandError::new("NOSCRIPT No matching script.")),
     }
     Ok(())
 }
 
-fn tell_help(call: &mut Call<'_>) -> Outcome {
+fn script_help(call: &mut Call<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "SCRIPT",
@@ -106,7 +108,7 @@ fn tell_help(call: &mut Call<'_>) -> Outcome {
 const SUBCOMMAND: Command = Command {
     acl: Acl::SCRIPTING,
     group: Group::Scripting,
-    complexity: "O(N) where N is the number of scripts that are named, or are there",
+    complexity: "O(N) where N is the number of scripts involved",
     ..Command::PLAIN
 };
 
@@ -127,7 +129,7 @@ pub static COMMANDS: &[Command] = &[Command {
     keys: &[],
     group: Group::Scripting,
     since: "2.6.0",
-    summary: "Commands about scripts.",
+    summary: "Groups the subcommands that manage Lua scripts.",
     complexity: "Depends on subcommand.",
     args: "",
     run: Run::Container(&[
@@ -136,7 +138,7 @@ pub static COMMANDS: &[Command] = &[Command {
             arity: 3,
             flags: PLAIN,
             since: "3.2.0",
-            summary: "Turns the debugger on or off.",
+            summary: "Sets the script debugging mode. Only NO is supported.",
             args: "mode=<YES|SYNC|NO>",
             run: Run::Session(debug),
             ..SUBCOMMAND
@@ -146,7 +148,7 @@ pub static COMMANDS: &[Command] = &[Command {
             arity: -3,
             flags: PLAIN,
             since: "2.6.0",
-            summary: "Says which scripts are there.",
+            summary: "Returns whether each given script is cached.",
             args: "sha1...",
             tips: EXISTS_TIPS,
             run: Run::Session(exists),
@@ -157,7 +159,7 @@ pub static COMMANDS: &[Command] = &[Command {
             arity: -2,
             flags: PLAIN,
             since: "2.6.0",
-            summary: "Forgets all scripts.",
+            summary: "Empties the script cache.",
             args: "[flush-type=<ASYNC|SYNC>]",
             tips: ALL_NODES,
             run: Run::Session(flush),
@@ -168,8 +170,8 @@ pub static COMMANDS: &[Command] = &[Command {
             arity: 2,
             flags: Flags::LOADING.union(Flags::STALE),
             since: "5.0.0",
-            summary: "Lists the subcommands.",
-            run: Run::Session(tell_help),
+            summary: "Describes the subcommands.",
+            run: Run::Session(script_help),
             ..SUBCOMMAND
         },
         Command {
@@ -177,7 +179,7 @@ pub static COMMANDS: &[Command] = &[Command {
             arity: 2,
             flags: PLAIN.union(Flags::ALLOW_BUSY),
             since: "2.6.0",
-            summary: "Ends the script that runs, if it has written nothing.",
+            summary: "Stops the running script, unless it has performed a write.",
             tips: ONE_SHARD,
             run: Run::Session(kill),
             ..SUBCOMMAND
@@ -187,7 +189,7 @@ pub static COMMANDS: &[Command] = &[Command {
             arity: 3,
             flags: PLAIN.union(Flags::STALE),
             since: "2.6.0",
-            summary: "Keeps a script without running it.",
+            summary: "Caches a script without running it.",
             args: "script",
             tips: ALL_NODES,
             run: Run::Session(load),
@@ -198,7 +200,7 @@ pub static COMMANDS: &[Command] = &[Command {
             arity: 3,
             flags: PLAIN.union(Flags::STALE),
             since: "8.0.0",
-            summary: "Shows a script.",
+            summary: "Returns the source of a cached script.",
             args: "sha1",
             run: Run::Session(show),
             ..SUBCOMMAND

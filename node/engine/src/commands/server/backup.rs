@@ -2,70 +2,72 @@
 
 use std::fs;
 
-use almandine_catalog::{Fault, Flags, Group};
+use almandine_catalog::{CommandError, Flags, Group};
 
-use super::saves::{order, wait_for};
+use super::persistence::{submit, submit_and_wait};
 use crate::commands::help::help;
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
+use crate::node::effects::PersistenceRequest;
 use crate::node::file_locks::DataFile;
-use crate::node::orders::FileOrder;
-use crate::node::saving::{Backup, Stage};
+use crate::node::persistence::{Backup, Stage};
 
-fn start(call: &mut Call<'_>) -> Outcome {
+fn start(call: &mut Call<'_>) -> CommandResult {
     let dir = &call.params.backupdirname;
-    let mut state = call.services.saving().lock();
+    let mut state = call.services.persistence().lock();
     if state.backup.stage == Stage::Sealed {
-        return Err(Fault::new("ERR A sealed backup exists, CLEANUP it first"));
+        return Err(CommandError::new(
+            "ERR A sealed backup exists, CLEANUP it first",
+        ));
     }
-    if state.backup.is_under_way() {
-        return Err(Fault::new(
+    if state.backup.is_in_progress() {
+        return Err(CommandError::new(
             "ERR A backup is already in progress, ABORT it first",
         ));
     }
     if fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some()) {
-        return Err(Fault::text(format!(
+        return Err(CommandError::text(format!(
             "ERR Backup directory {dir} is not empty, CLEANUP it first"
         )));
     }
     lock_directory(call)?;
     state.backup = Backup {
         stage: Stage::Pending,
-        began_s: call.now_ms / 1000,
+        started_s: call.now_ms / 1000,
         ..Backup::default()
     };
     drop(state);
-    order(call, FileOrder::BeginBackup);
+    submit(call, PersistenceRequest::StartBackup);
     call.reply.ok();
     Ok(())
 }
 
-fn seal(call: &mut Call<'_>) -> Outcome {
-    let mut state = call.services.saving().lock();
+fn seal(call: &mut Call<'_>) -> CommandResult {
+    let mut state = call.services.persistence().lock();
     if state.backup.stage != Stage::Incrementing {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR No backup ready to seal (must be in the incrementing state)",
         ));
     }
     state.backup.stage = Stage::Sealing;
     drop(state);
     let client = call.session.id();
-    carry_out(call, FileOrder::SealBackup { client })
+    run_operation(call, PersistenceRequest::SealBackup { client })
 }
 
-fn abort(call: &mut Call<'_>) -> Outcome {
-    let mut state = call.services.saving().lock();
-    if !state.backup.is_under_way() {
-        return Err(Fault::new("ERR No backup in progress"));
+fn abort(call: &mut Call<'_>) -> CommandResult {
+    let mut state = call.services.persistence().lock();
+    if !state.backup.is_in_progress() {
+        return Err(CommandError::new("ERR No backup in progress"));
     }
     state.backup.fail("aborted by user");
     drop(state);
     remove(call)
 }
 
-fn cleanup(call: &mut Call<'_>) -> Outcome {
-    let mut state = call.services.saving().lock();
-    if state.backup.is_under_way() {
-        return Err(Fault::new("ERR Backup is in progress"));
+fn cleanup(call: &mut Call<'_>) -> CommandResult {
+    let mut state = call.services.persistence().lock();
+    if state.backup.is_in_progress() {
+        return Err(CommandError::new("ERR Backup is in progress"));
     }
     lock_directory(call)?;
     state.backup = Backup::default();
@@ -74,33 +76,33 @@ fn cleanup(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Locks the backup directory until the backup's files are removed.
-fn lock_directory(call: &Call<'_>) -> Outcome {
+fn lock_directory(call: &Call<'_>) -> CommandResult {
     // A node without actors writes no files.
-    if !call.services.orders().are_carried_out() {
+    if !call.services.effects().has_handler() {
         return Ok(());
     }
     let locks = call.services.file_locks();
     let locked = locks.acquire(DataFile::Backup, call.params);
-    locked.map_err(|error| Fault::text(format!("ERR {error}")))
+    locked.map_err(|error| CommandError::text(format!("ERR {error}")))
 }
 
-fn remove(call: &mut Call<'_>) -> Outcome {
+fn remove(call: &mut Call<'_>) -> CommandResult {
     let client = call.session.id();
-    carry_out(call, FileOrder::RemoveBackup { client })
+    run_operation(call, PersistenceRequest::RemoveBackup { client })
 }
 
 /// Submits a file operation and replies when it completes, or immediately inside a transaction.
-fn carry_out(call: &mut Call<'_>, what: FileOrder) -> Outcome {
+fn run_operation(call: &mut Call<'_>, operation: PersistenceRequest) -> CommandResult {
     if !call.in_exec {
-        return wait_for(call, what);
+        return submit_and_wait(call, operation);
     }
-    order(call, what);
+    submit(call, operation);
     call.reply.ok();
     Ok(())
 }
 
-fn list(call: &mut Call<'_>) -> Outcome {
-    let files = call.services.saving().lock().backup.files.clone();
+fn list(call: &mut Call<'_>) -> CommandResult {
+    let files = call.services.persistence().lock().backup.files.clone();
     call.reply.array(files.len());
     for file in files {
         call.reply.bulk(file.as_os_str().as_encoded_bytes());
@@ -108,22 +110,25 @@ fn list(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn status(call: &mut Call<'_>) -> Outcome {
-    let backup = call.services.saving().lock().backup.clone();
+fn status(call: &mut Call<'_>) -> CommandResult {
+    let backup = call.services.persistence().lock().backup.clone();
     let reply = &mut call.reply;
     reply.map(4);
     for (name, text) in [("state", backup.stage.name()), ("error", &backup.error)] {
         reply.bulk(name.as_bytes());
         reply.bulk(text.as_bytes());
     }
-    for (name, time) in [("start_time", backup.began_s), ("end_time", backup.ended_s)] {
+    for (name, time) in [
+        ("start_time", backup.started_s),
+        ("end_time", backup.ended_s),
+    ] {
         reply.bulk(name.as_bytes());
         reply.integer(time);
     }
     Ok(())
 }
 
-fn backup_help(call: &mut Call<'_>) -> Outcome {
+fn backup_help(call: &mut Call<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "BACKUP",
@@ -149,7 +154,7 @@ fn backup_help(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-const CHANGE: Command = Command {
+const MUTATION: Command = Command {
     arity: 2,
     flags: Flags::ADMIN.union(Flags::NOSCRIPT),
     group: Group::Server,
@@ -158,9 +163,9 @@ const CHANGE: Command = Command {
     ..Command::PLAIN
 };
 
-const LOOK: Command = Command {
+const QUERY: Command = Command {
     flags: Flags::ADMIN.union(Flags::STALE),
-    ..CHANGE
+    ..MUTATION
 };
 
 pub(super) const BACKUP: Command = Command {
@@ -168,51 +173,51 @@ pub(super) const BACKUP: Command = Command {
     arity: 2,
     group: Group::Server,
     since: "8.10.0",
-    summary: "Keeps the data set of one moment in a directory.",
+    summary: "Groups the subcommands that create point-in-time backups.",
     complexity: "Depends on the subcommand.",
     run: Run::Container(&[
         Command {
             name: "backup|abort",
-            summary: "Gives the backup up.",
+            summary: "Cancels the backup in progress.",
             run: Run::Node(abort),
-            ..CHANGE
+            ..MUTATION
         },
         Command {
             name: "backup|cleanup",
             summary: "Removes the files of the backup.",
             run: Run::Node(cleanup),
-            ..CHANGE
+            ..MUTATION
         },
         Command {
             name: "backup|help",
             flags: Flags::LOADING.union(Flags::STALE),
-            summary: "Lists the subcommands.",
+            summary: "Describes the subcommands.",
             run: Run::Node(backup_help),
-            ..CHANGE
+            ..MUTATION
         },
         Command {
             name: "backup|list",
-            summary: "Names the files that do not change any more.",
+            summary: "Lists the backup files that are complete and immutable.",
             run: Run::Node(list),
-            ..LOOK
+            ..QUERY
         },
         Command {
             name: "backup|seal",
-            summary: "Ends the backup: it holds the data set of this moment.",
+            summary: "Completes the backup with the dataset as of now.",
             run: Run::Node(seal),
-            ..CHANGE
+            ..MUTATION
         },
         Command {
             name: "backup|start",
-            summary: "Begins a backup with a snapshot.",
+            summary: "Starts a backup by taking a snapshot.",
             run: Run::Node(start),
-            ..CHANGE
+            ..MUTATION
         },
         Command {
             name: "backup|status",
-            summary: "Tells how far the backup is.",
+            summary: "Returns the state of the backup.",
             run: Run::Node(status),
-            ..LOOK
+            ..QUERY
         },
     ]),
     ..Command::PLAIN

@@ -1,12 +1,13 @@
 //! COMMAND: introspection of the command table.
 
 use almandine_catalog::{
-    Acl, Args, Begin, Fault, Find, Flags, Group, KeyFlags, KeySpec, Traits, docs, index, keys,
+    Acl, Args, Begin, CommandError, Find, Flags, Group, KeyFlags, KeySpec, Traits, docs, index,
+    keys,
 };
 use almandine_protocol::Reply;
 use almandine_storage::glob::Glob;
 
-use crate::commands::{Call, Command, Outcome, Run, help, table};
+use crate::commands::{Call, Command, CommandResult, Run, help, table};
 
 /// Returns the top-level commands that clients can call.
 fn commands() -> impl Iterator<Item = &'static Command> {
@@ -14,27 +15,27 @@ fn commands() -> impl Iterator<Item = &'static Command> {
     commands.filter(|command| !command.name.contains('|'))
 }
 
-fn command_all(call: &mut Call<'_>) -> Outcome {
+fn command_all(call: &mut Call<'_>) -> CommandResult {
     call.reply.array(commands().count());
     commands().for_each(|command| describe(&mut call.reply, command));
     Ok(())
 }
 
-fn command_count(call: &mut Call<'_>) -> Outcome {
+fn command_count(call: &mut Call<'_>) -> CommandResult {
     call.reply.length(commands().count());
     Ok(())
 }
 
-fn command_docs(call: &mut Call<'_>) -> Outcome {
+fn command_docs(call: &mut Call<'_>) -> CommandResult {
     let all = call.args.len() == 2;
     let named = call
         .args
         .from(2)
         .filter_map(|name| table::index().find_full(name));
-    let place = call.reply.reserve();
+    let header = call.reply.reserve();
     let mut pairs = 0;
     let mut document = |command: &Command| {
-        call.reply.bulk(command.shown_name().as_bytes());
+        call.reply.bulk(command.display_name().as_bytes());
         docs::write(&mut call.reply, command);
         pairs += 1;
     };
@@ -43,32 +44,32 @@ fn command_docs(call: &mut Call<'_>) -> Outcome {
     } else {
         named.for_each(|id| document(table::entry(id)));
     }
-    call.reply.fill_map(place, pairs);
+    call.reply.fill_map(header, pairs);
     Ok(())
 }
 
-fn command_getkeys(call: &mut Call<'_>) -> Outcome {
+fn command_getkeys(call: &mut Call<'_>) -> CommandResult {
     let request = call.args.tail(2);
-    answer_keys(&mut call.reply, request, |reply, key| {
+    reply_keys(&mut call.reply, request, |reply, key| {
         reply.bulk(request.at(key.at));
     })
 }
 
-fn command_getkeysandflags(call: &mut Call<'_>) -> Outcome {
+fn command_getkeysandflags(call: &mut Call<'_>) -> CommandResult {
     let request = call.args.tail(2);
-    answer_keys(&mut call.reply, request, |reply, key| {
+    reply_keys(&mut call.reply, request, |reply, key| {
         reply.array(2);
         reply.bulk(request.at(key.at));
         write_key_flags(reply, key.flags);
     })
 }
 
-fn command_help(call: &mut Call<'_>) -> Outcome {
+fn command_help(call: &mut Call<'_>) -> CommandResult {
     help::help(&mut call.reply, "COMMAND", HELP);
     Ok(())
 }
 
-fn command_info(call: &mut Call<'_>) -> Outcome {
+fn command_info(call: &mut Call<'_>) -> CommandResult {
     if call.args.len() == 2 {
         return command_all(call);
     }
@@ -82,17 +83,17 @@ fn command_info(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn command_list(call: &mut Call<'_>) -> Outcome {
+fn command_list(call: &mut Call<'_>) -> CommandResult {
     let filter = Filter::parse(call.args)?;
-    let place = call.reply.reserve();
+    let header = call.reply.reserve();
     let mut count = 0;
     for command in table::index().callable().map(table::entry) {
         if filter.passes(command) {
-            call.reply.bulk(command.shown_name().as_bytes());
+            call.reply.bulk(command.display_name().as_bytes());
             count += 1;
         }
     }
-    call.reply.fill_array(place, count);
+    call.reply.fill_array(header, count);
     Ok(())
 }
 
@@ -107,12 +108,12 @@ pub(crate) enum Filter {
 }
 
 impl Filter {
-    pub(crate) fn parse(args: Args<'_>) -> Result<Filter, Fault> {
+    pub(crate) fn parse(args: Args<'_>) -> Result<Filter, CommandError> {
         if args.len() == 2 {
             return Ok(Filter::All);
         }
         if args.len() != 5 || !args.is(2, "filterby") {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         let by = args.at(4).to_ascii_lowercase();
         match () {
@@ -121,10 +122,10 @@ impl Filter {
                 _ => Filter::Nothing,
             }),
             () if args.is(3, "aclcat") => {
-                Ok(Acl::named(&by).map_or(Filter::Nothing, Filter::Category))
+                Ok(Acl::by_name(&by).map_or(Filter::Nothing, Filter::Category))
             }
             () if args.is(3, "pattern") => Ok(Filter::Pattern(Glob::new(by))),
-            () => Err(Fault::SYNTAX),
+            () => Err(CommandError::SYNTAX),
         }
     }
 
@@ -140,35 +141,37 @@ impl Filter {
 }
 
 /// Replies with the keys of `request`, using `write` for each.
-fn answer_keys(
+fn reply_keys(
     reply: &mut Reply<'_>,
     request: Args<'_>,
     mut write: impl FnMut(&mut Reply<'_>, keys::Key),
-) -> Outcome {
+) -> CommandResult {
     let id = table::index()
         .resolve(request)
-        .map_err(|_| Fault::new("ERR Invalid command specified"))?;
+        .map_err(|_| CommandError::new("ERR Invalid command specified"))?;
     let command = table::entry(id);
     if !keys::has_keys(command) {
-        return Err(Fault::new("ERR The command has no key arguments"));
+        return Err(CommandError::new("ERR The command has no key arguments"));
     }
     index::check_arity(command, request.len())
-        .map_err(|_| Fault::new("ERR Invalid number of arguments specified for command"))?;
-    let place = reply.reserve();
+        .map_err(|_| CommandError::new("ERR Invalid number of arguments specified for command"))?;
+    let header = reply.reserve();
     let mut count = 0;
-    keys::each(command, request, |key| {
+    keys::for_each(command, request, |key| {
         write(reply, key);
         count += 1;
     })
-    .map_err(|keys::Unclear| Fault::new("ERR Invalid arguments specified for command"))?;
-    reply.fill_array(place, count);
+    .map_err(|keys::InvalidKeyArgs| {
+        CommandError::new("ERR Invalid arguments specified for command")
+    })?;
+    reply.fill_array(header, count);
     Ok(())
 }
 
 /// Writes the entry of `command` as COMMAND INFO does.
 pub(crate) fn describe<H: Copy>(reply: &mut Reply<'_>, command: &almandine_catalog::Command<H>) {
     reply.array(10);
-    reply.bulk(command.shown_name().as_bytes());
+    reply.bulk(command.display_name().as_bytes());
     reply.integer(i64::from(command.arity));
     write_names(
         reply,
@@ -211,13 +214,13 @@ pub(crate) fn describe<H: Copy>(reply: &mut Reply<'_>, command: &almandine_catal
 
 /// Writes a set of simple strings.
 fn write_names(reply: &mut Reply<'_>, names: impl Iterator<Item = String>) {
-    let place = reply.reserve();
+    let header = reply.reserve();
     let mut count = 0;
     for name in names {
         reply.simple(&name);
         count += 1;
     }
-    reply.fill_set(place, count);
+    reply.fill_set(header, count);
 }
 
 fn write_key_flags(reply: &mut Reply<'_>, flags: KeyFlags) {
@@ -285,16 +288,19 @@ const HELP: &[(&str, &[&str])] = &[
     ),
     (
         "INFO [<command-name> ...]",
-        &["Describe the named commands; without a name, all."],
+        &["Describe the given commands, or all commands if none are given."],
     ),
     (
         "DOCS [<command-name> ...]",
-        &["Document the named commands; without a name, all."],
+        &["Return documentation for the given commands, or all commands if none are given."],
     ),
-    ("GETKEYS <full-command>", &["Name the keys of a request."]),
+    (
+        "GETKEYS <full-command>",
+        &["Return the keys that a command would access."],
+    ),
     (
         "GETKEYSANDFLAGS <full-command>",
-        &["Name the keys of a request and what happens to each."],
+        &["Return the keys that a command would access, with their access flags."],
     ),
 ];
 
@@ -347,7 +353,7 @@ pub(super) const COMMAND: Command = Command {
                 acl: Acl::CONNECTION,
                 group: Group::Server,
                 since: "2.8.13",
-                summary: "Names the keys of a request.",
+                summary: "Returns the keys that a command would access.",
                 complexity: "O(N) with N arguments of the request",
                 args: "command [arg...]",
                 traits: Traits::LIGHT,
@@ -361,7 +367,7 @@ pub(super) const COMMAND: Command = Command {
                 acl: Acl::CONNECTION,
                 group: Group::Server,
                 since: "7.0.0",
-                summary: "Names the keys of a request and what happens to each.",
+                summary: "Returns the keys that a command would access, with their access flags.",
                 complexity: "O(N) with N arguments of the request",
                 args: "command [arg...]",
                 run: Run::Node(command_getkeysandflags),
@@ -374,7 +380,7 @@ pub(super) const COMMAND: Command = Command {
                 acl: Acl::CONNECTION,
                 group: Group::Server,
                 since: "5.0.0",
-                summary: "Explains the subcommands.",
+                summary: "Describes the subcommands.",
                 complexity: "O(1)",
                 run: Run::Node(command_help),
                 ..Command::PLAIN
@@ -401,7 +407,7 @@ pub(super) const COMMAND: Command = Command {
                 acl: Acl::CONNECTION,
                 group: Group::Server,
                 since: "7.0.0",
-                summary: "Lists the names of commands, all or those that pass a filter.",
+                summary: "Lists command names, optionally filtered.",
                 complexity: "O(N) with N commands",
                 args: "[FILTERBY filterby=<MODULE module-name|ACLCAT category|PATTERN pattern:pattern>]",
                 traits: Traits::LIGHT,
@@ -419,26 +425,26 @@ mod tests {
     use almandine_protocol::Version;
 
     use crate::commands::table;
-    use crate::commands::testing::Bench;
+    use crate::commands::testing::Fixture;
 
     #[test]
     fn count_and_all_agree() {
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let count = table::all().count();
-        assert_eq!(bench.run("COMMAND COUNT"), format!(":{count}\r\n"));
+        assert_eq!(fixture.run("COMMAND COUNT"), format!(":{count}\r\n"));
         assert!(
-            bench
+            fixture
                 .run("COMMAND")
                 .starts_with(&format!("*{count}\r\n*10\r\n"))
         );
-        assert_eq!(bench.run("COMMAND"), bench.run("COMMAND INFO"));
-        let docs = bench.run("COMMAND DOCS");
+        assert_eq!(fixture.run("COMMAND"), fixture.run("COMMAND INFO"));
+        let docs = fixture.run("COMMAND DOCS");
         assert!(docs.starts_with(&format!("*{}\r\n", count * 2)));
     }
 
     #[test]
-    fn info_describes_in_the_version_of_the_connection() {
-        let mut bench = Bench::new();
+    fn info_uses_connection_protocol() {
+        let mut fixture = Fixture::new();
         let index = "*6\r\n$5\r\nflags\r\n*2\r\n+RO\r\n+access\r\n\
             $12\r\nbegin_search\r\n*4\r\n$4\r\ntype\r\n$5\r\nindex\r\n$4\r\nspec\r\n*2\r\n$5\r\nindex\r\n:1\r\n\
             $9\r\nfind_keys\r\n*4\r\n$4\r\ntype\r\n$5\r\nrange\r\n$4\r\nspec\r\n\
@@ -447,9 +453,9 @@ mod tests {
             "*2\r\n*10\r\n$3\r\nget\r\n:2\r\n*2\r\n+readonly\r\n+fast\r\n:1\r\n:1\r\n:1\r\n\
              *3\r\n+@read\r\n+@string\r\n+@fast\r\n*0\r\n*1\r\n{index}*0\r\n$-1\r\n"
         );
-        assert_eq!(bench.run("COMMAND INFO GET nope"), get);
-        bench.version = Version::Resp3;
-        let get = bench.run("COMMAND INFO gEt nope");
+        assert_eq!(fixture.run("COMMAND INFO GET nope"), get);
+        fixture.version = Version::Resp3;
+        let get = fixture.run("COMMAND INFO gEt nope");
         assert!(get.contains("~2\r\n+readonly\r\n+fast\r\n"), "{get}");
         assert!(
             get.contains("~0\r\n~1\r\n%3\r\n$5\r\nflags\r\n~2\r\n+RO\r\n"),
@@ -459,23 +465,23 @@ mod tests {
     }
 
     #[test]
-    fn subcommands_stand_below_their_container_and_alone() {
-        let mut bench = Bench::new();
-        let alone = bench.run("COMMAND INFO memory|usage");
+    fn info_reports_subcommands_nested_and_by_name() {
+        let mut fixture = Fixture::new();
+        let alone = fixture.run("COMMAND INFO memory|usage");
         let alone = alone.strip_prefix("*1\r\n").expect("one entry");
         assert!(
             alone.starts_with("*10\r\n$12\r\nmemory|usage\r\n:-3\r\n"),
             "{alone}"
         );
-        assert!(bench.run("COMMAND INFO memory").contains(alone));
-        assert_eq!(bench.run("COMMAND INFO memory|"), "*1\r\n$-1\r\n");
+        assert!(fixture.run("COMMAND INFO memory").contains(alone));
+        assert_eq!(fixture.run("COMMAND INFO memory|"), "*1\r\n$-1\r\n");
     }
 
     #[test]
     fn docs_name_deprecated_commands_and_their_arguments() {
-        let mut bench = Bench::new();
-        bench.version = Version::Resp3;
-        let docs = bench.run("COMMAND DOCS nope getset");
+        let mut fixture = Fixture::new();
+        fixture.version = Version::Resp3;
+        let docs = fixture.run("COMMAND DOCS nope getset");
         assert!(
             docs.starts_with("%1\r\n$6\r\ngetset\r\n%8\r\n$7\r\nsummary\r\n"),
             "{docs}"
@@ -494,17 +500,17 @@ mod tests {
             ),
             "{docs}"
         );
-        assert_eq!(bench.run("COMMAND DOCS nope x|y"), "%0\r\n");
+        assert_eq!(fixture.run("COMMAND DOCS nope x|y"), "%0\r\n");
     }
 
     #[test]
-    fn list_passes_its_filter() {
-        let mut bench = Bench::new();
-        let all = bench.run("COMMAND LIST");
+    fn list_applies_filter() {
+        let mut fixture = Fixture::new();
+        let all = fixture.run("COMMAND LIST");
         assert!(all.starts_with(&format!("*{}\r\n", table::index().count())));
-        assert_eq!(bench.run("COMMAND LIST FILTERBY MODULE x"), "*0\r\n");
-        assert_eq!(bench.run("COMMAND LIST FILTERBY ACLCAT nope"), "*0\r\n");
-        let hashes = bench.run("COMMAND LIST filterby aclcat HASH");
+        assert_eq!(fixture.run("COMMAND LIST FILTERBY MODULE x"), "*0\r\n");
+        assert_eq!(fixture.run("COMMAND LIST FILTERBY ACLCAT nope"), "*0\r\n");
+        let hashes = fixture.run("COMMAND LIST filterby aclcat HASH");
         assert!(hashes.contains("\r\nhget\r\n") && !hashes.contains("\r\nget\r\n"));
         for bad in [
             "x",
@@ -513,14 +519,14 @@ mod tests {
             "x PATTERN z",
             "FILTERBY ACLCAT hash x",
         ] {
-            let reply = bench.run(&format!("COMMAND LIST {bad}"));
+            let reply = fixture.run(&format!("COMMAND LIST {bad}"));
             assert_eq!(reply, "-ERR syntax error\r\n", "{bad}");
         }
     }
 
     #[test]
     fn getkeys_checks_command_keys_and_arity_in_this_order() {
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         for (request, reply) in [
             ("nope", "-ERR Invalid command specified\r\n"),
             ("config nope", "-ERR Invalid command specified\r\n"),
@@ -538,20 +544,20 @@ mod tests {
             ("memory usage k", "*1\r\n$1\r\nk\r\n"),
         ] {
             assert_eq!(
-                bench.run(&format!("COMMAND GETKEYS {request}")),
+                fixture.run(&format!("COMMAND GETKEYS {request}")),
                 reply,
                 "{request}"
             );
         }
         assert_eq!(
-            bench.run("COMMAND GETKEYSANDFLAGS SET k v GET"),
+            fixture.run("COMMAND GETKEYSANDFLAGS SET k v GET"),
             "*1\r\n*2\r\n$1\r\nk\r\n*3\r\n+RW\r\n+access\r\n+update\r\n"
         );
     }
 
     #[test]
     fn help_counts_its_lines() {
-        let help = Bench::new().run("COMMAND HELP");
+        let help = Fixture::new().run("COMMAND HELP");
         let lines = help.matches('+').count();
         assert!(help.starts_with(&format!(
             "*{lines}\r\n+COMMAND <subcommand> [<arg> [value] [opt] ...]. Subcommands are:\r\n"

@@ -3,12 +3,12 @@
 use std::sync::{Arc, mpsc};
 
 use almandine_catalog::databases::DatabaseSpec;
-use almandine_catalog::{Acl, Fault, Flags, Group, Note, REDIS_VERSION};
-use almandine_storage::rdb::Assembly;
+use almandine_catalog::{Acl, CommandError, Flags, Group, Note, REDIS_VERSION};
+use almandine_storage::rdb::RdbBuilder;
 
-use crate::commands::{Call, Command, Outcome, Run};
-use crate::node::orders::{EmptySnapshot, FileOrder, Order, Orders};
-use crate::others::wait::Wait;
+use crate::commands::{Call, Command, CommandResult, Run};
+use crate::interests::wait::Wait;
+use crate::node::effects::{Effect, EffectSink, EmptySnapshot, PersistenceRequest};
 
 /// The databases that a flush empties.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,35 +22,37 @@ enum Scope {
 /// Replies to a blocked flush when it is dropped.
 struct DeferredReply {
     client: u64,
-    orders: Orders,
+    effects: EffectSink,
 }
 
 impl Drop for DeferredReply {
     fn drop(&mut self) {
         let client = self.client;
-        self.orders.give(Order::AnswerFlush { client });
+        self.effects.emit(Effect::FlushDone { client });
     }
 }
 
-fn dbsize(call: &mut Call<'_>) -> Outcome {
+fn dbsize(call: &mut Call<'_>) -> CommandResult {
     call.reply.length(call.dbs[call.db].len());
     Ok(())
 }
 
-fn flushall(call: &mut Call<'_>) -> Outcome {
+fn flushall(call: &mut Call<'_>) -> CommandResult {
     flush(call, Scope::All)
 }
 
-fn flushdb(call: &mut Call<'_>) -> Outcome {
+fn flushdb(call: &mut Call<'_>) -> CommandResult {
     flush(call, Scope::Selected)
 }
 
-fn swapdb(call: &mut Call<'_>) -> Outcome {
+fn swapdb(call: &mut Call<'_>) -> CommandResult {
     if call.services.mode().shows_slots() {
-        return Err(Fault::new("ERR SWAPDB is not allowed in cluster mode"));
+        return Err(CommandError::new(
+            "ERR SWAPDB is not allowed in cluster mode",
+        ));
     }
     let index = |i: usize, which: &str| {
-        let bad = || Fault::text(format!("ERR invalid {which} DB index"));
+        let bad = || CommandError::text(format!("ERR invalid {which} DB index"));
         let index = call.args.integer(i).map_err(|_| bad())?;
         i32::try_from(index).map_err(|_| bad())
     };
@@ -59,7 +61,7 @@ fn swapdb(call: &mut Call<'_>) -> Outcome {
         let index = usize::try_from(index).ok();
         index
             .filter(|index| *index < call.dbs.count())
-            .ok_or(Fault::DB_OUT_OF_RANGE)
+            .ok_or(CommandError::DB_OUT_OF_RANGE)
     };
     let (first, second) = (checked(first)?, checked(second)?);
     if first != second {
@@ -74,12 +76,12 @@ fn swapdb(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Empties the databases in `scope`. As in Redis, watched keys are invalidated but no per-key events are sent.
-fn flush(call: &mut Call<'_>, scope: Scope) -> Outcome {
+fn flush(call: &mut Call<'_>, scope: Scope) -> CommandResult {
     let is_lazy = match (call.args.len(), call.params.lazyfree_lazy_user_flush) {
         (1, by_default) => by_default,
         (2, _) if call.args.is(1, "async") => true,
         (2, _) if call.args.is(1, "sync") => false,
-        _ => return Err(Fault::SYNTAX),
+        _ => return Err(CommandError::SYNTAX),
     };
     let databases = match scope {
         Scope::All => 0..call.dbs.count(),
@@ -94,24 +96,26 @@ fn flush(call: &mut Call<'_>, scope: Scope) -> Outcome {
             removed.push(call.dbs[db].take_all());
         }
     }
-    call.others
+    call.interests
         .tracking
-        .flushed(call.services.clients(), &mut call.others.outgoing);
+        .flushed(call.services.clients(), &mut call.interests.outgoing);
     // Journalled even if there was nothing to remove: a replica may hold more than we do.
     call.changes.dirty += keys + 1;
-    let orders = call.services.orders();
+    let effects = call.services.effects();
     let saves = scope == Scope::All && needs_snapshot(call);
     let waits_for_memory = !is_lazy && keys > 0;
-    let blocks = (saves || waits_for_memory) && !call.in_exec && orders.are_carried_out();
+    let blocks = (saves || waits_for_memory) && !call.in_exec && effects.has_handler();
     // Only this client waits, until the memory is free and the snapshot is on disk.
     let reply = blocks.then(|| {
-        let (client, orders) = (call.session.id(), orders.clone());
-        Arc::new(DeferredReply { client, orders })
+        let (client, effects) = (call.session.id(), effects.clone());
+        Arc::new(DeferredReply { client, effects })
     });
     if saves {
         save_empty_snapshot(call, reply.clone());
     } else if scope == Scope::All {
-        orders.give(Order::Files(FileOrder::CancelBackgroundSave));
+        effects.emit(Effect::Persistence(
+            PersistenceRequest::CancelBackgroundSave,
+        ));
     }
     let lazyfree = call.services.lazyfree();
     if is_lazy && keys > 0 {
@@ -122,7 +126,7 @@ fn flush(call: &mut Call<'_>, scope: Scope) -> Outcome {
         drop(removed);
     }
     if blocks {
-        return call.wait(Wait::for_others());
+        return call.wait(Wait::for_completion());
     }
     call.reply.ok();
     Ok(())
@@ -130,14 +134,14 @@ fn flush(call: &mut Call<'_>, scope: Scope) -> Outcome {
 
 /// Returns whether FLUSHALL must replace the RDB file. It must not during AOF replay.
 fn needs_snapshot(call: &Call<'_>) -> bool {
-    !call.params.save.is_empty() && !call.services.saving().is_loading()
+    !call.params.save.is_empty() && !call.services.persistence().is_loading()
 }
 
 /// Requests that the RDB file be replaced with an empty one before `reply` is sent.
 fn save_empty_snapshot(call: &Call<'_>, reply: Option<Arc<DeferredReply>>) {
-    let readers = call.params.rdb_readers();
+    let readers = call.params.rdb_target_family();
     let version = readers.version_for(call.dbs.rdb_version());
-    let mut file = Assembly::new(version, call.params.rdb_sum());
+    let mut file = RdbBuilder::new(version, call.params.rdb_checksum());
     // No replication offset: the flush is not in the journal before the batch ends.
     file.aux("redis-ver", REDIS_VERSION);
     for code in call.scripting.functions.codes() {
@@ -149,7 +153,7 @@ fn save_empty_snapshot(call: &Call<'_>, reply: Option<Arc<DeferredReply>>) {
         changes: call.changes.total + call.changes.dirty,
         reply_guard: Box::new((reply, sender)),
     };
-    call.services.orders().give(Order::SaveFlushed(snapshot));
+    call.services.effects().emit(Effect::SaveFlushed(snapshot));
     if call.in_exec {
         // A transaction or script cannot be suspended, so the shard waits, as Redis does. This returns when `sender` is dropped.
         let _ = saved.recv();
@@ -158,7 +162,7 @@ fn save_empty_snapshot(call: &Call<'_>, reply: Option<Arc<DeferredReply>>) {
 
 /// Invalidates the watched keys of `db` that exist now or will exist after a swap with `replacement`.
 fn touch_watched(call: &mut Call<'_>, db: usize, replacement: Option<usize>) {
-    for key in call.others.watches.keys_of(db) {
+    for key in call.interests.watches.keys_of(db) {
         let exists = call.dbs[db].view(&key).is_some();
         if exists || replacement.is_some_and(|other| call.dbs[other].view(&key).is_some()) {
             call.changes.touch(db, &key);
@@ -173,7 +177,7 @@ pub(super) const DBSIZE: Command = Command {
     acl: Acl::KEYSPACE,
     group: Group::Server,
     since: "1.0.0",
-    summary: "Counts the keys of the database.",
+    summary: "Returns the number of keys in the selected database.",
     complexity: "O(1)",
     tips: &["request_policy:all_shards", "response_policy:agg_sum"],
     run: Run::EveryShard(dbsize),
@@ -188,7 +192,7 @@ pub(super) const FLUSHALL: Command = Command {
     databases: DatabaseSpec::All,
     group: Group::Server,
     since: "1.0.0",
-    summary: "Removes the keys of all databases.",
+    summary: "Deletes all keys in all databases.",
     complexity: "O(N) with N keys",
     args: "[flush-type=<ASYNC|SYNC>]",
     tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
@@ -207,7 +211,7 @@ pub(super) const FLUSHDB: Command = Command {
     acl: Acl::DANGEROUS.union(Acl::KEYSPACE),
     group: Group::Server,
     since: "1.0.0",
-    summary: "Removes the keys of the database.",
+    summary: "Deletes all keys in the selected database.",
     complexity: "O(N) with N keys",
     args: "[flush-type=<ASYNC|SYNC>]",
     tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
@@ -228,7 +232,7 @@ pub(super) const SWAPDB: Command = Command {
     group: Group::Server,
     since: "4.0.0",
     summary: "Exchanges the contents of two databases.",
-    complexity: "O(N) with N clients that watch or wait for keys of them",
+    complexity: "O(N) where N is the number of clients watching or blocked on keys in the two databases",
     args: "index1:integer index2:integer",
     run: Run::EveryShard(swapdb),
     ..Command::PLAIN

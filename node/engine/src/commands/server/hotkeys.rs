@@ -1,43 +1,45 @@
 //! HOTKEYS: finds the keys that use the most CPU time or network traffic, as in Redis 8.6.
 
-use almandine_catalog::{Args, Fault, Flags, Group};
+use almandine_catalog::{Args, CommandError, Flags, Group};
 use almandine_protocol::Reply;
 
 use crate::commands::help::help;
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 use crate::stats::hot_keys::{HotKeys, Plan};
 
 /// Maximum number of keys reported.
 const COUNT_MAX: i64 = 64;
 const SECONDS_MAX: i64 = 1_000_000;
 
-fn start(call: &mut Call<'_>) -> Outcome {
+fn start(call: &mut Call<'_>) -> CommandResult {
     let plan = parse(call)?;
     if call
         .stats
         .hot_keys
         .as_ref()
-        .is_some_and(|measured| measured.is_on(call.now_ms))
+        .is_some_and(|tracker| tracker.is_running(call.now_ms))
     {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR hotkey tracking session already in progress",
         ));
     }
     call.stats.hot_keys = Some(Box::new(HotKeys::new(plan, call.now_ms)));
-    call.services.spread().measure(Some((plan, call.now_ms)));
+    call.services
+        .slot_distribution()
+        .set_hot_keys_plan(Some((plan, call.now_ms)));
     call.stats.configure(call.params);
     call.reply.ok();
     Ok(())
 }
 
-fn parse(call: &Call<'_>) -> Result<Plan, Fault> {
-    const MISSING: Fault = Fault::new("ERR METRICS parameter is required");
+fn parse(call: &Call<'_>) -> Result<Plan, CommandError> {
+    const MISSING: CommandError = CommandError::new("ERR METRICS parameter is required");
     let (args, now_ms) = (call.args, call.now_ms);
     if !args.is(2, "metrics") || args.len() < 4 {
         return Err(MISSING);
     }
     let count = args.integer(3).ok().filter(|count| (1..=2).contains(count));
-    let count = count.ok_or(Fault::new("ERR METRICS count must be > 0 and <= 2"))?;
+    let count = count.ok_or(CommandError::new("ERR METRICS count must be > 0 and <= 2"))?;
     let mut plan = Plan {
         count: 10,
         ratio: 1,
@@ -52,18 +54,18 @@ fn parse(call: &Call<'_>) -> Result<Plan, Fault> {
         };
         if std::mem::replace(metric, true) {
             let twice = format!("ERR METRICS {name} defined more than once!");
-            return Err(Fault::text(twice));
+            return Err(CommandError::text(twice));
         }
         i += 1;
     }
     match i - 4 {
         0 if args.len() > 4 => {
-            return Err(Fault::new(
+            return Err(CommandError::new(
                 "ERR METRICS no valid metrics passed. Supported: CPU|NET",
             ));
         }
         given if given as i64 != count => {
-            return Err(Fault::new(
+            return Err(CommandError::new(
                 "ERR METRICS count does not match number of metric types provided",
             ));
         }
@@ -72,39 +74,43 @@ fn parse(call: &Call<'_>) -> Result<Plan, Fault> {
     while i < args.len() {
         let number = |args: Args<'_>| args.integer(i + 1).ok();
         if i + 1 == args.len() {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         } else if args.is(i, "count") {
             let count = number(args).filter(|count| (1..=COUNT_MAX).contains(count));
-            plan.count = count.ok_or(Fault::new("ERR COUNT must be between 1 and 64"))? as usize;
+            plan.count =
+                count.ok_or(CommandError::new("ERR COUNT must be between 1 and 64"))? as usize;
         } else if args.is(i, "duration") {
             let seconds = number(args).filter(|seconds| (1..=SECONDS_MAX).contains(seconds));
-            let seconds =
-                seconds.ok_or(Fault::new("ERR DURATION must be between 1 and 1000000"))?;
+            let seconds = seconds.ok_or(CommandError::new(
+                "ERR DURATION must be between 1 and 1000000",
+            ))?;
             plan.until_ms = Some(now_ms + seconds * 1000);
         } else if args.is(i, "sample") {
             let ratio = number(args).and_then(|ratio| u64::try_from(ratio).ok());
             let ratio = ratio.filter(|ratio| *ratio > 0);
-            plan.ratio = ratio.ok_or(Fault::new("ERR SAMPLE ratio must be positive"))?;
+            plan.ratio = ratio.ok_or(CommandError::new("ERR SAMPLE ratio must be positive"))?;
         } else if args.is(i, "slots") {
-            return Err(Fault::new(match call.services.mode().shows_slots() {
-                false => "ERR SLOTS parameter cannot be used in non-cluster mode",
-                true => "ERR SLOTS is not supported: all slots are measured",
-            }));
+            return Err(CommandError::new(
+                match call.services.mode().shows_slots() {
+                    false => "ERR SLOTS parameter cannot be used in non-cluster mode",
+                    true => "ERR SLOTS is not supported: all slots are measured",
+                },
+            ));
         } else {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         i += 2;
     }
     Ok(plan)
 }
 
-fn stop(call: &mut Call<'_>) -> Outcome {
-    let measured = call.stats.hot_keys.as_mut();
-    match measured.filter(|measured| measured.is_on(call.now_ms)) {
+fn stop(call: &mut Call<'_>) -> CommandResult {
+    let tracker = call.stats.hot_keys.as_mut();
+    match tracker.filter(|tracker| tracker.is_running(call.now_ms)) {
         None => call.reply.null(),
-        Some(measured) => {
-            measured.end(call.now_ms);
-            call.services.spread().measure(None);
+        Some(tracker) => {
+            tracker.end(call.now_ms);
+            call.services.slot_distribution().set_hot_keys_plan(None);
             call.stats.configure(call.params);
             call.reply.ok();
         }
@@ -112,10 +118,10 @@ fn stop(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn reset(call: &mut Call<'_>) -> Outcome {
-    let measured = call.stats.hot_keys.as_ref();
-    if measured.is_some_and(|measured| measured.is_on(call.now_ms)) {
-        return Err(Fault::new(
+fn reset(call: &mut Call<'_>) -> CommandResult {
+    let tracker = call.stats.hot_keys.as_ref();
+    if tracker.is_some_and(|tracker| tracker.is_running(call.now_ms)) {
+        return Err(CommandError::new(
             "ERR hotkey tracking session in progress, stop tracking first",
         ));
     }
@@ -125,45 +131,45 @@ fn reset(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn get(call: &mut Call<'_>) -> Outcome {
+fn get(call: &mut Call<'_>) -> CommandResult {
     let (reply, now_ms) = (&mut call.reply, call.now_ms);
-    let Some(measured) = &mut call.stats.hot_keys else {
+    let Some(tracker) = &mut call.stats.hot_keys else {
         reply.null();
         return Ok(());
     };
-    let is_on = measured.is_on(now_ms);
-    if !is_on {
-        measured.end(now_ms);
-        call.services.spread().measure(None);
+    let is_active = tracker.is_running(now_ms);
+    if !is_active {
+        tracker.end(now_ms);
+        call.services.slot_distribution().set_hot_keys_plan(None);
     }
-    let ended = measured.ended_ms.unwrap_or(now_ms);
-    let mut process = measured.process;
-    if is_on {
+    let ended = tracker.ended_ms.unwrap_or(now_ms);
+    let mut process = tracker.process;
+    if is_active {
         let now = crate::stats::process::CpuTime::of_process();
         process.user = now.user.saturating_sub(process.user);
         process.system = now.system.saturating_sub(process.system);
     }
     let Plan {
         cpu, net, ratio, ..
-    } = measured.plan;
+    } = tracker.plan;
     reply.array(1);
     reply.map(7 + if cpu { 3 } else { 0 } + if net { 2 } else { 0 });
-    number(reply, "tracking-active", u64::from(is_on));
+    number(reply, "tracking-active", u64::from(is_active));
     number(reply, "sample-ratio", ratio);
     reply.bulk(b"selected-slots");
     reply.array(1);
     reply.array(2);
     reply.integer(0);
     reply.integer(almandine_storage::SLOTS as i64 - 1);
-    number(reply, "all-commands-all-slots-us", measured.micros);
-    number(reply, "net-bytes-all-commands-all-slots", measured.bytes);
+    number(reply, "all-commands-all-slots-us", tracker.micros);
+    number(reply, "net-bytes-all-commands-all-slots", tracker.bytes);
     number(
         reply,
         "collection-start-time-unix-ms",
-        measured.began_ms.unsigned_abs(),
+        tracker.started_ms.unsigned_abs(),
     );
-    let lasted = (ended - measured.began_ms).max(0);
-    number(reply, "collection-duration-ms", lasted.unsigned_abs());
+    let duration_ms = (ended - tracker.started_ms).max(0);
+    number(reply, "collection-duration-ms", duration_ms.unsigned_abs());
     if cpu {
         number(
             reply,
@@ -177,13 +183,13 @@ fn get(call: &mut Call<'_>) -> Outcome {
         );
     }
     if net {
-        number(reply, "total-net-bytes", measured.bytes);
+        number(reply, "total-net-bytes", tracker.bytes);
     }
     if cpu {
-        rank(reply, "by-cpu-time-us", measured.by_cpu());
+        write_ranking(reply, "by-cpu-time-us", tracker.by_cpu());
     }
     if net {
-        rank(reply, "by-net-bytes", measured.by_net());
+        write_ranking(reply, "by-net-bytes", tracker.by_net());
     }
     Ok(())
 }
@@ -194,7 +200,7 @@ fn number(reply: &mut Reply<'_>, name: &str, number: u64) {
 }
 
 /// Writes keys with their costs, highest first.
-fn rank(reply: &mut Reply<'_>, name: &str, keys: Vec<(&[u8], u64)>) {
+fn write_ranking(reply: &mut Reply<'_>, name: &str, keys: Vec<(&[u8], u64)>) {
     reply.bulk(name.as_bytes());
     reply.array(keys.len() * 2);
     for (key, cost) in keys {
@@ -203,7 +209,7 @@ fn rank(reply: &mut Reply<'_>, name: &str, keys: Vec<(&[u8], u64)>) {
     }
 }
 
-fn hotkeys_help(call: &mut Call<'_>) -> Outcome {
+fn hotkeys_help(call: &mut Call<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "HOTKEYS",
@@ -243,7 +249,7 @@ fn hotkeys_help(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-const MEASURE: Command = Command {
+const DEFAULTS: Command = Command {
     arity: 2,
     flags: Flags::ADMIN.union(Flags::NOSCRIPT),
     group: Group::Server,
@@ -258,12 +264,12 @@ pub(super) const HOTKEYS: Command = Command {
     arity: -2,
     group: Group::Server,
     since: "8.6.0",
-    summary: "Contains the commands that find out which keys cost most.",
+    summary: "Groups the subcommands that find the keys with the highest CPU or network usage.",
     complexity: "Depends on the subcommand.",
     run: Run::Container(&[
         Command {
             name: "hotkeys|get",
-            summary: "Tells which keys have cost most.",
+            summary: "Returns the tracked keys with the highest CPU or network usage.",
             complexity: "O(K) where K is the number of keys shown",
             tips: &[
                 "nondeterministic_output",
@@ -271,7 +277,7 @@ pub(super) const HOTKEYS: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Shard(get),
-            ..MEASURE
+            ..DEFAULTS
         },
         Command {
             name: "hotkeys|help",
@@ -279,30 +285,30 @@ pub(super) const HOTKEYS: Command = Command {
             flags: Flags::LOADING.union(Flags::STALE),
             group: Group::Server,
             since: "8.6.1",
-            summary: "Explains the subcommands.",
+            summary: "Describes the subcommands.",
             complexity: "O(1)",
             run: Run::Node(hotkeys_help),
             ..Command::PLAIN
         },
         Command {
             name: "hotkeys|reset",
-            summary: "Forgets what was measured.",
+            summary: "Discards the results of hot key tracking.",
             run: Run::Shard(reset),
-            ..MEASURE
+            ..DEFAULTS
         },
         Command {
             name: "hotkeys|start",
             arity: -2,
-            summary: "Begins to measure what keys cost.",
+            summary: "Starts tracking hot keys.",
             args: "METRICS metrics=(count:integer [CPU] [NET]) [COUNT k:integer] [DURATION seconds:integer] [SAMPLE ratio:integer] [SLOTS slots=(count:integer slot:integer...)]",
             run: Run::Shard(start),
-            ..MEASURE
+            ..DEFAULTS
         },
         Command {
             name: "hotkeys|stop",
-            summary: "Ends the measurement.",
+            summary: "Stops tracking hot keys.",
             run: Run::Shard(stop),
-            ..MEASURE
+            ..DEFAULTS
         },
     ]),
     ..Command::PLAIN

@@ -5,7 +5,7 @@ mod text;
 use almandine_catalog::{Acl, Args, Flags, Group};
 
 use self::text::Text;
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 use crate::process::moment::now_ms;
 use crate::report::Source;
 use crate::report::clients::Clients;
@@ -32,18 +32,22 @@ struct Section {
 /// All sections, in output order.
 const SECTIONS: &[Section] = &[
     section("server", "Server", |from, to| {
-        Server::take(from.shared, from.now_ms).fields(to);
+        Server::collect(from.shared, from.now_ms).fields(to);
     }),
     section("clients", "Clients", |from, to| {
-        Clients::take(from).fields(to);
+        Clients::collect(from).fields(to);
     }),
-    section("memory", "Memory", |from, to| Memory::take(from).fields(to)),
+    section("memory", "Memory", |from, to| {
+        Memory::collect(from).fields(to)
+    }),
     section("persistence", "Persistence", |from, to| {
-        Persistence::take(from.shared, from.changes).fields(to);
+        Persistence::collect(from.shared, from.changes).fields(to);
     }),
-    section("stats", "Stats", |from, to| Counters::take(from).fields(to)),
+    section("stats", "Stats", |from, to| {
+        Counters::collect(from).fields(to)
+    }),
     section("replication", "Replication", |from, to| {
-        Replication::take(from.shared, now_ms()).fields(to);
+        Replication::collect(from.shared, now_ms()).fields(to);
     }),
     section("cpu", "CPU", |_, to| {
         cpu_fields(CpuTime::of_process(), CpuTime::of_thread(), to);
@@ -52,32 +56,34 @@ const SECTIONS: &[Section] = &[
     Section {
         is_default: false,
         ..section("commandstats", "Commandstats", |from, to| {
-            Commands::take(from).fields(to);
+            Commands::collect(from).fields(to);
         })
     },
     section("errorstats", "Errorstats", |from, to| {
-        Errors::take(from).fields(to);
+        Errors::collect(from).fields(to);
     }),
     Section {
         is_default: false,
         ..section("latencystats", "Latencystats", |from, to| {
-            Latencies::take(from).fields(to);
+            Latencies::collect(from).fields(to);
         })
     },
     section("cluster", "Cluster", cluster),
     Section {
         is_default: false,
-        ..section("tls", "TLS", |from, to| Tls::take(from.shared).fields(to))
+        ..section("tls", "TLS", |from, to| {
+            Tls::collect(from.shared).fields(to)
+        })
     },
     section("keyspace", "Keyspace", |from, to| {
-        Keyspace::take(from).fields(to);
+        Keyspace::collect(from).fields(to);
     }),
 ];
 
 fn cluster(from: &mut Source<'_>, to: &mut Text) {
     let shows_slots = from.shared.node.mode().shows_slots();
     to.number("cluster_enabled", shows_slots.into());
-    if let Some(bus) = Bus::take(from.shared).filter(|_| shows_slots) {
+    if let Some(bus) = Bus::collect(from.shared).filter(|_| shows_slots) {
         bus.fields(to);
     }
 }
@@ -96,7 +102,7 @@ const fn section(
 }
 
 /// Returns whether the arguments select the section.
-fn asks_for(args: Args<'_>, name: &str, is_default: bool) -> bool {
+fn is_requested(args: Args<'_>, name: &str, is_default: bool) -> bool {
     if args.len() == 1 {
         return is_default;
     }
@@ -113,8 +119,8 @@ fn asks_for(args: Args<'_>, name: &str, is_default: bool) -> bool {
 fn write<'s>(call: &mut Call<'_>, sections: impl Iterator<Item = &'s Section>) -> Text {
     let mut text = Text::default();
     for section in sections {
-        if asks_for(call.args, section.name, section.is_default) {
-            text.begin(section.title);
+        if is_requested(call.args, section.name, section.is_default) {
+            text.start_section(section.title);
             (section.write)(&mut call.report(), &mut text);
         }
     }
@@ -122,7 +128,7 @@ fn write<'s>(call: &mut Call<'_>, sections: impl Iterator<Item = &'s Section>) -
 }
 
 /// Ignores unknown section names, so that newer tools work with older servers.
-fn info(call: &mut Call<'_>) -> Outcome {
+fn info(call: &mut Call<'_>) -> CommandResult {
     let text = write(call, SECTIONS.iter());
     call.reply.verbatim(b"txt", text.as_bytes());
     Ok(())
@@ -130,10 +136,10 @@ fn info(call: &mut Call<'_>) -> Outcome {
 
 /// Renders INFO for a port that exposes only the sections in `names` plus a default section, `extra`, which the caller
 /// writes. Returns the text and whether `extra` was requested.
-pub(crate) fn sections(call: &mut Call<'_>, names: &[&str], own: &str) -> (Text, bool) {
+pub(crate) fn sections(call: &mut Call<'_>, names: &[&str], extra: &str) -> (Text, bool) {
     let named = SECTIONS.iter();
     let text = write(call, named.filter(|section| names.contains(&section.name)));
-    (text, asks_for(call.args, own, true))
+    (text, is_requested(call.args, extra, true))
 }
 
 pub(super) const INFO: Command = Command {
@@ -143,7 +149,7 @@ pub(super) const INFO: Command = Command {
     acl: Acl::DANGEROUS,
     group: Group::Server,
     since: "1.0.0",
-    summary: "Returns what the server knows about itself: identity, memory, counters.",
+    summary: "Returns the server's status and statistics.",
     complexity: "O(1)",
     args: "[section...]",
     tips: &[
@@ -157,44 +163,44 @@ pub(super) const INFO: Command = Command {
 
 #[cfg(test)]
 mod tests {
-    use crate::commands::testing::Bench;
+    use crate::commands::testing::Fixture;
 
     /// Runs `line` and returns the section titles in its reply.
-    fn titles(bench: &mut Bench, line: &str) -> Vec<String> {
-        let answer = bench.run(line);
-        let titles = answer.lines().filter_map(|line| line.strip_prefix("# "));
+    fn titles(fixture: &mut Fixture, line: &str) -> Vec<String> {
+        let reply = fixture.run(line);
+        let titles = reply.lines().filter_map(|line| line.strip_prefix("# "));
         titles.map(str::to_owned).collect()
     }
 
     #[test]
-    fn sections_are_chosen_by_words_and_unknown_words_are_ignored() {
-        let mut bench = Bench::new();
-        let default = titles(&mut bench, "info");
+    fn selects_sections_and_ignores_unknown_names() {
+        let mut fixture = Fixture::new();
+        let default = titles(&mut fixture, "info");
         assert!(default.iter().any(|title| title == "Errorstats"));
         assert!(!default.iter().any(|title| title == "Commandstats"));
-        assert_eq!(titles(&mut bench, "info default"), default);
+        assert_eq!(titles(&mut fixture, "info default"), default);
         assert_eq!(
-            titles(&mut bench, "info everything").len(),
+            titles(&mut fixture, "info everything").len(),
             super::SECTIONS.len()
         );
         assert_eq!(
-            titles(&mut bench, "info keyspace nothing CPU"),
+            titles(&mut fixture, "info keyspace nothing CPU"),
             ["CPU", "Keyspace"]
         );
         assert_eq!(
-            titles(&mut bench, "info default latencystats").len(),
+            titles(&mut fixture, "info default latencystats").len(),
             default.len() + 1
         );
-        assert_eq!(bench.run("info nothing"), "$0\r\n\r\n");
+        assert_eq!(fixture.run("info nothing"), "$0\r\n\r\n");
     }
 
     #[test]
-    fn a_blank_line_stands_between_sections() {
-        let mut bench = Bench::new();
-        bench.run("set k v px 10000");
-        bench.run("set l v");
+    fn blank_line_separates_sections() {
+        let mut fixture = Fixture::new();
+        fixture.run("set k v px 10000");
+        fixture.run("set l v");
         assert_eq!(
-            bench.run("info cluster keyspace"),
+            fixture.run("info cluster keyspace"),
             "$92\r\n# Cluster\r\ncluster_enabled:0\r\n\r\n# Keyspace\r\n\
              db0:keys=2,expires=1,avg_ttl=10000,subexpiry=0\r\n\r\n"
         );

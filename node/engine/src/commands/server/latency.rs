@@ -3,22 +3,22 @@
 mod doctor;
 mod graph;
 
-use almandine_catalog::{CommandId, Fault, Flags, Group};
+use almandine_catalog::{CommandError, CommandId, Flags, Group};
 
 use crate::commands::help::help;
-use crate::commands::{Call, Command, Outcome, Run, table};
+use crate::commands::{Call, Command, CommandResult, Run, table};
 
-fn latency_doctor(call: &mut Call<'_>) -> Outcome {
+fn latency_doctor(call: &mut Call<'_>) -> CommandResult {
     let report = doctor::report(&call.stats.latency, call.params, call.now_ms / 1000);
     call.reply.verbatim(b"txt", report.as_bytes());
     Ok(())
 }
 
-fn latency_graph(call: &mut Call<'_>) -> Outcome {
+fn latency_graph(call: &mut Call<'_>) -> CommandResult {
     let event = call.args.at(2);
     let Some(series) = call.stats.latency.series(event) else {
         let event = String::from_utf8_lossy(event);
-        return Err(Fault::text(format!(
+        return Err(CommandError::text(format!(
             "ERR No samples available for event '{event}'"
         )));
     };
@@ -27,7 +27,7 @@ fn latency_graph(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn latency_help(call: &mut Call<'_>) -> Outcome {
+fn latency_help(call: &mut Call<'_>) -> CommandResult {
     help(&mut call.reply, "LATENCY", HELP);
     Ok(())
 }
@@ -66,18 +66,18 @@ const HELP: &[(&str, &[&str])] = &[
 ];
 
 /// Skips unknown commands and those that were never called. A container's name includes its subcommands.
-fn latency_histogram(call: &mut Call<'_>) -> Outcome {
+fn latency_histogram(call: &mut Call<'_>) -> CommandResult {
     let ids: Vec<CommandId> = match call.args.len() {
         2 => table::index().ids().collect(),
-        _ => call.args.from(2).flat_map(family).collect(),
+        _ => call.args.from(2).flat_map(with_subcommands).collect(),
     };
-    let place = call.reply.reserve();
-    let mut told = 0;
+    let header = call.reply.reserve();
+    let mut count = 0;
     for id in ids {
         let Some(distribution) = call.stats.commands.row(id).distribution() else {
             continue;
         };
-        told += 1;
+        count += 1;
         call.reply.bulk(table::entry(id).name.as_bytes());
         call.reply.map(2);
         call.reply.bulk(b"calls");
@@ -89,12 +89,12 @@ fn latency_histogram(call: &mut Call<'_>) -> Outcome {
             call.reply.integer(calls as i64);
         }
     }
-    call.reply.fill_map(place, told);
+    call.reply.fill_map(header, count);
     Ok(())
 }
 
 /// Returns the named command and its subcommands.
-fn family(name: &[u8]) -> Vec<CommandId> {
+fn with_subcommands(name: &[u8]) -> Vec<CommandId> {
     let Some(id) = table::index().find_full(name) else {
         return Vec::new();
     };
@@ -104,7 +104,7 @@ fn family(name: &[u8]) -> Vec<CommandId> {
     std::iter::once(id).chain(subcommands).collect()
 }
 
-fn latency_history(call: &mut Call<'_>) -> Outcome {
+fn latency_history(call: &mut Call<'_>) -> CommandResult {
     let Some(series) = call.stats.latency.series(call.args.at(2)) else {
         call.reply.array(0);
         return Ok(());
@@ -118,7 +118,7 @@ fn latency_history(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn latency_latest(call: &mut Call<'_>) -> Outcome {
+fn latency_latest(call: &mut Call<'_>) -> CommandResult {
     let events = call.stats.latency.events();
     call.reply.array(events.len());
     for (event, series) in events {
@@ -133,9 +133,9 @@ fn latency_latest(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn latency_reset(call: &mut Call<'_>) -> Outcome {
+fn latency_reset(call: &mut Call<'_>) -> CommandResult {
     let monitor = &mut call.stats.latency;
-    let forgotten = match call.args.len() {
+    let reset_count = match call.args.len() {
         2 => monitor.reset(None),
         _ => call
             .args
@@ -143,7 +143,7 @@ fn latency_reset(call: &mut Call<'_>) -> Outcome {
             .map(|event| monitor.reset(Some(event)))
             .sum(),
     };
-    call.reply.length(forgotten);
+    call.reply.length(reset_count);
     Ok(())
 }
 
@@ -153,7 +153,7 @@ pub(super) const LATENCY: Command = Command {
     flags: Flags::empty(),
     group: Group::Server,
     since: "2.8.13",
-    summary: "Contains the commands around the latency monitor.",
+    summary: "Groups the subcommands of the latency monitor.",
     complexity: "Depends on the subcommand.",
     run: Run::Container(&[
         Command {
@@ -165,7 +165,7 @@ pub(super) const LATENCY: Command = Command {
                 .union(Flags::STALE),
             group: Group::Server,
             since: "2.8.13",
-            summary: "Writes a report about latency for people.",
+            summary: "Returns a readable analysis of latency spikes, with advice.",
             complexity: "O(1)",
             tips: &[
                 "nondeterministic_output",
@@ -201,7 +201,7 @@ pub(super) const LATENCY: Command = Command {
             flags: Flags::LOADING.union(Flags::STALE),
             group: Group::Server,
             since: "2.8.13",
-            summary: "Explains the subcommands.",
+            summary: "Describes the subcommands.",
             complexity: "O(1)",
             run: Run::Node(latency_help),
             ..Command::PLAIN
@@ -274,7 +274,7 @@ pub(super) const LATENCY: Command = Command {
                 .union(Flags::STALE),
             group: Group::Server,
             since: "2.8.13",
-            summary: "Forgets the samples of one, several or all events.",
+            summary: "Discards the latency samples of the given events, or of all events.",
             complexity: "O(1)",
             args: "[event...]",
             tips: &["request_policy:all_nodes", "response_policy:agg_sum"],

@@ -3,7 +3,7 @@
 use almandine_catalog::{Flags, Group};
 use almandine_storage::Rng;
 
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 
 /// Dimensions of the drawing, in characters.
 const ROWS: i64 = 13;
@@ -12,7 +12,7 @@ const CROWN_ROWS: i64 = 4;
 /// Characters used to shade the facets.
 const SHADES: &[u8] = b" .:-=+*#%@";
 
-fn lolwut(call: &mut Call<'_>) -> Outcome {
+fn lolwut(call: &mut Call<'_>) -> CommandResult {
     if call.args.is(1, "version") && call.args.len() > 2 {
         // Every version draws the same stone.
         call.args.integer(2)?;
@@ -87,7 +87,7 @@ pub(super) const LOLWUT: Command = Command {
     flags: Flags::FAST.union(Flags::READONLY),
     group: Group::Server,
     since: "5.0.0",
-    summary: "Draws a picture and names the version.",
+    summary: "Draws a picture and prints the server version.",
     complexity: "O(1)",
     args: "[VERSION version:integer]",
     run: Run::Node(lolwut),
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stone_has_its_shape_whatever_the_light() {
+    fn outline_is_independent_of_seed() {
         for seed in 0..100 {
             let stone = stone(&mut Rng::new(seed));
             let rows: Vec<&str> = stone.lines().collect();

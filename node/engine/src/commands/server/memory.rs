@@ -6,17 +6,17 @@ mod stats;
 use almandine_catalog::{Flags, Group, KeyFlags, KeySpec};
 
 use crate::commands::help::help;
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 use crate::report::memory::Memory;
 
-fn memory_doctor(call: &mut Call<'_>) -> Outcome {
-    let memory = Memory::take(&mut call.report());
+fn memory_doctor(call: &mut Call<'_>) -> CommandResult {
+    let memory = Memory::collect(&mut call.report());
     let report = doctor::report(&memory, &memory.allocator);
     call.reply.verbatim(b"txt", report.as_bytes());
     Ok(())
 }
 
-fn memory_help(call: &mut Call<'_>) -> Outcome {
+fn memory_help(call: &mut Call<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "MEMORY",
@@ -46,7 +46,7 @@ fn memory_help(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn memory_malloc_stats(call: &mut Call<'_>) -> Outcome {
+fn memory_malloc_stats(call: &mut Call<'_>) -> CommandResult {
     let report = match call.services.origin().allocator.report {
         Some(report) => report(),
         None => "Stats not supported for the current allocator".into(),
@@ -56,14 +56,14 @@ fn memory_malloc_stats(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Purges on the current thread, which is the shard's and therefore owns the keys' memory.
-fn memory_purge(call: &mut Call<'_>) -> Outcome {
+fn memory_purge(call: &mut Call<'_>) -> CommandResult {
     (call.services.origin().allocator.purge)();
     call.reply.ok();
     Ok(())
 }
 
-fn memory_stats(call: &mut Call<'_>) -> Outcome {
-    let memory = Memory::take(&mut call.report());
+fn memory_stats(call: &mut Call<'_>) -> CommandResult {
+    let memory = Memory::collect(&mut call.report());
     stats::reply(&memory, call);
     Ok(())
 }
@@ -74,7 +74,7 @@ pub(super) const MEMORY: Command = Command {
     flags: Flags::empty(),
     group: Group::Server,
     since: "4.0.0",
-    summary: "Contains the commands around the use of memory.",
+    summary: "Groups the subcommands that report on memory usage.",
     complexity: "Depends on the subcommand.",
     run: Run::Container(&[
         Command {
@@ -83,7 +83,7 @@ pub(super) const MEMORY: Command = Command {
             flags: Flags::empty(),
             group: Group::Server,
             since: "4.0.0",
-            summary: "Writes a report about the use of memory for people.",
+            summary: "Returns a readable analysis of memory problems.",
             complexity: "O(1)",
             tips: &[
                 "nondeterministic_output",
@@ -99,7 +99,7 @@ pub(super) const MEMORY: Command = Command {
             flags: Flags::LOADING.union(Flags::STALE),
             group: Group::Server,
             since: "4.0.0",
-            summary: "Explains the subcommands.",
+            summary: "Describes the subcommands.",
             complexity: "O(1)",
             run: Run::Node(memory_help),
             ..Command::PLAIN
@@ -110,7 +110,7 @@ pub(super) const MEMORY: Command = Command {
             flags: Flags::empty(),
             group: Group::Server,
             since: "4.0.0",
-            summary: "Returns what the allocator reports.",
+            summary: "Returns the allocator's internal statistics.",
             complexity: "Depends on the allocator.",
             tips: &[
                 "nondeterministic_output",
@@ -126,7 +126,7 @@ pub(super) const MEMORY: Command = Command {
             flags: Flags::empty(),
             group: Group::Server,
             since: "4.0.0",
-            summary: "Asks the allocator to give memory back to the system.",
+            summary: "Releases unused allocator memory to the operating system.",
             complexity: "Depends on the allocator.",
             tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
             run: Run::Node(memory_purge),
@@ -138,7 +138,7 @@ pub(super) const MEMORY: Command = Command {
             flags: Flags::empty(),
             group: Group::Server,
             since: "4.0.0",
-            summary: "Tells what the memory is used for.",
+            summary: "Returns a breakdown of memory usage.",
             complexity: "O(1)",
             tips: &[
                 "nondeterministic_output",

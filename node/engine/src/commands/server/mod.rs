@@ -14,8 +14,8 @@ mod latency;
 mod lolwut;
 mod memory;
 mod monitor;
+mod persistence;
 mod process;
-mod saves;
 mod slowlog;
 mod usage;
 
@@ -25,8 +25,8 @@ pub(crate) use info::sections as info_sections;
 
 pub static COMMANDS: &[Command] = &[
     backup::BACKUP,
-    saves::BGREWRITEAOF,
-    saves::BGSAVE,
+    persistence::BGREWRITEAOF,
+    persistence::BGSAVE,
     command::COMMAND,
     slowlog::COMMANDLOG,
     Command {
@@ -35,7 +35,7 @@ pub static COMMANDS: &[Command] = &[
         flags: Flags::empty(),
         group: Group::Server,
         since: "2.0.0",
-        summary: "Contains the commands around the parameters of the server.",
+        summary: "Groups the subcommands that read and change the configuration.",
         complexity: "Depends on the subcommand.",
         run: Run::Container(&[
             Command {
@@ -60,7 +60,7 @@ pub static COMMANDS: &[Command] = &[
                 flags: Flags::LOADING.union(Flags::STALE),
                 group: Group::Server,
                 since: "5.0.0",
-                summary: "Explains the subcommands.",
+                summary: "Describes the subcommands.",
                 complexity: "O(1)",
                 run: Run::Node(config::help_text),
                 ..Command::PLAIN
@@ -74,7 +74,7 @@ pub static COMMANDS: &[Command] = &[
                     .union(Flags::STALE),
                 group: Group::Server,
                 since: "2.0.0",
-                summary: "Sets the counters of INFO back to zero.",
+                summary: "Resets the counters reported by INFO.",
                 complexity: "O(1)",
                 tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
                 run: Run::Node(config::resetstat),
@@ -89,7 +89,7 @@ pub static COMMANDS: &[Command] = &[
                     .union(Flags::STALE),
                 group: Group::Server,
                 since: "2.8.0",
-                summary: "Writes the parameters in force into the configuration file.",
+                summary: "Saves the current configuration to the configuration file.",
                 complexity: "O(1)",
                 tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
                 run: Run::Node(config::rewrite),
@@ -104,7 +104,7 @@ pub static COMMANDS: &[Command] = &[
                     .union(Flags::STALE),
                 group: Group::Server,
                 since: "2.0.0",
-                summary: "Changes parameters, all of them or none.",
+                summary: "Sets one or more parameters atomically.",
                 complexity: "O(N) with N parameters",
                 args: "data=(parameter value)...",
                 secrets: Secrets::ParameterValues,
@@ -121,12 +121,12 @@ pub static COMMANDS: &[Command] = &[
     database::FLUSHDB,
     hotkeys::HOTKEYS,
     info::INFO,
-    saves::LASTSAVE,
+    persistence::LASTSAVE,
     latency::LATENCY,
     lolwut::LOLWUT,
     memory::MEMORY,
     monitor::MONITOR,
-    saves::SAVE,
+    persistence::SAVE,
     process::SHUTDOWN,
     slowlog::SLOWLOG,
     database::SWAPDB,
@@ -138,7 +138,7 @@ mod tests {
     use super::super::table;
 
     #[test]
-    fn every_command_has_a_summary_and_an_order_of_growth() {
+    fn every_command_has_summary_and_complexity() {
         let server = |name: &str| {
             super::COMMANDS
                 .iter()

@@ -1,20 +1,20 @@
 //! MONITOR.
 
-use almandine_catalog::{Fault, Flags, Group};
+use almandine_catalog::{CommandError, Flags, Group};
 
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 
-fn monitor(call: &mut Call<'_>) -> Outcome {
+fn monitor(call: &mut Call<'_>) -> CommandResult {
     if call.in_exec {
-        let refusal = "ERR MONITOR isn't allowed for DENY BLOCKING client";
-        return Err(Fault::new(refusal));
+        let error = "ERR MONITOR isn't allowed for DENY BLOCKING client";
+        return Err(CommandError::new(error));
     }
-    if call.session.client.profile().monitors {
+    if call.session.client.profile().is_monitor {
         // As in Redis, a repeated MONITOR gets no reply.
         return Ok(());
     }
-    call.others.outgoing.monitors.add(&call.session.client);
-    call.session.client.profile().monitors = true;
+    call.interests.outgoing.monitors.add(&call.session.client);
+    call.session.client.profile().is_monitor = true;
     call.reply.ok();
     Ok(())
 }
@@ -28,8 +28,8 @@ pub(super) const MONITOR: Command = Command {
         .union(Flags::STALE),
     group: Group::Server,
     since: "1.0.0",
-    summary: "Shows every command that the node runs from now on.",
-    complexity: "O(1), and O(N) for every command from then on, with N monitors",
+    summary: "Streams every command that the node runs.",
+    complexity: "O(1), then O(N) for each later command, where N is the number of monitors",
     run: Run::Session(monitor),
     ..Command::PLAIN
 };

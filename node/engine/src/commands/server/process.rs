@@ -3,36 +3,37 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use almandine_catalog::params::ShutdownOptions;
-use almandine_catalog::{Fault, Flags, Group, Note, Traits};
+use almandine_catalog::{CommandError, Flags, Group, Note, Traits};
 
-use crate::commands::{Call, Command, Outcome, Run};
-use crate::node::orders::{Ending, Order, Shutdown};
-use crate::others::wait::Wait;
+use crate::commands::{Call, Command, CommandResult, Run};
+use crate::interests::wait::Wait;
+use crate::node::effects::{Effect, Shutdown, ShutdownParams};
 
-const SHUTDOWN_FAILED: Fault = Fault::new("ERR Errors trying to SHUTDOWN. Check logs.");
+const SHUTDOWN_FAILED: CommandError =
+    CommandError::new("ERR Errors trying to SHUTDOWN. Check logs.");
 
-fn shutdown(call: &mut Call<'_>) -> Outcome {
+fn shutdown(call: &mut Call<'_>) -> CommandResult {
     const BOTH: ShutdownOptions = ShutdownOptions::SAVE.union(ShutdownOptions::NOSAVE);
-    let (mut how, mut aborts) = (ShutdownOptions::empty(), false);
+    let (mut options, mut aborts) = (ShutdownOptions::empty(), false);
     for word in call.args.from(1) {
         if word.eq_ignore_ascii_case(b"abort") {
             aborts = true;
         } else {
-            how |= ShutdownOptions::named(word).ok_or(Fault::SYNTAX)?;
+            options |= ShutdownOptions::parse(word).ok_or(CommandError::SYNTAX)?;
         }
     }
-    if (aborts && !how.is_empty()) || how.contains(BOTH) {
-        return Err(Fault::SYNTAX);
+    if (aborts && !options.is_empty()) || options.contains(BOTH) {
+        return Err(CommandError::SYNTAX);
     }
     if aborts {
         // The shutdown counts as aborted once the effect has been submitted.
-        if !call.services.is_ending()
+        if !call.services.is_shutting_down()
             || !call
                 .services
-                .orders()
-                .give(Order::Shutdown(Shutdown::Abort))
+                .effects()
+                .emit(Effect::Shutdown(Shutdown::Abort))
         {
-            return Err(Fault::new("ERR No shutdown in progress."));
+            return Err(CommandError::new("ERR No shutdown in progress."));
         }
         call.reply.ok();
         return Ok(());
@@ -40,17 +41,20 @@ fn shutdown(call: &mut Call<'_>) -> Outcome {
     let client = Some(call.session.id());
     if !call
         .services
-        .orders()
-        .give(Order::Shutdown(Shutdown::Begin(Ending { how, client })))
+        .effects()
+        .emit(Effect::Shutdown(Shutdown::Start(ShutdownParams {
+            options,
+            client,
+        })))
     {
         return Err(SHUTDOWN_FAILED);
     }
     // On success the connection closes. A reply is sent only if the shutdown fails.
-    call.wait(Wait::for_others())
+    call.wait(Wait::for_completion())
 }
 
 /// Reads the system clock instead of the batch's cached time, because clients use TIME for measurements.
-fn time(call: &mut Call<'_>) -> Outcome {
+fn time(call: &mut Call<'_>) -> CommandResult {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
@@ -71,7 +75,7 @@ pub(super) const SHUTDOWN: Command = Command {
         .union(Flags::STALE),
     group: Group::Server,
     since: "1.0.0",
-    summary: "Ends the server; saves the data before if it is to be saved.",
+    summary: "Shuts down the server, first saving the dataset if configured or requested.",
     complexity: "O(N) with N keys to save, else O(1)",
     args: "[save-selector=<NOSAVE|SAVE>] [NOW] [FORCE] [ABORT]",
     notes: &[

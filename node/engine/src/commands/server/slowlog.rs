@@ -1,23 +1,23 @@
 //! SLOWLOG and COMMANDLOG: logs of slow commands, large requests and large replies.
 
 use almandine_catalog::index::wrong_subcommand_syntax;
-use almandine_catalog::{Fault, Flags, Group};
+use almandine_catalog::{CommandError, Flags, Group};
 
 use crate::commands::help::help;
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 use crate::stats::commandlog::Kind;
 
 /// Default number of entries returned.
 const DEFAULT_COUNT: usize = 10;
 
-fn commandlog_get(call: &mut Call<'_>) -> Outcome {
+fn commandlog_get(call: &mut Call<'_>) -> CommandResult {
     let count = count(call)?;
     let kind = kind(call, 3)?;
-    tell(call, kind, count);
+    write_entries(call, kind, count);
     Ok(())
 }
 
-fn commandlog_help(call: &mut Call<'_>) -> Outcome {
+fn commandlog_help(call: &mut Call<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "COMMANDLOG",
@@ -45,30 +45,30 @@ fn commandlog_help(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn commandlog_len(call: &mut Call<'_>) -> Outcome {
+fn commandlog_len(call: &mut Call<'_>) -> CommandResult {
     let kind = kind(call, 2)?;
     call.reply.length(call.stats.log.entries(kind).len());
     Ok(())
 }
 
-fn commandlog_reset(call: &mut Call<'_>) -> Outcome {
+fn commandlog_reset(call: &mut Call<'_>) -> CommandResult {
     let kind = kind(call, 2)?;
     call.stats.log.reset(kind);
     call.reply.ok();
     Ok(())
 }
 
-fn slowlog_get(call: &mut Call<'_>) -> Outcome {
+fn slowlog_get(call: &mut Call<'_>) -> CommandResult {
     let count = match call.args.len() {
         2 => DEFAULT_COUNT,
         3 => count(call)?,
         _ => return Err(wrong_subcommand_syntax(call.args)),
     };
-    tell(call, Kind::Slow, count);
+    write_entries(call, Kind::Slow, count);
     Ok(())
 }
 
-fn slowlog_help(call: &mut Call<'_>) -> Outcome {
+fn slowlog_help(call: &mut Call<'_>) -> CommandResult {
     help(
         &mut call.reply,
         "SLOWLOG",
@@ -89,34 +89,34 @@ fn slowlog_help(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn slowlog_len(call: &mut Call<'_>) -> Outcome {
+fn slowlog_len(call: &mut Call<'_>) -> CommandResult {
     call.reply.length(call.stats.log.entries(Kind::Slow).len());
     Ok(())
 }
 
-fn slowlog_reset(call: &mut Call<'_>) -> Outcome {
+fn slowlog_reset(call: &mut Call<'_>) -> CommandResult {
     call.stats.log.reset(Kind::Slow);
     call.reply.ok();
     Ok(())
 }
 
 /// Parses the entry count at argument 2; -1 means all.
-fn count(call: &Call<'_>) -> Result<usize, Fault> {
-    let refusal = || Fault::new("ERR count should be greater than or equal to -1");
-    match call.args.integer(2).map_err(|_| refusal())? {
+fn count(call: &Call<'_>) -> Result<usize, CommandError> {
+    let invalid = || CommandError::new("ERR count should be greater than or equal to -1");
+    match call.args.integer(2).map_err(|_| invalid())? {
         -1 => Ok(usize::MAX),
-        count => usize::try_from(count).map_err(|_| refusal()),
+        count => usize::try_from(count).map_err(|_| invalid()),
     }
 }
 
 /// Parses the log type at argument `i`.
-fn kind(call: &Call<'_>, i: usize) -> Result<Kind, Fault> {
-    Kind::parse(call.args.at(i)).ok_or(Fault::new(
+fn kind(call: &Call<'_>, i: usize) -> Result<Kind, CommandError> {
+    Kind::parse(call.args.at(i)).ok_or(CommandError::new(
         "ERR type should be one of the following: slow, large-request, large-reply",
     ))
 }
 
-fn tell(call: &mut Call<'_>, kind: Kind, count: usize) {
+fn write_entries(call: &mut Call<'_>, kind: Kind, count: usize) {
     let entries = call.stats.log.entries(kind).take(count);
     call.reply.array(entries.len());
     for entry in entries {
@@ -140,7 +140,7 @@ pub(super) const COMMANDLOG: Command = Command {
     flags: Flags::empty(),
     group: Group::Server,
     since: "8.1.0",
-    summary: "Contains the commands around the log of costly commands.",
+    summary: "Groups the subcommands for the logs of slow commands, large requests and large replies.",
     complexity: "Depends on the subcommand.",
     run: Run::Container(&[
         Command {
@@ -162,7 +162,7 @@ pub(super) const COMMANDLOG: Command = Command {
             flags: Flags::LOADING.union(Flags::STALE),
             group: Group::Server,
             since: "8.1.0",
-            summary: "Explains the subcommands.",
+            summary: "Describes the subcommands.",
             complexity: "O(1)",
             run: Run::Node(commandlog_help),
             ..Command::PLAIN
@@ -173,7 +173,7 @@ pub(super) const COMMANDLOG: Command = Command {
             flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
             group: Group::Server,
             since: "8.1.0",
-            summary: "Counts the entries of one log.",
+            summary: "Returns the number of entries in a command log.",
             complexity: "O(1)",
             args: "type=<SLOW|LARGE-REQUEST|LARGE-REPLY>",
             tips: &[
@@ -190,7 +190,7 @@ pub(super) const COMMANDLOG: Command = Command {
             flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
             group: Group::Server,
             since: "8.1.0",
-            summary: "Empties one log.",
+            summary: "Clears a command log.",
             complexity: "O(N) with N entries in the log",
             args: "type=<SLOW|LARGE-REQUEST|LARGE-REPLY>",
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
@@ -207,7 +207,7 @@ pub(super) const SLOWLOG: Command = Command {
     flags: Flags::empty(),
     group: Group::Server,
     since: "2.2.12",
-    summary: "Contains the commands around the log of slow commands.",
+    summary: "Groups the subcommands for the slow log.",
     complexity: "Depends on the subcommand.",
     run: Run::Container(&[
         Command {
@@ -216,7 +216,7 @@ pub(super) const SLOWLOG: Command = Command {
             flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
             group: Group::Server,
             since: "2.2.12",
-            summary: "Returns the newest entries of the log of slow commands.",
+            summary: "Returns the newest entries of the slow log.",
             complexity: "O(N) with N entries returned",
             args: "[count:integer]",
             tips: &["request_policy:all_nodes", "nondeterministic_output"],
@@ -229,7 +229,7 @@ pub(super) const SLOWLOG: Command = Command {
             flags: Flags::LOADING.union(Flags::STALE),
             group: Group::Server,
             since: "6.2.0",
-            summary: "Explains the subcommands.",
+            summary: "Describes the subcommands.",
             complexity: "O(1)",
             run: Run::Node(slowlog_help),
             ..Command::PLAIN
@@ -240,7 +240,7 @@ pub(super) const SLOWLOG: Command = Command {
             flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
             group: Group::Server,
             since: "2.2.12",
-            summary: "Counts the entries of the log of slow commands.",
+            summary: "Returns the number of entries in the slow log.",
             complexity: "O(1)",
             tips: &[
                 "request_policy:all_nodes",
@@ -256,7 +256,7 @@ pub(super) const SLOWLOG: Command = Command {
             flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
             group: Group::Server,
             since: "2.2.12",
-            summary: "Empties the log of slow commands.",
+            summary: "Clears the slow log.",
             complexity: "O(N) with N entries in the log",
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
             run: Run::Node(slowlog_reset),

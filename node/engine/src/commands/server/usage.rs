@@ -1,20 +1,20 @@
 //! MEMORY USAGE.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, CommandResult};
 
 /// Default number of elements sampled from a large collection.
 const SAMPLES: usize = 5;
 
-pub(super) fn memory_usage(call: &mut Call<'_>) -> Outcome {
+pub(super) fn memory_usage(call: &mut Call<'_>) -> CommandResult {
     let mut samples = SAMPLES;
     let mut i = 3;
     while i < call.args.len() {
         if !call.args.is(i, "samples") || i + 1 == call.args.len() {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
-        samples = usize::try_from(call.args.integer(i + 1)?).map_err(|_| Fault::SYNTAX)?;
+        samples = usize::try_from(call.args.integer(i + 1)?).map_err(|_| CommandError::SYNTAX)?;
         i += 2;
     }
     match call.dbs[call.db].details(call.args.at(2), samples) {

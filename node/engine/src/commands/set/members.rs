@@ -2,14 +2,14 @@
 
 use almandine_catalog::events::Class;
 
-use super::super::scan::{self, Options, Subject};
-use super::super::{Call, Outcome, element};
+use super::super::scan::{self, Options, ScanKind};
+use super::super::{Call, CommandResult, element};
 
-pub(super) fn sadd(call: &mut Call<'_>) -> Outcome {
+pub(super) fn sadd(call: &mut Call<'_>) -> CommandResult {
     let (key, members) = (call.args.at(1), call.args.from(2));
     let set = call.dbs[call.db].set_or_create(key)?;
     let (limits, rng) = (call.thresholds, &mut *call.rng);
-    set.expect(call.args.at(2), members.len(), limits, rng);
+    set.prepare_insert(call.args.at(2), members.len(), limits, rng);
     let added = members
         .filter(|member| set.add(member, limits, rng))
         .count();
@@ -21,7 +21,7 @@ pub(super) fn sadd(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn srem(call: &mut Call<'_>) -> Outcome {
+pub(super) fn srem(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let db = &mut call.dbs[call.db];
     let Some(set) = db.set_mut(key)? else {
@@ -45,7 +45,7 @@ pub(super) fn srem(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn smove(call: &mut Call<'_>) -> Outcome {
+pub(super) fn smove(call: &mut Call<'_>) -> CommandResult {
     let (source, destination, member) = (call.args.at(1), call.args.at(2), call.args.at(3));
     let db = &mut call.dbs[call.db];
     let Some(set) = db.set_mut(source)? else {
@@ -60,7 +60,7 @@ pub(super) fn smove(call: &mut Call<'_>) -> Outcome {
     }
     let mut time = None;
     if let Some(set) = db.set_mut(source)? {
-        time = set.time(member).flatten();
+        time = set.expiry(member).flatten();
         set.remove(member);
     }
     call.changes.modified(call.db, source, Class::SET, "srem");
@@ -68,15 +68,15 @@ pub(super) fn smove(call: &mut Call<'_>) -> Outcome {
         call.changes.notify(call.db, source, Class::GENERIC, "del");
     }
     let set = db.set_or_create(destination)?;
-    set.expect(member, 1, call.thresholds, call.rng);
+    set.prepare_insert(member, 1, call.thresholds, call.rng);
     if set.add(member, call.thresholds, call.rng) {
         call.changes
             .modified(call.db, destination, Class::SET, "sadd");
     }
     // The member's TTL moves with it and replaces any TTL in the destination.
-    if set.time(member).flatten() != time {
-        set.set_time(member, time, call.thresholds, call.rng);
-        db.note_times(destination);
+    if set.expiry(member).flatten() != time {
+        set.set_expiry(member, time, call.thresholds, call.rng);
+        db.update_field_expiry(destination);
         let event = time.map_or("spersist", |_| "sexpire");
         call.changes.notify(call.db, destination, Class::SET, event);
     }
@@ -84,16 +84,16 @@ pub(super) fn smove(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn scard(call: &mut Call<'_>) -> Outcome {
+pub(super) fn scard(call: &mut Call<'_>) -> CommandResult {
     let set = call.dbs[call.db].set(call.args.at(1))?;
     call.reply.length(set.map_or(0, |set| set.len()));
     Ok(())
 }
 
-pub(super) fn sismember(call: &mut Call<'_>) -> Outcome {
-    call.dbs[call.db].settle_fields(call.args.at(1), call.args.from(2).take(1));
+pub(super) fn sismember(call: &mut Call<'_>) -> CommandResult {
+    call.dbs[call.db].expire_named_fields(call.args.at(1), call.args.from(2).take(1));
     // Valkey 9.2: with XX, a missing key returns -1.
-    let tells_missing = match call.args.len() {
+    let reports_missing = match call.args.len() {
         3 => false,
         4 if call.args.is(3, "xx") => true,
         _ => return Err(call.command.wrong_arity()),
@@ -101,14 +101,14 @@ pub(super) fn sismember(call: &mut Call<'_>) -> Outcome {
     let set = call.dbs[call.db].set(call.args.at(1))?;
     let is_member = set.is_some_and(|set| set.contains(call.args.at(2)));
     call.reply.integer(match set {
-        None if tells_missing => -1,
+        None if reports_missing => -1,
         _ => i64::from(is_member),
     });
     Ok(())
 }
 
-pub(super) fn smismember(call: &mut Call<'_>) -> Outcome {
-    call.dbs[call.db].settle_fields(call.args.at(1), call.args.from(2));
+pub(super) fn smismember(call: &mut Call<'_>) -> CommandResult {
+    call.dbs[call.db].expire_named_fields(call.args.at(1), call.args.from(2));
     let set = call.dbs[call.db].set(call.args.at(1))?;
     let members = call.args.from(2);
     call.reply.array(members.len());
@@ -119,24 +119,24 @@ pub(super) fn smismember(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn smembers(call: &mut Call<'_>) -> Outcome {
+pub(super) fn smembers(call: &mut Call<'_>) -> CommandResult {
     let Some(set) = call.dbs[call.db].set(call.args.at(1))? else {
         call.reply.set(0);
         return Ok(());
     };
-    call.reply.set(set.living());
+    call.reply.set(set.live_len());
     set.iter()
         .for_each(|member| element::bulk(&mut call.reply, member));
     Ok(())
 }
 
-pub(super) fn sscan(call: &mut Call<'_>) -> Outcome {
+pub(super) fn sscan(call: &mut Call<'_>) -> CommandResult {
     let cursor = scan::cursor(call.args.at(2))?;
     let Some(set) = call.dbs[call.db].set(call.args.at(1))? else {
-        scan::no_page(&mut call.reply);
+        scan::empty_page(&mut call.reply);
         return Ok(());
     };
-    let options = Options::parse(call.args, 3, Subject::Members)?;
+    let options = Options::parse(call.args, 3, ScanKind::Members)?;
     let mut digits = almandine_protocol::number::Itoa::new();
     options.page(&mut call.reply, cursor, |cursor, page| {
         set.scan(cursor, &mut |member| page.member(member.bytes(&mut digits)))

@@ -1,18 +1,18 @@
 //! SPOP and SRANDMEMBER.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_protocol::Reply;
 use almandine_protocol::number::Itoa;
 
 use super::super::random::{Count, repeat};
-use super::super::{Call, Outcome, element};
+use super::super::{Call, CommandResult, element};
 use crate::journal::Changes;
 
 /// Maximum number of members per propagated SREM.
-const JOURNALLED_AT_ONCE: usize = 1024;
+const SREM_BATCH: usize = 1024;
 
-pub(super) fn spop(call: &mut Call<'_>) -> Outcome {
+pub(super) fn spop(call: &mut Call<'_>) -> CommandResult {
     match call.args.len() {
         2 => spop_one(call),
         3 => {
@@ -21,17 +21,17 @@ pub(super) fn spop(call: &mut Call<'_>) -> Outcome {
                 .integer(2)
                 .ok()
                 .and_then(|count| usize::try_from(count).ok());
-            spop_many(call, count.ok_or(Fault::NOT_POSITIVE)?)
+            spop_many(call, count.ok_or(CommandError::NOT_POSITIVE)?)
         }
-        _ => Err(Fault::SYNTAX),
+        _ => Err(CommandError::SYNTAX),
     }
 }
 
-fn spop_one(call: &mut Call<'_>) -> Outcome {
+fn spop_one(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let db = &mut call.dbs[call.db];
-    db.settle_due(key);
-    let set = db.set_mut(key)?.filter(|set| set.living() > 0);
+    db.expire_due_fields(key);
+    let set = db.set_mut(key)?.filter(|set| set.live_len() > 0);
     let Some(set) = set else {
         call.reply.null();
         return Ok(());
@@ -48,16 +48,16 @@ fn spop_one(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn spop_many(call: &mut Call<'_>, count: usize) -> Outcome {
+fn spop_many(call: &mut Call<'_>, count: usize) -> CommandResult {
     let key = call.args.at(1);
     let db = &mut call.dbs[call.db];
-    db.settle_due(key);
+    db.expire_due_fields(key);
     let set = db.set_mut(key)?;
-    let Some(set) = set.filter(|set| count > 0 && set.living() > 0) else {
+    let Some(set) = set.filter(|set| count > 0 && set.live_len() > 0) else {
         call.reply.set(0);
         return Ok(());
     };
-    let popped = count.min(set.living());
+    let popped = count.min(set.live_len());
     call.reply.set(popped);
     if popped == set.len() {
         set.iter()
@@ -98,7 +98,7 @@ impl<'a> Removals<'a> {
 
     fn add(&mut self, member: &[u8]) {
         self.members.push(member.to_vec());
-        if self.members.len() == JOURNALLED_AT_ONCE {
+        if self.members.len() == SREM_BATCH {
             self.write();
         }
     }
@@ -117,20 +117,20 @@ impl<'a> Removals<'a> {
     }
 }
 
-pub(super) fn srandmember(call: &mut Call<'_>) -> Outcome {
+pub(super) fn srandmember(call: &mut Call<'_>) -> CommandResult {
     let count = match call.args.len() {
         2 => None,
         3 => Some(Count::parse(call.args, 2)?),
-        _ => return Err(Fault::SYNTAX),
+        _ => return Err(CommandError::SYNTAX),
     };
-    call.dbs[call.db].settle_due(call.args.at(1));
+    call.dbs[call.db].expire_due_fields(call.args.at(1));
     let set = call.dbs[call.db].set(call.args.at(1))?;
-    match (set.filter(|set| set.living() > 0), count) {
+    match (set.filter(|set| set.live_len() > 0), count) {
         (None, None) => call.reply.null(),
         (None, Some(_)) => call.reply.array(0),
         (Some(set), None) => element::bulk_or_null(&mut call.reply, set.random(call.rng)),
         (Some(set), Some(Count::Distinct(count))) => {
-            call.reply.array(count.min(set.living()));
+            call.reply.array(count.min(set.live_len()));
             let reply = &mut call.reply;
             set.sample(count, call.rng, &mut |member| element::bulk(reply, member));
         }

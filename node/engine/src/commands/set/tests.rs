@@ -1,10 +1,10 @@
 //! Tests of propagation, notifications and set algebra. Transcript tests cover the replies.
 
-use crate::commands::testing::Bench;
+use crate::commands::testing::Fixture;
 
 #[test]
-fn changes_are_told_as_redis_tells_them() {
-    let mut bench = Bench::new();
+fn side_effects_match_redis() {
+    let mut fixture = Fixture::new();
     for (line, expected) in [
         ("SADD s 1 2 3", "3 | sadd s"),
         ("SADD s 1", "0 | "),
@@ -34,65 +34,71 @@ fn changes_are_told_as_redis_tells_them() {
         ("SDIFFSTORE x s d", "1 | del x"),
         ("SDIFFSTORE x s nokey", "1 | sdiffstore x"),
     ] {
-        assert_eq!(bench.told(line), expected, "{line}");
+        assert_eq!(fixture.side_effects(line), expected, "{line}");
     }
 }
 
 /// As in Redis, the iterating algorithm copies the first set and then removes members, so the encoding stays.
 #[test]
-fn a_difference_has_the_form_of_the_way_it_was_made() {
-    let mut bench = Bench::new();
-    bench.run("SADD first 1 2 3 4 5 6 7 8 9 10 x");
-    bench.run("SADD second x");
-    bench.run("SADD third y");
-    for (others, encoding) in [("second", "intset"), ("second third", "listpack")] {
-        let line = format!("SDIFFSTORE d first {others}");
-        assert_eq!(bench.run(&line), ":10\r\n");
+fn difference_encoding_depends_on_algorithm() {
+    let mut fixture = Fixture::new();
+    fixture.run("SADD first 1 2 3 4 5 6 7 8 9 10 x");
+    fixture.run("SADD second x");
+    fixture.run("SADD third y");
+    for (subtracted, encoding) in [("second", "intset"), ("second third", "listpack")] {
+        let line = format!("SDIFFSTORE d first {subtracted}");
+        assert_eq!(fixture.run(&line), ":10\r\n");
         let reply = format!("${}\r\n{encoding}\r\n", encoding.len());
-        assert_eq!(bench.run("OBJECT ENCODING d"), reply, "{others}");
-        assert_eq!(bench.run("SISMEMBER d x"), ":0\r\n");
+        assert_eq!(fixture.run("OBJECT ENCODING d"), reply, "{subtracted}");
+        assert_eq!(fixture.run("SISMEMBER d x"), ":0\r\n");
     }
 }
 
 #[test]
-fn what_spop_took_is_journalled_in_pieces() {
-    let mut bench = Bench::new();
+fn spop_propagates_in_batches() {
+    let mut fixture = Fixture::new();
     let members: Vec<_> = (0..3_000).map(|n| n.to_string()).collect();
-    bench.run(&format!("SADD s {}", members.join(" ")));
-    bench.run("SPOP s 2500");
-    let journal = bench.journalled();
+    fixture.run(&format!("SADD s {}", members.join(" ")));
+    fixture.run("SPOP s 2500");
+    let journal = fixture.journalled();
     assert_eq!(
         journal.iter().map(Vec::len).collect::<Vec<_>>(),
         [1_026, 1_026, 454]
     );
-    let mut replayed = Bench::new();
+    let mut replayed = Fixture::new();
     replayed.run(&format!("SADD s {}", members.join(" ")));
     for command in &journal {
         replayed.request(command);
     }
     assert_eq!(replayed.run("SCARD s"), ":500\r\n");
-    for member in bench.dbs[0].set(b"s").unwrap().unwrap() {
-        assert!(replayed.dbs[0].set(b"s").unwrap().unwrap().holds(member));
+    for member in fixture.dbs[0].set(b"s").unwrap().unwrap() {
+        assert!(
+            replayed.dbs[0]
+                .set(b"s")
+                .unwrap()
+                .unwrap()
+                .contains_ref(member)
+        );
     }
 }
 
 #[test]
-fn a_result_may_go_over_one_of_its_operands() {
-    let mut bench = Bench::new();
-    bench.run("SADD a 1 2 3");
-    bench.run("SADD b 2 3 4");
-    assert_eq!(bench.run("SUNIONSTORE a a b"), ":4\r\n");
-    assert_eq!(bench.run("SDIFFSTORE b a b"), ":1\r\n");
-    assert_eq!(bench.run("SMEMBERS b"), "*1\r\n$1\r\n1\r\n");
-    assert_eq!(bench.run("SINTERSTORE a a b a"), ":1\r\n");
+fn destination_may_be_an_operand() {
+    let mut fixture = Fixture::new();
+    fixture.run("SADD a 1 2 3");
+    fixture.run("SADD b 2 3 4");
+    assert_eq!(fixture.run("SUNIONSTORE a a b"), ":4\r\n");
+    assert_eq!(fixture.run("SDIFFSTORE b a b"), ":1\r\n");
+    assert_eq!(fixture.run("SMEMBERS b"), "*1\r\n$1\r\n1\r\n");
+    assert_eq!(fixture.run("SINTERSTORE a a b a"), ":1\r\n");
 }
 
 #[test]
-fn both_ways_to_subtract_and_to_unite_agree_with_a_model() {
+fn set_algebra_matches_model() {
     use std::collections::BTreeSet;
     let mut rng = almandine_storage::Rng::new(8);
     for round in 0..60 {
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let count = 1 + rng.below(8);
         let mut sets = Vec::new();
         for at in 0..count {
@@ -100,7 +106,7 @@ fn both_ways_to_subtract_and_to_unite_agree_with_a_model() {
             let set: BTreeSet<_> = (0..size).map(|_| format!("m{}", rng.below(400))).collect();
             if !set.is_empty() {
                 let members: Vec<_> = set.iter().cloned().collect();
-                bench.run(&format!("SADD k{at} {}", members.join(" ")));
+                fixture.run(&format!("SADD k{at} {}", members.join(" ")));
             }
             sets.push(set);
         }
@@ -117,7 +123,7 @@ fn both_ways_to_subtract_and_to_unite_agree_with_a_model() {
             ("SUNION", fold(|a, b| a | b)),
         ];
         for (command, expected) in expected {
-            let reply = bench.run(&format!("{command} {keys}"));
+            let reply = fixture.run(&format!("{command} {keys}"));
             let lines: Vec<_> = reply.split("\r\n").collect();
             let members: BTreeSet<_> = lines[1..]
                 .iter()
@@ -130,7 +136,7 @@ fn both_ways_to_subtract_and_to_unite_agree_with_a_model() {
                 "round {round} {command}"
             );
             assert_eq!(members, expected, "round {round} {command}");
-            let stored = bench.run(&format!("{command}STORE x {keys}"));
+            let stored = fixture.run(&format!("{command}STORE x {keys}"));
             assert_eq!(
                 stored,
                 format!(":{}\r\n", expected.len()),
@@ -141,10 +147,10 @@ fn both_ways_to_subtract_and_to_unite_agree_with_a_model() {
 }
 
 #[test]
-fn a_reply_of_too_many_repeats_is_refused() {
-    let mut bench = Bench::new();
-    bench.run("SADD s 1");
+fn srandmember_rejects_oversized_reply() {
+    let mut fixture = Fixture::new();
+    fixture.run("SADD s 1");
     let refused = "-ERR value is out of range, the reply would exceed 1 GiB\r\n";
-    assert_eq!(bench.run("SRANDMEMBER s -9223372036854775807"), refused);
-    assert!(bench.run("SRANDMEMBER s -1000").starts_with("*1000\r\n"));
+    assert_eq!(fixture.run("SRANDMEMBER s -9223372036854775807"), refused);
+    assert!(fixture.run("SRANDMEMBER s -1000").starts_with("*1000\r\n"));
 }

@@ -1,14 +1,14 @@
 //! ZADD and ZINCRBY.
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Note};
 use almandine_storage::{Rng, Thresholds, Zset};
 
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 
 /// NX, XX, GT, LT, CH and INCR of ZADD.
 #[derive(Debug, Clone, Copy, Default)]
-pub(in crate::commands) struct Flavour {
+pub(in crate::commands) struct AddOptions {
     pub(in crate::commands) only_new: bool,
     pub(in crate::commands) only_present: bool,
     only_greater: bool,
@@ -17,31 +17,31 @@ pub(in crate::commands) struct Flavour {
     increments: bool,
 }
 
-fn zadd(call: &mut Call<'_>) -> Outcome {
-    let (flavour, at) = parse_flavour(call.args)?;
-    add(call, flavour, at)
+fn zadd(call: &mut Call<'_>) -> CommandResult {
+    let (options, at) = parse_options(call.args)?;
+    add(call, options, at)
 }
 
-fn zincrby(call: &mut Call<'_>) -> Outcome {
+fn zincrby(call: &mut Call<'_>) -> CommandResult {
     // An increment that spells a ZADD option is parsed as one, which gives a syntax error.
-    let (flavour, at) = parse_flavour(call.args)?;
-    let flavour = Flavour {
+    let (options, at) = parse_options(call.args)?;
+    let options = AddOptions {
         increments: true,
-        ..flavour
+        ..options
     };
-    add(call, flavour, at)
+    add(call, options, at)
 }
 
-fn parse_flavour(args: Args<'_>) -> Result<(Flavour, usize), Fault> {
-    let (mut flavour, mut i) = (Flavour::default(), 2);
+fn parse_options(args: Args<'_>) -> Result<(AddOptions, usize), CommandError> {
+    let (mut options, mut i) = (AddOptions::default(), 2);
     while i < args.len() {
         let flag = match args.at(i) {
-            word if word.eq_ignore_ascii_case(b"nx") => &mut flavour.only_new,
-            word if word.eq_ignore_ascii_case(b"xx") => &mut flavour.only_present,
-            word if word.eq_ignore_ascii_case(b"gt") => &mut flavour.only_greater,
-            word if word.eq_ignore_ascii_case(b"lt") => &mut flavour.only_less,
-            word if word.eq_ignore_ascii_case(b"ch") => &mut flavour.counts_changes,
-            word if word.eq_ignore_ascii_case(b"incr") => &mut flavour.increments,
+            word if word.eq_ignore_ascii_case(b"nx") => &mut options.only_new,
+            word if word.eq_ignore_ascii_case(b"xx") => &mut options.only_present,
+            word if word.eq_ignore_ascii_case(b"gt") => &mut options.only_greater,
+            word if word.eq_ignore_ascii_case(b"lt") => &mut options.only_less,
+            word if word.eq_ignore_ascii_case(b"ch") => &mut options.counts_changes,
+            word if word.eq_ignore_ascii_case(b"incr") => &mut options.increments,
             _ => break,
         };
         *flag = true;
@@ -49,29 +49,29 @@ fn parse_flavour(args: Args<'_>) -> Result<(Flavour, usize), Fault> {
     }
     let words = args.len() - i;
     if words == 0 || words % 2 == 1 {
-        return Err(Fault::SYNTAX);
+        return Err(CommandError::SYNTAX);
     }
-    if flavour.only_new && flavour.only_present {
-        return Err(Fault::new(
+    if options.only_new && options.only_present {
+        return Err(CommandError::new(
             "ERR XX and NX options at the same time are not compatible",
         ));
     }
-    let compares = flavour.only_greater || flavour.only_less;
-    if (flavour.only_greater && flavour.only_less) || (compares && flavour.only_new) {
-        return Err(Fault::new(
+    let compares = options.only_greater || options.only_less;
+    if (options.only_greater && options.only_less) || (compares && options.only_new) {
+        return Err(CommandError::new(
             "ERR GT, LT, and/or NX options at the same time are not compatible",
         ));
     }
-    if flavour.increments && words > 2 {
-        return Err(Fault::new(
+    if options.increments && words > 2 {
+        return Err(CommandError::new(
             "ERR INCR option supports a single increment-element pair",
         ));
     }
-    Ok((flavour, i))
+    Ok((options, i))
 }
 
 /// Adds the `score member` pairs starting at argument `at`. Validates all scores first.
-fn add(call: &mut Call<'_>, flavour: Flavour, at: usize) -> Outcome {
+fn add(call: &mut Call<'_>, options: AddOptions, at: usize) -> CommandResult {
     let args = call.args;
     let pairs = (at..args.len()).step_by(2);
     for i in pairs.clone() {
@@ -79,7 +79,7 @@ fn add(call: &mut Call<'_>, flavour: Flavour, at: usize) -> Outcome {
     }
     put(
         call,
-        flavour,
+        options,
         pairs.map(|i| Ok((args.double(i)?, args.at(i + 1)))),
     )
 }
@@ -87,13 +87,13 @@ fn add(call: &mut Call<'_>, flavour: Flavour, at: usize) -> Outcome {
 /// Applies `pairs` to the key at argument 1 and writes the reply. Scores must not be NaN.
 pub(in crate::commands) fn put<'a>(
     call: &mut Call<'a>,
-    flavour: Flavour,
-    pairs: impl ExactSizeIterator<Item = Result<(f64, &'a [u8]), Fault>>,
-) -> Outcome {
+    options: AddOptions,
+    pairs: impl ExactSizeIterator<Item = Result<(f64, &'a [u8]), CommandError>>,
+) -> CommandResult {
     let key = call.args.at(1);
     let is_missing = call.dbs[call.db].zset_mut(key)?.is_none();
-    if is_missing && flavour.only_present {
-        match flavour.increments {
+    if is_missing && options.only_present {
+        match options.increments {
             true => call.reply.null(),
             false => call.reply.integer(0),
         }
@@ -101,11 +101,11 @@ pub(in crate::commands) fn put<'a>(
     }
     let zset = call.dbs[call.db].zset_or_create(key)?;
     // Like Redis, choose the encoding by the number of pairs, even if members repeat.
-    zset.expect(pairs.len(), 0, call.thresholds, call.rng);
+    zset.prepare_insert(pairs.len(), 0, call.thresholds, call.rng);
     let (mut added, mut updated, mut last) = (0, 0, Ok(None));
     for pair in pairs {
         let (score, member) = pair?;
-        last = flavour.apply(zset, member, score, call.thresholds, call.rng);
+        last = options.apply(zset, member, score, call.thresholds, call.rng);
         match last {
             Ok(Some(Applied { is_new: true, .. })) => added += 1,
             Ok(Some(Applied {
@@ -116,12 +116,12 @@ pub(in crate::commands) fn put<'a>(
         }
     }
     if added + updated > 0 {
-        let event = if flavour.increments { "zincr" } else { "zadd" };
+        let event = if options.increments { "zincr" } else { "zadd" };
         call.changes.modified(call.db, key, Class::ZSET, event);
     }
     call.dbs[call.db].remove_if_empty(key);
     match last? {
-        _ if !flavour.increments => call.reply.length(if flavour.counts_changes {
+        _ if !options.increments => call.reply.length(if options.counts_changes {
             added + updated
         } else {
             added
@@ -139,7 +139,7 @@ struct Applied {
     is_changed: bool,
 }
 
-impl Flavour {
+impl AddOptions {
     /// Applies one pair. Returns `None` if a condition rejects it.
     fn apply(
         self,
@@ -148,7 +148,7 @@ impl Flavour {
         score: f64,
         limits: &Thresholds,
         rng: &mut Rng,
-    ) -> Result<Option<Applied>, Fault> {
+    ) -> Result<Option<Applied>, CommandError> {
         let Some(old) = zset.score(member) else {
             if self.only_present {
                 return Ok(None);
@@ -165,7 +165,9 @@ impl Flavour {
             return Ok(None);
         }
         if new.is_nan() {
-            return Err(Fault::new("ERR resulting score is not a number (NaN)"));
+            return Err(CommandError::new(
+                "ERR resulting score is not a number (NaN)",
+            ));
         }
         if (self.only_greater && new <= old) || (self.only_less && new >= old) {
             return Ok(None);
@@ -190,7 +192,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         group: Group::SortedSet,
         since: "1.2.0",
-        summary: "Adds members, or sets their scores.",
+        summary: "Adds members to a sorted set or updates their scores.",
         complexity: "O(log(N)) for each member",
         args: "key:key [condition=<NX|XX>] [comparison=<GT|LT>] [change=CH] [increment=INCR] data=(score:double member)...",
         notes: &[
@@ -213,7 +215,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         )],
         group: Group::SortedSet,
         since: "1.2.0",
-        summary: "Adds to the score of a member.",
+        summary: "Increments the score of a sorted set member.",
         complexity: "O(log(N))",
         args: "key:key increment:integer member",
         run: Run::Shard(zincrby),

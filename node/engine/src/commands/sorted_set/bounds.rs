@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_protocol::number;
 use almandine_storage::{StrRef, Zset};
 
@@ -10,13 +10,13 @@ use almandine_storage::{StrRef, Zset};
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Bounds<'a> {
     Rank(i64, i64),
-    Score(Edge<f64>, Edge<f64>),
+    Score(Endpoint<f64>, Endpoint<f64>),
     Lex(Lex<'a>, Lex<'a>),
 }
 
 /// An open or closed bound.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Edge<T> {
+pub(super) struct Endpoint<T> {
     at: T,
     is_open: bool,
 }
@@ -26,7 +26,7 @@ pub(super) struct Edge<T> {
 pub(super) enum Lex<'a> {
     Lowest,
     Highest,
-    Member(Edge<&'a [u8]>),
+    Member(Endpoint<&'a [u8]>),
 }
 
 impl Bounds<'_> {
@@ -76,30 +76,32 @@ impl Lex<'_> {
         match self {
             Lex::Lowest => false,
             Lex::Highest => true,
-            Lex::Member(edge) => {
+            Lex::Member(bound) => {
                 let member = member.bytes(&mut digits);
-                member < edge.at || (member == edge.at && edge.is_open == is_lower)
+                member < bound.at || (member == bound.at && bound.is_open == is_lower)
             }
         }
     }
 }
 
-pub(super) fn score_edge(text: &[u8]) -> Result<Edge<f64>, Fault> {
+pub(super) fn score_bound(text: &[u8]) -> Result<Endpoint<f64>, CommandError> {
     let (is_open, text) = match text {
         [b'(', text @ ..] => (true, text),
         text => (false, text),
     };
     // Bounds have different parsing rules from scores.
-    let at = number::parse_bound(text).ok_or(Fault::new("ERR min or max is not a float"))?;
-    Ok(Edge { at, is_open })
+    let at = number::parse_bound(text).ok_or(CommandError::new("ERR min or max is not a float"))?;
+    Ok(Endpoint { at, is_open })
 }
 
-pub(super) fn lex_edge(text: &[u8]) -> Result<Lex<'_>, Fault> {
+pub(super) fn lex_bound(text: &[u8]) -> Result<Lex<'_>, CommandError> {
     match text {
         b"-" => Ok(Lex::Lowest),
         b"+" => Ok(Lex::Highest),
-        [b'(', at @ ..] => Ok(Lex::Member(Edge { at, is_open: true })),
-        [b'[', at @ ..] => Ok(Lex::Member(Edge { at, is_open: false })),
-        _ => Err(Fault::new("ERR min or max not valid string range item")),
+        [b'(', at @ ..] => Ok(Lex::Member(Endpoint { at, is_open: true })),
+        [b'[', at @ ..] => Ok(Lex::Member(Endpoint { at, is_open: false })),
+        _ => Err(CommandError::new(
+            "ERR min or max not valid string range item",
+        )),
     }
 }

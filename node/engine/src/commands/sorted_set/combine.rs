@@ -3,13 +3,13 @@
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
-use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Note};
 use almandine_protocol::{Version, number};
 use almandine_storage::{Db, Zset};
 
 use super::inputs::{Aggregate, Input};
 use super::range::store;
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Operation {
@@ -28,31 +28,31 @@ struct Query<'a> {
 /// Members and their scores.
 type Scores = HashMap<Vec<u8>, f64>;
 
-fn zunion(call: &mut Call<'_>) -> Outcome {
-    answer(call, Operation::Union)
+fn zunion(call: &mut Call<'_>) -> CommandResult {
+    reply_result(call, Operation::Union)
 }
 
-fn zinter(call: &mut Call<'_>) -> Outcome {
-    answer(call, Operation::Inter)
+fn zinter(call: &mut Call<'_>) -> CommandResult {
+    reply_result(call, Operation::Inter)
 }
 
-fn zdiff(call: &mut Call<'_>) -> Outcome {
-    answer(call, Operation::Diff)
+fn zdiff(call: &mut Call<'_>) -> CommandResult {
+    reply_result(call, Operation::Diff)
 }
 
-fn zunionstore(call: &mut Call<'_>) -> Outcome {
-    put(call, Operation::Union, "zunionstore")
+fn zunionstore(call: &mut Call<'_>) -> CommandResult {
+    store_result(call, Operation::Union, "zunionstore")
 }
 
-fn zinterstore(call: &mut Call<'_>) -> Outcome {
-    put(call, Operation::Inter, "zinterstore")
+fn zinterstore(call: &mut Call<'_>) -> CommandResult {
+    store_result(call, Operation::Inter, "zinterstore")
 }
 
-fn zdiffstore(call: &mut Call<'_>) -> Outcome {
-    put(call, Operation::Diff, "zdiffstore")
+fn zdiffstore(call: &mut Call<'_>) -> CommandResult {
+    store_result(call, Operation::Diff, "zdiffstore")
 }
 
-fn answer(call: &mut Call<'_>, operation: Operation) -> Outcome {
+fn reply_result(call: &mut Call<'_>, operation: Operation) -> CommandResult {
     let query = parse(call, 1, operation, true)?;
     let with_scores = query.with_scores;
     let mut result: Vec<(Vec<u8>, f64)> =
@@ -78,12 +78,12 @@ fn answer(call: &mut Call<'_>, operation: Operation) -> Outcome {
     Ok(())
 }
 
-fn put(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outcome {
+fn store_result(call: &mut Call<'_>, operation: Operation, event: &'static str) -> CommandResult {
     let query = parse(call, 2, operation, false)?;
     let result = combine(call.db(), query, operation);
     let mut stored = Zset::default();
     let longest = result.keys().map(Vec::len).max().unwrap_or(0);
-    stored.expect(result.len(), longest, call.thresholds, call.rng);
+    stored.prepare_insert(result.len(), longest, call.thresholds, call.rng);
     for (member, score) in result {
         stored.set(&member, score, call.thresholds, call.rng);
     }
@@ -92,28 +92,28 @@ fn put(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outcom
     Ok(())
 }
 
-fn zintercard(call: &mut Call<'_>) -> Outcome {
+fn zintercard(call: &mut Call<'_>) -> CommandResult {
     let (args, mut inputs) = (call.args, inputs(call, 1)?);
     let (mut limit, mut i) = (0, 2 + inputs.len());
     while i < args.len() {
         if !args.is(i, "limit") || i + 1 == args.len() {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
-        let wanted = args
+        let parsed = args
             .integer(i + 1)
             .ok()
             .and_then(|limit| usize::try_from(limit).ok());
-        limit = wanted.ok_or(Fault::new("ERR LIMIT can't be negative"))?;
+        limit = parsed.ok_or(CommandError::new("ERR LIMIT can't be negative"))?;
         i += 2;
     }
-    let most = if limit == 0 { usize::MAX } else { limit };
+    let max_count = if limit == 0 { usize::MAX } else { limit };
     inputs.sort_by_key(|input| input.size);
     let (db, mut members, mut count) = (call.db(), Vec::new(), 0);
     if let [smallest, rest @ ..] = inputs.as_slice() {
         smallest.visit(db, &mut |member, _| members.push(member.to_vec()));
-        let is_everywhere =
+        let is_in_all =
             |member: &&Vec<u8>| rest.iter().all(|input| input.score(db, member).is_some());
-        count = members.iter().filter(is_everywhere).take(most).count();
+        count = members.iter().filter(is_in_all).take(max_count).count();
     }
     call.reply.length(count);
     Ok(())
@@ -123,8 +123,8 @@ fn parse<'a>(
     call: &mut Call<'a>,
     at: usize,
     operation: Operation,
-    answers: bool,
-) -> Result<Query<'a>, Fault> {
+    allows_scores: bool,
+) -> Result<Query<'a>, CommandError> {
     let mut query = Query {
         inputs: inputs(call, at)?,
         aggregate: Aggregate::Sum,
@@ -136,44 +136,44 @@ fn parse<'a>(
         if combines_scores && args.is(i, "weights") && args.len() - i > count {
             for (input, text) in query.inputs.iter_mut().zip(args.from(i + 1)) {
                 input.weight = number::parse_double(text)
-                    .ok_or(Fault::new("ERR weight value is not a float"))?;
+                    .ok_or(CommandError::new("ERR weight value is not a float"))?;
             }
             i += count + 1;
         } else if combines_scores && args.is(i, "aggregate") && i + 1 < args.len() {
             query.aggregate = aggregate(args, i + 1)?;
             i += 2;
-        } else if answers && args.is(i, "withscores") {
+        } else if allows_scores && args.is(i, "withscores") {
             query.with_scores = true;
             i += 1;
         } else {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
     }
     Ok(query)
 }
 
 /// Parses `numkeys key ...` at argument `at`. Type errors take precedence over errors in the options.
-fn inputs<'a>(call: &mut Call<'a>, at: usize) -> Result<Vec<Input<'a>>, Fault> {
+fn inputs<'a>(call: &mut Call<'a>, at: usize) -> Result<Vec<Input<'a>>, CommandError> {
     let keys = call.args.from(at + 1).take(key_count(call, at)?);
     keys.map(|key| Input::find(call.db(), key)).collect()
 }
 
-fn key_count(call: &Call<'_>, at: usize) -> Result<usize, Fault> {
+fn key_count(call: &Call<'_>, at: usize) -> Result<usize, CommandError> {
     let count = call.args.integer(at)?;
     if count < 1 {
         let name = call.command.name;
-        return Err(Fault::text(format!(
+        return Err(CommandError::text(format!(
             "ERR at least 1 input key is needed for '{name}' command"
         )));
     }
-    let room = call.args.len() - at - 1;
+    let available = call.args.len() - at - 1;
     usize::try_from(count)
         .ok()
-        .filter(|count| *count <= room)
-        .ok_or(Fault::SYNTAX)
+        .filter(|count| *count <= available)
+        .ok_or(CommandError::SYNTAX)
 }
 
-fn aggregate(args: Args<'_>, i: usize) -> Result<Aggregate, Fault> {
+fn aggregate(args: Args<'_>, i: usize) -> Result<Aggregate, CommandError> {
     let words = [
         ("sum", Aggregate::Sum),
         ("min", Aggregate::Min),
@@ -184,7 +184,7 @@ fn aggregate(args: Args<'_>, i: usize) -> Result<Aggregate, Fault> {
         .into_iter()
         .find(|(word, _)| args.is(i, word))
         .map(|(_, aggregate)| aggregate)
-        .ok_or(Fault::SYNTAX)
+        .ok_or(CommandError::SYNTAX)
 }
 
 /// Aggregates from the smallest input to the largest, like Redis, because floating-point sums depend on the order.
@@ -197,21 +197,24 @@ fn combine(db: &mut Db, mut query: Query<'_>, operation: Operation) -> Scores {
         return result;
     };
     first.visit(db, &mut |member, score| {
-        result.insert(member.to_vec(), aggregate.first(score, first.weight));
+        result.insert(
+            member.to_vec(),
+            aggregate.weighted_or_zero(score, first.weight),
+        );
     });
     for input in rest {
         match operation {
             Operation::Union => input.visit(db, &mut |member, score| {
-                let score = aggregate.first(score, input.weight);
+                let score = aggregate.weighted_or_zero(score, input.weight);
                 result
                     .entry(member.to_vec())
-                    .and_modify(|sum| *sum = aggregate.of(*sum, score))
+                    .and_modify(|sum| *sum = aggregate.combine(*sum, score))
                     .or_insert(score);
             }),
             Operation::Inter => result.retain(|member, sum| {
                 let score = input.score(db, member);
                 *sum = score.map_or(*sum, |score| {
-                    aggregate.of(*sum, aggregate.weighted(score, input.weight))
+                    aggregate.combine(*sum, aggregate.weighted(score, input.weight))
                 });
                 score.is_some()
             }),
@@ -230,8 +233,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::SortedSet,
         since: "6.2.0",
-        summary: "Returns the members that only the first sorted set has.",
-        complexity: "O(N) for N members in all",
+        summary: "Returns the difference between the first sorted set and the remaining ones.",
+        complexity: "O(N) for N members in total",
         args: "numkeys:integer key:key... [WITHSCORES]",
         run: Run::Shard(zdiff),
         ..Command::PLAIN
@@ -247,8 +250,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         ],
         group: Group::SortedSet,
         since: "6.2.0",
-        summary: "Stores the members that only the first sorted set has.",
-        complexity: "O(N*log(N)) for N members in all",
+        summary: "Stores the difference between the first sorted set and the remaining ones.",
+        complexity: "O(N*log(N)) for N members in total",
         args: "destination:key numkeys:integer key:key...",
         run: Run::Shard(zdiffstore),
         ..Command::PLAIN
@@ -261,7 +264,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::SortedSet,
         since: "6.2.0",
-        summary: "Returns the members that all sorted sets have.",
+        summary: "Returns the intersection of the given sorted sets.",
         complexity: "O(N*K) for N members of the smallest of K sets",
         args: "numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>] [WITHSCORES]",
         notes: &[Note::on("aggregate/count").since("8.8.0")],
@@ -276,7 +279,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::SortedSet,
         since: "7.0.0",
-        summary: "Counts the members that all sorted sets have.",
+        summary: "Returns the size of the intersection of the given sorted sets.",
         complexity: "O(N*K) for N members of the smallest of K sets",
         args: "numkeys:integer key:key... [LIMIT limit:integer]",
         run: Run::Shard(zintercard),
@@ -293,7 +296,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         ],
         group: Group::SortedSet,
         since: "2.0.0",
-        summary: "Stores the members that all sorted sets have.",
+        summary: "Stores the intersection of the given sorted sets.",
         complexity: "O(N*K)+O(M*log(M)) for N members of the smallest of K sets and M results",
         args: "destination:key numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>]",
         notes: &[Note::on("aggregate/count").since("8.8.0")],
@@ -308,8 +311,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::counted(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::SortedSet,
         since: "6.2.0",
-        summary: "Returns the members of all sorted sets.",
-        complexity: "O(N)+O(M*log(M)) for N members in all and M results",
+        summary: "Returns the union of the given sorted sets.",
+        complexity: "O(N)+O(M*log(M)) for N members in total and M results",
         args: "numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>] [WITHSCORES]",
         notes: &[Note::on("aggregate/count").since("8.8.0")],
         run: Run::Shard(zunion),
@@ -326,8 +329,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         ],
         group: Group::SortedSet,
         since: "2.0.0",
-        summary: "Stores the members of all sorted sets.",
-        complexity: "O(N)+O(M*log(M)) for N members in all and M results",
+        summary: "Stores the union of the given sorted sets.",
+        complexity: "O(N)+O(M*log(M)) for N members in total and M results",
         args: "destination:key numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>]",
         notes: &[Note::on("aggregate/count").since("8.8.0")],
         run: Run::Shard(zunionstore),

@@ -1,6 +1,6 @@
 //! Operands of ZUNION, ZINTER and ZDIFF. Members of a plain set have the score 1.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_storage::{Db, Set, StrRef, ValueRef};
 
 /// How a member's scores from several inputs are combined.
@@ -31,13 +31,13 @@ impl Aggregate {
     }
 
     /// Returns the weighted score, treating infinity times zero as zero.
-    pub(super) fn first(self, score: f64, weight: f64) -> f64 {
+    pub(super) fn weighted_or_zero(self, score: f64, weight: f64) -> f64 {
         let product = self.weighted(score, weight);
         if product.is_nan() { 0.0 } else { product }
     }
 
     /// Combines two scores. Opposite infinities sum to zero; MIN and MAX keep `a` on a tie or NaN.
-    pub(super) fn of(self, a: f64, b: f64) -> f64 {
+    pub(super) fn combine(self, a: f64, b: f64) -> f64 {
         match self {
             Aggregate::Sum | Aggregate::Count => {
                 let sum = a + b;
@@ -52,12 +52,12 @@ impl Aggregate {
 
 impl<'a> Input<'a> {
     /// Looks up `key` as an input of weight 1. A missing key is empty.
-    pub(super) fn find(db: &mut Db, key: &'a [u8]) -> Result<Self, Fault> {
+    pub(super) fn find(db: &mut Db, key: &'a [u8]) -> Result<Self, CommandError> {
         let size = match db.get(key) {
             None => 0,
             Some(ValueRef::Zset(zset)) => zset.len(),
             Some(ValueRef::Set(set)) => Set::len(set),
-            Some(_) => return Err(Fault::WRONG_TYPE),
+            Some(_) => return Err(CommandError::WRONG_TYPE),
         };
         Ok(Input {
             key,
@@ -67,12 +67,13 @@ impl<'a> Input<'a> {
     }
 
     /// Visits all members with their scores.
-    pub(super) fn visit(&self, db: &mut Db, with: &mut dyn FnMut(StrRef<'_>, f64)) {
+    pub(super) fn visit(&self, db: &mut Db, visitor: &mut dyn FnMut(StrRef<'_>, f64)) {
         match db.peek(self.key) {
             Some(ValueRef::Zset(zset)) => {
-                zset.iter().for_each(|(member, score)| with(member, score));
+                zset.iter()
+                    .for_each(|(member, score)| visitor(member, score));
             }
-            Some(ValueRef::Set(set)) => set.iter().for_each(|member| with(member, 1.0)),
+            Some(ValueRef::Set(set)) => set.iter().for_each(|member| visitor(member, 1.0)),
             _ => {}
         }
     }

@@ -1,13 +1,13 @@
 //! ZREM, ZCARD, ZSCAN, and score and rank lookups.
 
-use almandine_catalog::{Acl, Fault, Flags, Group, KeyFlags, KeySpec};
+use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
 use almandine_storage::Zset;
 
-use super::note_removed;
-use crate::commands::{Call, Command, Outcome, Run, scan};
+use super::record_removal;
+use crate::commands::{Call, Command, CommandResult, Run, scan};
 
-fn zrem(call: &mut Call<'_>) -> Outcome {
+fn zrem(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     let mut removed = 0;
     if let Some(zset) = call.dbs[call.db].zset_mut(key)? {
@@ -18,13 +18,13 @@ fn zrem(call: &mut Call<'_>) -> Outcome {
             .count();
     }
     if removed > 0 {
-        note_removed(call, key, "zrem");
+        record_removal(call, key, "zrem");
     }
     call.reply.length(removed);
     Ok(())
 }
 
-fn zcard(call: &mut Call<'_>) -> Outcome {
+fn zcard(call: &mut Call<'_>) -> CommandResult {
     let count = call.dbs[call.db]
         .zset(call.args.at(1))?
         .map_or(0, Zset::len);
@@ -32,7 +32,7 @@ fn zcard(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn zscore(call: &mut Call<'_>) -> Outcome {
+fn zscore(call: &mut Call<'_>) -> CommandResult {
     let zset = call.dbs[call.db].zset(call.args.at(1))?;
     match zset.and_then(|zset| zset.score(call.args.at(2))) {
         Some(score) => call.reply.double(score),
@@ -41,7 +41,7 @@ fn zscore(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn zmscore(call: &mut Call<'_>) -> Outcome {
+fn zmscore(call: &mut Call<'_>) -> CommandResult {
     let zset = call.dbs[call.db].zset(call.args.at(1))?;
     call.reply.array(call.args.len() - 2);
     for member in call.args.from(2) {
@@ -53,30 +53,30 @@ fn zmscore(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn zrank(call: &mut Call<'_>) -> Outcome {
+fn zrank(call: &mut Call<'_>) -> CommandResult {
     rank(call, false)
 }
 
-fn zrevrank(call: &mut Call<'_>) -> Outcome {
+fn zrevrank(call: &mut Call<'_>) -> CommandResult {
     rank(call, true)
 }
 
-fn rank(call: &mut Call<'_>, reverse: bool) -> Outcome {
+fn rank(call: &mut Call<'_>, reverse: bool) -> CommandResult {
     let (args, member) = (call.args, call.args.at(2));
     let with_score = args.len() > 3;
     if args.len() > 4 {
         return Err(call.command.wrong_arity());
     }
     if with_score && !args.is(3, "withscore") {
-        return Err(Fault::SYNTAX);
+        return Err(CommandError::SYNTAX);
     }
     let zset = call.dbs[call.db].zset(args.at(1))?;
-    let place = zset.and_then(|zset| {
+    let found = zset.and_then(|zset| {
         let rank = zset.rank(member)?;
         let rank = if reverse { zset.len() - 1 - rank } else { rank };
         Some((rank, zset.score(member)?))
     });
-    match place {
+    match found {
         None if with_score => call.reply.null_array(),
         None => call.reply.null(),
         Some((rank, score)) => {
@@ -92,10 +92,10 @@ fn rank(call: &mut Call<'_>, reverse: bool) -> Outcome {
     Ok(())
 }
 
-fn zscan(call: &mut Call<'_>) -> Outcome {
+fn zscan(call: &mut Call<'_>) -> CommandResult {
     let cursor = scan::cursor(call.args.at(2))?;
     let zset = call.dbs[call.db].zset(call.args.at(1))?;
-    let options = scan::Options::parse(call.args, 3, scan::Subject::Scores);
+    let options = scan::Options::parse(call.args, 3, scan::ScanKind::Scores);
     let Some(zset) = zset else {
         call.reply.array(2);
         call.reply.bulk(b"0");
@@ -106,7 +106,7 @@ fn zscan(call: &mut Call<'_>) -> Outcome {
     // Redis formats ZSCAN scores differently for the skiplist encoding.
     let print: fn(&mut Reply<'_>, f64) = match zset {
         Zset::Packed(_) => |reply, score| reply.bulk_double(score),
-        Zset::Indexed(_) => |reply, score| reply.bulk_double_in_full(score),
+        Zset::Indexed(_) => |reply, score| reply.bulk_double_g17(score),
     };
     options?.page(&mut call.reply, cursor, |cursor, page| {
         zset.scan(cursor, &mut |member, score| {
@@ -125,7 +125,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO)],
         group: Group::SortedSet,
         since: "1.2.0",
-        summary: "Counts the members.",
+        summary: "Counts the members of a sorted set.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Shard(zcard),
@@ -139,7 +139,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::SortedSet,
         since: "6.2.0",
-        summary: "Returns the scores of members.",
+        summary: "Returns the scores of several sorted set members.",
         complexity: "O(N) for N members",
         args: "key:key member...",
         run: Run::Shard(zmscore),
@@ -153,7 +153,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::SortedSet,
         since: "2.0.0",
-        summary: "Tells how many members stand before one.",
+        summary: "Returns the rank of a member, counting from the lowest score.",
         complexity: "O(log(N))",
         args: "key:key member [WITHSCORE]",
         run: Run::Shard(zrank),
@@ -167,7 +167,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
         group: Group::SortedSet,
         since: "1.2.0",
-        summary: "Removes members.",
+        summary: "Removes members from a sorted set.",
         complexity: "O(M*log(N)) for M members",
         args: "key:key member...",
         run: Run::Shard(zrem),
@@ -181,7 +181,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::SortedSet,
         since: "2.0.0",
-        summary: "Tells how many members stand behind one.",
+        summary: "Returns the rank of a member, counting from the highest score.",
         complexity: "O(log(N))",
         args: "key:key member [WITHSCORE]",
         run: Run::Shard(zrevrank),
@@ -195,7 +195,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::SortedSet,
         since: "2.8.0",
-        summary: "Walks over members and scores.",
+        summary: "Iterates over the members and scores of a sorted set.",
         complexity: "O(1) for every call",
         args: "key:key cursor:integer [MATCH pattern:pattern] [COUNT count:integer]",
         tips: &["nondeterministic_output"],
@@ -210,7 +210,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::SortedSet,
         since: "1.2.0",
-        summary: "Returns the score of a member.",
+        summary: "Returns the score of a sorted set member.",
         complexity: "O(1)",
         args: "key:key member",
         run: Run::Shard(zscore),

@@ -14,22 +14,22 @@
 //! ```
 
 pub(super) mod add;
-pub(super) mod between;
 mod bounds;
 pub(super) mod combine;
 mod inputs;
 pub(super) mod members;
-pub(super) mod moving;
+pub(super) mod moves;
 pub(super) mod pop;
 pub(super) mod random;
 pub(super) mod range;
+pub(super) mod range_ops;
 
 use almandine_catalog::events::Class;
 
 use super::Call;
 
 /// Records a removal and deletes the key if the sorted set is now empty.
-fn note_removed(call: &mut Call<'_>, key: &[u8], event: &'static str) {
+fn record_removal(call: &mut Call<'_>, key: &[u8], event: &'static str) {
     call.changes.modified(call.db, key, Class::ZSET, event);
     if call.dbs[call.db].remove_if_empty(key) {
         call.changes.notify(call.db, key, Class::GENERIC, "del");

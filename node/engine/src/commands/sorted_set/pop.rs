@@ -1,13 +1,13 @@
 //! Blocking and non-blocking pops from a sorted set.
 
-use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec};
+use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::Version;
 use almandine_storage::Kind;
 
-use super::note_removed;
+use super::record_removal;
 use crate::commands::wait::{PopQuery, deadline, wait_for};
-use crate::commands::{Call, Command, Outcome, Run};
-use crate::others::wait::Nothing;
+use crate::commands::{Call, Command, CommandResult, Run};
+use crate::interests::wait::NullReply;
 
 /// The end to pop from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,29 +16,29 @@ enum End {
     Max,
 }
 
-fn zpopmin(call: &mut Call<'_>) -> Outcome {
+fn zpopmin(call: &mut Call<'_>) -> CommandResult {
     pop(call, End::Min)
 }
 
-fn zpopmax(call: &mut Call<'_>) -> Outcome {
+fn zpopmax(call: &mut Call<'_>) -> CommandResult {
     pop(call, End::Max)
 }
 
-fn pop(call: &mut Call<'_>, end: End) -> Outcome {
+fn pop(call: &mut Call<'_>, end: End) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
-    let most = match args.len() {
+    let max_count = match args.len() {
         2 => None,
         3 => Some(
             args.integer(2)
                 .ok()
                 .and_then(|count| usize::try_from(count).ok())
-                .ok_or(Fault::NOT_POSITIVE)?,
+                .ok_or(CommandError::NOT_POSITIVE)?,
         ),
-        _ => return Err(Fault::SYNTAX),
+        _ => return Err(CommandError::SYNTAX),
     };
-    let popped = take(call, key, end, most.unwrap_or(1))?;
+    let popped = take(call, key, end, max_count.unwrap_or(1))?;
     // RESP3 nests the pairs only if a count was given.
-    let is_nested = most.is_some() && call.reply.version() == Version::Resp3;
+    let is_nested = max_count.is_some() && call.reply.version() == Version::Resp3;
     call.reply.array(if is_nested {
         popped.len()
     } else {
@@ -54,32 +54,32 @@ fn pop(call: &mut Call<'_>, end: End) -> Outcome {
     Ok(())
 }
 
-fn zmpop(call: &mut Call<'_>) -> Outcome {
-    let query = PopQuery::parse(call.args, 1, end_at)?;
+fn zmpop(call: &mut Call<'_>) -> CommandResult {
+    let query = PopQuery::parse(call.args, 1, parse_end)?;
     if !pop_from_first(call, query)? {
         call.reply.null_array();
     }
     Ok(())
 }
 
-fn bzmpop(call: &mut Call<'_>) -> Outcome {
-    let query = PopQuery::parse(call.args, 2, end_at)?;
+fn bzmpop(call: &mut Call<'_>) -> CommandResult {
+    let query = PopQuery::parse(call.args, 2, parse_end)?;
     let deadline = deadline(call.args, 1, call.now_ms)?;
     if pop_from_first(call, query)? {
         return Ok(());
     }
     let keys = query.keys(call.args);
-    wait_for(call, Kind::Zset, keys, deadline, Nothing::Array)
+    wait_for(call, Kind::Zset, keys, deadline, NullReply::Array)
 }
 
 /// Pops from the first non-empty sorted set. Returns `false` if there is none.
-fn pop_from_first(call: &mut Call<'_>, query: PopQuery<End>) -> Result<bool, Fault> {
+fn pop_from_first(call: &mut Call<'_>, query: PopQuery<End>) -> Result<bool, CommandError> {
     let end = query.end;
     for key in query.keys(call.args) {
         if call.db().zset(key)?.is_none() {
             continue;
         }
-        let popped = take(call, key, end, query.most)?;
+        let popped = take(call, key, end, query.max_count)?;
         call.reply.array(2);
         call.reply.bulk(key);
         call.reply.array(popped.len());
@@ -89,21 +89,22 @@ fn pop_from_first(call: &mut Call<'_>, query: PopQuery<End>) -> Result<bool, Fau
             call.reply.double(*score);
         }
         let count = itoa::Buffer::new().format(popped.len()).to_owned();
-        call.changes.journal(&[name(end), key, count.as_bytes()]);
+        call.changes
+            .journal(&[pop_command(end), key, count.as_bytes()]);
         return Ok(true);
     }
     Ok(false)
 }
 
-fn bzpopmin(call: &mut Call<'_>) -> Outcome {
+fn bzpopmin(call: &mut Call<'_>) -> CommandResult {
     pop_first(call, End::Min)
 }
 
-fn bzpopmax(call: &mut Call<'_>) -> Outcome {
+fn bzpopmax(call: &mut Call<'_>) -> CommandResult {
     pop_first(call, End::Max)
 }
 
-fn pop_first(call: &mut Call<'_>, end: End) -> Outcome {
+fn pop_first(call: &mut Call<'_>, end: End) -> CommandResult {
     let (args, last) = (call.args, call.args.len() - 1);
     let deadline = deadline(args, last, call.now_ms)?;
     for key in args.from(1).take(last - 1) {
@@ -116,7 +117,7 @@ fn pop_first(call: &mut Call<'_>, end: End) -> Outcome {
             call.reply.bulk(&member);
             call.reply.double(score);
         }
-        call.changes.journal(&[name(end), key]);
+        call.changes.journal(&[pop_command(end), key]);
         return Ok(());
     }
     wait_for(
@@ -124,7 +125,7 @@ fn pop_first(call: &mut Call<'_>, end: End) -> Outcome {
         Kind::Zset,
         args.from(1).take(last - 1),
         deadline,
-        Nothing::Array,
+        NullReply::Array,
     )
 }
 
@@ -133,12 +134,12 @@ fn take(
     call: &mut Call<'_>,
     key: &[u8],
     end: End,
-    most: usize,
-) -> Result<Vec<(Vec<u8>, f64)>, Fault> {
+    max_count: usize,
+) -> Result<Vec<(Vec<u8>, f64)>, CommandError> {
     let Some(zset) = call.dbs[call.db].zset_mut(key)? else {
         return Ok(Vec::new());
     };
-    let (length, count) = (zset.len(), most.min(zset.len()));
+    let (length, count) = (zset.len(), max_count.min(zset.len()));
     if count == 0 {
         return Ok(Vec::new());
     }
@@ -155,7 +156,7 @@ fn take(
     } else {
         length - count..length
     });
-    note_removed(
+    record_removal(
         call,
         key,
         if end == End::Min {
@@ -167,17 +168,17 @@ fn take(
     Ok(popped)
 }
 
-fn end_at(args: Args<'_>, i: usize) -> Result<End, Fault> {
+fn parse_end(args: Args<'_>, i: usize) -> Result<End, CommandError> {
     if args.is(i, "min") {
         Ok(End::Min)
     } else if args.is(i, "max") {
         Ok(End::Max)
     } else {
-        Err(Fault::SYNTAX)
+        Err(CommandError::SYNTAX)
     }
 }
 
-fn name(end: End) -> &'static [u8] {
+fn pop_command(end: End) -> &'static [u8] {
     if end == End::Min {
         b"ZPOPMIN"
     } else {
@@ -199,7 +200,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         )],
         group: Group::SortedSet,
         since: "7.0.0",
-        summary: "Takes members from the first sorted set that has any, waits for some if need be.",
+        summary: "Pops members from the first non-empty sorted set, blocking while all are empty.",
         complexity: "O(K)+O(M*log(N)) for K keys and M members",
         args: "timeout:double numkeys:integer key:key... where=<MIN|MAX> [COUNT count:integer]",
         run: Run::Shard(bzmpop),
@@ -217,7 +218,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         )],
         group: Group::SortedSet,
         since: "5.0.0",
-        summary: "Takes the highest member of the first sorted set that has one, waits for one if need be.",
+        summary: "Pops the highest-scoring member of the first non-empty sorted set, blocking while all are empty.",
         complexity: "O(log(N))",
         args: "key:key... timeout:double",
         run: Run::Shard(bzpopmax),
@@ -235,7 +236,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         )],
         group: Group::SortedSet,
         since: "5.0.0",
-        summary: "Takes the lowest member of the first sorted set that has one, waits for one if need be.",
+        summary: "Pops the lowest-scoring member of the first non-empty sorted set, blocking while all are empty.",
         complexity: "O(log(N))",
         args: "key:key... timeout:double",
         run: Run::Shard(bzpopmin),
@@ -252,7 +253,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         )],
         group: Group::SortedSet,
         since: "7.0.0",
-        summary: "Takes members from the first sorted set that has any.",
+        summary: "Pops members from the first non-empty sorted set.",
         complexity: "O(K)+O(M*log(N)) for K keys and M members",
         args: "numkeys:integer key:key... where=<MIN|MAX> [COUNT count:integer]",
         run: Run::Shard(zmpop),
@@ -269,7 +270,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         )],
         group: Group::SortedSet,
         since: "5.0.0",
-        summary: "Takes the highest members.",
+        summary: "Pops the highest-scoring members of a sorted set.",
         complexity: "O(log(N)*M) for M members",
         args: "key:key [count:integer]",
         run: Run::Shard(zpopmax),
@@ -286,7 +287,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         )],
         group: Group::SortedSet,
         since: "5.0.0",
-        summary: "Takes the lowest members.",
+        summary: "Pops the lowest-scoring members of a sorted set.",
         complexity: "O(log(N)*M) for M members",
         args: "key:key [count:integer]",
         run: Run::Shard(zpopmin),

@@ -1,17 +1,17 @@
 //! ZRANDMEMBER.
 
-use almandine_catalog::{Acl, Fault, Flags, Group, KeyFlags, KeySpec};
+use almandine_catalog::{Acl, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::{Reply, Version};
 use almandine_storage::{StrRef, Zset};
 
 use crate::commands::element::bulk;
 use crate::commands::random::{Count, distinct_ranks, repeat};
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 
 /// Maximum count with WITHSCORES, where each member takes two reply elements.
 const COUNT_MAX: usize = usize::MAX / 4;
 
-fn zrandmember(call: &mut Call<'_>) -> Outcome {
+fn zrandmember(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let count = match args.len() {
         2 => None,
@@ -19,10 +19,10 @@ fn zrandmember(call: &mut Call<'_>) -> Outcome {
     };
     let with_scores = args.len() > 3;
     if args.len() > 4 || (with_scores && !args.is(3, "withscores")) {
-        return Err(Fault::SYNTAX);
+        return Err(CommandError::SYNTAX);
     }
     if with_scores && count.is_some_and(|count| count.size() > COUNT_MAX) {
-        return Err(Fault::OUT_OF_RANGE);
+        return Err(CommandError::OUT_OF_RANGE);
     }
     let (reply, rng) = (&mut call.reply, &mut *call.rng);
     let zset = call.dbs[call.db].zset(args.at(1))?;
@@ -32,8 +32,8 @@ fn zrandmember(call: &mut Call<'_>) -> Outcome {
         true => 2,
         false => 1,
     };
-    let show = |reply: &mut Reply<'_>, (member, score): (StrRef<'_>, f64)| {
-        show(reply, member, with_scores.then_some(score));
+    let write_member = |reply: &mut Reply<'_>, (member, score): (StrRef<'_>, f64)| {
+        write_member(reply, member, with_scores.then_some(score));
     };
     match (zset, count) {
         (None, None) => reply.null(),
@@ -41,31 +41,33 @@ fn zrandmember(call: &mut Call<'_>) -> Outcome {
         (Some(zset), None) => zset
             .get(rng.below(length))
             .into_iter()
-            .for_each(|drawn| show(reply, drawn)),
+            .for_each(|drawn| write_member(reply, drawn)),
         (Some(zset), Some(Count::Distinct(count))) if count >= length => {
             reply.array(length * width);
-            zset.iter().for_each(|entry| show(reply, entry));
+            zset.iter().for_each(|entry| write_member(reply, entry));
         }
         (Some(zset), Some(Count::Distinct(count))) => {
             reply.array(count * width);
             for rank in distinct_ranks(length, count, rng) {
                 zset.get(rank)
                     .into_iter()
-                    .for_each(|drawn| show(reply, drawn));
+                    .for_each(|drawn| write_member(reply, drawn));
             }
         }
         (Some(zset), Some(Count::Repeated(count))) => {
             reply.array(count.saturating_mul(width));
             repeat(reply, count, |reply| {
                 let drawn = zset.get(rng.below(length));
-                drawn.into_iter().for_each(|drawn| show(reply, drawn));
+                drawn
+                    .into_iter()
+                    .for_each(|drawn| write_member(reply, drawn));
             })?;
         }
     }
     Ok(())
 }
 
-fn show(reply: &mut Reply<'_>, member: StrRef<'_>, score: Option<f64>) {
+fn write_member(reply: &mut Reply<'_>, member: StrRef<'_>, score: Option<f64>) {
     if score.is_some() && reply.version() == Version::Resp3 {
         reply.array(2);
     }
@@ -83,7 +85,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
     group: Group::SortedSet,
     since: "6.2.0",
-    summary: "Returns random members.",
+    summary: "Returns random members of a sorted set.",
     complexity: "O(N) for N members",
     args: "key:key [options=(count:integer [WITHSCORES])]",
     tips: &["nondeterministic_output"],

@@ -1,14 +1,16 @@
 //! ZRANGE and its variants, which select members by rank, score or lexicographic order.
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Acl, Args, Deprecated, Fault, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{
+    Acl, Args, CommandError, Deprecated, Flags, Group, KeyFlags, KeySpec, Note,
+};
 use almandine_protocol::Version;
 use almandine_storage::zset::Iter;
 use almandine_storage::{Kind, Value, Zset};
 
-use super::bounds::{Bounds, lex_edge, score_edge};
+use super::bounds::{Bounds, lex_bound, score_bound};
 use crate::commands::element::bulk;
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, CommandResult, Run};
 
 /// The type of a range's bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +27,7 @@ struct Query<'a> {
     reverse: bool,
     with_scores: bool,
     /// XX (Valkey 9.2): reply with null instead of an empty array for a missing key.
-    tells_missing: bool,
+    reports_missing: bool,
     offset: i64,
     /// Maximum number of members; negative means unlimited.
     count: i64,
@@ -33,7 +35,7 @@ struct Query<'a> {
 
 /// The argument layout of a range command.
 #[derive(Debug, Clone, Copy)]
-struct Spelling {
+struct Syntax {
     /// Argument index of the first bound.
     at: usize,
     /// `None` if the BYSCORE and BYLEX options decide, as in ZRANGE.
@@ -42,10 +44,10 @@ struct Spelling {
     allows_scores: bool,
 }
 
-fn zrange(call: &mut Call<'_>) -> Outcome {
-    answer(
+fn zrange(call: &mut Call<'_>) -> CommandResult {
+    reply_range(
         call,
-        Spelling {
+        Syntax {
             at: 2,
             by: None,
             reverse: false,
@@ -54,10 +56,10 @@ fn zrange(call: &mut Call<'_>) -> Outcome {
     )
 }
 
-fn zrevrange(call: &mut Call<'_>) -> Outcome {
-    answer(
+fn zrevrange(call: &mut Call<'_>) -> CommandResult {
+    reply_range(
         call,
-        Spelling {
+        Syntax {
             at: 2,
             by: Some(By::Rank),
             reverse: true,
@@ -66,10 +68,10 @@ fn zrevrange(call: &mut Call<'_>) -> Outcome {
     )
 }
 
-fn zrangebyscore(call: &mut Call<'_>) -> Outcome {
-    answer(
+fn zrangebyscore(call: &mut Call<'_>) -> CommandResult {
+    reply_range(
         call,
-        Spelling {
+        Syntax {
             at: 2,
             by: Some(By::Score),
             reverse: false,
@@ -78,10 +80,10 @@ fn zrangebyscore(call: &mut Call<'_>) -> Outcome {
     )
 }
 
-fn zrevrangebyscore(call: &mut Call<'_>) -> Outcome {
-    answer(
+fn zrevrangebyscore(call: &mut Call<'_>) -> CommandResult {
+    reply_range(
         call,
-        Spelling {
+        Syntax {
             at: 2,
             by: Some(By::Score),
             reverse: true,
@@ -90,10 +92,10 @@ fn zrevrangebyscore(call: &mut Call<'_>) -> Outcome {
     )
 }
 
-fn zrangebylex(call: &mut Call<'_>) -> Outcome {
-    answer(
+fn zrangebylex(call: &mut Call<'_>) -> CommandResult {
+    reply_range(
         call,
-        Spelling {
+        Syntax {
             at: 2,
             by: Some(By::Lex),
             reverse: false,
@@ -102,10 +104,10 @@ fn zrangebylex(call: &mut Call<'_>) -> Outcome {
     )
 }
 
-fn zrevrangebylex(call: &mut Call<'_>) -> Outcome {
-    answer(
+fn zrevrangebylex(call: &mut Call<'_>) -> CommandResult {
+    reply_range(
         call,
-        Spelling {
+        Syntax {
             at: 2,
             by: Some(By::Lex),
             reverse: true,
@@ -114,10 +116,10 @@ fn zrevrangebylex(call: &mut Call<'_>) -> Outcome {
     )
 }
 
-fn answer(call: &mut Call<'_>, spelling: Spelling) -> Outcome {
-    let query = parse(call.args, spelling)?;
+fn reply_range(call: &mut Call<'_>, syntax: Syntax) -> CommandResult {
+    let query = parse(call.args, syntax)?;
     let Some(zset) = call.dbs[call.db].zset(call.args.at(1))? else {
-        match query.tells_missing {
+        match query.reports_missing {
             true => call.reply.null_array(),
             false => call.reply.array(0),
         }
@@ -142,10 +144,10 @@ fn answer(call: &mut Call<'_>, spelling: Spelling) -> Outcome {
     Ok(())
 }
 
-fn zrangestore(call: &mut Call<'_>) -> Outcome {
+fn zrangestore(call: &mut Call<'_>) -> CommandResult {
     let query = parse(
         call.args,
-        Spelling {
+        Syntax {
             at: 3,
             by: None,
             reverse: false,
@@ -164,7 +166,7 @@ fn zrangestore(call: &mut Call<'_>) -> Outcome {
             .map(|(member, _)| member.len())
             .max()
             .unwrap_or(0);
-        stored.expect(count, longest, call.thresholds, call.rng);
+        stored.prepare_insert(count, longest, call.thresholds, call.rng);
         for (member, score) in members {
             stored.set(&member, score, call.thresholds, call.rng);
         }
@@ -189,7 +191,7 @@ pub(in crate::commands) fn store(
     let count = stored.len();
     if count > 0 {
         call.changes
-            .overwrites(call.dbs, call.db, target, Kind::Zset);
+            .before_overwrite(call.dbs, call.db, target, Kind::Zset);
         call.dbs[call.db].insert(target, Value::Zset(stored), None);
         call.changes
             .modified_by(changes, call.db, target, Class::ZSET, event);
@@ -200,58 +202,58 @@ pub(in crate::commands) fn store(
     call.reply.length(count);
 }
 
-fn parse(args: Args<'_>, spelling: Spelling) -> Result<Query<'_>, Fault> {
-    let (mut by, mut reverse) = (spelling.by, spelling.reverse);
-    let (mut with_scores, mut limit, mut i) = (false, None, spelling.at + 2);
-    let mut tells_missing = false;
+fn parse(args: Args<'_>, syntax: Syntax) -> Result<Query<'_>, CommandError> {
+    let (mut by, mut reverse) = (syntax.by, syntax.reverse);
+    let (mut with_scores, mut limit, mut i) = (false, None, syntax.at + 2);
+    let mut reports_missing = false;
     while i < args.len() {
-        if spelling.allows_scores && args.is(i, "withscores") {
+        if syntax.allows_scores && args.is(i, "withscores") {
             with_scores = true;
-        } else if spelling.allows_scores && args.is(i, "xx") {
-            tells_missing = true;
+        } else if syntax.allows_scores && args.is(i, "xx") {
+            reports_missing = true;
         } else if args.is(i, "limit") && i + 2 < args.len() {
             limit = Some((args.integer(i + 1)?, args.integer(i + 2)?));
             i += 2;
-        } else if spelling.by.is_none() && !reverse && args.is(i, "rev") {
+        } else if syntax.by.is_none() && !reverse && args.is(i, "rev") {
             reverse = true;
-        } else if spelling.by.is_none() && by.is_none() && args.is(i, "byscore") {
+        } else if syntax.by.is_none() && by.is_none() && args.is(i, "byscore") {
             by = Some(By::Score);
-        } else if spelling.by.is_none() && by.is_none() && args.is(i, "bylex") {
+        } else if syntax.by.is_none() && by.is_none() && args.is(i, "bylex") {
             by = Some(By::Lex);
         } else {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         i += 1;
     }
     let by = by.unwrap_or(By::Rank);
     // Redis treats a count of -1 as no LIMIT.
     if limit.is_some_and(|(_, count)| count != -1) && by == By::Rank {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
         ));
     }
     if with_scores && by == By::Lex {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
         ));
     }
     // Reversed score and lexicographic ranges give the upper bound first.
     let (low, high) = if reverse && by != By::Rank {
-        (spelling.at + 1, spelling.at)
+        (syntax.at + 1, syntax.at)
     } else {
-        (spelling.at, spelling.at + 1)
+        (syntax.at, syntax.at + 1)
     };
     let bounds = match by {
         By::Rank => Bounds::Rank(args.integer(low)?, args.integer(high)?),
-        By::Score => Bounds::Score(score_edge(args.at(low))?, score_edge(args.at(high))?),
-        By::Lex => Bounds::Lex(lex_edge(args.at(low))?, lex_edge(args.at(high))?),
+        By::Score => Bounds::Score(score_bound(args.at(low))?, score_bound(args.at(high))?),
+        By::Lex => Bounds::Lex(lex_bound(args.at(low))?, lex_bound(args.at(high))?),
     };
     let (offset, count) = limit.filter(|_| by != By::Rank).unwrap_or((0, -1));
     Ok(Query {
         bounds,
         reverse,
         with_scores,
-        tells_missing,
+        reports_missing,
         offset,
         count,
     })
@@ -284,7 +286,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::SortedSet,
         since: "1.2.0",
-        summary: "Returns a range of members by rank, score or name.",
+        summary: "Returns a range of members by rank, score or lexicographic order.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key start stop [sortby=<BYSCORE|BYLEX>] [REV] [LIMIT limit=(offset:integer count:integer)] [WITHSCORES] [XX]",
         notes: &[
@@ -303,7 +305,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::SortedSet,
         since: "2.8.9",
-        summary: "Returns the members between two.",
+        summary: "Returns the members in a lexicographic range.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key min max [LIMIT limit=(offset:integer count:integer)]",
         deprecated: Deprecated::since("6.2.0", "`ZRANGE` with the `BYLEX` argument"),
@@ -337,7 +339,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         ],
         group: Group::SortedSet,
         since: "6.2.0",
-        summary: "Stores a range of members.",
+        summary: "Stores a range of a sorted set in another key.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "dst:key src:key min max [sortby=<BYSCORE|BYLEX>] [REV] [LIMIT limit=(offset:integer count:integer)]",
         run: Run::Shard(zrangestore),
@@ -351,7 +353,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::SortedSet,
         since: "1.2.0",
-        summary: "Returns a range of ranks, highest first.",
+        summary: "Returns the members in a range of ranks, highest score first.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key start:integer stop:integer [WITHSCORES]",
         deprecated: Deprecated::since("6.2.0", "`ZRANGE` with the `REV` argument"),
@@ -366,7 +368,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::SortedSet,
         since: "2.8.9",
-        summary: "Returns the members between two, last first.",
+        summary: "Returns the members in a lexicographic range, in descending order.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key max min [LIMIT limit=(offset:integer count:integer)]",
         deprecated: Deprecated::since("6.2.0", "`ZRANGE` with the `REV` and `BYLEX` arguments"),
@@ -392,15 +394,15 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
 
 #[cfg(test)]
 mod tests {
-    use crate::commands::testing::Bench;
+    use crate::commands::testing::Fixture;
 
     #[test]
     fn a_negative_offset_is_journalled_by_its_result() {
-        let mut bench = Bench::new();
-        bench.run("ZADD from 1 a 2 b");
-        bench.run("SET to old");
+        let mut fixture = Fixture::new();
+        fixture.run("ZADD from 1 a 2 b");
+        fixture.run("SET to old");
         let request = "ZRANGESTORE to from 0 9 BYSCORE LIMIT -1 5";
-        assert_eq!(bench.told(request), "1 | del to | DEL to");
-        assert_eq!(bench.told(request), "0 | ");
+        assert_eq!(fixture.side_effects(request), "1 | del to | DEL to");
+        assert_eq!(fixture.side_effects(request), "0 | ");
     }
 }

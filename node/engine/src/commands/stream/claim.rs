@@ -1,17 +1,17 @@
 //! XCLAIM and XAUTOCLAIM: transfer pending entries to another consumer.
 
-use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec};
+use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
 use almandine_storage::Stream;
 use almandine_storage::stream::{ConsumerId, Id, Pending};
 
-use super::super::{Call, Command, Outcome, Run};
-use super::effects::{CreatesPending, Deliveries, Reader};
-use super::read::{once_more, see};
+use super::super::{Call, Command, CommandResult, Run};
+use super::propagation::{CreatesPending, Deliveries, Reader};
+use super::read::{increment_deliveries, touch_consumer};
 use super::{entries, ids, is_replayed, no_group, seen_ms, with_group};
 
 /// XAUTOCLAIM scans at most COUNT times this many pending entries.
-const LOOKED_AT: usize = 10;
+const SCAN_FACTOR: usize = 10;
 /// Maximum COUNT of XAUTOCLAIM, as in Redis.
 const COUNT_MAX: i64 = i64::MAX / 16;
 /// Above this COUNT, return the error that Redis gives when it cannot preallocate the IDs.
@@ -28,10 +28,10 @@ struct Options {
 }
 
 impl Options {
-    fn parse(args: Args<'_>, first: usize, now_ms: i64) -> Result<Self, Fault> {
+    fn parse(args: Args<'_>, first: usize, now_ms: i64) -> Result<Self, CommandError> {
         let (mut options, mut i) = (Options::default(), first);
         while i < args.len() {
-            let value = |wrong| args.integer(i + 1).map_err(|_| Fault::new(wrong));
+            let value = |error| args.integer(i + 1).map_err(|_| CommandError::new(error));
             let has_value = i + 1 < args.len();
             if args.is(i, "force") {
                 options.is_forced = true;
@@ -54,7 +54,7 @@ impl Options {
             } else if args.is(i, "lastid") && has_value {
                 options.last_id = ids::parse(args.at(i + 1))?;
             } else {
-                return Err(Fault::quoting(
+                return Err(CommandError::quoting(
                     "ERR Unrecognized XCLAIM option '",
                     args.at(i),
                     "'",
@@ -66,7 +66,7 @@ impl Options {
     }
 }
 
-fn xclaim(call: &mut Call<'_>) -> Outcome {
+fn xclaim(call: &mut Call<'_>) -> CommandResult {
     let (args, now_ms) = (call.args, seen_ms(call));
     let reader = Reader {
         key: args.at(1),
@@ -78,7 +78,7 @@ fn xclaim(call: &mut Call<'_>) -> Outcome {
     }
     let idle_ms = args
         .integer(4)
-        .map_err(|_| Fault::new("ERR Invalid min-idle-time argument for XCLAIM"))?;
+        .map_err(|_| CommandError::new("ERR Invalid min-idle-time argument for XCLAIM"))?;
     let ids: Vec<Id> = args.from(5).map_while(|id| ids::parse(id).ok()).collect();
     let options = Options::parse(args, 5 + ids.len(), now_ms)?;
     // Do not cap a replayed time, which came from another clock.
@@ -97,7 +97,7 @@ fn xclaim(call: &mut Call<'_>) -> Outcome {
         group.last_id = options.last_id;
         moved = Some((group.last_id, group.entries_read));
     }
-    let Some((owner, is_new)) = see(stream, reader, now_ms) else {
+    let Some((owner, is_new)) = touch_consumer(stream, reader, now_ms) else {
         return Ok(());
     };
     let mut claimed = Claimed::default();
@@ -109,10 +109,10 @@ fn xclaim(call: &mut Call<'_>) -> Outcome {
         options: &options,
     };
     for id in ids {
-        claimed.note(id, claim.take(stream, reader.group, id));
+        claimed.record(id, claim.try_claim(stream, reader.group, id));
     }
     claimed.write(&mut call.reply, stream, options.ids_only);
-    claimed.tell(call, reader, &claim, is_new, moved);
+    claimed.propagate(call, reader, &claim, is_new, moved);
     Ok(())
 }
 
@@ -128,41 +128,41 @@ struct Claim<'a> {
 /// The result of trying to claim one entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ClaimOutcome {
-    Yes,
+    Claimed,
     /// The entry is not pending, or has not been idle long enough.
-    No,
+    Skipped,
     /// The entry no longer exists and was removed from the pending list.
-    Gone,
+    Deleted,
 }
 
 impl Claim<'_> {
-    fn take(&self, stream: &mut Stream, group: &[u8], id: Id) -> ClaimOutcome {
-        let is_there = stream.get(id).is_some();
+    fn try_claim(&self, stream: &mut Stream, group: &[u8], id: Id) -> ClaimOutcome {
+        let exists = stream.get(id).is_some();
         let Some(group) = stream.group_mut(group) else {
-            return ClaimOutcome::No;
+            return ClaimOutcome::Skipped;
         };
-        if !is_there {
+        if !exists {
             return match group.acknowledge(id) {
-                Some(_) => ClaimOutcome::Gone,
-                None => ClaimOutcome::No,
+                Some(_) => ClaimOutcome::Deleted,
+                None => ClaimOutcome::Skipped,
             };
         }
         let pending = group.pending(id);
         if pending.is_none() && !self.options.is_forced {
-            return ClaimOutcome::No;
+            return ClaimOutcome::Skipped;
         }
         let is_too_soon = |pending: Pending| {
             pending.owner.is_some()
                 && self.now_ms.saturating_sub(pending.delivered_ms) < self.idle_ms
         };
         if self.idle_ms > 0 && pending.is_some_and(is_too_soon) {
-            return ClaimOutcome::No;
+            return ClaimOutcome::Skipped;
         }
         let before = pending.map_or(1, |pending| pending.deliveries);
         let deliveries = match self.options.deliveries {
             Some(deliveries) => deliveries,
             None if self.options.ids_only => before,
-            None => once_more(before),
+            None => increment_deliveries(before),
         };
         group.deliver(
             id,
@@ -171,7 +171,7 @@ impl Claim<'_> {
         if let Some(consumer) = group.consumer_mut(self.owner) {
             consumer.active_ms = Some(self.now_ms);
         }
-        ClaimOutcome::Yes
+        ClaimOutcome::Claimed
     }
 }
 
@@ -180,20 +180,20 @@ impl Claim<'_> {
 struct Claimed {
     taken: Vec<Id>,
     /// Deleted entries that were removed from the pending list.
-    gone: Vec<Id>,
+    deleted: Vec<Id>,
 }
 
 impl Claimed {
-    fn note(&mut self, id: Id, became: ClaimOutcome) {
-        match became {
-            ClaimOutcome::Yes => self.taken.push(id),
-            ClaimOutcome::No => {}
-            ClaimOutcome::Gone => self.gone.push(id),
+    fn record(&mut self, id: Id, outcome: ClaimOutcome) {
+        match outcome {
+            ClaimOutcome::Claimed => self.taken.push(id),
+            ClaimOutcome::Skipped => {}
+            ClaimOutcome::Deleted => self.deleted.push(id),
         }
     }
 
     fn len(&self) -> usize {
-        self.taken.len() + self.gone.len()
+        self.taken.len() + self.deleted.len()
     }
 
     fn write(&self, reply: &mut Reply<'_>, stream: &Stream, ids_only: bool) {
@@ -207,7 +207,7 @@ impl Claimed {
     }
 
     /// Propagates the claim and sends notifications. `moved` is the group's new read position, if it changed.
-    fn tell(
+    fn propagate(
         &self,
         call: &mut Call<'_>,
         reader: Reader<'_>,
@@ -216,27 +216,34 @@ impl Claimed {
         moved: Option<(Id, Option<u64>)>,
     ) {
         if is_new {
-            super::changed(call.changes, call.db, reader.key, "xgroup-createconsumer");
+            super::metadata_changed(call.changes, call.db, reader.key, "xgroup-createconsumer");
         }
         let deliveries = match (claim.options.deliveries, claim.options.ids_only) {
-            (Some(deliveries), _) => Deliveries::Are(deliveries),
-            (None, true) => Deliveries::Same,
-            (None, false) => Deliveries::More,
+            (Some(deliveries), _) => Deliveries::Set(deliveries),
+            (None, true) => Deliveries::Keep,
+            (None, false) => Deliveries::Increment,
         };
-        let pends = if claim.options.is_forced {
-            CreatesPending::Anew
+        let creates_pending = if claim.options.is_forced {
+            CreatesPending::Yes
         } else {
-            CreatesPending::Already
+            CreatesPending::No
         };
         let (taken, last_id) = (&self.taken, moved.map(|(last_id, _)| last_id));
-        reader.has(call, taken, claim.delivered_ms, deliveries, pends, last_id);
-        reader.forgets(call, &self.gone);
+        reader.propagate_claim(
+            call,
+            taken,
+            claim.delivered_ms,
+            deliveries,
+            creates_pending,
+            last_id,
+        );
+        reader.propagate_ack(call, &self.deleted);
         if taken.is_empty() {
             if is_new {
-                reader.is_there(call);
+                reader.propagate_create(call);
             }
             if let Some((last_id, entries_read)) = moved {
-                reader.has_read(call, last_id, entries_read);
+                reader.propagate_position(call, last_id, entries_read);
             }
         }
         call.changes.dirty += (self.len() + usize::from(moved.is_some())) as u64;
@@ -244,26 +251,26 @@ impl Claimed {
 }
 
 /// Parses `[COUNT count] [JUSTID]` starting at argument 6.
-fn autoclaim_options(args: Args<'_>) -> Result<(usize, bool), Fault> {
+fn autoclaim_options(args: Args<'_>) -> Result<(usize, bool), CommandError> {
     let (mut count, mut ids_only, mut i) = (100, false, 6);
     while i < args.len() {
         if args.is(i, "count") && i + 1 < args.len() {
             let given = args.integer(i + 1).ok();
             let given = given.filter(|count| (1..=COUNT_MAX).contains(count));
-            count = given.ok_or(Fault::new("ERR COUNT must be > 0"))?;
+            count = given.ok_or(CommandError::new("ERR COUNT must be > 0"))?;
             i += 2;
         } else if args.is(i, "justid") {
             ids_only = true;
             i += 1;
         } else {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
     }
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     Ok((count, ids_only))
 }
 
-fn xautoclaim(call: &mut Call<'_>) -> Outcome {
+fn xautoclaim(call: &mut Call<'_>) -> CommandResult {
     let (args, now_ms) = (call.args, seen_ms(call));
     let reader = Reader {
         key: args.at(1),
@@ -272,7 +279,7 @@ fn xautoclaim(call: &mut Call<'_>) -> Outcome {
     };
     let idle_ms = args
         .integer(4)
-        .map_err(|_| Fault::new("ERR Invalid min-idle-time argument for XAUTOCLAIM"))?;
+        .map_err(|_| CommandError::new("ERR Invalid min-idle-time argument for XAUTOCLAIM"))?;
     let start = ids::parse_start(args.at(5))?;
     let (count, ids_only) = autoclaim_options(args)?;
     let stream = call.dbs[call.db].stream_mut(reader.key)?;
@@ -281,11 +288,11 @@ fn xautoclaim(call: &mut Call<'_>) -> Outcome {
         return Err(no_group(reader.key, reader.group, ""));
     };
     if count > RESERVED_MAX as usize {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR Insufficient memory, failed allocating transient memory, COUNT too high.",
         ));
     }
-    let Some((owner, is_new)) = see(stream, reader, now_ms) else {
+    let Some((owner, is_new)) = touch_consumer(stream, reader, now_ms) else {
         return Ok(());
     };
     let options = Options {
@@ -300,28 +307,28 @@ fn xautoclaim(call: &mut Call<'_>) -> Outcome {
         options: &options,
     };
     let mut claimed = Claimed::default();
-    let (mut looked_at, mut next, mut cursor) = (0, Some(start), None);
+    let (mut scanned, mut next, mut cursor) = (0, Some(start), None);
     while let Some(from) = next {
         let group = stream.group(reader.group);
         let following = group.and_then(|group| group.pending_in(from..=Id::MAX, None).next());
         cursor = following.map(|(id, _)| id);
         let Some(id) = cursor else { break };
-        if looked_at == count.saturating_mul(LOOKED_AT) || claimed.len() == count {
+        if scanned == count.saturating_mul(SCAN_FACTOR) || claimed.len() == count {
             break;
         }
-        claimed.note(id, claim.take(stream, reader.group, id));
-        looked_at += 1;
+        claimed.record(id, claim.try_claim(stream, reader.group, id));
+        scanned += 1;
         (next, cursor) = (id.next(), None);
     }
     let reply = &mut call.reply;
     reply.array(3);
     entries::id(reply, cursor.unwrap_or(Id::MIN));
     claimed.write(reply, stream, ids_only);
-    reply.array(claimed.gone.len());
-    for id in &claimed.gone {
+    reply.array(claimed.deleted.len());
+    for id in &claimed.deleted {
         entries::id(reply, *id);
     }
-    claimed.tell(call, reader, &claim, is_new, None);
+    claimed.propagate(call, reader, &claim, is_new, None);
     Ok(())
 }
 
@@ -334,7 +341,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
         group: Group::Stream,
         since: "6.2.0",
-        summary: "Takes over entries that consumers of a group have had for too long.",
+        summary: "Finds idle pending entries in a consumer group and transfers them to a consumer.",
         complexity: "O(1) if COUNT is small",
         args: "key:key group consumer min-idle-time start [COUNT count:integer] [JUSTID]",
         tips: &["nondeterministic_output"],
@@ -349,7 +356,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         group: Group::Stream,
         since: "5.0.0",
-        summary: "Takes over entries that another consumer of a group has got.",
+        summary: "Transfers the given pending entries to a consumer in the group.",
         complexity: "O(log N) with N being the number of pending entries of the group",
         args: "key:key group consumer min-idle-time id... [IDLE ms:integer] [TIME unix-time-milliseconds:unix-time] \
                [RETRYCOUNT count:integer] [FORCE] [JUSTID] [LASTID lastid]",

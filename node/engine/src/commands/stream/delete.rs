@@ -1,14 +1,14 @@
 //! XDEL, XDELEX and XACKDEL: delete entries and, optionally, consumer groups' references to them.
 
-use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec, events::Class};
+use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec, events::Class};
 use almandine_storage::Stream;
 use almandine_storage::stream::{Id, References};
 
-use super::super::{Call, Command, Outcome, Run};
+use super::super::{Call, Command, CommandResult, Run};
 use super::ids;
 use super::trim::references_at;
 
-fn xdel(call: &mut Call<'_>) -> Outcome {
+fn xdel(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
     let Some(stream) = call.dbs[call.db].stream_mut(key)? else {
         call.reply.integer(0);
@@ -38,16 +38,16 @@ struct Query {
 
 impl Query {
     /// Parses the arguments starting at `at`.
-    fn parse(args: Args<'_>, at: usize) -> Result<Self, Fault> {
+    fn parse(args: Args<'_>, at: usize) -> Result<Self, CommandError> {
         let (mut references, mut found, mut i) = (None, None, at);
         while i < args.len() {
             if args.is(i, "ids") && i + 1 < args.len() {
                 let count = args.integer(i + 1).ok().filter(|count| *count > 0);
-                let count = count
-                    .and_then(|count| usize::try_from(count).ok())
-                    .ok_or(Fault::new("ERR Number of IDs must be a positive integer"))?;
+                let count = count.and_then(|count| usize::try_from(count).ok()).ok_or(
+                    CommandError::new("ERR Number of IDs must be a positive integer"),
+                )?;
                 if count > args.len() - i - 2 {
-                    return Err(Fault::new(
+                    return Err(CommandError::new(
                         "ERR The `numids` parameter must match the number of arguments",
                     ));
                 }
@@ -55,11 +55,11 @@ impl Query {
                 i += 2 + count;
                 continue;
             }
-            let said = references_at(args, i).filter(|_| references.is_none());
-            references = Some(said.ok_or(Fault::SYNTAX)?);
+            let parsed = references_at(args, i).filter(|_| references.is_none());
+            references = Some(parsed.ok_or(CommandError::SYNTAX)?);
             i += 1;
         }
-        let (first, count) = found.ok_or(Fault::SYNTAX)?;
+        let (first, count) = found.ok_or(CommandError::SYNTAX)?;
         Ok(Query {
             references: references.unwrap_or_default(),
             first,
@@ -67,7 +67,7 @@ impl Query {
         })
     }
 
-    fn ids(self, args: Args<'_>) -> Result<Vec<Id>, Fault> {
+    fn ids(self, args: Args<'_>) -> Result<Vec<Id>, CommandError> {
         args.from(self.first)
             .take(self.count)
             .map(ids::parse)
@@ -79,39 +79,39 @@ impl Query {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DeleteOutcome {
     NotFound = -1,
-    Gone = 1,
+    Deleted = 1,
     /// A group still needs it.
-    Stays = 2,
+    Referenced = 2,
 }
 
-fn xdelex(call: &mut Call<'_>) -> Outcome {
+fn xdelex(call: &mut Call<'_>) -> CommandResult {
     run(call, 2, |stream, id, references| match references {
-        References::Respect if stream.is_needed(id) => (DeleteOutcome::Stays, false),
+        References::Acked if stream.is_referenced(id) => (DeleteOutcome::Referenced, false),
         _ => {
-            let is_forgotten = references == References::Drop && stream.drop_references(id);
+            let dropped_refs = references == References::Drop && stream.drop_references(id);
             match stream.remove(id) {
-                true => (DeleteOutcome::Gone, true),
-                false => (DeleteOutcome::NotFound, is_forgotten),
+                true => (DeleteOutcome::Deleted, true),
+                false => (DeleteOutcome::NotFound, dropped_refs),
             }
         }
     })
 }
 
-fn xackdel(call: &mut Call<'_>) -> Outcome {
+fn xackdel(call: &mut Call<'_>) -> CommandResult {
     let group = call.args.at(2);
     run(call, 3, |stream, id, references| {
         let found = stream.group_mut(group);
         if found.and_then(|group| group.acknowledge(id)).is_none() {
             return (DeleteOutcome::NotFound, false);
         }
-        if references == References::Respect && stream.is_needed(id) {
-            return (DeleteOutcome::Stays, true);
+        if references == References::Acked && stream.is_referenced(id) {
+            return (DeleteOutcome::Referenced, true);
         }
         if references == References::Drop {
             stream.drop_references(id);
         }
         stream.remove(id);
-        (DeleteOutcome::Gone, true)
+        (DeleteOutcome::Deleted, true)
     })
 }
 
@@ -121,7 +121,7 @@ fn run(
     call: &mut Call<'_>,
     at: usize,
     mut each: impl FnMut(&mut Stream, Id, References) -> (DeleteOutcome, bool),
-) -> Outcome {
+) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
     let stream = call.dbs[call.db].stream_mut(key)?;
     let query = Query::parse(args, at)?;
@@ -136,8 +136,8 @@ fn run(
     let (before, mut changes) = (stream.len(), 0);
     call.reply.array(ids.len());
     for id in ids {
-        let (fate, has_changed) = each(stream, id, query.references);
-        call.reply.integer(fate as i64);
+        let (outcome, has_changed) = each(stream, id, query.references);
+        call.reply.integer(outcome as i64);
         changes += usize::from(has_changed);
     }
     let is_shorter = stream.len() < before;
@@ -189,7 +189,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
         group: Group::Stream,
         since: "8.2.0",
-        summary: "Deletes entries of a stream, and says what becomes of each.",
+        summary: "Deletes stream entries, with control over consumer group references, and returns a status for each.",
         complexity: "O(1) for each entry",
         args: "key:key [condition=<KEEPREF|DELREF|ACKED>] IDS ids=(numids:integer id...)",
         run: Run::Shard(xdelex),

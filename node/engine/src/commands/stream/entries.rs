@@ -7,11 +7,11 @@ use almandine_storage::stream::{Entry, Id};
 use super::super::element;
 
 /// Two 20-digit numbers and a dash.
-const LONGEST: usize = 41;
+const ID_LEN_MAX: usize = 41;
 
 /// Writes an ID as a bulk string.
 pub(super) fn id(reply: &mut Reply<'_>, id: Id) {
-    let (mut text, mut length) = ([0; LONGEST], 0);
+    let (mut text, mut length) = ([0; ID_LEN_MAX], 0);
     let (mut ms, mut seq) = (Itoa::new(), Itoa::new());
     for part in [ms.format(id.ms), "-", seq.format(id.seq)] {
         text[length..length + part.len()].copy_from_slice(part.as_bytes());

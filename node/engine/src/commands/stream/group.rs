@@ -1,15 +1,15 @@
 //! XGROUP: groups and their consumers.
 
 use almandine_catalog::index::wrong_subcommand_syntax;
-use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec};
+use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_storage::Stream;
 use almandine_storage::stream::{self, Id};
 
 use super::super::help::help;
-use super::super::{Call, Command, Outcome, Run};
-use super::{changed, ids, no_such_group, seen_ms};
+use super::super::{Call, Command, CommandResult, Run};
+use super::{ids, metadata_changed, no_such_group, seen_ms};
 
-const NO_KEY: Fault = Fault::new(
+const NO_KEY: CommandError = CommandError::new(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option \
      to create an empty stream automatically.",
 );
@@ -23,7 +23,7 @@ struct Options {
 
 impl Options {
     /// Parses the options starting at argument 5.
-    fn parse(args: Args<'_>, may_make_stream: bool) -> Result<Self, Fault> {
+    fn parse(args: Args<'_>, may_make_stream: bool) -> Result<Self, CommandError> {
         let (mut options, mut i) = (Options::default(), 5);
         while i < args.len() {
             if may_make_stream && args.is(i, "mkstream") {
@@ -32,7 +32,7 @@ impl Options {
             } else if args.is(i, "entriesread") && i + 1 < args.len() {
                 let read = args.integer(i + 1)?;
                 if read < -1 {
-                    return Err(Fault::new(
+                    return Err(CommandError::new(
                         "ERR value for ENTRIESREAD must be positive or -1",
                     ));
                 }
@@ -47,8 +47,8 @@ impl Options {
 }
 
 /// Rejects repeated options by argument count. Callers check this only after the key lookup.
-fn check_length(args: Args<'_>, most: usize) -> Result<(), Fault> {
-    match args.len() <= most {
+fn check_length(args: Args<'_>, max_args: usize) -> Result<(), CommandError> {
+    match args.len() <= max_args {
         true => Ok(()),
         false => Err(wrong_subcommand_syntax(args)),
     }
@@ -58,8 +58,8 @@ fn check_length(args: Args<'_>, most: usize) -> Result<(), Fault> {
 fn last_id(
     text: &[u8],
     stream: Option<&Stream>,
-    parse: fn(&[u8]) -> Result<Id, Fault>,
-) -> Result<Id, Fault> {
+    parse: fn(&[u8]) -> Result<Id, CommandError>,
+) -> Result<Id, CommandError> {
     match text {
         b"$" => Ok(stream.map_or(Id::MIN, Stream::last_id)),
         id => parse(id),
@@ -67,12 +67,12 @@ fn last_id(
 }
 
 /// Caps ENTRIESREAD at the number of entries ever added, as in Redis 8.
-fn possible(entries_read: Option<u64>, stream: Option<&Stream>) -> Option<u64> {
+fn clamp_entries_read(entries_read: Option<u64>, stream: Option<&Stream>) -> Option<u64> {
     entries_read.map(|read| read.min(stream.map_or(0, Stream::added)))
 }
 
 /// Propagates the capped ENTRIESREAD if it differs from `given`, because older servers accept any value.
-fn tell_possible(call: &mut Call<'_>, given: Option<u64>, read: Option<u64>) {
+fn propagate_clamped(call: &mut Call<'_>, given: Option<u64>, read: Option<u64>) {
     let Some(read) = read.filter(|_| given != read) else {
         return;
     };
@@ -85,7 +85,7 @@ fn tell_possible(call: &mut Call<'_>, given: Option<u64>, read: Option<u64>) {
     call.changes.journal(&words);
 }
 
-fn create(call: &mut Call<'_>) -> Outcome {
+fn create(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(2));
     let options = Options::parse(args, true)?;
     let found = call.dbs[call.db].stream_mut(key)?;
@@ -94,24 +94,26 @@ fn create(call: &mut Call<'_>) -> Outcome {
     }
     check_length(args, 8)?;
     let last_id = last_id(args.at(4), found.as_deref(), ids::parse)?;
-    let read = possible(options.entries_read, found.as_deref());
+    let read = clamp_entries_read(options.entries_read, found.as_deref());
     let group = stream::Group::new(last_id, read);
-    let is_made = found.is_none();
+    let is_new = found.is_none();
     let stream = call.dbs[call.db].stream_or_create(key)?;
     if !stream.add_group(args.at(3), group) {
-        return Err(Fault::new("BUSYGROUP Consumer Group name already exists"));
+        return Err(CommandError::new(
+            "BUSYGROUP Consumer Group name already exists",
+        ));
     }
-    if is_made {
+    if is_new {
         call.changes.touch(call.db, key);
     }
-    changed(call.changes, call.db, key, "xgroup-create");
-    tell_possible(call, options.entries_read, read);
+    metadata_changed(call.changes, call.db, key, "xgroup-create");
+    propagate_clamped(call, options.entries_read, read);
     call.reply.ok();
     Ok(())
 }
 
 /// Looks up the group named by arguments 2 and 3.
-fn found<'a>(call: &'a mut Call<'_>) -> Result<&'a mut stream::Group, Fault> {
+fn find_group<'a>(call: &'a mut Call<'_>) -> Result<&'a mut stream::Group, CommandError> {
     let (key, group) = (call.args.at(2), call.args.at(3));
     let stream = call.dbs[call.db].stream_mut(key)?.ok_or(NO_KEY)?;
     stream
@@ -119,56 +121,56 @@ fn found<'a>(call: &'a mut Call<'_>) -> Result<&'a mut stream::Group, Fault> {
         .ok_or_else(|| no_such_group(key, group))
 }
 
-fn setid(call: &mut Call<'_>) -> Outcome {
+fn setid(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(2));
     let options = Options::parse(args, false)?;
-    found(call)?;
+    find_group(call)?;
     check_length(args, 7)?;
     let stream = call.dbs[call.db].stream_mut(key)?;
     let id = last_id(args.at(4), stream.as_deref(), ids::parse_any)?;
-    let read = possible(options.entries_read, stream.as_deref());
-    let group = found(call)?;
+    let read = clamp_entries_read(options.entries_read, stream.as_deref());
+    let group = find_group(call)?;
     (group.last_id, group.entries_read) = (id, read);
-    changed(call.changes, call.db, key, "xgroup-setid");
-    tell_possible(call, options.entries_read, read);
+    metadata_changed(call.changes, call.db, key, "xgroup-setid");
+    propagate_clamped(call, options.entries_read, read);
     call.reply.ok();
     Ok(())
 }
 
-fn destroy(call: &mut Call<'_>) -> Outcome {
+fn destroy(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(2));
     let stream = call.dbs[call.db].stream_mut(key)?.ok_or(NO_KEY)?;
-    let was_there = stream.remove_group(args.at(3));
-    if was_there {
-        changed(call.changes, call.db, key, "xgroup-destroy");
+    let existed = stream.remove_group(args.at(3));
+    if existed {
+        metadata_changed(call.changes, call.db, key, "xgroup-destroy");
         // Wake the group's blocked readers so that they get an error.
-        call.dbs[call.db].announce_change(key);
+        call.dbs[call.db].signal_modified(key);
     }
-    call.reply.length(usize::from(was_there));
+    call.reply.length(usize::from(existed));
     Ok(())
 }
 
-fn createconsumer(call: &mut Call<'_>) -> Outcome {
+fn createconsumer(call: &mut Call<'_>) -> CommandResult {
     let (args, key, now_ms) = (call.args, call.args.at(2), seen_ms(call));
-    let is_new = found(call)?.add_consumer(args.at(4), now_ms).is_some();
+    let is_new = find_group(call)?.add_consumer(args.at(4), now_ms).is_some();
     if is_new {
-        changed(call.changes, call.db, key, "xgroup-createconsumer");
+        metadata_changed(call.changes, call.db, key, "xgroup-createconsumer");
     }
     call.reply.length(usize::from(is_new));
     Ok(())
 }
 
-fn delconsumer(call: &mut Call<'_>) -> Outcome {
+fn delconsumer(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(2));
-    let pending = found(call)?.delete_consumer(args.at(4));
+    let pending = find_group(call)?.delete_consumer(args.at(4));
     if pending.is_some() {
-        changed(call.changes, call.db, key, "xgroup-delconsumer");
+        metadata_changed(call.changes, call.db, key, "xgroup-delconsumer");
     }
     call.reply.length(pending.unwrap_or(0));
     Ok(())
 }
 
-fn xgroup_help(call: &mut Call<'_>) -> Outcome {
+fn xgroup_help(call: &mut Call<'_>) -> CommandResult {
     help(&mut call.reply, "XGROUP", HELP);
     Ok(())
 }
@@ -210,7 +212,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     keys: &[],
     group: Group::Stream,
     since: "5.0.0",
-    summary: "Groups of consumers, who share the entries of a stream.",
+    summary: "Groups the subcommands that manage consumer groups.",
     complexity: "Depends on subcommand.",
     args: "",
     run: Run::Container(&[
@@ -222,7 +224,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::INSERT))],
             group: Group::Stream,
             since: "5.0.0",
-            summary: "Makes a group.",
+            summary: "Creates a consumer group.",
             complexity: "O(1)",
             args: "key:key group id-selector=<id|new-id=$> [MKSTREAM] [ENTRIESREAD entriesread:integer]",
             run: Run::Shard(create),
@@ -250,7 +252,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::DELETE))],
             group: Group::Stream,
             since: "5.0.0",
-            summary: "Deletes a consumer, and what it has not acknowledged.",
+            summary: "Deletes a consumer and discards its pending entries.",
             complexity: "O(N) with N being the number of its pending entries",
             args: "key:key group consumer",
             run: Run::Shard(delconsumer),
@@ -264,7 +266,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::DELETE))],
             group: Group::Stream,
             since: "5.0.0",
-            summary: "Deletes a group.",
+            summary: "Deletes a consumer group.",
             complexity: "O(N) with N being the number of its pending entries",
             args: "key:key group",
             run: Run::Shard(destroy),
@@ -278,7 +280,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             keys: &[],
             group: Group::Stream,
             since: "5.0.0",
-            summary: "Explains the subcommands.",
+            summary: "Describes the subcommands.",
             complexity: "O(1)",
             args: "",
             run: Run::Node(xgroup_help),
@@ -292,7 +294,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::UPDATE))],
             group: Group::Stream,
             since: "5.0.0",
-            summary: "Sets up to which entry a group has read.",
+            summary: "Sets the last-delivered ID of a consumer group.",
             complexity: "O(1)",
             args: "key:key group id-selector=<id|new-id=$> [ENTRIESREAD entriesread:integer]",
             run: Run::Shard(setid),

@@ -1,84 +1,84 @@
 //! Parsing of stream IDs.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_protocol::{before_nul, number};
 use almandine_storage::stream::Id;
 
-pub(super) const INVALID: Fault =
-    Fault::new("ERR Invalid stream ID specified as stream command argument");
+pub(super) const INVALID: CommandError =
+    CommandError::new("ERR Invalid stream ID specified as stream command argument");
 
 /// Maximum length of an ID argument, set by the size of Redis's buffer.
-const LONGEST: usize = 127;
+const ID_LEN_MAX: usize = 127;
 
 /// The ID of a new entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NewId {
     /// `*`
-    Any,
+    Auto,
     /// `<ms>-*`
-    In(u64),
+    AutoSeq(u64),
     /// `<ms>-<seq>`
-    Given(Id),
+    Explicit(Id),
 }
 
 /// Parses `<ms>-<seq>`, or `<ms>` with sequence number 0.
-pub(super) fn parse(text: &[u8]) -> Result<Id, Fault> {
+pub(super) fn parse(text: &[u8]) -> Result<Id, CommandError> {
     parse_with(text, 0)
 }
 
 /// Like [`parse`], but also accepts `-` and `+` for the minimum and maximum IDs.
-pub(super) fn parse_any(text: &[u8]) -> Result<Id, Fault> {
-    parse_end(text, 0)
+pub(super) fn parse_any(text: &[u8]) -> Result<Id, CommandError> {
+    parse_bound(text, 0)
 }
 
 /// Parses the ID argument of XADD.
-pub(super) fn parse_new(text: &[u8]) -> Result<NewId, Fault> {
+pub(super) fn parse_new(text: &[u8]) -> Result<NewId, CommandError> {
     match before_nul(text) {
-        b"*" => Ok(NewId::Any),
-        [ms @ .., b'-', b'*'] if text.len() <= LONGEST && !ms.contains(&b'-') => {
-            number::parse_u64(ms).map(NewId::In).ok_or(INVALID)
+        b"*" => Ok(NewId::Auto),
+        [ms @ .., b'-', b'*'] if text.len() <= ID_LEN_MAX && !ms.contains(&b'-') => {
+            number::parse_u64(ms).map(NewId::AutoSeq).ok_or(INVALID)
         }
-        _ => parse(text).map(NewId::Given),
+        _ => parse(text).map(NewId::Explicit),
     }
 }
 
 /// Parses the start of a range. A leading `(` makes it exclusive.
-pub(super) fn parse_start(text: &[u8]) -> Result<Id, Fault> {
+pub(super) fn parse_start(text: &[u8]) -> Result<Id, CommandError> {
     match text {
         [b'(', id @ ..] if !id.is_empty() => parse(id)?
             .next()
-            .ok_or(Fault::new("ERR invalid start ID for the interval")),
-        _ => parse_end(text, 0),
+            .ok_or(CommandError::new("ERR invalid start ID for the interval")),
+        _ => parse_bound(text, 0),
     }
 }
 
 /// Parses the end of a range. A leading `(` makes it exclusive.
-pub(super) fn parse_stop(text: &[u8]) -> Result<Id, Fault> {
+pub(super) fn parse_stop(text: &[u8]) -> Result<Id, CommandError> {
     match text {
         [b'(', id @ ..] if !id.is_empty() => parse_with(id, u64::MAX)?
             .previous()
-            .ok_or(Fault::new("ERR invalid end ID for the interval")),
-        _ => parse_end(text, u64::MAX),
+            .ok_or(CommandError::new("ERR invalid end ID for the interval")),
+        _ => parse_bound(text, u64::MAX),
     }
 }
 
-fn parse_end(text: &[u8], missing: u64) -> Result<Id, Fault> {
+fn parse_bound(text: &[u8], default_seq: u64) -> Result<Id, CommandError> {
     match before_nul(text) {
-        _ if text.len() > LONGEST => Err(INVALID),
+        _ if text.len() > ID_LEN_MAX => Err(INVALID),
         b"-" => Ok(Id::MIN),
         b"+" => Ok(Id::MAX),
-        _ => parse_with(text, missing),
+        _ => parse_with(text, default_seq),
     }
 }
 
-fn parse_with(text: &[u8], missing: u64) -> Result<Id, Fault> {
-    if text.len() > LONGEST {
+fn parse_with(text: &[u8], default_seq: u64) -> Result<Id, CommandError> {
+    if text.len() > ID_LEN_MAX {
         return Err(INVALID);
     }
     let text = before_nul(text);
     let (ms, seq) = match text.iter().position(|byte| *byte == b'-') {
         Some(dash) => (&text[..dash], number::parse_u64(&text[dash + 1..])),
-        None => (text, Some(missing)),
+        None => (text, Some(default_seq)),
     };
     match (number::parse_u64(ms), seq) {
         (Some(ms), Some(seq)) => Ok(Id { ms, seq }),
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_read_as_redis_reads_them() {
+    fn parses_ids_like_redis() {
         for (text, expected) in [
             ("5-7", Some(id(5, 7))),
             ("5", Some(id(5, 0))),
@@ -115,14 +115,14 @@ mod tests {
             assert_eq!(parse(text.as_bytes()).ok(), expected, "{text}");
         }
         assert!(parse(&[b'0'; 128]).is_err());
-        assert_eq!(parse_new(b"5-*"), Ok(NewId::In(5)));
-        assert_eq!(parse_new(b"*"), Ok(NewId::Any));
-        assert_eq!(parse_new(b"5"), Ok(NewId::Given(id(5, 0))));
+        assert_eq!(parse_new(b"5-*"), Ok(NewId::AutoSeq(5)));
+        assert_eq!(parse_new(b"*"), Ok(NewId::Auto));
+        assert_eq!(parse_new(b"5"), Ok(NewId::Explicit(id(5, 0))));
         assert!(parse_new(b"-*").is_err() && parse_new(b"5-5-*").is_err());
     }
 
     #[test]
-    fn ranges_have_ends_that_may_be_left_out() {
+    fn parses_inclusive_and_exclusive_bounds() {
         assert_eq!(parse_start(b"5").ok(), Some(id(5, 0)));
         assert_eq!(parse_stop(b"5").ok(), Some(id(5, u64::MAX)));
         assert_eq!(parse_start(b"(5").ok(), Some(id(5, 1)));

@@ -19,12 +19,12 @@
 pub(super) mod add;
 pub(super) mod claim;
 pub(super) mod delete;
-mod effects;
 mod entries;
 pub(super) mod group;
 mod ids;
 pub(super) mod info;
 pub(super) mod pending;
+mod propagation;
 mod query;
 pub(super) mod range;
 pub(super) mod read;
@@ -32,7 +32,7 @@ pub(super) mod read;
 mod tests;
 pub(super) mod trim;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_protocol::before_nul;
 use almandine_storage::Stream;
@@ -57,7 +57,7 @@ fn seen_ms(call: &Call<'_>) -> i64 {
 }
 
 /// Records a change that does not affect the entries. As in Redis, it does not invalidate WATCH.
-fn changed(changes: &mut Changes, db: usize, key: &[u8], event: &'static str) {
+fn metadata_changed(changes: &mut Changes, db: usize, key: &[u8], event: &'static str) {
     changes.notify(db, key, Class::STREAM, event);
     changes.dirty += 1;
 }
@@ -67,21 +67,21 @@ fn with_group<'a>(
     call: &'a mut Call<'_>,
     key: &[u8],
     group: &[u8],
-) -> Result<Option<&'a mut Stream>, Fault> {
+) -> Result<Option<&'a mut Stream>, CommandError> {
     let stream = call.dbs[call.db].stream_mut(key)?;
     Ok(stream.filter(|stream| stream.group(group).is_some()))
 }
 
 /// Builds `NOGROUP No such key 'k' or consumer group 'g'`, followed by `rest`.
-fn no_group(key: &[u8], group: &[u8], rest: &str) -> Fault {
+fn no_group(key: &[u8], group: &[u8], rest: &str) -> CommandError {
     let both = quoted(key, b"' or consumer group '", group);
-    Fault::quoting("NOGROUP No such key '", &both, &format!("'{rest}"))
+    CommandError::quoting("NOGROUP No such key '", &both, &format!("'{rest}"))
 }
 
 /// `NOGROUP No such consumer group 'g' for key name 'k'`.
-fn no_such_group(key: &[u8], group: &[u8]) -> Fault {
+fn no_such_group(key: &[u8], group: &[u8]) -> CommandError {
     let both = quoted(group, b"' for key name '", key);
-    Fault::quoting("NOGROUP No such consumer group '", &both, "'")
+    CommandError::quoting("NOGROUP No such consumer group '", &both, "'")
 }
 
 /// Joins two names, truncating each at its first NUL byte as Redis does.

@@ -1,13 +1,13 @@
 //! XACK, XNACK and XPENDING: commands on entries that were delivered but not acknowledged.
 
-use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Note};
 use almandine_protocol::Reply;
 use almandine_storage::stream::{self, Id};
 
-use super::super::{Call, Command, Outcome, Run};
+use super::super::{Call, Command, CommandResult, Run};
 use super::{entries, ids, no_group, with_group};
 
-fn xack(call: &mut Call<'_>) -> Outcome {
+fn xack(call: &mut Call<'_>) -> CommandResult {
     let (args, key, name) = (call.args, call.args.at(1), call.args.at(2));
     let stream = with_group(call, key, name)?;
     let Some(group) = stream.and_then(|stream| stream.group_mut(name)) else {
@@ -27,7 +27,7 @@ fn xack(call: &mut Call<'_>) -> Outcome {
 
 /// How XNACK changes the delivery count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
+enum NackMode {
     /// Decrements it, so that the delivery does not count.
     Silent,
     /// Leaves it unchanged.
@@ -39,7 +39,7 @@ enum Verdict {
 /// `SILENT|FAIL|FATAL IDS numids id ... [RETRYCOUNT count] [FORCE]`
 #[derive(Debug)]
 struct Release {
-    verdict: Verdict,
+    mode: NackMode,
     ids: Vec<Id>,
     deliveries: Option<u64>,
     /// FORCE: also adds entries that are not pending.
@@ -47,16 +47,16 @@ struct Release {
 }
 
 impl Release {
-    fn parse(args: Args<'_>) -> Result<Self, Fault> {
-        let verdicts = [
-            ("silent", Verdict::Silent),
-            ("fail", Verdict::Fail),
-            ("fatal", Verdict::Fatal),
+    fn parse(args: Args<'_>) -> Result<Self, CommandError> {
+        let modes = [
+            ("silent", NackMode::Silent),
+            ("fail", NackMode::Fail),
+            ("fatal", NackMode::Fatal),
         ];
-        let verdict = verdicts.into_iter().find(|(word, _)| args.is(3, word));
-        let (_, verdict) = verdict.ok_or(Fault::new("ERR mode must be SILENT, FAIL, or FATAL"))?;
+        let mode = modes.into_iter().find(|(word, _)| args.is(3, word));
+        let (_, mode) = mode.ok_or(CommandError::new("ERR mode must be SILENT, FAIL, or FATAL"))?;
         let mut release = Release {
-            verdict,
+            mode,
             ids: Vec::new(),
             deliveries: None,
             is_forced: false,
@@ -66,22 +66,22 @@ impl Release {
             i = release.option(args, i)?;
         }
         if release.ids.is_empty() {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         Ok(release)
     }
 
     /// Parses the option at argument `i` and returns the index of the next one.
-    fn option(&mut self, args: Args<'_>, i: usize) -> Result<usize, Fault> {
+    fn option(&mut self, args: Args<'_>, i: usize) -> Result<usize, CommandError> {
         let more = args.len() - 1 - i;
         if args.is(i, "ids") && more > 0 {
             let count = args.integer(i + 1).ok();
             let count = count.and_then(|count| usize::try_from(count).ok());
             let count = count
                 .filter(|count| *count > 0)
-                .ok_or(Fault::new("ERR numids must be a positive integer"))?;
+                .ok_or(CommandError::new("ERR numids must be a positive integer"))?;
             if count > more - 1 {
-                return Err(Fault::new("ERR number of IDs doesn't match numids"));
+                return Err(CommandError::new("ERR number of IDs doesn't match numids"));
             }
             let ids = args.from(i + 2).take(count).map(ids::parse);
             self.ids = ids.collect::<Result<_, _>>()?;
@@ -93,11 +93,11 @@ impl Release {
         }
         if args.is(i, "retrycount") && more > 0 {
             let count = u64::try_from(args.integer(i + 1)?);
-            let wrong = Fault::new("ERR Invalid RETRYCOUNT value, must be >= 0");
-            self.deliveries = Some(count.map_err(|_| wrong)?);
+            let invalid = CommandError::new("ERR Invalid RETRYCOUNT value, must be >= 0");
+            self.deliveries = Some(count.map_err(|_| invalid)?);
             return Ok(i + 2);
         }
-        Err(Fault::quoting(
+        Err(CommandError::quoting(
             "ERR Unrecognized XNACK option '",
             args.at(i),
             "'",
@@ -106,16 +106,16 @@ impl Release {
 
     /// Returns the new delivery count. `before` is `None` if the entry was not pending.
     fn deliveries(&self, before: Option<u64>) -> u64 {
-        match (self.deliveries, self.verdict, before) {
+        match (self.deliveries, self.mode, before) {
             (Some(deliveries), ..) => deliveries,
-            (None, Verdict::Fatal, _) => i64::MAX as u64,
-            (None, Verdict::Silent, before) => before.unwrap_or(0).saturating_sub(1),
-            (None, Verdict::Fail, before) => before.unwrap_or(0),
+            (None, NackMode::Fatal, _) => i64::MAX as u64,
+            (None, NackMode::Silent, before) => before.unwrap_or(0).saturating_sub(1),
+            (None, NackMode::Fail, before) => before.unwrap_or(0),
         }
     }
 }
 
-fn xnack(call: &mut Call<'_>) -> Outcome {
+fn xnack(call: &mut Call<'_>) -> CommandResult {
     let (args, key, name) = (call.args, call.args.at(1), call.args.at(2));
     let Some(stream) = with_group(call, key, name)? else {
         return Err(no_group(key, name, ""));
@@ -123,12 +123,12 @@ fn xnack(call: &mut Call<'_>) -> Outcome {
     let release = Release::parse(args)?;
     let mut released = 0;
     for id in &release.ids {
-        let is_there = stream.get(*id).is_some();
+        let exists = stream.get(*id).is_some();
         let Some(group) = stream.group_mut(name) else {
             break;
         };
         let before = group.pending(*id).map(|pending| pending.deliveries);
-        if before.is_some() || (release.is_forced && is_there) {
+        if before.is_some() || (release.is_forced && exists) {
             group.release(*id, release.deliveries(before));
             released += 1;
         }
@@ -150,18 +150,18 @@ struct Query<'a> {
 
 impl<'a> Query<'a> {
     /// Parses the filters starting at argument 3. Returns `None` for the summary form.
-    fn parse(args: Args<'a>) -> Result<Option<Self>, Fault> {
+    fn parse(args: Args<'a>) -> Result<Option<Self>, CommandError> {
         if args.len() == 3 {
             return Ok(None);
         }
         if !(6..=9).contains(&args.len()) {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         let (mut idle_ms, mut at) = (0, 3);
         if args.is(3, "idle") {
             (idle_ms, at) = (args.integer(4)?, 5);
             if args.len() < 8 {
-                return Err(Fault::SYNTAX);
+                return Err(CommandError::SYNTAX);
             }
         }
         let count = usize::try_from(args.integer(at + 2)?).unwrap_or(0);
@@ -175,7 +175,7 @@ impl<'a> Query<'a> {
     }
 }
 
-fn xpending(call: &mut Call<'_>) -> Outcome {
+fn xpending(call: &mut Call<'_>) -> CommandResult {
     let (key, name, now_ms) = (call.args.at(1), call.args.at(2), call.now_ms);
     let query = Query::parse(call.args)?;
     let stream = call.dbs[call.db].stream(key)?;
@@ -197,7 +197,7 @@ fn xpending(call: &mut Call<'_>) -> Outcome {
     let pending = pending.filter(|(_, pending)| {
         query.idle_ms == 0 || now_ms.saturating_sub(pending.delivered_ms) >= query.idle_ms
     });
-    let (place, mut length) = (reply.reserve(), 0);
+    let (header, mut length) = (reply.reserve(), 0);
     for (id, pending) in pending.take(query.count) {
         reply.array(4);
         entries::id(reply, id);
@@ -214,14 +214,14 @@ fn xpending(call: &mut Call<'_>) -> Outcome {
         reply.integer(pending.deliveries as i64);
         length += 1;
     }
-    reply.fill_array(place, length);
+    reply.fill_array(header, length);
     Ok(())
 }
 
 fn summarize(group: &stream::Group, reply: &mut Reply<'_>) {
     reply.array(4);
     reply.length(group.pending_count());
-    let Some((first, last)) = group.pending_ends() else {
+    let Some((first, last)) = group.pending_bounds() else {
         reply.null();
         reply.null();
         reply.null_array();
@@ -229,7 +229,7 @@ fn summarize(group: &stream::Group, reply: &mut Reply<'_>) {
     };
     entries::id(reply, first);
     entries::id(reply, last);
-    let (place, mut length) = (reply.reserve(), 0);
+    let (header, mut length) = (reply.reserve(), 0);
     for consumer in group
         .consumers()
         .filter(|consumer| consumer.pending_count() > 0)
@@ -239,7 +239,7 @@ fn summarize(group: &stream::Group, reply: &mut Reply<'_>) {
         reply.bulk_integer(consumer.pending_count() as i64);
         length += 1;
     }
-    reply.fill_array(place, length);
+    reply.fill_array(header, length);
 }
 
 pub(in crate::commands) static COMMANDS: &[Command] = &[
@@ -251,7 +251,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         group: Group::Stream,
         since: "5.0.0",
-        summary: "Acknowledges entries that a consumer of a group has got.",
+        summary: "Acknowledges entries that were delivered to a consumer group.",
         complexity: "O(1) for each entry",
         args: "key:key group id...",
         run: Run::Shard(xack),
@@ -265,7 +265,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         group: Group::Stream,
         since: "8.8.0",
-        summary: "Gives entries back that a consumer has got, for others to take over.",
+        summary: "Releases pending entries so that other consumers can claim them.",
         complexity: "O(1) for each entry",
         args: "key:key group mode=<SILENT|FAIL|FATAL> IDS ids=(numids:integer id...) [RETRYCOUNT count:integer] [FORCE]",
         run: Run::Shard(xnack),
@@ -279,7 +279,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::Stream,
         since: "5.0.0",
-        summary: "Shows entries that consumers of a group have got and not acknowledged.",
+        summary: "Returns a consumer group's delivered but unacknowledged entries.",
         complexity: "O(N) with N being the number of returned entries, O(1) for the summary of a group with few consumers",
         args: "key:key group [filters=([IDLE min-idle-time:integer] start end count:integer [consumer])]",
         tips: &["nondeterministic_output"],

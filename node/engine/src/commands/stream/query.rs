@@ -1,7 +1,7 @@
 //! The arguments of XREAD and XREADGROUP.
 
-use super::super::wait::after;
-use almandine_catalog::{Args, Fault};
+use super::super::wait::deadline_after;
+use almandine_catalog::{Args, CommandError};
 
 /// The command being parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,9 +18,9 @@ pub(super) struct Query<'a> {
     /// COUNT: maximum number of entries per stream.
     pub(super) count: usize,
     /// MAXCOUNT: maximum number of entries across all streams.
-    pub(super) most: usize,
+    pub(super) max_count: usize,
     /// MAXSIZE: reply size in bytes at which no more entries are added.
-    pub(super) bytes: usize,
+    pub(super) max_bytes: usize,
     /// Set if BLOCK was given. The inner value is the deadline in Unix milliseconds, if any.
     pub(super) block: Option<Option<i64>>,
     /// CLAIM: minimum idle time, in milliseconds, for claiming pending entries.
@@ -34,12 +34,12 @@ pub(super) struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    pub(super) fn parse(args: Args<'a>, of: Syntax, now_ms: i64) -> Result<Self, Fault> {
+    pub(super) fn parse(args: Args<'a>, syntax: Syntax, now_ms: i64) -> Result<Self, CommandError> {
         let mut query = Query {
             reader: None,
             count: usize::MAX,
-            most: usize::MAX,
-            bytes: usize::MAX,
+            max_count: usize::MAX,
+            max_bytes: usize::MAX,
             block: None,
             claim_ms: None,
             is_noack: false,
@@ -48,13 +48,13 @@ impl<'a> Query<'a> {
         };
         let mut i = 1;
         while i < args.len() && query.first == 0 {
-            i = query.option(args, i, of, now_ms)?;
+            i = query.option(args, i, syntax, now_ms)?;
         }
         if query.first == 0 {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
-        if of == Syntax::Xreadgroup && query.reader.is_none() {
-            return Err(Fault::new("ERR Missing GROUP option for XREADGROUP"));
+        if syntax == Syntax::Xreadgroup && query.reader.is_none() {
+            return Err(CommandError::new("ERR Missing GROUP option for XREADGROUP"));
         }
         Ok(query)
     }
@@ -64,14 +64,14 @@ impl<'a> Query<'a> {
         &mut self,
         args: Args<'a>,
         i: usize,
-        of: Syntax,
+        syntax: Syntax,
         now_ms: i64,
-    ) -> Result<usize, Fault> {
+    ) -> Result<usize, CommandError> {
         let more = args.len() - 1 - i;
         if args.is(i, "block") && more > 0 {
             let millis = args.integer(i + 1);
-            let wrong = Fault::new("ERR timeout is not an integer or out of range");
-            self.block = Some(after(millis.map_err(|_| wrong)?, now_ms)?);
+            let error = CommandError::new("ERR timeout is not an integer or out of range");
+            self.block = Some(deadline_after(millis.map_err(|_| error)?, now_ms)?);
         } else if args.is(i, "count") && more > 0 {
             let count = args.integer(i + 1)?;
             self.count = usize::try_from(count)
@@ -79,39 +79,41 @@ impl<'a> Query<'a> {
                 .filter(|count| *count > 0)
                 .unwrap_or(usize::MAX);
         } else if args.is(i, "maxcount") && more > 0 {
-            let wrong = "ERR MAXCOUNT must be a positive integer";
-            self.most = positive(args.integer(i + 1)?, wrong)?;
+            let error = "ERR MAXCOUNT must be a positive integer";
+            self.max_count = positive(args.integer(i + 1)?, error)?;
         } else if args.is(i, "maxsize") && more > 0 {
-            let wrong = "ERR MAXSIZE must be a positive integer";
-            self.bytes = positive(args.integer(i + 1)?, wrong)?;
+            let error = "ERR MAXSIZE must be a positive integer";
+            self.max_bytes = positive(args.integer(i + 1)?, error)?;
         } else if args.is(i, "streams") && more > 0 {
-            return self.streams(i + 1, more, of).map(|()| args.len());
+            return self.streams(i + 1, more, syntax).map(|()| args.len());
         } else if args.is(i, "group") && more > 1 {
-            only_in_groups(of, "GROUP")?;
+            require_xreadgroup(syntax, "GROUP")?;
             self.reader = Some((args.at(i + 1), args.at(i + 2)));
             return Ok(i + 3);
         } else if args.is(i, "noack") {
-            only_in_groups(of, "NOACK")?;
+            require_xreadgroup(syntax, "NOACK")?;
             self.is_noack = true;
             return Ok(i + 1);
         } else if args.is(i, "claim") && more > 0 {
-            only_in_groups(of, "CLAIM")?;
+            require_xreadgroup(syntax, "CLAIM")?;
             let millis = args.integer(i + 1);
-            let wrong = Fault::new("ERR min-idle-time is not an integer or out of range");
-            let millis = millis.map_err(|_| wrong)?;
+            let error = CommandError::new("ERR min-idle-time is not an integer or out of range");
+            let millis = millis.map_err(|_| error)?;
             if millis < 0 {
-                return Err(Fault::new("ERR min-idle-time must be a positive integer"));
+                return Err(CommandError::new(
+                    "ERR min-idle-time must be a positive integer",
+                ));
             }
             self.claim_ms = Some(millis);
         } else {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         Ok(i + 2)
     }
 
-    fn streams(&mut self, first: usize, words: usize, of: Syntax) -> Result<(), Fault> {
+    fn streams(&mut self, first: usize, words: usize, syntax: Syntax) -> Result<(), CommandError> {
         if !words.is_multiple_of(2) {
-            return Err(Fault::new(match of {
+            return Err(CommandError::new(match syntax {
                 Syntax::Xread => {
                     "ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be specified."
                 }
@@ -125,21 +127,21 @@ impl<'a> Query<'a> {
     }
 
     /// Returns each key with its ID argument.
-    pub(super) fn each(self, args: Args<'a>) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+    pub(super) fn keys_and_ids(self, args: Args<'a>) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
         let keys = args.from(self.first).take(self.streams);
         keys.zip(args.from(self.first + self.streams))
     }
 }
 
-fn positive(n: i64, wrong: &'static str) -> Result<usize, Fault> {
+fn positive(n: i64, error: &'static str) -> Result<usize, CommandError> {
     let n = usize::try_from(n).ok().filter(|n| *n > 0);
-    n.ok_or(Fault::new(wrong))
+    n.ok_or(CommandError::new(error))
 }
 
-fn only_in_groups(of: Syntax, option: &str) -> Result<(), Fault> {
-    match of {
+fn require_xreadgroup(syntax: Syntax, option: &str) -> Result<(), CommandError> {
+    match syntax {
         Syntax::Xreadgroup => Ok(()),
-        Syntax::Xread => Err(Fault::text(format!(
+        Syntax::Xread => Err(CommandError::text(format!(
             "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
         ))),
     }

@@ -1,39 +1,39 @@
 //! XLEN, XRANGE and XREVRANGE.
 
-use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec};
+use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
 use almandine_storage::Stream;
 use almandine_storage::stream::Entry;
 
-use super::super::{Call, Command, Outcome, Run};
+use super::super::{Call, Command, CommandResult, Run};
 use super::{entries, ids};
 
-fn xlen(call: &mut Call<'_>) -> Outcome {
+fn xlen(call: &mut Call<'_>) -> CommandResult {
     let stream = call.dbs[call.db].stream(call.args.at(1))?;
     call.reply.integer(stream.map_or(0, Stream::len) as i64);
     Ok(())
 }
 
-fn xrange(call: &mut Call<'_>) -> Outcome {
+fn xrange(call: &mut Call<'_>) -> CommandResult {
     let (start, stop) = (
         ids::parse_start(call.args.at(2))?,
         ids::parse_stop(call.args.at(3))?,
     );
-    answer(call, |stream| stream.range(start..=stop))
+    reply_range(call, |stream| stream.range(start..=stop))
 }
 
-fn xrevrange(call: &mut Call<'_>) -> Outcome {
+fn xrevrange(call: &mut Call<'_>) -> CommandResult {
     let (start, stop) = (
         ids::parse_start(call.args.at(3))?,
         ids::parse_stop(call.args.at(2))?,
     );
-    answer(call, |stream| stream.range_back(start..=stop))
+    reply_range(call, |stream| stream.range_back(start..=stop))
 }
 
-fn answer<'a, I: Iterator<Item = Entry<'a>>>(
+fn reply_range<'a, I: Iterator<Item = Entry<'a>>>(
     call: &'a mut Call<'_>,
     range: impl FnOnce(&'a Stream) -> I,
-) -> Outcome {
+) -> CommandResult {
     let count = count(call.args)?;
     let Some(stream) = call.dbs[call.db].stream(call.args.at(1))? else {
         call.reply.array(0);
@@ -50,20 +50,20 @@ fn answer<'a, I: Iterator<Item = Entry<'a>>>(
 }
 
 fn write<'a>(reply: &mut Reply<'_>, range: impl Iterator<Item = Entry<'a>>) {
-    let (place, mut length) = (reply.reserve(), 0);
+    let (header, mut length) = (reply.reserve(), 0);
     for entry in range {
         entries::entry(reply, &entry);
         length += 1;
     }
-    reply.fill_array(place, length);
+    reply.fill_array(header, length);
 }
 
 /// Parses `[COUNT count]`. A negative count is treated as 0.
-fn count(args: Args<'_>) -> Result<Option<usize>, Fault> {
+fn count(args: Args<'_>) -> Result<Option<usize>, CommandError> {
     let mut count = None;
     for i in (4..args.len()).step_by(2) {
         if !args.is(i, "count") || i + 1 == args.len() {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         count = Some(usize::try_from(args.integer(i + 1)?).unwrap_or(0));
     }
@@ -93,7 +93,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::Stream,
         since: "5.0.0",
-        summary: "Returns the entries from one ID to another.",
+        summary: "Returns the stream entries in a range of IDs.",
         complexity: "O(N) with N being the number of returned entries",
         args: "key:key start end [COUNT count:integer]",
         run: Run::Shard(xrange),
@@ -107,7 +107,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
         group: Group::Stream,
         since: "5.0.0",
-        summary: "Returns the entries from one ID to another, last to first.",
+        summary: "Returns the stream entries in a range of IDs, newest first.",
         complexity: "O(N) with N being the number of returned entries",
         args: "key:key end start [COUNT count:integer]",
         run: Run::Shard(xrevrange),

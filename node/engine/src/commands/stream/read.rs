@@ -1,34 +1,34 @@
 //! XREAD and XREADGROUP.
 
 use almandine_catalog::keys::KeyParser;
-use almandine_catalog::{Acl, Begin, Fault, Find, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{Acl, Begin, CommandError, Find, Flags, Group, KeyFlags, KeySpec, Note};
 use almandine_protocol::{Reply, Reserved, Version};
 use almandine_storage::Stream;
 use almandine_storage::stream::{ConsumerId, Id, Pending};
 
-use super::super::{Call, Command, Outcome, Run};
-use super::effects::{CreatesPending, Deliveries, Reader};
+use super::super::{Call, Command, CommandResult, Run};
+use super::propagation::{CreatesPending, Deliveries, Reader};
 use super::query::{Query, Syntax};
 use super::{entries, ids, no_group, seen_ms};
-use crate::others::wait::{Reading, Wait};
+use crate::interests::wait::{StreamWait, Wait};
 
 /// Maximum number of pending entries scanned to find when the next one becomes claimable.
-const LOOKED_AT: usize = 1000;
+const SCAN_MAX: usize = 1000;
 
 /// Builds the reply stream by stream, within the request's limits.
-struct Answer<'a> {
+struct ReplyBuilder<'a> {
     query: Query<'a>,
-    place: Reserved,
+    header: Reserved,
     start: usize,
     streams: usize,
     entries: usize,
 }
 
-impl<'a> Answer<'a> {
-    fn begin(query: Query<'a>, reply: &mut Reply<'_>) -> Self {
-        Answer {
+impl<'a> ReplyBuilder<'a> {
+    fn new(query: Query<'a>, reply: &mut Reply<'_>) -> Self {
+        ReplyBuilder {
             query,
-            place: reply.reserve(),
+            header: reply.reserve(),
             start: reply.position(),
             streams: 0,
             entries: 0,
@@ -36,9 +36,9 @@ impl<'a> Answer<'a> {
     }
 
     /// Returns whether another entry may be added. The first entry is always allowed.
-    fn has_room(&self, reply: &Reply<'_>) -> bool {
-        let is_short = reply.position() - self.start < self.query.bytes;
-        self.entries == 0 || (is_short && self.entries < self.query.most)
+    fn has_capacity(&self, reply: &Reply<'_>) -> bool {
+        let is_short = reply.position() - self.start < self.query.max_bytes;
+        self.entries == 0 || (is_short && self.entries < self.query.max_count)
     }
 
     /// Writes one stream. `write` writes its entries and returns their number. An empty stream is omitted unless
@@ -47,7 +47,7 @@ impl<'a> Answer<'a> {
         &mut self,
         reply: &mut Reply<'_>,
         key: &[u8],
-        is_shown_empty: bool,
+        include_empty: bool,
         write: impl FnOnce(&mut Self, &mut Reply<'_>) -> usize,
     ) {
         let before = reply.position();
@@ -55,82 +55,82 @@ impl<'a> Answer<'a> {
             reply.array(2);
         }
         reply.bulk(key);
-        let place = reply.reserve();
+        let header = reply.reserve();
         let count = write(self, reply);
-        if count == 0 && !is_shown_empty {
+        if count == 0 && !include_empty {
             return reply.rewind(before);
         }
-        reply.fill_array(place, count);
+        reply.fill_array(header, count);
         self.streams += 1;
     }
 
     /// Completes the reply. Returns `false` if it contains no streams.
-    fn end(self, reply: &mut Reply<'_>) -> bool {
+    fn finish(self, reply: &mut Reply<'_>) -> bool {
         if self.streams == 0 {
             return false;
         }
         match reply.version() {
-            Version::Resp2 => reply.fill_array(self.place, self.streams),
-            Version::Resp3 => reply.fill_map(self.place, self.streams),
+            Version::Resp2 => reply.fill_array(self.header, self.streams),
+            Version::Resp3 => reply.fill_map(self.header, self.streams),
         }
         true
     }
 }
 
-fn xread(call: &mut Call<'_>) -> Outcome {
+fn xread(call: &mut Call<'_>) -> CommandResult {
     let (args, db) = (call.args, call.db);
     let query = Query::parse(args, Syntax::Xread, call.now_ms)?;
-    let after = places(call, query)?;
-    let mut answer = Answer::begin(query, &mut call.reply);
-    for ((key, _), after) in query.each(args).zip(&after) {
-        if !answer.has_room(&call.reply) {
+    let after = positions(call, query)?;
+    let mut builder = ReplyBuilder::new(query, &mut call.reply);
+    for ((key, _), after) in query.keys_and_ids(args).zip(&after) {
+        if !builder.has_capacity(&call.reply) {
             break;
         }
         let Some(first) = after.next() else { continue };
         let Some(stream) = call.dbs[db].stream(key)? else {
             continue;
         };
-        answer.stream(&mut call.reply, key, false, |answer, reply| {
-            let before = answer.entries;
+        builder.stream(&mut call.reply, key, false, |builder, reply| {
+            let before = builder.entries;
             for entry in stream.range(first..=Id::MAX).take(query.count) {
-                if !answer.has_room(reply) {
+                if !builder.has_capacity(reply) {
                     break;
                 }
                 entries::entry(reply, &entry);
-                answer.entries += 1;
+                builder.entries += 1;
             }
-            answer.entries - before
+            builder.entries - before
         });
     }
-    if answer.end(&mut call.reply) {
+    if builder.finish(&mut call.reply) {
         return Ok(());
     }
-    let reading = Reading {
+    let reading = StreamWait {
         after,
         needs_group: false,
-        again_ms: None,
+        retry_ms: None,
     };
     wait(call, query, reading)
 }
 
 /// Returns the ID after which to read each stream. A blocked client reuses the IDs that `$` and `+` first resolved to.
-fn places(call: &mut Call<'_>, query: Query<'_>) -> Result<Vec<Id>, Fault> {
-    let waiter = call.others.blocked.get(call.session.id());
-    let reading = waiter.and_then(|waiter| waiter.waiting.wait.reading.as_ref());
+fn positions(call: &mut Call<'_>, query: Query<'_>) -> Result<Vec<Id>, CommandError> {
+    let waiter = call.interests.blocked.get(call.session.id());
+    let reading = waiter.and_then(|waiter| waiter.command.wait.stream.as_ref());
     let known = reading.map(|reading| reading.after.clone());
-    let mut places = Vec::with_capacity(query.streams);
-    for (index, (key, place)) in query.each(call.args).enumerate() {
+    let mut positions = Vec::with_capacity(query.streams);
+    for (index, (key, position)) in query.keys_and_ids(call.args).enumerate() {
         let stream = call.dbs[call.db].stream(key)?;
         let known = known.as_ref().and_then(|known| known.get(index).copied());
         let last = || stream.map_or(Id::MIN, Stream::last_id);
-        places.push(match place {
+        positions.push(match position {
             b"$" => known.unwrap_or_else(last),
             b"+" => known.unwrap_or_else(|| {
                 let newest = stream.and_then(Stream::last);
                 newest.map_or_else(last, |entry| entry.id.previous().unwrap_or(Id::MIN))
             }),
             b">" => {
-                return Err(Fault::new(
+                return Err(CommandError::new(
                     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> \
                      option.",
                 ));
@@ -138,17 +138,17 @@ fn places(call: &mut Call<'_>, query: Query<'_>) -> Result<Vec<Id>, Fault> {
             id => ids::parse(id)?,
         });
     }
-    Ok(places)
+    Ok(positions)
 }
 
 /// Blocks the client if BLOCK was given, and otherwise replies with null.
-fn wait(call: &mut Call<'_>, query: Query<'_>, reading: Reading) -> Outcome {
+fn wait(call: &mut Call<'_>, query: Query<'_>, reading: StreamWait) -> CommandResult {
     let Some(deadline_ms) = query.block else {
         call.reply.null_array();
         return Ok(());
     };
     let mut keys: Vec<Vec<u8>> = Vec::with_capacity(query.streams);
-    for (key, _) in query.each(call.args) {
+    for (key, _) in query.keys_and_ids(call.args) {
         if !keys.iter().any(|known| known == key) {
             keys.push(key.to_vec());
         }
@@ -158,30 +158,30 @@ fn wait(call: &mut Call<'_>, query: Query<'_>, reading: Reading) -> Outcome {
 
 /// The entries that XREADGROUP reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum ReadPosition {
     /// Entries not yet delivered to the group (`>`).
     New,
     /// The consumer's own pending entries after this ID.
-    Own(Id),
+    History(Id),
 }
 
-fn xreadgroup(call: &mut Call<'_>) -> Outcome {
+fn xreadgroup(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let query = Query::parse(args, Syntax::Xreadgroup, call.now_ms)?;
     let Some((group, consumer)) = query.reader else {
-        return Err(Fault::SYNTAX);
+        return Err(CommandError::SYNTAX);
     };
-    let mut places = Vec::with_capacity(query.streams);
-    for (key, place) in query.each(args) {
+    let mut positions = Vec::with_capacity(query.streams);
+    for (key, position) in query.keys_and_ids(args) {
         let stream = call.dbs[call.db].stream(key)?;
         if stream.and_then(|stream| stream.group(group)).is_none() {
             return Err(no_group(key, group, " in XREADGROUP with GROUP option"));
         }
-        places.push(place_of(place)?);
+        positions.push(parse_position(position)?);
     }
-    let mut answer = Answer::begin(query, &mut call.reply);
-    for ((key, _), place) in query.each(args).zip(places) {
-        if !answer.has_room(&call.reply) {
+    let mut builder = ReplyBuilder::new(query, &mut call.reply);
+    for ((key, _), position) in query.keys_and_ids(args).zip(positions) {
+        if !builder.has_capacity(&call.reply) {
             break;
         }
         let reader = Reader {
@@ -189,116 +189,118 @@ fn xreadgroup(call: &mut Call<'_>) -> Outcome {
             group,
             consumer,
         };
-        read_as(call, reader, place, &mut answer)?;
+        read_for_consumer(call, reader, position, &mut builder)?;
     }
-    if answer.end(&mut call.reply) {
+    if builder.finish(&mut call.reply) {
         return Ok(());
     }
     let again_ms = query.claim_ms.and_then(|idle_ms| {
-        let keys = query.each(args).map(|(key, _)| key);
+        let keys = query.keys_and_ids(args).map(|(key, _)| key);
         keys.filter_map(|key| claimable_at(call, key, group, idle_ms))
             .min()
     });
-    let reading = Reading {
+    let reading = StreamWait {
         after: Vec::new(),
         needs_group: true,
-        again_ms,
+        retry_ms: again_ms,
     };
     wait(call, query, reading)
 }
 
-fn place_of(text: &[u8]) -> Result<Place, Fault> {
+fn parse_position(text: &[u8]) -> Result<ReadPosition, CommandError> {
     let meaningless = |id: char| {
-        Fault::text(format!(
+        CommandError::text(format!(
             "ERR The {id} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer \
              by specifying a proper ID, or use the > ID to get new messages. The {id} ID would just return an empty \
              result set."
         ))
     };
     match text {
-        b">" => Ok(Place::New),
+        b">" => Ok(ReadPosition::New),
         b"$" => Err(meaningless('$')),
         b"+" => Err(meaningless('+')),
         id => ids::parse(id).map(|id| match id {
-            Id::MAX => Place::New,
-            id => Place::Own(id),
+            Id::MAX => ReadPosition::New,
+            id => ReadPosition::History(id),
         }),
     }
 }
 
 /// Reads one stream for a consumer.
-fn read_as(
+fn read_for_consumer(
     call: &mut Call<'_>,
     reader: Reader<'_>,
-    place: Place,
-    answer: &mut Answer<'_>,
-) -> Outcome {
-    let (now_ms, db, query) = (seen_ms(call), call.db, answer.query);
+    position: ReadPosition,
+    builder: &mut ReplyBuilder<'_>,
+) -> CommandResult {
+    let (now_ms, db, query) = (seen_ms(call), call.db, builder.query);
     let Some(stream) = call.dbs[db].stream_mut(reader.key)? else {
         return Ok(());
     };
-    let Some((owner, is_new)) = see(stream, reader, now_ms) else {
+    let Some((owner, is_new)) = touch_consumer(stream, reader, now_ms) else {
         return Ok(());
     };
     if is_new {
-        super::changed(call.changes, db, reader.key, "xgroup-createconsumer");
+        super::metadata_changed(call.changes, db, reader.key, "xgroup-createconsumer");
     }
-    let (mut taken, mut read) = (Vec::new(), Vec::new());
-    let is_own = place != Place::New;
-    answer.stream(&mut call.reply, reader.key, is_own, |answer, reply| {
-        let before = answer.entries;
-        match place {
-            Place::Own(after) => taken = write_own(stream, reader, owner, after, answer, reply),
-            Place::New => {
+    let (mut redelivered, mut read) = (Vec::new(), Vec::new());
+    let is_history = position != ReadPosition::New;
+    builder.stream(&mut call.reply, reader.key, is_history, |builder, reply| {
+        let before = builder.entries;
+        match position {
+            ReadPosition::History(after) => {
+                redelivered = write_history(stream, reader, owner, after, builder, reply)
+            }
+            ReadPosition::New => {
                 if let Some(idle_ms) = query.claim_ms {
                     let before_ms = now_ms.saturating_sub(idle_ms);
-                    taken = write_idle(stream, reader, (before_ms, now_ms), answer, reply);
+                    redelivered = write_idle(stream, reader, (before_ms, now_ms), builder, reply);
                 }
-                let room = query.count.saturating_sub(taken.len());
-                read = write_new(stream, reader, room, answer, reply);
+                let limit = query.count.saturating_sub(redelivered.len());
+                read = write_new(stream, reader, limit, builder, reply);
             }
         }
-        answer.entries - before
+        builder.entries - before
     });
-    deliver_again(stream, reader, owner, now_ms, &taken);
+    deliver_again(stream, reader, owner, now_ms, &redelivered);
     stream.advance(reader.group, &read);
     if !query.is_noack {
         deliver(stream, reader, owner, now_ms, &read);
     }
     let group = stream.group(reader.group);
     let progress = group.map(|group| (group.last_id, group.entries_read));
-    reader.has(
+    reader.propagate_claim(
         call,
-        &taken,
+        &redelivered,
         now_ms,
-        Deliveries::More,
-        CreatesPending::Already,
+        Deliveries::Increment,
+        CreatesPending::No,
         None,
     );
     if let (false, Some((last_id, entries_read))) = (read.is_empty(), progress) {
         if !query.is_noack {
-            let once = Deliveries::Are(1);
-            reader.has(
+            let once = Deliveries::Set(1);
+            reader.propagate_claim(
                 call,
                 &read,
                 now_ms,
                 once,
-                CreatesPending::Anew,
+                CreatesPending::Yes,
                 Some(last_id),
             );
         }
-        reader.has_read(call, last_id, entries_read);
+        reader.propagate_position(call, last_id, entries_read);
     }
-    if is_new && taken.is_empty() && (read.is_empty() || query.is_noack) {
-        reader.is_there(call);
+    if is_new && redelivered.is_empty() && (read.is_empty() || query.is_noack) {
+        reader.propagate_create(call);
     }
-    call.changes.dirty += u64::from(!taken.is_empty() || !read.is_empty());
+    call.changes.dirty += u64::from(!redelivered.is_empty() || !read.is_empty());
     Ok(())
 }
 
 /// Updates the consumer's seen time, creating it if needed. Returns its ID and whether it is new, or `None` if the
 /// group is missing.
-pub(super) fn see(
+pub(super) fn touch_consumer(
     stream: &mut Stream,
     reader: Reader<'_>,
     now_ms: i64,
@@ -312,28 +314,28 @@ pub(super) fn see(
 }
 
 /// Writes the consumer's pending entries and returns the IDs of those that still exist.
-fn write_own(
+fn write_history(
     stream: &Stream,
     reader: Reader<'_>,
     owner: ConsumerId,
     after: Id,
-    answer: &mut Answer<'_>,
+    builder: &mut ReplyBuilder<'_>,
     reply: &mut Reply<'_>,
 ) -> Vec<Id> {
     let (Some(group), Some(first)) = (stream.group(reader.group), after.next()) else {
         return Vec::new();
     };
-    let mut there = Vec::new();
+    let mut existing = Vec::new();
     let own = group.pending_in(first..=Id::MAX, Some(owner));
-    for (id, _) in own.take(answer.query.count) {
-        if !answer.has_room(reply) {
+    for (id, _) in own.take(builder.query.count) {
+        if !builder.has_capacity(reply) {
             break;
         }
-        answer.entries += 1;
+        builder.entries += 1;
         match stream.get(id) {
             Some(entry) => {
                 entries::entry(reply, &entry);
-                there.push(id);
+                existing.push(id);
             }
             None => {
                 reply.array(2);
@@ -342,7 +344,7 @@ fn write_own(
             }
         }
     }
-    there
+    existing
 }
 
 /// Writes the pending entries that were released or last delivered by `before_ms`, and returns their IDs.
@@ -350,38 +352,38 @@ fn write_idle(
     stream: &mut Stream,
     reader: Reader<'_>,
     (before_ms, now_ms): (i64, i64),
-    answer: &mut Answer<'_>,
+    builder: &mut ReplyBuilder<'_>,
     reply: &mut Reply<'_>,
 ) -> Vec<Id> {
     if let Some(group) = stream.group_mut(reader.group) {
         group.index_by_age();
     }
-    let (stream, mut taken) = (&*stream, Vec::new());
+    let (stream, mut redelivered) = (&*stream, Vec::new());
     let groups = stream.group(reader.group).into_iter();
     let idle = groups.flat_map(|group| {
         let idle = group.idle(before_ms);
         idle.filter_map(|id| Some((group.pending(id)?, stream.get(id)?)))
     });
     for (pending, entry) in idle {
-        if taken.len() == answer.query.count || !answer.has_room(reply) {
+        if redelivered.len() == builder.query.count || !builder.has_capacity(reply) {
             break;
         }
         reply.array(4);
         entries::id_and_fields(reply, &entry);
         reply.integer(now_ms.saturating_sub(pending.delivered_ms).max(0));
         reply.integer(pending.deliveries as i64);
-        answer.entries += 1;
-        taken.push(entry.id);
+        builder.entries += 1;
+        redelivered.push(entry.id);
     }
-    taken
+    redelivered
 }
 
 /// Writes entries not yet delivered to the group and returns their IDs.
 fn write_new(
     stream: &Stream,
     reader: Reader<'_>,
-    room: usize,
-    answer: &mut Answer<'_>,
+    limit: usize,
+    builder: &mut ReplyBuilder<'_>,
     reply: &mut Reply<'_>,
 ) -> Vec<Id> {
     let group = stream.group(reader.group);
@@ -389,11 +391,11 @@ fn write_new(
         return Vec::new();
     };
     let mut read = Vec::new();
-    for entry in stream.range(first..=Id::MAX).take(room) {
-        if !answer.has_room(reply) {
+    for entry in stream.range(first..=Id::MAX).take(limit) {
+        if !builder.has_capacity(reply) {
             break;
         }
-        match answer.query.claim_ms {
+        match builder.query.claim_ms {
             None => entries::entry(reply, &entry),
             // Use the format of claimed entries, with zero idle time and deliveries.
             Some(_) => {
@@ -403,7 +405,7 @@ fn write_new(
                 reply.integer(0);
             }
         }
-        answer.entries += 1;
+        builder.entries += 1;
         read.push(entry.id);
     }
     read
@@ -433,7 +435,7 @@ fn deliver_again(
     };
     for id in ids {
         let pending = group.pending(*id);
-        let deliveries = pending.map_or(1, |pending| once_more(pending.deliveries));
+        let deliveries = pending.map_or(1, |pending| increment_deliveries(pending.deliveries));
         group.deliver(*id, Pending::new(Some(owner), now_ms, deliveries));
     }
     if let Some(consumer) = group.consumer_mut(owner) {
@@ -442,7 +444,7 @@ fn deliver_again(
 }
 
 /// Increments a delivery count, saturating at the maximum that XNACK FATAL sets.
-pub(super) fn once_more(deliveries: u64) -> u64 {
+pub(super) fn increment_deliveries(deliveries: u64) -> u64 {
     match deliveries < i64::MAX as u64 {
         true => deliveries + 1,
         false => deliveries,
@@ -455,10 +457,10 @@ fn claimable_at(call: &mut Call<'_>, key: &[u8], group: &[u8], idle_ms: i64) -> 
     let stream = call.dbs[call.db].stream_mut(key).ok()??;
     stream.group_mut(group)?.index_by_age();
     let group = stream.group(group)?;
-    let mut oldest = group.idle(i64::MAX).take(LOOKED_AT).peekable();
+    let mut oldest = group.idle(i64::MAX).take(SCAN_MAX).peekable();
     oldest.peek()?;
-    let there = oldest.find(|id| stream.get(*id).is_some());
-    let since_ms = there.and_then(|id| group.pending(id));
+    let existing = oldest.find(|id| stream.get(*id).is_some());
+    let since_ms = existing.and_then(|id| group.pending(id));
     let since_ms = since_ms.map_or(now_ms, |pending| pending.delivered_ms);
     Some(since_ms.saturating_add(idle_ms).max(now_ms + 1))
 }
@@ -489,7 +491,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         key_parser: Some(KeyParser::Streams),
         group: Group::Stream,
         since: "5.0.0",
-        summary: "Returns what streams have got after given entries, waits for something if need be.",
+        summary: "Returns the entries after the given IDs in one or more streams, optionally blocking until there are some.",
         complexity: "O(N) with N being the number of returned entries",
         args: "[COUNT count:integer] [MAXCOUNT maxcount:integer] [MAXSIZE maxsize:integer] \
                [BLOCK milliseconds:integer] STREAMS streams=(key:key... id...)",
@@ -511,7 +513,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         key_parser: Some(KeyParser::Streams),
         group: Group::Stream,
         since: "5.0.0",
-        summary: "Returns entries to a consumer of a group, waits for some if need be.",
+        summary: "Reads entries as a consumer in a group, optionally blocking until there are some.",
         complexity: "O(M) for each stream, with M being the number of returned entries",
         args: "GROUP group-block=(group consumer) [COUNT count:integer] [MAXCOUNT maxcount:integer] \
                [MAXSIZE maxsize:integer] [BLOCK milliseconds:integer] [CLAIM min-idle-time:integer] [NOACK] \

@@ -1,20 +1,20 @@
 //! Tests of behaviour that transcripts cannot cover: propagation and timing.
 
-use super::super::testing::Bench;
+use super::super::testing::Fixture;
 
-fn filled(lines: &[&str]) -> Bench {
-    let mut bench = Bench::new();
+fn filled(lines: &[&str]) -> Fixture {
+    let mut fixture = Fixture::new();
     for line in lines {
-        let reply = bench.run(line);
+        let reply = fixture.run(line);
         assert!(!reply.starts_with('-'), "{line}: {reply}");
     }
-    bench
+    fixture
 }
 
 #[test]
-fn replicas_are_told_the_id_and_how_far_was_trimmed() {
-    let mut bench = filled(&["XADD s 1-1 a 1"]);
-    bench.thresholds.stream_node_max_entries = 2;
+fn propagates_explicit_id_and_exact_trim() {
+    let mut fixture = filled(&["XADD s 1-1 a 1"]);
+    fixture.thresholds.stream_node_max_entries = 2;
     for (line, expected) in [
         ("XADD s 5-5 a 1", "1 | xadd s"),
         ("XADD s * a 1", "1 | xadd s | XADD s 1000000000000-0 a 1"),
@@ -39,13 +39,13 @@ fn replicas_are_told_the_id_and_how_far_was_trimmed() {
         ),
         ("XADD s IDMP p i * a 1", "0 | "),
     ] {
-        assert_eq!(bench.told(line), expected, "{line}");
+        assert_eq!(fixture.side_effects(line), expected, "{line}");
     }
 }
 
 #[test]
-fn replicas_are_told_what_each_consumer_has_got() {
-    let mut bench = filled(&["XADD s 1-1 a 1", "XADD s 1-2 a 2", "XGROUP CREATE s g 0"]);
+fn propagates_consumer_deliveries() {
+    let mut fixture = filled(&["XADD s 1-1 a 1", "XADD s 1-2 a 2", "XGROUP CREATE s g 0"]);
     for (line, expected) in [
         (
             "XREADGROUP GROUP g c COUNT 1 STREAMS s >",
@@ -82,15 +82,15 @@ fn replicas_are_told_what_each_consumer_has_got() {
         ),
         ("XGROUP SETID s h $ ENTRIESREAD 1", "1 | xgroup-setid s"),
     ] {
-        assert_eq!(bench.told(line), expected, "{line}");
+        assert_eq!(fixture.side_effects(line), expected, "{line}");
     }
 }
 
 /// Replaying the journal without a clock must produce the same stream.
 #[test]
-fn what_is_journalled_makes_the_same_groups() {
-    let mut bench = Bench::new();
-    let mut replica = Bench::new();
+fn replay_reproduces_groups() {
+    let mut fixture = Fixture::new();
+    let mut replica = Fixture::new();
     replica.now_ms = 0;
     for line in [
         "XADD s 1-1 a 1",
@@ -108,60 +108,60 @@ fn what_is_journalled_makes_the_same_groups() {
         "XAUTOCLAIM s g f 0 0 COUNT 1",
         "XADD s MINID ~ 5 * d 4",
     ] {
-        bench.told(line);
-        let instead = bench.journalled();
-        if instead.is_empty() && bench.changes.dirty > 0 {
+        fixture.side_effects(line);
+        let rewritten = fixture.journalled();
+        if rewritten.is_empty() && fixture.changes.dirty > 0 {
             replica.run(line);
         }
-        for command in instead {
+        for command in rewritten {
             let reply = replica.request(&command);
             assert_ne!(reply.first(), Some(&b'-'), "{line}");
         }
         // Exclude consumer seen times, which depend on each node's clock.
-        let shown = |bench: &mut Bench| {
-            let pending = bench.run("XPENDING s g - + 100 ");
-            let full = bench.run("XRANGE s - +");
-            let groups = bench.run("XINFO GROUPS s");
+        let state = |fixture: &mut Fixture| {
+            let pending = fixture.run("XPENDING s g - + 100 ");
+            let full = fixture.run("XRANGE s - +");
+            let groups = fixture.run("XINFO GROUPS s");
             format!("{full}{groups}{}", pending.matches('*').count())
         };
-        assert_eq!(shown(&mut replica), shown(&mut bench), "{line}");
+        assert_eq!(state(&mut replica), state(&mut fixture), "{line}");
     }
 }
 
 #[test]
-fn what_old_primaries_let_pass_is_followed() {
-    let mut bench = filled(&["XADD s 5-5 a 1", "XDEL s 5-5"]);
-    let refused = bench.run("XSETID s 1-1");
+fn replay_accepts_legacy_xsetid() {
+    let mut fixture = filled(&["XADD s 5-5 a 1", "XDEL s 5-5"]);
+    let refused = fixture.run("XSETID s 1-1");
     assert!(refused.starts_with("-ERR"), "{refused}");
-    bench.now_ms = 0;
-    assert_eq!(bench.run("XSETID s 1-1"), "+OK\r\n");
+    fixture.now_ms = 0;
+    assert_eq!(fixture.run("XSETID s 1-1"), "+OK\r\n");
 }
 
 #[test]
-fn a_group_waits_until_an_entry_can_be_taken_over() {
-    let mut bench = filled(&[
+fn xreadgroup_blocks_until_entry_is_claimable() {
+    let mut fixture = filled(&[
         "XADD s 1-1 a 1",
         "XGROUP CREATE s g 0",
         "XREADGROUP GROUP g c STREAMS s >",
     ]);
-    bench.now_ms += 30;
-    bench.run("XREADGROUP GROUP g d BLOCK 0 CLAIM 100 STREAMS s >");
-    let wait = bench.waiting.take().expect("it waits");
-    assert_eq!(wait.again_ms(), Some(1_000_000_000_100));
-    bench.now_ms += 70;
-    let reply = bench.run("XREADGROUP GROUP g d BLOCK 0 CLAIM 100 STREAMS s >");
+    fixture.now_ms += 30;
+    fixture.run("XREADGROUP GROUP g d BLOCK 0 CLAIM 100 STREAMS s >");
+    let wait = fixture.waiting.take().expect("client should be blocked");
+    assert_eq!(wait.retry_ms(), Some(1_000_000_000_100));
+    fixture.now_ms += 70;
+    let reply = fixture.run("XREADGROUP GROUP g d BLOCK 0 CLAIM 100 STREAMS s >");
     assert!(reply.contains(":100\r\n:1\r\n"), "{reply}");
-    assert!(bench.waiting.is_none());
+    assert!(fixture.waiting.is_none());
 }
 
 #[test]
-fn producers_add_an_entry_once_until_its_name_is_forgotten() {
-    let mut bench = filled(&["XADD s IDMP p i * a 1", "XADD s IDMP p i * a 2"]);
-    assert_eq!(bench.run("XLEN s"), ":1\r\n");
-    bench.now_ms += 100_000;
-    bench.run("XADD s IDMP p i * a 3");
-    assert_eq!(bench.run("XLEN s"), ":2\r\n");
-    let same = bench.run("XADD s IDMPAUTO p * a 1 b 2");
-    assert_eq!(bench.run("XADD s IDMPAUTO p * b 2 a 1"), same);
-    assert_ne!(bench.run("XADD s IDMPAUTO p * b 2 a 1 a 1"), same);
+fn idmp_deduplicates_until_id_expires() {
+    let mut fixture = filled(&["XADD s IDMP p i * a 1", "XADD s IDMP p i * a 2"]);
+    assert_eq!(fixture.run("XLEN s"), ":1\r\n");
+    fixture.now_ms += 100_000;
+    fixture.run("XADD s IDMP p i * a 3");
+    assert_eq!(fixture.run("XLEN s"), ":2\r\n");
+    let same = fixture.run("XADD s IDMPAUTO p * a 1 b 2");
+    assert_eq!(fixture.run("XADD s IDMPAUTO p * b 2 a 1"), same);
+    assert_ne!(fixture.run("XADD s IDMPAUTO p * b 2 a 1 a 1"), same);
 }

@@ -1,12 +1,14 @@
 //! XTRIM, and the options that XADD shares with it.
 
-use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec, Note, events::Class};
+use almandine_catalog::{
+    Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Note, events::Class,
+};
 use std::borrow::Cow;
 
 use almandine_storage::stream::{Bound, Id, References, Trim};
 use almandine_storage::{Stream, ValueRef};
 
-use super::super::{Call, Command, Outcome, Run};
+use super::super::{Call, Command, CommandResult, Run};
 use super::ids::{self, NewId};
 use super::is_replayed;
 
@@ -15,10 +17,11 @@ const LIMIT_MAX: u64 = 1_000_000;
 /// Default LIMIT if `stream-node-max-entries` is 0.
 const LIMIT_UNBOUNDED: u64 = 10_000;
 /// Default LIMIT of an approximate trim, in stream nodes.
-const NODES: u64 = 100;
+const LIMIT_NODES: u64 = 100;
 
-const TWO_STRATEGIES: Fault =
-    Fault::new("ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
+const TWO_STRATEGIES: CommandError = CommandError::new(
+    "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
+);
 
 /// The options of XADD and XTRIM.
 #[derive(Debug, Default)]
@@ -27,11 +30,11 @@ pub(super) struct Options<'a> {
     pub(super) id_at: usize,
     pub(super) id: Option<NewId>,
     pub(super) may_create: bool,
-    pub(super) sender: Option<Sender<'a>>,
+    pub(super) idmp: Option<Idempotency<'a>>,
     pub(super) references: References,
-    pub(super) to: Option<Bound>,
+    pub(super) threshold: Option<Bound>,
     /// Whether `~` was given.
-    is_loose: bool,
+    is_approximate: bool,
     /// Argument index of the trim threshold.
     bound_at: usize,
     /// The LIMIT value and its argument index.
@@ -40,10 +43,10 @@ pub(super) struct Options<'a> {
 
 /// The IDMP or IDMPAUTO option, which deduplicates a producer's entries.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Sender<'a> {
+pub(super) struct Idempotency<'a> {
     pub(super) producer: &'a [u8],
     /// The idempotent ID, or `None` to derive it from the entry's contents.
-    pub(super) name: Option<&'a [u8]>,
+    pub(super) iid: Option<&'a [u8]>,
 }
 
 /// The command being parsed.
@@ -55,7 +58,11 @@ pub(super) enum Syntax {
 
 impl<'a> Options<'a> {
     /// Parses the options starting at argument 2.
-    pub(super) fn parse(args: Args<'a>, of: Syntax, is_replayed: bool) -> Result<Self, Fault> {
+    pub(super) fn parse(
+        args: Args<'a>,
+        syntax: Syntax,
+        is_replayed: bool,
+    ) -> Result<Self, CommandError> {
         let mut options = Options {
             may_create: true,
             id_at: args.len(),
@@ -65,26 +72,26 @@ impl<'a> Options<'a> {
         while i < args.len() {
             let more = args.len() - 1 - i;
             let references = references_at(args, i).filter(|_| !has_references);
-            if of == Syntax::Xadd && args.at(i) == b"*" {
-                options.id = Some(NewId::Any);
+            if syntax == Syntax::Xadd && args.at(i) == b"*" {
+                options.id = Some(NewId::Auto);
             } else if (args.is(i, "maxlen") || args.is(i, "minid")) && more > 0 {
                 i = options.bound(args, i)?;
             } else if args.is(i, "limit") && more > 0 {
                 let limit = u64::try_from(args.integer(i + 1)?)
-                    .map_err(|_| Fault::new("ERR The LIMIT argument must be >= 0."))?;
+                    .map_err(|_| CommandError::new("ERR The LIMIT argument must be >= 0."))?;
                 options.limit = Some((limit, i + 1));
                 i += 1;
-            } else if of == Syntax::Xadd && args.is(i, "nomkstream") {
+            } else if syntax == Syntax::Xadd && args.is(i, "nomkstream") {
                 options.may_create = false;
             } else if let Some(references) = references {
                 (options.references, has_references) = (references, true);
-            } else if of == Syntax::Xtrim {
-                return Err(Fault::SYNTAX);
+            } else if syntax == Syntax::Xtrim {
+                return Err(CommandError::SYNTAX);
             } else if args.is(i, "idmpauto") && more > 0 {
-                options.sent_by(args.at(i + 1), None)?;
+                options.set_idmp(args.at(i + 1), None)?;
                 i += 1;
             } else if args.is(i, "idmp") && more > 1 {
-                options.sent_by(args.at(i + 1), Some(args.at(i + 2)))?;
+                options.set_idmp(args.at(i + 1), Some(args.at(i + 2)))?;
                 i += 2;
             } else {
                 options.id = Some(ids::parse_new(args.at(i))?);
@@ -95,74 +102,75 @@ impl<'a> Options<'a> {
             }
             i += 1;
         }
-        options.check(of, is_replayed)?;
+        options.check(syntax, is_replayed)?;
         Ok(options)
     }
 
     /// Parses `MAXLEN [=|~] count` or `MINID [=|~] id` and returns the index of its last argument.
-    fn bound(&mut self, args: Args<'_>, at: usize) -> Result<usize, Fault> {
-        if self.to.is_some() {
+    fn bound(&mut self, args: Args<'_>, at: usize) -> Result<usize, CommandError> {
+        if self.threshold.is_some() {
             return Err(TWO_STRATEGIES);
         }
         let has_operator = at + 2 < args.len() && matches!(args.at(at + 1), b"~" | b"=");
-        self.is_loose = has_operator && args.at(at + 1) == b"~";
+        self.is_approximate = has_operator && args.at(at + 1) == b"~";
         self.bound_at = at + 1 + usize::from(has_operator);
-        self.to = Some(match args.is(at, "maxlen") {
+        self.threshold = Some(match args.is(at, "maxlen") {
             true => {
-                let most = u64::try_from(args.integer(self.bound_at)?);
-                Bound::Length(
-                    most.map_err(|_| Fault::new("ERR The MAXLEN argument must be >= 0."))?,
+                let max_entries = u64::try_from(args.integer(self.bound_at)?);
+                Bound::MaxLen(
+                    max_entries
+                        .map_err(|_| CommandError::new("ERR The MAXLEN argument must be >= 0."))?,
                 )
             }
-            false => Bound::From(ids::parse(args.at(self.bound_at))?),
+            false => Bound::MinId(ids::parse(args.at(self.bound_at))?),
         });
         Ok(self.bound_at)
     }
 
-    fn sent_by(&mut self, producer: &'a [u8], name: Option<&'a [u8]>) -> Result<(), Fault> {
-        if self.sender.is_some() {
-            return Err(Fault::new(
+    fn set_idmp(&mut self, producer: &'a [u8], iid: Option<&'a [u8]>) -> Result<(), CommandError> {
+        if self.idmp.is_some() {
+            return Err(CommandError::new(
                 "ERR syntax error, IDMP/IDMPAUTO specified multiple times",
             ));
         }
         if producer.is_empty() {
-            return Err(Fault::new(match name {
+            return Err(CommandError::new(match iid {
                 Some(_) => "ERR syntax error, IDMP requires a non-empty producer ID",
                 None => "ERR syntax error, IDMPAUTO requires a non-empty producer ID",
             }));
         }
-        if name.is_some_and(<[u8]>::is_empty) {
-            return Err(Fault::new(
+        if iid.is_some_and(<[u8]>::is_empty) {
+            return Err(CommandError::new(
                 "ERR syntax error, IDMP requires a non-empty idempotent ID",
             ));
         }
-        self.sender = Some(Sender { producer, name });
+        self.idmp = Some(Idempotency { producer, iid });
         Ok(())
     }
 
     /// Rejects invalid combinations of options.
-    fn check(&self, of: Syntax, is_replayed: bool) -> Result<(), Fault> {
-        if self.limit.is_some_and(|(limit, _)| limit > 0) && self.to.is_none() {
-            return Err(Fault::new(
+    fn check(&self, syntax: Syntax, is_replayed: bool) -> Result<(), CommandError> {
+        if self.limit.is_some_and(|(limit, _)| limit > 0) && self.threshold.is_none() {
+            return Err(CommandError::new(
                 "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
             ));
         }
-        if of == Syntax::Xtrim && self.to.is_none() {
-            return Err(Fault::new(
+        if syntax == Syntax::Xtrim && self.threshold.is_none() {
+            return Err(CommandError::new(
                 "ERR syntax error, XTRIM must be called with a trimming strategy",
             ));
         }
         if is_replayed {
             return Ok(());
         }
-        if self.limit.is_some() && !self.is_loose {
-            return Err(Fault::new(
+        if self.limit.is_some() && !self.is_approximate {
+            return Err(CommandError::new(
                 "ERR syntax error, LIMIT cannot be used without the special ~ option",
             ));
         }
-        let is_given = matches!(self.id, Some(NewId::In(_) | NewId::Given(_)));
-        if self.sender.is_some() && is_given {
-            return Err(Fault::new(
+        let is_given = matches!(self.id, Some(NewId::AutoSeq(_) | NewId::Explicit(_)));
+        if self.idmp.is_some() && is_given {
+            return Err(CommandError::new(
                 "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
             ));
         }
@@ -170,22 +178,24 @@ impl<'a> Options<'a> {
     }
 
     /// Trims the stream at `key` and returns the number of entries deleted.
-    pub(super) fn trim(&self, call: &mut Call<'_>, key: &[u8]) -> Result<u64, Fault> {
-        let Some(to) = self.to else { return Ok(0) };
-        let by_nodes = match call.thresholds.stream_node_max_entries as u64 {
-            0 => LIMIT_UNBOUNDED,
-            entries => entries.saturating_mul(NODES).min(LIMIT_MAX),
+    pub(super) fn trim(&self, call: &mut Call<'_>, key: &[u8]) -> Result<u64, CommandError> {
+        let Some(threshold) = self.threshold else {
+            return Ok(0);
         };
-        let most = match self.limit {
+        let default_limit = match call.thresholds.stream_node_max_entries as u64 {
+            0 => LIMIT_UNBOUNDED,
+            entries => entries.saturating_mul(LIMIT_NODES).min(LIMIT_MAX),
+        };
+        let max_entries = match self.limit {
             // A replayed trim has an exact threshold, so no limit applies.
-            _ if is_replayed(call) || !self.is_loose => None,
+            _ if is_replayed(call) || !self.is_approximate => None,
             Some((limit, _)) => Some(limit).filter(|limit| *limit > 0),
-            None => Some(by_nodes),
+            None => Some(default_limit),
         };
         let trim = Trim {
-            to,
-            whole_nodes: self.is_loose,
-            most,
+            to: threshold,
+            approximate: self.is_approximate,
+            limit: max_entries,
             references: self.references,
         };
         let stream = call.dbs[call.db].stream_mut(key)?;
@@ -199,36 +209,37 @@ impl<'a> Options<'a> {
     /// Propagates a deterministic form of the request, with the exact trim threshold and the generated `id`. Does
     /// nothing if the request is already deterministic.
     pub(super) fn journal(&self, call: &mut Call<'_>, key: &[u8], id: Option<Id>) {
-        let is_settled = match self.id {
-            Some(NewId::Given(_)) | None => true,
-            Some(NewId::Any | NewId::In(_)) => false,
+        let is_explicit = match self.id {
+            Some(NewId::Explicit(_)) | None => true,
+            Some(NewId::Auto | NewId::AutoSeq(_)) => false,
         };
-        if (is_settled && !self.is_loose) || !call.changes.is_journalled() {
+        if (is_explicit && !self.is_approximate) || !call.changes.is_journalled() {
             return;
         }
         let mut words: Vec<Cow<'_, [u8]>> = call.args.from(0).map(Cow::Borrowed).collect();
-        if let (false, Some(id)) = (is_settled, id) {
+        if let (false, Some(id)) = (is_explicit, id) {
             words[self.id_at] = id.to_string().into_bytes().into();
         }
-        if let (true, Some(ValueRef::Stream(stream))) = (self.is_loose, call.dbs[call.db].view(key))
+        if let (true, Some(ValueRef::Stream(stream))) =
+            (self.is_approximate, call.dbs[call.db].view(key))
         {
-            self.settle_bound(stream, &mut words);
+            self.make_bound_exact(stream, &mut words);
         }
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
         call.changes.journal(&words);
     }
 
     /// `MAXLEN ~ 1000 LIMIT 100` becomes `MAXLEN = 1017`.
-    fn settle_bound(&self, stream: &Stream, words: &mut Vec<Cow<'_, [u8]>>) {
+    fn make_bound_exact(&self, stream: &Stream, words: &mut Vec<Cow<'_, [u8]>>) {
         words[self.bound_at - 1] = b"=".into();
-        words[self.bound_at] = match self.to {
+        words[self.bound_at] = match self.threshold {
             // With ACKED, retained entries may precede deleted ones, so only MAXLEN can describe the result.
-            Some(Bound::From(_)) if self.references == References::Respect => {
+            Some(Bound::MinId(_)) if self.references == References::Acked => {
                 words[self.bound_at - 2] = b"MAXLEN".into();
                 stream.len().to_string()
             }
-            Some(Bound::From(_)) if stream.is_empty() => Id::MAX.to_string(),
-            Some(Bound::From(_)) => stream.first_id().to_string(),
+            Some(Bound::MinId(_)) if stream.is_empty() => Id::MAX.to_string(),
+            Some(Bound::MinId(_)) => stream.first_id().to_string(),
             _ => stream.len().to_string(),
         }
         .into_bytes()
@@ -244,13 +255,13 @@ pub(super) fn references_at(args: Args<'_>, at: usize) -> Option<References> {
     let words = [
         ("keepref", References::Keep),
         ("delref", References::Drop),
-        ("acked", References::Respect),
+        ("acked", References::Acked),
     ];
     let found = words.into_iter().find(|(word, _)| args.is(at, word));
     found.map(|(_, references)| references)
 }
 
-fn xtrim(call: &mut Call<'_>) -> Outcome {
+fn xtrim(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse(call.args, Syntax::Xtrim, is_replayed(call))?;
     let key = call.args.at(1);
     let deleted = options.trim(call, key)?;

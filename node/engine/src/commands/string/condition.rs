@@ -2,12 +2,12 @@
 
 use std::mem::discriminant;
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_storage::{StrRef, WrongType};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::set::remove;
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, CommandResult};
 
 /// Hexadecimal digits of a digest.
 const DIGEST_LENGTH: usize = 16;
@@ -43,7 +43,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Returns whether both comparisons use the same keyword.
-    pub(super) fn is_like(self, other: Self) -> bool {
+    pub(super) fn is_same_kind(self, other: Self) -> bool {
         discriminant(&self) == discriminant(&other)
     }
 
@@ -51,7 +51,7 @@ impl<'a> Comparison<'a> {
     ///
     /// # Errors
     /// If the key exists and a digest operand has the wrong length.
-    pub(super) fn holds(self, value: Option<StrRef<'_>>) -> Result<bool, Fault> {
+    pub(super) fn holds(self, value: Option<StrRef<'_>>) -> Result<bool, CommandError> {
         let Some(value) = value else {
             return Ok(matches!(
                 self,
@@ -70,9 +70,11 @@ impl<'a> Comparison<'a> {
 }
 
 /// Returns whether `text` is the digest of `bytes`, ignoring case.
-fn has_digest(bytes: &[u8], text: &[u8]) -> Result<bool, Fault> {
+fn has_digest(bytes: &[u8], text: &[u8]) -> Result<bool, CommandError> {
     if text.len() != DIGEST_LENGTH {
-        return Err(Fault::new("ERR must be exactly 16 hexadecimal characters"));
+        return Err(CommandError::new(
+            "ERR must be exactly 16 hexadecimal characters",
+        ));
     }
     Ok(text.eq_ignore_ascii_case(digest_of(bytes).as_bytes()))
 }
@@ -82,7 +84,7 @@ fn digest_of(bytes: &[u8]) -> String {
 }
 
 /// Redis 8.4: the XXH3 hash of a string.
-pub(super) fn digest(call: &mut Call<'_>) -> Outcome {
+pub(super) fn digest(call: &mut Call<'_>) -> CommandResult {
     match call.dbs[call.db].string(call.args.at(1))? {
         None => call.reply.null(),
         Some(value) => {
@@ -94,34 +96,34 @@ pub(super) fn digest(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Redis 8.4: deletes a key of any type, or a string that meets a condition.
-pub(super) fn delex(call: &mut Call<'_>) -> Outcome {
+pub(super) fn delex(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
     let db = &mut call.dbs[call.db];
-    let is_wanted = match args.len() {
+    let should_delete = match args.len() {
         2 => true,
         // The condition is not even validated if the key is missing.
         4 => match db.string(key) {
             Ok(None) => false,
             Ok(value) => Comparison::parse(args, 2)
-                .ok_or(Fault::new(
+                .ok_or(CommandError::new(
                     "ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE",
                 ))?
                 .holds(value)?,
             Err(WrongType) => {
-                return Err(Fault::new(
+                return Err(CommandError::new(
                     "ERR Key should be of string type if conditions are specified",
                 ));
             }
         },
         _ => return Err(call.command.wrong_arity()),
     };
-    let is_removed = is_wanted && remove(call, key);
+    let is_removed = should_delete && remove(call, key);
     call.reply.integer(i64::from(is_removed));
     Ok(())
 }
 
 /// Valkey 9.0: deletes a string if it equals the given value.
-pub(super) fn delifeq(call: &mut Call<'_>) -> Outcome {
+pub(super) fn delifeq(call: &mut Call<'_>) -> CommandResult {
     let (key, expected) = (call.args.at(1), call.args.at(2));
     let value = call.dbs[call.db].string(key)?;
     let is_removed = Comparison::Equal(expected).holds(value)? && remove(call, key);

@@ -1,9 +1,9 @@
 //! LCS: the longest common subsequence of two strings, by dynamic programming over a table of `(a+1) * (b+1)` lengths.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_storage::StrRef;
 
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, CommandResult};
 
 /// A run of matching bytes, with its offset in each string.
 struct Run {
@@ -12,9 +12,9 @@ struct Run {
     length: usize,
 }
 
-pub(super) fn lcs(call: &mut Call<'_>) -> Outcome {
+pub(super) fn lcs(call: &mut Call<'_>) -> CommandResult {
     let (args, db) = (call.args, &mut call.dbs[call.db]);
-    let not_a_string = Fault::new("ERR The specified keys must contain string values");
+    let not_a_string = CommandError::new("ERR The specified keys must contain string values");
     let mut read = |i| match db.string(args.at(i)) {
         Ok(value) => Ok(value.map(StrRef::to_vec).unwrap_or_default()),
         Err(_) => Err(not_a_string.clone()),
@@ -34,12 +34,12 @@ pub(super) fn lcs(call: &mut Call<'_>) -> Outcome {
             min_length = usize::try_from(args.integer(i + 1)?.max(0)).unwrap_or(usize::MAX);
             i += 1;
         } else {
-            return Err(Fault::SYNTAX);
+            return Err(CommandError::SYNTAX);
         }
         i += 1;
     }
     if want_length && want_runs {
-        return Err(Fault::new(
+        return Err(CommandError::new(
             "ERR If you want both the length and indexes, please just use IDX.",
         ));
     }
@@ -89,14 +89,14 @@ struct Table {
 }
 
 impl Table {
-    fn fill(a: &[u8], b: &[u8], limit: u64) -> Result<Self, Fault> {
+    fn fill(a: &[u8], b: &[u8], limit: u64) -> Result<Self, CommandError> {
         if a.len() >= u32::MAX as usize - 1 || b.len() >= u32::MAX as usize - 1 {
-            return Err(Fault::new("ERR String too long for LCS"));
+            return Err(CommandError::new("ERR String too long for LCS"));
         }
         let width = b.len() + 1;
         let cells = (a.len() as u64 + 1).saturating_mul(width as u64);
         if cells.saturating_mul(4) > limit {
-            return Err(Fault::new(
+            return Err(CommandError::new(
                 "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
             ));
         }

@@ -8,22 +8,22 @@ mod set;
 #[cfg(test)]
 mod tests;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
 use almandine_protocol::number::{self, Infinite, LongDouble};
 use almandine_storage::{Db, StrRef, Ttl, ValueRef};
 
 pub use self::entries::COMMANDS;
-use super::{Call, Outcome};
+use super::{Call, CommandResult};
 
 /// Values of at least this many bytes are shared with connections instead of copied.
-const SHARED_FROM: usize = 64 * 1024;
+const SHARE_THRESHOLD: usize = 64 * 1024;
 
-fn get(call: &mut Call<'_>) -> Outcome {
+fn get(call: &mut Call<'_>) -> CommandResult {
     match call.dbs[call.db].string(call.args.at(1))? {
         None => call.reply.null(),
         Some(StrRef::Int(n)) => call.reply.bulk_integer(n),
-        Some(StrRef::Bytes(bytes)) if bytes.len() < SHARED_FROM => call.reply.bulk(bytes),
+        Some(StrRef::Bytes(bytes)) if bytes.len() < SHARE_THRESHOLD => call.reply.bulk(bytes),
         Some(StrRef::Bytes(_)) => get_long(call),
     }
     Ok(())
@@ -33,13 +33,13 @@ fn get(call: &mut Call<'_>) -> Outcome {
 #[cold]
 fn get_long(call: &mut Call<'_>) {
     if let Some(bytes) = call.dbs[call.db].share_string(call.args.at(1)) {
-        let position = call.reply.bulk_around(bytes.len());
-        call.session.attached.push(position, bytes);
+        let position = call.reply.bulk_framing(bytes.len());
+        call.session.spliced.push(position, bytes);
     }
 }
 
 /// Treats non-string values as missing.
-fn mget(call: &mut Call<'_>) -> Outcome {
+fn mget(call: &mut Call<'_>) -> CommandResult {
     call.reply.array(call.args.len() - 1);
     call.for_keys(1, 1, |call, key, _| match call.dbs[call.db].get(key) {
         Some(ValueRef::String(StrRef::Int(n))) => call.reply.bulk_integer(n),
@@ -49,7 +49,7 @@ fn mget(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn strlen(call: &mut Call<'_>) -> Outcome {
+fn strlen(call: &mut Call<'_>) -> CommandResult {
     let length = call.dbs[call.db]
         .string(call.args.at(1))?
         .map_or(0, StrRef::len);
@@ -57,17 +57,17 @@ fn strlen(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn append(call: &mut Call<'_>) -> Outcome {
-    let (key, more) = (call.args.at(1), call.args.at(2));
+fn append(call: &mut Call<'_>) -> CommandResult {
+    let (key, suffix) = (call.args.at(1), call.args.at(2));
     let old = call.dbs[call.db].string(key)?.map_or(0, StrRef::len);
-    check_length(call, old, more.len())?;
+    check_length(call, old, suffix.len())?;
     let db = &mut call.dbs[call.db];
     let length = if old == 0 && !db.contains(key) {
-        db.set_string(key, more, Ttl::Clear);
-        more.len()
+        db.set_string(key, suffix, Ttl::Clear);
+        suffix.len()
     } else {
         db.edit_string(key, |bytes| {
-            bytes.extend_from_slice(more);
+            bytes.extend_from_slice(suffix);
             bytes.len()
         })?
     };
@@ -76,10 +76,11 @@ fn append(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn setrange(call: &mut Call<'_>) -> Outcome {
+fn setrange(call: &mut Call<'_>) -> CommandResult {
     let (key, patch) = (call.args.at(1), call.args.at(3));
     let offset = call.args.integer(2)?;
-    let offset = usize::try_from(offset).map_err(|_| Fault::new("ERR offset is out of range"))?;
+    let offset =
+        usize::try_from(offset).map_err(|_| CommandError::new("ERR offset is out of range"))?;
     let old = call.dbs[call.db].string(key)?.map_or(0, StrRef::len);
     if patch.is_empty() {
         call.reply.length(old);
@@ -101,18 +102,18 @@ fn setrange(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Checks that a string of `a + b` bytes is within `proto-max-bulk-len`.
-fn check_length(call: &Call<'_>, a: usize, b: usize) -> Result<(), Fault> {
-    let is_fine = a
+fn check_length(call: &Call<'_>, a: usize, b: usize) -> Result<(), CommandError> {
+    let fits = a
         .checked_add(b)
         .is_some_and(|length| length as u64 <= call.params.limits().bulk);
-    if is_fine {
+    if fits {
         Ok(())
     } else {
-        Err(Fault::STRING_TOO_LONG)
+        Err(CommandError::STRING_TOO_LONG)
     }
 }
 
-fn getrange(call: &mut Call<'_>) -> Outcome {
+fn getrange(call: &mut Call<'_>) -> CommandResult {
     let (start, end) = (call.args.integer(2)?, call.args.integer(3)?);
     let mut digits = itoa::Buffer::new();
     match call.dbs[call.db].string(call.args.at(1))? {
@@ -146,33 +147,33 @@ fn slice(length: usize, start: i64, end: i64) -> std::ops::Range<usize> {
     }
 }
 
-fn incr(call: &mut Call<'_>) -> Outcome {
+fn incr(call: &mut Call<'_>) -> CommandResult {
     add(call, 1)
 }
 
-fn decr(call: &mut Call<'_>) -> Outcome {
+fn decr(call: &mut Call<'_>) -> CommandResult {
     add(call, -1)
 }
 
-fn incrby(call: &mut Call<'_>) -> Outcome {
+fn incrby(call: &mut Call<'_>) -> CommandResult {
     add(call, call.args.integer(2)?)
 }
 
-fn decrby(call: &mut Call<'_>) -> Outcome {
+fn decrby(call: &mut Call<'_>) -> CommandResult {
     let decrement = call.args.integer(2)?;
     let increment = decrement
         .checked_neg()
-        .ok_or(Fault::new("ERR decrement would overflow"))?;
+        .ok_or(CommandError::new("ERR decrement would overflow"))?;
     add(call, increment)
 }
 
-fn add(call: &mut Call<'_>, increment: i64) -> Outcome {
+fn add(call: &mut Call<'_>, increment: i64) -> CommandResult {
     let key = call.args.at(1);
     let db = &mut call.dbs[call.db];
     let old = integer_at(db, key)?;
     let new = old
         .checked_add(increment)
-        .ok_or(Fault::INCREMENT_OVERFLOW)?;
+        .ok_or(CommandError::INCREMENT_OVERFLOW)?;
     db.set_int(key, new);
     call.changes.modified(call.db, key, Class::STRING, "incrby");
     call.reply.integer(new);
@@ -180,15 +181,15 @@ fn add(call: &mut Call<'_>, increment: i64) -> Outcome {
 }
 
 /// Reads a key as an integer. A missing key is zero.
-fn integer_at(db: &mut Db, key: &[u8]) -> Result<i64, Fault> {
+fn integer_at(db: &mut Db, key: &[u8]) -> Result<i64, CommandError> {
     match db.string(key)? {
         None => Ok(0),
         Some(StrRef::Int(n)) => Ok(n),
-        Some(StrRef::Bytes(bytes)) => number::parse_i64(bytes).ok_or(Fault::NOT_INTEGER),
+        Some(StrRef::Bytes(bytes)) => number::parse_i64(bytes).ok_or(CommandError::NOT_INTEGER),
     }
 }
 
-fn incrbyfloat(call: &mut Call<'_>) -> Outcome {
+fn incrbyfloat(call: &mut Call<'_>) -> CommandResult {
     let (key, increment) = (call.args.at(1), call.args.at(2));
     let db = &mut call.dbs[call.db];
     let mut digits = itoa::Buffer::new();
@@ -206,17 +207,19 @@ fn incrbyfloat(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Adds two numbers and formats the sum as INCRBYFLOAT does.
-fn add_long_doubles(old: &[u8], increment: &[u8]) -> Result<String, Fault> {
+fn add_long_doubles(old: &[u8], increment: &[u8]) -> Result<String, CommandError> {
     let parse = |text| match LongDouble::is_infinity(text) {
         true => Ok(None),
-        false => LongDouble::parse(text).map(Some).ok_or(Fault::NOT_FLOAT),
+        false => LongDouble::parse(text)
+            .map(Some)
+            .ok_or(CommandError::NOT_FLOAT),
     };
     // A parse error takes precedence over an infinite operand.
     match (parse(old)?, parse(increment)?) {
         (Some(old), Some(increment)) => match old.plus(increment) {
             Ok(sum) => Ok(sum.to_string()),
-            Err(Infinite) => Err(Fault::INCREMENT_NAN),
+            Err(Infinite) => Err(CommandError::INCREMENT_NAN),
         },
-        _ => Err(Fault::INCREMENT_NAN),
+        _ => Err(CommandError::INCREMENT_NAN),
     }
 }

@@ -1,13 +1,13 @@
 //! SET and its variants.
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_storage::{Kind, StrRef, Ttl};
 
-use super::SHARED_FROM;
+use super::SHARE_THRESHOLD;
 use super::condition::Comparison;
-use crate::commands::expiry::{self, Form};
-use crate::commands::{Call, Outcome};
+use crate::commands::expiry::{self, ExpiryUnit};
+use crate::commands::{Call, CommandResult};
 
 /// The condition under which SET writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,7 +23,7 @@ impl Condition<'_> {
     fn admits(self, comparison: Comparison<'_>) -> bool {
         match self {
             Condition::Always => true,
-            Condition::If(other) => other.is_like(comparison),
+            Condition::If(other) => other.is_same_kind(comparison),
             Condition::IfMissing | Condition::IfPresent => false,
         }
     }
@@ -45,7 +45,7 @@ impl<'a> Options<'a> {
         mut i: usize,
         now_ms: i64,
         command: &str,
-    ) -> Result<Self, Fault> {
+    ) -> Result<Self, CommandError> {
         let is_set = command == "set";
         let (mut condition, mut get, mut keep, mut time) = (Condition::Always, false, false, None);
         while i < args.len() {
@@ -59,12 +59,12 @@ impl<'a> Options<'a> {
                 get = true;
             } else if args.is(i, "keepttl") && time.is_none() {
                 keep = true;
-            } else if let Some(form) = Form::parse(args, i)
+            } else if let Some(unit) = ExpiryUnit::parse(args, i)
                 && !keep
-                && time.is_none_or(|(other, _)| other == form)
+                && time.is_none_or(|(other, _)| other == unit)
                 && i + 1 < args.len()
             {
-                time = Some((form, i + 1));
+                time = Some((unit, i + 1));
                 i += 1;
             } else if is_set
                 && let Some(comparison) = Comparison::parse(args, i)
@@ -73,12 +73,12 @@ impl<'a> Options<'a> {
                 condition = Condition::If(comparison);
                 i += 1;
             } else {
-                return Err(Fault::SYNTAX);
+                return Err(CommandError::SYNTAX);
             }
             i += 1;
         }
         let ttl = match time {
-            Some((form, at)) => Ttl::At(expiry::positive(args, at, form, now_ms, command)?),
+            Some((unit, at)) => Ttl::At(expiry::parse_positive(args, at, unit, now_ms, command)?),
             None if keep => Ttl::Keep,
             None => Ttl::Clear,
         };
@@ -91,7 +91,7 @@ impl<'a> Options<'a> {
 }
 
 /// SET key value, the common case, has no options to parse.
-pub(super) fn set(call: &mut Call<'_>) -> Outcome {
+pub(super) fn set(call: &mut Call<'_>) -> CommandResult {
     if call.args.len() == 3 {
         store(call, call.args.at(1), call.args.at(2), Ttl::Clear);
         call.reply.ok();
@@ -137,10 +137,11 @@ pub(super) fn store(call: &mut Call<'_>, key: &[u8], value: &[u8], ttl: Ttl) {
         return;
     }
     call.changes
-        .overwrites(call.dbs, call.db, key, Kind::String);
+        .before_overwrite(call.dbs, call.db, key, Kind::String);
     let db = &mut call.dbs[call.db];
-    match &call.session.whole {
-        Some(whole) if value.len() >= SHARED_FROM => match whole.share(value) {
+    match &call.session.large_request {
+        Some(request_buffer) if value.len() >= SHARE_THRESHOLD => match request_buffer.share(value)
+        {
             Some(value) => db.set_shared(key, value, ttl),
             None => db.set_string(key, value, ttl),
         },
@@ -155,12 +156,12 @@ pub(super) fn store(call: &mut Call<'_>, key: &[u8], value: &[u8], ttl: Ttl) {
 
 /// Deletes a key, recording and propagating the change. Returns whether the key existed.
 pub(super) fn remove(call: &mut Call<'_>, key: &[u8]) -> bool {
-    let was_there = call.dbs[call.db].delete(key);
-    if was_there {
+    let existed = call.dbs[call.db].delete(key);
+    if existed {
         call.changes.modified(call.db, key, Class::GENERIC, "del");
         call.changes.journal(&[b"DEL", key]);
     }
-    was_there
+    existed
 }
 
 /// Propagates the write as a plain SET, which older servers also understand.
@@ -178,7 +179,7 @@ pub(super) fn journal(call: &mut Call<'_>, key: &[u8], value: &[u8], ttl: Ttl) {
     }
 }
 
-pub(super) fn setnx(call: &mut Call<'_>) -> Outcome {
+pub(super) fn setnx(call: &mut Call<'_>) -> CommandResult {
     let (key, value) = (call.args.at(1), call.args.at(2));
     let is_missing = !call.db().touch(key);
     if is_missing {
@@ -188,22 +189,22 @@ pub(super) fn setnx(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn setex(call: &mut Call<'_>) -> Outcome {
-    set_for(call, Form::Seconds)
+pub(super) fn setex(call: &mut Call<'_>) -> CommandResult {
+    set_with_ttl(call, ExpiryUnit::Seconds)
 }
 
-pub(super) fn psetex(call: &mut Call<'_>) -> Outcome {
-    set_for(call, Form::Millis)
+pub(super) fn psetex(call: &mut Call<'_>) -> CommandResult {
+    set_with_ttl(call, ExpiryUnit::Millis)
 }
 
-fn set_for(call: &mut Call<'_>, form: Form) -> Outcome {
-    let at = expiry::positive(call.args, 2, form, call.now_ms, call.command.name)?;
+fn set_with_ttl(call: &mut Call<'_>, unit: ExpiryUnit) -> CommandResult {
+    let at = expiry::parse_positive(call.args, 2, unit, call.now_ms, call.command.name)?;
     store(call, call.args.at(1), call.args.at(3), Ttl::At(at));
     call.reply.ok();
     Ok(())
 }
 
-pub(super) fn getset(call: &mut Call<'_>) -> Outcome {
+pub(super) fn getset(call: &mut Call<'_>) -> CommandResult {
     let (key, value) = (call.args.at(1), call.args.at(2));
     super::get(call)?;
     store(call, key, value, Ttl::Clear);
@@ -211,14 +212,14 @@ pub(super) fn getset(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn getdel(call: &mut Call<'_>) -> Outcome {
+pub(super) fn getdel(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(1);
     super::get(call)?;
     remove(call, key);
     Ok(())
 }
 
-pub(super) fn getex(call: &mut Call<'_>) -> Outcome {
+pub(super) fn getex(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
     let change = TtlChange::parse(args)?;
     super::get(call)?;
@@ -236,7 +237,7 @@ pub(super) fn getex(call: &mut Call<'_>) -> Outcome {
             call.changes.journal(&[b"PERSIST", key]);
             return Ok(());
         }
-        TtlChange::Time(form, i) => expiry::positive(args, i, form, call.now_ms, "getex")?,
+        TtlChange::Time(unit, i) => expiry::parse_positive(args, i, unit, call.now_ms, "getex")?,
     };
     if at <= call.now_ms {
         remove(call, key);
@@ -256,22 +257,22 @@ enum TtlChange {
     Keep,
     Persist,
     /// The expiry's unit and argument index. It is parsed only if the key exists.
-    Time(Form, usize),
+    Time(ExpiryUnit, usize),
 }
 
 impl TtlChange {
-    fn parse(args: Args<'_>) -> Result<Self, Fault> {
+    fn parse(args: Args<'_>) -> Result<Self, CommandError> {
         let (mut change, mut i) = (TtlChange::Keep, 2);
         while i < args.len() {
-            change = match (change, Form::parse(args, i)) {
+            change = match (change, ExpiryUnit::parse(args, i)) {
                 (TtlChange::Keep | TtlChange::Persist, None) if args.is(i, "persist") => {
                     TtlChange::Persist
                 }
-                (TtlChange::Keep, Some(form)) if i + 1 < args.len() => TtlChange::Time(form, i + 1),
-                (TtlChange::Time(other, _), Some(form)) if form == other && i + 1 < args.len() => {
-                    TtlChange::Time(form, i + 1)
+                (TtlChange::Keep, Some(unit)) if i + 1 < args.len() => TtlChange::Time(unit, i + 1),
+                (TtlChange::Time(other, _), Some(unit)) if unit == other && i + 1 < args.len() => {
+                    TtlChange::Time(unit, i + 1)
                 }
-                _ => return Err(Fault::SYNTAX),
+                _ => return Err(CommandError::SYNTAX),
             };
             i += if matches!(change, TtlChange::Time(..)) {
                 2
@@ -283,14 +284,14 @@ impl TtlChange {
     }
 }
 
-pub(super) fn mset(call: &mut Call<'_>) -> Outcome {
+pub(super) fn mset(call: &mut Call<'_>) -> CommandResult {
     check_pairs(call)?;
     set_pairs(call);
     call.reply.ok();
     Ok(())
 }
 
-pub(super) fn msetnx(call: &mut Call<'_>) -> Outcome {
+pub(super) fn msetnx(call: &mut Call<'_>) -> CommandResult {
     check_pairs(call)?;
     let (args, db) = (call.args, &mut call.dbs[call.db]);
     let is_free = args.from(1).step_by(2).all(|key| !db.touch(key));
@@ -301,7 +302,7 @@ pub(super) fn msetnx(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-fn check_pairs(call: &Call<'_>) -> Result<(), Fault> {
+fn check_pairs(call: &Call<'_>) -> Result<(), CommandError> {
     if call.args.len() % 2 == 1 {
         Ok(())
     } else {
@@ -312,25 +313,25 @@ fn check_pairs(call: &Call<'_>) -> Result<(), Fault> {
 fn set_pairs(call: &mut Call<'_>) {
     call.for_keys(1, 2, |call, key, i| {
         call.changes
-            .overwrites(call.dbs, call.db, key, Kind::String);
+            .before_overwrite(call.dbs, call.db, key, Kind::String);
         call.dbs[call.db].set_string(key, call.args.at(i + 1), Ttl::Clear);
         call.changes.modified(call.db, key, Class::STRING, "set");
     });
 }
 
 /// Redis 8.4: an atomic MSET with SET's NX, XX and TTL options.
-pub(super) fn msetex(call: &mut Call<'_>) -> Outcome {
+pub(super) fn msetex(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let count = args
         .integer(1)
         .ok()
         .filter(|count| (1..=i64::from(i32::MAX)).contains(count));
-    let count = count.ok_or(Fault::new("ERR invalid numkeys value"))? as usize;
+    let count = count.ok_or(CommandError::new("ERR invalid numkeys value"))? as usize;
     let options_at = count
         .checked_mul(2)
         .and_then(|words| words.checked_add(2))
         .filter(|at| *at <= args.len());
-    let options_at = options_at.ok_or(Fault::new("ERR wrong number of key-value pairs"))?;
+    let options_at = options_at.ok_or(CommandError::new("ERR wrong number of key-value pairs"))?;
     let options = Options::parse(args, options_at, call.now_ms, "msetex")?;
     let db = &mut call.dbs[call.db];
     let is_allowed = (2..options_at).step_by(2).all(|i| match options.condition {
@@ -341,7 +342,7 @@ pub(super) fn msetex(call: &mut Call<'_>) -> Outcome {
     for i in (2..options_at).step_by(2).filter(|_| is_allowed) {
         let (key, value) = (args.at(i), args.at(i + 1));
         call.changes
-            .overwrites(call.dbs, call.db, key, Kind::String);
+            .before_overwrite(call.dbs, call.db, key, Kind::String);
         call.dbs[call.db].set_string(key, value, options.ttl);
         if matches!(options.ttl, Ttl::At(_)) {
             call.changes.notify(call.db, key, Class::GENERIC, "expire");

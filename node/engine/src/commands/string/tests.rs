@@ -1,9 +1,9 @@
 //! Tests of propagation and notifications for string commands. Transcript tests cover the replies.
 
-use crate::commands::testing::Bench;
+use crate::commands::testing::Fixture;
 
 /// Commands to run in order on one dataset, with their expected side effects.
-const TOLD: &[(&str, &str)] = &[
+const CASES: &[(&str, &str)] = &[
     ("SET s v", "1 | set s"),
     (
         "SET s v EXAT 4000000000",
@@ -77,17 +77,17 @@ const TOLD: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn changes_are_told_as_redis_tells_them() {
-    let mut bench = Bench::new();
-    for (line, expected) in TOLD.iter().copied() {
-        assert_eq!(bench.told(line), expected, "{line}");
+fn side_effects_match_redis() {
+    let mut fixture = Fixture::new();
+    for (line, expected) in CASES.iter().copied() {
+        assert_eq!(fixture.side_effects(line), expected, "{line}");
     }
 }
 
 /// The journal must contain only commands that older servers understand.
 #[test]
-fn changes_of_newer_commands_are_told() {
-    let mut bench = Bench::new();
+fn newer_commands_propagate_as_set_or_del() {
+    let mut fixture = Fixture::new();
     for (line, expected) in [
         ("SET s v", "1 | set s"),
         ("SET s w IFEQ x", "0 | "),
@@ -120,14 +120,14 @@ fn changes_of_newer_commands_are_told() {
         ),
         ("MSETEX 1 c 1 XX KEEPTTL", "1 | set c | SET c 1 KEEPTTL"),
     ] {
-        assert_eq!(bench.told(line), expected, "{line}");
+        assert_eq!(fixture.side_effects(line), expected, "{line}");
     }
 }
 
 /// The resulting value is propagated, regardless of the options.
 #[test]
-fn sums_within_bounds_are_told() {
-    let mut bench = Bench::new();
+fn increx_propagates_its_result() {
+    let mut fixture = Fixture::new();
     for (line, expected) in [
         ("INCREX i", "1 | incrby i | SET i 1 KEEPTTL"),
         ("INCREX i UBOUND 1 EX 100", "0 | "),
@@ -150,6 +150,6 @@ fn sums_within_bounds_are_told() {
         ("INCREX i BYFLOAT 1 EXAT 1", "1 | del i | DEL i"),
         ("INCREX i EXAT 1", "0 | "),
     ] {
-        assert_eq!(bench.told(line), expected, "{line}");
+        assert_eq!(fixture.side_effects(line), expected, "{line}");
     }
 }

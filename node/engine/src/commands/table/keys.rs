@@ -1,6 +1,6 @@
 //! Tests of key extraction with the table's key specs.
 
-use almandine_catalog::keys::{Unclear, each};
+use almandine_catalog::keys::{InvalidKeyArgs, for_each};
 use almandine_catalog::{Args, Flags, KeyFlags, KeySpec};
 use almandine_protocol::Span;
 
@@ -19,16 +19,19 @@ fn keys_as(command: &Command, line: &str) -> String {
         spans.push(Span { start, end });
     }
     let args = Args::new(buffer.as_bytes(), &spans);
-    let mut shown = Vec::new();
-    let outcome = each(command, args, |key| {
+    let mut found = Vec::new();
+    let outcome = for_each(command, args, |key| {
         let name = String::from_utf8_lossy(args.at(key.at)).into_owned();
         let flags: Vec<_> = key.flags.iter_names().map(|(name, _)| name).collect();
-        shown.push(format!("{name}:{}", flags.join("+")));
+        found.push(format!("{name}:{}", flags.join("+")));
     });
     match outcome {
-        Ok(()) => shown.join(" "),
-        Err(Unclear) => {
-            assert!(shown.is_empty(), "keys shown before the request was clear");
+        Ok(()) => found.join(" "),
+        Err(InvalidKeyArgs) => {
+            assert!(
+                found.is_empty(),
+                "keys were reported although extraction failed"
+            );
             "unclear".into()
         }
     }
@@ -38,7 +41,7 @@ fn keys(line: &str) -> String {
     let name = line.split(' ').next().unwrap_or_default();
     let id = table::index()
         .find(name.as_bytes())
-        .expect("a command of the table");
+        .expect("command should be in the table");
     let sub = line.split(' ').nth(1).unwrap_or_default();
     let id = table::index()
         .find_subcommand(id, sub.as_bytes())
@@ -46,7 +49,7 @@ fn keys(line: &str) -> String {
     keys_as(table::entry(id), line)
 }
 
-fn imaginary(name: &'static str, keys: &'static [KeySpec], flags: Flags) -> Command {
+fn fake_command(name: &'static str, keys: &'static [KeySpec], flags: Flags) -> Command {
     Command {
         name,
         arity: -2,
@@ -58,7 +61,7 @@ fn imaginary(name: &'static str, keys: &'static [KeySpec], flags: Flags) -> Comm
 }
 
 #[test]
-fn ranges_stop_where_the_spec_says() {
+fn ranges_follow_key_spec() {
     assert_eq!(keys("GET k"), "k:RO+ACCESS");
     assert_eq!(keys("MGET a b c"), "a:RO+ACCESS b:RO+ACCESS c:RO+ACCESS");
     assert_eq!(keys("MSET a 1 b 2"), "a:OW+UPDATE b:OW+UPDATE");
@@ -71,7 +74,7 @@ fn ranges_stop_where_the_spec_says() {
 }
 
 #[test]
-fn counted_keys_need_a_fitting_count() {
+fn numkeys_must_be_valid() {
     assert_eq!(
         keys("ZUNIONSTORE d 2 a b WEIGHTS 1 2"),
         "d:OW+UPDATE a:RO+ACCESS b:RO+ACCESS"
@@ -90,7 +93,7 @@ fn counted_keys_need_a_fitting_count() {
 }
 
 #[test]
-fn set_and_sort_are_read_by_their_options() {
+fn set_and_sort_keys_depend_on_options() {
     assert_eq!(keys("SET k v"), "k:OW+UPDATE");
     assert_eq!(keys("SET k get"), "k:OW+UPDATE");
     assert_eq!(keys("SET k v EX 5 gEt"), "k:RW+ACCESS+UPDATE");
@@ -104,7 +107,7 @@ fn set_and_sort_are_read_by_their_options() {
 }
 
 #[test]
-fn migrate_has_one_key_or_those_behind_keys() {
+fn migrate_uses_key_or_keys_option() {
     let take = "RW+ACCESS+DELETE";
     assert_eq!(keys("MIGRATE h 1 k 0 10"), format!("k:{take}"));
     assert_eq!(
@@ -120,7 +123,7 @@ fn migrate_has_one_key_or_those_behind_keys() {
 }
 
 #[test]
-fn options_decide_about_targets_and_changes() {
+fn georadius_and_bitfield_keys_depend_on_options() {
     assert_eq!(
         keys("GEORADIUS k 1 1 1 m STORE d STOREDIST e"),
         "k:RO+ACCESS e:OW+UPDATE"
@@ -133,7 +136,7 @@ fn options_decide_about_targets_and_changes() {
 }
 
 #[test]
-fn keywords_and_halves_are_found() {
+fn finds_xread_and_eval_keys() {
     assert_eq!(
         keys("XREAD COUNT 1 streams a b 0 0"),
         "a:RO+ACCESS b:RO+ACCESS"
@@ -147,7 +150,7 @@ fn keywords_and_halves_are_found() {
     assert_eq!(keys("XREAD COUNT 1"), "unclear");
 
     const SCRIPT: &[KeySpec] = &[KeySpec::counted(2, ACCESS)];
-    let eval = imaginary("eval", SCRIPT, Flags::NO_MANDATORY_KEYS);
+    let eval = fake_command("eval", SCRIPT, Flags::NO_MANDATORY_KEYS);
     assert_eq!(keys_as(&eval, "EVAL s 0 x"), "");
     assert_eq!(keys_as(&eval, "EVAL s 1 x y"), "x:RO+ACCESS");
     assert_eq!(keys_as(&eval, "EVAL s 3 x"), "");

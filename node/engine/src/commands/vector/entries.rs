@@ -2,7 +2,7 @@
 
 use almandine_catalog::{Flags, Group, KeyFlags, KeySpec};
 
-use super::{change, read, search};
+use super::{read, search, write};
 use crate::commands::{Command, Run};
 
 /// Defaults for all entries. Redis declares the key as read-write even for the read-only commands.
@@ -21,10 +21,10 @@ pub static COMMANDS: &[Command] = &[
         name: "vadd",
         arity: -5,
         flags: Flags::MODULE.union(Flags::WRITE).union(Flags::DENYOOM),
-        summary: "Puts an element with its vector into a vector set, or gives it another vector.",
+        summary: "Adds an element to a vector set or updates its vector.",
         complexity: "O(log(N)) where N is the number of elements",
         args: "key:key [REDUCE reduce=(dim:integer)] format=<FP32|VALUES> vector element [CAS] [quant_type=<NOQUANT|BIN|Q8>] [EF build-exploration-factor:integer] [SETATTR attributes] [M numlinks:integer]",
-        run: Run::Shard(change::vadd),
+        run: Run::Shard(write::vadd),
         ..VECTOR
     },
     Command {
@@ -41,7 +41,7 @@ pub static COMMANDS: &[Command] = &[
         name: "vdim",
         arity: 2,
         flags: Flags::MODULE.union(Flags::READONLY).union(Flags::FAST),
-        summary: "Returns how many components the vectors of a vector set have.",
+        summary: "Returns the number of dimensions of a vector set.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Shard(read::vdim),
@@ -71,7 +71,7 @@ pub static COMMANDS: &[Command] = &[
         name: "vinfo",
         arity: 2,
         flags: Flags::MODULE.union(Flags::READONLY).union(Flags::FAST),
-        summary: "Tells how a vector set is kept.",
+        summary: "Returns the settings and statistics of a vector set.",
         complexity: "O(1)",
         args: "key:key",
         run: Run::Shard(read::vinfo),
@@ -82,7 +82,7 @@ pub static COMMANDS: &[Command] = &[
         arity: 3,
         flags: Flags::MODULE.union(Flags::READONLY),
         since: "8.2.0",
-        summary: "Tells whether an element is in a vector set.",
+        summary: "Returns whether an element is in a vector set.",
         complexity: "O(log(N)) where N is the number of elements",
         args: "key:key element",
         run: Run::Shard(read::vismember),
@@ -92,7 +92,7 @@ pub static COMMANDS: &[Command] = &[
         name: "vlinks",
         arity: -3,
         flags: Flags::MODULE.union(Flags::READONLY).union(Flags::FAST),
-        summary: "Returns the neighbours of an element in the graph, level by level.",
+        summary: "Returns an element's neighbours at each level of the HNSW graph.",
         complexity: "O(log(N)) where N is the number of elements",
         args: "key:key element [WITHSCORES]",
         run: Run::Shard(read::vlinks),
@@ -113,7 +113,7 @@ pub static COMMANDS: &[Command] = &[
         arity: -4,
         flags: Flags::MODULE.union(Flags::READONLY),
         since: "8.4.0",
-        summary: "Returns the elements between two names.",
+        summary: "Returns the elements of a vector set in a lexicographic range.",
         complexity: "O(log(N)+M) where N is the number of elements and M is the number of those returned",
         args: "key:key start end [count:integer]",
         run: Run::Shard(read::vrange),
@@ -123,27 +123,27 @@ pub static COMMANDS: &[Command] = &[
         name: "vrem",
         arity: 3,
         flags: Flags::MODULE.union(Flags::WRITE),
-        summary: "Takes an element out of a vector set.",
+        summary: "Removes an element from a vector set.",
         complexity: "O(log(N)) where N is the number of elements",
         args: "key:key element",
-        run: Run::Shard(change::vrem),
+        run: Run::Shard(write::vrem),
         ..VECTOR
     },
     Command {
         name: "vsetattr",
         arity: 4,
         flags: Flags::MODULE.union(Flags::WRITE).union(Flags::FAST),
-        summary: "Gives an element attributes, or takes them away.",
+        summary: "Sets or clears the JSON attributes of an element.",
         complexity: "O(log(N)) where N is the number of elements",
         args: "key:key element json",
-        run: Run::Shard(change::vsetattr),
+        run: Run::Shard(write::vsetattr),
         ..VECTOR
     },
     Command {
         name: "vsim",
         arity: -4,
         flags: Flags::MODULE.union(Flags::READONLY),
-        summary: "Returns the elements whose vectors are most like another one.",
+        summary: "Returns the elements most similar to a given vector or element.",
         complexity: "O(log(N)) where N is the number of elements, O(N) with TRUTH",
         args: "key:key format=<ELE|FP32|VALUES> vector_or_element [WITHSCORES] [WITHATTRIBS] [COUNT count:integer] [EPSILON max_distance:double] [EF search-exploration-factor:integer] [FILTER expression] [FILTER-EF max-filtering-effort:integer] [TRUTH] [NOTHREAD]",
         run: Run::Shard(search::vsim),

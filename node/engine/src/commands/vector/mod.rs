@@ -7,31 +7,31 @@
 //!   read.rs    the other read-only commands
 //! ```
 
-mod change;
 mod entries;
 mod filter;
 mod read;
 mod search;
 #[cfg(test)]
 mod tests;
+mod write;
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::number;
 use almandine_storage::VectorSet;
 use almandine_storage::vector::DIMENSIONS_MAX;
 
 pub use self::entries::COMMANDS;
-use super::{Call, Outcome};
+use super::{Call, CommandResult};
 
-const BAD_VECTOR: Fault = Fault::new("ERR invalid vector specification");
+const BAD_VECTOR: CommandError = CommandError::new("ERR invalid vector specification");
 
 /// Parses `FP32 blob` or `VALUES count component...` at argument `i`. Also returns the index of the next argument.
-fn vector(args: Args<'_>, i: usize) -> Result<(Vec<f32>, usize), Fault> {
+fn vector(args: Args<'_>, i: usize) -> Result<(Vec<f32>, usize), CommandError> {
     if args.is(i, "fp32") {
         let (floats, rest) = args.get(i + 1).ok_or(BAD_VECTOR)?.as_chunks::<4>();
-        let is_right = rest.is_empty() && (1..=DIMENSIONS_MAX).contains(&floats.len());
+        let is_valid = rest.is_empty() && (1..=DIMENSIONS_MAX).contains(&floats.len());
         let floats = floats.iter().map(|float| f32::from_le_bytes(*float));
-        return is_right
+        return is_valid
             .then(|| (floats.collect(), i + 2))
             .ok_or(BAD_VECTOR);
     }
@@ -52,25 +52,25 @@ fn vector(args: Args<'_>, i: usize) -> Result<(Vec<f32>, usize), Fault> {
 }
 
 /// Parses argument `i` as an integer in `1..=max`.
-fn count(args: Args<'_>, i: usize, most: usize) -> Option<usize> {
+fn count(args: Args<'_>, i: usize, max: usize) -> Option<usize> {
     let count = usize::try_from(number::parse_i64(args.at(i))?).ok()?;
-    (1..=most).contains(&count).then_some(count)
+    (1..=max).contains(&count).then_some(count)
 }
 
-fn wrong_dimensions(given: usize, set: &VectorSet) -> Fault {
-    Fault::text(format!(
+fn wrong_dimensions(given: usize, set: &VectorSet) -> CommandError {
+    CommandError::text(format!(
         "ERR Vector dimension mismatch - got {given} but set has {}",
         set.shape().dimensions
     ))
 }
 
-fn wrong_input(given: usize, input: usize) -> Fault {
-    Fault::text(format!(
+fn wrong_input(given: usize, input: usize) -> CommandError {
+    CommandError::text(format!(
         "ERR Input dimension mismatch for projection - got {given} but projection expects {input}"
     ))
 }
 
 /// Converts a distance to a similarity between 0 and 1.
-fn likeness(distance: f32) -> f64 {
+fn similarity(distance: f32) -> f64 {
     1.0 - f64::from(distance) / 2.0
 }

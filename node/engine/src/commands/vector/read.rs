@@ -1,33 +1,33 @@
 //! Read-only vector set commands other than VSIM.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_protocol::number;
 use almandine_storage::vector::Quantization;
 
-use super::{Call, Outcome, likeness};
+use super::{Call, CommandResult, similarity};
 use crate::commands::random;
 
-pub(super) fn vcard(call: &mut Call<'_>) -> Outcome {
+pub(super) fn vcard(call: &mut Call<'_>) -> CommandResult {
     let set = call.dbs[call.db].vector_set(call.args.at(1))?;
     call.reply.length(set.map_or(0, |set| set.len()));
     Ok(())
 }
 
-pub(super) fn vdim(call: &mut Call<'_>) -> Outcome {
+pub(super) fn vdim(call: &mut Call<'_>) -> CommandResult {
     let set = call.dbs[call.db].vector_set(call.args.at(1))?;
-    let set = set.ok_or(Fault::new("ERR key does not exist"))?;
+    let set = set.ok_or(CommandError::new("ERR key does not exist"))?;
     call.reply.length(set.shape().dimensions);
     Ok(())
 }
 
-pub(super) fn vismember(call: &mut Call<'_>) -> Outcome {
+pub(super) fn vismember(call: &mut Call<'_>) -> CommandResult {
     let set = call.dbs[call.db].vector_set(call.args.at(1))?;
     let is_member = set.is_some_and(|set| set.contains(call.args.at(2)));
     call.reply.boolean(is_member);
     Ok(())
 }
 
-pub(super) fn vgetattr(call: &mut Call<'_>) -> Outcome {
+pub(super) fn vgetattr(call: &mut Call<'_>) -> CommandResult {
     let set = call.dbs[call.db].vector_set(call.args.at(1))?;
     let attributes = set.and_then(|set| set.attributes(call.args.at(2)).flatten());
     match attributes {
@@ -38,7 +38,7 @@ pub(super) fn vgetattr(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Returns Redis's name for a quantization.
-fn name_of(quantization: Quantization) -> &'static str {
+fn quantization_name(quantization: Quantization) -> &'static str {
     match quantization {
         Quantization::None => "f32",
         Quantization::Int8 => "int8",
@@ -46,10 +46,10 @@ fn name_of(quantization: Quantization) -> &'static str {
     }
 }
 
-pub(super) fn vemb(call: &mut Call<'_>) -> Outcome {
+pub(super) fn vemb(call: &mut Call<'_>) -> CommandResult {
     let (args, name) = (call.args, call.args.at(2));
     if (3..args.len()).any(|i| !args.is(i, "raw")) {
-        return Err(Fault::new("ERR invalid option"));
+        return Err(CommandError::new("ERR invalid option"));
     }
     let set = call.dbs[call.db].vector_set(args.at(1))?;
     let Some(set) = set.filter(|set| set.contains(name)) else {
@@ -65,7 +65,7 @@ pub(super) fn vemb(call: &mut Call<'_>) -> Outcome {
             .for_each(|component| reply.double(f64::from(*component)));
     } else if let Some((bytes, length, range)) = set.raw(name) {
         reply.array(3 + usize::from(range.is_some()));
-        reply.simple(name_of(set.shape().quantization));
+        reply.simple(quantization_name(set.shape().quantization));
         reply.bulk(&bytes);
         reply.double(f64::from(length));
         range
@@ -75,7 +75,7 @@ pub(super) fn vemb(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn vinfo(call: &mut Call<'_>) -> Outcome {
+pub(super) fn vinfo(call: &mut Call<'_>) -> CommandResult {
     let Some(set) = call.dbs[call.db].vector_set(call.args.at(1))? else {
         call.reply.null_array();
         return Ok(());
@@ -83,7 +83,7 @@ pub(super) fn vinfo(call: &mut Call<'_>) -> Outcome {
     let (reply, shape) = (&mut call.reply, set.shape());
     reply.map(9);
     reply.simple("quant-type");
-    reply.simple(name_of(shape.quantization));
+    reply.simple(quantization_name(shape.quantization));
     let uid = i64::try_from(set.id()).unwrap_or(i64::MAX);
     let added = i64::try_from(set.added()).unwrap_or(i64::MAX);
     for (name, value) in [
@@ -102,7 +102,7 @@ pub(super) fn vinfo(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn vlinks(call: &mut Call<'_>) -> Outcome {
+pub(super) fn vlinks(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
     let with_scores = match args.len() {
         3 => false,
@@ -126,25 +126,25 @@ pub(super) fn vlinks(call: &mut Call<'_>) -> Outcome {
             reply.bulk(link.name);
             if with_scores {
                 // Redis rounds VLINKS scores to `f32`, unlike those of VSIM.
-                reply.double(f64::from(likeness(link.distance) as f32));
+                reply.double(f64::from(similarity(link.distance) as f32));
             }
         }
     }
     Ok(())
 }
 
-pub(super) fn vrandmember(call: &mut Call<'_>) -> Outcome {
+pub(super) fn vrandmember(call: &mut Call<'_>) -> CommandResult {
     let (args, reply) = (call.args, &mut call.reply);
     let count = match args.len() {
         2 => None,
         3 => {
             let count = number::parse_i64(args.at(2));
-            Some(count.ok_or(Fault::new("ERR COUNT value is not an integer"))?)
+            Some(count.ok_or(CommandError::new("ERR COUNT value is not an integer"))?)
         }
         _ => return Err(call.command.wrong_arity()),
     };
     if count == Some(i64::MIN) {
-        return Err(Fault::new("ERR COUNT value is out of range"));
+        return Err(CommandError::new("ERR COUNT value is out of range"));
     }
     if count == Some(0) {
         reply.array(0);
@@ -162,23 +162,23 @@ pub(super) fn vrandmember(call: &mut Call<'_>) -> Outcome {
         reply.bulk(set.name(rng.below(set.len())).unwrap_or_default());
         return Ok(());
     };
-    let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+    let size = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     if count < 0 {
-        reply.array(wanted);
-        return random::repeat(reply, wanted, |reply| {
+        reply.array(size);
+        return random::repeat(reply, size, |reply| {
             reply.bulk(set.name(rng.below(set.len())).unwrap_or_default());
         });
     }
-    let wanted = wanted.min(set.len());
-    reply.array(wanted);
-    for rank in random::distinct_ranks(set.len(), wanted, rng) {
+    let size = size.min(set.len());
+    reply.array(size);
+    for rank in random::distinct_ranks(set.len(), size, rng) {
         reply.bulk(set.name(rank).unwrap_or_default());
     }
     Ok(())
 }
 
 /// A bound of a lexicographic range.
-enum End<'a> {
+enum LexBound<'a> {
     /// `-`
     First,
     /// `+`
@@ -187,38 +187,40 @@ enum End<'a> {
     At(&'a [u8], bool),
 }
 
-impl<'a> End<'a> {
+impl<'a> LexBound<'a> {
     fn parse(text: &'a [u8]) -> Option<Self> {
         match text {
-            b"-" => Some(End::First),
-            b"+" => Some(End::Last),
-            [b'[', name @ ..] if !name.is_empty() => Some(End::At(name, true)),
-            [b'(', name @ ..] if !name.is_empty() => Some(End::At(name, false)),
+            b"-" => Some(LexBound::First),
+            b"+" => Some(LexBound::Last),
+            [b'[', name @ ..] if !name.is_empty() => Some(LexBound::At(name, true)),
+            [b'(', name @ ..] if !name.is_empty() => Some(LexBound::At(name, false)),
             _ => None,
         }
     }
 }
 
-pub(super) fn vrange(call: &mut Call<'_>) -> Outcome {
+pub(super) fn vrange(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
-    let most = match args.len() {
+    let max_count = match args.len() {
         4 => usize::MAX,
         5 => {
-            let most = number::parse_i64(args.at(4));
-            let most = most.ok_or(Fault::new("ERR invalid COUNT value"))?;
+            let max_count = number::parse_i64(args.at(4));
+            let max_count = max_count.ok_or(CommandError::new("ERR invalid COUNT value"))?;
             // A negative count means unlimited.
-            usize::try_from(most).unwrap_or(usize::MAX)
+            usize::try_from(max_count).unwrap_or(usize::MAX)
         }
         _ => return Err(call.command.wrong_arity()),
     };
-    let start = End::parse(args.at(2)).ok_or(Fault::new("ERR invalid start range format"))?;
-    let end = End::parse(args.at(3)).ok_or(Fault::new("ERR invalid end range format"))?;
-    let (from, with_it) = match start {
-        End::First => (b"".as_slice(), true),
-        End::At(name, with_it) => (name, with_it),
-        End::Last => return Err(MISPLACED),
+    let start =
+        LexBound::parse(args.at(2)).ok_or(CommandError::new("ERR invalid start range format"))?;
+    let end =
+        LexBound::parse(args.at(3)).ok_or(CommandError::new("ERR invalid end range format"))?;
+    let (from, inclusive) = match start {
+        LexBound::First => (b"".as_slice(), true),
+        LexBound::At(name, inclusive) => (name, inclusive),
+        LexBound::Last => return Err(MISPLACED),
     };
-    if matches!(end, End::First) {
+    if matches!(end, LexBound::First) {
         return Err(MISPLACED);
     }
     let set = call.dbs[call.db].vector_set(args.at(1))?;
@@ -226,12 +228,12 @@ pub(super) fn vrange(call: &mut Call<'_>) -> Outcome {
     let header = reply.reserve();
     let names = set
         .into_iter()
-        .flat_map(|set| set.names_from(from, with_it));
+        .flat_map(|set| set.names_from(from, inclusive));
     let is_within = |name: &&[u8]| match end {
-        End::At(end, with_it) => *name < end || (with_it && *name == end),
-        End::First | End::Last => true,
+        LexBound::At(end, inclusive) => *name < end || (inclusive && *name == end),
+        LexBound::First | LexBound::Last => true,
     };
-    for name in names.take_while(is_within).take(most) {
+    for name in names.take_while(is_within).take(max_count) {
         reply.bulk(name);
         count += 1;
     }
@@ -239,5 +241,5 @@ pub(super) fn vrange(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-const MISPLACED: Fault =
-    Fault::new("ERR '-' can only be used as first argument, '+' only as second");
+const MISPLACED: CommandError =
+    CommandError::new("ERR '-' can only be used as first argument, '+' only as second");

@@ -1,34 +1,34 @@
 //! VSIM. A long search runs in slices so that other clients are served in between; the handler is rerun for each slice.
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::{Reply, Version, number};
 use almandine_storage::VectorSet;
 use almandine_storage::vector::Search;
 
 use super::filter::{Filter, Verdict};
-use super::{Call, Outcome, count, likeness, vector, wrong_dimensions, wrong_input};
-use crate::others::wait::Wait;
+use super::{Call, CommandResult, count, similarity, vector, wrong_dimensions, wrong_input};
+use crate::interests::wait::Wait;
 
 /// Default number of results.
-const COUNT: usize = 10;
+const DEFAULT_COUNT: usize = 10;
 /// Default EF: the minimum number of candidates compared.
-const EFFORT: usize = 100;
-const EFFORT_MAX: usize = 1_000_000;
+const EF_DEFAULT: usize = 100;
+const EF_MAX: usize = 1_000_000;
 /// Default FILTER-EF per requested result: the number of elements whose neighbours are tested against the filter.
-const FILTERED: usize = 100;
+const FILTER_EF_FACTOR: usize = 100;
 /// Work budget of the first slice, in bytes examined. It takes a few milliseconds and suffices for typical searches.
-const FIRST_TURN: usize = 32 << 20;
+const FIRST_SLICE: usize = 32 << 20;
 /// Work budget of each later slice.
-const TURN: usize = 8 << 20;
+const NEXT_SLICE: usize = 8 << 20;
 
 /// The options of VSIM.
 struct Options<'a> {
     count: usize,
     /// EPSILON: upper bound on half the distance of a result.
     epsilon: f64,
-    effort: usize,
+    ef: usize,
     filter: Option<Filter<'a>>,
-    filter_effort: Option<usize>,
+    filter_ef: Option<usize>,
     with_scores: bool,
     with_attributes: bool,
     /// TRUTH: compare every element instead of using the graph.
@@ -36,13 +36,13 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    fn parse(args: Args<'a>, mut i: usize) -> Result<Self, Fault> {
+    fn parse(args: Args<'a>, mut i: usize) -> Result<Self, CommandError> {
         let mut options = Options {
-            count: COUNT,
+            count: DEFAULT_COUNT,
             epsilon: 2.0,
-            effort: EFFORT,
+            ef: EF_DEFAULT,
             filter: None,
-            filter_effort: None,
+            filter_ef: None,
             with_scores: false,
             with_attributes: false,
             is_exact: false,
@@ -69,21 +69,21 @@ impl<'a> Options<'a> {
     }
 
     /// Parses the option at argument `i` and its value.
-    fn parse_value(&mut self, args: Args<'a>, i: usize) -> Result<(), Fault> {
+    fn parse_value(&mut self, args: Args<'a>, i: usize) -> Result<(), CommandError> {
         let value = i + 1;
         if args.is(i, "count") {
             let count = count(args, value, usize::MAX);
-            self.count = count.ok_or(Fault::new("ERR invalid COUNT"))?;
+            self.count = count.ok_or(CommandError::new("ERR invalid COUNT"))?;
         } else if args.is(i, "epsilon") {
             let epsilon = number::parse_double(args.at(value));
             let epsilon = epsilon.filter(|epsilon| *epsilon > 0.0);
-            self.epsilon = epsilon.ok_or(Fault::new("ERR invalid EPSILON"))?;
+            self.epsilon = epsilon.ok_or(CommandError::new("ERR invalid EPSILON"))?;
         } else if args.is(i, "ef") {
-            let effort = count(args, value, EFFORT_MAX);
-            self.effort = effort.ok_or(Fault::new("ERR invalid EF"))?;
+            let ef = count(args, value, EF_MAX);
+            self.ef = ef.ok_or(CommandError::new("ERR invalid EF"))?;
         } else if args.is(i, "filter-ef") {
-            let effort = count(args, value, usize::MAX);
-            self.filter_effort = Some(effort.ok_or(Fault::new("ERR invalid FILTER-EF"))?);
+            let ef = count(args, value, usize::MAX);
+            self.filter_ef = Some(ef.ok_or(CommandError::new("ERR invalid FILTER-EF"))?);
         } else if args.is(i, "filter") {
             self.filter = Some(Filter::parse(args.at(value))?);
         } else {
@@ -92,63 +92,70 @@ impl<'a> Options<'a> {
         Ok(())
     }
 
-    fn begin(&self, set: &VectorSet, vector: &[f32]) -> Search {
-        let effort = match (&self.filter, self.filter_effort) {
+    fn start_search(&self, set: &VectorSet, vector: &[f32]) -> Search {
+        let ef = match (&self.filter, self.filter_ef) {
             (None, _) => usize::MAX,
-            (Some(_), Some(effort)) => effort,
-            (Some(_), None) => self.count.saturating_mul(FILTERED),
+            (Some(_), Some(ef)) => ef,
+            (Some(_), None) => self.count.saturating_mul(FILTER_EF_FACTOR),
         };
-        let most = self.effort.max(self.count);
+        let candidates = self.ef.max(self.count);
         match self.is_exact {
             true => set.search(vector, self.count, None),
             // A few extra candidates improve recall at little cost.
-            false => set.search(vector, most.saturating_add(most / 4), Some(effort)),
+            false => set.search(vector, candidates.saturating_add(candidates / 4), Some(ef)),
         }
     }
 }
 
-const UNKNOWN: Fault = Fault::new("ERR syntax error in VSIM command");
+const UNKNOWN: CommandError = CommandError::new("ERR syntax error in VSIM command");
 
-pub(super) fn vsim(call: &mut Call<'_>) -> Outcome {
+pub(super) fn vsim(call: &mut Call<'_>) -> CommandResult {
     let (args, client) = (call.args, call.session.id());
     let Some(set) = call.dbs[call.db].vector_set(args.at(1))? else {
-        call.others.searches.forget(client);
+        call.interests.searches.cancel(client);
         call.reply.array(0);
         return Ok(());
     };
-    let resting = call.others.searches.take(client, set.id());
+    let suspended = call.interests.searches.take(client, set.id());
     let (vector, i) = match args.is(2, "ele") {
-        true if resting.is_some() => (Vec::new(), 4),
+        true if suspended.is_some() => (Vec::new(), 4),
         true => {
             let vector = set.vector(args.at(3));
-            (vector.ok_or(Fault::new("ERR element not found in set"))?, 4)
+            (
+                vector.ok_or(CommandError::new("ERR element not found in set"))?,
+                4,
+            )
         }
-        false => wanted(args, set)?,
+        false => query_vector(args, set)?,
     };
     let options = Options::parse(args, i)?;
-    let turn = if resting.is_some() { TURN } else { FIRST_TURN };
-    let mut search = resting.unwrap_or_else(|| options.begin(set, &vector));
+    let budget = if suspended.is_some() {
+        NEXT_SLICE
+    } else {
+        FIRST_SLICE
+    };
+    let mut search = suspended.unwrap_or_else(|| options.start_search(set, &vector));
     // A search cannot be suspended inside a transaction or on a node with several shard threads.
-    let may_rest = !call.in_exec && call.services.spread().shards() == 1;
-    let mut work = if may_rest { turn } else { usize::MAX };
-    let is_over = set.go_on(&mut search, &mut work, |attributes| match &options.filter {
+    let may_suspend = !call.in_exec && call.services.slot_distribution().shards() == 1;
+    let mut work = if may_suspend { budget } else { usize::MAX };
+    let is_done = set.resume_search(&mut search, &mut work, |attributes| match &options.filter {
         None => (true, 0),
         Some(filter) => {
-            let verdict = attributes.map(|attributes| filter.judge(attributes));
+            let verdict = attributes.map(|attributes| filter.evaluate(attributes));
             let Verdict { accepted, work } = verdict.unwrap_or_default();
             (accepted, work)
         }
     });
-    if !is_over {
-        call.others.searches.suspend(client, set.id(), search);
-        return call.wait(Wait::for_others());
+    if !is_done {
+        call.interests.searches.suspend(client, set.id(), search);
+        return call.wait(Wait::for_completion());
     }
-    answer(&mut call.reply, set, &options, search);
+    write_results(&mut call.reply, set, &options, search);
     Ok(())
 }
 
 /// Parses the query vector and projects it to the set's dimensions. Also returns the index of the next argument.
-fn wanted(args: Args<'_>, set: &VectorSet) -> Result<(Vec<f32>, usize), Fault> {
+fn query_vector(args: Args<'_>, set: &VectorSet) -> Result<(Vec<f32>, usize), CommandError> {
     let (mut vector, i) = vector(args, 2)?;
     let dimensions = set.shape().dimensions;
     if let Some(input) = set.input()
@@ -165,19 +172,19 @@ fn wanted(args: Args<'_>, set: &VectorSet) -> Result<(Vec<f32>, usize), Fault> {
     }
 }
 
-fn answer(reply: &mut Reply<'_>, set: &VectorSet, options: &Options<'_>, search: Search) {
-    let (has_maps, mut shown) = (reply.version() == Version::Resp3, 0);
+fn write_results(reply: &mut Reply<'_>, set: &VectorSet, options: &Options<'_>, search: Search) {
+    let (has_maps, mut written) = (reply.version() == Version::Resp3, 0);
     let header = reply.reserve();
-    let of_each = usize::from(options.with_scores) + usize::from(options.with_attributes);
-    let found = set.found(search).take(options.count);
+    let extra_fields = usize::from(options.with_scores) + usize::from(options.with_attributes);
+    let found = set.results(search).take(options.count);
     for element in found.take_while(|element| f64::from(element.distance / 2.0) <= options.epsilon)
     {
         reply.bulk(element.name);
-        if has_maps && of_each == 2 {
+        if has_maps && extra_fields == 2 {
             reply.array(2);
         }
         if options.with_scores {
-            reply.double(likeness(element.distance));
+            reply.double(similarity(element.distance));
         }
         if options.with_attributes {
             match element.attributes {
@@ -185,10 +192,10 @@ fn answer(reply: &mut Reply<'_>, set: &VectorSet, options: &Options<'_>, search:
                 None => reply.null(),
             }
         }
-        shown += 1;
+        written += 1;
     }
-    match has_maps && of_each > 0 {
-        true => reply.fill_map(header, shown),
-        false => reply.fill_array(header, shown * (1 + of_each)),
+    match has_maps && extra_fields > 0 {
+        true => reply.fill_map(header, written),
+        false => reply.fill_array(header, written * (1 + extra_fields)),
     }
 }

@@ -75,7 +75,8 @@ impl Exposition {
         let mut written = String::new();
         for (label, value) in labels {
             let separator = if written.is_empty() { "" } else { "," };
-            write!(written, "{separator}{label}=\"{}\"", escaped(value)).expect("a string grows");
+            write!(written, "{separator}{label}=\"{}\"", escaped(value))
+                .expect("writing to a String cannot fail");
         }
         if !self.seen.insert(format!("{name}{{{written}")) {
             return;
@@ -93,10 +94,10 @@ impl Exposition {
     }
 
     /// Formats the upper bound of a histogram bucket.
-    pub(super) fn limit(&self, limit: u64) -> String {
+    pub(super) fn bucket_bound(&self, bucket_bound: u64) -> String {
         match self.style {
-            Style::Prometheus => limit.to_string(),
-            Style::OpenMetrics => format!("{limit}.0"),
+            Style::Prometheus => bucket_bound.to_string(),
+            Style::OpenMetrics => format!("{bucket_bound}.0"),
         }
     }
 
@@ -114,7 +115,7 @@ impl Exposition {
     }
 
     fn line(&mut self, line: std::fmt::Arguments<'_>) {
-        writeln!(self.text, "{line}").expect("a string grows");
+        writeln!(self.text, "{line}").expect("writing to a String cannot fail");
     }
 
     fn escaped_help(&self, help: &str) -> String {
@@ -136,18 +137,18 @@ mod tests {
     use super::*;
 
     fn written(style: Style, write: impl FnOnce(&mut Exposition)) -> String {
-        let mut to = Exposition::new(style);
-        write(&mut to);
-        to.finish()
+        let mut out = Exposition::new(style);
+        write(&mut out);
+        out.finish()
     }
 
     #[test]
-    fn labels_hold_any_text_and_a_series_is_there_once() {
-        let text = written(Style::Prometheus, |to| {
-            to.family("x", Kind::Gauge, "A\\B\nC \"D\"");
-            to.series("x", &[("a", "\\ \" \n ü"), ("b", "")], 1.5);
-            to.series("x", &[("a", "\\ \" \n ü"), ("b", "")], 2.0);
-            to.series("x", &[], 3.0);
+    fn escapes_labels_and_skips_duplicate_series() {
+        let text = written(Style::Prometheus, |out| {
+            out.family("x", Kind::Gauge, "A\\B\nC \"D\"");
+            out.series("x", &[("a", "\\ \" \n ü"), ("b", "")], 1.5);
+            out.series("x", &[("a", "\\ \" \n ü"), ("b", "")], 2.0);
+            out.series("x", &[], 3.0);
         });
         assert_eq!(
             text,
@@ -157,10 +158,10 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_is_called_without_its_end_in_openmetrics() {
-        let text = written(Style::OpenMetrics, |to| {
-            to.single("a_total", Kind::Counter, "A.", 1.0);
-            to.single("total_b", Kind::Counter, "B.", 2.0);
+    fn openmetrics_counter_family_omits_total_suffix() {
+        let text = written(Style::OpenMetrics, |out| {
+            out.single("a_total", Kind::Counter, "A.", 1.0);
+            out.single("total_b", Kind::Counter, "B.", 2.0);
         });
         assert_eq!(
             text,

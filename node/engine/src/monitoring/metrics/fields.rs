@@ -397,7 +397,7 @@ impl Fields for Exposition {
         };
         let (field, kind, name) = EXPORTED[at];
         let name = format!("{PREFIX}{name}");
-        self.single(&name, kind, &format!("The field {field} of INFO."), value);
+        self.single(&name, kind, &format!("INFO field {field}."), value);
     }
 }
 
@@ -406,17 +406,17 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::commands::testing::Bench;
+    use crate::commands::testing::Fixture;
 
     #[test]
-    fn every_field_is_one_of_info_and_stands_in_its_place() {
+    fn exported_fields_are_sorted_and_exist_in_info() {
         assert!(EXPORTED.is_sorted_by_key(|(field, ..)| field));
         let names: BTreeSet<_> = EXPORTED.iter().map(|(.., name)| name).collect();
-        assert_eq!(names.len(), EXPORTED.len(), "names are there once");
-        let mut bench = Bench::new();
-        bench.node.saving.lock().log = Some(Default::default());
+        assert_eq!(names.len(), EXPORTED.len(), "metric names are unique");
+        let mut bench = Fixture::new();
+        bench.node.persistence.lock().aof = Some(Default::default());
         let info = bench.run("info everything");
-        bench.node.replication.follow("h", 1, 0);
+        bench.node.replication.become_replica("h", 1, 0);
         let info = info + &bench.run("info replication");
         let shown: BTreeSet<_> = info
             .lines()

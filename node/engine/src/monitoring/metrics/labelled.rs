@@ -5,18 +5,22 @@ use almandine_catalog::params::Params;
 
 use super::exposition::{Exposition, Kind};
 use crate::replication::{LinkState, Upstream};
-use crate::report::commands::{Asked, Latency};
+use crate::report::commands::{CommandStat, Latency};
 use crate::report::keyspace::Database;
-use crate::report::replication::Follower;
+use crate::report::replication::ReplicaInfo;
 use crate::report::{NodeReport, ShardReport};
 use crate::stats::process;
 
 /// Writes the metrics derived from the node report.
-pub(super) fn of_node(node: &NodeReport, to: &mut Exposition) {
+pub(super) fn write_node(node: &NodeReport, out: &mut Exposition) {
     let (server, stream) = (&node.server, &node.replication.stream);
     let upstream = node.replication.upstream.as_ref();
     let (port, process) = (server.port.to_string(), std::process::id().to_string());
-    to.family("redis_instance_info", Kind::Gauge, "What the node is.");
+    out.family(
+        "redis_instance_info",
+        Kind::Gauge,
+        "Information about the node.",
+    );
     let policy = node.params.get("maxmemory-policy").unwrap_or_default();
     let labels = [
         (
@@ -37,25 +41,25 @@ pub(super) fn of_node(node: &NodeReport, to: &mut Exposition) {
         ("process_id", &process),
         ("master_replid", &stream.id),
     ];
-    to.series("redis_instance_info", &labels, 1.0);
+    out.series("redis_instance_info", &labels, 1.0);
     let started = server.time.saturating_sub(server.uptime).as_secs();
-    let help = "When the node started, Unix time.";
-    to.single(
+    let help = "Start time of the node in Unix seconds.";
+    out.single(
         "redis_start_time_seconds",
         Kind::Gauge,
         help,
         started as f64,
     );
     if let Some(upstream) = upstream {
-        primary(node, upstream, to);
+        primary(node, upstream, out);
     }
-    replicas(&node.replication.replicas, to);
-    parameters(&node.params, to);
-    cluster(node, to);
+    replicas(&node.replication.replicas, out);
+    parameters(&node.params, out);
+    cluster(node, out);
 }
 
 /// Writes a replica's metrics about its primary.
-fn primary(node: &NodeReport, upstream: &Upstream, to: &mut Exposition) {
+fn primary(node: &NodeReport, upstream: &Upstream, out: &mut Exposition) {
     let replication = &node.replication;
     let port = upstream.port.to_string();
     let labels = [
@@ -63,67 +67,67 @@ fn primary(node: &NodeReport, upstream: &Upstream, to: &mut Exposition) {
         ("master_port", port.as_str()),
     ];
     let is_up = upstream.state == LinkState::Connected;
-    let heard = match is_up {
-        true => (replication.now_ms - upstream.heard_ms).max(0) / 1000,
+    let last_io_s = match is_up {
+        true => (replication.now_ms - upstream.last_io_ms).max(0) / 1000,
         false => -1,
     };
     let flag = |is_on: bool| f64::from(u8::from(is_on));
     for (name, help, value) in [
         (
             "redis_master_link_up",
-            "Whether the primary's stream flows.",
+            "Whether the link to the primary is up.",
             flag(is_up),
         ),
         (
             "redis_master_last_io_seconds_ago",
-            "Since the primary was heard; -1 = there is no link.",
-            heard as f64,
+            "Seconds since data was last received from the primary, or -1 if the link is down.",
+            last_io_s as f64,
         ),
         (
             "redis_master_sync_in_progress",
-            "Whether all data are being copied.",
+            "Whether a sync with the primary is in progress.",
             flag(upstream.state == LinkState::Sync),
         ),
         (
             "redis_slave_repl_offset",
-            "Bytes of the primary's stream that are here.",
+            "Replication offset of this replica.",
             replication.stream.offset as f64,
         ),
     ] {
-        to.family(name, Kind::Gauge, help);
-        to.series(name, &labels, value);
+        out.family(name, Kind::Gauge, help);
+        out.series(name, &labels, value);
     }
-    to.family(
+    out.family(
         "redis_slave_info",
         Kind::Gauge,
-        "Whom the node follows, and whether it takes writes.",
+        "Address of the primary and whether this replica is read-only.",
     );
     let read_only = if replication.is_read_only { "1" } else { "0" };
     let [host, port] = labels;
-    to.series(
+    out.series(
         "redis_slave_info",
         &[host, port, ("read_only", read_only)],
         1.0,
     );
 }
 
-fn replicas(replicas: &[Follower], to: &mut Exposition) {
-    type Value = fn(&Follower) -> f64;
+fn replicas(replicas: &[ReplicaInfo], out: &mut Exposition) {
+    type Value = fn(&ReplicaInfo) -> f64;
     let values: [(&str, &str, Value); 2] = [
         (
             "redis_connected_slave_offset_bytes",
-            "Bytes of the stream that the replica has.",
+            "Replication offset acknowledged by the replica.",
             |replica| replica.offset as f64,
         ),
         (
             "redis_connected_slave_lag_seconds",
-            "Since the replica was heard.",
+            "Seconds since the last message from the replica.",
             |replica| replica.lag_s as f64,
         ),
     ];
     for (name, help, value) in values {
         if !replicas.is_empty() {
-            to.family(name, Kind::Gauge, help);
+            out.family(name, Kind::Gauge, help);
         }
         for replica in replicas {
             let port = replica.port.to_string();
@@ -132,12 +136,12 @@ fn replicas(replicas: &[Follower], to: &mut Exposition) {
                 ("slave_port", &port),
                 ("slave_state", replica.state.name()),
             ];
-            to.series(name, &labels, value(replica));
+            out.series(name, &labels, value(replica));
         }
     }
 }
 
-fn parameters(params: &Params, to: &mut Exposition) {
+fn parameters(params: &Params, out: &mut Exposition) {
     for (name, parameter, value) in [
         (
             "redis_config_maxclients",
@@ -155,8 +159,8 @@ fn parameters(params: &Params, to: &mut Exposition) {
             params.worker_threads() as f64,
         ),
     ] {
-        let help = format!("The parameter {parameter}.");
-        to.single(name, Kind::Gauge, &help, value);
+        let help = format!("Value of the {parameter} parameter.");
+        out.single(name, Kind::Gauge, &help, value);
     }
     let limits = &params.client_output_buffer_limit;
     let classes = [
@@ -165,40 +169,40 @@ fn parameters(params: &Params, to: &mut Exposition) {
         ("pubsub", limits.pubsub),
     ];
     let name = "redis_config_client_output_buffer_limit_bytes";
-    to.family(
+    out.family(
         name,
         Kind::Gauge,
-        "Bytes of unread replies, by class of clients; 0 = no limit.",
+        "Output buffer limit by client class, or 0 for no limit.",
     );
     for (class, limit) in classes {
-        to.series(
+        out.series(
             name,
             &[("class", class), ("limit", "hard")],
             limit.hard as f64,
         );
-        to.series(
+        out.series(
             name,
             &[("class", class), ("limit", "soft")],
             limit.soft as f64,
         );
     }
     let name = "redis_config_client_output_buffer_limit_overcome_seconds";
-    to.family(
+    out.family(
         name,
         Kind::Gauge,
-        "For how long the soft limit may be passed.",
+        "Seconds for which the soft limit may be exceeded.",
     );
     for (class, limit) in classes {
         let labels = [("class", class), ("limit", "soft")];
-        to.series(name, &labels, limit.soft_seconds as f64);
+        out.series(name, &labels, limit.soft_seconds as f64);
     }
 }
 
 /// Writes the fields of CLUSTER INFO.
-fn cluster(node: &NodeReport, to: &mut Exposition) {
+fn cluster(node: &NodeReport, out: &mut Exposition) {
     let shows_slots = node.server.shows_slots;
-    let help = "Whether the node is in a cluster.";
-    to.single(
+    let help = "Whether cluster mode is enabled.";
+    out.single(
         "redis_cluster_enabled",
         Kind::Gauge,
         help,
@@ -208,195 +212,197 @@ fn cluster(node: &NodeReport, to: &mut Exposition) {
         return;
     };
     let is_up = f64::from(u8::from(members.is_up));
-    let help = "Whether the node serves the slots that it has.";
-    to.single("redis_cluster_state", Kind::Gauge, help, is_up);
-    for (field, value) in &members.figures {
+    let help = "Whether the cluster state is ok.";
+    out.single("redis_cluster_state", Kind::Gauge, help, is_up);
+    for (field, value) in &members.info_fields {
         let name = match field.as_str() {
             "cluster_stats_messages_sent" => "cluster_messages_sent_total",
             "cluster_stats_messages_received" => "cluster_messages_received_total",
             field => field,
         };
-        let help = format!("The field {field} of CLUSTER INFO.");
-        to.single(&format!("redis_{name}"), Kind::Gauge, &help, *value as f64);
+        let help = format!("CLUSTER INFO field {field}.");
+        out.single(&format!("redis_{name}"), Kind::Gauge, &help, *value as f64);
     }
 }
 
 /// Writes the metrics derived from the first shard's report.
-pub(super) fn of_shard(shard: &ShardReport, node: &NodeReport, to: &mut Exposition) {
-    let help = "Real memory for each byte used.";
+pub(super) fn write_shard(shard: &ShardReport, node: &NodeReport, out: &mut Exposition) {
+    let help = "Ratio of resident memory to used memory.";
     let ratio = shard.memory.fragmentation();
-    to.single("redis_memory_fragmentation_ratio", Kind::Gauge, help, ratio);
+    out.single("redis_memory_fragmentation_ratio", Kind::Gauge, help, ratio);
     let count = match node.server.shows_slots {
         true => 1,
         false => node.params.databases,
     };
-    databases(&shard.keyspace.0, count, to);
-    commands(&shard.commands.0, to);
+    databases(&shard.keyspace.0, count, out);
+    commands(&shard.commands.0, out);
     if let Some(latencies) = &shard.latencies {
-        percentiles(&latencies.0, to);
-        histograms(&latencies.0, to);
+        percentiles(&latencies.0, out);
+        histograms(&latencies.0, out);
     }
     let errors = &shard.errors.0;
     if errors.total() > 0 || errors.iter().next().is_some() {
-        to.family(
+        out.family(
             "redis_errors_total",
             Kind::Counter,
-            "Error replies, by their first word.",
+            "Error replies by error code.",
         );
     }
-    for (word, count) in errors.iter() {
-        to.series("redis_errors_total", &[("err", word)], count as f64);
+    for (code, count) in errors.iter() {
+        out.series("redis_errors_total", &[("err", code)], count as f64);
     }
-    slow(shard, to);
+    slowlog(shard, out);
 }
 
 /// Writes per-database metrics. Includes empty databases, so that a series drops to zero instead of disappearing.
-fn databases(filled: &[Database], count: usize, to: &mut Exposition) {
+fn databases(non_empty: &[Database], count: usize, out: &mut Exposition) {
     type Value = fn(&Database) -> f64;
     let values: [(&str, &str, Value); 4] = [
         ("redis_db_keys", "Keys.", |db| db.keys as f64),
-        (
-            "redis_db_keys_expiring",
-            "Keys with a time to live.",
-            |db| db.expires as f64,
-        ),
+        ("redis_db_keys_expiring", "Keys with a TTL.", |db| {
+            db.expires as f64
+        }),
         (
             "redis_db_avg_ttl_seconds",
-            "Mean time that some of them have left.",
+            "Average remaining TTL, estimated from a sample.",
             |db| db.mean_ttl_ms as f64 / 1000.0,
         ),
         (
             "redis_db_keys_with_expiring_items",
-            "Hashes with fields that have a time to live.",
+            "Hashes that have fields with a TTL.",
             |db| db.timed_keys as f64,
         ),
     ];
     for (name, help, value) in values {
-        to.family(name, Kind::Gauge, help);
+        out.family(name, Kind::Gauge, help);
         for number in 0..count {
-            let db = filled.iter().find(|db| db.number == number);
+            let db = non_empty.iter().find(|db| db.number == number);
             let label = format!("db{number}");
-            to.series(name, &[("db", &label)], db.map_or(0.0, value));
+            out.series(name, &[("db", &label)], db.map_or(0.0, value));
         }
     }
 }
 
-fn commands(commands: &[Asked], to: &mut Exposition) {
-    type Value = fn(&Asked) -> f64;
+fn commands(commands: &[CommandStat], out: &mut Exposition) {
+    type Value = fn(&CommandStat) -> f64;
     let values: [(&str, &str, Value); 4] = [
-        ("redis_commands_total", "Calls.", |asked| asked.calls as f64),
+        ("redis_commands_total", "Calls.", |stats| stats.calls as f64),
         (
             "redis_commands_duration_seconds_total",
-            "Time of all calls.",
-            |asked| asked.micros as f64 / 1e6,
+            "Total execution time by command.",
+            |stats| stats.micros as f64 / 1e6,
         ),
         (
             "redis_commands_rejected_calls_total",
-            "Requests that were refused before they ran.",
-            |asked| asked.rejected as f64,
+            "Calls rejected before execution.",
+            |stats| stats.rejected as f64,
         ),
         (
             "redis_commands_failed_calls_total",
-            "Calls that were answered with an error.",
-            |asked| asked.failed as f64,
+            "Calls that returned an error.",
+            |stats| stats.failed as f64,
         ),
     ];
     for (name, help, value) in values {
         if !commands.is_empty() {
-            to.family(name, Kind::Counter, help);
+            out.family(name, Kind::Counter, help);
         }
-        for asked in commands {
-            to.series(name, &[("cmd", asked.name)], value(asked));
+        for stats in commands {
+            out.series(name, &[("cmd", stats.name)], value(stats));
         }
     }
 }
 
 /// Writes the latency summary. In OpenMetrics its quantiles, sums and counts are separate families.
-fn percentiles(latencies: &[Latency], to: &mut Exposition) {
+fn percentiles(latencies: &[Latency], out: &mut Exposition) {
     const NAME: &str = "redis_latency_percentiles_usec";
-    const HELP: &str = "Time below which so many percent of the calls stayed.";
+    const HELP: &str = "Command latency percentiles in microseconds.";
     if latencies.is_empty() {
         return;
     }
-    to.family(NAME, Kind::Summary, HELP);
+    out.family(NAME, Kind::Summary, HELP);
     for latency in latencies {
         for (percentile, micros) in &latency.percentiles {
             let quantile = percentile.to_string();
             let labels = [("cmd", latency.name), ("quantile", &quantile)];
-            to.series(NAME, &labels, *micros);
+            out.series(NAME, &labels, *micros);
         }
     }
     let (sum, count) = (format!("{NAME}_sum"), format!("{NAME}_count"));
     for (name, value) in [(sum, 1), (count, 0)] {
-        if to.splits_summaries() {
-            to.family(&name, Kind::Gauge, "Of redis_latency_percentiles_usec.");
+        if out.splits_summaries() {
+            out.family(
+                &name,
+                Kind::Gauge,
+                "Sum or count of redis_latency_percentiles_usec.",
+            );
         }
         for latency in latencies {
             let (calls, micros) = latency.total;
             let value = [calls, micros][value];
-            to.series(&name, &[("cmd", latency.name)], value as f64);
+            out.series(&name, &[("cmd", latency.name)], value as f64);
         }
     }
 }
 
-fn histograms(latencies: &[Latency], to: &mut Exposition) {
+fn histograms(latencies: &[Latency], out: &mut Exposition) {
     const NAME: &str = "redis_commands_latencies_usec";
     if latencies.is_empty() {
         return;
     }
-    to.family(NAME, Kind::Histogram, "How long calls took.");
+    out.family(NAME, Kind::Histogram, "Command latency in microseconds.");
     let [bucket, sum, count] = ["bucket", "sum", "count"].map(|part| format!("{NAME}_{part}"));
     for latency in latencies {
         let (name, calls) = (latency.name, latency.distribution.calls as f64);
         for (limit, calls) in &latency.distribution.steps {
-            let limit = to.limit(*limit);
-            to.series(&bucket, &[("cmd", name), ("le", &limit)], *calls as f64);
+            let limit = out.bucket_bound(*limit);
+            out.series(&bucket, &[("cmd", name), ("le", &limit)], *calls as f64);
         }
-        to.series(&bucket, &[("cmd", name), ("le", "+Inf")], calls);
-        to.series(&sum, &[("cmd", name)], latency.total.1 as f64);
-        to.series(&count, &[("cmd", name)], calls);
+        out.series(&bucket, &[("cmd", name), ("le", "+Inf")], calls);
+        out.series(&sum, &[("cmd", name)], latency.total.1 as f64);
+        out.series(&count, &[("cmd", name)], calls);
     }
 }
 
 /// Writes the metrics from SLOWLOG and LATENCY LATEST.
-fn slow(shard: &ShardReport, to: &mut Exposition) {
+fn slowlog(shard: &ShardReport, out: &mut Exposition) {
     let last = shard.slow.newest.first();
     for (name, help, value) in [
         (
             "redis_slowlog_length",
-            "Entries of SLOWLOG.",
+            "Number of entries in the slow log.",
             shard.slow.len as f64,
         ),
         (
             "redis_slowlog_last_id",
-            "The number of its last entry.",
+            "ID of the latest slow log entry.",
             last.map_or(0.0, |entry| entry.id as f64),
         ),
         (
             "redis_last_slow_execution_duration_seconds",
-            "How long that command took.",
+            "Duration of the latest slow command.",
             last.map_or(0.0, |entry| entry.value as f64 / 1e6),
         ),
     ] {
-        to.single(name, Kind::Gauge, help, value);
+        out.single(name, Kind::Gauge, help, value);
     }
     let events = &shard.events.0;
     if events.is_empty() {
         return;
     }
     let name = "redis_latency_spike_last";
-    to.family(
+    out.family(
         name,
         Kind::Gauge,
-        "When this took long last, Unix time in seconds.",
+        "Time of the latest latency spike in Unix seconds.",
     );
     for event in events {
-        to.series(name, &[("event_name", event.name)], event.time_s as f64);
+        out.series(name, &[("event_name", event.name)], event.time_s as f64);
     }
     let name = "redis_latency_spike_duration_seconds";
-    to.family(name, Kind::Gauge, "How long it took then.");
+    out.family(name, Kind::Gauge, "Duration of the latest latency spike.");
     for event in events {
         let seconds = event.took_ms as f64 / 1000.0;
-        to.series(name, &[("event_name", event.name)], seconds);
+        out.series(name, &[("event_name", event.name)], seconds);
     }
 }

@@ -9,7 +9,7 @@
 mod exposition;
 mod fields;
 mod labelled;
-mod own;
+mod native;
 
 use std::time::Duration;
 
@@ -21,20 +21,20 @@ use crate::report::{NodeReport, ShardReport};
 
 /// Renders all metrics. `shard` is the first shard's latest report and its age, if there is one yet.
 pub fn render(node: &NodeReport, shard: Option<(&ShardReport, Duration)>, style: Style) -> String {
-    let mut to = Exposition::new(style);
-    to.single("redis_up", Kind::Gauge, "Whether the node answers.", 1.0);
-    node.server.fields(&mut to);
-    node.persistence.fields(&mut to);
-    node.replication.fields(&mut to);
-    labelled::of_node(node, &mut to);
+    let mut out = Exposition::new(style);
+    out.single("redis_up", Kind::Gauge, "Whether the node is up.", 1.0);
+    node.server.fields(&mut out);
+    node.persistence.fields(&mut out);
+    node.replication.fields(&mut out);
+    labelled::write_node(node, &mut out);
     let thread = shard.and_then(|(shard, _)| shard.thread);
-    cpu_fields(node.cpu, thread, &mut to);
+    cpu_fields(node.cpu, thread, &mut out);
     if let Some((shard, _)) = shard {
-        shard.clients.fields(&mut to);
-        shard.memory.fields(&mut to);
-        shard.counters.fields(&mut to);
-        labelled::of_shard(shard, node, &mut to);
+        shard.clients.fields(&mut out);
+        shard.memory.fields(&mut out);
+        shard.counters.fields(&mut out);
+        labelled::write_shard(shard, node, &mut out);
     }
-    own::write(node, shard.map(|(_, age)| age), &mut to);
-    to.finish()
+    native::write(node, shard.map(|(_, age)| age), &mut out);
+    out.finish()
 }

@@ -1,7 +1,7 @@
 //! Test fixture: a group in which node 1 is the primary and nodes 2 and 3 are replicas. All have a Sentinel port.
 
-mod asked;
-mod told;
+mod records_and_events;
+mod replies;
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -12,7 +12,7 @@ use almandine_cluster::view::{Peer, State, Verdict};
 use almandine_protocol::{Batch, Limits, Parser, write_request};
 
 use super::*;
-use crate::cluster::Heard;
+use crate::cluster::Observations;
 use crate::cluster::testing::{cluster_view_of, name, node};
 
 const LOCAL: &str = "127.0.0.9:26379";
@@ -34,7 +34,7 @@ fn admission(number: u8) -> Admission {
 
 fn group() -> Topology {
     let shard = ShardId::new([1; 20]);
-    let mut topology = Topology::alone(ClusterId::new([9; 20]), shard, admission(1));
+    let mut topology = Topology::single_node(ClusterId::new([9; 20]), shard, admission(1));
     let slots = Slot::all().collect();
     let mut changes = vec![Change::AddSlots {
         node: node(1),
@@ -53,15 +53,15 @@ fn group() -> Topology {
 
 fn apply(topology: &mut Topology, changes: Vec<Change>) {
     for change in changes {
-        topology.apply(&change).expect("a change that may be made");
+        topology.apply(&change).expect("change is valid");
     }
 }
 
 /// Returns the topology after node 2 is promoted.
 fn promoted() -> Topology {
     let mut topology = group();
-    let (&shard, led) = topology.shards().iter().next().expect("one shard");
-    let expected_epoch = led.epoch;
+    let (&shard, state) = topology.shards().iter().next().expect("one shard");
+    let expected_epoch = state.epoch;
     let candidate = node(2);
     let change = Change::Promote {
         shard,
@@ -73,55 +73,62 @@ fn promoted() -> Topology {
 }
 
 /// Returns observations in which every node is healthy, except as given in `verdicts`.
-fn heard(verdicts: &[(u8, Verdict)]) -> Heard {
+fn observations(verdicts: &[(u8, Verdict)]) -> Observations {
     let peer = |number: u8| {
         let verdict = verdicts.iter().find(|(other, _)| *other == number);
         let verdict = verdict.map_or(Verdict::Reachable, |(_, verdict)| *verdict);
-        let is_well = verdict == Verdict::Reachable;
+        let is_healthy = verdict == Verdict::Reachable;
         let peer = Peer {
             pong_received_ms: 1_000_000,
-            is_connected: is_well,
+            is_connected: is_healthy,
             verdict,
             offset: 100 + u64::from(number),
-            is_linked: is_well,
+            is_linked: is_healthy,
             priority: 100,
             ..Peer::default()
         };
         (node(number), peer)
     };
-    Heard {
+    Observations {
         peers: [1, 2, 3].map(peer).into_iter().collect(),
         sentinel_ports: [1, 2, 3]
             .map(|number| (node(number), 26379))
             .into_iter()
             .collect(),
-        hears_majority: true,
-        ..Heard::default()
+        has_quorum: true,
+        ..Observations::default()
     }
 }
 
 /// Returns the group as seen by node 3.
 fn group_view(topology: Topology, verdicts: &[(u8, Verdict)]) -> GroupView {
     let cluster_view = cluster_view_of(3, topology, State::Ok);
-    let own = Own {
+    let local = LocalState {
         is_linked: true,
-        ..Own::default()
+        ..LocalState::default()
     };
-    GroupView::of("mymaster", &cluster_view, &heard(verdicts), own, 1_000_500).expect("a group")
+    GroupView::new(
+        "mymaster",
+        &cluster_view,
+        &observations(verdicts),
+        local,
+        1_000_500,
+    )
+    .expect("node is in a group")
 }
 
 fn port(mut params: Params) -> Port {
     params.replication_group = "mymaster".into();
-    let data = Node::new(params, commands::table::index(), 1)
+    let data_node = Node::new(params, commands::table::index(), 1)
         .in_group(cluster_view_of(3, group(), State::Ok), true);
-    let cluster = data.cluster.as_ref().expect("it has peers");
-    *cluster.heard() = heard(&[]);
-    let mut port = Port::new(Arc::new(data), 1);
-    assert!(port.look());
+    let cluster = data_node.cluster.as_ref().expect("node is in a group");
+    *cluster.observations() = observations(&[]);
+    let mut port = Port::new(Arc::new(data_node), 1);
+    assert!(port.refresh());
     port
 }
 
-fn visitor(port: &Port) -> PortClient {
+fn connect(port: &Port) -> PortClient {
     let identity = crate::clients::Identity {
         id: port.node().clients.next_id(),
         peer: "127.0.0.1:5".into(),
@@ -129,11 +136,11 @@ fn visitor(port: &Port) -> PortClient {
         fd: 3,
         worker: 0,
     };
-    port.admit(Arc::new(Client::new(identity, None)))
+    port.add_client(Arc::new(Client::new(identity, None)))
 }
 
 /// Runs the command in `line` and returns the raw reply.
-fn ask(port: &mut Port, visitor: &mut PortClient, line: &str) -> String {
+fn send(port: &mut Port, client: &mut PortClient, line: &str) -> String {
     let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     let (mut buffer, mut batch, mut out) = (Vec::new(), Batch::default(), Vec::new());
     write_request(words.into_iter(), &mut buffer);
@@ -143,6 +150,6 @@ fn ask(port: &mut Port, visitor: &mut PortClient, line: &str) -> String {
         buffer: &buffer,
         batch: &batch,
     };
-    port.run(requests, visitor, &mut out);
+    port.run(requests, client, &mut out);
     String::from_utf8(out).expect("text")
 }

@@ -11,54 +11,54 @@ use almandine_cluster::view::State;
 use almandine_protocol::{Batch, Limits, Parser};
 
 use crate::acl::Login;
-use crate::clients::Next;
+use crate::clients::AfterDelivery;
 use crate::clients::session::Session;
 use crate::clients::testing::client;
 use crate::cluster::change::ClusterChange;
 use crate::cluster::testing::{cluster_view, cluster_view_of, name, node, topology};
 use crate::commands::table;
 use crate::node::Node;
-use crate::node::orders::{ClusterRequest, Order};
+use crate::node::effects::{ClusterRequest, Effect};
 use crate::process::moment::Moment;
 use crate::shard::{Requests, Shard, Stop};
 
 /// Keys in slots 12182 and 5061, which belong to the third and the first shard.
-const FOREIGN: &str = "foo";
-const OWN: &str = "bar";
+const REMOTE_KEY: &str = "foo";
+const LOCAL_KEY: &str = "bar";
 const NOW_MS: i64 = 1_000_000_000_000;
 
 /// The engine shard of one cluster node, with three clients.
-struct Stage {
+struct Fixture {
     shard: Shard,
     sessions: Vec<Session>,
     stops: Vec<Stop>,
 }
 
-impl Stage {
-    fn new(myself: u8) -> Stage {
+impl Fixture {
+    fn new(myself: u8) -> Fixture {
         let node =
             Node::new(Params::default(), table::index(), 1).in_cluster(cluster_view(myself), true);
         let cluster = node.cluster.as_ref().expect("a cluster");
         cluster.set_lease(u64::MAX);
-        Stage::of(node)
+        Fixture::with_node(node)
     }
 
-    fn of(node: Node) -> Stage {
-        node.journal.turn_on();
+    fn with_node(node: Node) -> Fixture {
+        node.journal.enable();
         let node = Arc::new(node);
         let shard = Shard::new(node.clone(), Rc::new(RefCell::default()), 1);
         let sessions = (1..=3)
             .map(|id| Session::new(client(id), Login::internal()))
             .collect();
-        let stage = Stage {
+        let fixture = Fixture {
             shard,
             sessions,
             stops: Vec::new(),
         };
-        for session in &stage.sessions {
+        for session in &fixture.sessions {
             node.clients.add(session.client.clone());
         }
-        stage
+        fixture
     }
 
     fn publish(&mut self, topology: Topology) {
@@ -69,7 +69,7 @@ impl Stage {
         let cluster = self.shard.node.cluster.as_ref().expect("a cluster");
         let myself = cluster.cluster_view().myself;
         let number = (1..=4).find(|number| node(*number) == myself);
-        let cluster_view = cluster_view_of(number.expect("one of four"), topology, state);
+        let cluster_view = cluster_view_of(number.expect("one of the four nodes"), topology, state);
         cluster.publish(cluster_view);
     }
 
@@ -85,7 +85,7 @@ impl Stage {
         };
         let (session, mut out) = (&mut self.sessions[client], Vec::new());
         self.shard.prefetch(requests, 0, session);
-        self.shard.begin(Moment::of_day(NOW_MS));
+        self.shard.start_batch(Moment::with_unix_ms(NOW_MS));
         let progress = self
             .shard
             .run(Instant::now(), requests, 0, session, &mut out);
@@ -98,37 +98,37 @@ impl Stage {
     }
 
     #[track_caller]
-    fn expect(&mut self, conversation: &[(&str, &str)]) {
-        for (line, reply) in conversation {
+    fn expect(&mut self, transcript: &[(&str, &str)]) {
+        for (line, reply) in transcript {
             assert_eq!(self.run(line), format!("{reply}\r\n"), "{line}");
         }
     }
 
     /// Takes the pending deliveries as client ID, output and next action.
-    fn parcels(&mut self) -> Vec<(u64, String, Next)> {
-        let parcels = self.shard.take_parcels().into_iter();
-        parcels
-            .map(|parcel| {
-                let text = String::from_utf8_lossy(&parcel.bytes).into_owned();
-                (parcel.client.id, text, parcel.next)
+    fn deliveries(&mut self) -> Vec<(u64, String, AfterDelivery)> {
+        let deliveries = self.shard.take_deliveries().into_iter();
+        deliveries
+            .map(|delivery| {
+                let text = String::from_utf8_lossy(&delivery.bytes).into_owned();
+                (delivery.client.id, text, delivery.next)
             })
             .collect()
     }
 
     /// Takes the buffered writes as space-separated words.
-    fn effects(&mut self) -> String {
-        let effects = self.shard.changes.effects.as_mut().expect("a journal");
-        let text = String::from_utf8_lossy(effects.bytes()).into_owned();
-        effects.clear();
+    fn writes(&mut self) -> String {
+        let writes = self.shard.changes.writes.as_mut().expect("a journal");
+        let text = String::from_utf8_lossy(writes.bytes()).into_owned();
+        writes.clear();
         let words = text.lines().filter(|line| !line.starts_with(['*', '$']));
         words.collect::<Vec<_>>().join(" ")
     }
 }
 
-fn changed(changes: &[Change]) -> Topology {
+fn topology_with(changes: &[Change]) -> Topology {
     let mut topology = topology();
     for change in changes {
-        topology.apply(change).expect("a change that may be made");
+        topology.apply(change).expect("a valid change");
     }
     topology
 }
@@ -137,19 +137,19 @@ fn slot(key: &str) -> super::Slot {
     super::Slot::of(key.as_bytes())
 }
 
-fn given(key: &str, to: u8) -> Change {
-    Change::GiveSlots {
+fn assign_slot(key: &str, to: u8) -> Change {
+    Change::AssignSlots {
         by: node(1),
         slots: SlotSet::from_iter([slot(key)]),
         to: node(to),
-        emptied: EmptyShardPolicy::Stays,
+        emptied: EmptyShardPolicy::Keep,
     }
 }
 
 #[test]
 fn requests_go_to_the_shard_of_their_keys() {
-    let mut stage = Stage::new(1);
-    stage.expect(&[
+    let mut fixture = Fixture::new(1);
+    fixture.expect(&[
         ("SET bar v", "+OK"),
         ("GET foo", "-MOVED 12182 127.0.0.3:7000"),
         ("SET {foo}1 v", "-MOVED 12182 127.0.0.3:7000"),
@@ -167,7 +167,7 @@ fn requests_go_to_the_shard_of_their_keys() {
         ("DBSIZE", ":1"),
         ("GET", "-ERR wrong number of arguments for 'get' command"),
     ]);
-    let row = stage
+    let row = fixture
         .shard
         .stats
         .commands
@@ -176,22 +176,22 @@ fn requests_go_to_the_shard_of_their_keys() {
 }
 
 #[test]
-fn a_slot_of_nobody_is_not_served() {
-    let mut stage = Stage::new(1);
-    let slots = SlotSet::from_iter([slot(FOREIGN)]);
-    stage.publish(changed(&[Change::DelSlots { slots }]));
-    stage.expect(&[("GET foo", "-CLUSTERDOWN Hash slot not served")]);
-    stage.publish_as(topology(), State::Fail);
-    stage.expect(&[
+fn unassigned_slot_is_not_served() {
+    let mut fixture = Fixture::new(1);
+    let slots = SlotSet::from_iter([slot(REMOTE_KEY)]);
+    fixture.publish(topology_with(&[Change::DelSlots { slots }]));
+    fixture.expect(&[("GET foo", "-CLUSTERDOWN Hash slot not served")]);
+    fixture.publish_as(topology(), State::Fail);
+    fixture.expect(&[
         ("GET bar", "-CLUSTERDOWN The cluster is down"),
         ("SPUBLISH bar m", ":0"),
     ]);
 }
 
 #[test]
-fn a_redirection_spoils_a_transaction() {
-    let mut stage = Stage::new(1);
-    stage.expect(&[
+fn redirect_aborts_transaction() {
+    let mut fixture = Fixture::new(1);
+    fixture.expect(&[
         ("MULTI", "+OK"),
         ("SET foo v", "-MOVED 12182 127.0.0.3:7000"),
         ("SET bar v", "+QUEUED"),
@@ -208,11 +208,11 @@ fn a_redirection_spoils_a_transaction() {
 
 /// If the slot moves after the commands were queued, EXEC is redirected and the transaction is discarded.
 #[test]
-fn exec_is_judged_by_all_that_is_queued() {
-    let mut stage = Stage::new(1);
-    stage.expect(&[("MULTI", "+OK"), ("SET bar v", "+QUEUED")]);
-    stage.publish(changed(&[given(OWN, 2)]));
-    stage.expect(&[
+fn exec_is_routed_by_queued_keys() {
+    let mut fixture = Fixture::new(1);
+    fixture.expect(&[("MULTI", "+OK"), ("SET bar v", "+QUEUED")]);
+    fixture.publish(topology_with(&[assign_slot(LOCAL_KEY, 2)]));
+    fixture.expect(&[
         ("EXEC", "-MOVED 5061 127.0.0.2:7000"),
         ("EXEC", "-ERR EXEC without MULTI"),
         ("MULTI", "+OK"),
@@ -222,16 +222,16 @@ fn exec_is_judged_by_all_that_is_queued() {
 }
 
 #[test]
-fn an_open_slot_is_asked_for_where_its_keys_are() {
-    let mut stage = Stage::new(1);
-    stage.run("SET bar v");
-    stage.publish(changed(&[Change::MarkMigrating {
+fn migrating_slot_uses_ask_redirects() {
+    let mut fixture = Fixture::new(1);
+    fixture.run("SET bar v");
+    fixture.publish(topology_with(&[Change::MarkMigrating {
         node: node(1),
-        slot: slot(OWN),
+        slot: slot(LOCAL_KEY),
         to: node(2),
     }]));
     let try_again = "-TRYAGAIN Multiple keys request during rehashing of slot";
-    stage.expect(&[
+    fixture.expect(&[
         ("GET bar", "$1\r\nv"),
         ("GET {bar}1", "-ASK 5061 127.0.0.2:7000"),
         ("MGET bar {bar}1", try_again),
@@ -239,12 +239,12 @@ fn an_open_slot_is_asked_for_where_its_keys_are() {
         ("GET {bar}1", "-ASK 5061 127.0.0.2:7000"),
         ("DISCARD", "+OK"),
     ]);
-    stage.publish(changed(&[Change::MarkImporting {
+    fixture.publish(topology_with(&[Change::MarkImporting {
         node: node(1),
-        slot: slot(FOREIGN),
+        slot: slot(REMOTE_KEY),
         from: node(3),
     }]));
-    stage.expect(&[
+    fixture.expect(&[
         ("GET foo", "-MOVED 12182 127.0.0.3:7000"),
         ("ASKING", "+OK"),
         ("SET foo v", "+OK"),
@@ -268,9 +268,9 @@ fn an_open_slot_is_asked_for_where_its_keys_are() {
 }
 
 #[test]
-fn a_replica_answers_reads_of_those_who_allow_it() {
-    let mut stage = Stage::new(4);
-    stage.expect(&[
+fn replica_serves_reads_after_readonly() {
+    let mut fixture = Fixture::new(4);
+    fixture.expect(&[
         ("GET bar", "-MOVED 5061 127.0.0.1:7000"),
         ("READONLY", "+OK"),
         ("GET bar", "$-1"),
@@ -289,74 +289,78 @@ fn a_replica_answers_reads_of_those_who_allow_it() {
 }
 
 #[test]
-fn what_belongs_to_a_slot_goes_with_it() {
-    let mut stage = Stage::new(1);
-    stage.run("SET bar v");
-    stage.run("SET {bar}1 v");
+fn lost_slot_drops_keys_waiters_and_subscribers() {
+    let mut fixture = Fixture::new(1);
+    fixture.run("SET bar v");
+    fixture.run("SET {bar}1 v");
     // Slot 3300.
-    stage.run("SET {b} v");
-    stage.run("SSUBSCRIBE bar");
-    assert_eq!(stage.run_as(1, &["BLPOP {bar}2 0"]), "");
-    assert_eq!(stage.run_as(2, &["BLPOP {b}2 0"]), "");
-    stage.effects();
-    stage.publish(changed(&[given(OWN, 2)]));
-    stage.shard.begin(Moment::of_day(NOW_MS));
-    let effects = stage.effects();
+    fixture.run("SET {b} v");
+    fixture.run("SSUBSCRIBE bar");
+    assert_eq!(fixture.run_as(1, &["BLPOP {bar}2 0"]), "");
+    assert_eq!(fixture.run_as(2, &["BLPOP {b}2 0"]), "");
+    fixture.writes();
+    fixture.publish(topology_with(&[assign_slot(LOCAL_KEY, 2)]));
+    fixture.shard.start_batch(Moment::with_unix_ms(NOW_MS));
+    let writes = fixture.writes();
     assert!(
-        effects.starts_with("DEL ") && effects.contains("{bar}1"),
-        "{effects}"
+        writes.starts_with("DEL ") && writes.contains("{bar}1"),
+        "{writes}"
     );
-    let parcels = stage.parcels();
+    let deliveries = fixture.deliveries();
     let expected = [
         (
             2,
             "-MOVED 5061 127.0.0.2:7000\r\n".to_owned(),
-            Next::Request,
+            AfterDelivery::Resume,
         ),
         (
             1,
             "*3\r\n$12\r\nsunsubscribe\r\n$3\r\nbar\r\n:0\r\n".to_owned(),
-            Next::Nothing,
+            AfterDelivery::Nothing,
         ),
     ];
-    assert_eq!(parcels, expected);
+    assert_eq!(deliveries, expected);
     // The client has left subscriber mode.
-    stage.expect(&[("DBSIZE", ":1"), ("GET {b}", "$1\r\nv")]);
-    assert_eq!(stage.shard.others.blocked.count(), 1);
+    fixture.expect(&[("DBSIZE", ":1"), ("GET {b}", "$1\r\nv")]);
+    assert_eq!(fixture.shard.interests.blocked.count(), 1);
 }
 
 #[test]
-fn keys_of_nobodys_slots_and_of_slots_that_come_back_stay() {
-    let mut stage = Stage::new(1);
-    stage.run("SET bar v");
-    let slots = SlotSet::from_iter([slot(OWN)]);
-    let gone = Change::DelSlots { slots };
-    stage.publish(changed(std::slice::from_ref(&gone)));
-    stage.expect(&[("DBSIZE", ":1")]);
+fn keeps_keys_of_unassigned_and_importing_slots() {
+    let mut fixture = Fixture::new(1);
+    fixture.run("SET bar v");
+    let slots = SlotSet::from_iter([slot(LOCAL_KEY)]);
+    let unassign = Change::DelSlots { slots };
+    fixture.publish(topology_with(std::slice::from_ref(&unassign)));
+    fixture.expect(&[("DBSIZE", ":1")]);
     let importing = Change::MarkImporting {
         node: node(1),
-        slot: slot(OWN),
+        slot: slot(LOCAL_KEY),
         from: node(2),
     };
-    stage.publish(changed(&[given(OWN, 2), importing]));
-    stage.expect(&[("DBSIZE", ":1")]);
+    fixture.publish(topology_with(&[assign_slot(LOCAL_KEY, 2), importing]));
+    fixture.expect(&[("DBSIZE", ":1")]);
 }
 
 /// The submitted cluster requests, newest last.
 type PendingRequests = Arc<Mutex<Vec<ClusterRequest>>>;
 
 /// Creates a fixture that captures cluster requests.
-fn with_requests() -> (Stage, PendingRequests) {
-    let (stage, requests) = (Stage::new(1), PendingRequests::default());
-    let taken = requests.clone();
-    stage.shard.node.orders.install(move |order| match order {
-        Order::ChangeCluster(request) => {
-            taken.lock().expect("no panic").push(request);
-            true
-        }
-        _ => false,
-    });
-    (stage, requests)
+fn with_requests() -> (Fixture, PendingRequests) {
+    let (fixture, requests) = (Fixture::new(1), PendingRequests::default());
+    let captured = requests.clone();
+    fixture
+        .shard
+        .node
+        .effects
+        .install(move |effect| match effect {
+            Effect::ChangeCluster(request) => {
+                captured.lock().expect("no panic").push(request);
+                true
+            }
+            _ => false,
+        });
+    (fixture, requests)
 }
 
 /// Takes the most recent request.
@@ -365,50 +369,50 @@ fn next_request(requests: &PendingRequests) -> ClusterRequest {
     request.expect("a request")
 }
 
-fn decide(stage: &mut Stage, ticket: u64, outcome: Result<Applied, Refusal>) {
-    stage.shard.begin(Moment::of_day(NOW_MS));
-    stage.shard.decide(ticket, outcome);
+fn finish_request(fixture: &mut Fixture, ticket: u64, outcome: Result<Applied, Refusal>) {
+    fixture.shard.start_batch(Moment::with_unix_ms(NOW_MS));
+    fixture.shard.finish_cluster_request(ticket, outcome);
 }
 
 #[test]
-fn a_change_is_answered_when_it_is_decided() {
-    let (mut stage, requests) = with_requests();
-    let said = stage.run_as(0, &["PING", "CLUSTER BUMPEPOCH", "PING"]);
+fn replies_once_change_is_committed() {
+    let (mut fixture, requests) = with_requests();
+    let reply = fixture.run_as(0, &["PING", "CLUSTER BUMPEPOCH", "PING"]);
     assert_eq!(
-        (said.as_str(), stage.stops.pop()),
+        (reply.as_str(), fixture.stops.pop()),
         ("+PONG\r\n", Some(Stop::Blocked))
     );
     let request = next_request(&requests);
-    assert!(matches!(&request.change, ClusterChange::Orders(orders) if orders.len() == 1));
-    assert_eq!(stage.parcels(), []);
+    assert!(matches!(&request.change, ClusterChange::Proposals(proposals) if proposals.len() == 1));
+    assert_eq!(fixture.deliveries(), []);
     // Other nodes have raised the epoch in the meantime.
-    decide(&mut stage, request.ticket, Ok(Applied::Bumped(9)));
-    let expected = (1, "+BUMPED 9\r\n".to_owned(), Next::Request);
-    assert_eq!(stage.parcels(), [expected]);
-    decide(&mut stage, request.ticket, Ok(Applied::Done));
-    assert_eq!(stage.parcels(), []);
+    finish_request(&mut fixture, request.ticket, Ok(Applied::Bumped(9)));
+    let expected = (1, "+BUMPED 9\r\n".to_owned(), AfterDelivery::Resume);
+    assert_eq!(fixture.deliveries(), [expected]);
+    finish_request(&mut fixture, request.ticket, Ok(Applied::Done));
+    assert_eq!(fixture.deliveries(), []);
 }
 
 #[test]
-fn a_refusal_stands_in_place_of_the_reply() {
-    let (mut stage, requests) = with_requests();
-    assert_eq!(stage.run("CLUSTER DELSLOTS 1"), "");
+fn rejected_change_returns_error() {
+    let (mut fixture, requests) = with_requests();
+    assert_eq!(fixture.run("CLUSTER DELSLOTS 1"), "");
     // A submitted change cannot be cancelled.
-    assert_eq!(stage.run_as(1, &["CLIENT UNBLOCK 1"]), ":0\r\n");
+    assert_eq!(fixture.run_as(1, &["CLIENT UNBLOCK 1"]), ":0\r\n");
     let request = next_request(&requests);
     let refusal = Refusal::SlotUnassigned(1.try_into().expect("a slot"));
-    decide(&mut stage, request.ticket, Err(refusal));
+    finish_request(&mut fixture, request.ticket, Err(refusal));
     let expected = (
         1,
         "-ERR Slot 1 is already unassigned\r\n".to_owned(),
-        Next::Request,
+        AfterDelivery::Resume,
     );
-    assert_eq!(stage.parcels(), [expected]);
+    assert_eq!(fixture.deliveries(), [expected]);
 }
 
 #[test]
-fn a_transaction_is_answered_when_all_its_requests_are_done() {
-    let (mut stage, requests) = with_requests();
+fn exec_replies_after_all_cluster_requests() {
+    let (mut fixture, requests) = with_requests();
     for line in [
         "MULTI",
         "CLUSTER DELSLOTS 1",
@@ -419,81 +423,83 @@ fn a_transaction_is_answered_when_all_its_requests_are_done() {
         "CLUSTER BUMPEPOCH",
         "CLUSTER RESET",
     ] {
-        stage.run(line);
+        fixture.run(line);
     }
-    assert_eq!(stage.run("EXEC"), "");
+    assert_eq!(fixture.run("EXEC"), "");
     let first = next_request(&requests);
-    assert!(matches!(&first.change, ClusterChange::Orders(orders) if orders.len() == 2));
-    decide(&mut stage, first.ticket, Ok(Applied::Done));
+    assert!(matches!(&first.change, ClusterChange::Proposals(proposals) if proposals.len() == 2));
+    finish_request(&mut fixture, first.ticket, Ok(Applied::Done));
     let second = next_request(&requests);
     assert!(matches!(second.change, ClusterChange::Meet { .. }));
-    decide(&mut stage, second.ticket, Ok(Applied::Done));
+    finish_request(&mut fixture, second.ticket, Ok(Applied::Done));
     let third = next_request(&requests);
-    assert_eq!(stage.parcels(), []);
-    decide(&mut stage, third.ticket, Ok(Applied::Bumped(4)));
+    assert_eq!(fixture.deliveries(), []);
+    finish_request(&mut fixture, third.ticket, Ok(Applied::Bumped(4)));
     let expected = "*7\r\n+OK\r\n+OK\r\n-ERR Slot 1 is already busy\r\n+OK\r\n+OK\r\n+BUMPED 4\r\n\
                     -ERR CLUSTER RESET is not allowed in transactions\r\n";
-    let expected = (1, expected.to_owned(), Next::Request);
-    assert_eq!(stage.parcels(), [expected]);
-    assert_eq!(stage.run("GET bar"), "$1\r\nv\r\n");
+    let expected = (1, expected.to_owned(), AfterDelivery::Resume);
+    assert_eq!(fixture.deliveries(), [expected]);
+    assert_eq!(fixture.run("GET bar"), "$1\r\nv\r\n");
 }
 
 #[test]
-fn wishes_of_a_client_that_has_gone_are_carried_out_all_the_same() {
-    let (mut stage, requests) = with_requests();
+fn changes_continue_after_client_disconnects() {
+    let (mut fixture, requests) = with_requests();
     for line in ["MULTI", "CLUSTER MEET 127.0.0.1 7000", "CLUSTER SAVECONFIG"] {
-        stage.run(line);
+        fixture.run(line);
     }
-    stage.run("EXEC");
+    fixture.run("EXEC");
     let first = next_request(&requests);
-    stage.shard.forget(1);
-    decide(&mut stage, first.ticket, Ok(Applied::Done));
+    fixture.shard.remove_client(1);
+    finish_request(&mut fixture, first.ticket, Ok(Applied::Done));
     let second = next_request(&requests);
     assert!(matches!(second.change, ClusterChange::Save));
-    decide(&mut stage, second.ticket, Ok(Applied::Done));
-    assert_eq!(stage.parcels(), []);
+    finish_request(&mut fixture, second.ticket, Ok(Applied::Done));
+    assert_eq!(fixture.deliveries(), []);
 }
 
 /// A rejected or no-op change must not leave a draft that hides later topology changes.
 #[test]
-fn a_draft_of_nothing_ends_with_its_command() {
-    let mut stage = Stage::new(1);
-    let mut left = topology();
-    left.dismiss(node(4)).expect("it may go");
-    stage.publish(left);
+fn empty_draft_is_discarded() {
+    let mut fixture = Fixture::new(1);
+    let mut reduced = topology();
+    reduced
+        .remove_member(node(4))
+        .expect("the node can be removed");
+    fixture.publish(reduced);
     let line = format!("CLUSTER FORGET {}", name(4));
-    stage.expect(&[
+    fixture.expect(&[
         (&line, "+OK"),
         ("CLUSTER ADDSLOTS 1", "-ERR Slot 1 is already busy"),
         ("MULTI", "+OK"),
         ("CLUSTER ADDSLOTS 1", "+QUEUED"),
         ("EXEC", "*1\r\n-ERR Slot 1 is already busy"),
     ]);
-    let nodes = stage.run("CLUSTER NODES");
+    let nodes = fixture.run("CLUSTER NODES");
     assert_eq!(nodes.matches("127.0.0.").count(), 3, "{nodes}");
-    stage.publish(topology());
-    let nodes = stage.run("CLUSTER NODES");
+    fixture.publish(topology());
+    let nodes = fixture.run("CLUSTER NODES");
     assert_eq!(nodes.matches("127.0.0.").count(), 4, "{nodes}");
     let slots = SlotSet::from_iter([super::Slot::try_from(1).expect("a slot")]);
-    stage.publish(changed(&[Change::DelSlots { slots }]));
-    let said = stage.run("CLUSTER ADDSLOTS 1");
+    fixture.publish(topology_with(&[Change::DelSlots { slots }]));
+    let reply = fixture.run("CLUSTER ADDSLOTS 1");
     // The change passes validation, and fails only because no effect handler is installed.
     assert!(
-        said.starts_with("-ERR The cluster cannot be changed"),
-        "{said}"
+        reply.starts_with("-ERR The cluster cannot be changed"),
+        "{reply}"
     );
 }
 
 #[test]
-fn a_draft_ends_with_its_command() {
-    let (mut stage, requests) = with_requests();
-    assert_eq!(stage.run("CLUSTER DELSLOTS 1"), "");
+fn uncommitted_change_is_invisible_to_later_commands() {
+    let (mut fixture, requests) = with_requests();
+    assert_eq!(fixture.run("CLUSTER DELSLOTS 1"), "");
     next_request(&requests);
     // The change is still pending, so the next command sees the committed topology.
-    let said = stage.run_as(1, &["CLUSTER ADDSLOTS 1"]);
-    assert_eq!(said, "-ERR Slot 1 is already busy\r\n");
+    let reply = fixture.run_as(1, &["CLUSTER ADDSLOTS 1"]);
+    assert_eq!(reply, "-ERR Slot 1 is already busy\r\n");
     assert_eq!(
-        stage.run_as(1, &["CLUSTER MYID"]),
+        fixture.run_as(1, &["CLUSTER MYID"]),
         format!("$40\r\n{}\r\n", name(1))
     );
 }
@@ -506,9 +512,10 @@ fn a_node_of_a_group_takes_no_writes_before_it_has_a_role() {
             replication_group: "g".into(),
             ..Params::default()
         };
-        let mut stage =
-            Stage::of(Node::new(params, table::index(), 1).in_group(cluster_view(myself), true));
-        assert_ne!(stage.run_as(0, &["SET a 1"]), "+OK\r\n");
-        assert_eq!(stage.run_as(1, &["DBSIZE"]), ":0\r\n");
+        let mut fixture = Fixture::with_node(
+            Node::new(params, table::index(), 1).in_group(cluster_view(myself), true),
+        );
+        assert_ne!(fixture.run_as(0, &["SET a 1"]), "+OK\r\n");
+        assert_eq!(fixture.run_as(1, &["DBSIZE"]), ":0\r\n");
     }
 }

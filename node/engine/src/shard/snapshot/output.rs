@@ -1,12 +1,12 @@
 //! The output buffer of a snapshot.
 
 use almandine_storage::aof::RequestEncoder;
-use almandine_storage::rdb::Assembly;
+use almandine_storage::rdb::RdbBuilder;
 
 /// Snapshot output in RDB format or as AOF commands.
 #[derive(Debug)]
 pub(super) enum Output {
-    Rdb(Assembly),
+    Rdb(RdbBuilder),
     Requests {
         out: Vec<u8>,
         selected: Option<usize>,
@@ -16,7 +16,7 @@ pub(super) enum Output {
 impl Output {
     /// Appends encoded entries of database `db`. If `bytes` ends inside an entry, the next call must continue that
     /// entry.
-    pub(super) fn entries(&mut self, db: usize, bytes: &[u8]) {
+    pub(super) fn append_entries(&mut self, db: usize, bytes: &[u8]) {
         match self {
             Output::Rdb(file) => file.entries(db, bytes),
             Output::Requests { out, selected } => {

@@ -12,17 +12,17 @@ use crate::acl::Login;
 use crate::clients::session::Session;
 use crate::clients::{Client, Identity};
 use crate::commands::table;
-use crate::commands::testing::some_slot;
+use crate::commands::testing::test_slot;
+use crate::interests::pubsub::Subscriptions;
 use crate::node::Node;
-use crate::others::pubsub::Subscriptions;
 use crate::process::moment::Moment;
 use crate::shard::{Requests, Stop};
 
 /// The DEBUG DIGEST of a dataset, and the database, name and expiry time of each key.
-type Seen = (String, Vec<(usize, Vec<u8>, Option<i64>)>);
+type DatasetDigest = (String, Vec<(usize, Vec<u8>, Option<i64>)>);
 
 /// A shard with two clients.
-struct Bench {
+struct Fixture {
     shard: Shard,
     sessions: Vec<Session>,
     now_ms: i64,
@@ -30,20 +30,20 @@ struct Bench {
 
 /// A single table as in standalone mode, or one table per slot.
 #[derive(Debug, Clone, Copy)]
-enum Kept {
-    InOneTable,
+enum TableLayout {
+    Single,
     BySlot,
 }
 
-impl Bench {
-    fn new(kept: Kept, seed: u64) -> Self {
+impl Fixture {
+    fn new(layout: TableLayout, seed: u64) -> Self {
         let params = Params {
             enable_debug_command: almandine_catalog::params::Permission::Yes,
             ..Params::default()
         };
-        let node = match kept {
-            Kept::InOneTable => Node::new(params, table::index(), seed),
-            Kept::BySlot => Node::new(params, table::index(), seed).by_slot(some_slot),
+        let node = match layout {
+            TableLayout::Single => Node::new(params, table::index(), seed),
+            TableLayout::BySlot => Node::new(params, table::index(), seed).by_slot(test_slot),
         };
         let node = Arc::new(node);
         let pubsub = Rc::new(RefCell::new(Subscriptions::default()));
@@ -57,7 +57,7 @@ impl Bench {
             };
             Session::new(Arc::new(Client::new(identity, None)), Login::internal())
         };
-        Bench {
+        Fixture {
             shard: Shard::new(node, pubsub, seed),
             sessions: vec![session(1), session(2)],
             now_ms: 1_000_000_000_000,
@@ -65,7 +65,7 @@ impl Bench {
     }
 
     /// Runs a command for `client` and returns the reply, or `None` if it must wait for the snapshot.
-    fn ask(&mut self, who: usize, line: &str) -> Option<String> {
+    fn try_run(&mut self, client: usize, line: &str) -> Option<String> {
         let mut bytes = Vec::new();
         let words: Vec<&str> = line.split(' ').collect();
         bytes.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
@@ -80,8 +80,8 @@ impl Bench {
             batch: &batch,
         };
         let mut out = Vec::new();
-        self.shard.begin(Moment::of_day(self.now_ms));
-        let session = &mut self.sessions[who];
+        self.shard.start_batch(Moment::with_unix_ms(self.now_ms));
+        let session = &mut self.sessions[client];
         let progress = self
             .shard
             .run(Instant::now(), requests, 0, session, &mut out);
@@ -89,12 +89,12 @@ impl Bench {
         (progress.stop != Stop::Paused).then_some(reply)
     }
 
-    fn asked(&mut self, line: &str) -> String {
-        self.ask(0, line).expect("nothing to wait for")
+    fn run(&mut self, line: &str) -> String {
+        self.try_run(0, line).expect("the command is not delayed")
     }
 
-    fn digest(&mut self) -> Seen {
-        let digest = self.asked("DEBUG DIGEST");
+    fn digest(&mut self) -> DatasetDigest {
+        let digest = self.run("DEBUG DIGEST");
         let mut keys = Vec::new();
         for (number, db) in self.shard.dbs.iter_mut().enumerate() {
             db.for_each_entry(|key, _, expire_at| keys.push((number, key.to_vec(), expire_at)));
@@ -103,13 +103,13 @@ impl Bench {
         (digest, keys)
     }
 
-    fn begin(&mut self) {
-        self.shard.begin_snapshot(Purpose::File, self.now_ms);
+    fn start_snapshot(&mut self) {
+        self.shard.start_snapshot(Purpose::File, self.now_ms);
     }
 
     /// Runs one slice of the snapshot. Returns false when it has finished.
     fn walk(&mut self, file: &mut Vec<u8>) -> bool {
-        self.shard.begin(Moment::of_day(self.now_ms));
+        self.shard.start_batch(Moment::with_unix_ms(self.now_ms));
         match self.shard.walk_snapshot(Duration::ZERO) {
             Some(Slice::Part(part)) => file.extend(part),
             Some(Slice::Last(part)) => {
@@ -123,21 +123,21 @@ impl Bench {
 }
 
 /// Loads an RDB file into a new shard.
-fn loaded(file: &[u8], now_ms: i64) -> Bench {
-    let mut bench = Bench::new(Kept::InOneTable, 77);
-    bench.now_ms = now_ms;
-    bench.shard.begin(Moment::of_day(now_ms));
+fn load(file: &[u8], now_ms: i64) -> Fixture {
+    let mut fixture = Fixture::new(TableLayout::Single, 77);
+    fixture.now_ms = now_ms;
+    fixture.shard.start_batch(Moment::with_unix_ms(now_ms));
     let limits = Thresholds::default();
     let reader = Reader::new(file, &limits, &mut Rng::new(1), Verify::Yes);
-    let mut reader = reader.expect("a file");
+    let mut reader = reader.expect("a valid RDB header");
     let mut names = Vec::new();
-    while let Some(item) = reader.next_item().expect("a sound file") {
+    while let Some(item) = reader.next_item().expect("a valid RDB file") {
         match item {
             Item::Aux { name, .. } => names.push(String::from_utf8_lossy(name).into_owned()),
             Item::Entry(entry) => {
-                let db = &mut bench.shard.dbs[entry.db as usize];
+                let db = &mut fixture.shard.dbs[entry.db as usize];
                 let is_new = db.load(entry.key, entry.value, entry.expire_at, entry.usage);
-                assert!(is_new, "{} twice", entry.key.escape_ascii());
+                assert!(is_new, "duplicate key {}", entry.key.escape_ascii());
             }
             _ => {}
         }
@@ -146,11 +146,11 @@ fn loaded(file: &[u8], now_ms: i64) -> Bench {
         names,
         ["redis-ver", "redis-bits", "ctime", "used-mem", "aof-base"]
     );
-    bench
+    fixture
 }
 
 /// Generates a random command, occasionally one that affects entire databases.
-fn command(rng: &mut Rng) -> String {
+fn random_command(rng: &mut Rng) -> String {
     let (key, other) = (rng.below(30), rng.below(30));
     let number = rng.below(1000);
     let many = |name: &str, each: &dyn Fn(usize) -> String| {
@@ -186,88 +186,96 @@ fn command(rng: &mut Rng) -> String {
 }
 
 #[test]
-fn a_snapshot_is_the_state_at_its_begin_whatever_is_written_meanwhile() {
-    let (mut held, mut slices) = (0, 0);
+fn snapshot_is_point_in_time_under_writes() {
+    let (mut delayed, mut slices) = (0, 0);
     for seed in 0..30 {
         let mut rng = Rng::new(seed);
-        let mut bench = Bench::new([Kept::InOneTable, Kept::BySlot][rng.below(2)], seed);
+        let mut fixture = Fixture::new(
+            [TableLayout::Single, TableLayout::BySlot][rng.below(2)],
+            seed,
+        );
         for _ in 0..200 {
-            let line = command(&mut rng);
-            bench.asked(&line);
+            let line = random_command(&mut rng);
+            fixture.run(&line);
         }
         for round in 0..3 {
-            bench.ask(0, "DISCARD");
-            let (began_ms, expected) = (bench.now_ms, bench.digest());
-            bench.begin();
+            fixture.try_run(0, "DISCARD");
+            let (started_ms, expected) = (fixture.now_ms, fixture.digest());
+            fixture.start_snapshot();
             let mut file = Vec::new();
-            while bench.walk(&mut file) {
+            while fixture.walk(&mut file) {
                 slices += 1;
                 for _ in 0..rng.below(6) {
-                    let line = command(&mut rng);
-                    held += usize::from(bench.ask(0, &line).is_none());
-                    bench.now_ms += rng.below(20) as i64;
+                    let line = random_command(&mut rng);
+                    delayed += usize::from(fixture.try_run(0, &line).is_none());
+                    fixture.now_ms += rng.below(20) as i64;
                 }
                 if rng.below(4) == 0 {
-                    bench.shard.begin(Moment::of_day(bench.now_ms));
-                    bench.shard.tick();
+                    fixture
+                        .shard
+                        .start_batch(Moment::with_unix_ms(fixture.now_ms));
+                    fixture.shard.tick();
                 }
             }
-            let mut copy = loaded(&file, began_ms);
+            let mut copy = load(&file, started_ms);
             assert!(copy.digest() == expected, "seed {seed}, round {round}");
         }
     }
-    assert!(held > 10 && slices > 1000, "{held} held, {slices} slices");
+    assert!(
+        delayed > 10 && slices > 1000,
+        "{delayed} delayed writes, {slices} slices"
+    );
 }
 
 #[test]
 fn a_waiter_whose_destination_is_being_saved_is_served_afterwards() {
-    let mut bench = Bench::new(Kept::InOneTable, 1);
+    let mut fixture = Fixture::new(TableLayout::Single, 1);
     for n in 0..200 {
         let elements = format!(" element-{n}").repeat(1000);
-        bench.asked(&format!("RPUSH long{elements}"));
+        fixture.run(&format!("RPUSH long{elements}"));
     }
-    let expected = bench.digest();
+    let expected = fixture.digest();
     assert_eq!(
-        bench.ask(1, "BLMOVE source long LEFT RIGHT 0"),
+        fixture.try_run(1, "BLMOVE source long LEFT RIGHT 0"),
         Some(String::new())
     );
-    bench.begin();
+    fixture.start_snapshot();
     let mut file = Vec::new();
-    assert!(bench.walk(&mut file));
-    assert_eq!(bench.asked("RPUSH source new"), ":1\r\n");
-    assert_eq!(bench.asked("LLEN long"), ":200000\r\n");
-    assert_eq!(bench.ask(0, "RPUSH long another"), None);
-    while bench.walk(&mut file) {}
-    assert_eq!(bench.asked("LLEN long"), ":200001\r\n");
-    assert_eq!(bench.asked("EXISTS source"), ":0\r\n");
-    let mut copy = loaded(&file, bench.now_ms);
+    assert!(fixture.walk(&mut file));
+    assert_eq!(fixture.run("RPUSH source new"), ":1\r\n");
+    assert_eq!(fixture.run("LLEN long"), ":200000\r\n");
+    assert_eq!(fixture.try_run(0, "RPUSH long another"), None);
+    while fixture.walk(&mut file) {}
+    assert_eq!(fixture.run("LLEN long"), ":200001\r\n");
+    assert_eq!(fixture.run("EXISTS source"), ":0\r\n");
+    let mut copy = load(&file, fixture.now_ms);
     assert!(copy.digest() == expected);
 }
 
 #[test]
-fn a_snapshot_that_nobody_wants_leaves_no_trace_and_the_next_one_is_whole() {
-    for kept in [Kept::InOneTable, Kept::BySlot] {
-        a_snapshot_that_nobody_wants_leaves_no_trace(kept);
+fn discarded_snapshot_does_not_affect_the_next() {
+    for layout in [TableLayout::Single, TableLayout::BySlot] {
+        check_discarded_snapshot(layout);
     }
 }
 
-fn a_snapshot_that_nobody_wants_leaves_no_trace(kept: Kept) {
-    let mut bench = Bench::new(kept, 1);
+fn check_discarded_snapshot(layout: TableLayout) {
+    let mut fixture = Fixture::new(layout, 1);
     for n in 0..20_000 {
-        bench.asked(&format!("SET key:{n} {n}"));
+        fixture.run(&format!("SET key:{n} {n}"));
     }
-    bench.begin();
-    assert!(bench.walk(&mut Vec::new()));
-    bench.asked("SET key:7 changed");
-    bench.shard.discard_snapshot();
-    while bench.walk(&mut Vec::new()) {
-        bench.asked("SET key:8 changed");
+    fixture.start_snapshot();
+    assert!(fixture.walk(&mut Vec::new()));
+    fixture.run("SET key:7 changed");
+    fixture.shard.discard_snapshot();
+    while fixture.walk(&mut Vec::new()) {
+        fixture.run("SET key:8 changed");
     }
-    assert!(!bench.shard.is_saving());
-    let expected = bench.digest();
-    bench.begin();
+    assert!(!fixture.shard.is_saving());
+    let expected = fixture.digest();
+    fixture.start_snapshot();
     let mut file = Vec::new();
-    while bench.walk(&mut file) {}
-    let mut copy = loaded(&file, bench.now_ms);
+    while fixture.walk(&mut file) {}
+    let mut copy = load(&file, fixture.now_ms);
     assert!(copy.digest() == expected);
 }

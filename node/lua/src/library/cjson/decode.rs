@@ -23,7 +23,7 @@ enum Token {
     Colon,
     Comma,
     End,
-    Bad(&'static str),
+    Error(&'static str),
 }
 
 impl Token {
@@ -41,7 +41,7 @@ impl Token {
             Token::Colon => "T_COLON",
             Token::Comma => "T_COMMA",
             Token::End => "T_END",
-            Token::Bad(reason) => reason,
+            Token::Error(reason) => reason,
         }
     }
 }
@@ -122,8 +122,8 @@ impl Reader<'_> {
     unsafe fn descend(&mut self, state: State) -> Result<(), String> {
         self.depth += 1;
         // SAFETY: only reserves stack slots.
-        let has_room = unsafe { ffi::lua_checkstack(state, 4) != 0 };
-        match self.depth <= self.settings.decode_max_depth && has_room {
+        let has_stack_space = unsafe { ffi::lua_checkstack(state, 4) != 0 };
+        match self.depth <= self.settings.decode_max_depth && has_stack_space {
             true => Ok(()),
             false => Err(format!(
                 "Found too many nested data structures ({}) at character {}",
@@ -225,7 +225,7 @@ impl Reader<'_> {
         let is_invalid_number = matches!(rest[0], b'i' | b'I' | b'n' | b'N' | b'+');
         match is_invalid_number && self.settings.decode_invalid && self.is_invalid_number() {
             true => self.read_number(),
-            false => Token::Bad("invalid token"),
+            false => Token::Error("invalid token"),
         }
     }
 
@@ -246,7 +246,7 @@ impl Reader<'_> {
 
     fn read_number(&mut self) -> Token {
         if !self.settings.decode_invalid && self.is_invalid_number() {
-            return Token::Bad("invalid number");
+            return Token::Error("invalid number");
         }
         let start = self.text[self.at..].as_ptr().cast();
         let mut end = std::ptr::null_mut();
@@ -254,16 +254,16 @@ impl Reader<'_> {
         let x = unsafe { libc::strtod(start, &raw mut end) };
         let length = end as usize - start as usize;
         if length == 0 {
-            return Token::Bad("invalid number");
+            return Token::Error("invalid number");
         }
         self.at += length;
         Token::Number(x)
     }
 
     /// Returns an error token at the current offset.
-    fn bad(&mut self, reason: &'static str) -> Token {
+    fn error_token(&mut self, reason: &'static str) -> Token {
         self.index = self.at;
-        Token::Bad(reason)
+        Token::Error(reason)
     }
 
     fn read_string(&mut self) -> Token {
@@ -282,7 +282,7 @@ impl Reader<'_> {
                     self.at += 1;
                     return Token::String;
                 }
-                0 => return self.bad("unexpected end of string"),
+                0 => return self.error_token("unexpected end of string"),
                 _ => {}
             }
             let escaped = match self.peek(1) {
@@ -299,9 +299,9 @@ impl Reader<'_> {
                         self.at += length;
                         continue;
                     }
-                    None => return self.bad("invalid unicode escape code"),
+                    None => return self.error_token("invalid unicode escape code"),
                 },
-                _ => return self.bad("invalid escape code"),
+                _ => return self.error_token("invalid escape code"),
             };
             self.string.push(escaped);
             self.at += 2;
@@ -322,8 +322,9 @@ impl Reader<'_> {
                     return None;
                 }
                 let second = unit(8)?;
-                let is_fitting = (0xDC00..0xE000).contains(&second);
-                is_fitting.then(|| (((first - 0xD800) << 10 | (second - 0xDC00)) + 0x10000, 12))
+                let is_low_surrogate = (0xDC00..0xE000).contains(&second);
+                is_low_surrogate
+                    .then(|| (((first - 0xD800) << 10 | (second - 0xDC00)) + 0x10000, 12))
             }
             0xDC00..0xE000 => None,
             _ => Some((first, 6)),

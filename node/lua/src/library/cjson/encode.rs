@@ -4,7 +4,7 @@ use std::ffi::c_int;
 
 use mlua_sys as ffi;
 
-use super::{Invalid, Settings, settings};
+use super::{NonFinite, Settings, settings};
 use crate::vm::raw;
 use crate::vm::raw::State;
 use crate::vm::scratch::Output;
@@ -24,7 +24,7 @@ pub(super) unsafe extern "C-unwind" fn encode(state: State) -> c_int {
     1
 }
 
-fn refused(kind: &str, reason: &str) -> Result<(), String> {
+fn cannot_serialize(kind: &str, reason: &str) -> Result<(), String> {
     Err(format!("Cannot serialise {kind}: {reason}"))
 }
 
@@ -49,7 +49,7 @@ unsafe fn write(
             ffi::LUA_TLIGHTUSERDATA if ffi::lua_touserdata(state, -1).is_null() => {
                 out.extend_from_slice(b"null");
             }
-            _ => return refused(raw::type_name(state, -1), "type not supported"),
+            _ => return cannot_serialize(raw::type_name(state, -1), "type not supported"),
         }
         Ok(())
     }
@@ -113,7 +113,7 @@ unsafe fn write_object(
                 }
                 _ => {
                     let kind = raw::type_name(state, -2);
-                    return refused(kind, "table key must be a number or string");
+                    return cannot_serialize(kind, "table key must be a number or string");
                 }
             }
             write(state, settings, depth, out)?;
@@ -128,7 +128,7 @@ unsafe fn write_object(
 unsafe fn array_length(state: State, settings: &Settings) -> Result<Option<c_int>, String> {
     // SAFETY: as for `write`.
     unsafe {
-        let (mut most, mut count) = (0.0_f64, 0_i32);
+        let (mut max_index, mut count) = (0.0_f64, 0_i32);
         ffi::lua_pushnil(state);
         while ffi::lua_next(state, -2) != 0 {
             ffi::lua_pop(state, 1);
@@ -140,29 +140,32 @@ unsafe fn array_length(state: State, settings: &Settings) -> Result<Option<c_int
                 ffi::lua_pop(state, 1);
                 return Ok(None);
             }
-            (most, count) = (most.max(key), count.saturating_add(1));
+            (max_index, count) = (max_index.max(key), count.saturating_add(1));
         }
         let bound = f64::from(count) * f64::from(settings.sparse_ratio);
-        if settings.sparse_ratio > 0 && most > bound && most > f64::from(settings.sparse_safe) {
+        if settings.sparse_ratio > 0
+            && max_index > bound
+            && max_index > f64::from(settings.sparse_safe)
+        {
             return match settings.sparse_convert {
                 true => Ok(None),
-                false => refused("table", "excessively sparse array").map(|()| None),
+                false => cannot_serialize("table", "excessively sparse array").map(|()| None),
             };
         }
         // Lua array indexes are limited to `c_int`.
-        Ok((most < f64::from(c_int::MAX)).then_some(most as c_int))
+        Ok((max_index < f64::from(c_int::MAX)).then_some(max_index as c_int))
     }
 }
 
 fn write_number(x: f64, settings: &Settings, out: &mut Output<'_>) -> Result<(), String> {
     if !x.is_finite() {
         match settings.encode_invalid {
-            Invalid::Error => return refused("number", "must not be NaN or Inf"),
-            Invalid::Null => {
+            NonFinite::Error => return cannot_serialize("number", "must not be NaN or Inf"),
+            NonFinite::Null => {
                 out.extend_from_slice(b"null");
                 return Ok(());
             }
-            Invalid::AsText => {}
+            NonFinite::AsText => {}
         }
     }
     match raw::exact_integer(x) {

@@ -82,7 +82,7 @@ unsafe fn write_table(state: State, depth: usize, out: &mut Output<'_>) {
 unsafe fn is_array(state: State) -> bool {
     // SAFETY: as for `write`.
     unsafe {
-        let (mut count, mut most) = (0.0, 0.0_f64);
+        let (mut count, mut max_index) = (0.0, 0.0_f64);
         ffi::lua_pushnil(state);
         while ffi::lua_next(state, -2) != 0 {
             ffi::lua_pop(state, 1);
@@ -94,9 +94,9 @@ unsafe fn is_array(state: State) -> bool {
                 ffi::lua_pop(state, 1);
                 return false;
             }
-            (count, most) = (count + 1.0, most.max(key));
+            (count, max_index) = (count + 1.0, max_index.max(key));
         }
-        count == most
+        count == max_index
     }
 }
 

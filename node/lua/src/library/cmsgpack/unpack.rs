@@ -8,8 +8,8 @@ use crate::vm::raw;
 use crate::vm::raw::State;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fault {
-    Short,
+enum DecodeError {
+    Truncated,
     Format,
     TooDeep,
 }
@@ -65,9 +65,9 @@ unsafe fn read(state: State, limit: Option<i64>, offset: i64) -> c_int {
             );
             match push(state, &mut rest) {
                 Ok(()) => count += 1,
-                Err(Fault::Short) => raw::fail(state, "Missing bytes in input.".into()),
-                Err(Fault::Format) => raw::fail(state, "Bad data format in input.".into()),
-                Err(Fault::TooDeep) => {
+                Err(DecodeError::Truncated) => raw::fail(state, "Missing bytes in input.".into()),
+                Err(DecodeError::Format) => raw::fail(state, "Bad data format in input.".into()),
+                Err(DecodeError::TooDeep) => {
                     ffi::luaL_error(
                         state,
                         c"stack overflow (in function mp_decode_to_lua)".as_ptr(),
@@ -88,20 +88,22 @@ unsafe fn read(state: State, limit: Option<i64>, offset: i64) -> c_int {
     }
 }
 
-fn take<'a>(rest: &mut &'a [u8], length: usize) -> Result<&'a [u8], Fault> {
-    let (taken, behind) = rest.split_at_checked(length).ok_or(Fault::Short)?;
-    *rest = behind;
+fn take<'a>(rest: &mut &'a [u8], length: usize) -> Result<&'a [u8], DecodeError> {
+    let (taken, tail) = rest
+        .split_at_checked(length)
+        .ok_or(DecodeError::Truncated)?;
+    *rest = tail;
     Ok(taken)
 }
 
 /// Reads a big-endian integer of `length` bytes.
-fn number(rest: &mut &[u8], length: usize) -> Result<u64, Fault> {
+fn number(rest: &mut &[u8], length: usize) -> Result<u64, DecodeError> {
     let bytes = take(rest, length)?;
     Ok(bytes.iter().fold(0, |n, byte| n << 8 | u64::from(*byte)))
 }
 
 /// Decodes and pushes the next value in `rest`.
-unsafe fn push(state: State, rest: &mut &[u8]) -> Result<(), Fault> {
+unsafe fn push(state: State, rest: &mut &[u8]) -> Result<(), DecodeError> {
     // SAFETY: the caller reserved stack space, so only out-of-memory errors are raised.
     unsafe {
         let tag = take(rest, 1)?[0];
@@ -125,7 +127,7 @@ unsafe fn push(state: State, rest: &mut &[u8]) -> Result<(), Fault> {
     }
 }
 
-unsafe fn push_other(state: State, tag: u8, rest: &mut &[u8]) -> Result<(), Fault> {
+unsafe fn push_other(state: State, tag: u8, rest: &mut &[u8]) -> Result<(), DecodeError> {
     // SAFETY: as for `push`.
     unsafe {
         let string = |rest: &mut &[u8], length| {
@@ -150,17 +152,17 @@ unsafe fn push_other(state: State, tag: u8, rest: &mut &[u8]) -> Result<(), Faul
                 let count = number(rest, 2 << (tag - 0xde))?;
                 return push_map(state, count, rest);
             }
-            _ => return Err(Fault::Format),
+            _ => return Err(DecodeError::Format),
         }
         Ok(())
     }
 }
 
-unsafe fn push_array(state: State, count: u64, rest: &mut &[u8]) -> Result<(), Fault> {
+unsafe fn push_array(state: State, count: u64, rest: &mut &[u8]) -> Result<(), DecodeError> {
     // SAFETY: as for `push`.
     unsafe {
         if ffi::lua_checkstack(state, 4) == 0 {
-            return Err(Fault::TooDeep);
+            return Err(DecodeError::TooDeep);
         }
         ffi::lua_createtable(state, 0, 0);
         for i in 1..=count {
@@ -171,11 +173,11 @@ unsafe fn push_array(state: State, count: u64, rest: &mut &[u8]) -> Result<(), F
     }
 }
 
-unsafe fn push_map(state: State, count: u64, rest: &mut &[u8]) -> Result<(), Fault> {
+unsafe fn push_map(state: State, count: u64, rest: &mut &[u8]) -> Result<(), DecodeError> {
     // SAFETY: as for `push`.
     unsafe {
         if ffi::lua_checkstack(state, 4) == 0 {
-            return Err(Fault::TooDeep);
+            return Err(DecodeError::TooDeep);
         }
         ffi::lua_createtable(state, 0, 0);
         for _ in 0..count {
@@ -187,7 +189,7 @@ unsafe fn push_map(state: State, count: u64, rest: &mut &[u8]) -> Result<(), Fau
             };
             push(state, rest)?;
             if !is_key {
-                return Err(Fault::Format);
+                return Err(DecodeError::Format);
             }
             ffi::lua_rawset(state, -3);
         }

@@ -6,8 +6,8 @@ use std::path::Path;
 use bytes::BytesMut;
 use tokio_util::codec::{Decoder, Encoder};
 
-use crate::actors::bus::codec::{Opener, Sealer};
-use crate::actors::bus::greeting::{GREETING, Purpose, Side, keys, who};
+use crate::actors::bus::codec::{FrameDecoder, FrameEncoder};
+use crate::actors::bus::greeting::{GREETING_LEN, Purpose, Side, derive_keys, parse_greeting};
 
 /// The `cluster-secret` of the recorded nodes.
 const SECRET: &[u8] = b"golden";
@@ -23,13 +23,14 @@ fn connections_of_every_release_authenticate_and_encode_unchanged() {
             (Side::Dialler, &dialler, &listener),
             (Side::Listener, &listener, &dialler),
         ] {
-            let (greeting, frames) = sent.split_first_chunk::<GREETING>().unwrap();
-            assert_eq!(who(greeting).unwrap().1, Purpose::Talk);
-            let (key, _) = keys(SECRET, side, greeting, received.first_chunk().unwrap());
-            let (mut opener, mut sealer) = (Opener::new(vec![key.clone()]), Sealer::new(key));
+            let (greeting, frames) = sent.split_first_chunk::<GREETING_LEN>().unwrap();
+            assert_eq!(parse_greeting(greeting).unwrap().1, Purpose::Control);
+            let (key, _) = derive_keys(SECRET, side, greeting, received.first_chunk().unwrap());
+            let (mut decoder, mut encoder) =
+                (FrameDecoder::new(vec![key.clone()]), FrameEncoder::new(key));
             let (mut unread, mut encoded) = (BytesMut::from(frames), BytesMut::new());
-            while let Some(frame) = opener.decode_eof(&mut unread).unwrap() {
-                sealer.encode(frame, &mut encoded).unwrap();
+            while let Some(frame) = decoder.decode_eof(&mut unread).unwrap() {
+                encoder.encode(frame, &mut encoded).unwrap();
             }
             assert!(!frames.is_empty() && encoded == frames, "{bus:?}, {side:?}");
         }

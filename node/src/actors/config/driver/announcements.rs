@@ -24,15 +24,15 @@ impl ClusterDriver {
             .take(ZONE_MAX)
             .collect();
         for &peer in peers {
-            self.tell_sentinel_port(peer);
-            self.say_to(peer, Body::Zone(zone.clone()));
+            self.announce_sentinel_port(peer);
+            self.send_to(peer, Body::Zone(zone.clone()));
         }
-        self.note_zone(self.myself, zone);
+        self.record_zone(self.myself, zone);
     }
 
-    pub(super) fn note_zone(&mut self, node: NodeId, zone: String) {
+    pub(super) fn record_zone(&mut self, node: NodeId, zone: String) {
         if let Some(cluster) = self.shared() {
-            let zones = &mut cluster.heard().zones;
+            let zones = &mut cluster.observations().zones;
             if zones.insert(node, zone.clone()).is_none() {
                 zones.retain(|&node, _| {
                     self.topology.member(node).is_some() || self.links.address_of(node).is_some()

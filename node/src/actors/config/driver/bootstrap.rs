@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use almandine_cluster::bootstrap::{Bootstrap, Effect, Event, LocalData, Stranger};
-use almandine_cluster::failover::Beat;
+use almandine_cluster::bootstrap::{Bootstrap, Effect, Event, IncompatiblePeer, LocalData};
+use almandine_cluster::failover::SeqNo;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine;
 use almandine_engine::process::moment::now_ms;
@@ -11,7 +11,7 @@ use almandine_engine::replication::LinkState;
 use tracing::{info, warn};
 
 use super::ClusterDriver;
-use crate::actors::config::messages::SeedsFound;
+use crate::actors::config::messages::SeedsResolved;
 use crate::actors::shard::messages::PauseWrites;
 
 /// Upper limit of the write pause around a decision to join.
@@ -31,7 +31,7 @@ impl ClusterDriver {
             holds_keys: self.shared()?.holds_keys(),
             is_linked: upstream.is_some_and(|upstream| upstream.state == LinkState::Connected),
             position: journal
-                .is_on()
+                .is_enabled()
                 .then(|| (journal.history(), journal.offset())),
         })
     }
@@ -41,29 +41,33 @@ impl ClusterDriver {
         for effect in self.bootstrap.handle(&self.machine, data.as_ref(), event) {
             match effect {
                 Effect::Forward(event) => self.handle(event),
-                Effect::Send { to, body } => self.say_to(to, body),
+                Effect::Send { to, body } => self.send_to(to, body),
                 Effect::Leave => {
                     info!(
                         "Leaving this group for another one of the same name that has all of its data"
                     );
-                    let (client, is_hard) = (self.requests.own(), true);
+                    let (client, is_hard) = (self.requests.internal_id(), true);
                     self.handle(machine::Event::Reset { client, is_hard });
                 }
                 Effect::PauseWrites => self.pause_writes(PauseWrites {
-                    round: Beat::default(),
+                    round: SeqNo::default(),
                     until_ms: now_ms().saturating_add(PAUSE_MS),
-                    tell: self.me.clone().recipient(),
+                    reply_to: self.me.clone().recipient(),
                 }),
                 Effect::ResumeWrites => {
-                    self.tell_part();
+                    self.update_role();
                     // Through the shard's mailbox, so that the pause ends after the role has changed.
                     self.resume_writes();
                 }
-                Effect::StayApart(Stranger { ip, port, obstacle }) => {
+                Effect::ReportIncompatible(IncompatiblePeer {
+                    ip,
+                    port,
+                    obstacle: incompatibility,
+                }) => {
                     let ip = ip.map_or_else(String::new, |ip| ip.to_string());
                     let group = self.machine.identity().group.as_deref();
-                    let group = group.unwrap_or("none, but a cluster");
-                    warn!(ip, port, group, reason = %obstacle, "This node and another one stay apart");
+                    let group = group.unwrap_or("none (cluster mode)");
+                    warn!(ip, port, group, reason = %incompatibility, "Cannot join a peer");
                 }
             }
         }
@@ -87,7 +91,7 @@ impl ClusterDriver {
     pub(super) fn publish_seed_wait(&mut self) {
         let is_waiting = self.awaits_seeds();
         if let Some(cluster) = self.shared() {
-            cluster.set_awaits_company(is_waiting);
+            cluster.set_awaits_bootstrap(is_waiting);
         }
         let missing = is_waiting.then(|| {
             let missing = self.bootstrap.seeds.missing(self.machine.topology());
@@ -103,7 +107,7 @@ impl ClusterDriver {
             );
         }
         self.missing_seeds = missing;
-        self.tell_part();
+        self.update_role();
     }
 
     /// Whether the node may dial `cluster-seeds`.
@@ -114,28 +118,28 @@ impl ClusterDriver {
     pub(super) fn warn_of_stray_keys(&self) {
         if (self.local_data()).is_some_and(|data| Bootstrap::has_stray_keys(&self.machine, &data)) {
             warn!(
-                "This node has keys and no slots, so it does not join a new cluster: say FLUSHALL if they are not wanted, \
-                 or CLUSTER ADDSLOTSRANGE 0 16383 if they are"
+                "This node has keys but no slots, so it cannot join a new cluster. Run FLUSHALL to discard the keys, \
+                 or CLUSTER ADDSLOTSRANGE 0 16383 to keep them"
             );
         }
     }
 
     /// Records the resolved seed addresses and dials them.
-    pub(in super::super) fn seeds_found(&mut self, found: &SeedsFound) {
-        for (name, addresses) in &found.addresses {
-            self.bootstrap.seeds.resolved(name, addresses);
+    pub(in super::super) fn on_seeds_resolved(&mut self, resolved: &SeedsResolved) {
+        for (name, addresses) in &resolved.addresses {
+            self.bootstrap.seeds.record_resolution(name, addresses);
         }
-        for &address in &found.own {
-            self.bootstrap.seeds.answered(address, self.myself);
+        for &address in &resolved.own {
+            self.bootstrap.seeds.record_responder(address, self.myself);
         }
-        self.seed_failures.watch(&found.addresses);
-        self.meet_seeds(found.addresses.values().flatten().copied().collect());
+        self.seed_failures.watch(&resolved.addresses);
+        self.meet_seeds(resolved.addresses.values().flatten().copied().collect());
     }
 
     /// Records the node, possibly this one, that was reached at a bus address.
-    pub(super) fn note_answer(&mut self, address: &str, node: NodeId) {
+    pub(super) fn record_reached(&mut self, address: &str, node: NodeId) {
         if let Ok(address) = address.parse::<SocketAddr>() {
-            self.bootstrap.seeds.answered(address, node);
+            self.bootstrap.seeds.record_responder(address, node);
             self.seed_failures.clear(address);
         }
     }

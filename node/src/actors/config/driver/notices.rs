@@ -6,21 +6,21 @@ use almandine_cluster::topology::Topology;
 use almandine_engine::shard::role_notice::RoleNotice;
 
 use super::ClusterDriver;
-use super::part::Part;
+use super::role::DataRole;
 use crate::actors::shard::messages::NotifyClients;
 
 /// A new primary usually has its lease this long after its promotion is committed.
-const FIRST: Duration = Duration::from_millis(50);
+const FIRST_DELAY: Duration = Duration::from_millis(50);
 /// StackExchange.Redis ignores a notice while it is reconfiguring, so notices are repeated.
-const REPEAT: Duration = Duration::from_secs(1);
-const TIMES: u32 = 4;
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+const REPEAT_COUNT: u32 = 4;
 
 /// The notices that are due.
 #[derive(Debug, Default)]
 pub(super) struct Notices {
     /// When the next [`RoleNotice::PrimaryChanged`] is due, and how many are left.
     changed: Option<(Instant, u32)>,
-    /// When the next [`RoleNotice::CutOff`] is due, while this primary has no lease.
+    /// When the next [`RoleNotice::LeaseLost`] is due, while this primary has no lease.
     cut_off: Option<Instant>,
     was_replica: bool,
 }
@@ -34,15 +34,15 @@ impl ClusterDriver {
                 .is_some_and(|new| new.primary != old.primary)
         });
         if has_changed {
-            self.notices.changed = Some((Instant::now() + FIRST, TIMES));
+            self.notices.changed = Some((Instant::now() + FIRST_DELAY, REPEAT_COUNT));
         }
     }
 
     /// Called before the shard gets the role, so that no connection is closed in the middle of its first write.
-    pub(super) fn note_next_role(&mut self, next: &Part) {
+    pub(super) fn note_next_role(&mut self, next: &DataRole) {
         match next {
-            Part::Replica(_) => self.notices.was_replica = true,
-            Part::Primary { .. } if std::mem::take(&mut self.notices.was_replica) => {
+            DataRole::Replica(_) => self.notices.was_replica = true,
+            DataRole::Primary { .. } if std::mem::take(&mut self.notices.was_replica) => {
                 self.notify(RoleNotice::Promoted)
             }
             _ => {}
@@ -52,18 +52,18 @@ impl ClusterDriver {
     pub(super) fn tick_notices(&mut self) {
         let now = Instant::now();
         if let Some((_, left)) = self.notices.changed.take_if(|(at, _)| now >= *at) {
-            self.notices.changed = (left > 1).then_some((now + REPEAT, left - 1));
+            self.notices.changed = (left > 1).then_some((now + REPEAT_INTERVAL, left - 1));
             self.notify(RoleNotice::PrimaryChanged);
         }
         let has_lease = self
             .shared()
-            .is_some_and(|cluster| cluster.may_lead(self.node.uptime_ms()));
-        if has_lease || !matches!(self.part, Some(Part::Primary { .. })) {
+            .is_some_and(|cluster| cluster.may_act_as_primary(self.node.uptime_ms()));
+        if has_lease || !matches!(self.role, Some(DataRole::Primary { .. })) {
             self.notices.cut_off = None;
         } else if let Some(due) = self.notices.cut_off {
             if now >= due {
-                self.notices.cut_off = Some(now + REPEAT);
-                self.notify(RoleNotice::CutOff);
+                self.notices.cut_off = Some(now + REPEAT_INTERVAL);
+                self.notify(RoleNotice::LeaseLost);
             }
         } else {
             self.notices.cut_off = now.checked_add(Duration::from_millis(

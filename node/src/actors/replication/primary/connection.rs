@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::LinkError;
-use crate::actors::connection::Mail;
+use crate::actors::connection::ActorMailbox;
 use crate::actors::connection::messages::{Deliver, Kill};
 use crate::actors::dial::connect;
 use crate::actors::handshake::Handshakes;
@@ -26,14 +26,14 @@ use crate::actors::stream::Stream;
 /// The maximum length of a handshake line in bytes.
 const LINE_MAX: usize = 4096;
 /// The buffer space for one read, in bytes.
-const READ: usize = 256 << 10;
+const READ_SIZE: usize = 256 << 10;
 
 /// A connection to the primary.
 pub(super) struct Connection {
     stream: Stream,
     /// Bytes received but not yet consumed.
     pub(super) unread: Vec<u8>,
-    patience: Duration,
+    io_timeout: Duration,
     client: Arc<Client>,
     node: Arc<Node>,
     killed: Arc<Notify>,
@@ -66,16 +66,16 @@ impl Connection {
     /// Connects to the current primary, over TLS if `tls-replication` is set.
     pub(super) async fn open(node: &Arc<Node>, handshakes: &Handshakes) -> Result<Self, LinkError> {
         let params = node.params();
-        let patience = Duration::from_secs(u64::from(params.repl_timeout));
+        let io_timeout = Duration::from_secs(u64::from(params.repl_timeout));
         let upstream = node.replication.upstream().clone();
-        let upstream = upstream.ok_or(LinkError::Outdated)?;
+        let upstream = upstream.ok_or(LinkError::RoleChanged)?;
         let address = (upstream.host.as_str(), upstream.port);
-        let stream = timeout(patience, connect(address, &params.bind_source_addr)).await;
-        let stream = stream.map_err(|_| LinkError::Silence)??;
+        let stream = timeout(io_timeout, connect(address, &params.bind_source_addr)).await;
+        let stream = stream.map_err(|_| LinkError::Timeout)??;
         stream.set_nodelay(true)?;
         let killed = Arc::new(Notify::new());
         let killer = KillListener(killed.clone()).start();
-        let mailbox = Mail::of_link(&killer);
+        let mailbox = ActorMailbox::for_link(&killer);
         let identity = Identity {
             id: node.clients.next_id(),
             peer: stream.peer_addr()?.to_string(),
@@ -85,8 +85,9 @@ impl Connection {
         };
         let stream = match params.tls_replication {
             true => {
-                let established = timeout(patience, handshakes.dial(stream, &upstream.host)).await;
-                established.map_err(|_| LinkError::Silence)??
+                let established =
+                    timeout(io_timeout, handshakes.dial(stream, &upstream.host)).await;
+                established.map_err(|_| LinkError::Timeout)??
             }
             false => Stream::plain(stream),
         };
@@ -96,7 +97,7 @@ impl Connection {
         Ok(Connection {
             stream,
             unread: Vec::new(),
-            patience,
+            io_timeout,
             client,
             node: node.clone(),
             killed,
@@ -105,17 +106,17 @@ impl Connection {
     }
 
     /// Sends a request.
-    pub(super) async fn request(&mut self, words: &[&[u8]]) -> Result<(), LinkError> {
+    pub(super) async fn request(&mut self, args: &[&[u8]]) -> Result<(), LinkError> {
         let mut bytes = Vec::new();
-        write_request(words.iter().copied(), &mut bytes);
+        write_request(args.iter().copied(), &mut bytes);
         self.send(&bytes).await
     }
 
     /// Sends bytes.
     pub(super) async fn send(&mut self, bytes: &[u8]) -> Result<(), LinkError> {
         bump(&self.client.bytes_out, bytes.len() as u64);
-        let sent = timeout(self.patience, self.stream.write_all(bytes)).await;
-        Ok(sent.map_err(|_| LinkError::Silence)??)
+        let sent = timeout(self.io_timeout, self.stream.write_all(bytes)).await;
+        Ok(sent.map_err(|_| LinkError::Timeout)??)
     }
 
     /// Reads the next line, without its terminator. Empty lines are keepalives and are skipped.
@@ -130,25 +131,25 @@ impl Connection {
                 continue;
             }
             if self.unread.len() > LINE_MAX {
-                return Err(LinkError::Refused("a line without an end".into()));
+                return Err(LinkError::Refused("the line is too long".into()));
             }
-            let read = timeout(self.patience, self.read()).await;
-            read.map_err(|_| LinkError::Silence)??;
+            let read = timeout(self.io_timeout, self.read()).await;
+            read.map_err(|_| LinkError::Timeout)??;
         }
     }
 
     /// Drops the first `count` unread bytes, and the memory that a large request needed.
     pub(super) fn consume(&mut self, count: usize) {
         self.unread.drain(..count);
-        if count > 2 * READ {
-            self.unread.shrink_to(READ);
+        if count > 2 * READ_SIZE {
+            self.unread.shrink_to(READ_SIZE);
         }
     }
 
     /// Appends to `unread`. This method is cancel safe.
     pub(super) async fn read(&mut self) -> Result<usize, LinkError> {
-        if self.unread.capacity() - self.unread.len() < READ / 2 {
-            self.unread.reserve(READ);
+        if self.unread.capacity() - self.unread.len() < READ_SIZE / 2 {
+            self.unread.reserve(READ_SIZE);
         }
         let count = tokio::select! {
             biased;

@@ -12,18 +12,18 @@ use super::connection::Connection;
 
 /// The newest Valkey version whose RDB files this node reads. Unless it is announced, Valkey 9 writes the format of
 /// version 8, which cannot hold field TTLs, and the full resync of such data fails.
-const READS_COPIES_OF: &[u8] = b"9.2.0";
+const VALKEY_VERSION: &[u8] = b"9.2.0";
 
 /// The error for an unknown REPLCONF option.
 const UNKNOWN_OPTION: &str = "-ERR Unrecognized REPLCONF option";
 
 /// The primary's reply to PSYNC.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum PsyncReply {
     /// A partial resync from the journal's offset, possibly with a new replication ID.
     Continue(Option<Id>),
     /// A full resync, after which the stream with this ID continues at this offset.
-    Copy(Id, u64),
+    FullResync(Id, u64),
 }
 
 /// Authenticates and describes this replica. Returns the primary's history and offset if it is a member that reports them.
@@ -36,7 +36,7 @@ pub(super) async fn introduce(
     let pong = connection.line().await?;
     let wants_password = ["-NOAUTH", "-NOPERM", "-ERR operation not permitted"];
     if !pong.starts_with('+') && !wants_password.iter().any(|text| pong.starts_with(text)) {
-        return Err(LinkError::NotNow(pong));
+        return Err(LinkError::NotReady(pong));
     }
     if !params.masterauth.as_bytes().is_empty() {
         let (user, password) = (params.masteruser.as_bytes(), params.masterauth.as_bytes());
@@ -59,11 +59,11 @@ pub(super) async fn introduce(
     };
     let ip = params.replica_announce_ip.as_bytes();
     let port = port.to_string();
-    let mut said: Vec<Vec<&[u8]>> = vec![vec![b"REPLCONF", b"listening-port", port.as_bytes()]];
+    let mut commands: Vec<Vec<&[u8]>> = vec![vec![b"REPLCONF", b"listening-port", port.as_bytes()]];
     if !ip.is_empty() {
-        said.push(vec![b"REPLCONF", b"ip-address", ip]);
+        commands.push(vec![b"REPLCONF", b"ip-address", ip]);
     }
-    said.push(vec![
+    commands.push(vec![
         b"REPLCONF",
         b"capa",
         b"eof",
@@ -72,8 +72,8 @@ pub(super) async fn introduce(
         b"capa",
         b"rdb-redis",
     ]);
-    said.push(vec![b"REPLCONF", b"version", READS_COPIES_OF]);
-    for words in said {
+    commands.push(vec![b"REPLCONF", b"version", VALKEY_VERSION]);
+    for words in commands {
         connection.request(&words).await?;
         // These options are optional, so errors are ignored.
         connection.line().await?;
@@ -122,7 +122,7 @@ async fn identify(
 pub(super) fn refusal(command: &str, line: &str) -> LinkError {
     match line.split_ascii_whitespace().next() {
         Some("-NOMASTERLINK" | "-LOADING" | "-BUSY" | "-MASTERDOWN") => {
-            LinkError::NotNow(line.to_owned())
+            LinkError::NotReady(line.to_owned())
         }
         Some("-NOAUTH" | "-NOPERM") => LinkError::Unauthorized(line.to_owned()),
         _ => LinkError::Refused(format!("{command}: {line}")),
@@ -140,20 +140,20 @@ pub(super) fn resumable_id(node: &Node, primary: Option<&History>) -> Id {
         // Without the primary's offset, a member could not tell when it has caught up.
         None if node.cluster.is_some() => own.id(),
         // Its replicas learned the current ID, and Redis remembers only one earlier ID.
-        None if node.replication.is_heard() => own.id(),
+        None if node.replication.has_recent_replicas() => own.id(),
         None => own.last_writer(offset),
     }
 }
 
 /// Sends PSYNC with the journal's position, or requests a full resync if it has none. `hands_over` adds FAILOVER, which
 /// promotes the target first.
-pub(super) async fn ask(
+pub(super) async fn psync(
     connection: &mut Connection,
     node: &Arc<Node>,
     id: Id,
     hands_over: bool,
-) -> Result<Answer, LinkError> {
-    let (id, next) = match node.journal.is_on() {
+) -> Result<PsyncReply, LinkError> {
+    let (id, next) = match node.journal.is_enabled() {
         true => (id.to_string(), (node.journal.offset() + 1).to_string()),
         false => ("?".to_owned(), "-1".to_owned()),
     };
@@ -165,7 +165,7 @@ pub(super) async fn ask(
     parse(&connection.line().await?)
 }
 
-fn parse(line: &str) -> Result<Answer, LinkError> {
+fn parse(line: &str) -> Result<PsyncReply, LinkError> {
     let refused = || refusal("PSYNC", line);
     let mut words = line.split_ascii_whitespace();
     match words.next() {
@@ -175,11 +175,13 @@ fn parse(line: &str) -> Result<Answer, LinkError> {
             let offset = words.next().and_then(|offset| offset.parse::<i64>().ok());
             let offset = offset.and_then(|offset| u64::try_from(offset).ok());
             let (id, offset) = id.zip(offset).ok_or_else(refused)?;
-            Ok(Answer::Copy(id, offset))
+            Ok(PsyncReply::FullResync(id, offset))
         }
         Some("+CONTINUE") => match words.next() {
-            None => Ok(Answer::Continue(None)),
-            Some(id) => Ok(Answer::Continue(Some(id.parse().map_err(|_| refused())?))),
+            None => Ok(PsyncReply::Continue(None)),
+            Some(id) => Ok(PsyncReply::Continue(Some(
+                id.parse().map_err(|_| refused())?,
+            ))),
         },
         _ => Err(refused()),
     }
@@ -190,19 +192,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_of_a_primary_are_understood() {
+    fn parses_psync_replies() {
         let id = Id::new(3);
-        let parsed = |line: &str| parse(line).expect("an answer");
+        let parsed = |line: &str| parse(line).expect("a valid reply");
         assert_eq!(
             parsed(&format!("+FULLRESYNC {id} 17")),
-            Answer::Copy(id, 17)
+            PsyncReply::FullResync(id, 17)
         );
-        assert_eq!(parsed("+CONTINUE"), Answer::Continue(None));
+        assert_eq!(parsed("+CONTINUE"), PsyncReply::Continue(None));
         assert_eq!(
             parsed(&format!("+CONTINUE {id}")),
-            Answer::Continue(Some(id))
+            PsyncReply::Continue(Some(id))
         );
-        assert!(matches!(parse("-LOADING x"), Err(LinkError::NotNow(_))));
+        assert!(matches!(parse("-LOADING x"), Err(LinkError::NotReady(_))));
         for bad in [
             "+FULLRESYNC",
             "+FULLRESYNC x 1",

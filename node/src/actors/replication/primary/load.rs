@@ -9,7 +9,7 @@ use almandine_engine::journal::import::RdbImport;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::process::progress::Progress;
-use almandine_engine::replication::Obstacle;
+use almandine_engine::replication::Incompatibility;
 use almandine_storage::rdb::Reader;
 use almandine_storage::{Databases, Rng};
 use tokio::sync::mpsc;
@@ -20,11 +20,11 @@ use super::LinkError;
 #[derive(Debug)]
 pub(super) enum Work {
     /// Stores the snapshot in this file and checks that it can be loaded. Needs memory for only one key at a time.
-    Examine(File),
+    Validate(File),
     /// Loads a file that has been validated.
     Load(PathBuf),
     /// Loads the snapshot as it arrives, and also stores it if a file is given.
-    Take(Option<File>),
+    Stream(Option<File>),
 }
 
 /// The contents of a loaded snapshot.
@@ -39,22 +39,22 @@ pub(super) struct Loaded {
 
 /// Reads a snapshot from a channel of chunks, optionally copying it to a file.
 #[derive(Debug)]
-pub(super) struct Pieces {
+pub(super) struct ChunkReader {
     receiver: mpsc::Receiver<Vec<u8>>,
-    piece: Vec<u8>,
+    chunk: Vec<u8>,
     at: usize,
-    kept: Option<BufWriter<File>>,
+    tee: Option<BufWriter<File>>,
     /// The error from writing the file.
     failure: Option<io::Error>,
 }
 
-impl Pieces {
+impl ChunkReader {
     pub(super) fn new(receiver: mpsc::Receiver<Vec<u8>>) -> Self {
-        Pieces {
+        ChunkReader {
             receiver,
-            piece: Vec::new(),
+            chunk: Vec::new(),
             at: 0,
-            kept: None,
+            tee: None,
             failure: None,
         }
     }
@@ -65,7 +65,7 @@ impl Pieces {
             return Err(LinkError::Disk(error));
         }
         let read = read?;
-        if let Some(file) = self.kept {
+        if let Some(file) = self.tee {
             let file = file.into_inner().map_err(io::IntoInnerError::into_error);
             file.and_then(|file| file.sync_data())
                 .map_err(LinkError::Disk)?;
@@ -74,24 +74,24 @@ impl Pieces {
     }
 }
 
-impl Read for Pieces {
+impl Read for ChunkReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.at == self.piece.len() {
-            let Some(piece) = self.receiver.blocking_recv() else {
+        while self.at == self.chunk.len() {
+            let Some(chunk) = self.receiver.blocking_recv() else {
                 return Ok(0);
             };
-            if let Some(file) = &mut self.kept
-                && let Err(error) = file.write_all(&piece)
+            if let Some(file) = &mut self.tee
+                && let Err(error) = file.write_all(&chunk)
             {
                 // The caller gets only the error kind; `finish` returns the original.
-                let told = error.kind().into();
+                let summary = error.kind().into();
                 self.failure = Some(error);
-                return Err(told);
+                return Err(summary);
             }
-            (self.piece, self.at) = (piece, 0);
+            (self.chunk, self.at) = (chunk, 0);
         }
-        let count = into.len().min(self.piece.len() - self.at);
-        into[..count].copy_from_slice(&self.piece[self.at..self.at + count]);
+        let count = into.len().min(self.chunk.len() - self.at);
+        into[..count].copy_from_slice(&self.chunk[self.at..self.at + count]);
         self.at += count;
         Ok(count)
     }
@@ -99,58 +99,62 @@ impl Read for Pieces {
 
 impl Work {
     /// Runs the job. Returns `None` for a validation.
-    pub(super) fn run(self, mut pieces: Pieces, node: &Node) -> Result<Option<Loaded>, LinkError> {
+    pub(super) fn run(
+        self,
+        mut chunks: ChunkReader,
+        node: &Node,
+    ) -> Result<Option<Loaded>, LinkError> {
         match self {
-            Work::Examine(file) => {
-                pieces.kept = Some(BufWriter::new(file));
-                let examined = examine(&mut pieces, node);
-                pieces.finish(examined.map(|()| None))
+            Work::Validate(file) => {
+                chunks.tee = Some(BufWriter::new(file));
+                let validated = validate(&mut chunks, node);
+                chunks.finish(validated.map(|()| None))
             }
             Work::Load(path) => {
                 let file = File::open(&path).map_err(LinkError::Disk)?;
                 load(file, node, true).map(Some)
             }
-            Work::Take(kept) => {
-                pieces.kept = kept.map(BufWriter::new);
-                let loaded = load(&mut pieces, node, false);
-                pieces.finish(loaded.map(Some))
+            Work::Stream(tee) => {
+                chunks.tee = tee.map(BufWriter::new);
+                let loaded = load(&mut chunks, node, false);
+                chunks.finish(loaded.map(Some))
             }
         }
     }
 }
 
 /// Checks an entire RDB file without keeping its contents.
-fn examine(source: impl Read, node: &Node) -> Result<(), LinkError> {
-    let (mut none, examining) = (node.empty_databases(0), RdbImport::default());
+fn validate(source: impl Read, node: &Node) -> Result<(), LinkError> {
+    let (mut empty, import) = (node.empty_databases(0), RdbImport::default());
     let mut reader = open(source, node)?;
     loop {
         let at = reader.offset();
-        let Some(item) = reader.next_item().map_err(foreign)? else {
+        let Some(item) = reader.next_item().map_err(rdb_error)? else {
             return check_end(reader);
         };
-        examining
-            .examine(&item, &mut none)
-            .map_err(|what| unfit(what, at))?;
+        import
+            .validate(&item, &mut empty)
+            .map_err(|message| incompatible(message, at))?;
     }
 }
 
 /// Loads an RDB file. Expired keys are loaded too, because the primary deletes them. If the file `is_validated`, no key
 /// may fail the load, so a duplicate replaces the earlier one.
-fn load(source: impl Read, node: &Node, is_examined: bool) -> Result<Loaded, LinkError> {
-    let (params, mut rng) = (node.params(), dice(node));
+fn load(source: impl Read, node: &Node, is_validated: bool) -> Result<Loaded, LinkError> {
+    let (params, mut rng) = (node.params(), new_rng(node));
     let mut dbs = node.empty_databases(rng.bits());
     dbs.set_now(0, params.access(now_ms(), rng.bits() as u32));
-    let mut taking = RdbImport {
-        replaces: is_examined,
+    let mut import = RdbImport {
+        replaces: is_validated,
         ..RdbImport::default()
     };
     let (mut reader, mut progress) = (open(source, node)?, Progress::since(Instant::now()));
-    while let Some(batch) = reader.next_batch().map_err(foreign)? {
-        let taken = taking.take_batch(batch, &mut dbs);
-        taken.map_err(|(at, what)| unfit(what, at))?;
+    while let Some(batch) = reader.next_batch().map_err(rdb_error)? {
+        let result = import.load_batch(batch, &mut dbs);
+        result.map_err(|(at, message)| incompatible(message, at))?;
         progress.advance(
-            taking.keys.0,
-            taking.announced_keys,
+            import.keys.0,
+            import.declared_keys,
             "Loading the primary's snapshot",
         );
         if let Some(upstream) = node.replication.upstream().as_mut() {
@@ -160,14 +164,20 @@ fn load(source: impl Read, node: &Node, is_examined: bool) -> Result<Loaded, Lin
     check_end(reader)?;
     Ok(Loaded {
         dbs,
-        stream_db: taking.stream_db,
-        functions: taking.functions,
+        stream_db: import.stream_db,
+        functions: import.functions,
     })
 }
 
 fn open<R: Read>(source: R, node: &Node) -> Result<Reader<R>, LinkError> {
-    let (params, mut rng) = (node.params(), dice(node));
-    Reader::new(source, &params.thresholds(), &mut rng, params.rdb_trust()).map_err(foreign)
+    let (params, mut rng) = (node.params(), new_rng(node));
+    Reader::new(
+        source,
+        &params.thresholds(),
+        &mut rng,
+        params.rdb_load_checks(),
+    )
+    .map_err(rdb_error)
 }
 
 /// Nothing may follow the snapshot.
@@ -176,26 +186,29 @@ fn check_end(reader: Reader<impl Read>) -> Result<(), LinkError> {
     let (rest, mut source) = reader.into_rest();
     match rest.is_empty() && source.read(&mut [0])? == 0 {
         true => Ok(()),
-        false => Err(unfit("bytes follow its end".to_owned(), end)),
+        false => Err(incompatible(
+            "trailing bytes after the end of the snapshot".to_owned(),
+            end,
+        )),
     }
 }
 
-fn dice(node: &Node) -> Rng {
+fn new_rng(node: &Node) -> Rng {
     Rng::new(node.seed ^ now_ms() as u64)
 }
 
-fn unfit(what: String, offset: u64) -> LinkError {
-    LinkError::Unfit(Obstacle {
-        what,
-        place: format!("byte {offset} of the copy"),
+fn incompatible(message: String, offset: u64) -> LinkError {
+    LinkError::Incompatible(Incompatibility {
+        reason: message,
+        location: format!("byte {offset} of the snapshot"),
     })
 }
 
 /// Converts an RDB error, including its source.
-fn foreign(error: almandine_storage::rdb::Error) -> LinkError {
-    let what = match std::error::Error::source(&error) {
-        Some(cause) => format!("{}: {cause}", error.what()),
-        None => error.what(),
+fn rdb_error(error: almandine_storage::rdb::Error) -> LinkError {
+    let message = match std::error::Error::source(&error) {
+        Some(cause) => format!("{}: {cause}", error.description()),
+        None => error.description(),
     };
-    unfit(what, error.offset)
+    incompatible(message, error.offset)
 }

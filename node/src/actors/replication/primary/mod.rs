@@ -11,11 +11,11 @@
 //! ```
 
 mod connection;
-mod copy;
+mod full_sync;
 mod handshake;
 mod load;
-mod obstacles;
 mod quarantine;
+mod retry;
 mod rewind;
 mod stream;
 
@@ -33,27 +33,27 @@ use almandine_cluster::dataset::Divergence;
 use almandine_engine::journal::{History, Id};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::replication::{Failover, LinkState, Obstacle};
+use almandine_engine::replication::{Failover, Incompatibility, LinkState};
 use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
 use self::connection::Connection;
-use self::handshake::Answer;
-use self::obstacles::Obstacles;
+use self::handshake::PsyncReply;
+use self::retry::SlowBackoff;
+use crate::actors::backoff::Backoff;
 use crate::actors::exit_guard::ExitGuard;
 use crate::actors::failure_detector::DetectorAddress;
 use crate::actors::failure_detector::messages::DataChanged;
 use crate::actors::handshake::Handshakes;
-use crate::actors::pace::Backoff;
 use crate::actors::persistence::PersistenceActor;
 use crate::actors::replication::ReplicationActor;
-use crate::actors::replication::messages::{AnnounceShutdown, TermBegan};
+use crate::actors::replication::messages::{AnnounceShutdown, TermStarted};
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::handle::LocalShard;
 use crate::actors::shard::messages::{ContinueStream, EndFailover, FollowError};
 
 /// Part of the error that a primary returns for PSYNC FAILOVER.
-const LEADS_ALREADY: &str = "can't be sent to a master";
+const ALREADY_PRIMARY: &str = "can't be sent to a master";
 
 /// How often a link checks whether a rewind has finished.
 const RELOAD_POLL: Duration = Duration::from_millis(10);
@@ -61,7 +61,7 @@ const RELOAD_POLL: Duration = Duration::from_millis(10);
 /// The node no longer replicates from this primary. Sent by `ReplicationActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub(super) struct Leave;
+pub(super) struct Stop;
 
 /// Replicates from one primary.
 pub(super) struct PrimaryLinkActor {
@@ -82,9 +82,9 @@ pub(super) struct Link {
     persistence: Addr<PersistenceActor>,
     handshakes: Handshakes,
     /// The owner of the links to this node's replicas.
-    links: Addr<ReplicationActor>,
+    supervisor: Addr<ReplicationActor>,
     /// The node's count of role changes when this link was created.
-    changes: u64,
+    role_epoch: u64,
     /// When the link came up.
     up_since: Cell<Option<Instant>>,
     handover: Cell<Handover>,
@@ -94,9 +94,9 @@ pub(super) struct Link {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Handover {
     /// No request has been sent.
-    Unasked,
+    NotSent,
     /// The request was sent, but the connection was lost before the reply.
-    Unanswered,
+    ReplyLost,
     /// The target reports that it is a primary, so it received the request whose reply was lost.
     Done,
 }
@@ -107,15 +107,15 @@ pub(super) enum LinkError {
     /// The connection failed.
     Io(io::Error),
     /// Nothing was received within `repl-timeout`.
-    Silence,
+    Timeout,
     /// The primary is temporarily unable to serve replicas.
-    NotNow(String),
+    NotReady(String),
     /// The primary sent an error or an unexpected reply.
     Refused(String),
     /// The primary rejects the credentials, or needs some.
     Unauthorized(String),
     /// The stream or snapshot contains a command or key that this node cannot apply.
-    Unfit(Obstacle),
+    Incompatible(Incompatibility),
     /// The snapshot could not be stored.
     Disk(io::Error),
     /// Unreplicated writes could not be quarantined.
@@ -129,26 +129,28 @@ pub(super) enum LinkError {
     /// Closed by CLIENT KILL.
     Killed,
     /// The role has changed.
-    Outdated,
+    RoleChanged,
     /// The node is shutting down.
-    Ending,
+    ShuttingDown,
 }
 
 impl fmt::Display for LinkError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             LinkError::Io(error) => write!(f, "{error}"),
-            LinkError::Silence => write!(f, "timeout: no data nor PING received"),
-            LinkError::NotNow(reply) => write!(f, "the primary is not ready: {reply}"),
+            LinkError::Timeout => write!(f, "timeout: no data nor PING received"),
+            LinkError::NotReady(reply) => write!(f, "the primary is not ready: {reply}"),
             LinkError::Refused(reply) => write!(f, "unexpected reply: {reply}"),
             LinkError::Unauthorized(reply) => write!(
                 f,
                 "authentication failed; check masterauth and masteruser: {reply}"
             ),
-            LinkError::Unfit(what) => write!(f, "the data of the primary cannot be held: {what}"),
-            LinkError::Disk(error) => write!(f, "the copy cannot be stored: {error}"),
+            LinkError::Incompatible(what) => {
+                write!(f, "the primary's data is incompatible: {what}")
+            }
+            LinkError::Disk(error) => write!(f, "cannot store the snapshot: {error}"),
             LinkError::Quarantine(error) => {
-                write!(f, "what only this node has cannot be set aside: {error}")
+                write!(f, "cannot quarantine unreplicated writes: {error}")
             }
             LinkError::WrongNode(reply) => write!(
                 f,
@@ -157,8 +159,8 @@ impl fmt::Display for LinkError {
             LinkError::Unpreserved => write!(f, "the local data changed during the handshake"),
             LinkError::Rewinding => write!(f, "the node is rewinding its data"),
             LinkError::Killed => write!(f, "the connection was killed"),
-            LinkError::Outdated => write!(f, "the role has changed"),
-            LinkError::Ending => write!(f, "the node ends"),
+            LinkError::RoleChanged => write!(f, "the role has changed"),
+            LinkError::ShuttingDown => write!(f, "the node is shutting down"),
         }
     }
 }
@@ -171,16 +173,16 @@ impl From<io::Error> for LinkError {
 
 impl From<MailboxError> for LinkError {
     fn from(_: MailboxError) -> Self {
-        LinkError::Ending
+        LinkError::ShuttingDown
     }
 }
 
 impl From<FollowError> for LinkError {
     fn from(error: FollowError) -> Self {
         match error {
-            FollowError::Outdated => LinkError::Outdated,
+            FollowError::RoleChanged => LinkError::RoleChanged,
             FollowError::Unpreserved => LinkError::Unpreserved,
-            FollowError::Refused(obstacle) => LinkError::Unfit(obstacle),
+            FollowError::Refused(cause) => LinkError::Incompatible(cause),
         }
     }
 }
@@ -192,7 +194,7 @@ impl PrimaryLinkActor {
         detector: DetectorAddress,
         shard: Addr<ShardActor>,
         persistence: Addr<PersistenceActor>,
-        links: Addr<ReplicationActor>,
+        supervisor: Addr<ReplicationActor>,
         handshakes: Handshakes,
         exit_guard: ExitGuard,
     ) -> Self {
@@ -200,18 +202,17 @@ impl PrimaryLinkActor {
         PrimaryLinkActor {
             ack_requested: ack_requested.clone(),
             link: Some(Link {
-                local: LocalShard::of_this_thread()
-                    .expect("replication runs on the shard's thread"),
+                local: LocalShard::current().expect("replication runs on the shard's thread"),
                 ack_requested,
-                changes: node.replication.changes(),
+                role_epoch: node.replication.role_epoch(),
                 node,
                 detector,
                 shard,
                 persistence,
                 handshakes,
-                links,
+                supervisor,
                 up_since: Cell::new(None),
-                handover: Cell::new(Handover::Unasked),
+                handover: Cell::new(Handover::NotSent),
             }),
             _exit_guard: exit_guard,
         }
@@ -220,43 +221,43 @@ impl PrimaryLinkActor {
 
 impl Link {
     async fn run(self) {
-        let (mut pace, mut obstacles) = (Backoff::default(), Obstacles::default());
+        let (mut backoff, mut slow_backoff) = (Backoff::default(), SlowBackoff::default());
         let mut logged = None;
         loop {
             let reason = match self.attempt().await {
                 Ok(never) => match never {},
                 Err(reason) => reason,
             };
-            let was_up = self.up_since.take().map(|since| since.elapsed());
-            self.enter(LinkState::Connect);
-            if was_up.is_some() {
+            let uptime = self.up_since.take().map(|since| since.elapsed());
+            self.set_state(LinkState::Connect);
+            if uptime.is_some() {
                 self.notify_detector();
             }
-            let is_news = logged.replace(reason.to_string()) != logged || was_up.is_some();
-            let pause = match &reason {
-                LinkError::Outdated | LinkError::Ending => return,
-                LinkError::Unfit(Obstacle { what, .. }) => {
-                    self.rest(&reason, obstacles.meet(what, was_up))
+            let is_new = logged.replace(reason.to_string()) != logged || uptime.is_some();
+            let delay = match &reason {
+                LinkError::RoleChanged | LinkError::ShuttingDown => return,
+                LinkError::Incompatible(Incompatibility { reason: what, .. }) => {
+                    self.report_failure(&reason, slow_backoff.record(what, uptime))
                 }
                 LinkError::Disk(_) | LinkError::Quarantine(_) => {
-                    self.rest(&reason, obstacles.meet(&reason.to_string(), was_up))
+                    self.report_failure(&reason, slow_backoff.record(&reason.to_string(), uptime))
                 }
                 // These can be corrected at any moment, so attempts stay frequent.
                 LinkError::WrongNode(_) | LinkError::Unauthorized(_) => {
-                    self.rest(&reason, (pace.next(None), is_news))
+                    self.report_failure(&reason, (backoff.next(None), is_new))
                 }
                 LinkError::Rewinding => RELOAD_POLL,
-                _ if !is_news => pace.next(None),
-                LinkError::NotNow(_) => {
-                    info!(%reason, "the primary will be asked again");
-                    pace.next(None)
+                _ if !is_new => backoff.next(None),
+                LinkError::NotReady(_) => {
+                    info!(%reason, "Cannot sync with the primary yet; retrying");
+                    backoff.next(None)
                 }
                 _ => {
                     warn!(primary = self.address(), %reason, "Connection with master lost");
-                    pace.next(was_up)
+                    backoff.next(uptime)
                 }
             };
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(delay).await;
         }
     }
 
@@ -268,29 +269,29 @@ impl Link {
     }
 
     /// Reports a failure in INFO, and in the log if it is new. Returns the retry delay.
-    fn rest(&self, reason: &LinkError, (pause, is_news): (Duration, bool)) -> Duration {
-        let next_attempt_s = pause.as_secs();
-        if is_news {
-            error!(primary = self.address(), %reason, next_attempt_s, "the primary cannot be followed");
+    fn report_failure(&self, reason: &LinkError, (delay, is_new): (Duration, bool)) -> Duration {
+        let next_attempt_s = delay.as_secs();
+        if is_new {
+            error!(primary = self.address(), %reason, next_attempt_s, "Cannot replicate from the primary");
         }
         let replication = &self.node.replication;
         if let Some(upstream) = replication.upstream().as_mut()
-            && replication.changes() == self.changes
+            && replication.role_epoch() == self.role_epoch
         {
             let next_ms = now_ms() + next_attempt_s as i64 * 1000;
             upstream.failure = Some((reason.to_string(), next_ms));
         }
-        pause
+        delay
     }
 
     /// Connects, syncs and replicates until an error occurs.
     async fn attempt(&self) -> Result<std::convert::Infallible, LinkError> {
-        if self.node.saving.is_loading() && self.node.replication.is_emptied() {
+        if self.node.persistence.is_loading() && self.node.replication.is_emptied() {
             return Err(LinkError::Rewinding);
         }
-        self.enter(LinkState::Connecting);
+        self.set_state(LinkState::Connecting);
         let mut connection = Connection::open(&self.node, &self.handshakes).await?;
-        self.enter(LinkState::Handshake);
+        self.set_state(LinkState::Handshake);
         let primary = handshake::introduce(&mut connection, &self.node).await?;
         let compared = quarantine::preserve(self, &mut connection).await?;
         if let Some((preserved, Divergence::Suffix { from })) = compared
@@ -299,23 +300,23 @@ impl Link {
             return Err(LinkError::Rewinding);
         }
         let (history, primary_offset) = primary.unzip();
-        let goal = match self.ask(&mut connection, history.as_ref()).await? {
-            Answer::Continue(id) => {
+        let target_offset = match self.psync(&mut connection, history.as_ref()).await? {
+            PsyncReply::Continue(id) => {
                 self.resume(id, history).await?;
-                self.enter(LinkState::Sync);
+                self.set_state(LinkState::Sync);
                 primary_offset.unwrap_or(0)
             }
-            Answer::Copy(id, offset) => {
+            PsyncReply::FullResync(id, offset) => {
                 info!(%id, offset, "Full resync from master");
                 let history = history.filter(|history| history.id() == id);
                 let history = history.unwrap_or_else(|| History::new(id));
                 let preserved = compared.map(|(preserved, _)| preserved);
-                copy::receive(self, &mut connection, (history, offset), preserved).await?;
+                full_sync::receive(self, &mut connection, (history, offset), preserved).await?;
                 info!("MASTER <-> REPLICA sync: Finished with success");
                 offset
             }
         };
-        stream::follow(self, &mut connection, goal).await
+        stream::replicate(self, &mut connection, target_offset).await
     }
 
     /// Starts a partial resync.
@@ -324,21 +325,22 @@ impl Link {
             .as_ref()
             .is_some_and(|history| Some(history.id()) != id)
         {
-            return Err(LinkError::NotNow(
+            return Err(LinkError::NotReady(
                 "its replication ID has changed".to_owned(),
             ));
         }
         let journal = &self.node.journal;
-        let (changes, offset, before) = (self.changes, journal.offset(), journal.history().id());
+        let (role_epoch, offset, before) =
+            (self.role_epoch, journal.offset(), journal.history().id());
         self.shard
             .send(ContinueStream {
-                changes,
+                role_epoch,
                 id,
                 history,
             })
             .await??;
         if journal.history().id() != before {
-            self.links.do_send(TermBegan);
+            self.supervisor.do_send(TermStarted);
         }
         info!(
             offset,
@@ -350,47 +352,52 @@ impl Link {
     /// Marks the sync as complete: the node has everything that the primary had when the link was made. Only now may it
     /// be promoted, because after a restart its files can lack writes that it had acknowledged.
     fn complete_sync(&self) -> Result<(), LinkError> {
-        self.local.if_still(self.changes, |shard| {
-            shard.set_whole(true);
+        self.local.if_role_unchanged(self.role_epoch, |shard| {
+            shard.set_complete(true);
             Ok(())
         })?;
-        self.enter(LinkState::Connected);
+        self.set_state(LinkState::Connected);
         self.up_since.set(Some(Instant::now()));
         self.notify_detector();
         Ok(())
     }
 
     /// Sends PSYNC. During a FAILOVER, this also promotes the target.
-    async fn ask(
+    async fn psync(
         &self,
         connection: &mut Connection,
         primary: Option<&History>,
-    ) -> Result<Answer, LinkError> {
+    ) -> Result<PsyncReply, LinkError> {
         if !matches!(self.node.replication.failover(), Failover::InProgress(..)) {
             let id = handshake::resumable_id(&self.node, primary);
-            return handshake::ask(connection, &self.node, id, false).await;
+            return handshake::psync(connection, &self.node, id, false).await;
         }
-        let is_told = self.handover.get() == Handover::Done;
+        let is_done = self.handover.get() == Handover::Done;
         let id = self.node.journal.history().id();
-        let answer = handshake::ask(connection, &self.node, id, !is_told).await;
-        let leads = match &answer {
+        let reply = handshake::psync(connection, &self.node, id, !is_done).await;
+        let is_promoted = match &reply {
             Ok(_) => true,
             Err(LinkError::Refused(text))
-                if self.handover.get() == Handover::Unanswered && text.contains(LEADS_ALREADY) =>
+                if self.handover.get() == Handover::ReplyLost && text.contains(ALREADY_PRIMARY) =>
             {
                 self.handover.set(Handover::Done);
-                return answer;
+                return reply;
             }
-            Err(LinkError::Refused(_) | LinkError::NotNow(_)) => false,
+            Err(LinkError::Refused(_) | LinkError::NotReady(_)) => false,
             // The target may have received the request.
             Err(_) => {
-                self.handover.set(Handover::Unanswered);
-                return answer;
+                self.handover.set(Handover::ReplyLost);
+                return reply;
             }
         };
-        let changes = self.changes;
-        self.shard.send(EndFailover { changes, leads }).await??;
-        answer
+        let role_epoch = self.role_epoch;
+        self.shard
+            .send(EndFailover {
+                role_epoch,
+                is_promoted,
+            })
+            .await??;
+        reply
     }
 
     /// Notifies the failure detector, because the link's state decides whether this replica can be promoted.
@@ -400,14 +407,16 @@ impl Link {
         }
     }
 
-    fn enter(&self, state: LinkState) {
-        self.node.replication.link(self.changes, state, now_ms());
+    fn set_state(&self, state: LinkState) {
+        self.node
+            .replication
+            .set_link_state(self.role_epoch, state, now_ms());
     }
 
     /// Records that data was received from the primary.
-    fn heard(&self) {
+    fn record_activity(&self) {
         if let Some(upstream) = self.node.replication.upstream().as_mut() {
-            upstream.heard_ms = now_ms();
+            upstream.last_io_ms = now_ms();
         }
     }
 
@@ -421,8 +430,8 @@ impl Actor for PrimaryLinkActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         if let Some(link) = self.link.take() {
-            let ends = link.run().into_actor(self).map(|(), _, ctx| ctx.stop());
-            ctx.spawn(ends);
+            let task = link.run().into_actor(self).map(|(), _, ctx| ctx.stop());
+            ctx.spawn(task);
         }
     }
 }
@@ -435,10 +444,10 @@ impl Handler<AnnounceShutdown> for PrimaryLinkActor {
     }
 }
 
-impl Handler<Leave> for PrimaryLinkActor {
+impl Handler<Stop> for PrimaryLinkActor {
     type Result = ();
 
-    fn handle(&mut self, _: Leave, ctx: &mut Context<Self>) {
+    fn handle(&mut self, _: Stop, ctx: &mut Context<Self>) {
         ctx.stop();
     }
 }

@@ -10,7 +10,7 @@ use almandine_cluster::dataset::Divergence;
 use almandine_engine::journal::{FileCursor, History};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::quarantine::{Form, Outcome, Quarantine, Suffix};
+use almandine_engine::quarantine::{FileFormat, Outcome, Quarantine, Suffix};
 use almandine_engine::shard::snapshot::Purpose;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
@@ -19,11 +19,11 @@ use super::connection::Connection;
 use super::{Link, LinkError, handshake};
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{
-    AbortSnapshot, HasData, Preserved, SnapshotPart, SnapshotPiece, SnapshotTaken, TakeSnapshot,
+    AbortSnapshot, HasData, Preserved, SnapshotAck, SnapshotPart, SnapshotPiece, TakeSnapshot,
 };
 
 /// Bytes read from the journal at a time.
-const STEP: usize = 256 << 10;
+const READ_SIZE: usize = 256 << 10;
 
 /// Compares histories with the primary and quarantines the data that it lacks. A standalone node keeps nothing, because
 /// REPLICAOF explicitly requests that its data be replaced.
@@ -43,25 +43,25 @@ pub(super) async fn preserve(
         to,
     };
     // Without the stream, the offset does not reflect the node's writes.
-    let common = match journal.is_on() {
+    let common = match journal.is_enabled() {
         true => common_offset(connection, &history, to, view.primary().is_some()).await?,
         false => None,
     };
     // A group with an external primary has likewise been configured to replace its data.
-    let is_ordered = view
+    let is_requested = view
         .own_shard()
-        .is_some_and(|shard| shard.outside.is_some());
+        .is_some_and(|shard| shard.external_primary.is_some());
     let divergence = Divergence::of(to, common);
     let is_saved = match divergence {
         Divergence::None => true,
-        Divergence::Dataset => is_ordered,
+        Divergence::Dataset => is_requested,
         Divergence::Suffix { from } => {
             let (node, suffix, history) = (link.node.clone(), suffix(from), history.clone());
-            on_thread(move || keep_commands(&node, suffix, terms, &history)).await?
+            on_thread(move || save_commands(&node, suffix, terms, &history)).await?
         }
     };
     if !is_saved && link.shard.send(HasData).await? {
-        keep_snapshot(link, suffix(common.unwrap_or(0))).await?;
+        save_snapshot(link, suffix(common.unwrap_or(0))).await?;
     }
     Ok(Some((Preserved { offset: to }, divergence)))
 }
@@ -73,7 +73,7 @@ async fn common_offset(
     end: u64,
     is_member: bool,
 ) -> Result<Option<u64>, LinkError> {
-    let ids = history.print(end);
+    let ids = history.encode(end);
     connection
         .request(&[b"REPLCONF", b"history", ids.as_bytes()])
         .await?;
@@ -94,14 +94,14 @@ async fn on_thread<T: Send + 'static>(
     let run = move || drop(report.send(work()));
     let thread = std::thread::Builder::new().name("quarantine".into());
     thread.spawn(run).map_err(LinkError::Quarantine)?;
-    match outcome.await.map_err(|_| LinkError::Ending)? {
+    match outcome.await.map_err(|_| LinkError::ShuttingDown)? {
         Err(error) if error.kind() == io::ErrorKind::StaleNetworkFileHandle => Err(error.into()),
         outcome => outcome.map_err(LinkError::Quarantine),
     }
 }
 
 /// Saves the commands of the suffix. Returns false if neither the backlog nor the AOF has them any more.
-fn keep_commands(
+fn save_commands(
     node: &Arc<Node>,
     suffix: Suffix,
     terms: u64,
@@ -110,44 +110,44 @@ fn keep_commands(
     let (from, to) = (suffix.from, suffix.to);
     let mut files = None;
     let read = |at, into: &mut Vec<u8>| {
-        take(node, history, &mut files, at, into)?;
+        read_stream(node, history, &mut files, at, into)?;
         // After a change of replication ID, these offsets may belong to a different stream.
         match node.journal.term_changes() == terms {
             true => Ok(()),
             false => Err(io::ErrorKind::StaleNetworkFileHandle.into()),
         }
     };
-    match Quarantine::default().keep(suffix, time_ms(), read) {
-        Ok(Outcome::Kept(kept, commands)) => warn!(
-            file = kept.name(),
-            bytes = kept.bytes,
+    match Quarantine::default().save(suffix, time_ms(), read) {
+        Ok(Outcome::Saved(saved, commands)) => warn!(
+            file = saved.name(),
+            bytes = saved.bytes,
             commands,
             from,
             to,
             "Quarantined writes that the primary never received"
         ),
-        Ok(Outcome::Known(kept)) => {
-            info!(file = kept.name(), "The writes are already in quarantine")
+        Ok(Outcome::AlreadySaved(saved)) => {
+            info!(file = saved.name(), "The writes are already in quarantine")
         }
-        Ok(Outcome::Idle) => info!(
+        Ok(Outcome::NoWrites) => info!(
             from,
             to, "The unreplicated end of the stream holds no writes"
         ),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         Err(error) => return Err(error),
     }
-    shrink(node, Form::Commands)?;
+    shrink(node, FileFormat::Commands)?;
     Ok(true)
 }
 
 /// Saves all keys and functions as an RDB file.
-async fn keep_snapshot(link: &Link, suffix: Suffix) -> Result<(), LinkError> {
+async fn save_snapshot(link: &Link, suffix: Suffix) -> Result<(), LinkError> {
     if link.node.params().quarantine_max_bytes == 0 {
         warn!("Discarding data that the primary may not have, because quarantine-max-bytes is 0");
         return Ok(());
     }
     let wanted = suffix.clone();
-    if on_thread(move || Quarantine::default().holding(&wanted))
+    if on_thread(move || Quarantine::default().find_suffix(&wanted))
         .await?
         .is_some()
     {
@@ -157,7 +157,7 @@ async fn keep_snapshot(link: &Link, suffix: Suffix) -> Result<(), LinkError> {
     let (node, shard, id) = (
         link.node.clone(),
         link.shard.clone(),
-        link.node.next_snapshot(),
+        link.node.next_snapshot_id(),
     );
     shard.do_send(TakeSnapshot {
         id,
@@ -167,7 +167,7 @@ async fn keep_snapshot(link: &Link, suffix: Suffix) -> Result<(), LinkError> {
     on_thread(move || {
         let written = write_snapshot(&shard, id, pieces, suffix);
         shard.do_send(AbortSnapshot { id });
-        written.and_then(|()| shrink(&node, Form::Snapshot))
+        written.and_then(|()| shrink(&node, FileFormat::Snapshot))
     })
     .await
 }
@@ -182,11 +182,11 @@ fn write_snapshot(
     let mut file = quarantine.create()?;
     loop {
         match pieces.blocking_recv() {
-            Some(SnapshotPiece::Begun { .. } | SnapshotPiece::Urgent) => {}
+            Some(SnapshotPiece::Started { .. } | SnapshotPiece::Urgent) => {}
             Some(SnapshotPiece::Bytes(bytes)) => {
                 file.write(&bytes)?;
                 let bytes = bytes.len();
-                shard.do_send(SnapshotTaken { id, bytes });
+                shard.do_send(SnapshotAck { id, bytes });
             }
             Some(SnapshotPiece::Ended) => break,
             Some(SnapshotPiece::Refused) | None => {
@@ -194,10 +194,10 @@ fn write_snapshot(
             }
         }
     }
-    let kept = quarantine.commit(file, suffix, Form::Snapshot, time_ms())?;
+    let saved = quarantine.commit(file, suffix, FileFormat::Snapshot, time_ms())?;
     warn!(
-        file = kept.name(),
-        bytes = kept.bytes,
+        file = saved.name(),
+        bytes = saved.bytes,
         "Quarantined a snapshot of the dataset: the primary's history does not contain it"
     );
     Ok(())
@@ -220,12 +220,12 @@ impl Handler<SnapshotPart> for SnapshotRelay {
     }
 }
 
-fn shrink(node: &Node, form: Form) -> io::Result<()> {
-    for kept in Quarantine::default().shrink(form, node.params().quarantine_max_bytes)? {
+fn shrink(node: &Node, format: FileFormat) -> io::Result<()> {
+    for saved in Quarantine::default().shrink(format, node.params().quarantine_max_bytes)? {
         warn!(
-            file = kept.name(),
-            bytes = kept.bytes,
-            "A file in quarantine is removed, because of quarantine-max-bytes"
+            file = saved.name(),
+            bytes = saved.bytes,
+            "Removed a quarantine file to stay within quarantine-max-bytes"
         );
     }
     Ok(())
@@ -236,7 +236,7 @@ fn time_ms() -> u64 {
 }
 
 /// Reads part of the stream at offset `at`, from the backlog or the AOF.
-fn take(
+fn read_stream(
     node: &Node,
     history: &History,
     files: &mut Option<FileCursor>,
@@ -244,15 +244,15 @@ fn take(
     into: &mut Vec<u8>,
 ) -> io::Result<()> {
     let journal = &node.journal;
-    if !journal.read(at, STEP, into) {
+    if !journal.read(at, READ_SIZE, into) {
         let file_cursor = match files {
             Some(file_cursor) => file_cursor,
             None => {
-                let recollected = journal.resume_from_files(history.id(), at);
-                files.insert(recollected.ok_or(io::ErrorKind::NotFound)?.1)
+                let resumed = journal.resume_from_files(history.id(), at);
+                files.insert(resumed.ok_or(io::ErrorKind::NotFound)?.1)
             }
         };
-        file_cursor.read(journal, at, STEP, into)?;
+        file_cursor.read(journal, at, READ_SIZE, into)?;
     }
     match into.is_empty() {
         true => Err(io::ErrorKind::NotFound.into()),

@@ -25,8 +25,11 @@ pub(super) async fn rewind(
         return Ok(false);
     }
     let undone = undone(&node.journal, offset);
-    let (shard, persistence, changes) =
-        (link.shard.clone(), link.persistence.clone(), link.changes);
+    let (shard, persistence, role_epoch) = (
+        link.shard.clone(),
+        link.persistence.clone(),
+        link.role_epoch,
+    );
     // A separate task: the steps must finish even if the link is closed.
     let steps = actix_rt::spawn(async move {
         if !persistence
@@ -40,7 +43,7 @@ pub(super) async fn rewind(
             return Ok(false);
         }
         let rewind = Rewind {
-            changes,
+            role_epoch,
             preserved,
             offset,
             undone,
@@ -61,7 +64,7 @@ pub(super) async fn rewind(
         }
         Ok(true)
     });
-    steps.await.map_err(|_| LinkError::Ending)?
+    steps.await.map_err(|_| LinkError::ShuttingDown)?
 }
 
 /// Classifies the stream after `offset`.

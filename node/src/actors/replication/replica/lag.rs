@@ -12,7 +12,7 @@ use tracing::info;
 
 use super::spool::Spool;
 use super::{Link, LinkError};
-use crate::actors::replication::disk::{close_elsewhere, elsewhere};
+use crate::actors::replication::disk::{close_in_background, run_blocking};
 
 /// Bytes that wait in the backlog before they are spilled, unless the backlog is smaller.
 const SPILL_AT: u64 = 4 << 20;
@@ -20,17 +20,17 @@ const SPILL_AT: u64 = 4 << 20;
 /// The source of a replica's stream.
 #[derive(Debug, Default)]
 pub(super) struct Lag {
-    behind: Option<FileCursor>,
+    aof_cursor: Option<FileCursor>,
     /// The stream from the replica's offset on; the backlog has the rest. `None` once the replica has caught up.
     spilled: Option<Spool>,
-    since_slow: Option<Instant>,
+    over_limit_since: Option<Instant>,
 }
 
 impl Lag {
     /// Creates the source for a partial resync. `aof_cursor` is set if the offset is no longer in the backlog.
-    pub(super) fn new(behind: Option<FileCursor>) -> Self {
+    pub(super) fn new(aof_cursor: Option<FileCursor>) -> Self {
         Lag {
-            behind,
+            aof_cursor,
             ..Lag::default()
         }
     }
@@ -44,8 +44,8 @@ impl Lag {
     }
 
     /// Returns whether the replica is served from the AOF.
-    pub(super) fn reads_file(&self) -> bool {
-        self.behind.is_some()
+    pub(super) fn reads_aof(&self) -> bool {
+        self.aof_cursor.is_some()
     }
 
     /// Returns the journal offset past which [`Lag::spill`] has work, for a replica at `offset`.
@@ -65,7 +65,7 @@ impl Lag {
             return Ok(());
         }
         let is_first = self.spilled.as_ref().is_some_and(Spool::is_empty);
-        if is_first && journal.has_log() && self.read_file(link, offset).is_ok() {
+        if is_first && journal.has_aof() && self.switch_to_aof(link, offset).is_ok() {
             return Ok(());
         }
         let Some(spool) = &mut self.spilled else {
@@ -95,57 +95,57 @@ impl Lag {
             into.extend(spool.pop(max).await.map_err(LinkError::Spill)?);
             return Ok(false);
         }
-        if let Some(mut cursor) = self.behind.take() {
-            if !journal.catch_up(reader, offset, &cursor) {
+        if let Some(mut cursor) = self.aof_cursor.take() {
+            if !journal.switch_to_backlog(reader, offset, &cursor) {
                 let (node, mut bytes) = (link.node.clone(), std::mem::take(into));
                 let read = move || {
                     cursor.read(&node.journal, offset, max, &mut bytes)?;
                     Ok((Some(cursor), bytes))
                 };
-                (self.behind, *into) = elsewhere(read).await?;
+                (self.aof_cursor, *into) = run_blocking(read).await?;
                 return Ok(false);
             }
-            close_elsewhere(cursor);
+            close_in_background(cursor);
             info!(
                 ip = link.replica.ip,
-                offset, "the backlog reaches back to the replica"
+                offset, "Replica has caught up with the backlog"
             );
         }
-        match journal.read_on(reader, offset, max, into) {
-            Ok(is_news) => {
+        match journal.read_next(reader, offset, max, into) {
+            Ok(has_advanced) => {
                 self.spilled.take_if(|_| into.is_empty());
-                Ok(is_news)
+                Ok(has_advanced)
             }
-            Err(OffsetUnavailable::Gone) => self.read_file(link, offset).map(|()| false),
-            Err(OffsetUnavailable::Stranger) => Err(LinkError::Restarted),
+            Err(OffsetUnavailable::Trimmed) => self.switch_to_aof(link, offset).map(|()| false),
+            Err(OffsetUnavailable::Diverged) => Err(LinkError::HistoryChanged),
         }
     }
 
     /// Checks the lag of a replica at `offset`, and switches to the AOF or fails if it is too large.
-    pub(super) fn look_after(&mut self, link: &Link, offset: u64) -> Result<(), LinkError> {
+    pub(super) fn check_limits(&mut self, link: &Link, offset: u64) -> Result<(), LinkError> {
         let journal = &link.node.journal;
-        if let Some(file_cursor) = &mut self.behind {
-            return Ok(file_cursor.keep_up(journal)?);
+        if let Some(file_cursor) = &mut self.aof_cursor {
+            return Ok(file_cursor.refresh(journal)?);
         }
-        match journal.keeps_for(link.replica.id) {
+        match journal.check_attached(link.replica.id) {
             Ok(()) => {}
-            Err(OffsetUnavailable::Gone) => return self.read_file(link, offset),
-            Err(OffsetUnavailable::Stranger) => return Err(LinkError::Restarted),
+            Err(OffsetUnavailable::Trimmed) => return self.switch_to_aof(link, offset),
+            Err(OffsetUnavailable::Diverged) => return Err(LinkError::HistoryChanged),
         }
         if self.spilled.is_some() {
             return Ok(());
         }
         let params = link.node.params();
         let waiting = journal.offset().saturating_sub(offset);
-        if waiting > params.repl_backlog_size && self.read_file(link, offset).is_ok() {
+        if waiting > params.repl_backlog_size && self.switch_to_aof(link, offset).is_ok() {
             return Ok(());
         }
         let limit = params.client_output_buffer_limit.replica;
         if limit.soft == 0 || waiting <= limit.soft.max(params.repl_backlog_size) {
-            self.since_slow = None;
+            self.over_limit_since = None;
             return Ok(());
         }
-        let since = self.since_slow.get_or_insert_with(Instant::now);
+        let since = self.over_limit_since.get_or_insert_with(Instant::now);
         if since.elapsed() > Duration::from_secs(limit.soft_seconds) {
             return Err(LinkError::TooSlow);
         }
@@ -153,18 +153,18 @@ impl Lag {
     }
 
     /// Switches to serving the replica from the AOF.
-    fn read_file(&mut self, link: &Link, offset: u64) -> Result<(), LinkError> {
+    fn switch_to_aof(&mut self, link: &Link, offset: u64) -> Result<(), LinkError> {
         let journal = &link.node.journal;
-        self.behind = journal.let_go(link.replica.id, offset);
-        link.gates.tell();
-        if self.behind.is_none() {
+        self.aof_cursor = journal.switch_to_files(link.replica.id, offset);
+        link.gates.notify();
+        if self.aof_cursor.is_none() {
             return Err(LinkError::TooSlow);
         }
-        (self.since_slow, self.spilled) = (None, None);
+        (self.over_limit_since, self.spilled) = (None, None);
         let waiting = journal.offset().saturating_sub(offset);
         info!(
             ip = link.replica.ip,
-            waiting, "the replica lags behind: it is sent the file"
+            waiting, "Replica is lagging; streaming from the AOF"
         );
         Ok(())
     }
@@ -173,8 +173,8 @@ impl Lag {
 impl From<OffsetUnavailable> for LinkError {
     fn from(reason: OffsetUnavailable) -> Self {
         match reason {
-            OffsetUnavailable::Gone => LinkError::TooSlow,
-            OffsetUnavailable::Stranger => LinkError::Restarted,
+            OffsetUnavailable::Trimmed => LinkError::TooSlow,
+            OffsetUnavailable::Diverged => LinkError::HistoryChanged,
         }
     }
 }

@@ -11,7 +11,7 @@
 //!
 //! `lag.rs` handles replicas that fall behind in either phase.
 
-mod copy;
+mod full_sync;
 mod lag;
 mod spool;
 mod stream;
@@ -29,16 +29,16 @@ use actix::{
 use almandine_engine::clients::{Client, Peer};
 use almandine_engine::journal::{FileCursor, Id, OffsetUnavailable};
 use almandine_engine::node::Node;
-use almandine_engine::replication::{Attachment, Replica, ReplicaState, Start};
+use almandine_engine::replication::{Replica, ReplicaState, SyncKind, SyncRequest};
 use almandine_engine::stats::bump;
 use tracing::{info, warn};
 
 use self::lag::Lag;
-use crate::actors::connection::Mail;
+use crate::actors::connection::ActorMailbox;
 use crate::actors::connection::messages::{Attach, Deliver, Kill};
 use crate::actors::connection::workers::ConnectionPermit;
 use crate::actors::exit_guard::ExitGuard;
-use crate::actors::gate::Gates;
+use crate::actors::reply_gate::ReplyGates;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::SnapshotPart;
 use crate::actors::stream::Stream;
@@ -51,14 +51,14 @@ pub(super) struct Disconnect;
 /// Serves one replica.
 pub(super) struct ReplicaLinkActor {
     link: Option<Link>,
-    parts: copy::Sender,
+    parts: full_sync::Sender,
     _exit_guard: ExitGuard,
 }
 
 /// The state of the link's task.
 pub(super) struct Link {
     node: Arc<Node>,
-    gates: Arc<Gates>,
+    gates: Arc<ReplyGates>,
     shard: Addr<ShardActor>,
     replica: Arc<Replica>,
     client: Arc<Client>,
@@ -67,8 +67,8 @@ pub(super) struct Link {
     unsent: Vec<u8>,
     /// Bytes received but not yet parsed.
     unread: Vec<u8>,
-    attachment: Attachment,
-    parts: copy::Receiver,
+    sync_request: SyncRequest,
+    parts: full_sync::Receiver,
     /// Where the shard sends a snapshot.
     snapshots: Recipient<SnapshotPart>,
     _permit: ConnectionPermit,
@@ -80,29 +80,29 @@ pub(super) enum LinkError {
     /// The connection failed.
     Io(io::Error),
     /// Nothing was received within `repl-timeout`.
-    Silence,
+    Timeout,
     /// The replica's lag exceeds `client-output-buffer-limit`, and the AOF does not cover it.
     TooSlow,
     /// The pending data could not be spilled to disk.
     Spill(io::Error),
     /// This node's replication history has been replaced.
-    Restarted,
+    HistoryChanged,
     /// The shard cannot take a snapshot now.
-    NoCopy,
+    NoSnapshot,
     /// The client requested only a snapshot, and has received it.
-    Served,
+    SnapshotSent,
 }
 
 impl fmt::Display for LinkError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             LinkError::Io(error) => write!(f, "{error}"),
-            LinkError::Silence => write!(f, "timeout: nothing was acknowledged"),
-            LinkError::TooSlow => write!(f, "it is too slow for client-output-buffer-limit"),
+            LinkError::Timeout => write!(f, "timeout: nothing was acknowledged"),
+            LinkError::TooSlow => write!(f, "the replica exceeded client-output-buffer-limit"),
             LinkError::Spill(error) => write!(f, "cannot spill its data to disk: {error}"),
-            LinkError::Restarted => write!(f, "the stream is another one now"),
-            LinkError::NoCopy => write!(f, "no copy can be taken now"),
-            LinkError::Served => write!(f, "it has the copy that it wanted"),
+            LinkError::HistoryChanged => write!(f, "the replication history has changed"),
+            LinkError::NoSnapshot => write!(f, "no snapshot can be taken now"),
+            LinkError::SnapshotSent => write!(f, "the requested snapshot has been sent"),
         }
     }
 }
@@ -118,14 +118,14 @@ impl ReplicaLinkActor {
     pub(super) fn open(
         attach: Attach,
         node: Arc<Node>,
-        gates: Arc<Gates>,
+        gates: Arc<ReplyGates>,
         shard: Addr<ShardActor>,
         exit_guard: ExitGuard,
     ) -> io::Result<Addr<Self>> {
         let mut identity = attach.identity;
         let socket = Stream::open(attach.socket, attach.is_unix, attach.session)?;
         identity.fd = socket.as_raw_fd();
-        let announced = &attach.attachment.announced;
+        let announced = &attach.sync_request.replconf;
         let from = identity.peer.parse::<SocketAddr>();
         let from = from.map_or_else(|_| identity.peer.clone(), |peer| peer.ip().to_string());
         let ip = announced.ip.clone().unwrap_or(from);
@@ -135,11 +135,11 @@ impl ReplicaLinkActor {
             announced.port,
             announced.node,
         ));
-        replica.hear(almandine_engine::process::moment::now_ms());
+        replica.record_io(almandine_engine::process::moment::now_ms());
         node.replication.add(replica.clone());
-        let (sender, parts) = copy::channel();
+        let (sender, parts) = full_sync::channel();
         Ok(ReplicaLinkActor::create(|ctx| {
-            let mailbox = Mail::of_link(&ctx.address());
+            let mailbox = ActorMailbox::for_link(&ctx.address());
             let client = Arc::new(Client::new(identity, Some(mailbox)));
             *client.profile() = attach.profile;
             client.profile().peer = Peer::Replica;
@@ -154,7 +154,7 @@ impl ReplicaLinkActor {
                     socket,
                     unsent: attach.unsent,
                     unread: attach.unread,
-                    attachment: attach.attachment,
+                    sync_request: attach.sync_request,
                     parts,
                     snapshots: ctx.address().recipient(),
                     _permit: attach.permit,
@@ -171,7 +171,11 @@ impl Link {
         let (ip, port) = (self.replica.ip.clone(), self.replica.port);
         match self.serve().await {
             Ok(never) => match never {},
-            Err(reason @ (LinkError::Restarted | LinkError::Served | LinkError::NoCopy)) => {
+            Err(
+                reason @ (LinkError::HistoryChanged
+                | LinkError::SnapshotSent
+                | LinkError::NoSnapshot),
+            ) => {
                 info!(ip, port, %reason, "Connection with replica closed");
             }
             Err(reason) => warn!(ip, port, %reason, "Connection with replica lost"),
@@ -179,9 +183,9 @@ impl Link {
     }
 
     async fn serve(&mut self) -> Result<std::convert::Infallible, LinkError> {
-        if let Start::At(id, offset) = self.attachment.start {
-            match self.join(id, offset) {
-                Ok((id, behind)) => {
+        if let SyncKind::Partial(id, offset) = self.sync_request.kind {
+            match self.resume(id, offset) {
+                Ok((id, cursor)) => {
                     self.node
                         .replication
                         .counters
@@ -190,10 +194,10 @@ impl Link {
                     info!(
                         ip = self.replica.ip,
                         offset,
-                        from_file = behind.is_some(),
+                        from_file = cursor.is_some(),
                         "Partial resynchronization request accepted"
                     );
-                    let reply = match self.attachment.announced.takes_id {
+                    let reply = match self.sync_request.replconf.capa_psync2 {
                         true => format!("+CONTINUE {id}\r\n"),
                         false => "+CONTINUE\r\n".to_owned(),
                     };
@@ -203,18 +207,20 @@ impl Link {
                         None,
                         almandine_engine::process::moment::now_ms(),
                     );
-                    self.replica.enter(ReplicaState::Online);
-                    return stream::send(self, offset, Lag::new(behind)).await;
+                    self.replica.set_state(ReplicaState::Online);
+                    return stream::send(self, offset, Lag::new(cursor)).await;
                 }
                 Err(reason) => {
                     self.node
                         .replication
                         .counters
-                        .refused
+                        .partial_errors
                         .fetch_add(1, Ordering::Relaxed);
                     let reason = match reason {
-                        OffsetUnavailable::Stranger => "its stream is not ours",
-                        OffsetUnavailable::Gone => "neither backlog nor file reach back so far",
+                        OffsetUnavailable::Diverged => "the replication history does not match",
+                        OffsetUnavailable::Trimmed => {
+                            "the offset is no longer in the backlog or the AOF"
+                        }
                     };
                     info!(ip = self.replica.ip, %id, offset, reason, "Partial resynchronization not possible");
                 }
@@ -225,8 +231,8 @@ impl Link {
             .counters
             .full
             .fetch_add(1, Ordering::Relaxed);
-        let (offset, lag) = copy::send(self).await?;
-        self.replica.enter(ReplicaState::Online);
+        let (offset, lag) = full_sync::send(self).await?;
+        self.replica.set_state(ReplicaState::Online);
         info!(
             ip = self.replica.ip,
             "Synchronization with replica succeeded"
@@ -235,15 +241,15 @@ impl Link {
     }
 
     /// Resumes the stream of `id` at `offset`, from the backlog or else from the AOF.
-    fn join(&self, id: Id, offset: u64) -> Result<(Id, Option<FileCursor>), OffsetUnavailable> {
+    fn resume(&self, id: Id, offset: u64) -> Result<(Id, Option<FileCursor>), OffsetUnavailable> {
         let journal = &self.node.journal;
         match journal.attach(self.replica.id, id, offset) {
             Ok(id) => Ok((id, None)),
-            Err(OffsetUnavailable::Gone) => {
-                let (id, behind) = journal
+            Err(OffsetUnavailable::Trimmed) => {
+                let (id, cursor) = journal
                     .resume_from_files(id, offset)
-                    .ok_or(OffsetUnavailable::Gone)?;
-                Ok((id, Some(behind)))
+                    .ok_or(OffsetUnavailable::Trimmed)?;
+                Ok((id, Some(cursor)))
             }
             Err(reason) => Err(reason),
         }
@@ -261,7 +267,7 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         self.node.journal.detach(self.replica.id);
-        self.gates.tell();
+        self.gates.notify();
         self.node.clients.remove(self.client.id);
         self.node.replication.remove(self.replica.id);
     }
@@ -272,8 +278,8 @@ impl Actor for ReplicaLinkActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         if let Some(link) = self.link.take() {
-            let ends = link.run().into_actor(self).map(|(), _, ctx| ctx.stop());
-            ctx.spawn(ends);
+            let task = link.run().into_actor(self).map(|(), _, ctx| ctx.stop());
+            ctx.spawn(task);
         }
     }
 }

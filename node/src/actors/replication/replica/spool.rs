@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::actors::replication::disk::{close_elsewhere, elsewhere};
+use crate::actors::replication::disk::{close_in_background, run_blocking};
 
 /// Bytes after which the next file is started.
 const SEGMENT: u64 = 256 << 20;
@@ -45,7 +45,7 @@ impl Spool {
         }
         let last = self.segments.back().filter(|it| it.written < SEGMENT);
         let (open, at) = last.map(|it| (it.file.clone(), it.written)).unzip();
-        let file = elsewhere(move || {
+        let file = run_blocking(move || {
             let file = open.map_or_else(|| create().map(Arc::new), Ok)?;
             file.write_all_at(&bytes, at.unwrap_or(0))?;
             Ok(file)
@@ -69,14 +69,14 @@ impl Spool {
         };
         let (file, at) = (first.file.clone(), first.read);
         let length = (first.written - at).min(max as u64);
-        let bytes = elsewhere(move || {
+        let bytes = run_blocking(move || {
             let mut bytes = vec![0; length as usize];
             file.read_exact_at(&mut bytes, at).map(|()| bytes)
         });
         let bytes = bytes.await?;
         first.read += length;
         if first.read == first.written {
-            close_elsewhere(self.segments.pop_front());
+            close_in_background(self.segments.pop_front());
         }
         Ok(bytes)
     }
@@ -85,7 +85,7 @@ impl Spool {
 impl Drop for Spool {
     fn drop(&mut self) {
         if !self.segments.is_empty() {
-            close_elsewhere(std::mem::take(&mut self.segments));
+            close_in_background(std::mem::take(&mut self.segments));
         }
     }
 }

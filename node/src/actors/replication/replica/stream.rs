@@ -10,7 +10,7 @@ use almandine_catalog::Args;
 use almandine_engine::node::Node;
 use almandine_engine::process::buffers::{Account, Charge};
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::replication::Start;
+use almandine_engine::replication::SyncKind;
 use almandine_engine::stats::bump;
 use almandine_protocol::{Batch, Limits, Parser, number};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
@@ -20,14 +20,14 @@ use super::{Link, LinkError};
 use crate::actors::shard::messages::Acknowledged;
 
 /// Bytes read from the journal at a time.
-const STEP: usize = 256 << 10;
+const READ_SIZE: usize = 256 << 10;
 /// Bytes by which a replica that is behind may catch up before clients get a turn.
-const CATCH_UP: u64 = 1 << 20;
+const CATCH_UP_BYTES: u64 = 1 << 20;
 /// The interval between checks of the timeout and lag.
-const HEARTBEAT: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long client replies wait for a replica whose socket is full.
-const PATIENCE: Duration = Duration::from_millis(10);
+const STALL_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// Bytes read from the journal but not yet sent.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ pub(super) struct Outgoing {
     bytes: Vec<u8>,
     sent: usize,
     /// When the bytes were queued, for as long as client replies may be waiting for them to be sent.
-    stands_since: Option<Instant>,
+    pending_since: Option<Instant>,
 }
 
 /// Sends the stream from `offset` until an error occurs.
@@ -44,61 +44,64 @@ pub(super) async fn send(
     mut offset: u64,
     mut lag: Lag,
 ) -> Result<Infallible, LinkError> {
-    let _charge = Charge::new(Account::Replication, STEP);
+    let _charge = Charge::new(Account::Replication, READ_SIZE);
     let mut outgoing = Outgoing {
         bytes: std::mem::take(&mut link.unsent),
         ..Outgoing::default()
     };
     let mut parser = Parser::default();
-    let mut clock = interval(HEARTBEAT);
+    let mut clock = interval(CHECK_INTERVAL);
     clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    hear(link, &mut parser)?;
+    process_acks(link, &mut parser)?;
     let mut end = link.node.journal.offset();
     loop {
         lag.spill(link, offset).await?;
         // A replica that catches up must gain on the stream, and still leave the thread to clients.
         let before = std::mem::replace(&mut end, link.node.journal.offset());
-        let limit = offset + end.saturating_sub(before) + CATCH_UP;
+        let limit = offset + end.saturating_sub(before) + CATCH_UP_BYTES;
         while flush(link, &mut outgoing)? {
             if offset > limit {
                 tokio::task::yield_now().await;
                 break;
             }
             outgoing.clear();
-            if lag.fill(link, offset, STEP, &mut outgoing.bytes).await? {
-                link.gates.tell();
+            if lag
+                .fill(link, offset, READ_SIZE, &mut outgoing.bytes)
+                .await?
+            {
+                link.gates.notify();
             }
             offset += outgoing.bytes.len() as u64;
             if outgoing.is_empty() {
                 break;
             }
-            outgoing.stands_since = Some(Instant::now());
+            outgoing.pending_since = Some(Instant::now());
         }
         let writes = !outgoing.is_empty() || offset > limit;
-        let stands_since = outgoing.stands_since.filter(|_| !outgoing.is_empty());
+        let pending_since = outgoing.pending_since.filter(|_| !outgoing.is_empty());
         let awaited = match writes {
             true => lag.spill_after(link, offset),
-            false => (!lag.reads_file()).then_some(offset),
+            false => (!lag.reads_aof()).then_some(offset),
         };
         tokio::select! {
             ready = link.socket.ready(writes) => {
                 let ready = ready?;
                 if ready.is_readable() || ready.is_read_closed() {
                     read(link)?;
-                    hear(link, &mut parser)?;
+                    process_acks(link, &mut parser)?;
                 }
             }
-            () = more(&link.node, awaited) => {}
-            () = written(&link.node, offset), if !writes && lag.reads_file() => {}
-            () = too_long(stands_since), if stands_since.is_some() => {
-                outgoing.stands_since = None;
+            () = wait_for_journal(&link.node, awaited) => {}
+            () = wait_for_aof(&link.node, offset), if !writes && lag.reads_aof() => {}
+            () = wait_for_stall(pending_since), if pending_since.is_some() => {
+                outgoing.pending_since = None;
                 // Try once more, because the delay may have been on this thread.
                 if !flush(link, &mut outgoing)? {
-                    link.node.journal.falls_behind(link.replica.id);
-                    link.gates.tell();
+                    link.node.journal.mark_lagging(link.replica.id);
+                    link.gates.notify();
                 }
             }
-            due = clock.tick() => look_after(link, offset, &mut lag, due)?,
+            due = clock.tick() => check_limits(link, offset, &mut lag, due)?,
         }
     }
 }
@@ -111,21 +114,21 @@ impl Outgoing {
     fn clear(&mut self) {
         self.bytes.clear();
         // Exactly the size that `send` exempts from `maxmemory`.
-        self.bytes.shrink_to(STEP);
-        self.bytes.reserve_exact(STEP);
+        self.bytes.shrink_to(READ_SIZE);
+        self.bytes.reserve_exact(READ_SIZE);
         self.sent = 0;
     }
 }
 
 /// Waits until a pending write has been blocked for [`STALL_TIMEOUT`].
-async fn too_long(stands_since: Option<Instant>) {
-    if let Some(since) = stands_since {
-        sleep_until(since + PATIENCE).await;
+async fn wait_for_stall(pending_since: Option<Instant>) {
+    if let Some(since) = pending_since {
+        sleep_until(since + STALL_TIMEOUT).await;
     }
 }
 
 /// Waits until the journal extends past `offset`, or forever if it is `None`.
-pub(super) async fn more(node: &Node, offset: Option<u64>) {
+pub(super) async fn wait_for_journal(node: &Node, offset: Option<u64>) {
     poll_fn(
         |task| match offset.is_some_and(|it| node.journal.has_more(it, task.waker())) {
             true => Poll::Ready(()),
@@ -136,14 +139,14 @@ pub(super) async fn more(node: &Node, offset: Option<u64>) {
 }
 
 /// Waits until the AOF extends past `offset`.
-async fn written(node: &Node, offset: u64) {
+async fn wait_for_aof(node: &Node, offset: u64) {
     let journal = &node.journal;
-    poll_fn(|task| {
-        match journal.is_so_or_wakes(task.waker(), || journal.watermarks().0 > offset) {
+    poll_fn(
+        |task| match journal.poll_aof(task.waker(), || journal.watermarks().0 > offset) {
             true => Poll::Ready(()),
             false => Poll::Pending,
-        }
-    })
+        },
+    )
     .await;
 }
 
@@ -177,7 +180,7 @@ pub(super) fn read(link: &mut Link) -> Result<(), LinkError> {
         Ok(0) => Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
         Ok(count) => {
             bump(&link.client.bytes_in, count as u64);
-            link.replica.hear(now_ms());
+            link.replica.record_io(now_ms());
             Ok(())
         }
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
@@ -186,20 +189,20 @@ pub(super) fn read(link: &mut Link) -> Result<(), LinkError> {
 }
 
 /// Processes the acknowledgements in the input and returns whether there were any. Other commands are ignored.
-pub(super) fn hear(link: &mut Link, parser: &mut Parser) -> Result<bool, LinkError> {
+pub(super) fn process_acks(link: &mut Link, parser: &mut Parser) -> Result<bool, LinkError> {
     let (mut batch, mut acknowledged) = (Batch::default(), false);
     loop {
         batch.clear();
         let parsed = parser.parse(&link.unread, &Limits::default(), &mut batch);
         for i in 0..batch.requests.len() {
             let (buffer, spans) = batch.slices(&link.unread, i);
-            acknowledged |= take(link, Args::new(buffer, spans));
+            acknowledged |= handle_ack(link, Args::new(buffer, spans));
         }
         let used = match (batch.requests.last(), parsed) {
             (Some(last), _) => last.end as usize,
             (None, Ok(skipped)) => skipped,
             (None, Err(_)) => {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "bad bytes").into());
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "protocol error").into());
             }
         };
         if used == 0 {
@@ -207,19 +210,19 @@ pub(super) fn hear(link: &mut Link, parser: &mut Parser) -> Result<bool, LinkErr
         }
         link.unread.drain(..used);
     }
-    if acknowledged && link.node.replication.is_awaited() {
+    if acknowledged && link.node.replication.has_ack_waiters() {
         link.shard.do_send(Acknowledged);
     }
     let (node, journal) = (&link.node, &link.node.journal);
     let is_waited_for = acknowledged && journal.awaits_replicas();
-    if is_waited_for && node.replication.look_at_confirmed(journal) {
-        link.gates.tell();
+    if is_waited_for && node.replication.update_confirmed(journal) {
+        link.gates.notify();
     }
     Ok(acknowledged)
 }
 
 /// Handles `REPLCONF ACK offset [FACK offset] [LEAVING]`. Returns `false` for any other command.
-fn take(link: &Link, args: Args<'_>) -> bool {
+fn handle_ack(link: &Link, args: Args<'_>) -> bool {
     if !args.is(0, "replconf") || !args.is(1, "ack") {
         return false;
     }
@@ -237,14 +240,14 @@ fn take(link: &Link, args: Args<'_>) -> bool {
 }
 
 /// Checks the replica's timeout and lag.
-fn look_after(link: &Link, offset: u64, lag: &mut Lag, due: Instant) -> Result<(), LinkError> {
+fn check_limits(link: &Link, offset: u64, lag: &mut Lag, due: Instant) -> Result<(), LinkError> {
     // While this thread was blocked, acknowledgements waited in the socket.
     let blocked_ms = i64::try_from(due.elapsed().as_millis()).unwrap_or(i64::MAX);
-    let silence_ms = (now_ms() - link.replica.heard_ms()).saturating_sub(blocked_ms);
+    let silence_ms = (now_ms() - link.replica.last_io_ms()).saturating_sub(blocked_ms);
     // SYNC is older than acknowledgements: `redis-cli --replica` only listens.
-    let acknowledges = link.attachment.start != Start::Plain;
+    let acknowledges = link.sync_request.kind != SyncKind::Legacy;
     if acknowledges && silence_ms > i64::from(link.node.params().repl_timeout) * 1000 {
-        return Err(LinkError::Silence);
+        return Err(LinkError::Timeout);
     }
-    lag.look_after(link, offset)
+    lag.check_limits(link, offset)
 }

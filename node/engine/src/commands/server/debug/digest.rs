@@ -7,18 +7,18 @@
 use std::ops::Bound::Unbounded;
 
 use almandine_protocol::number::write_shortest;
-use almandine_storage::array::LAST;
+use almandine_storage::array::MAX_INDEX;
 use almandine_storage::stream::Id;
 use almandine_storage::{Hash, Kind, StrRef, ValueRef};
 use sha1_smol::Sha1;
 
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, CommandResult};
 
 /// A SHA1-based digest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Digest([u8; 20]);
 
-pub(super) fn digest(call: &mut Call<'_>) -> Outcome {
+pub(super) fn digest(call: &mut Call<'_>) -> CommandResult {
     let mut all = Digest::default();
     for (number, db) in call.dbs.iter_mut().enumerate() {
         if db.is_empty() {
@@ -26,24 +26,24 @@ pub(super) fn digest(call: &mut Call<'_>) -> Outcome {
         }
         all.mix(&(number as u32).to_be_bytes());
         db.for_each_entry(|key, value, expire_at| {
-            let mut one = Digest::default();
-            one.mix(key);
-            one.mix_value(value, expire_at.is_some());
-            all.xor(&one.0);
+            let mut item = Digest::default();
+            item.mix(key);
+            item.mix_value(value, expire_at.is_some());
+            all.xor(&item.0);
         });
     }
     call.reply.simple(&all.to_string());
     Ok(())
 }
 
-pub(super) fn digest_value(call: &mut Call<'_>) -> Outcome {
+pub(super) fn digest_value(call: &mut Call<'_>) -> CommandResult {
     call.reply.array(call.args.len() - 2);
     for key in call.args.from(2) {
         let db = &mut call.dbs[call.db];
-        let is_timed = db.expire_at(key).flatten().is_some();
+        let has_ttl = db.expire_at(key).flatten().is_some();
         let mut digest = Digest::default();
         if let Some(value) = db.peek(key) {
-            digest.mix_value(value, is_timed);
+            digest.mix_value(value, has_ttl);
         }
         call.reply.simple(&digest.to_string());
     }
@@ -75,13 +75,13 @@ impl Digest {
         let mut cursor = 0;
         loop {
             cursor = hash.scan_all(cursor, &mut |(field, value, time)| {
-                let mut one = Digest::default();
-                one.mix_string(field);
-                one.mix_string(value);
+                let mut item = Digest::default();
+                item.mix_string(field);
+                item.mix_string(value);
                 if time.is_some() {
-                    one.xor(b"!!hexpire!!");
+                    item.xor(b"!!hexpire!!");
                 }
-                self.xor(&one.0);
+                self.xor(&item.0);
             });
             if cursor == 0 {
                 return;
@@ -89,7 +89,7 @@ impl Digest {
         }
     }
 
-    fn mix_value(&mut self, value: ValueRef<'_>, is_timed: bool) {
+    fn mix_value(&mut self, value: ValueRef<'_>, has_ttl: bool) {
         self.mix(&type_number(value.kind()).to_be_bytes());
         match value {
             ValueRef::String(value) => self.mix_string(value),
@@ -100,31 +100,31 @@ impl Digest {
             ValueRef::Hash(hash) => self.xor_fields(hash),
             ValueRef::PathHash(hash) => {
                 for (path, fields) in hash.iter_from(Unbounded) {
-                    let (mut one, mut below) = (Digest::default(), Digest::default());
-                    one.mix(path);
-                    below.xor_fields(fields);
-                    one.mix(&below.0);
-                    self.xor(&one.0);
+                    let (mut item, mut fields_digest) = (Digest::default(), Digest::default());
+                    item.mix(path);
+                    fields_digest.xor_fields(fields);
+                    item.mix(&fields_digest.0);
+                    self.xor(&item.0);
                 }
             }
             ValueRef::Zset(zset) => {
                 for (member, score) in zset.iter() {
-                    let (mut one, mut text) = (Digest::default(), Vec::new());
-                    one.mix_string(member);
+                    let (mut item, mut text) = (Digest::default(), Vec::new());
+                    item.mix_string(member);
                     write_shortest(&mut text, score);
-                    one.mix(&text);
-                    self.xor(&one.0);
+                    item.mix(&text);
+                    self.xor(&item.0);
                 }
             }
             ValueRef::Array(array) => {
                 let mut end = 0;
-                for (place, text) in array.range(0..=LAST) {
+                for (index, text) in array.range(0..=MAX_INDEX) {
                     // Only gaps add extra input, so contiguous elements give the same digest as in Redis.
-                    if place > end {
-                        self.mix(&(place - end).to_be_bytes());
+                    if index > end {
+                        self.mix(&(index - end).to_be_bytes());
                     }
                     self.mix(text);
-                    end = place + 1;
+                    end = index + 1;
                 }
             }
             ValueRef::VectorSet(set) => {
@@ -133,12 +133,14 @@ impl Digest {
                 sizes.mix(set.shape().dimensions.to_string().as_bytes());
                 all.xor(&sizes.0);
                 for name in set.names_from(b"", true) {
-                    let (mut one, raw) = (Digest::default(), set.raw(name));
-                    raw.iter().for_each(|(vector, ..)| one.mix(vector));
-                    one.mix(name);
+                    let (mut item, raw) = (Digest::default(), set.raw(name));
+                    raw.iter().for_each(|(vector, ..)| item.mix(vector));
+                    item.mix(name);
                     let attributes = set.attributes(name).flatten();
-                    attributes.iter().for_each(|attributes| one.mix(attributes));
-                    all.xor(&one.0);
+                    attributes
+                        .iter()
+                        .for_each(|attributes| item.mix(attributes));
+                    all.xor(&item.0);
                 }
                 self.xor(&all.0);
             }
@@ -152,7 +154,7 @@ impl Digest {
                 }
             }
         }
-        if is_timed {
+        if has_ttl {
             self.xor(b"!!expire!!");
         }
     }

@@ -4,32 +4,32 @@
 use std::fmt::Write;
 use std::mem::size_of;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_storage::{
-    Hash, Intset, List, Listpack, Set, Spread, Stream, StringEncoding, Table, ValueRef, Zset,
+    Hash, Intset, List, Listpack, Set, Stream, StringEncoding, Table, TableStats, ValueRef, Zset,
 };
 use tracing::info;
 
 use crate::commands::generic::encoding;
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, CommandResult};
 
 /// Header of the table statistics. Tables grow in place, so there is never a second table for rehashing.
 const MAIN_TABLE: &str = "Hash table 0 stats (main hash table):\n";
 
-pub(super) fn object(call: &mut Call<'_>) -> Outcome {
+pub(super) fn object(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(2);
     let db = &mut call.dbs[call.db];
     let idle = db.idle_seconds(key).unwrap_or_default();
-    let encoding = encoding(db, key).ok_or(Fault::NO_SUCH_KEY)?;
+    let encoding = encoding(db, key).ok_or(CommandError::NO_SUCH_KEY)?;
     // Memory usage is not reported here, so one sample is enough.
-    let details = db.details(key, 1).ok_or(Fault::NO_SUCH_KEY)?;
+    let details = db.details(key, 1).ok_or(CommandError::NO_SUCH_KEY)?;
     let mut text = format!(
         "Value at:{:#x} refcount:1 encoding:{encoding} serializedlength:{} lru:{} lru_seconds_idle:{idle}",
         details.address,
         almandine_storage::serialized_len(details.value),
         details.access,
     );
-    if let ValueRef::List(list @ List::Chain(_)) = details.value {
+    if let ValueRef::List(list @ List::Quicklist(_)) = details.value {
         let (mut nodes, mut bytes) = (0, 0);
         for node in list.nodes() {
             nodes += 1;
@@ -49,27 +49,27 @@ pub(super) fn object(call: &mut Call<'_>) -> Outcome {
 }
 
 /// Logs the layout of a listpack. Only sizes are logged, never user data.
-pub(super) fn listpack(call: &mut Call<'_>) -> Outcome {
-    const WRONG: Fault = Fault::new("ERR Not a listpack encoded object.");
+pub(super) fn listpack(call: &mut Call<'_>) -> CommandResult {
+    const NOT_LISTPACK: CommandError = CommandError::new("ERR Not a listpack encoded object.");
     let key = call.args.at(2);
     let Some(value) = call.dbs[call.db].peek(key) else {
-        return Err(Fault::NO_SUCH_KEY);
+        return Err(CommandError::NO_SUCH_KEY);
     };
-    let packed = value.listpack().ok_or(WRONG)?;
-    let pack = Listpack::from_bytes(&packed).ok_or(WRONG)?;
+    let packed = value.listpack().ok_or(NOT_LISTPACK)?;
+    let pack = Listpack::from_bytes(&packed).ok_or(NOT_LISTPACK)?;
     log_listpack(&pack);
     call.reply.simple("Listpack structure printed on stdout");
     Ok(())
 }
 
-pub(super) fn quicklist(call: &mut Call<'_>) -> Outcome {
+pub(super) fn quicklist(call: &mut Call<'_>) -> CommandResult {
     let is_full = call.args.len() == 4 && call.args.integer(3)? != 0;
     let key = call.args.at(2);
     let Some(value) = call.dbs[call.db].peek(key) else {
-        return Err(Fault::NO_SUCH_KEY);
+        return Err(CommandError::NO_SUCH_KEY);
     };
-    let ValueRef::List(list @ List::Chain(_)) = value else {
-        return Err(Fault::new("ERR Not a quicklist encoded object."));
+    let ValueRef::List(list @ List::Quicklist(_)) = value else {
+        return Err(CommandError::new("ERR Not a quicklist encoded object."));
     };
     let nodes = list.nodes().count();
     info!(elements = list.len(), nodes, "quicklist");
@@ -90,28 +90,28 @@ fn log_listpack(pack: &Listpack) {
     }
 }
 
-pub(super) fn sdslen(call: &mut Call<'_>) -> Outcome {
+pub(super) fn sdslen(call: &mut Call<'_>) -> CommandResult {
     let key = call.args.at(2);
     let db = &mut call.dbs[call.db];
     let encoding = db.string_encoding(key);
-    let details = db.details(key, 1).ok_or(Fault::NO_SUCH_KEY)?;
+    let details = db.details(key, 1).ok_or(CommandError::NO_SUCH_KEY)?;
     let (ValueRef::String(value), Some(StringEncoding::Embstr | StringEncoding::Raw)) =
         (details.value, encoding)
     else {
-        return Err(Fault::new("ERR Not an sds encoded string."));
+        return Err(CommandError::new("ERR Not an sds encoded string."));
     };
-    let spare = details.heap.saturating_sub(value.len());
+    let spare = details.heap_size.saturating_sub(value.len());
     call.reply.simple(&format!(
         "key_sds_len:{}, key_sds_avail:0, key_zmalloc: {}, val_sds_len:{}, val_sds_avail:{spare}, val_zmalloc: {}",
         key.len(),
-        details.block,
+        details.entry_size,
         value.len(),
-        details.heap,
+        details.heap_size,
     ));
     Ok(())
 }
 
-pub(super) fn structsize(call: &mut Call<'_>) -> Outcome {
+pub(super) fn structsize(call: &mut Call<'_>) -> CommandResult {
     let sizes = [
         ("list", size_of::<List>()),
         ("set", size_of::<Set>()),
@@ -130,68 +130,65 @@ pub(super) fn structsize(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn htstats(call: &mut Call<'_>) -> Outcome {
+pub(super) fn htstats(call: &mut Call<'_>) -> CommandResult {
     let number = call.args.integer(2)?;
-    let is_counted = call.args.is(3, "full");
+    let is_full = call.args.is(3, "full");
     let number = usize::try_from(number).ok();
     let number = number
         .filter(|number| *number < call.dbs.count())
-        .ok_or(Fault::new("ERR Out of range database"))?;
+        .ok_or(CommandError::new("ERR Out of range database"))?;
     let db = &call.dbs[number];
     let mut text = String::from("[Dictionary HT]\n");
     if !db.is_empty() {
-        describe(&db.spread(is_counted), &mut text);
+        describe(&db.table_stats(is_full), &mut text);
     }
     text.push_str("[Expires HT]\n");
     if db.expires() > 0 {
         // TTLs are stored in the main table, so this table has no buckets.
-        let marked = Spread {
+        let expires = TableStats {
             buckets: 0,
             records: db.expires(),
-            buckets_of: Vec::new(),
+            histogram: Vec::new(),
         };
-        describe(&marked, &mut text);
+        describe(&expires, &mut text);
     }
     call.reply.verbatim(b"txt", text.as_bytes());
     Ok(())
 }
 
-pub(super) fn htstats_key(call: &mut Call<'_>) -> Outcome {
-    let is_counted = call.args.is(3, "full");
+pub(super) fn htstats_key(call: &mut Call<'_>) -> CommandResult {
+    let is_full = call.args.is(3, "full");
     let Some(value) = call.dbs[call.db].peek(call.args.at(2)) else {
-        return Err(Fault::NO_SUCH_KEY);
+        return Err(CommandError::NO_SUCH_KEY);
     };
-    let spread = value.spread(is_counted).ok_or(Fault::new(
+    let stats = value.table_stats(is_full).ok_or(CommandError::new(
         "ERR The value stored at the specified key is not represented using an hash table",
     ))?;
     let mut text = String::new();
-    describe(&spread, &mut text);
+    describe(&stats, &mut text);
     call.reply.verbatim(b"txt", text.as_bytes());
     Ok(())
 }
 
 /// Formats table statistics like Redis, reporting buckets as chains.
-fn describe(spread: &Spread, text: &mut String) {
+fn describe(stats: &TableStats, text: &mut String) {
     text.push_str(MAIN_TABLE);
     let mut line = |name: &str, value: &str| text.push_str(&format!(" {name}: {value}\n"));
-    line("table size", &spread.buckets.to_string());
-    line("number of elements", &spread.records.to_string());
-    let Some(empty) = spread.buckets_of.first() else {
+    line("table size", &stats.buckets.to_string());
+    line("number of elements", &stats.records.to_string());
+    let Some(empty) = stats.histogram.first() else {
         return;
     };
-    let used = spread.buckets - empty;
-    let average = format!("{:.2}", spread.records as f64 / used.max(1) as f64);
+    let used = stats.buckets - empty;
+    let average = format!("{:.2}", stats.records as f64 / used.max(1) as f64);
     line("different slots", &used.to_string());
-    line(
-        "max chain length",
-        &(spread.buckets_of.len() - 1).to_string(),
-    );
+    line("max chain length", &(stats.histogram.len() - 1).to_string());
     line("avg chain length (counted)", &average);
     line("avg chain length (computed)", &average);
     text.push_str(" Chain length distribution:\n");
-    let counts = spread.buckets_of.iter().enumerate();
+    let counts = stats.histogram.iter().enumerate();
     for (length, count) in counts.filter(|(_, count)| **count > 0) {
-        let share = *count as f64 * 100.0 / spread.buckets as f64;
-        text.push_str(&format!("   {length}: {count} ({share:.2}%)\n"));
+        let percent = *count as f64 * 100.0 / stats.buckets as f64;
+        text.push_str(&format!("   {length}: {count} ({percent:.2}%)\n"));
     }
 }

@@ -1,14 +1,14 @@
 //! DEBUG PROTOCOL: Redis's sample replies, for testing client libraries.
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_protocol::Version;
 
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, CommandResult};
 
-#[expect(clippy::approx_constant, reason = "Redis's sample is no pi either")]
+#[expect(clippy::approx_constant, reason = "must match Redis's sample value")]
 const SAMPLE: f64 = 3.141;
 
-pub(super) fn protocol(call: &mut Call<'_>) -> Outcome {
+pub(super) fn protocol(call: &mut Call<'_>) -> CommandResult {
     let (kind, reply) = (call.args.at(2).to_ascii_lowercase(), &mut call.reply);
     match kind.as_slice() {
         b"string" => reply.bulk(b"Hello World"),
@@ -43,7 +43,9 @@ pub(super) fn protocol(call: &mut Call<'_>) -> Outcome {
         }
         b"push" => {
             if reply.version() == Version::Resp2 {
-                return Err(Fault::new("ERR RESP2 is not supported by this command"));
+                return Err(CommandError::new(
+                    "ERR RESP2 is not supported by this command",
+                ));
             }
             // A push is not a reply, so the client needs a regular reply as well.
             reply.bulk(b"Some real reply following the push reply");
@@ -55,7 +57,7 @@ pub(super) fn protocol(call: &mut Call<'_>) -> Outcome {
         b"false" => reply.boolean(false),
         b"verbatim" => reply.verbatim(b"txt", b"This is a verbatim\nstring"),
         _ => {
-            return Err(Fault::new(
+            return Err(CommandError::new(
                 "ERR Wrong protocol type name. Please use one of the following: \
                  string|integer|double|bignum|null|array|set|map|attrib|push|verbatim|true|false",
             ));

@@ -3,19 +3,19 @@
 use std::io::{self, BufWriter, Read, Seek};
 use std::path::Path;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 use almandine_storage::Databases;
 use almandine_storage::disk::{Disk, DiskFile, RealDisk};
 use almandine_storage::rdb::{Item, Reader, Usage, Writer};
 use tracing::{error, info};
 
-use crate::commands::server::saves::refuse_without_dataset;
-use crate::commands::{Call, Outcome};
+use crate::commands::server::persistence::refuse_without_dataset;
+use crate::commands::{Call, CommandResult};
 use crate::journal::import::RdbImport;
 use crate::node::file_locks::DataFile;
-use crate::scripting::functions::Policy;
+use crate::scripting::functions::RestorePolicy;
 
-pub(super) fn reload(call: &mut Call<'_>) -> Outcome {
+pub(super) fn reload(call: &mut Call<'_>) -> CommandResult {
     let (mut saves, mut flushes, mut replaces) = (true, true, false);
     for i in 2..call.args.len() {
         match call.args.at(i).to_ascii_lowercase().as_slice() {
@@ -23,7 +23,7 @@ pub(super) fn reload(call: &mut Call<'_>) -> Outcome {
             b"noflush" => flushes = false,
             b"nosave" => saves = false,
             _ => {
-                return Err(Fault::new(
+                return Err(CommandError::new(
                     "ERR DEBUG RELOAD only supports the MERGE, NOFLUSH and NOSAVE options.",
                 ));
             }
@@ -31,12 +31,12 @@ pub(super) fn reload(call: &mut Call<'_>) -> Outcome {
     }
     refuse_without_dataset(call)?;
     if saves && let Err(error) = save(call) {
-        error!(%error, "DEBUG RELOAD cannot save");
-        return Err(Fault::new("ERR"));
+        error!(%error, "DEBUG RELOAD failed to save the RDB file");
+        return Err(CommandError::new("ERR"));
     }
     if let Err(reason) = load(call, flushes, replaces) {
-        error!(reason, "DEBUG RELOAD cannot load");
-        return Err(Fault::new(
+        error!(reason, "DEBUG RELOAD failed to load the RDB file");
+        return Err(CommandError::new(
             "ERR Error trying to load the RDB dump, check server logs.",
         ));
     }
@@ -52,24 +52,24 @@ fn save(call: &Call<'_>) -> io::Result<()> {
     let (process, name) = (std::process::id(), &call.params.dbfilename);
     let temporary = format!("temp-{process}-reload-{name}");
     let (temporary, name) = (Path::new(&temporary), Path::new(name));
-    let (compression, sum) = (call.params.rdb_compression(), call.params.rdb_sum());
+    let (compression, checksum) = (call.params.rdb_compression(), call.params.rdb_checksum());
     let file = BufWriter::new(RealDisk.create(temporary)?);
     let version = call
         .params
-        .rdb_readers()
+        .rdb_target_family()
         .version_for(call.dbs.rdb_version());
-    let mut writer = Writer::of_version(version, file, compression, sum);
+    let mut writer = Writer::with_version(version, file, compression, checksum);
     writer.aux(b"redis-ver", almandine_catalog::REDIS_VERSION.as_bytes())?;
     for code in call.scripting.functions.codes() {
         writer.function(code)?;
     }
-    let remembers = call.params.maxmemory_policy.remembers();
+    let tracks_usage = call.params.maxmemory_policy.tracks_usage();
     for (number, db) in call.dbs.iter().enumerate().filter(|(_, db)| !db.is_empty()) {
         writer.select(number, db.len(), db.expires())?;
         let (mut cursor, mut outcome) = (0, Ok(()));
         loop {
             cursor = db.scan_stored(cursor, &mut |mut stored| {
-                if !remembers {
+                if !tracks_usage {
                     stored.usage = Usage::Unknown;
                 }
                 if outcome.is_ok() {
@@ -91,25 +91,25 @@ fn save(call: &Call<'_>) -> io::Result<()> {
 fn load(call: &mut Call<'_>, flushes: bool, replaces: bool) -> Result<(), String> {
     let file = RealDisk.read(Path::new(&call.params.dbfilename));
     let file = file.map_err(|error| error.to_string())?;
-    let taking = |replaces| RdbImport {
+    let importer = |replaces| RdbImport {
         expired_before: Some(call.now_ms),
         replaces,
         ..RdbImport::default()
     };
-    let (examining, mut taking) = (taking(flushes || replaces), taking(true));
-    let mut file = read(call, file, |item, dbs| examining.examine(&item, dbs))?;
+    let (validator, mut importer) = (importer(flushes || replaces), importer(true));
+    let mut file = read(call, file, |item, dbs| validator.validate(&item, dbs))?;
     file.rewind().map_err(|error| error.to_string())?;
     if flushes {
         for db in call.dbs.iter_mut() {
             drop(db.take_all());
         }
     }
-    read(call, file, |item, dbs| taking.take(item, dbs))?;
+    read(call, file, |item, dbs| importer.load_item(item, dbs))?;
     let restored = call
         .scripting
         .functions
-        .restore(&taking.functions, Policy::Flush);
-    restored.map_err(|fault| String::from_utf8_lossy(fault.text_bytes()).into_owned())?;
+        .restore(&importer.functions, RestorePolicy::Flush);
+    restored.map_err(|error| String::from_utf8_lossy(error.text_bytes()).into_owned())?;
     Ok(())
 }
 
@@ -119,7 +119,12 @@ fn read<R: Read>(
     file: R,
     mut each: impl FnMut(Item<'_>, &mut Databases) -> Result<(), String>,
 ) -> Result<R, String> {
-    let reader = Reader::new(file, call.thresholds, call.rng, call.params.rdb_trust());
+    let reader = Reader::new(
+        file,
+        call.thresholds,
+        call.rng,
+        call.params.rdb_load_checks(),
+    );
     let mut reader = reader.map_err(|error| error.to_string())?;
     while let Some(item) = reader.next_item().map_err(|error| error.to_string())? {
         each(item, call.dbs)?;

@@ -9,11 +9,11 @@ use crate::report::fields::{Fields, Value};
 pub(crate) struct Text(String);
 
 impl Text {
-    pub(crate) fn begin(&mut self, title: &str) {
+    pub(crate) fn start_section(&mut self, title: &str) {
         if !self.0.is_empty() {
             self.0.push_str("\r\n");
         }
-        write!(self.0, "# {title}\r\n").expect("a string grows");
+        write!(self.0, "# {title}\r\n").expect("writing to a String cannot fail");
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {
@@ -23,6 +23,6 @@ impl Text {
 
 impl Fields for Text {
     fn field(&mut self, name: &str, value: Value<'_>) {
-        write!(self.0, "{name}:{value}\r\n").expect("a string grows");
+        write!(self.0, "{name}:{value}\r\n").expect("writing to a String cannot fail");
     }
 }

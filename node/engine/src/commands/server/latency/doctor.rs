@@ -42,7 +42,7 @@ pub(super) fn report(monitor: &LatencyMonitor, params: &Params, now_s: i64) -> S
             summary.deviation_ms,
             series.worst_ms
         )
-        .expect("a string grows");
+        .expect("writing to a String cannot fail");
         advices.extend(advices_for(event, monitor, params));
     }
     advices.sort();
@@ -100,20 +100,20 @@ mod tests {
     fn monitor(threshold_ms: u64, events: &[(&'static str, u64)]) -> LatencyMonitor {
         let mut monitor = LatencyMonitor::new(threshold_ms);
         for (event, took_ms) in events {
-            monitor.watch(event, Duration::from_millis(*took_ms), 100_000);
+            monitor.record(event, Duration::from_millis(*took_ms), 100_000);
         }
         monitor
     }
 
     #[test]
-    fn without_events_the_doctor_asks_to_look_or_is_content() {
+    fn reports_disabled_or_healthy_without_events() {
         let params = Params::default();
         assert_eq!(report(&monitor(0, &[]), &params, 100), DISABLED);
         assert_eq!(report(&monitor(1, &[]), &params, 100), HEALTHY);
     }
 
     #[test]
-    fn every_event_is_told_and_every_advice_given_once() {
+    fn lists_all_events_and_deduplicates_advice() {
         let events = [(COMMAND, 30), (EVICTION_DEL, 20), (FAST_COMMAND, 10)];
         let text = report(&monitor(5, &events), &Params::default(), 104);
         let command = "1. command: 1 latency spikes (average 30ms, mean deviation 0ms, period 4.00 sec). Worst all time event 30ms.\n";

@@ -90,14 +90,14 @@ mod tests {
     fn graph(samples: &[(i64, u64)], now_s: i64) -> String {
         let mut monitor = LatencyMonitor::new(1);
         for (time_s, took_ms) in samples {
-            monitor.watch(COMMAND, Duration::from_millis(*took_ms), time_s * 1000);
+            monitor.record(COMMAND, Duration::from_millis(*took_ms), time_s * 1000);
         }
         let series = monitor.series(b"command").expect("samples");
         draw("command", series, now_s)
     }
 
     #[test]
-    fn columns_grow_with_the_values_and_ages_stand_below() {
+    fn draws_scaled_bars_with_age_labels() {
         let drawn = graph(
             &[(0, 10), (86_400 - 3700, 12), (86_390, 16), (86_400, 22)],
             86_400,

@@ -4,7 +4,7 @@ use crate::commands::Call;
 use crate::report::memory::Memory;
 
 pub(super) fn reply(memory: &Memory, call: &mut Call<'_>) {
-    let place = call.reply.reserve();
+    let header = call.reply.reserve();
     let mut fields = Fields { call, count: 0 };
     fields.numbers(&[
         ("peak.allocated", memory.peak),
@@ -18,10 +18,7 @@ pub(super) fn reply(memory: &Memory, call: &mut Call<'_>) {
         ("aof.buffer", memory.unwritten),
         ("lua.caches", memory.scripts.code),
         ("functions.caches", memory.functions.code),
-        (
-            "script.VMs",
-            memory.scripts.machine + memory.functions.machine,
-        ),
+        ("script.VMs", memory.scripts.vm + memory.functions.vm),
     ]);
     for (number, bytes) in &memory.tables {
         fields.name(&format!("db.{number}"));
@@ -60,7 +57,7 @@ pub(super) fn reply(memory: &Memory, call: &mut Call<'_>) {
     fields.double("fragmentation", memory.fragmentation());
     fields.number("fragmentation.bytes", memory.fragmentation_bytes());
     let count = fields.count;
-    call.reply.fill_map(place, count);
+    call.reply.fill_map(header, count);
 }
 
 /// Writes and counts the fields of a map reply.

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::NUMBER_MAX;
-use super::tokens::is_blank;
+use super::tokens::is_whitespace;
 use super::value::Value;
 
 /// Maximum nesting depth of arrays.
@@ -15,35 +15,35 @@ struct Reader<'a> {
 }
 
 /// Stores the offset of each requested field's value. Stops at the first syntax error.
-pub(super) fn find(text: &[u8], fields: &HashMap<&[u8], usize>, places: &mut [Option<usize>]) {
-    let (mut reader, mut missing) = (Reader { text, at: 0 }, places.len());
-    reader.skip_blanks();
+pub(super) fn find(text: &[u8], fields: &HashMap<&[u8], usize>, offsets: &mut [Option<usize>]) {
+    let (mut reader, mut missing) = (Reader { text, at: 0 }, offsets.len());
+    reader.skip_whitespace();
     if !reader.take(b'{') {
         return;
     }
     while missing > 0 {
-        reader.skip_blanks();
+        reader.skip_whitespace();
         let start = reader.at + 1;
         if reader.skip_string().is_none() {
             return;
         }
         let name = &text[start..reader.at - 1];
-        reader.skip_blanks();
+        reader.skip_whitespace();
         if !reader.take(b':') {
             return;
         }
-        reader.skip_blanks();
+        reader.skip_whitespace();
         // A field with an empty name cannot be selected.
         if let Some(number) = fields.get(name).filter(|_| !name.is_empty())
-            && places[*number].is_none()
+            && offsets[*number].is_none()
         {
-            places[*number] = Some(reader.at);
+            offsets[*number] = Some(reader.at);
             missing -= 1;
         }
         if reader.skip_value().is_none() {
             return;
         }
-        reader.skip_blanks();
+        reader.skip_whitespace();
         if !reader.take(b',') {
             return;
         }
@@ -59,33 +59,33 @@ pub(super) fn value(text: &[u8]) -> Option<Value<'_>> {
 pub(super) fn items(list: &[u8]) -> impl Iterator<Item = Value<'_>> {
     let mut reader = Reader { text: list, at: 1 };
     std::iter::from_fn(move || {
-        reader.skip_blanks();
+        reader.skip_whitespace();
         reader.take(b',');
         reader.value(0)
     })
 }
 
 impl<'a> Reader<'a> {
-    fn next(&self) -> Option<u8> {
+    fn peek(&self) -> Option<u8> {
         self.text.get(self.at).copied()
     }
 
     fn take(&mut self, byte: u8) -> bool {
-        let is_next = self.next() == Some(byte);
+        let is_next = self.peek() == Some(byte);
         self.at += usize::from(is_next);
         is_next
     }
 
-    fn take_while(&mut self, most: usize, is_part: impl Fn(u8) -> bool) -> &'a [u8] {
+    fn take_while(&mut self, max_len: usize, is_part: impl Fn(u8) -> bool) -> &'a [u8] {
         let rest = &self.text[self.at..];
-        let end = rest.iter().take(most).position(|byte| !is_part(*byte));
-        let part = &rest[..end.unwrap_or(rest.len().min(most))];
+        let end = rest.iter().take(max_len).position(|byte| !is_part(*byte));
+        let part = &rest[..end.unwrap_or(rest.len().min(max_len))];
         self.at += part.len();
         part
     }
 
-    fn skip_blanks(&mut self) {
-        self.take_while(usize::MAX, is_blank);
+    fn skip_whitespace(&mut self) {
+        self.take_while(usize::MAX, is_whitespace);
     }
 
     /// Skips a quoted string and returns whether it contains escapes.
@@ -95,7 +95,7 @@ impl<'a> Reader<'a> {
             return None;
         }
         loop {
-            match self.next()? {
+            match self.peek()? {
                 b'"' => break,
                 b'\\' => {
                     has_escapes = true;
@@ -110,21 +110,21 @@ impl<'a> Reader<'a> {
 
     /// Skips a value without validating its contents.
     fn skip_value(&mut self) -> Option<()> {
-        match self.next()? {
+        match self.peek()? {
             b'"' => self.skip_string().map(drop),
             b'{' => self.skip_brackets(b'{', b'}'),
             b'[' => self.skip_brackets(b'[', b']'),
             b't' => self.word(b"true"),
             b'f' => self.word(b"false"),
             b'n' => self.word(b"null"),
-            _ => (!self.take_while(usize::MAX, is_of_number).is_empty()).then_some(()),
+            _ => (!self.take_while(usize::MAX, is_number_char).is_empty()).then_some(()),
         }
     }
 
     fn skip_brackets(&mut self, open: u8, close: u8) -> Option<()> {
         let mut depth = 0_usize;
         loop {
-            let byte = self.next()?;
+            let byte = self.peek()?;
             if byte == b'"' {
                 self.skip_string()?;
                 continue;
@@ -148,8 +148,8 @@ impl<'a> Reader<'a> {
     }
 
     fn value(&mut self, depth: usize) -> Option<Value<'a>> {
-        self.skip_blanks();
-        match self.next()? {
+        self.skip_whitespace();
+        match self.peek()? {
             b'"' => self.string(),
             b'[' => self.list(depth),
             b't' => self.literal(b"true", true.into()),
@@ -184,7 +184,7 @@ impl<'a> Reader<'a> {
     }
 
     fn number(&mut self) -> Option<Value<'a>> {
-        let digits = self.take_while(NUMBER_MAX, is_of_number);
+        let digits = self.take_while(NUMBER_MAX, is_number_char);
         let number = almandine_protocol::number::parse_bound(digits);
         number.map(Value::Number)
     }
@@ -192,22 +192,22 @@ impl<'a> Reader<'a> {
     /// Parses a keyword, which must be followed by a delimiter or the end of the input.
     fn literal(&mut self, word: &[u8], value: Value<'a>) -> Option<Value<'a>> {
         self.word(word)?;
-        let ends = |byte| is_blank(byte) || b",]}".contains(&byte);
-        self.next().is_none_or(ends).then_some(value)
+        let ends = |byte| is_whitespace(byte) || b",]}".contains(&byte);
+        self.peek().is_none_or(ends).then_some(value)
     }
 
     /// Parses an array and validates every item.
     fn list(&mut self, depth: usize) -> Option<Value<'a>> {
         let start = self.at;
         self.at += 1;
-        self.skip_blanks();
+        self.skip_whitespace();
         if !self.take(b']') {
             loop {
                 if depth == DEPTH_MAX {
                     return None;
                 }
                 self.value(depth + 1)?;
-                self.skip_blanks();
+                self.skip_whitespace();
                 if self.take(b']') {
                     break;
                 }
@@ -220,6 +220,6 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn is_of_number(byte: u8) -> bool {
+fn is_number_char(byte: u8) -> bool {
     byte.is_ascii_digit() || b"-+.eE".contains(&byte)
 }

@@ -19,9 +19,9 @@ mod value;
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-use almandine_catalog::Fault;
+use almandine_catalog::CommandError;
 
-use self::tokens::{Operator, Token, Tokens};
+use self::tokens::{Lexer, Operator, Token};
 use self::value::Value;
 
 /// Maximum length of a number, in characters.
@@ -29,8 +29,8 @@ const NUMBER_MAX: usize = 255;
 /// Maximum number of bytes and list items compared per element. An element that needs more is rejected.
 const COMPARED_MAX: usize = 64 << 20;
 /// Costs of parsing an attribute byte and of running a step, relative to comparing one byte.
-const BYTE: usize = 8;
-const STEP: usize = 64;
+const BYTE_COST: usize = 8;
+const STEP_COST: usize = 64;
 
 /// A compiled FILTER expression.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ pub(super) struct Verdict {
 /// Shunting-yard state: the operator stack and the depth of the value stack so far.
 struct Compiler<'f> {
     filter: Filter<'f>,
-    waiting: Vec<Operator>,
+    operators: Vec<Operator>,
     values: usize,
 }
 
@@ -68,36 +68,36 @@ impl<'f> Filter<'f> {
     ///
     /// # Errors
     /// Returns Redis's syntax error if the text is invalid.
-    pub(super) fn parse(text: &'f [u8]) -> Result<Self, Fault> {
+    pub(super) fn parse(text: &'f [u8]) -> Result<Self, CommandError> {
         compile(text).map_err(|at| {
             let near = text.get(at).map_or(text, |_| &text[at..]);
-            Fault::quoting("ERR syntax error in FILTER expression near: ", near, "")
+            CommandError::quoting("ERR syntax error in FILTER expression near: ", near, "")
         })
     }
 
     /// Evaluates the filter against an element's attributes.
-    pub(super) fn judge(&self, attributes: &[u8]) -> Verdict {
+    pub(super) fn evaluate(&self, attributes: &[u8]) -> Verdict {
         let mut compared = 0;
         let result = self.result(attributes, &mut compared);
         Verdict {
             accepted: result.is_some_and(|value| value.is_true()),
-            work: attributes.len() * BYTE + self.steps.len() * STEP + compared,
+            work: attributes.len() * BYTE_COST + self.steps.len() * STEP_COST + compared,
         }
     }
 
     /// Runs the steps. Returns `None` if a field is missing or the work limit is exceeded.
     fn result(&self, attributes: &[u8], compared: &mut usize) -> Option<Value<'_>> {
-        let mut places = vec![None; self.fields.len()];
-        json::find(attributes, &self.fields, &mut places);
-        let fields = places
+        let mut offsets = vec![None; self.fields.len()];
+        json::find(attributes, &self.fields, &mut offsets);
+        let fields = offsets
             .into_iter()
-            .map(|place| json::value(&attributes[place?..]));
+            .map(|offset| json::value(&attributes[offset?..]));
         let fields: Vec<Value<'_>> = fields.collect::<Option<_>>()?;
         let mut values: Vec<Value<'_>> = Vec::new();
         for step in &self.steps {
             let value = match step {
-                Step::Push(value) => value.lend(),
-                Step::Field(number) => fields[*number].lend(),
+                Step::Push(value) => value.borrowed(),
+                Step::Field(number) => fields[*number].borrowed(),
                 Step::Apply(Operator::Not) => Value::from(!values.pop()?.is_true()),
                 Step::Apply(operator) => {
                     let (right, left) = (values.pop()?, values.pop()?);
@@ -123,13 +123,13 @@ fn compile(text: &[u8]) -> Result<Filter<'_>, usize> {
     };
     let mut compiler = Compiler {
         filter,
-        waiting: Vec::new(),
+        operators: Vec::new(),
         values: 0,
     };
-    for token in Tokens::read(text)? {
-        compiler.take(token).ok_or(0_usize)?;
+    for token in Lexer::read(text)? {
+        compiler.feed(token).ok_or(0_usize)?;
     }
-    while let Some(operator) = compiler.waiting.pop() {
+    while let Some(operator) = compiler.operators.pop() {
         compiler.apply(operator).ok_or(0_usize)?;
     }
     match compiler.values {
@@ -140,7 +140,7 @@ fn compile(text: &[u8]) -> Result<Filter<'_>, usize> {
 
 impl<'f> Compiler<'f> {
     /// Consumes a token. Returns `None` on a syntax error.
-    fn take(&mut self, token: Token<'f>) -> Option<()> {
+    fn feed(&mut self, token: Token<'f>) -> Option<()> {
         match token {
             Token::Value(value) => self.push(Step::Push(value)),
             Token::Field(name) => {
@@ -148,19 +148,21 @@ impl<'f> Compiler<'f> {
                 let number = *self.filter.fields.entry(name).or_insert(next);
                 self.push(Step::Field(number));
             }
-            Token::Operator(Operator::Open) => self.waiting.push(Operator::Open),
+            Token::Operator(Operator::Open) => self.operators.push(Operator::Open),
             Token::Operator(Operator::Close) => loop {
-                match self.waiting.pop()? {
+                match self.operators.pop()? {
                     Operator::Open => break,
                     operator => self.apply(operator)?,
                 }
             },
             Token::Operator(operator) => {
-                while let Some(before) = self.waiting.pop_if(|before| before.binds_before(operator))
+                while let Some(before) = self
+                    .operators
+                    .pop_if(|before| before.binds_before(operator))
                 {
                     self.apply(before)?;
                 }
-                self.waiting.push(operator);
+                self.operators.push(operator);
             }
         }
         Some(())

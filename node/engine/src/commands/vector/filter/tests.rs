@@ -2,17 +2,17 @@ use super::*;
 
 /// Returns whether the filter accepts the attributes, or the text quoted by its syntax error. Expected results come
 /// from Redis 8.10.
-fn judged(attributes: &str, text: &str) -> Result<bool, String> {
-    let filter = Filter::parse(text.as_bytes()).map_err(|fault| {
-        let said = String::from_utf8_lossy(fault.text_bytes()).into_owned();
-        let near = said.strip_prefix("ERR syntax error in FILTER expression near: ");
-        near.expect("Redis's words").to_owned()
+fn eval(attributes: &str, text: &str) -> Result<bool, String> {
+    let filter = Filter::parse(text.as_bytes()).map_err(|error| {
+        let message = String::from_utf8_lossy(error.text_bytes()).into_owned();
+        let near = message.strip_prefix("ERR syntax error in FILTER expression near: ");
+        near.expect("error should have Redis's prefix").to_owned()
     })?;
-    Ok(filter.judge(attributes.as_bytes()).accepted)
+    Ok(filter.evaluate(attributes.as_bytes()).accepted)
 }
 
 #[test]
-fn expressions_say_what_they_say_in_redis() {
+fn results_match_redis() {
     let film = r#"{"year":1984, "title":"The \"Matrix\"", "tags":["a", 2, ["b"], null], "x":null, "ok":true, "o":{"y":1}}"#;
     for (text, expected) in [
         (".year > 1980 and .year <= 1984", true),
@@ -48,12 +48,12 @@ fn expressions_say_what_they_say_in_redis() {
         (".year-4 == 1980", false),
         ("1\0 and (", true),
     ] {
-        assert_eq!(judged(film, text), Ok(expected), "{text}");
+        assert_eq!(eval(film, text), Ok(expected), "{text}");
     }
 }
 
 #[test]
-fn errors_stand_where_redis_sees_them() {
+fn error_positions_match_redis() {
     for (text, near) in [
         ("", ""),
         (".x >", ".x >"),
@@ -73,15 +73,15 @@ fn errors_stand_where_redis_sees_them() {
         ("'abc", "'abc"),
         (". ", ". "),
     ] {
-        assert_eq!(judged("{}", text), Err(near.to_owned()), "{text}");
+        assert_eq!(eval("{}", text), Err(near.to_owned()), "{text}");
     }
     let digits = "9".repeat(256);
-    assert_eq!(judged("{}", &digits), Err("9".to_owned()));
-    assert_eq!(judged("{}", &digits[1..]), Ok(true));
+    assert_eq!(eval("{}", &digits), Err("9".to_owned()));
+    assert_eq!(eval("{}", &digits[1..]), Ok(true));
 }
 
 #[test]
-fn attributes_are_read_as_far_as_they_are_json() {
+fn tolerates_malformed_json() {
     for (attributes, text, expected) in [
         (r#"{"x":2"#, ".x==2", true),
         (r#"{"x":2,"x":3}"#, ".x==2", true),
@@ -97,27 +97,23 @@ fn attributes_are_read_as_far_as_they_are_json() {
         ("[1]", ".x", false),
         ("", "1", true),
     ] {
-        assert_eq!(
-            judged(attributes, text),
-            Ok(expected),
-            "{attributes} {text}"
-        );
+        assert_eq!(eval(attributes, text), Ok(expected), "{attributes} {text}");
     }
 }
 
 /// Long or deeply nested input must not overflow the stack or take unbounded time.
 #[test]
-fn strangers_cannot_make_it_long() {
+fn hostile_input_is_bounded() {
     let open = "(".repeat(1 << 20);
-    assert_eq!(judged("{}", &open), Err(open.clone()));
+    assert_eq!(eval("{}", &open), Err(open.clone()));
     let deep = format!("{open}1{}", ")".repeat(1 << 20));
-    assert_eq!(judged("{}", &deep), Ok(true));
+    assert_eq!(eval("{}", &deep), Ok(true));
     let nested = format!("{{\"x\":{}", "[".repeat(1 << 20));
-    assert_eq!(judged(&nested, ".x"), Ok(false));
+    assert_eq!(eval(&nested, ".x"), Ok(false));
     let long = format!("{{\"x\":\"{}\"}}", "y".repeat(1 << 20));
-    let often = format!("1{}", " and .x == .x".repeat(10_000));
-    let filter = Filter::parse(often.as_bytes()).expect("an expression");
-    let verdict = filter.judge(long.as_bytes());
+    let repeated = format!("1{}", " and .x == .x".repeat(10_000));
+    let filter = Filter::parse(repeated.as_bytes()).expect("expression should compile");
+    let verdict = filter.evaluate(long.as_bytes());
     assert!(
         !verdict.accepted && verdict.work < 2 * COMPARED_MAX,
         "{verdict:?}"

@@ -12,9 +12,9 @@ pub(super) enum Value<'a> {
     Text(Text<'a>),
     Null,
     /// A list literal.
-    Items(Vec<Value<'a>>),
+    List(Vec<Value<'a>>),
     /// A borrowed list literal.
-    Lent(&'a [Value<'a>]),
+    ListRef(&'a [Value<'a>]),
     /// The raw text of a JSON array, including its brackets.
     Json(&'a [u8]),
 }
@@ -27,13 +27,13 @@ impl From<bool> for Value<'_> {
 
 impl Value<'_> {
     /// Returns a copy that borrows its contents from `self`.
-    pub(super) fn lend(&self) -> Value<'_> {
+    pub(super) fn borrowed(&self) -> Value<'_> {
         match self {
             Value::Number(number) => Value::Number(*number),
             Value::Text(text) => Value::Text(text.as_ref().into()),
             Value::Null => Value::Null,
-            Value::Items(items) => Value::Lent(items),
-            Value::Lent(items) => Value::Lent(items),
+            Value::List(items) => Value::ListRef(items),
+            Value::ListRef(items) => Value::ListRef(items),
             Value::Json(list) => Value::Json(list),
         }
     }
@@ -43,8 +43,8 @@ impl Value<'_> {
         match self {
             Value::Number(_) | Value::Null => 1,
             Value::Text(text) => text.len(),
-            Value::Items(items) => items.len(),
-            Value::Lent(items) => items.len(),
+            Value::List(items) => items.len(),
+            Value::ListRef(items) => items.len(),
             Value::Json(list) => list.len(),
         }
     }
@@ -54,7 +54,7 @@ impl Value<'_> {
             Value::Number(number) => *number != 0.0,
             Value::Text(text) => !text.is_empty(),
             Value::Null => false,
-            Value::Items(_) | Value::Lent(_) | Value::Json(_) => true,
+            Value::List(_) | Value::ListRef(_) | Value::Json(_) => true,
         }
     }
 
@@ -82,8 +82,8 @@ impl Value<'_> {
     fn is_in(&self, other: &Value<'_>) -> bool {
         match (self, other) {
             (Value::Text(part), Value::Text(text)) => memchr::memmem::find(text, part).is_some(),
-            (_, Value::Items(items)) => items.iter().any(|item| self.equals(item)),
-            (_, Value::Lent(items)) => items.iter().any(|item| self.equals(item)),
+            (_, Value::List(items)) => items.iter().any(|item| self.equals(item)),
+            (_, Value::ListRef(items)) => items.iter().any(|item| self.equals(item)),
             (_, Value::Json(list)) => json::items(list).any(|item| self.equals(&item)),
             _ => false,
         }
@@ -94,25 +94,25 @@ impl Operator {
     /// Applies a binary operator.
     pub(super) fn apply(self, left: &Value<'_>, right: &Value<'_>) -> Value<'static> {
         let numbers = || (left.number(), right.number());
-        let of_numbers = |operation: fn(f64, f64) -> f64| {
+        let arithmetic = |operation: fn(f64, f64) -> f64| {
             let (left, right) = numbers();
             Value::Number(operation(left, right))
         };
-        let compared = |operation: fn(&f64, &f64) -> bool| {
+        let compare = |operation: fn(&f64, &f64) -> bool| {
             let (left, right) = numbers();
             operation(&left, &right).into()
         };
         match self {
-            Operator::Power => of_numbers(f64::powf),
-            Operator::Times => of_numbers(|left, right| left * right),
-            Operator::Over => of_numbers(|left, right| left / right),
-            Operator::Modulo => of_numbers(|left, right| left % right),
-            Operator::Plus => of_numbers(|left, right| left + right),
-            Operator::Minus => of_numbers(|left, right| left - right),
-            Operator::Above => compared(f64::gt),
-            Operator::AtLeast => compared(f64::ge),
-            Operator::Below => compared(f64::lt),
-            Operator::AtMost => compared(f64::le),
+            Operator::Power => arithmetic(f64::powf),
+            Operator::Multiply => arithmetic(|left, right| left * right),
+            Operator::Divide => arithmetic(|left, right| left / right),
+            Operator::Modulo => arithmetic(|left, right| left % right),
+            Operator::Plus => arithmetic(|left, right| left + right),
+            Operator::Minus => arithmetic(|left, right| left - right),
+            Operator::Greater => compare(f64::gt),
+            Operator::GreaterOrEqual => compare(f64::ge),
+            Operator::Less => compare(f64::lt),
+            Operator::LessOrEqual => compare(f64::le),
             Operator::Equal => left.equals(right).into(),
             Operator::Unequal => (!left.equals(right)).into(),
             Operator::In => left.is_in(right).into(),

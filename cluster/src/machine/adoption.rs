@@ -1,0 +1,232 @@
+//! Adopts a Redis or Valkey cluster from the `nodes.conf` files in its nodes' data directories.
+//!
+//! ```text
+//!   every node ── Adoption (its nodes.conf) ──▶ the nodes with the lowest IDs
+//!   once the lowest has every file, it creates the cluster that they describe
+//!   every node ── Adoption ──▶ the founder ── Hello ──▶ the node joins in its old role
+//! ```
+//!
+//! No node serves clients before that: a missing node may still be running Redis, and may have replaced a waiting
+//! primary there. Nothing is persisted either, so a node can be rolled back to Redis until it joins the new cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::forced_failover::ForceRequest;
+use super::{Effect, Machine, NodeOptions};
+use crate::adoption::{AdoptedConfig, AdoptedConfigs};
+use crate::frame::Body;
+use crate::id::{ClusterId, NodeId, ShardId};
+use crate::nodes_conf::NodesConf;
+use crate::raft::Engine;
+use crate::raft::state::State;
+use crate::record::{Generation, Identity};
+use crate::refusal::Refusal;
+
+/// The cluster ID of nodes that have not joined the new cluster yet.
+const NO_CLUSTER: ClusterId = ClusterId::new([0; 20]);
+/// Interval at which a node resends its file (500 ms), and the silence after which a peer counts as missing again (2
+/// s).
+const RESEND_TICKS: u32 = 20;
+const PEER_TIMEOUT_TICKS: u32 = 80;
+/// Interval between checks of the received files (100 ms). Merging many files is slow.
+const CHECK_TICKS: u32 = 4;
+/// Number of nodes that receive the file. More than one, so that the founder is included even if the file lists
+/// forgotten nodes.
+const FANOUT: usize = 8;
+
+/// An adoption in progress.
+#[derive(Debug)]
+pub(super) struct Adoption {
+    local: AdoptedConfig,
+    configs: AdoptedConfigs,
+    /// Ticks since each peer last sent its file.
+    peer_ages: BTreeMap<NodeId, u32>,
+    required: BTreeSet<NodeId>,
+    /// Whether a file has changed or a peer has appeared since the last check.
+    needs_check: bool,
+    age: u32,
+}
+
+impl Machine {
+    /// Returns the highest epoch that this node can have written to `nodes.conf`.
+    ///
+    /// The stored commit index lags behind the applied one, so after a restart [`Machine::topology`] can be older than the topology
+    /// that the node showed before. The entries in between are in its log.
+    pub fn logged_epoch(&self) -> u64 {
+        self.engine.logged_epoch()
+    }
+
+    /// Starts adopting the cluster that `conf` describes. The node keeps its node ID. Fails if the file is
+    /// inconsistent.
+    pub fn adopt(conf: NodesConf, options: NodeOptions) -> Result<(Machine, Vec<Effect>), String> {
+        let local = AdoptedConfig {
+            address: options.address.clone(),
+            conf,
+        };
+        let node = local.conf.myself;
+        let mut configs = AdoptedConfigs::default();
+        configs.insert(local.clone());
+        let topology = configs.topology(NO_CLUSTER);
+        let topology = topology.ok_or("it lists no nodes")?;
+        let member = topology.member(node).ok_or("it does not list this node")?;
+        let raft_id = member.raft_id;
+        let identity = Identity {
+            node,
+            kind: options.kind,
+            shard: ShardId::new(node.bytes()),
+            cluster: NO_CLUSTER,
+            generation: Generation {
+                counter: 0,
+                creator: NodeId::new([0; 20]),
+            },
+            raft_id,
+            join: 0,
+            joining: None,
+            sponsor: None,
+            newer_generation: None,
+            incarnation: 1,
+            group: None,
+        };
+        let required = configs.required_nodes(&topology);
+        let engine = Engine::new(raft_id, Engine::empty_log(State::new(topology)))?;
+        let ids = super::IdGenerator::new(options.seed);
+        let mut machine = Machine::from_parts(identity, engine, options.address, ids, 1..1);
+        machine.adoption = Some(Adoption {
+            local,
+            configs,
+            peer_ages: BTreeMap::new(),
+            required,
+            needs_check: false,
+            age: 0,
+        });
+        machine.check_adoption();
+        let effects = machine.take_effects();
+        Ok((machine, effects))
+    }
+
+    /// Returns the nodes whose `nodes.conf` is still missing, or `None` if no adoption is in progress.
+    pub fn missing_adoption_nodes(&self) -> Option<BTreeSet<NodeId>> {
+        let adoption = self.adoption.as_ref()?;
+        Some(adoption.missing())
+    }
+
+    pub(super) fn is_adopting(&self) -> bool {
+        self.adoption.is_some()
+    }
+
+    pub(super) fn tick_adoption(&mut self) {
+        let address = self.address();
+        let Some(adoption) = &mut self.adoption else {
+            return;
+        };
+        adoption.local.address = address;
+        adoption.peer_ages.values_mut().for_each(|age| *age += 1);
+        adoption.age += 1;
+        if adoption.needs_check && adoption.age % CHECK_TICKS == 0 {
+            return self.check_adoption();
+        }
+        if adoption.age % RESEND_TICKS != 1 {
+            return;
+        }
+        let peers = adoption
+            .required
+            .iter()
+            .filter(|&&node| node != self.identity.node);
+        let recipients: Vec<NodeId> = peers.take(FANOUT).copied().collect();
+        for node in recipients {
+            self.send_adopted_config(node);
+        }
+    }
+
+    pub(super) fn send_adopted_config(&mut self, to: NodeId) {
+        if let Some(adoption) = &self.adoption {
+            let config = Box::new(adoption.local.clone());
+            self.send(to, Body::Adoption(config));
+        }
+    }
+
+    /// Handles a peer's `nodes.conf`. A node that is already in the new cluster invites the sender.
+    pub(super) fn on_adopted_config(&mut self, from: NodeId, config: AdoptedConfig) {
+        if config.conf.myself != from {
+            self.dropped_frames += 1;
+            return;
+        }
+        let Some(adoption) = &mut self.adoption else {
+            let member = self.topology().member(from);
+            if member.is_some_and(|member| !self.is_in_raft_config(member.raft_id)) {
+                let hello = self.hello_body(None, true);
+                self.send(from, hello);
+            }
+            return;
+        };
+        let known = adoption.local.conf.nodes.contains_key(&from);
+        if !known && !config.conf.nodes.contains_key(&self.identity.node) {
+            self.dropped_frames += 1;
+            return;
+        }
+        let was_present = adoption.is_present(&from);
+        adoption.peer_ages.insert(from, 0);
+        adoption.needs_check |= adoption.configs.insert(config) || !was_present;
+    }
+
+    /// Creates the cluster if all required nodes are present and this node has the lowest ID.
+    fn check_adoption(&mut self) {
+        let Some(adoption) = &mut self.adoption else {
+            return;
+        };
+        let Some(topology) = adoption.configs.topology(NO_CLUSTER) else {
+            return;
+        };
+        adoption.needs_check = false;
+        adoption.required = adoption.configs.required_nodes(&topology);
+        let is_first = adoption.required.first() == Some(&self.identity.node);
+        if is_first && adoption.missing().is_empty() && self.identity.joining.is_none() {
+            self.create_adopted_cluster(None);
+        }
+    }
+
+    /// Handles a forced failover during adoption. TAKEOVER creates the cluster without the missing nodes.
+    pub(super) fn force_adoption(&mut self, request: ForceRequest) {
+        if request.is_takeover {
+            return self.create_adopted_cluster(Some(request.client));
+        }
+        self.reply(request.client, Err(Refusal::AdoptionIncomplete));
+    }
+
+    fn create_adopted_cluster(&mut self, client: Option<u64>) {
+        let cluster = ClusterId::new(self.ids.id());
+        let adoption = self.adoption.as_ref();
+        let Some(topology) = adoption.and_then(|adoption| adoption.configs.topology(cluster))
+        else {
+            return;
+        };
+        let node = self.identity.node;
+        let Some(raft_id) = topology.member(node).map(|member| member.raft_id) else {
+            return;
+        };
+        let identity = Identity {
+            cluster,
+            generation: Generation {
+                counter: 1,
+                creator: node,
+            },
+            raft_id,
+            joining: None,
+            ..self.identity.clone()
+        };
+        let log = Engine::initial_log(raft_id, State::new(topology));
+        self.replace_log(identity, log, Vec::new(), client);
+    }
+}
+
+impl Adoption {
+    fn is_present(&self, node: &NodeId) -> bool {
+        let age = self.peer_ages.get(node);
+        *node == self.local.conf.myself || age.is_some_and(|&age| age < PEER_TIMEOUT_TICKS)
+    }
+
+    fn missing(&self) -> BTreeSet<NodeId> {
+        let missing = self.required.iter().filter(|node| !self.is_present(node));
+        missing.copied().collect()
+    }
+}

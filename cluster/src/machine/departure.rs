@@ -1,0 +1,226 @@
+//! Leaving a cluster after CLUSTER FORGET or CLUSTER RESET. The node becomes a single-node cluster again.
+
+use super::proposals::Proposer;
+use super::{Machine, REQUEST_TIMEOUT_TICKS, admission, group};
+use crate::frame::Body;
+use crate::id::{ClusterId, NodeId, ShardId};
+use crate::raft::Engine;
+use crate::raft::state::{Proposal, State};
+use crate::record::{Generation, Identity};
+use crate::refusal::Refusal;
+use crate::topology::{Address, RaftId, Role, Topology};
+
+/// The state with which a node leaves its cluster.
+#[derive(Debug, Default)]
+pub(super) struct Departure {
+    /// Ticks until a Raft leader that has been removed steps down.
+    step_down_ticks: Option<u32>,
+    pending_reset: Option<PendingReset>,
+    /// Whether the node was a replica when it was last a member.
+    was_replica: bool,
+}
+
+impl Departure {
+    pub(super) fn cancel_step_down(&mut self) {
+        self.step_down_ticks = None;
+    }
+
+    /// Cancels a pending CLUSTER RESET and returns its client.
+    pub(super) fn cancel_reset(&mut self) -> Option<u64> {
+        self.pending_reset.take().map(|reset| reset.client)
+    }
+}
+
+/// A CLUSTER RESET in progress.
+#[derive(Debug)]
+struct PendingReset {
+    client: u64,
+    is_hard: bool,
+    age: u32,
+}
+
+/// Interval at which a node that receives no Raft messages checks whether it is still a member (1 s).
+const MEMBERSHIP_QUERY_TICKS: u32 = 40;
+/// How long a removed Raft leader remains leader (1 s).
+const STEP_DOWN_TICKS: u32 = 40;
+/// How long an admitted node waits for Raft messages before it reverts to a single-node cluster (10 s).
+const FIRST_SNAPSHOT_TIMEOUT_TICKS: u32 = 400;
+
+impl Machine {
+    /// Sends `Removed` to `from` if its Raft ID has been removed, and returns whether it has.
+    pub(super) fn notify_if_removed(&mut self, from: NodeId, raft_id: RaftId) -> bool {
+        let topology = self.topology();
+        let is_member = topology.member_by_raft_id(raft_id).is_some();
+        let is_removed = self.has_log() && !is_member && raft_id < topology.next_raft_id();
+        if is_removed {
+            // Raft IDs are never reused, so this is safe even on a node that lags behind.
+            self.send(from, Body::Removed { raft_id });
+        }
+        is_removed
+    }
+
+    /// Queries a peer when Raft messages stop. A learner sends nothing unprompted, so it would not otherwise learn that
+    /// it was removed while it was down.
+    pub(super) fn tick_membership_query(&mut self) {
+        if self.is_adopting() {
+            return;
+        }
+        let silence = self.contact.tick_silence(&self.engine);
+        if silence == 0 || !silence.is_multiple_of(MEMBERSHIP_QUERY_TICKS) {
+            return;
+        }
+        if self.is_newly_admitted() && silence > FIRST_SNAPSHOT_TIMEOUT_TICKS {
+            // The node has not taken part in Raft yet. If it is a member after all, the leader resends `Accepted` and
+            // the node withdraws.
+            return self.leave();
+        }
+        let raft_id = self.engine.id();
+        if let Some((node, address)) = self.pick_peer(silence / MEMBERSHIP_QUERY_TICKS) {
+            self.send_to(node, address, Body::MembershipQuery { raft_id });
+        }
+    }
+
+    /// Whether the node has been admitted to another cluster but has no snapshot yet, and so knows only its sponsor.
+    pub(super) fn is_newly_admitted(&self) -> bool {
+        !self.has_log() && self.topology().cluster != self.identity.cluster
+    }
+
+    /// Picks a peer that may have newer state, round-robin by `attempt`.
+    pub(super) fn pick_peer(&self, attempt: u32) -> Option<(NodeId, Option<Address>)> {
+        let mut candidates = Vec::new();
+        if !self.has_log() {
+            let sponsor = self.identity.sponsor.iter();
+            candidates.extend(sponsor.map(|sponsor| (sponsor.via, Some(sponsor.address.clone()))));
+        }
+        if !self.is_newly_admitted() {
+            let members = self.topology().members().iter();
+            let peers = members.filter(|&(&node, _)| node != self.identity.node);
+            candidates.extend(peers.map(|(&node, member)| (node, Some(member.address.clone()))));
+        }
+        let count = candidates.len().max(1);
+        candidates.into_iter().nth(attempt as usize % count)
+    }
+
+    /// Returns whether the topology lists this node under its current Raft ID, and if so records whether it is a
+    /// replica.
+    pub(super) fn record_own_role(&mut self) -> bool {
+        let member = self.topology().member(self.identity.node);
+        let is_member = member.is_some_and(|member| member.raft_id == self.engine.id());
+        if is_member {
+            let role = self.topology().role(self.identity.node);
+            self.departure.was_replica = matches!(role, Some(Role::Replica(_)));
+        }
+        is_member
+    }
+
+    /// Leaves the cluster if the applied log has removed this node.
+    pub(super) fn leave_if_removed(&mut self) {
+        if self.record_own_role() || !self.has_log() {
+            return;
+        }
+        // A leader stays for a while: with two voters, the other one can only learn from it that the removal is
+        // committed.
+        if self.engine.is_leader() {
+            self.departure
+                .step_down_ticks
+                .get_or_insert(STEP_DOWN_TICKS);
+        } else {
+            self.leave();
+        }
+    }
+
+    pub(super) fn tick_step_down(&mut self) {
+        let Some(remaining) = self.departure.step_down_ticks else {
+            return;
+        };
+        match remaining {
+            0 => self.leave(),
+            remaining => self.departure.step_down_ticks = Some(remaining - 1),
+        }
+    }
+
+    /// Leaves the cluster and completes a pending CLUSTER RESET.
+    pub(super) fn leave(&mut self) {
+        let pending_reset = self.departure.pending_reset.take();
+        let is_hard = pending_reset
+            .as_ref()
+            .is_some_and(|pending_reset| pending_reset.is_hard);
+        self.become_single_node(
+            is_hard,
+            pending_reset.map(|pending_reset| pending_reset.client),
+        );
+    }
+
+    /// Starts a new single-node cluster, and replies to `client` once it is durable.
+    fn become_single_node(&mut self, is_hard: bool, client: Option<u64>) {
+        self.proposals.abandon_leave();
+        let shard = self.identity.shard;
+        let mut identity = Identity {
+            cluster: ClusterId::new(self.ids.id()),
+            raft_id: 1,
+            joining: None,
+            sponsor: None,
+            newer_generation: None,
+            ..self.identity.clone()
+        };
+        if is_hard {
+            identity.node = NodeId::new(self.ids.id());
+            let new_shard = ShardId::new(self.ids.id());
+            identity.shard = identity.group.as_deref().map_or(new_shard, group::shard);
+            identity.join = 0;
+        }
+        identity.generation = Generation {
+            counter: 1,
+            creator: identity.node,
+        };
+        let admission = admission(&identity, &self.address());
+        let mut topology = match is_hard {
+            true => Topology::single_node(identity.cluster, identity.shard, admission),
+            false => {
+                // Unapplied entries count too: they may have been committed while the node was down. A group removes
+                // only replicas, whatever role this node last knew of.
+                let was_removed =
+                    identity.group.is_some() && client.is_none() && !self.is_newly_admitted();
+                let was_replica = self.departure.was_replica
+                    || was_removed
+                    || self.engine.is_replica_at_log_end(self.identity.node);
+                let topology = self.topology();
+                topology.after_soft_reset(identity.cluster, shard, admission, was_replica)
+            }
+        };
+        if identity.group.is_some() && topology.owns_keys(identity.node) {
+            topology.assign_all_slots(identity.node);
+        }
+        // A layout is still set only if the old cluster never finished forming. It carries over.
+        topology.set_layout(self.topology().layout());
+        let log = Engine::initial_log(1, State::new(topology));
+        self.replace_log(identity, log, Vec::new(), client);
+    }
+
+    pub(super) fn reset(&mut self, client: u64, is_hard: bool) {
+        if self.departure.pending_reset.is_some() {
+            return self.reply(client, Err(Refusal::AlreadyResetting));
+        }
+        if self.topology().members().len() <= 1 || self.is_adopting() {
+            return self.become_single_node(is_hard, Some(client));
+        }
+        self.departure.pending_reset = Some(PendingReset {
+            client,
+            is_hard,
+            age: 0,
+        });
+        self.propose(Proposer::Internal, Proposal::Leave);
+    }
+
+    pub(super) fn tick_reset(&mut self) {
+        let Some(pending_reset) = &mut self.departure.pending_reset else {
+            return;
+        };
+        pending_reset.age += 1;
+        if pending_reset.age > REQUEST_TIMEOUT_TICKS {
+            // Leave without waiting for the removal to commit.
+            self.proposals.abandon_current();
+            self.leave();
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! CLUSTER FAILOVER FORCE and TAKEOVER on a replica. The client gets its reply once the node is primary, or an error
+//! with the reason.
+//!
+//! With a quorum, the promotion is a normal Raft proposal. Without one, the node may start a new generation as its only
+//! voter. FORCE does so only if the local log cannot lack a committed entry; TAKEOVER does so regardless.
+
+use super::leader_contact::QUORUM_TIMEOUT_TICKS;
+use super::proposals::Proposer;
+use super::{Machine, REQUEST_TIMEOUT_TICKS};
+use crate::raft::state::Proposal;
+use crate::raft::{LogGap, NewGeneration};
+use crate::record::{Generation, Identity, Takeover};
+use crate::refusal::Refusal;
+use crate::topology::{Applied, Change, Role};
+
+/// A client's request for a forced failover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ForceRequest {
+    pub(super) client: u64,
+    pub(super) is_takeover: bool,
+    /// Whether the replica has every write that was acknowledged.
+    pub(super) is_in_sync: bool,
+}
+
+/// A forced failover in progress.
+#[derive(Debug)]
+pub(super) struct ForcedFailover {
+    request: ForceRequest,
+    age: u32,
+    stage: Stage,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Stage {
+    /// Waiting for the local topology to be current.
+    Waiting,
+    /// The promotion has been proposed. Holds the takeover to record if it succeeds.
+    Proposed(Option<Takeover>),
+    /// The result was lost because the node caught up from a snapshot. The topology shows whether to propose again.
+    OutcomeUnknown(Option<Takeover>),
+    /// The node has started a new generation.
+    GenerationStarted,
+}
+
+impl Machine {
+    pub(super) fn start_forced_failover(&mut self, request: ForceRequest) {
+        if self.is_adopting() {
+            return self.force_adoption(request);
+        }
+        let outcome = match self.topology().role(self.identity.node) {
+            _ if self.forced_failover.is_some() => Err(Refusal::AlreadyForcing),
+            Some(Role::Primary(_)) if !self.may_be_forced_as_primary(request) => {
+                Err(Refusal::NotReplica)
+            }
+            Some(Role::Primary(_) | Role::Replica(_)) => Ok(()),
+            Some(Role::Witness) => Err(Refusal::Witness),
+            None => Err(Refusal::NotMember),
+        };
+        if let Err(refusal) = outcome {
+            return self.reply(request.client, Err(refusal));
+        }
+        self.forced_failover = Some(ForcedFailover {
+            request,
+            age: 0,
+            stage: Stage::Waiting,
+        });
+        self.advance_forced_failover();
+    }
+
+    /// Whether a node that its own topology lists as primary accepts the request. It does if that topology may be
+    /// stale, and it accepts TAKEOVER to recover from a lost quorum.
+    fn may_be_forced_as_primary(&self, request: ForceRequest) -> bool {
+        !self.is_current() || (request.is_takeover && self.contact.has_lost_quorum())
+    }
+
+    pub(super) fn tick_forced_failover(&mut self) {
+        self.contact.tick_leaderless(&self.engine);
+        if let Some(failover) = &mut self.forced_failover {
+            failover.age += 1;
+            self.advance_forced_failover();
+        }
+    }
+
+    fn advance_forced_failover(&mut self) {
+        let Some(ForcedFailover {
+            request,
+            age,
+            stage,
+        }) = &self.forced_failover
+        else {
+            return;
+        };
+        let (request, age) = (*request, *age);
+        let is_waiting = matches!(stage, Stage::Waiting | Stage::OutcomeUnknown(_));
+        if matches!(stage, Stage::OutcomeUnknown(_))
+            && self.topology().is_primary(self.identity.node)
+        {
+            return self.on_promotion_result(Ok(Applied::Done));
+        }
+        if *stage == Stage::GenerationStarted {
+            return;
+        }
+        // A node that is joining a newer generation is about to have a leader.
+        let is_rejoining = self.is_superseded() || !self.has_log();
+        let lacks_quorum = match request.is_takeover {
+            true => (self.contact.is_leaderless() && !is_rejoining) || age >= QUORUM_TIMEOUT_TICKS,
+            false => self.contact.has_lost_quorum(),
+        };
+        if lacks_quorum {
+            self.start_generation(request);
+        } else if age > REQUEST_TIMEOUT_TICKS {
+            self.finish_forced_failover(Err(Refusal::ForceUncommitted));
+        } else if is_waiting && self.is_current() {
+            self.propose_promotion();
+        }
+    }
+
+    fn propose_promotion(&mut self) {
+        let node = self.identity.node;
+        match self.topology().role(node) {
+            Some(Role::Replica(shard)) => {
+                let expected_epoch = self.topology().shards()[&shard].epoch;
+                let takeover = self.pending_takeover();
+                let Some(failover) = &mut self.forced_failover else {
+                    return;
+                };
+                let ForceRequest {
+                    is_takeover,
+                    is_in_sync,
+                    ..
+                } = failover.request;
+                if !is_in_sync && !is_takeover {
+                    return self.finish_forced_failover(Err(Refusal::ForcedNotInSync));
+                }
+                failover.stage = Stage::Proposed(takeover.filter(|_| is_takeover));
+                let change = Change::forced(shard, expected_epoch, node, is_takeover);
+                self.propose(Proposer::Failover, Proposal::Change(change));
+            }
+            // The current topology shows that the node is already primary.
+            _ => self.finish_forced_failover(Err(Refusal::NotReplica)),
+        }
+    }
+
+    /// Handles the result of the promotion proposal.
+    pub(super) fn on_promotion_result(&mut self, outcome: Result<Applied, Refusal>) {
+        if let Some(failover) = &mut self.forced_failover
+            && let Stage::Proposed(takeover) | Stage::OutcomeUnknown(takeover) = failover.stage
+        {
+            match outcome {
+                Ok(_) => self.local_state.takeover = takeover.or(self.local_state.takeover),
+                Err(Refusal::OutcomeUnknown) => {
+                    return failover.stage = Stage::OutcomeUnknown(takeover);
+                }
+                Err(_) => {}
+            }
+        }
+        self.finish_forced_failover(outcome);
+    }
+
+    fn finish_forced_failover(&mut self, outcome: Result<Applied, Refusal>) {
+        self.proposals.abandon_failover();
+        if let Some(failover) = self.forced_failover.take() {
+            self.reply(failover.request.client, outcome);
+        }
+    }
+
+    fn start_generation(&mut self, request: ForceRequest) {
+        let generation = self.may_start_generation(request);
+        let generation = generation.and_then(|()| {
+            let Identity { node, join, .. } = self.identity;
+            self.engine.new_generation(node, join, request.is_takeover)
+        });
+        let NewGeneration {
+            raft_id,
+            log,
+            results,
+        } = match generation {
+            Ok(generation) => generation,
+            Err(refusal) => return self.finish_forced_failover(Err(refusal)),
+        };
+        let highest_seen = self
+            .identity
+            .newer_generation
+            .map_or(0, |generation| generation.counter);
+        let identity = Identity {
+            generation: Generation {
+                counter: self.identity.generation.counter.max(highest_seen) + 1,
+                creator: self.identity.node,
+            },
+            raft_id,
+            joining: None,
+            sponsor: None,
+            newer_generation: None,
+            ..self.identity.clone()
+        };
+        self.proposals.abandon_failover();
+        if let Some(failover) = &mut self.forced_failover {
+            failover.stage = Stage::GenerationStarted;
+        }
+        if let Some(takeover) = self.pending_takeover().filter(|_| request.is_takeover) {
+            self.local_state.takeover = Some(takeover);
+        }
+        self.replace_log(identity, log, results, None);
+    }
+
+    fn may_start_generation(&self, request: ForceRequest) -> Result<(), Refusal> {
+        if self.is_newly_admitted() {
+            return Err(Refusal::JustJoined);
+        }
+        let topology = self.topology();
+        let shard = topology.role(self.identity.node).and_then(Role::shard);
+        let slots = shard.and_then(|shard| topology.shards().get(&shard));
+        if slots.is_none_or(|shard| shard.slots.is_empty()) {
+            return Err(Refusal::NoSlotsToTake);
+        }
+        if request.is_takeover {
+            return Ok(());
+        }
+        if self.is_superseded() {
+            return Err(Refusal::Superseded);
+        }
+        match self.engine.possible_gap()? {
+            Some(LogGap::Voters(count)) => Err(Refusal::NoQuorum(count)),
+            Some(LogGap::NotVoter) => Err(Refusal::NotVoter),
+            None if !request.is_in_sync => Err(Refusal::ForcedNotInSync),
+            None => Ok(()),
+        }
+    }
+
+    /// Completes the failover once this node is the Raft leader of the generation that it started.
+    pub(super) fn check_forced_failover(&mut self) {
+        let has_started = |failover: &ForcedFailover| failover.stage == Stage::GenerationStarted;
+        if self.forced_failover.as_ref().is_some_and(has_started) && self.engine.commits_alone() {
+            self.finish_forced_failover(Ok(Applied::Done));
+        }
+    }
+}

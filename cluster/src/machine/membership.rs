@@ -1,0 +1,297 @@
+//! Membership changes on the Raft leader: removing members, admitting nodes and choosing voters, one change at a time.
+
+use std::collections::BTreeMap;
+
+use super::Machine;
+use super::placement::{Candidate, Liveness, Placement, RaftRole};
+use super::proposals::Proposer;
+use crate::frame::Body;
+use crate::id::NodeId;
+use crate::raft::state::{JoinRequest, Membership, Proposal, Request};
+use crate::switches::{Rule, is_off};
+use crate::topology::{Change, Member, RaftId};
+
+/// Interval between notifications to members that do not replicate the log yet (1 s).
+const ANNOUNCE_TICKS: u32 = 40;
+
+/// How long a voter must be unreachable before it is replaced (5 s).
+const DEAD_VOTER_TICKS: u32 = 200;
+
+/// Membership changes that the Raft leader has yet to propose. Their senders retry, so a new leader starts with none.
+#[derive(Debug, Default)]
+pub(super) struct MembershipQueue {
+    admissions: BTreeMap<NodeId, JoinRequest>,
+    removals: Vec<Request>,
+    /// Ticks since the leader last notified the members that do not replicate its log yet.
+    announcement_age: u32,
+}
+
+impl MembershipQueue {
+    pub(super) fn has_admissions(&self) -> bool {
+        !self.admissions.is_empty()
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.admissions.clear();
+        self.removals.clear();
+    }
+
+    /// Makes the next tick notify the members that have not joined this generation.
+    pub(super) fn announce_soon(&mut self) {
+        self.announcement_age = ANNOUNCE_TICKS;
+    }
+}
+
+impl Machine {
+    pub(super) fn request_admission(&mut self, request: JoinRequest) {
+        self.membership
+            .admissions
+            .insert(request.admission.node, request);
+        self.advance_membership();
+    }
+
+    pub(super) fn request_removal(&mut self, request: Request) {
+        if !self.membership.removals.contains(&request) {
+            self.membership.removals.push(request);
+            self.advance_membership();
+        }
+    }
+
+    pub(super) fn advance_membership(&mut self) {
+        if !self.has_log() || !self.engine.may_change_members() || self.is_merging() {
+            return;
+        }
+        // A demotion that an earlier leader proposed can commit after this node's election, and voters ignore a learner's fences.
+        if !self.engine.is_voter() {
+            self.transfer_leadership();
+            return;
+        }
+        if !self.remove_next() && !self.admit_next() && !self.remove_orphaned_id() {
+            self.balance_voters();
+        }
+    }
+
+    /// Removes a Raft ID that belongs to no member. One is left behind if a node is removed while it is being
+    /// readmitted.
+    fn remove_orphaned_id(&mut self) -> bool {
+        let conf = self.engine.log().conf();
+        let mut ids = conf.voters.iter().chain(&conf.learners);
+        let is_orphaned = |&&id: &&RaftId| self.topology().member_by_raft_id(id).is_none();
+        let Some(&orphan) = ids.find(is_orphaned).filter(|&&id| id != self.engine.id()) else {
+            return false;
+        };
+        self.engine
+            .propose_membership(orphan, &Membership::Supersede(orphan))
+    }
+
+    /// Handles the next queued removal. Returns whether it started a change.
+    fn remove_next(&mut self) -> bool {
+        let Some(request) = self.membership.removals.first().cloned() else {
+            return false;
+        };
+        let node = match request.proposal {
+            Proposal::Forget(node) => node,
+            _ => request.origin,
+        };
+        let Some(raft_id) = self.topology().member(node).map(|member| member.raft_id) else {
+            self.membership.removals.remove(0);
+            // Already removed. A normal entry delivers that result to the proposer.
+            return self.engine.propose(&request);
+        };
+        if raft_id == self.engine.id() {
+            return self.transfer_leadership();
+        }
+        if self.engine.log().conf().voters == [raft_id] {
+            return false;
+        }
+        self.membership.removals.remove(0);
+        self.engine
+            .propose_membership(raft_id, &Membership::Remove(request))
+    }
+
+    /// Transfers Raft leadership so that another leader can remove this node. Returns whether it took a step toward
+    /// that.
+    fn transfer_leadership(&mut self) -> bool {
+        let voters = self.engine.log().conf().voters.clone();
+        let other_voters = voters.iter().filter(|&&voter| voter != self.engine.id());
+        let matched = |voter: RaftId| self.engine.progress_of(voter).map(|(matched, _)| matched);
+        let successor = other_voters.copied().max_by_key(|&voter| matched(voter));
+        match successor {
+            Some(successor) => {
+                self.engine.transfer_leader(successor);
+                true
+            }
+            // There is no other voter yet.
+            None => self.promote_learner(),
+        }
+    }
+
+    fn admit_next(&mut self) -> bool {
+        let Some(request) = self.membership.admissions.values().next().cloned() else {
+            return false;
+        };
+        let member = self.topology().member(request.admission.node);
+        let known = member.map(|member| (member.join, member.raft_id));
+        match known {
+            Some((join, raft_id))
+                if join > request.admission.join
+                    || (join == request.admission.join && self.is_in_raft_config(raft_id)) =>
+            {
+                self.membership.admissions.remove(&request.admission.node);
+                self.send_accepted(request.admission.node, request.admission.join);
+                false
+            }
+            Some((_, raft_id)) if self.is_in_raft_config(raft_id) => self
+                .engine
+                .propose_membership(raft_id, &Membership::Supersede(raft_id)),
+            None if self
+                .engine
+                .state()
+                .has_joined(request.admission.node, request.admission.join) =>
+            {
+                // The node was admitted and has left since.
+                self.membership.admissions.remove(&request.admission.node);
+                false
+            }
+            _ => {
+                let raft_id = match known.filter(|_| is_off(Rule::RaftIdsAreFresh)) {
+                    Some((_, old)) => old,
+                    None => self.topology().next_raft_id(),
+                };
+                self.engine
+                    .propose_membership(raft_id, &Membership::Admit(request))
+            }
+        }
+    }
+
+    /// Whether `raft_id` is a voter or a learner. A member may be neither: a new generation starts with only its
+    /// creator in the Raft configuration.
+    pub(super) fn is_in_raft_config(&self, raft_id: RaftId) -> bool {
+        let conf = self.engine.log().conf();
+        conf.voters.contains(&raft_id) || conf.learners.contains(&raft_id)
+    }
+
+    /// Sends `Accepted` to the nodes whose admission has been applied.
+    pub(super) fn notify_admitted(&mut self) {
+        if !self.engine.is_leader() {
+            return;
+        }
+        let joins: Vec<_> = self
+            .membership
+            .admissions
+            .values()
+            .map(|request| (request.admission.node, request.admission.join))
+            .collect();
+        for (node, join) in joins {
+            if self.send_accepted(node, join) {
+                self.membership.admissions.remove(&node);
+            }
+        }
+    }
+
+    pub(super) fn send_accepted(&mut self, node: NodeId, join: u64) -> bool {
+        let member = self.topology().member(node);
+        let Some(raft_id) = member
+            .filter(|member| member.join == join && self.is_in_raft_config(member.raft_id))
+            .map(|member| member.raft_id)
+        else {
+            return false;
+        };
+        self.send(node, Body::Accepted { raft_id, join });
+        true
+    }
+
+    /// Periodically resends `Accepted` to learners that have not responded, and invites members outside the Raft
+    /// configuration to rejoin.
+    pub(super) fn tick_announcements(&mut self) {
+        self.membership.announcement_age += 1;
+        if self.membership.announcement_age < ANNOUNCE_TICKS || !self.engine.is_leader() {
+            return;
+        }
+        self.membership.announcement_age = 0;
+        let conf = self.engine.log().conf();
+        let is_silent = |id: RaftId| matches!(self.engine.progress_of(id), Some((0, _)));
+        let silent = conf.learners.iter().filter(|&&id| is_silent(id));
+        let members = silent.filter_map(|&id| self.topology().member_by_raft_id(id));
+        let joins: Vec<_> = members.map(|(node, member)| (node, member.join)).collect();
+        for (node, join) in joins {
+            self.send_accepted(node, join);
+        }
+        let members = self.topology().members().iter();
+        let absent = members.filter(|(_, member)| !self.is_in_raft_config(member.raft_id));
+        let absent: Vec<NodeId> = absent.map(|(&node, _)| node).collect();
+        for node in absent {
+            self.send(node, Body::Rejoin);
+        }
+    }
+
+    /// Removes a member that reports being in another cluster, unless it was admitted with a join number higher than
+    /// `join`.
+    pub(super) fn on_join_withdrawn(&mut self, node: NodeId, join: u64) {
+        let member = self.topology().member(node);
+        let is_withdrawn = member.is_some_and(|member| member.join <= join);
+        if is_withdrawn && self.engine.is_leader() && self.proposals.is_idle() && !self.is_merging()
+        {
+            self.propose(
+                Proposer::Internal,
+                Proposal::Change(Change::FlushSlots { node }),
+            );
+            self.propose(Proposer::Internal, Proposal::Forget(node));
+        }
+    }
+
+    fn balance_voters(&mut self) {
+        if let Some((id, change)) = self.placement().next_change() {
+            self.engine.propose_membership(id, &change);
+        }
+    }
+
+    fn placement(&self) -> Placement<'_> {
+        let members = self.topology().members().iter();
+        Placement::new(members.filter_map(|(&node, member)| {
+            Some(Candidate {
+                member,
+                zone: self.peers.zone(node).unwrap_or_default(),
+                liveness: self.liveness(node),
+                role: self.raft_role(member)?,
+            })
+        }))
+    }
+
+    fn liveness(&self, node: NodeId) -> Liveness {
+        let Some(silence) = self
+            .peers
+            .silence(node)
+            .filter(|_| node != self.identity.node)
+        else {
+            return Liveness::Reachable;
+        };
+        let is_displaced = self
+            .topology()
+            .sharing_address(node)
+            .any(|other| self.peers.silence(other).is_none());
+        match (silence >= DEAD_VOTER_TICKS || is_displaced) && !is_off(Rule::DeadVotersAreReplaced)
+        {
+            true => Liveness::Dead,
+            false => Liveness::Suspected,
+        }
+    }
+
+    /// Returns the member's Raft role, or `None` if it has not joined this generation.
+    fn raft_role(&self, member: &Member) -> Option<RaftRole> {
+        let log = self.engine.log();
+        let (matched, is_active) = self.engine.progress_of(member.raft_id)?;
+        Some(match member.raft_id {
+            id if id == self.engine.id() => RaftRole::Leader,
+            id if log.conf().voters.contains(&id) => RaftRole::Follower,
+            _ if is_active && matched > 0 && matched >= log.commit() => RaftRole::Eligible,
+            _ => RaftRole::Lagging,
+        })
+    }
+
+    fn promote_learner(&mut self) -> bool {
+        self.placement()
+            .best_learner()
+            .is_some_and(|id| self.engine.propose_membership(id, &Membership::Promote(id)))
+    }
+}

@@ -1,0 +1,145 @@
+//! Commit latency, write batching and no-op proposals.
+
+use super::*;
+use crate::topology::EmptyShardPolicy;
+
+/// Like [`Net::three_voters`], with some slots assigned to each node.
+fn three_primaries() -> (Net, [u8; 3]) {
+    let (mut net, numbers) = Net::three_voters();
+    for number in 1..=3 {
+        let first = 1000 * u16::from(number);
+        net.propose(number, add_slots(number, first..first + 100))
+            .unwrap();
+    }
+    (net, numbers)
+}
+
+fn assign_slot(by: u8, slot: u16, to: u8) -> Proposal {
+    Proposal::Change(Change::AssignSlots {
+        by: node(by),
+        slots: slot.try_into().into_iter().collect(),
+        to: node(to),
+        emptied: EmptyShardPolicy::Keep,
+    })
+}
+
+fn owner(net: &Net, number: u8, slot: u16) -> NodeId {
+    let topology = net.machine(number).topology();
+    let slot = slot.try_into().expect("a slot");
+    topology.owner(slot).expect("an owner").1.primary
+}
+
+/// Submits all proposals at once and returns the number of ticks until all have succeeded.
+fn ticks_to_commit(net: &mut Net, proposals: Vec<(u8, Proposal)>) -> u32 {
+    let mut clients = Vec::new();
+    for (number, proposal) in proposals {
+        let client = net.client();
+        net.event(node(number), Event::Propose { client, proposal });
+        clients.push(client);
+    }
+    for ticks in 0..400 {
+        clients.retain(|client| match net.replies.remove(client) {
+            Some(outcome) => outcome.is_err(),
+            None => true,
+        });
+        if clients.is_empty() {
+            return ticks;
+        }
+        net.tick(1);
+    }
+    panic!("no reply within ten seconds");
+}
+
+#[test]
+fn commits_without_waiting_for_a_tick() {
+    let (mut net, numbers) = three_primaries();
+    for (round, number) in (0..30).zip(numbers.into_iter().cycle()) {
+        let to = numbers[usize::from(round % 2 == 0)];
+        let proposal = assign_slot(number, 1000 * u16::from(numbers[0]) + round, to);
+        assert_eq!(
+            ticks_to_commit(&mut net, vec![(number, proposal)]),
+            0,
+            "round {round}"
+        );
+    }
+}
+
+#[test]
+fn leader_and_followers_write_in_parallel() {
+    const WRITE_TICKS: u32 = 3;
+    let (mut net, [leader, other, _]) = three_primaries();
+    net.write_ticks = WRITE_TICKS;
+    for number in [leader, other] {
+        let bump = Proposal::Change(Change::BumpEpoch { node: node(number) });
+        let ticks = ticks_to_commit(&mut net, vec![(number, bump)]);
+        assert!(ticks <= WRITE_TICKS + 1, "{ticks} ticks");
+    }
+}
+
+#[test]
+fn batches_proposals_that_arrive_during_a_write() {
+    const WRITE_TICKS: u32 = 3;
+    let mut net = Net::with_nodes(5);
+    for number in 2..=5 {
+        net.meet(number, 1).unwrap();
+    }
+    net.tick(160);
+    net.write_ticks = WRITE_TICKS;
+    let bump = |number| {
+        (
+            number,
+            Proposal::Change(Change::BumpEpoch { node: node(number) }),
+        )
+    };
+    let ticks = ticks_to_commit(&mut net, (1..=5).map(bump).collect());
+    assert!(ticks <= 3 * WRITE_TICKS, "{ticks} ticks for five requests");
+}
+
+#[test]
+fn no_op_appends_no_entry() {
+    let (mut net, [leader, other, third]) = three_primaries();
+    let slot = 1000 * u16::from(leader);
+    assert_eq!(
+        ticks_to_commit(&mut net, vec![(other, assign_slot(other, slot, other))]),
+        0
+    );
+    let entries = net.machine(leader).voters().committed;
+    for number in [leader, third] {
+        let repeated = assign_slot(number, slot, other);
+        assert_eq!(
+            ticks_to_commit(&mut net, vec![(number, repeated)]),
+            0,
+            "{number}"
+        );
+    }
+    assert_eq!(net.machine(leader).voters().committed, entries);
+}
+
+#[test]
+fn stale_node_does_not_confirm_no_op() {
+    let (mut net, [leader, other, third]) = three_primaries();
+    let slot = 1000 * u16::from(leader);
+    net.propose(other, assign_slot(other, slot, third)).unwrap();
+    for number in [leader, other] {
+        net.partitions
+            .insert((node(number).min(node(third)), node(number).max(node(third))));
+    }
+    net.propose(other, assign_slot(other, slot, other)).unwrap();
+    assert_eq!(
+        owner(&net, third, slot),
+        node(third),
+        "the partitioned node has a stale topology"
+    );
+    let (client, proposal) = (net.client(), assign_slot(third, slot, third));
+    net.event(node(third), Event::Propose { client, proposal });
+    net.tick(40);
+    assert_eq!(net.replies.get(&client), None);
+    net.partitions.clear();
+    assert_eq!(net.outcome(client), Ok(Applied::Done));
+    net.tick(40);
+    assert_eq!(
+        owner(&net, leader, slot),
+        node(third),
+        "the slot is reassigned"
+    );
+}

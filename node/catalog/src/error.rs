@@ -1,0 +1,109 @@
+//! Error replies, worded exactly as in Redis.
+
+use std::borrow::Cow;
+
+use almandine_protocol::before_nul;
+use almandine_storage::WrongType;
+
+/// An error reply, starting with its code and without the leading dash. Stored as bytes because it may quote the
+/// request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CommandError(Cow<'static, [u8]>);
+
+impl CommandError {
+    /// The key holds another type.
+    pub const WRONG_TYPE: CommandError =
+        CommandError::new("WRONGTYPE Operation against a key holding the wrong kind of value");
+    /// Unknown or conflicting options.
+    pub const SYNTAX: CommandError = CommandError::new("ERR syntax error");
+    /// Not a 64-bit integer.
+    pub const NOT_INTEGER: CommandError =
+        CommandError::new("ERR value is not an integer or out of range");
+    /// An integer that does not fit in 32 bits.
+    pub const NOT_INT32: CommandError = CommandError::new(
+        "ERR value is out of range, value must between -2147483648 and 2147483647",
+    );
+    /// Not a float.
+    pub const NOT_FLOAT: CommandError = CommandError::new("ERR value is not a valid float");
+    /// A number outside its range.
+    pub const OUT_OF_RANGE: CommandError = CommandError::new("ERR value is out of range");
+    /// A count of `i64::MIN`, which cannot be negated.
+    pub const NOT_NEGATABLE: CommandError = CommandError::new(
+        "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+    );
+    /// A count must not be negative.
+    pub const NOT_POSITIVE: CommandError =
+        CommandError::new("ERR value is out of range, must be positive");
+    /// A command such as RENAME or LSET was given a missing key.
+    pub const NO_SUCH_KEY: CommandError = CommandError::new("ERR no such key");
+    /// An LSET index is out of bounds.
+    pub const INDEX_OUT_OF_RANGE: CommandError = CommandError::new("ERR index out of range");
+    /// A database number is outside the range set by `databases`.
+    pub const DB_OUT_OF_RANGE: CommandError = CommandError::new("ERR DB index is out of range");
+    /// An integer increment overflows 64 bits.
+    pub const INCREMENT_OVERFLOW: CommandError =
+        CommandError::new("ERR increment or decrement would overflow");
+    /// A float increment has a non-finite result.
+    pub const INCREMENT_NAN: CommandError =
+        CommandError::new("ERR increment would produce NaN or Infinity");
+    /// APPEND or SETRANGE would exceed `proto-max-bulk-len`.
+    pub const STRING_TOO_LONG: CommandError =
+        CommandError::new("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+
+    /// Creates an error from a static message.
+    pub const fn new(text: &'static str) -> Self {
+        CommandError(Cow::Borrowed(text.as_bytes()))
+    }
+
+    /// Creates an error from an owned message.
+    pub fn text(text: impl Into<String>) -> Self {
+        CommandError(Cow::Owned(text.into().into_bytes()))
+    }
+
+    /// Creates an error that quotes request bytes. As in Redis, which uses `%s`, the quote stops at the first NUL and
+    /// trailing line breaks are removed from the message.
+    pub fn quoting(before: &str, quoted: &[u8], after: &str) -> Self {
+        let mut text = [before.as_bytes(), before_nul(quoted), after.as_bytes()].concat();
+        let last_non_newline = text.iter().rposition(|byte| !b"\r\n".contains(byte));
+        text.truncate(last_non_newline.map_or(0, |last| last + 1));
+        CommandError(Cow::Owned(text))
+    }
+
+    /// Returns the full message, including the code.
+    pub fn text_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// Returns `ERR wrong number of arguments for 'x' command`. `name` is lowercase, such as `config|get`.
+    pub fn arity(name: &str) -> Self {
+        CommandError::text(format!(
+            "ERR wrong number of arguments for '{name}' command"
+        ))
+    }
+
+    /// Returns `ERR invalid expire time in 'x' command`.
+    pub fn invalid_expire(name: &str) -> Self {
+        CommandError::text(format!("ERR invalid expire time in '{name}' command"))
+    }
+
+    /// Returns whether this is a redirect or another cluster routing error.
+    pub fn is_redirection(&self) -> bool {
+        matches!(
+            self.code(),
+            "MOVED" | "ASK" | "TRYAGAIN" | "CROSSSLOT" | "CLUSTERDOWN" | "REDIRECT"
+        )
+    }
+
+    /// Returns the error code (the first word), by which INFO errorstats groups errors.
+    pub fn code(&self) -> &str {
+        let word = self.0.split(|byte| *byte == b' ').next();
+        word.and_then(|word| std::str::from_utf8(word).ok())
+            .unwrap_or("ERR")
+    }
+}
+
+impl From<WrongType> for CommandError {
+    fn from(WrongType: WrongType) -> Self {
+        CommandError::WRONG_TYPE
+    }
+}

@@ -1,0 +1,127 @@
+//! Redis and Valkey config directives that are not parameters, including obsolete ones that are ignored.
+
+/// The action of a directive that does not set a parameter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DirectiveKind {
+    /// `include file`, given as a flag. Includes inside a file are expanded by the parser.
+    Include,
+    /// `rename-command name new-name`.
+    RenameCommand,
+    /// `user name rule...` or `role name rule...`.
+    Account(AccountKind),
+    /// `loadmodule file argument...`.
+    LoadModule,
+    /// Ignored with a warning that gives this reason.
+    Ignored(&'static str),
+    /// Rejected with this reason.
+    Refused(&'static str),
+}
+
+/// The kind of an ACL account.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AccountKind {
+    /// An account that clients authenticate as.
+    User,
+    /// A set of rules shared by users.
+    Role,
+}
+
+impl AccountKind {
+    /// Returns the name of the directive that declares this kind.
+    pub fn keyword(self) -> &'static str {
+        match self {
+            AccountKind::User => "user",
+            AccountKind::Role => "role",
+        }
+    }
+}
+
+const PACKED_LISTS: DirectiveKind = DirectiveKind::Ignored("see list-max-listpack-size");
+const THREADS: DirectiveKind =
+    DirectiveKind::Ignored("every worker thread handles both reads and writes");
+const TESTS: DirectiveKind = DirectiveKind::Ignored("it is a debugging option of Redis or Valkey");
+const MODULES: DirectiveKind = DirectiveKind::Ignored("modules are not supported");
+
+/// All non-parameter directives, by name.
+pub static DIRECTIVES: &[(&str, DirectiveKind)] = &[
+    ("include", DirectiveKind::Include),
+    ("rename-command", DirectiveKind::RenameCommand),
+    ("user", DirectiveKind::Account(AccountKind::User)),
+    ("role", DirectiveKind::Account(AccountKind::Role)),
+    ("loadmodule", DirectiveKind::LoadModule),
+    ("loadmodule-ex", DirectiveKind::LoadModule),
+    (
+        "sentinel",
+        DirectiveKind::Refused(
+            "sentinel directive while not in sentinel mode; remove this setting: a replication group needs no separate Sentinel, use --replication-group NAME --sentinel-port 26379 on the data nodes",
+        ),
+    ),
+    ("list-max-ziplist-entries", PACKED_LISTS),
+    ("list-max-ziplist-value", PACKED_LISTS),
+    (
+        "lua-replicate-commands",
+        DirectiveKind::Ignored("scripts always use effects replication"),
+    ),
+    (
+        "gopher-enabled",
+        DirectiveKind::Ignored("Gopher is not supported"),
+    ),
+    (
+        "config-rewrite-source-aware",
+        DirectiveKind::Ignored("CONFIG REWRITE always writes the current values"),
+    ),
+    ("io-threads-do-reads", THREADS),
+    ("io-threads-always-active", THREADS),
+    ("events-per-io-thread", THREADS),
+    ("min-io-threads-avoid-copy-reply", THREADS),
+    ("min-string-size-avoid-copy-reply", THREADS),
+    ("min-string-size-avoid-copy-reply-threaded", THREADS),
+    ("watchdog-period", TESTS),
+    ("use-exit-on-panic", TESTS),
+    ("key-load-delay", TESTS),
+    ("rdb-key-save-delay", TESTS),
+    ("loading-process-events-interval-bytes", TESTS),
+    ("debug-context", TESTS),
+];
+
+/// Parameter prefixes of the modules bundled with Redis.
+const MODULE_PREFIXES: &[&str] = &["search-", "ts-", "bf-", "cf-", "json-"];
+/// Modules bundled with Redis. They are safe to skip: they only add commands and types, so a client that needs one gets
+/// an error.
+const BUNDLED_MODULES: &[&[u8]] = &[
+    b"redisbloom.so",
+    b"redisearch.so",
+    b"rejson.so",
+    b"redistimeseries.so",
+];
+
+/// Looks up a directive by its lowercase name.
+pub fn find(name: &str) -> Option<DirectiveKind> {
+    let known = DIRECTIVES.iter().find(|(known, _)| *known == name);
+    let is_module_param = || {
+        MODULE_PREFIXES
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
+    };
+    known
+        .map(|(_, directive)| *directive)
+        .or_else(|| is_module_param().then_some(MODULES))
+}
+
+/// Returns the warning for ignoring `loadmodule` of a bundled module.
+///
+/// # Errors
+/// Rejects any other module, because it might enforce access control.
+pub(super) fn load_module(words: &[&[u8]]) -> Result<String, String> {
+    let path = words.first().copied().unwrap_or_default();
+    let file = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    let file_name = file.escape_ascii();
+    match BUNDLED_MODULES.contains(&file) {
+        true => Ok(format!(
+            "modules are not supported, so the commands of {file_name} are unavailable"
+        )),
+        false => Err(format!(
+            "modules are not supported; remove the line if you do not need {file_name}"
+        )),
+    }
+}

@@ -1,0 +1,204 @@
+//! Enumerated parameter values.
+
+use crate::params::kind::Keywords;
+
+/// The eviction policy (`maxmemory-policy`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Policy {
+    /// Reject writes instead of evicting.
+    #[default]
+    NoEviction,
+    /// Evict the least recently used keys.
+    AllkeysLru,
+    /// Evict the least recently used keys with a TTL.
+    VolatileLru,
+    /// Evict the least recently modified keys.
+    AllkeysLrm,
+    /// Evict the least recently modified keys with a TTL.
+    VolatileLrm,
+    /// Evict random keys.
+    AllkeysRandom,
+    /// Evict random keys with a TTL.
+    VolatileRandom,
+    /// Evict the keys that expire soonest.
+    VolatileTtl,
+    /// Evict the least frequently used keys.
+    AllkeysLfu,
+    /// Evict the least frequently used keys with a TTL.
+    VolatileLfu,
+}
+
+impl Policy {
+    /// Returns whether keys are ranked by access frequency.
+    pub fn is_lfu(self) -> bool {
+        matches!(self, Policy::AllkeysLfu | Policy::VolatileLfu)
+    }
+
+    /// Returns whether keys are ranked by modification time.
+    pub fn is_lrm(self) -> bool {
+        matches!(self, Policy::AllkeysLrm | Policy::VolatileLrm)
+    }
+
+    /// Returns whether the policy needs per-key usage metadata.
+    pub fn tracks_usage(self) -> bool {
+        let is_lru = matches!(self, Policy::AllkeysLru | Policy::VolatileLru);
+        self.is_lfu() || self.is_lrm() || is_lru
+    }
+
+    /// Returns whether keys without a TTL are exempt from eviction.
+    pub fn only_volatile(self) -> bool {
+        !matches!(
+            self,
+            Policy::AllkeysLru | Policy::AllkeysLrm | Policy::AllkeysRandom | Policy::AllkeysLfu
+        )
+    }
+}
+
+impl Keywords for Policy {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("volatile-lru", Policy::VolatileLru),
+        ("volatile-lfu", Policy::VolatileLfu),
+        ("volatile-random", Policy::VolatileRandom),
+        ("volatile-ttl", Policy::VolatileTtl),
+        ("volatile-lrm", Policy::VolatileLrm),
+        ("allkeys-lru", Policy::AllkeysLru),
+        ("allkeys-lfu", Policy::AllkeysLfu),
+        ("allkeys-random", Policy::AllkeysRandom),
+        ("allkeys-lrm", Policy::AllkeysLrm),
+        ("noeviction", Policy::NoEviction),
+    ];
+}
+
+/// `loglevel`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum LogLevel {
+    /// All messages.
+    Debug,
+    /// Includes per-connection events.
+    Verbose,
+    /// Normal operational events.
+    #[default]
+    Notice,
+    /// Only problems that need attention.
+    Warning,
+    /// Logging is disabled.
+    Nothing,
+}
+
+impl Keywords for LogLevel {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("debug", LogLevel::Debug),
+        ("verbose", LogLevel::Verbose),
+        ("notice", LogLevel::Notice),
+        ("warning", LogLevel::Warning),
+        ("nothing", LogLevel::Nothing),
+    ];
+}
+
+/// `log-format`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum LogFormat {
+    /// Human-readable lines.
+    #[default]
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+impl Keywords for LogFormat {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("text", LogFormat::Text),
+        ("json", LogFormat::Json),
+        ("legacy", LogFormat::Text),
+    ];
+}
+
+/// `io-uring`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum IoUring {
+    /// Use io_uring if the kernel allows it.
+    #[default]
+    Auto,
+    /// Refuse to start without io_uring.
+    Yes,
+    /// Always use epoll.
+    No,
+}
+
+impl Keywords for IoUring {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("auto", IoUring::Auto),
+        ("yes", IoUring::Yes),
+        ("no", IoUring::No),
+    ];
+}
+
+/// The clients allowed by `enable-debug-command` or `enable-protected-configs`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Permission {
+    /// No clients.
+    #[default]
+    No,
+    /// All clients.
+    Yes,
+    /// Only clients on this host.
+    Local,
+}
+
+impl Permission {
+    /// Returns whether a client is allowed. `is_local` means a Unix socket or loopback connection.
+    pub fn allows(self, is_local: bool) -> bool {
+        self == Permission::Yes || (self == Permission::Local && is_local)
+    }
+}
+
+impl Keywords for Permission {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("no", Permission::No),
+        ("yes", Permission::Yes),
+        ("local", Permission::Local),
+    ];
+}
+
+/// The AOF fsync policy (`appendfsync`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Fsync {
+    /// Once a second.
+    #[default]
+    EverySecond,
+    /// Before replying to a write.
+    Always,
+    /// Leave flushing to the kernel.
+    No,
+}
+
+impl Keywords for Fsync {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("everysec", Fsync::EverySecond),
+        ("always", Fsync::Always),
+        ("no", Fsync::No),
+    ];
+}
+
+/// The service manager to notify (`supervised`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Supervised {
+    /// No service manager.
+    #[default]
+    No,
+    /// Upstart.
+    Upstart,
+    /// systemd.
+    Systemd,
+    /// Detect it from the environment.
+    Auto,
+}
+
+impl Keywords for Supervised {
+    const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("upstart", Supervised::Upstart),
+        ("systemd", Supervised::Systemd),
+        ("auto", Supervised::Auto),
+        ("no", Supervised::No),
+    ];
+}

@@ -1,0 +1,59 @@
+//! Commands that read the TTLs of hash fields and set members.
+
+use super::ElementKind;
+use crate::commands::{Call, CommandResult};
+
+/// Replies with each TTL in seconds.
+pub(in crate::commands) fn ttl(call: &mut Call<'_>, kind: ElementKind) -> CommandResult {
+    let now_ms = call.now_ms;
+    reply_expiry(call, kind, |at| seconds(at - now_ms))
+}
+
+/// Replies with each TTL in milliseconds.
+pub(in crate::commands) fn pttl(call: &mut Call<'_>, kind: ElementKind) -> CommandResult {
+    let now_ms = call.now_ms;
+    reply_expiry(call, kind, |at| at - now_ms)
+}
+
+/// Replies with each expiry time in Unix seconds.
+pub(in crate::commands) fn expiretime(call: &mut Call<'_>, kind: ElementKind) -> CommandResult {
+    reply_expiry(call, kind, seconds)
+}
+
+/// Replies with each expiry time in Unix milliseconds.
+pub(in crate::commands) fn pexpiretime(call: &mut Call<'_>, kind: ElementKind) -> CommandResult {
+    reply_expiry(call, kind, |at| at)
+}
+
+/// Converts milliseconds to seconds, rounding up.
+fn seconds(ms: i64) -> i64 {
+    ms.saturating_add(999) / 1000
+}
+
+/// Replies with each element's converted expiry time, -2 if it is missing, or -1 if it has no TTL.
+fn reply_expiry(
+    call: &mut Call<'_>,
+    kind: ElementKind,
+    convert: impl Fn(i64) -> i64,
+) -> CommandResult {
+    let (db, key) = (&mut call.dbs[call.db], call.args.at(1));
+    // Use a read lookup, so that a running snapshot need not save the key first.
+    let (hash, set) = match kind {
+        ElementKind::Fields => (db.hash(key)?, None),
+        ElementKind::Members => (None, db.set(key)?),
+    };
+    let first = kind.parse_list(call.args)?;
+    call.reply.array(call.args.len() - first);
+    for element in call.args.from(first) {
+        let time = match (hash, set) {
+            (Some(hash), _) => hash.expiry(element),
+            (None, set) => set.and_then(|set| set.expiry(element)),
+        };
+        call.reply.integer(match time {
+            None => -2,
+            Some(None) => -1,
+            Some(Some(at)) => convert(at),
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,111 @@
+//! WAIT and WAITAOF: block until the connection's writes have reached enough replicas and, optionally, the local disk.
+
+use almandine_catalog::{Args, CommandError};
+use almandine_protocol::Reply;
+use almandine_storage::Kind;
+
+use crate::commands::wait::deadline_after;
+use crate::commands::{Call, CommandResult, Services};
+use crate::interests::wait::{Acknowledgements, NullReply, Wait};
+use crate::node::effects::Effect;
+
+pub(super) fn wait(call: &mut Call<'_>) -> CommandResult {
+    if call.services.replication().is_replica() {
+        return Err(CommandError::new(
+            "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is configured \
+             to be writable (which is not the default) writes to replicas are just local and are not propagated.",
+        ));
+    }
+    let replicas = call.args.integer(1)?;
+    let deadline_ms = deadline(call.args, 2, call.now_ms)?;
+    wait_for_acks(call, None, replicas, deadline_ms)
+}
+
+pub(super) fn waitaof(call: &mut Call<'_>) -> CommandResult {
+    let local = call.args.integer(1)?;
+    if !(0..=1).contains(&local) {
+        return Err(CommandError::text(
+            "ERR value is out of range, value must between 0 and 1",
+        ));
+    }
+    let replicas = call.args.integer(2).ok().filter(|count| *count >= 0);
+    let replicas = replicas.ok_or(CommandError::NOT_POSITIVE)?;
+    let deadline_ms = deadline(call.args, 3, call.now_ms)?;
+    if call.services.replication().is_replica() {
+        return Err(CommandError::new(
+            "ERR WAITAOF cannot be used with replica instances. Please also note that writes to replicas are just local and \
+             are not propagated.",
+        ));
+    }
+    if local > 0 && !call.params.appendonly {
+        return Err(CommandError::new(
+            "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
+        ));
+    }
+    wait_for_acks(call, Some(local > 0), replicas, deadline_ms)
+}
+
+fn wait_for_acks(
+    call: &mut Call<'_>,
+    on_disk: Option<bool>,
+    replicas: i64,
+    deadline_ms: Option<i64>,
+) -> CommandResult {
+    // The current batch's writes have no journal offset yet.
+    let is_unwritten = call
+        .changes
+        .writes
+        .as_ref()
+        .is_some_and(|effects| !effects.is_empty());
+    let required = Acknowledgements {
+        on_disk,
+        replicas: usize::try_from(replicas).unwrap_or(0),
+        offset: (!is_unwritten).then_some(call.session.last_write_offset),
+    };
+    if call.in_exec || required.is_satisfied(call.services) {
+        required.write_reply(call.services, &mut call.reply);
+        return Ok(());
+    }
+    call.services.effects().emit(Effect::RequestAcks);
+    call.wait(Wait {
+        keys: Vec::new(),
+        kind: Kind::String,
+        deadline_ms,
+        in_exec: NullReply::Bulk,
+        acknowledgements: Some(required),
+        stream: None,
+    })
+}
+
+/// Converts the millisecond timeout at argument `i` to a deadline. Returns `None` for 0, which means no timeout.
+fn deadline(args: Args<'_>, i: usize, now_ms: i64) -> Result<Option<i64>, CommandError> {
+    let millis = args
+        .integer(i)
+        .map_err(|_| CommandError::new("ERR timeout is not an integer or out of range"))?;
+    deadline_after(millis, now_ms)
+}
+
+impl Acknowledgements {
+    /// Returns whether the required acknowledgements have arrived.
+    pub fn is_satisfied(&self, services: Services<'_>) -> bool {
+        let Some(offset) = self.offset else {
+            return false;
+        };
+        let on_disk = self.on_disk.is_some();
+        let is_synced = self.on_disk != Some(true) || services.journal().is_synced(offset);
+        is_synced && services.replication().count_acknowledged(offset, on_disk) >= self.replicas
+    }
+
+    /// Writes the current acknowledgement counts.
+    pub fn write_reply(&self, services: Services<'_>, reply: &mut Reply<'_>) {
+        let offset = self.offset.unwrap_or_else(|| services.journal().offset());
+        let replicas = services
+            .replication()
+            .count_acknowledged(offset, self.on_disk.is_some());
+        if self.on_disk.is_some() {
+            reply.array(2);
+            reply.integer(i64::from(services.journal().is_synced(offset)));
+        }
+        reply.length(replicas);
+    }
+}

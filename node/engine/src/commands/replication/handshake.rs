@@ -1,0 +1,198 @@
+//! The primary's side of the replication handshake: REPLCONF, PSYNC and SYNC.
+
+use almandine_catalog::CommandError;
+use almandine_cluster::id::NodeId;
+use almandine_protocol::number;
+
+use crate::commands::{Call, CommandResult};
+use crate::journal::{History, Id};
+use crate::node::role::RoleMessage;
+use crate::replication::{ReplconfOptions, SyncKind, SyncRequest};
+
+/// Length limit in bytes for the address that a replica announces.
+const ADDRESS_MAX: usize = 256;
+
+pub(super) fn replconf(call: &mut Call<'_>) -> CommandResult {
+    if call.args.len().is_multiple_of(2) {
+        return Err(CommandError::SYNTAX);
+    }
+    if call.args.is(1, "history") {
+        return reply_common_offset(call);
+    }
+    if call.args.is(1, "primary-id") && call.services.cluster().is_some() {
+        return confirm_identity(call);
+    }
+    for i in (1..call.args.len()).step_by(2) {
+        // ACK and GETACK only have meaning on a replication link, and never get a reply.
+        if call.args.is(i, "ack") || call.args.is(i, "getack") {
+            return Ok(());
+        }
+        record_option(call, i)?;
+    }
+    call.reply.ok();
+    Ok(())
+}
+
+/// Handles `REPLCONF history`: replies with the last offset that both nodes' histories share. The prospective replica
+/// will lose its writes beyond it.
+fn reply_common_offset(call: &mut Call<'_>) -> CommandResult {
+    let encoded = std::str::from_utf8(call.args.at(2)).map_err(|_| CommandError::SYNTAX)?;
+    let journal = call.services.journal();
+    let (theirs, end) = History::parse(encoded).map_err(|_| CommandError::SYNTAX)?;
+    match journal
+        .history()
+        .common_offset(journal.offset(), &theirs, end)
+    {
+        Some(offset) => call.reply.simple(&offset.to_string()),
+        None => call.reply.simple("none"),
+    }
+    Ok(())
+}
+
+/// `REPLCONF primary-id CLUSTER:NODE`: a replica checks that it has reached its primary. The reply is this node's history.
+fn confirm_identity(call: &mut Call<'_>) -> CommandResult {
+    let view = call.cluster.cluster_view().ok_or(CommandError::SYNTAX)?;
+    let identity = format!("{}:{}", view.topology.cluster, view.myself);
+    if call.args.at(2) != identity.as_bytes() {
+        return Err(match view.is_current {
+            true => CommandError::text(format!("WRONGNODE This node is {identity}")),
+            false => CommandError::new("LOADING This node is recovering its cluster state"),
+        });
+    }
+    // The replica quarantines the writes missing from this history, so reply only if a sync can follow.
+    check_may_serve_replicas(call)?;
+    let journal = call.services.journal();
+    let history = journal.history().encode(journal.offset());
+    call.reply.simple(&history);
+    Ok(())
+}
+
+/// Records the REPLCONF option at argument `i` and its value.
+fn record_option(call: &mut Call<'_>, i: usize) -> CommandResult {
+    let (args, value) = (call.args, call.args.at(i + 1));
+    let announced = call.session.replconf.get_or_insert_default();
+    if args.is(i, "listening-port") {
+        let port = args.integer(i + 1)?;
+        announced.port = u16::try_from(port).map_err(|_| CommandError::NOT_INTEGER)?;
+    } else if args.is(i, "ip-address") {
+        if value.len() >= ADDRESS_MAX {
+            return Err(CommandError::text(format!(
+                "ERR REPLCONF ip-address provided by replica instance is too long: {} bytes",
+                value.len()
+            )));
+        }
+        let ip = String::from_utf8_lossy(value).into_owned();
+        announced.ip = (!ip.is_empty()).then_some(ip);
+    } else if args.is(i, "capa") {
+        // Ignore unknown capabilities, which newer versions may send.
+        announced.capa_eof |= value.eq_ignore_ascii_case(b"eof");
+        announced.capa_psync2 |= value.eq_ignore_ascii_case(b"psync2");
+        announced.reads_redis |= value.eq_ignore_ascii_case(b"rdb-redis");
+    } else if args.is(i, "node-id") && call.services.cluster().is_some() {
+        let name = std::str::from_utf8(value).ok();
+        let name = name.and_then(|name| name.parse::<NodeId>().ok());
+        announced.node = Some(name.ok_or(CommandError::SYNTAX)?);
+    } else if args.is(i, "rdb-only") {
+        let flag = args.integer(i + 1)?;
+        if !(0..=1).contains(&flag) {
+            return Err(CommandError::text(
+                "ERR value is out of range, value must between 0 and 1",
+            ));
+        }
+        announced.rdb_only = flag == 1;
+    } else if args.is(i, "version") {
+        let major = value.split(|byte| *byte == b'.').next();
+        announced.reads_valkey = major.and_then(number::parse_i64) >= Some(9);
+    } else {
+        let quoted = String::from_utf8_lossy(args.at(i));
+        return Err(CommandError::text(format!(
+            "ERR Unrecognized REPLCONF option: {quoted}"
+        )));
+    }
+    Ok(())
+}
+
+pub(super) fn sync(call: &mut Call<'_>) -> CommandResult {
+    attach(call, SyncKind::Legacy)
+}
+
+pub(super) fn psync(call: &mut Call<'_>) -> CommandResult {
+    let id = std::str::from_utf8(call.args.at(1)).ok();
+    let id = id.and_then(|id| id.parse::<Id>().ok());
+    if call.args.is(3, "failover") {
+        take_over(call, id)?;
+    }
+    let next = number::parse_i64(call.args.at(2)).ok_or(CommandError::NOT_INTEGER)?;
+    // PSYNC offsets are 1-based.
+    let offset = u64::try_from(next)
+        .ok()
+        .and_then(|next| next.checked_sub(1));
+    attach(
+        call,
+        match id.zip(offset) {
+            Some((id, offset)) => SyncKind::Partial(id, offset),
+            None => SyncKind::Full,
+        },
+    )
+}
+
+/// Handles PSYNC FAILOVER by promoting this node. The old primary has paused writes and this replica has caught up.
+fn take_over(call: &mut Call<'_>, id: Option<Id>) -> CommandResult {
+    if !call.services.replication().is_replica() {
+        return Err(CommandError::new(
+            "ERR PSYNC FAILOVER can't be sent to a master.",
+        ));
+    }
+    if id != Some(call.services.journal().history().id()) {
+        return Err(CommandError::new(
+            "ERR PSYNC FAILOVER replid must match my replid.",
+        ));
+    }
+    let cluster_view = call.cluster.cluster_view();
+    if cluster_view
+        .is_some_and(|cluster_view| !cluster_view.topology.is_primary(cluster_view.myself))
+    {
+        return Err(CommandError::new(
+            "ERR PSYNC FAILOVER can't be sent to a replica of a replication group.",
+        ));
+    }
+    tracing::info!("Accepted failover request; this node is now a primary");
+    let mut change = call.role_change();
+    change.apply(&RoleMessage::BecomePrimary);
+    change.propose_external_primary(None);
+    Ok(())
+}
+
+/// Fails if this node cannot currently serve a sync.
+fn check_may_serve_replicas(call: &Call<'_>) -> CommandResult {
+    if call.services.replication().is_failing_over() {
+        return Err(CommandError::new(
+            "NOMASTERLINK Can't SYNC while failing over",
+        ));
+    }
+    if call.services.replication().role_status().is_link_down {
+        return Err(CommandError::new(
+            "NOMASTERLINK Can't SYNC while not connected with my master",
+        ));
+    }
+    let cluster = call.services.cluster();
+    if cluster.is_some_and(|cluster| cluster.is_complete() == Some(false)) {
+        // A replica must not replace its more complete data with this node's.
+        return Err(CommandError::new(
+            "NOMASTERLINK Can't SYNC while the data of this node is incomplete",
+        ));
+    }
+    Ok(())
+}
+
+/// Turns the client's connection into a replica's.
+fn attach(call: &mut Call<'_>, start: SyncKind) -> CommandResult {
+    check_may_serve_replicas(call)?;
+    let announced = call.session.replconf.take();
+    call.session.sync_request = Some(Box::new(SyncRequest {
+        replconf: announced.map_or_else(ReplconfOptions::default, |announced| *announced),
+        kind: start,
+    }));
+    call.session.closing = true;
+    Ok(())
+}

@@ -1,0 +1,59 @@
+//! REPLICAOF: starts or stops replicating from another server.
+
+use almandine_catalog::CommandError;
+use almandine_cluster::topology::ExternalPrimary;
+use almandine_protocol::number;
+
+use super::group;
+use crate::commands::{Call, CommandResult};
+use crate::node::role::RoleMessage;
+
+pub(super) fn replicaof(call: &mut Call<'_>) -> CommandResult {
+    if call.services.mode().shows_slots() {
+        return Err(CommandError::new(
+            "ERR REPLICAOF not allowed in cluster mode.",
+        ));
+    }
+    if call.services.replication().is_failing_over() {
+        return Err(CommandError::new(
+            "ERR REPLICAOF not allowed while failing over.",
+        ));
+    }
+    let is_in_group = call.services.mode().is_in_group();
+    if call.args.is(1, "no") && call.args.is(2, "one") {
+        if is_in_group {
+            return group::replicaof(call, None);
+        }
+        call.role_change().apply(&RoleMessage::BecomePrimary);
+        call.reply.ok();
+        return Ok(());
+    }
+    let port = number::parse_i64(call.args.at(2)).and_then(|port| u16::try_from(port).ok());
+    let port = port.ok_or(CommandError::new("ERR Invalid master port"))?;
+    let host = String::from_utf8_lossy(call.args.at(1)).into_owned();
+    // If the link has failed, repeating the command triggers an immediate retry.
+    let is_same_primary = call
+        .services
+        .replication()
+        .upstream()
+        .as_ref()
+        .is_some_and(|upstream| upstream.is_at(&host, port) && upstream.failure.is_none());
+    // StackExchange.Redis accepts only a plain OK from the members of a group.
+    if is_same_primary
+        && call
+            .cluster
+            .cluster_view()
+            .is_none_or(|view| view.replicates_external())
+    {
+        call.reply
+            .simple("OK Already connected to specified master");
+        return Ok(());
+    }
+    if is_in_group {
+        return group::replicaof(call, Some(ExternalPrimary { host, port }));
+    }
+    call.role_change()
+        .apply(&RoleMessage::FollowPrimary { host, port });
+    call.reply.ok();
+    Ok(())
+}

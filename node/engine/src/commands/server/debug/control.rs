@@ -1,0 +1,202 @@
+//! DEBUG subcommands that act on the node: sleep, crash, toggle switches and create test keys.
+
+use std::alloc::Layout;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use almandine_catalog::CommandError;
+use almandine_catalog::params::kind::memory;
+use almandine_catalog::params::rewrite::RewriteScope;
+use almandine_protocol::number;
+use almandine_storage::Ttl;
+use tracing::{error, info, warn};
+
+use crate::acl::file;
+use crate::commands::{Call, CommandResult, table};
+use crate::journal::Id;
+
+/// Puts the shard's thread to sleep. As in Redis, a non-numeric duration counts as zero.
+pub(super) fn sleep(call: &mut Call<'_>) -> CommandResult {
+    let seconds = number::parse_double(call.args.at(2)).unwrap_or(0.0);
+    if let Ok(time) = Duration::try_from_secs_f64(seconds) {
+        std::thread::sleep(time);
+    }
+    call.reply.ok();
+    Ok(())
+}
+
+pub(super) fn set_active_expire(call: &mut Call<'_>) -> CommandResult {
+    set_switch(
+        call,
+        |call| &call.services.switches().expiry_is_off,
+        |on| !on,
+    )
+}
+
+pub(super) fn pause_cron(call: &mut Call<'_>) -> CommandResult {
+    set_switch(call, |call| &call.services.switches().cron_is_off, |on| on)
+}
+
+/// Sets a switch from argument 2. As in Redis, a non-numeric value counts as 0.
+fn set_switch<'a>(
+    call: &mut Call<'a>,
+    switch: impl Fn(&Call<'a>) -> &'a AtomicBool,
+    is_off: impl Fn(bool) -> bool,
+) -> CommandResult {
+    let is_set = call.args.integer(2).is_ok_and(|n| n != 0);
+    switch(call).store(is_off(is_set), Ordering::Relaxed);
+    call.reply.ok();
+    Ok(())
+}
+
+pub(super) fn delay_io_uring(call: &mut Call<'_>) -> CommandResult {
+    let delay = u64::try_from(call.args.integer(2)?).map_err(|_| CommandError::NOT_INTEGER)?;
+    let switch = &call.services.switches().io_uring_delay_ms;
+    switch.store(delay, Ordering::Relaxed);
+    call.reply.ok();
+    Ok(())
+}
+
+pub(super) fn dict_resizing(call: &mut Call<'_>) -> CommandResult {
+    no_op(call, "tables grow a bucket at a time")
+}
+
+pub(super) fn packed_threshold(call: &mut Call<'_>) -> CommandResult {
+    const LARGEST: u64 = (u32::MAX - (1 << 20)) as u64;
+    let size = memory(call.args.at(2)).filter(|size| *size <= LARGEST);
+    size.ok_or(CommandError::new(
+        "ERR argument must be a memory value bigger than 1 and smaller than 4gb",
+    ))?;
+    no_op(call, "every node of a list is packed")
+}
+
+pub(super) fn reply_buffer(call: &mut Call<'_>) -> CommandResult {
+    if call.args.is(2, "peak-reset-time") {
+        if !call.args.is(3, "never") && !call.args.is(3, "reset") {
+            call.args.integer(3)?;
+        }
+    } else if !call.args.is(2, "resizing") {
+        return Err(CommandError::new(
+            "ERR unknown subcommand or wrong number of arguments for 'REPLYBUFFER'. Try DEBUG HELP.",
+        ));
+    }
+    no_op(call, "a connection keeps no buffer for replies")
+}
+
+fn no_op(call: &mut Call<'_>, reason: &str) -> CommandResult {
+    let name = String::from_utf8_lossy(call.args.at(1)).to_ascii_uppercase();
+    info!("DEBUG {name} has no effect: {reason}");
+    call.reply.ok();
+    Ok(())
+}
+
+pub(super) fn rewrite_all(call: &mut Call<'_>) -> CommandResult {
+    let failed = |reason: &dyn std::fmt::Display| {
+        CommandError::text(format!("ERR CONFIG-REWRITE-FORCE-ALL failed: {reason}"))
+    };
+    let path = call.services.origin().config_file.as_ref();
+    let path = path.ok_or_else(|| failed(&"The server is running without a config file"))?;
+    let (params, acl) = (
+        call.services.latest_params(),
+        call.services.accounts().acl(),
+    );
+    file::rewrite_configuration(path, &params, table::index(), &acl, RewriteScope::All)
+        .map_err(|error| failed(&error))?;
+    call.reply.ok();
+    Ok(())
+}
+
+pub(super) fn client_eviction(_: &mut Call<'_>) -> CommandResult {
+    Err(CommandError::new("ERR maxmemory-clients is disabled."))
+}
+
+pub(super) fn cluster_link(_: &mut Call<'_>) -> CommandResult {
+    Err(CommandError::new(
+        "ERR Debug option only available for cluster mode enabled setup!",
+    ))
+}
+
+pub(super) fn error(call: &mut Call<'_>) -> CommandResult {
+    call.reply.error(call.args.at(2));
+    Ok(())
+}
+
+/// Logs at warning level, so that tests can find the marker regardless of verbosity.
+pub(super) fn log(call: &mut Call<'_>) -> CommandResult {
+    warn!("DEBUG LOG: {}", String::from_utf8_lossy(call.args.at(2)));
+    call.reply.ok();
+    Ok(())
+}
+
+/// Writes a command to the journal without executing it.
+pub(super) fn replicate(call: &mut Call<'_>) -> CommandResult {
+    let command: Vec<&[u8]> = call.args.from(2).collect();
+    call.changes.journal(&command);
+    call.reply.ok();
+    Ok(())
+}
+
+pub(super) fn change_replication_id(call: &mut Call<'_>) -> CommandResult {
+    call.services.journal().reset_id(Id::new(call.rng.bits()));
+    call.reply.ok();
+    Ok(())
+}
+
+/// Creates test keys, skipping those that exist. Nothing is journalled.
+pub(super) fn populate(call: &mut Call<'_>) -> CommandResult {
+    let positive = |i: usize| {
+        let count = call.args.integer(i).ok();
+        count
+            .and_then(|count| usize::try_from(count).ok())
+            .ok_or(CommandError::NOT_POSITIVE)
+    };
+    let count = positive(2)?;
+    let prefix = call.args.get(3).unwrap_or(b"key");
+    let size = match call.args.len() {
+        5 => Some(positive(4)?),
+        _ => None,
+    };
+    for n in 0..count {
+        let key = [prefix, format!(":{n}").as_bytes()].concat();
+        if call.dbs[call.db].contains(&key) {
+            continue;
+        }
+        let mut value = format!("value:{n}").into_bytes();
+        if let Some(size) = size.filter(|size| *size > 0) {
+            value.resize(size, 0);
+        }
+        call.dbs[call.db].set_string(&key, &value, Ttl::Clear);
+        call.changes.touch(call.db, &key);
+    }
+    call.reply.ok();
+    Ok(())
+}
+
+pub(super) fn assert(_: &mut Call<'_>) -> CommandResult {
+    panic!("ASSERTION FAILED: triggered by DEBUG ASSERT");
+}
+
+pub(super) fn panic(_: &mut Call<'_>) -> CommandResult {
+    panic!("Software Failure: triggered by DEBUG PANIC");
+}
+
+pub(super) fn out_of_memory(_: &mut Call<'_>) -> CommandResult {
+    error!("Out Of Memory: triggered by DEBUG OOM");
+    std::alloc::handle_alloc_error(Layout::new::<u64>())
+}
+
+#[expect(unsafe_code, reason = "there is no safe API for raising SIGSEGV")]
+pub(super) fn segfault(call: &mut Call<'_>) -> CommandResult {
+    error!(
+        "Almandine {} crashed by signal: {}: triggered by DEBUG SEGFAULT",
+        almandine_catalog::VERSION,
+        libc::SIGSEGV
+    );
+    // SAFETY: restoring the default signal action has no preconditions, and the process terminates inside `raise`.
+    unsafe {
+        libc::signal(libc::SIGSEGV, libc::SIG_DFL);
+        libc::raise(libc::SIGSEGV);
+    }
+    call.reply.ok();
+    Ok(())
+}

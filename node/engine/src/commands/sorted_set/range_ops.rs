@@ -1,0 +1,127 @@
+//! Commands that count or remove the members in a range.
+
+use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec};
+
+use super::bounds::{Bounds, lex_bound, score_bound};
+use super::record_removal;
+use crate::commands::{Call, Command, CommandResult, Run};
+
+fn zcount(call: &mut Call<'_>) -> CommandResult {
+    let bounds = Bounds::Score(score_bound(call.args.at(2))?, score_bound(call.args.at(3))?);
+    count(call, bounds)
+}
+
+fn zlexcount(call: &mut Call<'_>) -> CommandResult {
+    let bounds = Bounds::Lex(lex_bound(call.args.at(2))?, lex_bound(call.args.at(3))?);
+    count(call, bounds)
+}
+
+fn count(call: &mut Call<'_>, bounds: Bounds<'_>) -> CommandResult {
+    let zset = call.dbs[call.db].zset(call.args.at(1))?;
+    let count = zset.map_or(0, |zset| bounds.ranks(zset, false).len());
+    call.reply.length(count);
+    Ok(())
+}
+
+fn zremrangebyrank(call: &mut Call<'_>) -> CommandResult {
+    let bounds = Bounds::Rank(call.args.integer(2)?, call.args.integer(3)?);
+    remove(call, bounds, "zremrangebyrank")
+}
+
+fn zremrangebyscore(call: &mut Call<'_>) -> CommandResult {
+    let bounds = Bounds::Score(score_bound(call.args.at(2))?, score_bound(call.args.at(3))?);
+    remove(call, bounds, "zremrangebyscore")
+}
+
+fn zremrangebylex(call: &mut Call<'_>) -> CommandResult {
+    let bounds = Bounds::Lex(lex_bound(call.args.at(2))?, lex_bound(call.args.at(3))?);
+    remove(call, bounds, "zremrangebylex")
+}
+
+fn remove(call: &mut Call<'_>, bounds: Bounds<'_>, event: &'static str) -> CommandResult {
+    let key = call.args.at(1);
+    let mut removed = 0;
+    if let Some(zset) = call.dbs[call.db].zset_mut(key)? {
+        let ranks = bounds.ranks(zset, false);
+        removed = ranks.len();
+        zset.remove_range(ranks);
+    }
+    if removed > 0 {
+        record_removal(call, key, event);
+    }
+    call.reply.length(removed);
+    Ok(())
+}
+
+pub(in crate::commands) static COMMANDS: &[Command] = &[
+    Command {
+        name: "zcount",
+        arity: 4,
+        flags: Flags::FAST.union(Flags::READONLY),
+        acl: Acl::SORTEDSET,
+        keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
+        group: Group::SortedSet,
+        since: "2.0.0",
+        summary: "Counts the members in a range of scores.",
+        complexity: "O(log(N))",
+        args: "key:key min:double max:double",
+        run: Run::Shard(zcount),
+        ..Command::PLAIN
+    },
+    Command {
+        name: "zlexcount",
+        arity: 4,
+        flags: Flags::FAST.union(Flags::READONLY),
+        acl: Acl::SORTEDSET,
+        keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
+        group: Group::SortedSet,
+        since: "2.8.9",
+        summary: "Counts the members in a lexicographic range.",
+        complexity: "O(log(N))",
+        args: "key:key min max",
+        run: Run::Shard(zlexcount),
+        ..Command::PLAIN
+    },
+    Command {
+        name: "zremrangebylex",
+        arity: 4,
+        flags: Flags::WRITE,
+        acl: Acl::SORTEDSET,
+        keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
+        group: Group::SortedSet,
+        since: "2.8.9",
+        summary: "Removes the members in a lexicographic range.",
+        complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
+        args: "key:key min max",
+        run: Run::Shard(zremrangebylex),
+        ..Command::PLAIN
+    },
+    Command {
+        name: "zremrangebyrank",
+        arity: 4,
+        flags: Flags::WRITE,
+        acl: Acl::SORTEDSET,
+        keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
+        group: Group::SortedSet,
+        since: "2.0.0",
+        summary: "Removes the members in a range of ranks.",
+        complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
+        args: "key:key start:integer stop:integer",
+        run: Run::Shard(zremrangebyrank),
+        ..Command::PLAIN
+    },
+    Command {
+        name: "zremrangebyscore",
+        arity: 4,
+        flags: Flags::WRITE,
+        acl: Acl::SORTEDSET,
+        keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
+        group: Group::SortedSet,
+        since: "1.2.0",
+        summary: "Removes the members in a range of scores.",
+        complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
+        args: "key:key min:double max:double",
+        run: Run::Shard(zremrangebyscore),
+        ..Command::PLAIN
+    },
+];

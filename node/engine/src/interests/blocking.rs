@@ -1,0 +1,239 @@
+//! Clients blocked in a command, served in FIFO order.
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::time::Duration;
+
+use almandine_catalog::{CommandId, OwnedRequest};
+use almandine_storage::Databases;
+
+use super::wait::Wait;
+use crate::clients::session::Session;
+use crate::stats::{ExecutedCommand, Stats};
+
+type Key = (usize, Vec<u8>);
+
+/// The blocked clients of a shard.
+#[derive(Debug, Default)]
+pub struct Blocked {
+    clients: HashMap<u64, Waiter>,
+    queues: HashMap<Key, VecDeque<u64>>,
+    deadlines: BTreeSet<(i64, u64)>,
+    /// Times at which commands are retried even if no key has changed.
+    retries: BTreeSet<(i64, u64)>,
+    /// Clients blocked in WAIT or WAITAOF.
+    acknowledgements: BTreeSet<u64>,
+}
+
+/// A blocked command and the state needed to retry it.
+#[derive(Debug, Clone)]
+pub struct BlockedCommand {
+    pub id: CommandId,
+    pub request: OwnedRequest,
+    /// Bytes of the request on the wire.
+    pub request_bytes: usize,
+    /// Execution time so far, excluding time spent blocked.
+    pub took: Duration,
+    pub wait: Wait,
+}
+
+/// A blocked client.
+#[derive(Debug)]
+pub struct Waiter {
+    pub command: BlockedCommand,
+    /// A copy of the session, which cannot change while the client is blocked.
+    pub session: Session,
+}
+
+impl Waiter {
+    /// Records statistics for the finished command. `failed` is the error code if it failed.
+    pub fn record_stats(
+        &self,
+        stats: &mut Stats,
+        reply_bytes: usize,
+        failed: Option<&str>,
+        now_ms: i64,
+    ) {
+        let BlockedCommand {
+            id,
+            request,
+            request_bytes,
+            took,
+            ..
+        } = &self.command;
+        if let Some(code) = failed {
+            stats.failed(stats.index[*id].name, code);
+        }
+        stats.executed(ExecutedCommand {
+            id: *id,
+            args: request.args(),
+            client: &self.session.client,
+            took: *took,
+            request_bytes: *request_bytes,
+            reply_bytes,
+            now_ms,
+        });
+    }
+
+    /// Returns whether CLIENT UNBLOCK applies. A MIGRATE in progress, for example, cannot be cancelled.
+    pub fn is_cancellable(&self) -> bool {
+        let wait = &self.command.wait;
+        !wait.keys.is_empty() || wait.acknowledgements.is_some()
+    }
+
+    /// Unregisters the waiter from its keys and clears the client's blocked flag.
+    pub fn stop_waiting(&self, dbs: &mut Databases) {
+        let db = &mut dbs[self.session.db];
+        for key in &self.command.wait.keys {
+            if self.command.wait.needs_group() {
+                db.remove_delete_waiter(key);
+            }
+            db.remove_waiter(key);
+        }
+        let mut profile = self.session.client.profile();
+        (profile.blocked, profile.blocked_memory) = (false, 0);
+    }
+}
+
+impl Blocked {
+    pub fn is_empty(&self) -> bool {
+        self.clients.is_empty()
+    }
+
+    pub fn count(&self) -> usize {
+        self.clients.len()
+    }
+
+    pub fn contains(&self, client: u64) -> bool {
+        self.clients.contains_key(&client)
+    }
+
+    /// Blocks a client, at the back of the queue for each of its keys.
+    pub fn add(&mut self, client: u64, waiter: Waiter) {
+        for key in &waiter.command.wait.keys {
+            self.queues
+                .entry((waiter.session.db, key.clone()))
+                .or_default()
+                .push_back(client);
+        }
+        if let Some(deadline) = waiter.command.wait.deadline_ms {
+            self.deadlines.insert((deadline, client));
+        }
+        if let Some(retry_at) = waiter.command.wait.retry_ms() {
+            self.retries.insert((retry_at, client));
+        }
+        if waiter.command.wait.acknowledgements.is_some() {
+            self.acknowledgements.insert(client);
+        }
+        self.clients.insert(client, waiter);
+    }
+
+    /// Removes a client from all queues and timers.
+    pub fn remove(&mut self, client: u64) -> Option<Waiter> {
+        let waiter = self.clients.remove(&client)?;
+        for key in &waiter.command.wait.keys {
+            let key = (waiter.session.db, key.clone());
+            if let Some(queue) = self.queues.get_mut(&key) {
+                queue.retain(|waiting| *waiting != client);
+                if queue.is_empty() {
+                    self.queues.remove(&key);
+                }
+            }
+        }
+        if let Some(deadline) = waiter.command.wait.deadline_ms {
+            self.deadlines.remove(&(deadline, client));
+        }
+        if let Some(retry_at) = waiter.command.wait.retry_ms() {
+            self.retries.remove(&(retry_at, client));
+        }
+        self.acknowledgements.remove(&client);
+        Some(waiter)
+    }
+
+    /// Returns the clients blocked on `key`, oldest first.
+    pub fn queue(&self, db: usize, key: &[u8]) -> Vec<u64> {
+        self.queues
+            .get(&(db, key.to_vec()))
+            .map(|queue| queue.iter().copied().collect())
+            .unwrap_or_default()
+    }
+
+    /// Returns the clients blocked on keys or acknowledgements.
+    pub fn cancellable_clients(&self) -> Vec<u64> {
+        let clients = self.clients.iter();
+        let clients = clients.filter(|(_, waiter)| waiter.is_cancellable());
+        clients.map(|(client, _)| *client).collect()
+    }
+
+    /// Returns the clients blocked on acknowledgements.
+    pub fn ack_waiters(&self) -> Vec<u64> {
+        self.acknowledgements.iter().copied().collect()
+    }
+
+    /// Returns the number of clients blocked on acknowledgements.
+    pub fn acknowledgement_count(&self) -> usize {
+        self.acknowledgements.len()
+    }
+
+    /// Returns the keys of `db` that have blocked clients.
+    pub fn keys_of(&self, db: usize) -> Vec<Vec<u8>> {
+        self.queues
+            .keys()
+            .filter(|key| key.0 == db)
+            .map(|key| key.1.clone())
+            .collect()
+    }
+
+    pub fn get(&self, client: u64) -> Option<&Waiter> {
+        self.clients.get(&client)
+    }
+
+    pub fn get_mut(&mut self, client: u64) -> Option<&mut Waiter> {
+        self.clients.get_mut(&client)
+    }
+
+    /// Returns the number of distinct keys that have blocked clients.
+    pub fn key_count(&self) -> usize {
+        self.queues.len()
+    }
+
+    /// Returns the number of clients blocked with a timeout.
+    pub fn deadline_count(&self) -> usize {
+        self.deadlines.len()
+    }
+
+    /// The earliest deadline, Unix time in milliseconds.
+    pub fn next_deadline(&self) -> Option<i64> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    /// Reschedules the retry of a stream reader that is still blocked.
+    pub fn set_retry(&mut self, client: u64, retry_ms: Option<i64>) {
+        let waiter = self.clients.get_mut(&client);
+        let stream_wait = waiter.and_then(|waiter| waiter.command.wait.stream.as_mut());
+        let Some(stream_wait) = stream_wait else {
+            return;
+        };
+        let before = std::mem::replace(&mut stream_wait.retry_ms, retry_ms);
+        if let Some(before) = before {
+            self.retries.remove(&(before, client));
+        }
+        if let Some(retry_at) = retry_ms {
+            self.retries.insert((retry_at, client));
+        }
+    }
+
+    /// Returns the clients whose retry is due, earliest first.
+    pub fn due_retries(&self, now_ms: i64) -> Vec<u64> {
+        let due = self.retries.iter().take_while(|(at, _)| *at <= now_ms);
+        due.map(|(_, client)| *client).collect()
+    }
+
+    /// Returns the clients that have timed out, earliest first.
+    pub fn timed_out(&self, now_ms: i64) -> Vec<u64> {
+        self.deadlines
+            .iter()
+            .take_while(|(deadline, _)| *deadline <= now_ms)
+            .map(|(_, client)| *client)
+            .collect()
+    }
+}

@@ -1,0 +1,63 @@
+//! Cross-client state of a shard: what clients wait for, watch and subscribe to, and the messages queued for them.
+
+pub mod blocking;
+pub mod migrations;
+pub mod monitors;
+pub mod outgoing;
+pub mod pubsub;
+pub mod searches;
+pub mod tracking;
+pub mod wait;
+pub mod watch;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use almandine_catalog::channels::Kind;
+
+pub use self::blocking::{Blocked, Waiter};
+pub use self::migrations::Migrations;
+pub use self::monitors::Monitors;
+pub use self::outgoing::{Delivery, Outgoing};
+use self::pubsub::Subscriptions;
+use self::searches::Searches;
+pub use self::tracking::Tracking;
+pub use self::watch::Watches;
+
+#[derive(Debug, Default)]
+pub struct ClientInterests {
+    /// WATCH.
+    pub watches: Watches,
+    /// CLIENT TRACKING.
+    pub tracking: Tracking,
+    /// Clients in blocking commands.
+    pub blocked: Blocked,
+    /// MIGRATE transfers in progress.
+    pub migrations: Migrations,
+    /// Pub/sub subscriptions.
+    pub pubsub: Rc<RefCell<Subscriptions>>,
+    /// Suspended vector set searches.
+    pub searches: Searches,
+    /// Bytes for other connections.
+    pub outgoing: Outgoing,
+}
+
+impl ClientInterests {
+    /// Creates empty state that shares existing subscriptions.
+    pub fn with_subscriptions(pubsub: Rc<RefCell<Subscriptions>>) -> Self {
+        ClientInterests {
+            pubsub,
+            ..ClientInterests::default()
+        }
+    }
+
+    /// Publishes a message and returns the number of receivers. The current client gets it after the reply to its
+    /// command.
+    pub fn publish(&mut self, kind: Kind, channel: &[u8], message: &[u8]) -> usize {
+        let outgoing = &mut self.outgoing;
+        let pubsub = self.pubsub.borrow();
+        pubsub.publish(kind, channel, message, &mut |client, bytes| {
+            outgoing.share(client, bytes);
+        })
+    }
+}

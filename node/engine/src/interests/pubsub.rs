@@ -1,0 +1,297 @@
+//! Pub/sub subscriptions. Does no I/O: messages are delivered through a closure.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use almandine_catalog::channels::Kind;
+use almandine_protocol::{Reply, Version};
+use almandine_storage::glob::Glob;
+
+use crate::acl::User;
+use crate::clients::{Client, Payload};
+
+type Name = Arc<[u8]>;
+/// By client ID.
+type Recipients = BTreeMap<u64, (Arc<Client>, Version)>;
+
+/// All subscriptions of the node.
+#[derive(Debug, Default)]
+pub struct Subscriptions {
+    channels: BTreeMap<Name, Listeners>,
+    patterns: BTreeMap<Name, Listeners>,
+    shards: BTreeMap<Name, Listeners>,
+    subscribers: HashMap<u64, Subscriber>,
+}
+
+/// The subscribers of one channel or pattern.
+#[derive(Debug)]
+struct Listeners {
+    clients: Recipients,
+    /// The compiled glob, if this is a pattern.
+    glob: Option<Box<Glob<'static>>>,
+}
+
+#[derive(Debug)]
+struct Subscriber {
+    channels: Names,
+    patterns: Names,
+    shards: Names,
+}
+
+/// A client's subscriptions and the user that made each, since the client may have re-authenticated.
+type Names = BTreeMap<Name, Arc<User>>;
+
+impl Subscriptions {
+    /// Adds a subscription and returns whether it is new.
+    pub fn subscribe(
+        &mut self,
+        client: &Arc<Client>,
+        user: &Arc<User>,
+        version: Version,
+        kind: Kind,
+        name: &[u8],
+    ) -> bool {
+        let name: Name = name.into();
+        let subscriber = self
+            .subscribers
+            .entry(client.id)
+            .or_insert_with(|| Subscriber {
+                channels: Names::new(),
+                patterns: Names::new(),
+                shards: Names::new(),
+            });
+        let names = subscriber.names_mut(kind);
+        let is_new = names.insert(name.clone(), user.clone()).is_none();
+        let listeners = self.listeners_mut(kind).entry(name);
+        let listeners = listeners.or_insert_with_key(|name| Listeners {
+            clients: Recipients::new(),
+            glob: (kind == Kind::Pattern).then(|| Box::new(Glob::new(name.to_vec()))),
+        });
+        listeners
+            .clients
+            .insert(client.id, (client.clone(), version));
+        is_new
+    }
+
+    /// Removes a subscription and returns whether it existed.
+    pub fn unsubscribe(&mut self, client: u64, kind: Kind, name: &[u8]) -> bool {
+        let Some(subscriber) = self.subscribers.get_mut(&client) else {
+            return false;
+        };
+        if subscriber.names_mut(kind).remove(name).is_none() {
+            return false;
+        }
+        if subscriber.is_idle() {
+            self.subscribers.remove(&client);
+        }
+        self.remove_listener(client, kind, name);
+        true
+    }
+
+    /// The names a client has subscribed to.
+    pub fn names(&self, client: u64, kind: Kind) -> Vec<Name> {
+        self.subscribers
+            .get(&client)
+            .map(|s| s.names(kind).keys().cloned().collect())
+            .unwrap_or_default()
+    }
+
+    /// Returns whether `is_allowed` holds for each of the client's subscriptions and the user that made it.
+    pub fn all(&self, client: u64, mut is_allowed: impl FnMut(&User, Kind, &[u8]) -> bool) -> bool {
+        let subscriber = self.subscribers.get(&client);
+        subscriber.is_none_or(|subscriber| {
+            let mut kinds = [Kind::Channel, Kind::Pattern, Kind::Shard].into_iter();
+            kinds.all(|kind| {
+                let mut names = subscriber.names(kind).iter();
+                names.all(|(name, user)| is_allowed(user, kind, name))
+            })
+        })
+    }
+
+    /// Returns the client's number of channel, pattern and shard channel subscriptions.
+    pub fn counts(&self, client: u64) -> [usize; 3] {
+        self.subscribers.get(&client).map_or([0; 3], |s| {
+            [s.channels.len(), s.patterns.len(), s.shards.len()]
+        })
+    }
+
+    /// Updates the RESP version of a client's messages after HELLO.
+    pub fn set_version(&mut self, client: u64, version: Version) {
+        for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
+            for name in self.names(client, kind) {
+                let listeners = self.listeners_mut(kind).get_mut(&name);
+                if let Some(recipient) = listeners.and_then(|it| it.clients.get_mut(&client)) {
+                    recipient.1 = version;
+                }
+            }
+        }
+    }
+
+    /// Removes all subscriptions of a client, on disconnect or RESET.
+    pub fn drop_client(&mut self, client: u64) {
+        for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
+            for name in self.names(client, kind) {
+                self.unsubscribe(client, kind, &name);
+            }
+        }
+    }
+
+    /// Delivers a message and returns the number of receivers. `kind` is `Channel` for PUBLISH and `Shard` for
+    /// SPUBLISH.
+    pub fn publish(
+        &self,
+        kind: Kind,
+        channel: &[u8],
+        message: &[u8],
+        deliver: &mut dyn FnMut(&Arc<Client>, &Payload),
+    ) -> usize {
+        let mut receivers = 0;
+        if let Some(listeners) = self.listeners(kind).get(channel) {
+            receivers += Self::deliver(&listeners.clients, deliver, &mut |reply| {
+                reply.push(3);
+                reply.bulk(kind.message().as_bytes());
+                reply.bulk(channel);
+                reply.bulk(message);
+            });
+        }
+        if kind == Kind::Channel {
+            let matches = |listeners: &Listeners| {
+                listeners
+                    .glob
+                    .as_ref()
+                    .is_some_and(|glob| glob.matches(channel))
+            };
+            for (pattern, listeners) in self
+                .patterns
+                .iter()
+                .filter(|(_, listeners)| matches(listeners))
+            {
+                receivers += Self::deliver(&listeners.clients, deliver, &mut |reply| {
+                    reply.push(4);
+                    reply.bulk(Kind::Pattern.message().as_bytes());
+                    reply.bulk(pattern);
+                    reply.bulk(channel);
+                    reply.bulk(message);
+                });
+            }
+        }
+        receivers
+    }
+
+    /// Unsubscribes and notifies all subscribers of a shard channel that this node no longer serves.
+    pub fn close_shard_channel(
+        &mut self,
+        channel: &[u8],
+        deliver: &mut dyn FnMut(&Arc<Client>, &[u8]),
+    ) {
+        let clients = self
+            .shards
+            .get(channel)
+            .map(|listeners| listeners.clients.clone());
+        for (id, (client, version)) in clients.unwrap_or_default() {
+            self.unsubscribe(id, Kind::Shard, channel);
+            let counts = self.counts(id);
+            client.profile().subscriptions = counts;
+            let mut bytes = Vec::new();
+            let mut reply = Reply::new(&mut bytes, version);
+            reply.push(3);
+            reply.bulk(b"sunsubscribe");
+            reply.bulk(channel);
+            reply.length(counts[2]);
+            deliver(&client, &bytes);
+        }
+    }
+
+    /// Returns whether there are no subscribers, in which case keyspace notifications can be skipped.
+    pub fn is_empty(&self) -> bool {
+        self.subscribers.is_empty()
+    }
+
+    /// Returns the channels or shard channels with at least one subscriber, sorted.
+    pub fn active(&self, kind: Kind) -> impl Iterator<Item = &[u8]> {
+        self.listeners(kind).keys().map(|name| &**name)
+    }
+
+    /// Returns the number of subscribers of `name`.
+    pub fn listener_count(&self, kind: Kind, name: &[u8]) -> usize {
+        self.listeners(kind)
+            .get(name)
+            .map_or(0, |listeners| listeners.clients.len())
+    }
+
+    /// Number of distinct patterns.
+    pub fn pattern_count(&self) -> usize {
+        self.patterns.len()
+    }
+
+    /// Number of clients with at least one subscription.
+    pub fn subscriber_count(&self) -> usize {
+        self.subscribers.len()
+    }
+
+    fn deliver(
+        recipients: &Recipients,
+        deliver: &mut dyn FnMut(&Arc<Client>, &Payload),
+        write: &mut dyn FnMut(&mut Reply<'_>),
+    ) -> usize {
+        let mut encoded: [Option<Payload>; 2] = Default::default();
+        for (client, version) in recipients.values() {
+            let message =
+                encoded[usize::from(*version == Version::Resp3)].get_or_insert_with(|| {
+                    let mut bytes = Vec::new();
+                    write(&mut Reply::new(&mut bytes, *version));
+                    Payload::broadcast(bytes)
+                });
+            deliver(client, message);
+        }
+        recipients.len()
+    }
+
+    fn listeners(&self, kind: Kind) -> &BTreeMap<Name, Listeners> {
+        match kind {
+            Kind::Channel => &self.channels,
+            Kind::Pattern => &self.patterns,
+            Kind::Shard => &self.shards,
+        }
+    }
+
+    fn listeners_mut(&mut self, kind: Kind) -> &mut BTreeMap<Name, Listeners> {
+        match kind {
+            Kind::Channel => &mut self.channels,
+            Kind::Pattern => &mut self.patterns,
+            Kind::Shard => &mut self.shards,
+        }
+    }
+
+    fn remove_listener(&mut self, client: u64, kind: Kind, name: &[u8]) {
+        let listeners = self.listeners_mut(kind);
+        if let Some(Listeners { clients, .. }) = listeners.get_mut(name) {
+            clients.remove(&client);
+            if clients.is_empty() {
+                listeners.remove(name);
+            }
+        }
+    }
+}
+
+impl Subscriber {
+    fn names(&self, kind: Kind) -> &Names {
+        match kind {
+            Kind::Channel => &self.channels,
+            Kind::Pattern => &self.patterns,
+            Kind::Shard => &self.shards,
+        }
+    }
+
+    fn names_mut(&mut self, kind: Kind) -> &mut Names {
+        match kind {
+            Kind::Channel => &mut self.channels,
+            Kind::Pattern => &mut self.patterns,
+            Kind::Shard => &mut self.shards,
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.channels.is_empty() && self.patterns.is_empty() && self.shards.is_empty()
+    }
+}

@@ -1,0 +1,282 @@
+//! Replica acknowledgements and the replies that wait for them.
+//!
+//! A reply waits for the offset after its batch, within the acknowledgement epoch in which the batch started. An epoch
+//! ends when the node stops being primary or has too few replicas. Writes still unconfirmed at that point are never
+//! confirmed, whatever arrives later.
+
+use std::sync::atomic::Ordering;
+
+use almandine_catalog::params::AofDurability;
+
+use super::Journal;
+
+/// Value of `confirmed` while replies do not wait for replicas.
+const NO_ACKS_REQUIRED: u64 = u64::MAX;
+
+/// The journal position that a batch's replies wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WriteBarrier {
+    /// The journal must be durable up to this offset.
+    pub offset: u64,
+    /// The acknowledgement epoch in which the batch started.
+    pub ack_epoch: u64,
+}
+
+/// The status of a held reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReplyStatus {
+    /// The reply can be sent.
+    Safe,
+    /// The reply must keep waiting.
+    Pending,
+    /// The epoch has ended, so the write may or may not survive.
+    Uncertain,
+    /// The write is not in the AOF because the disk is full.
+    DiskFull,
+}
+
+/// Tracks whether the dataset holds writes whose acknowledgement epoch ended before they were confirmed.
+#[derive(Debug, Default)]
+pub(super) struct LastWrite {
+    /// The offset after the last write.
+    offset: u64,
+    /// The epoch in which it was executed; `None` if that was before this process started.
+    ack_epoch: Option<u64>,
+    /// The highest offset confirmed in past epochs.
+    confirmed: u64,
+}
+
+impl Journal {
+    /// Records a client's write on a durable primary.
+    pub fn record_write(&self, write: WriteBarrier) {
+        let last = &mut self.lock().last_write;
+        if write.offset >= last.offset {
+            (last.offset, last.ack_epoch) = (write.offset, Some(write.ack_epoch));
+        }
+    }
+
+    /// Records everything up to the current offset as written by an earlier process.
+    pub fn record_loaded_writes(&self) {
+        self.lock().last_write = LastWrite {
+            offset: self.offset(),
+            ..LastWrite::default()
+        };
+    }
+
+    /// Clears the record, because the node is no longer a durable primary.
+    pub fn clear_last_write(&self) {
+        self.lock().last_write = LastWrite::default();
+    }
+
+    /// Whether the last write belongs to an epoch that ended without confirming it. No reply waits for such a write any more,
+    /// yet a replica that lacks it may still be promoted.
+    pub fn has_abandoned_writes(&self) -> bool {
+        let last = &self.lock().last_write;
+        last.ack_epoch != Some(self.ack_epoch()) && last.offset > last.confirmed
+    }
+
+    /// Returns the current acknowledgement epoch.
+    #[inline]
+    pub fn ack_epoch(&self) -> u64 {
+        self.ack_epoch.load(Ordering::Acquire)
+    }
+
+    /// Whether replies wait for replicas.
+    #[inline]
+    pub fn awaits_replicas(&self) -> bool {
+        self.confirmed.load(Ordering::Acquire) != NO_ACKS_REQUIRED
+    }
+
+    /// Ends the epoch. Its unconfirmed writes will never be confirmed.
+    pub fn end_ack_epoch(&self) {
+        let mut inner = self.lock();
+        // Bump the epoch first, so that a thread that sees a later `confirmed` also sees the new epoch.
+        self.ack_epoch.fetch_add(1, Ordering::AcqRel);
+        let confirmed = self.confirmed.swap(0, Ordering::AcqRel);
+        if confirmed != NO_ACKS_REQUIRED {
+            inner.last_write.confirmed = inner.last_write.confirmed.max(confirmed);
+        }
+    }
+
+    /// Makes replies wait for replicas from now on. Earlier writes may already have been acknowledged to clients.
+    pub fn await_replicas(&self) {
+        let inner = self.lock();
+        let end = inner.backlog.end();
+        // Done under the lock, so that no later append can still see `NO_ACKS_REQUIRED`.
+        let _ = self.confirmed.compare_exchange(
+            NO_ACKS_REQUIRED,
+            end,
+            Ordering::AcqRel,
+            Ordering::Acquire,
+        );
+    }
+
+    /// Stops making replies wait for replicas.
+    pub fn stop_awaiting_replicas(&self) {
+        self.confirmed.store(NO_ACKS_REQUIRED, Ordering::Release);
+    }
+
+    /// Records that all required replicas have reached `offset`. Returns whether the watermark advanced.
+    pub fn confirm(&self, offset: u64) -> bool {
+        self.confirmed.fetch_max(offset, Ordering::AcqRel) < offset
+    }
+
+    /// Returns the confirmed offset, or `None` if replies do not wait for replicas.
+    pub fn confirmed(&self) -> Option<u64> {
+        let confirmed = self.confirmed.load(Ordering::Acquire);
+        (confirmed != NO_ACKS_REQUIRED).then_some(confirmed)
+    }
+
+    /// Returns the status of a reply that waits for `awaited`.
+    #[inline]
+    pub fn reply_status(&self, demand: AofDurability, awaited: WriteBarrier) -> ReplyStatus {
+        let is_met = self.meets(demand, awaited.offset);
+        match awaited.ack_epoch == self.ack_epoch() {
+            false => ReplyStatus::Uncertain,
+            true if is_met => ReplyStatus::Safe,
+            true if self.is_blocked_by_full_disk(awaited.offset) => ReplyStatus::DiskFull,
+            true => ReplyStatus::Pending,
+        }
+    }
+
+    fn is_blocked_by_full_disk(&self, offset: u64) -> bool {
+        self.is_disk_full.load(Ordering::Acquire) && self.written.load(Ordering::Acquire) < offset
+    }
+
+    /// Returns the offset up to which this node's local copy is as durable as `demand` requires.
+    pub fn safe_offset(&self, demand: AofDurability) -> u64 {
+        let offset = self.offset();
+        let mark = match demand {
+            AofDurability::Nothing => return offset,
+            _ if !self.has_aof() => return offset,
+            AofDurability::Written => &self.written,
+            AofDurability::Synced => &self.synced,
+        };
+        mark.load(Ordering::Acquire).min(offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::journal;
+    use super::*;
+
+    fn reply_status(journal: &Journal, ack_epoch: u64, offset: u64) -> ReplyStatus {
+        journal.reply_status(AofDurability::Nothing, WriteBarrier { offset, ack_epoch })
+    }
+
+    #[test]
+    fn replies_wait_only_while_acks_are_required() {
+        let journal = journal();
+        journal.append(b"12345");
+        assert!(!journal.awaits_replicas());
+        assert_eq!(reply_status(&journal, 0, 5), ReplyStatus::Safe);
+        journal.await_replicas();
+        journal.append(b"678");
+        assert_eq!(journal.confirmed(), Some(5));
+        assert_eq!(
+            reply_status(&journal, 0, 5),
+            ReplyStatus::Safe,
+            "the reply may already have been sent"
+        );
+        assert_eq!(reply_status(&journal, 0, 8), ReplyStatus::Pending);
+        assert!(journal.confirm(8) && !journal.confirm(7));
+        assert_eq!(reply_status(&journal, 0, 8), ReplyStatus::Safe);
+        journal.append(b"9");
+        journal.stop_awaiting_replicas();
+        assert_eq!(reply_status(&journal, 0, 9), ReplyStatus::Safe);
+    }
+
+    #[test]
+    fn unconfirmed_write_stays_uncertain_after_epoch_ends() {
+        let journal = journal();
+        journal.await_replicas();
+        journal.append(b"12345");
+        journal.end_ack_epoch();
+        assert_eq!(reply_status(&journal, 0, 5), ReplyStatus::Uncertain);
+        assert_eq!(
+            reply_status(&journal, 1, 5),
+            ReplyStatus::Pending,
+            "nothing was confirmed"
+        );
+        journal.stop_awaiting_replicas();
+        assert_eq!(reply_status(&journal, 0, 5), ReplyStatus::Uncertain);
+        assert_eq!(reply_status(&journal, 1, 5), ReplyStatus::Safe);
+    }
+
+    #[test]
+    fn a_write_is_abandoned_if_its_epoch_ends_before_it_is_confirmed() {
+        let journal = journal();
+        journal.await_replicas();
+        let write = || {
+            let (offset, ack_epoch) = (journal.append(b"123"), journal.ack_epoch());
+            journal.record_write(WriteBarrier { offset, ack_epoch });
+            offset
+        };
+        journal.confirm(write());
+        journal.append(b"PING");
+        journal.end_ack_epoch();
+        assert!(!journal.has_abandoned_writes(), "only PING is unconfirmed");
+        write();
+        assert!(!journal.has_abandoned_writes(), "it is still awaited");
+        journal.end_ack_epoch();
+        assert!(journal.has_abandoned_writes());
+        journal.clear_last_write();
+        assert!(!journal.has_abandoned_writes());
+        journal.record_loaded_writes();
+        assert!(journal.has_abandoned_writes());
+    }
+
+    #[test]
+    fn replies_stop_waiting_when_disk_stays_full() {
+        let journal = journal();
+        journal.set_aof_enabled(true);
+        journal.append(b"12345");
+        journal.advance(5, false);
+        journal.append(b"678");
+        let reply_status = |offset| {
+            let awaited = WriteBarrier {
+                offset,
+                ack_epoch: 0,
+            };
+            journal.reply_status(AofDurability::Written, awaited)
+        };
+        assert_eq!(reply_status(8), ReplyStatus::Pending);
+        journal.set_disk_full(true);
+        assert_eq!(reply_status(8), ReplyStatus::DiskFull);
+        assert_eq!(
+            reply_status(5),
+            ReplyStatus::Safe,
+            "written before the disk filled up"
+        );
+        journal.set_disk_full(false);
+        assert_eq!(reply_status(8), ReplyStatus::Pending);
+        journal.set_disk_full(true);
+        journal.await_replicas();
+        journal.append(b"9");
+        journal.advance(9, false);
+        assert_eq!(
+            reply_status(9),
+            ReplyStatus::Pending,
+            "written locally, still waiting for replicas"
+        );
+    }
+
+    #[test]
+    fn safe_offset_respects_durability_level() {
+        let journal = journal();
+        journal.append(b"12345");
+        assert_eq!(
+            journal.safe_offset(AofDurability::Written),
+            5,
+            "the AOF is disabled"
+        );
+        journal.set_aof_enabled(true);
+        journal.append(b"678");
+        assert_eq!(journal.safe_offset(AofDurability::Nothing), 8);
+        assert_eq!(journal.safe_offset(AofDurability::Written), 5);
+        journal.advance(8, false);
+        assert_eq!(journal.safe_offset(AofDurability::Written), 8);
+        assert_eq!(journal.safe_offset(AofDurability::Synced), 5);
+    }
+}

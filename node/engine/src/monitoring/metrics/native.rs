@@ -1,0 +1,132 @@
+//! Metrics specific to Almandine: failovers, acknowledgements and cluster members. Documented in `docs/monitoring.md`.
+
+use std::time::Duration;
+
+use almandine_catalog::VERSION;
+use almandine_cluster::failover::Cause;
+use almandine_cluster::view::Verdict;
+
+use super::exposition::{Exposition, Kind};
+use crate::monitoring::health;
+use crate::report::NodeReport;
+use crate::report::members::{self, Members, ShardMembers};
+use crate::report::progress::Progress;
+
+pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Exposition) {
+    out.family(
+        "almandine_build_info",
+        Kind::Gauge,
+        "Version of the running server.",
+    );
+    out.series("almandine_build_info", &[("version", VERSION)], 1.0);
+    if let Some(group) = &node.server.group {
+        let name = "almandine_group_info";
+        out.family(name, Kind::Gauge, "The replication group of the node.");
+        out.series(name, &[("group", group)], 1.0);
+    }
+    if let Some(age) = age {
+        let help = "Age of the metrics collected on the shard thread.";
+        let name = "almandine_report_age_seconds";
+        out.single(name, Kind::Gauge, help, age.as_secs_f64());
+    }
+    progress(&node.progress, out);
+    if let Some(shard) = node.replication.shard {
+        let is_durable = f64::from(u8::from(shard.mode == "durable"));
+        let help = "Whether writes are acknowledged only after all in-sync replicas have them.";
+        out.single("almandine_ack_durable", Kind::Gauge, help, is_durable);
+        let help = "Number of replicas that have every acknowledged write.";
+        let in_sync = shard.in_sync as f64;
+        out.single("almandine_insync_replicas", Kind::Gauge, help, in_sync);
+    }
+    if let Some(members) = &node.members {
+        failovers(node, members, out);
+        if let Some(shard) = members.own_shard() {
+            lags(shard, out);
+        }
+        reachable(members, out);
+    }
+    if let Some(bus) = &node.bus {
+        let name = "almandine_bus_dropped_total";
+        let help = "Cluster bus frames and connections dropped, by reason.";
+        out.family(name, Kind::Counter, help);
+        for (drop_reason, count) in bus.dropped {
+            let reason = members::drop_reason_name(drop_reason);
+            out.series(name, &[("reason", &reason)], count as f64);
+        }
+    }
+}
+
+/// Writes the journal watermarks. The gaps between them show what replies are waiting for.
+fn progress(progress: &Progress, out: &mut Exposition) {
+    let name = "almandine_journal_offset_bytes";
+    let help = "Journal offset reached by each stage.";
+    out.family(name, Kind::Gauge, help);
+    let mut offset = |reached: &str, offset: Option<u64>| {
+        if let Some(offset) = offset {
+            out.series(name, &[("reached", reached)], offset as f64);
+        }
+    };
+    offset("appended", Some(progress.appended));
+    offset("written", progress.aof.map(|(written, _)| written));
+    offset("synced", progress.aof.map(|(_, synced)| synced));
+    offset("confirmed", progress.confirmed);
+    offset("safe", Some(progress.safe));
+    let refuses = f64::from(u8::from(progress.refuses_writes));
+    let help = "Whether writes are refused because files cannot be written.";
+    out.single("almandine_writes_refused", Kind::Gauge, help, refuses);
+}
+
+fn failovers(node: &NodeReport, members: &Members, out: &mut Exposition) {
+    let may_act_as_primary = f64::from(u8::from(members.may_act_as_primary));
+    let help = "Whether the node may act as primary if it has that role.";
+    out.single("almandine_may_lead", Kind::Gauge, help, may_act_as_primary);
+    let name = "almandine_failovers_total";
+    let help = "Failovers observed by this node, by cause.";
+    out.family(name, Kind::Counter, help);
+    for cause in Cause::ALL {
+        let count = members.failovers.counts.get(cause.name());
+        let count = count.copied().unwrap_or(0);
+        out.series(name, &[("cause", cause.name())], count as f64);
+    }
+    let Some(last) = node.replication.last_failover else {
+        return;
+    };
+    let (at, took) = (last.at_ms as f64 / 1000.0, last.took_ms as f64 / 1000.0);
+    let name = "almandine_last_failover_timestamp_seconds";
+    let help = "Time of the last failover in this node's shard, in Unix seconds.";
+    out.single(name, Kind::Gauge, help, at);
+    let name = "almandine_last_failover_duration_seconds";
+    let help = "Duration of the last failover in this node's shard.";
+    out.single(name, Kind::Gauge, help, took);
+}
+
+/// Writes the lag of each replica in this node's shard.
+fn lags(shard: &ShardMembers, out: &mut Exposition) {
+    let name = "almandine_replica_lag_bytes";
+    let lags = shard.members.iter().skip(1);
+    let lags = lags.filter_map(|member| Some((member, shard.lag(member)?)));
+    let lags: Vec<_> = lags.collect();
+    if lags.is_empty() {
+        return;
+    }
+    let help = "Replication lag of each replica in this node's shard.";
+    out.family(name, Kind::Gauge, help);
+    for (member, lag) in lags {
+        let (node, address) = (member.id.to_hex(), health::address(&member.address));
+        let labels = [("node", node.as_str()), ("address", &address)];
+        out.series(name, &labels, lag as f64);
+    }
+}
+
+fn reachable(members: &Members, out: &mut Exposition) {
+    let name = "almandine_member_reachable";
+    let help = "Whether a cluster member is reachable from this node.";
+    out.family(name, Kind::Gauge, help);
+    let data = members.shards.iter().flat_map(|shard| &shard.members);
+    for member in data.chain(&members.witnesses) {
+        let (node, address) = (member.id.to_hex(), health::address(&member.address));
+        let is_reachable = f64::from(u8::from(member.verdict == Verdict::Reachable));
+        let labels = [("node", node.as_str()), ("address", &address)];
+        out.series(name, &labels, is_reachable);
+    }
+}

@@ -1,0 +1,174 @@
+//! Side effects that the engine requests, as plain data. The engine itself has no sockets, threads or actors.
+//!
+//! ```text
+//!   command, shard, journal ── Effect ──▶ EffectSink ──▶ the handler installed at startup (the actors)
+//! ```
+//!
+//! Effects are asynchronous: any result is delivered to the [`Shard`](crate::shard::Shard) later.
+
+use std::any::Any;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use almandine_catalog::params::ShutdownOptions;
+use almandine_cluster::frame::Publish;
+pub use almandine_cluster::switchover::SwitchoverRequest;
+
+use super::lazyfree::Garbage;
+use crate::cluster::change::ClusterChange;
+use crate::cluster::relay::Reservation;
+
+/// Work for the actors.
+#[derive(Debug)]
+pub enum Effect {
+    /// Write pending journal bytes to the AOF.
+    WriteJournal,
+    /// Run a snapshot, AOF or backup operation.
+    Persistence(PersistenceRequest),
+    /// FLUSHALL has run with save points set: replace the snapshot file.
+    SaveFlushed(EmptySnapshot),
+    /// The values flushed by this client have been freed; reply via
+    /// [`Shard::finish_flush`](crate::shard::Shard::finish_flush).
+    FlushDone { client: u64 },
+    /// Start the lazy-free thread for this queue.
+    StartLazyfree(Garbage),
+    /// CONFIG SET has published new values of these parameters.
+    ParametersChanged(Vec<String>),
+    /// Reload the TLS certificates and keys if their files have changed.
+    ReloadCertificates,
+    /// Propose a cluster change. The result goes to [`Shard::finish_cluster_request`](crate::shard::Shard::finish_cluster_request).
+    ChangeCluster(ClusterRequest),
+    /// Send these messages to the subscribers of other nodes.
+    Broadcast(Vec<Publish>, Reservation),
+    /// The node's primary has changed, or it no longer has one: close the old links and connect to the new primary, if
+    /// any.
+    RoleChanged,
+    /// Request acknowledgements from the replicas for a waiting client.
+    RequestAcks,
+    /// Start or abort a switchover in a replication group.
+    Switch(SwitchoverRequest),
+    /// FAILOVER is waiting for a replica to catch up: drive its progress and deadline.
+    DriveFailover,
+    /// The cluster view has changed: publish the resulting events to Sentinel clients.
+    GroupViewChanged,
+    /// Move keys to another server. The result goes to
+    /// [`Shard::finish_migration`](crate::shard::Shard::finish_migration).
+    Migrate(Migrate),
+    /// Start or abort a shutdown.
+    Shutdown(Shutdown),
+}
+
+/// A persistence operation. The sender has already checked its preconditions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PersistenceRequest {
+    /// Take a snapshot; this client waits for it.
+    Save { client: u64 },
+    /// Take a snapshot.
+    SaveInBackground,
+    /// FLUSHALL has run without save points: cancel the snapshot of BGSAVE.
+    CancelBackgroundSave,
+    /// Rewrite the AOF.
+    Rewrite,
+    /// Take the snapshot of a backup.
+    StartBackup,
+    /// Add the writes since its snapshot to the backup; this client waits for it.
+    SealBackup { client: u64 },
+    /// Remove the files of backups; this client waits for it.
+    RemoveBackup { client: u64 },
+    /// Reload the dataset from the AOF; this client waits for it.
+    Reload { client: u64 },
+    /// The parameters have changed.
+    Reconfigure,
+}
+
+/// The snapshot of a keyspace that FLUSHALL has just emptied.
+#[derive(Debug)]
+pub struct EmptySnapshot {
+    /// The complete RDB file, which has function libraries but no keys.
+    pub file: Vec<u8>,
+    /// The number of changes since the start, including the flush.
+    pub changes: u64,
+    /// Holds back the reply to FLUSHALL until it is dropped.
+    pub reply_guard: Box<dyn Any + Send>,
+}
+
+/// A graceful shutdown request, from a signal or SHUTDOWN.
+#[derive(Debug, Clone, Copy)]
+pub enum Shutdown {
+    /// Save if required, then exit.
+    Start(ShutdownParams),
+    /// Cancel a shutdown in progress.
+    Abort,
+}
+
+/// The options and originator of a shutdown.
+#[derive(Debug, Clone, Copy)]
+pub struct ShutdownParams {
+    pub options: ShutdownOptions,
+    /// The client to reply to if the shutdown fails or is aborted.
+    pub client: Option<u64>,
+}
+
+/// A MIGRATE transfer to another server.
+#[derive(Debug)]
+pub struct Migrate {
+    /// Identifies the migration within its shard.
+    pub ticket: u64,
+    /// The target host.
+    pub host: String,
+    /// The target port, as given by the client.
+    pub port: String,
+    /// Timeout for each I/O step.
+    pub timeout_ms: u64,
+    /// The encoded requests: AUTH, SELECT, and one RESTORE per key.
+    pub requests: Vec<u8>,
+    /// Number of requests before the first RESTORE.
+    pub prelude: usize,
+    /// Number of keys.
+    pub keys: usize,
+}
+
+/// The ticket of a request that needs no reply.
+pub const NO_TICKET: u64 = 0;
+
+/// A cluster change requested by a command.
+#[derive(Debug, Clone)]
+pub struct ClusterRequest {
+    /// Returned with the result. Unique within the shard, except for [`NO_TICKET`].
+    pub ticket: u64,
+    pub change: ClusterChange,
+}
+
+/// Dispatches an effect. Returns `false` if its actor is not running yet.
+type EffectHandler = Box<dyn Fn(Effect) -> bool + Send + Sync>;
+
+/// Passes effects to the installed handler. Clones share the handler.
+#[derive(Clone, Default)]
+pub struct EffectSink(Arc<OnceLock<EffectHandler>>);
+
+impl EffectSink {
+    /// Installs the handler, which may be called on any thread and returns `false` if the target actor is not running
+    /// yet. Only the first call takes effect.
+    pub fn install(&self, handler: impl Fn(Effect) -> bool + Send + Sync + 'static) {
+        // A second call would be a bug in the caller.
+        let _ = self.0.set(Box::new(handler));
+    }
+
+    /// Dispatches `effect`. Returns `false` and drops it if nothing can handle it yet.
+    pub fn emit(&self, effect: Effect) -> bool {
+        self.0.get().is_some_and(|handler| handler(effect))
+    }
+
+    /// Returns whether a handler is installed. Nodes in tests and tools have none.
+    pub fn has_handler(&self) -> bool {
+        self.0.get().is_some()
+    }
+}
+
+impl fmt::Debug for EffectSink {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Orders")
+            .field("are_carried_out", &self.has_handler())
+            .finish()
+    }
+}

@@ -1,0 +1,213 @@
+//! Snapshot and AOF status. Written by the persistence actors; read by INFO, LASTSAVE and the commands that start a
+//! save.
+
+mod backup;
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use almandine_catalog::params::SavePoint;
+
+pub use self::backup::{Backup, Stage};
+use crate::process::progress::Progress;
+
+/// Delay before a failed snapshot is retried, if save points are configured.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub struct PersistenceStatus {
+    state: Mutex<State>,
+    /// Keyspace changes since startup, as last reported by the shard.
+    changes: AtomicU64,
+    is_loading: AtomicBool,
+}
+
+#[derive(Debug, Clone)]
+pub struct State {
+    /// RDB saves.
+    pub snapshot: Job,
+    /// Rewrites of the append-only file.
+    pub rewrite: Job,
+    /// Completion time of the last snapshot, in Unix milliseconds.
+    pub saved_ms: i64,
+    /// The change count when the last snapshot started.
+    pub saved_changes: u64,
+    /// Keys loaded from the snapshot at startup, and keys skipped as expired.
+    pub loaded: (u64, u64),
+    /// `None` if the AOF is disabled.
+    pub aof: Option<AofState>,
+    /// Progress in bytes while the dataset is loading.
+    pub loading: Option<Progress>,
+    /// BACKUP.
+    pub backup: Backup,
+}
+
+/// Status of a recurring background job.
+#[derive(Debug, Clone, Default)]
+pub struct Job {
+    /// Start time of the current run, if any.
+    pub started: Option<Instant>,
+    /// Whether a run starts as soon as no other job is running.
+    pub is_scheduled: bool,
+    /// Whether the last run failed.
+    pub has_failed: bool,
+    /// Duration of the last run.
+    pub took: Option<Duration>,
+    /// End time of the last run.
+    pub ended: Option<Instant>,
+    /// Total number of runs.
+    pub count: u64,
+    /// Total number of failed runs.
+    pub failed: u64,
+    pub consecutive_failures: u64,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct AofState {
+    /// Total size of the AOF files in bytes.
+    pub size: u64,
+    /// Size after the last rewrite, or at startup.
+    pub base_size: u64,
+    /// Whether the last write failed because the disk was full.
+    pub is_disk_full: bool,
+}
+
+impl Job {
+    /// Records the start of a run.
+    pub fn start(&mut self) {
+        self.started = Some(Instant::now());
+        self.is_scheduled = false;
+    }
+
+    /// Records the end of the current run.
+    pub fn finish(&mut self, succeeded: bool) {
+        let now = Instant::now();
+        let took = self.started.take().map(|started| now - started);
+        self.took = took.or(self.took);
+        self.ended = Some(now);
+        self.has_failed = !succeeded;
+        self.count += 1;
+        self.failed += u64::from(!succeeded);
+        self.consecutive_failures = if succeeded {
+            0
+        } else {
+            self.consecutive_failures + 1
+        };
+    }
+
+    /// Returns whether a run is scheduled but has not started.
+    pub fn is_pending(&self) -> bool {
+        self.is_scheduled && self.started.is_none()
+    }
+}
+
+impl PersistenceStatus {
+    /// Creates the initial status, with `now_ms` as the last save time.
+    pub fn new(now_ms: i64) -> Self {
+        PersistenceStatus {
+            state: Mutex::new(State {
+                snapshot: Job::default(),
+                rewrite: Job::default(),
+                saved_ms: now_ms,
+                saved_changes: 0,
+                loaded: (0, 0),
+                aof: None,
+                loading: None,
+                backup: Backup::default(),
+            }),
+            changes: AtomicU64::new(0),
+            is_loading: AtomicBool::new(false),
+        }
+    }
+
+    /// Locks the status. Hold the guard only briefly.
+    pub fn lock(&self) -> MutexGuard<'_, State> {
+        // Each field is valid independently, so poisoning is harmless.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets the number of keyspace changes since startup.
+    pub fn set_changes(&self, changes: u64) {
+        self.changes.store(changes, Ordering::Relaxed);
+    }
+
+    /// Returns the number of keyspace changes since startup, as last reported by the shard.
+    pub fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the dataset is being loaded from disk.
+    pub fn is_loading(&self) -> bool {
+        self.is_loading.load(Ordering::Relaxed)
+    }
+
+    pub fn set_loading(&self, is_loading: bool) {
+        self.is_loading.store(is_loading, Ordering::Relaxed);
+        self.lock().loading = None;
+    }
+
+    /// Returns whether a save point has been reached. A failed snapshot is retried regardless of changes, because
+    /// writes may be rejected until one succeeds.
+    pub fn is_due(&self, points: &[SavePoint], now_ms: i64) -> bool {
+        let state = self.lock();
+        if state.snapshot.has_failed {
+            let ended = state.snapshot.ended;
+            return !points.is_empty() && ended.is_none_or(|ended| ended.elapsed() > RETRY_DELAY);
+        }
+        let changes = self.changes.load(Ordering::Relaxed);
+        let changes = changes.saturating_sub(state.saved_changes);
+        let seconds = (now_ms - state.saved_ms) / 1000;
+        points.iter().any(|point| {
+            i128::from(changes) >= i128::from(point.changes) && seconds > point.seconds
+        })
+    }
+}
+
+impl State {
+    /// Returns whether a snapshot or AOF rewrite is running.
+    pub fn is_busy(&self) -> bool {
+        self.snapshot.started.is_some() || self.rewrite.started.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn save_point_needs_both_time_and_changes() {
+        let status = PersistenceStatus::new(0);
+        let points = [
+            SavePoint {
+                seconds: 10,
+                changes: 1,
+            },
+            SavePoint {
+                seconds: 2,
+                changes: 100,
+            },
+        ];
+        assert!(!status.is_due(&points, 60_000), "nothing has changed");
+        status.set_changes(1);
+        assert!(status.is_due(&points, 11_000));
+        assert!(!status.is_due(&points, 10_000));
+        status.set_changes(100);
+        assert!(status.is_due(&points, 3_000));
+        assert!(!status.is_due(&[], 60_000));
+        status.lock().saved_changes = 50;
+        assert!(!status.is_due(&points, 3_000));
+        status.lock().snapshot.start();
+        status.lock().snapshot.finish(false);
+        assert!(
+            !status.is_due(&points, 60_000),
+            "the retry delay has not passed"
+        );
+        status.lock().snapshot.ended = Instant::now().checked_sub(2 * RETRY_DELAY);
+        assert!(
+            status.is_due(&points, 0),
+            "retries even if no save point is reached"
+        );
+        assert!(!status.is_due(&[], 0));
+    }
+}

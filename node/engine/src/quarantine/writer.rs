@@ -1,0 +1,170 @@
+//! Writes quarantine files.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use almandine_storage::disk::sync_parent;
+
+use super::requests::{Next, RequestSplitter};
+use super::{FileFormat, Quarantine, QuarantineFile, Suffix};
+
+/// The result of quarantining a suffix.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    /// A file was written with this many requests.
+    Saved(QuarantineFile, u64),
+    /// The suffix was already quarantined.
+    AlreadySaved(QuarantineFile),
+    /// The suffix had no writes, only keepalives.
+    NoWrites,
+}
+
+/// Name prefix of a file that is being written.
+const TEMP_PREFIX: &str = ".begun-";
+
+impl Quarantine {
+    /// Writes `suffix` to a file and fsyncs it. `read` must append at least one byte, starting at the given offset.
+    ///
+    /// # Errors
+    /// Returns any error from `read` or the file system.
+    pub fn save(
+        &self,
+        suffix: Suffix,
+        time_ms: u64,
+        read: impl FnMut(u64, &mut Vec<u8>) -> io::Result<()>,
+    ) -> io::Result<Outcome> {
+        if let Some(saved) = self.find_suffix(&suffix)? {
+            return Ok(Outcome::AlreadySaved(saved));
+        }
+        let mut pending = self.create()?;
+        let requests = pending.fill(&suffix, read)?;
+        if requests == 0 {
+            return Ok(Outcome::NoWrites);
+        }
+        let saved = self.commit(pending, suffix, FileFormat::Commands, time_ms)?;
+        Ok(Outcome::Saved(saved, requests))
+    }
+
+    /// Returns the file that already holds `suffix` from an earlier sync attempt, if any.
+    ///
+    /// # Errors
+    /// The directory cannot be read.
+    pub fn find_suffix(&self, suffix: &Suffix) -> io::Result<Option<QuarantineFile>> {
+        Ok(self
+            .list()?
+            .into_iter()
+            .find(|saved| saved.suffix == *suffix))
+    }
+
+    /// Creates a temporary file, and the directory if necessary.
+    ///
+    /// # Errors
+    /// Returns any I/O error.
+    pub fn create(&self) -> io::Result<PendingFile> {
+        match fs::create_dir(&self.dir) {
+            Ok(()) => sync_parent(&self.dir)?,
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            Err(error) => return Err(error),
+        }
+        PendingFile::create(&self.dir)
+    }
+
+    /// Fsyncs a complete file and renames it to its final name.
+    ///
+    /// # Errors
+    /// Returns any I/O error.
+    pub fn commit(
+        &self,
+        pending: PendingFile,
+        suffix: Suffix,
+        format: FileFormat,
+        time_ms: u64,
+    ) -> io::Result<QuarantineFile> {
+        pending.file.sync_all()?;
+        let saved = QuarantineFile {
+            suffix,
+            format,
+            time_ms,
+            bytes: pending.file.metadata()?.len(),
+        };
+        let path = self.path(&saved);
+        fs::rename(&pending.path, &path)?;
+        sync_parent(&path)?;
+        Ok(saved)
+    }
+}
+
+/// A file that is removed unless it is committed.
+#[derive(Debug)]
+pub struct PendingFile {
+    path: PathBuf,
+    file: File,
+}
+
+impl PendingFile {
+    fn create(dir: &Path) -> io::Result<PendingFile> {
+        // Two links may do this at once, if the primary changes meanwhile.
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let path = dir.join(format!("{TEMP_PREFIX}{number}"));
+        let file = File::create(&path)?;
+        Ok(PendingFile { path, file })
+    }
+
+    /// Appends bytes.
+    ///
+    /// # Errors
+    /// Returns any I/O error.
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all(bytes)
+    }
+
+    /// Copies `suffix` without its keepalives and returns the number of write requests.
+    fn fill(
+        &mut self,
+        suffix: &Suffix,
+        mut read: impl FnMut(u64, &mut Vec<u8>) -> io::Result<()>,
+    ) -> io::Result<u64> {
+        let mut requests = 0;
+        let (mut splitter, mut chunk) = (RequestSplitter::default(), Vec::new());
+        let (mut at, mut is_parseable) = (suffix.from, true);
+        while at < suffix.to {
+            chunk.clear();
+            read(at, &mut chunk)?;
+            let left = usize::try_from(suffix.to - at).unwrap_or(usize::MAX);
+            chunk.truncate(left);
+            at += chunk.len() as u64;
+            if !is_parseable {
+                self.write(&chunk)?;
+                continue;
+            }
+            let result = splitter.add(&chunk, |args, raw| {
+                if !["ping", "replconf"].iter().any(|word| args.is(0, word)) {
+                    requests += u64::from(!args.is(0, "select"));
+                    self.write(raw)?;
+                }
+                Ok(Next::Continue)
+            });
+            match result {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => is_parseable = false,
+                result => drop(result?),
+            }
+            if !is_parseable || at == suffix.to {
+                // Preserve unparseable bytes and an incomplete last request verbatim.
+                let rest = splitter.rest();
+                requests += u64::from(!rest.is_empty());
+                self.write(&rest)?;
+            }
+        }
+        Ok(requests)
+    }
+}
+
+impl Drop for PendingFile {
+    fn drop(&mut self) {
+        // The file was either renamed or is no longer needed.
+        let _ = fs::remove_file(&self.path);
+    }
+}

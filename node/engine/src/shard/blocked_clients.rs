@@ -1,0 +1,239 @@
+//! Blocks clients, and serves them when their keys are ready or their timeout expires.
+
+use almandine_catalog::CommandError;
+use almandine_protocol::Reply;
+use almandine_storage::Kind;
+
+use super::Shard;
+use super::consistency::accesses_data;
+use super::executor::execute;
+use super::requests::Requests;
+use crate::acl::Context;
+use crate::clients::session::{ReplyMode, Session};
+use crate::commands::{Services, table};
+use crate::interests::blocking::{BlockedCommand, Waiter};
+
+impl Shard {
+    pub(super) fn block(&mut self, blocked: BlockedCommand, session: &Session) {
+        let db = &mut self.dbs[session.db];
+        for key in &blocked.wait.keys {
+            db.add_waiter(key);
+            if blocked.wait.needs_group() {
+                db.add_delete_waiter(key);
+            }
+        }
+        let mut profile = session.client.profile();
+        profile.blocked = true;
+        profile.blocked_memory = blocked.request.memory();
+        drop(profile);
+        let session = session.clone();
+        self.interests.blocked.add(
+            session.id(),
+            Waiter {
+                command: blocked,
+                session,
+            },
+        );
+        self.publish_ack_waiters();
+    }
+
+    /// Publishes the number of clients waiting for acknowledgements. Replica links report acknowledgements only while
+    /// there are any.
+    fn publish_ack_waiters(&self) {
+        let count = self.interests.blocked.acknowledgement_count();
+        self.node.replication.set_ack_waiters(count);
+    }
+
+    /// Sets the target offset for clients that started waiting for acknowledgements before their writes were
+    /// journalled.
+    pub(super) fn set_awaited_offset(&mut self, offset: u64) {
+        for client in self.interests.blocked.ack_waiters() {
+            if let Some(waiter) = self.interests.blocked.get_mut(client)
+                && let Some(wanted) = &mut waiter.command.wait.acknowledgements
+            {
+                wanted.offset.get_or_insert(offset);
+            }
+        }
+    }
+
+    /// Replies to the clients whose acknowledgements have arrived.
+    pub fn serve_acknowledged(&mut self) {
+        for client in self.interests.blocked.ack_waiters() {
+            let wait = self
+                .interests
+                .blocked
+                .get(client)
+                .map(|waiter| &waiter.command.wait);
+            let wanted = wait.and_then(|wait| wait.acknowledgements);
+            if wanted.is_some_and(|wanted| wanted.is_satisfied(Services::new(&self.node))) {
+                self.finish_wait(client);
+            }
+        }
+    }
+
+    /// Serves clients blocked on keys that the last command made ready, without charging that time to the command.
+    pub(super) fn serve_blocked_after_command(
+        &mut self,
+        requests: Requests<'_>,
+        session: &Session,
+    ) {
+        let ready = self.ready_keys();
+        if !ready.is_empty() {
+            self.timer().interrupt_run(requests, session);
+            self.serve_blocked(ready);
+        }
+    }
+
+    /// Serves the clients blocked on the `ready` keys in FIFO order. Serving one client may make further keys ready.
+    pub(super) fn serve_blocked(&mut self, mut ready: Vec<(usize, Vec<u8>)>) {
+        while !ready.is_empty() {
+            for (db, key) in ready {
+                for client in self.interests.blocked.queue(db, &key) {
+                    let kind = self.dbs[db].kind(&key);
+                    if kind.is_none() && !self.dbs[db].has_delete_waiters(&key) {
+                        break;
+                    }
+                    if self.must_postpone(client) {
+                        self.postpone(db, &key);
+                        break;
+                    }
+                    self.serve_one(client, kind);
+                }
+            }
+            ready = self.ready_keys();
+        }
+    }
+
+    /// Like [`Shard::serve_blocked_after_command`], for keys that became ready outside a client's batch.
+    pub(super) fn serve_ready(&mut self) {
+        if !self.interests.blocked.is_empty() {
+            let ready = self.ready_keys();
+            self.serve_blocked(ready);
+        }
+    }
+
+    fn ready_keys(&mut self) -> Vec<(usize, Vec<u8>)> {
+        self.dbs
+            .iter_mut()
+            .enumerate()
+            .flat_map(|(db, keys)| keys.drain_ready().into_iter().map(move |key| (db, key)))
+            .collect()
+    }
+
+    /// Whether a blocked client's command would modify a key that is being saved, such as the destination of BLMOVE.
+    fn must_postpone(&mut self, client: u64) -> bool {
+        if !self.is_saving() {
+            return false;
+        }
+        let Some(waiter) = self.interests.blocked.get(client) else {
+            return false;
+        };
+        let (id, request) = (waiter.command.id, waiter.command.request.clone());
+        let session = waiter.session.clone();
+        self.must_wait_for_keys(table::entry(id), request.args(), &session)
+    }
+
+    /// Retries a blocked client's command if it waits for a value of `kind`. `None` means that the key was deleted.
+    fn serve_one(&mut self, client: u64, kind: Option<Kind>) {
+        let waiter = self.interests.blocked.get(client);
+        if waiter.is_some_and(|waiter| waiter.command.wait.should_retry(kind)) {
+            self.retry_blocked(client);
+        }
+    }
+
+    /// Runs the command of a blocked client again.
+    pub(super) fn retry_blocked(&mut self, client: u64) {
+        let Some(waiter) = self.interests.blocked.get(client) else {
+            return;
+        };
+        let (id, request) = (waiter.command.id, waiter.command.request.clone());
+        let mut session = waiter.session.clone();
+        if let Some(error) = self.consistency.error_for_blocked(table::entry(id)) {
+            return self.fail_blocked(client, &error);
+        }
+        let (mut out, db, started) = (Vec::new(), session.db, self.stats.now());
+        if let Err(denial) =
+            self.authorizer()
+                .recheck(id, request.args(), &mut session, Context::TopLevel)
+        {
+            let error = session.login.user().denial_error(denial, table::entry(id));
+            return self.fail_blocked(client, &error);
+        }
+        execute(&mut self.call(table::entry(id), request.args(), &mut session, &mut out));
+        let took = self.stats.now().saturating_duration_since(started);
+        if let Some(waiter) = self.interests.blocked.get_mut(client) {
+            waiter.command.took += took;
+        }
+        if let Some(wait) = self.pending_wait.take() {
+            self.interests.blocked.set_retry(client, wait.retry_ms());
+            return self.finish_command(db, request.args());
+        }
+        self.finish_command(db, request.args());
+        self.unblock(client, out);
+    }
+
+    /// Ends the blocked command of `client` with an error.
+    fn fail_blocked(&mut self, client: u64, error: &CommandError) {
+        let mut out = Vec::new();
+        if let Some(waiter) = self.interests.blocked.get(client) {
+            Reply::new(&mut out, waiter.session.version).error(error.text_bytes());
+        }
+        self.unblock_with_status(client, out, Some(error.code()));
+    }
+
+    /// Unblocks a client with a null reply, or with the current counts if it waits for acknowledgements.
+    pub(super) fn finish_wait(&mut self, client: u64) {
+        let mut out = Vec::new();
+        if let Some(waiter) = self.interests.blocked.get(client) {
+            if let Some(error) = self
+                .consistency
+                .error_for_blocked(table::entry(waiter.command.id))
+            {
+                return self.fail_blocked(client, &error);
+            }
+            let mut reply = Reply::new(&mut out, waiter.session.version);
+            match waiter.command.wait.acknowledgements {
+                None => reply.null_array(),
+                Some(wanted) => wanted.write_reply(Services::new(&self.node), &mut reply),
+            }
+        }
+        self.unblock(client, out);
+    }
+
+    /// Replies to a client whose flushed keys have been freed. Like the reply to any write, it waits for the journal.
+    pub fn finish_flush(&mut self, client: u64) {
+        if self.node.journal.is_enabled() {
+            self.writer.await_offset(self.node.journal.offset());
+        }
+        self.unblock(client, b"+OK\r\n".to_vec());
+    }
+
+    /// Unblocks a client with the encoded reply `out`.
+    pub fn unblock(&mut self, client: u64, out: Vec<u8>) {
+        self.unblock_with_status(client, out, None);
+    }
+
+    /// Like [`Shard::unblock`]. If `error_code` is set, the command is counted as failed.
+    pub(super) fn unblock_with_status(
+        &mut self,
+        client: u64,
+        mut out: Vec<u8>,
+        error_code: Option<&str>,
+    ) {
+        let Some(waiter) = self.interests.blocked.remove(client) else {
+            return;
+        };
+        waiter.stop_waiting(&mut self.dbs);
+        self.publish_ack_waiters();
+        if matches!(waiter.session.replies, ReplyMode::Off | ReplyMode::SkipThis) {
+            out.clear();
+        }
+        waiter.record_stats(&mut self.stats, out.len(), error_code, self.now_ms);
+        let command = table::entry(waiter.command.id);
+        let reveals_data =
+            error_code.is_none() && (accesses_data(command) || command.runs_transaction());
+        self.consistency.observe(reveals_data);
+        let client = &waiter.session.client;
+        self.interests.outgoing.unblock(client, out, reveals_data);
+    }
+}

@@ -1,0 +1,161 @@
+//! Blocks a client whose command changes the cluster until the change is committed.
+//!
+//! ```text
+//!   handler ── propose ──▶ draft topology, proposals             an invalid change fails immediately
+//!   end of the command or EXEC ── ClusterRequest ──▶ ConfigActor  the client blocks and its reply is held
+//!   result ──▶ the next request, the held reply, or an error
+//! ```
+
+use std::collections::{BTreeMap, VecDeque};
+
+use almandine_catalog::{CommandId, OwnedRequest};
+use almandine_cluster::refusal::Refusal;
+use almandine_cluster::topology::Applied;
+use almandine_protocol::Reply;
+
+use super::Shard;
+use crate::clients::session::Session;
+use crate::cluster::change::ClusterChange;
+use crate::cluster::errors::refusal_error;
+use crate::commands::table;
+use crate::interests::wait::Wait;
+use crate::node::effects::{ClusterRequest, Effect, EffectSink};
+
+/// The clients that wait for a cluster change to commit.
+#[derive(Debug, Default)]
+pub(super) struct ClusterWaiters {
+    /// Keyed by the ticket of the request in flight.
+    pending: BTreeMap<u64, ClusterWaiter>,
+    last_ticket: u64,
+}
+
+impl ClusterWaiters {
+    pub(super) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Sends the waiter's next request. Returns false if there is none or it cannot be sent.
+    fn send_next(&mut self, effects: &EffectSink, mut pending: ClusterWaiter) -> bool {
+        let Some(change) = pending.remaining.pop_front() else {
+            return false;
+        };
+        pending.flush_keys = matches!(
+            change,
+            ClusterChange::Reset {
+                flush_keys: true,
+                ..
+            }
+        );
+        self.last_ticket += 1;
+        let ticket = self.last_ticket;
+        let request = Effect::ChangeCluster(ClusterRequest { ticket, change });
+        let is_sent = effects.emit(request);
+        if is_sent {
+            self.pending.insert(ticket, pending);
+        }
+        is_sent
+    }
+}
+
+/// A client with a cluster request in flight.
+#[derive(Debug)]
+struct ClusterWaiter {
+    client: u64,
+    held: HeldReply,
+    /// The changes to send after the current one, in order.
+    remaining: VecDeque<ClusterChange>,
+    /// See [`ClusterChange::Reset`].
+    flush_keys: bool,
+}
+
+/// The reply to send once all changes have succeeded.
+#[derive(Debug)]
+enum HeldReply {
+    /// The result of the last change.
+    Outcome,
+    /// The encoded reply of EXEC.
+    Encoded(Vec<u8>),
+}
+
+impl Shard {
+    /// Submits the changes that the last command drafted, and holds back its reply, which starts at `start`. Returns
+    /// `None` if there are no changes or they cannot be sent.
+    #[cold]
+    pub(super) fn submit_cluster_changes(
+        &mut self,
+        id: CommandId,
+        session: &mut Session,
+        out: &mut Vec<u8>,
+        start: usize,
+    ) -> Option<Wait> {
+        let remaining = VecDeque::from(self.cluster.take_changes());
+        if remaining.is_empty() {
+            return None;
+        }
+        let reply = session.spliced.split_off(out, start);
+        let held = match table::entry(id).runs_transaction() {
+            true => HeldReply::Encoded(reply),
+            false => HeldReply::Outcome,
+        };
+        let is_sent = self.cluster_waiters.send_next(
+            &self.node.effects,
+            ClusterWaiter {
+                client: session.id(),
+                held,
+                remaining,
+                flush_keys: false,
+            },
+        );
+        if !is_sent {
+            let text = b"ERR The cluster cannot be changed before the node has started";
+            Reply::new(out, session.version).error(text);
+        }
+        is_sent.then(Wait::for_completion)
+    }
+
+    /// Handles the result of a cluster request. A failure skips the client's remaining changes but does not undo
+    /// earlier ones.
+    pub fn finish_cluster_request(&mut self, ticket: u64, outcome: Result<Applied, Refusal>) {
+        let Some(mut pending) = self.cluster_waiters.pending.remove(&ticket) else {
+            return;
+        };
+        if outcome.is_ok() && std::mem::take(&mut pending.flush_keys) {
+            self.flush_after_reset();
+        }
+        if outcome.is_ok() && !pending.remaining.is_empty() {
+            self.cluster_waiters.send_next(&self.node.effects, pending);
+            return;
+        }
+        self.reply_to_cluster_waiter(pending, outcome);
+    }
+
+    fn reply_to_cluster_waiter(
+        &mut self,
+        pending: ClusterWaiter,
+        outcome: Result<Applied, Refusal>,
+    ) {
+        let Some(waiter) = self.interests.blocked.get(pending.client) else {
+            return;
+        };
+        let mut out = Vec::new();
+        let mut reply = Reply::new(&mut out, waiter.session.version);
+        let mut error_code = None;
+        match (outcome, pending.held) {
+            (Err(refusal), _) => {
+                let error = refusal_error(refusal);
+                reply.error(error.text_bytes());
+                error_code = Some(error.code().to_owned());
+            }
+            (Ok(applied), HeldReply::Outcome) => reply.simple(&applied.to_string()),
+            (Ok(_), HeldReply::Encoded(held)) => out = held,
+        }
+        self.unblock_with_status(pending.client, out, error_code.as_deref());
+    }
+
+    fn flush_after_reset(&mut self) {
+        let words = [b"FLUSHALL".as_slice(), b"ASYNC"];
+        let request = OwnedRequest::new(words.into_iter());
+        // FLUSHALL ASYNC cannot fail.
+        let _ = self.replay(request.args(), &mut Session::internal(), &mut Vec::new());
+    }
+}

@@ -1,0 +1,435 @@
+//! Runs compound commands: transactions, scripts and functions.
+//!
+//! A handler sets a [`Compound`], and the shard runs each of its commands through the normal handler. All their writes
+//! form one transaction in the journal. A slow script is suspended between time slices. Until it finishes, other
+//! clients get `-BUSY` and nothing else changes the data.
+
+mod script_calls;
+#[cfg(test)]
+mod tests;
+
+use std::time::{Duration, Instant};
+
+use almandine_catalog::{Args, CommandError};
+use almandine_lua::{LogLevel, LuaVm, Step};
+use almandine_protocol::{Reply, Version};
+use tracing::{debug, info, warn};
+
+use super::Shard;
+use super::eviction::EvictionProgress;
+use super::executor::execute_monitored;
+use crate::acl::{Context, Denial, Reason};
+use crate::clients::session::{Queued, Session};
+use crate::commands::table;
+use crate::interests::wait::Wait;
+use crate::process::moment::Moment;
+use crate::scripting::{BusyScript, Compound, Script};
+use crate::stats::ExecutedCommand;
+
+/// Commands that a script calls between clock reads.
+const CALLS_PER_CLOCK_CHECK: u32 = 64;
+
+/// A transaction or script in progress.
+struct Execution {
+    queue: std::vec::IntoIter<Queued>,
+    script: Option<ScriptRun>,
+    /// When the current queued command started.
+    started: Instant,
+}
+
+/// A script in progress.
+struct ScriptRun {
+    script: Script,
+    vm: LuaVm,
+    /// The queued command that started the script, or `None` outside a transaction.
+    queued: Option<Queued>,
+    /// Offset of the script's reply in the output buffer.
+    reply_start: usize,
+    /// Whether `maxmemory` was exceeded at the start and nothing could be evicted.
+    lacks_memory: bool,
+    has_written: bool,
+    /// The client's database and RESP version, restored when the script finishes.
+    saved_session: (usize, Version),
+}
+
+/// An execution that is suspended between time slices.
+pub(super) struct SuspendedExecution {
+    execution: Execution,
+    session: Session,
+    /// The replies so far.
+    out: Vec<u8>,
+    /// Unix time at the start, which stays fixed for the entire execution.
+    now_ms: i64,
+    /// The acknowledgement epoch in which it started, on a durable primary.
+    ack_epoch: Option<u64>,
+}
+
+impl Shard {
+    /// Runs the transaction or script that the last handler set up. Blocks the client if a script exceeds
+    /// `busy-reply-threshold`.
+    pub(super) fn run_compound(
+        &mut self,
+        args: Args<'_>,
+        session: &mut Session,
+        out: &mut Vec<u8>,
+    ) -> Option<Wait> {
+        let compound = self.compound.take()?;
+        let (reply_start, started) = (out.len(), self.stats.now());
+        let mut execution = Execution {
+            queue: Vec::new().into_iter(),
+            script: None,
+            started,
+        };
+        match compound {
+            Compound::Transaction(queue) => {
+                Reply::new(out, session.version).array(queue.len());
+                execution.queue = queue.into_iter();
+            }
+            Compound::Script(script) => {
+                execution.script = self.start_script(script, None, session, out);
+            }
+        }
+        let writes = self.changes.writes.as_ref();
+        let earlier_bytes = writes.map_or(0, |writes| writes.bytes().len());
+        self.changes.begin_transaction();
+        let threshold = self.params.busy_reply_threshold;
+        let deadline = (threshold > 0).then(|| started + Duration::from_millis(threshold));
+        if self.advance_execution(&mut execution, session, out, deadline) {
+            self.changes.end_transaction();
+            return None;
+        }
+        self.writer
+            .flush_prefix(&self.node.journal, &mut self.changes, earlier_bytes);
+        let words = args.from(0).map(<[u8]>::to_vec).collect();
+        self.suspend(execution, words, session, out.split_off(reply_start));
+        Some(Wait::for_completion())
+    }
+
+    /// Runs a replayed transaction or script to completion, without suspending it.
+    pub(super) fn replay_compound(&mut self, session: &mut Session, out: &mut Vec<u8>) {
+        let mut execution = match self.compound.take() {
+            None => return,
+            Some(Compound::Transaction(queue)) => Execution {
+                queue: queue.into_iter(),
+                script: None,
+                started: self.stats.now(),
+            },
+            Some(Compound::Script(script)) => Execution {
+                queue: Vec::new().into_iter(),
+                script: self.start_script(script, None, session, out),
+                started: self.stats.now(),
+            },
+        };
+        self.changes.begin_transaction();
+        while !self.advance_execution(&mut execution, session, out, None) {}
+        self.changes.end_transaction();
+    }
+
+    /// Runs until the execution finishes or `deadline` passes. Returns whether it has finished.
+    fn advance_execution(
+        &mut self,
+        execution: &mut Execution,
+        session: &mut Session,
+        out: &mut Vec<u8>,
+        deadline: Option<Instant>,
+    ) -> bool {
+        loop {
+            if let Some(run) = &mut execution.script {
+                if !self.advance_script(run, session, out, deadline) {
+                    return false;
+                }
+                if let Some(run) = execution.script.take() {
+                    self.finish_script(run, execution, session, out);
+                }
+                continue;
+            }
+            let Some(queued) = execution.queue.next() else {
+                return true;
+            };
+            self.run_queued(queued, execution, session, out);
+        }
+    }
+
+    fn run_queued(
+        &mut self,
+        queued: Queued,
+        execution: &mut Execution,
+        session: &mut Session,
+        out: &mut Vec<u8>,
+    ) {
+        let (args, db) = (queued.request.args(), session.db);
+        let reply_start = out.len();
+        if let Err(denial) = self
+            .authorizer()
+            .recheck(queued.id, args, session, Context::Multi)
+        {
+            let error = no_longer_allowed(denial);
+            self.stats.rejected(Some(queued.id), &error);
+            return Reply::new(out, session.version).error(error.text_bytes());
+        }
+        let mut call = self.call(table::entry(queued.id), args, session, out);
+        call.in_exec = true;
+        execute_monitored(&mut call);
+        if let Some(Compound::Script(script)) = self.compound.take() {
+            execution.script = self.start_script(script, Some(queued), session, out);
+            if let Some(run) = &mut execution.script {
+                run.reply_start = reply_start;
+            }
+            return;
+        }
+        self.changes.record_expired(&mut self.dbs);
+        self.changes.finish_command(db, args);
+        self.record_queued(&queued, execution, session, out.len() - reply_start);
+    }
+
+    fn record_queued(
+        &mut self,
+        queued: &Queued,
+        execution: &mut Execution,
+        session: &Session,
+        reply_bytes: usize,
+    ) {
+        let now = self.stats.now();
+        self.stats.executed(ExecutedCommand {
+            id: queued.id,
+            args: queued.request.args(),
+            client: &session.client,
+            took: now.saturating_duration_since(execution.started),
+            request_bytes: queued.request.wire_size(),
+            reply_bytes,
+            now_ms: self.now_ms,
+        });
+        execution.started = now;
+    }
+
+    /// Takes the Lua VM and starts a script. If the script may not run, writes the error reply and returns `None`.
+    fn start_script(
+        &mut self,
+        script: Script,
+        queued: Option<Queued>,
+        session: &mut Session,
+        out: &mut Vec<u8>,
+    ) -> Option<ScriptRun> {
+        let lacks_memory = self.params.maxmemory > 0
+            && self.evict_for_request(|| 0) == EvictionProgress::Exhausted
+            && !std::mem::take(&mut self.eviction.delays_request);
+        self.eviction.delays_request = false;
+        if let Err(error) = self.admit_script(&script, lacks_memory) {
+            self.stats.failed(script.command, error.code());
+            Reply::new(out, session.version).error(error.text_bytes());
+            return None;
+        }
+        let mut vm = self.scripting.lua(script.dialect).take()?;
+        vm.start(script.invocation(session.version));
+        Some(ScriptRun {
+            vm,
+            queued,
+            reply_start: out.len(),
+            lacks_memory,
+            has_written: false,
+            saved_session: (session.db, session.version),
+            script,
+        })
+    }
+
+    /// Runs until the script finishes or `deadline` passes. Returns whether it has finished.
+    fn advance_script(
+        &mut self,
+        run: &mut ScriptRun,
+        session: &mut Session,
+        out: &mut Vec<u8>,
+        deadline: Option<Instant>,
+    ) -> bool {
+        // Set aside values spliced into earlier replies, so that they do not mix with the replies to the script.
+        let spliced = std::mem::take(&mut session.spliced);
+        let mut calls = 0_u32;
+        let is_finished = loop {
+            match run.vm.resume(deadline) {
+                Step::Command => {
+                    self.run_script_call(run, session);
+                    calls += 1;
+                    // The VM checks the clock by instruction count, and a command call takes few instructions.
+                    let is_due = calls.is_multiple_of(CALLS_PER_CLOCK_CHECK);
+                    if is_due && deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                        break false;
+                    }
+                }
+                Step::Permission => self.acl_check_cmd(&mut run.vm, session),
+                Step::Log(level) => log(level, run.vm.text()),
+                Step::Pause => break false,
+                Step::Done => break true,
+            }
+        };
+        session.spliced = spliced;
+        if is_finished {
+            (session.db, session.version) = run.saved_session;
+            match run.vm.result() {
+                Ok(reply) => out.extend_from_slice(reply),
+                Err(reason) => {
+                    let code = reason
+                        .split(|byte| *byte == b' ')
+                        .next()
+                        .unwrap_or_default();
+                    let code = std::str::from_utf8(code).unwrap_or("ERR");
+                    self.stats.failed(run.script.command, code);
+                    Reply::new(out, session.version).error(reason);
+                }
+            }
+        }
+        is_finished
+    }
+
+    /// Returns the Lua VM and records a queued script's statistics.
+    fn finish_script(
+        &mut self,
+        run: ScriptRun,
+        execution: &mut Execution,
+        session: &mut Session,
+        out: &[u8],
+    ) {
+        self.scripting.lua(run.script.dialect).put(run.vm);
+        session.is_asking = false;
+        if let Some(queued) = run.queued {
+            self.record_queued(&queued, execution, session, out.len() - run.reply_start);
+        }
+    }
+}
+
+/// Suspension of slow scripts.
+impl Shard {
+    fn suspend(
+        &mut self,
+        execution: Execution,
+        command: Vec<Vec<u8>>,
+        session: &Session,
+        out: Vec<u8>,
+    ) {
+        if let Some(run) = &execution.script {
+            let name = String::from_utf8_lossy(&run.script.name).into_owned();
+            warn!(
+                name,
+                "Slow script detected; clients get BUSY errors until it finishes"
+            );
+            self.scripting.running = Some(BusyScript {
+                dialect: run.script.dialect,
+                name: run.script.name.clone(),
+                command,
+                since: execution.started,
+                has_written: run.has_written,
+                is_killed: false,
+            });
+        }
+        self.suspended = Some(Box::new(SuspendedExecution {
+            execution,
+            session: session.clone(),
+            out,
+            now_ms: self.now_ms,
+            ack_epoch: self
+                .consistency
+                .is_durable_primary
+                .then_some(self.ack_epoch()),
+        }));
+    }
+
+    /// Whether a script is suspended. Nothing else may then change the data or start a snapshot.
+    #[inline]
+    pub fn is_busy(&self) -> bool {
+        self.suspended.is_some()
+    }
+
+    /// Runs the suspended script, if any, for one time slice.
+    pub(super) fn resume_script(&mut self, slice: Duration) {
+        if let Some(suspended) = self.suspended.take() {
+            self.resume(suspended, Some(Instant::now() + slice));
+        }
+    }
+
+    /// Kills the suspended script, even if it has written. Called when the node's role changes.
+    pub fn abort_script(&mut self) {
+        if let Some(mut suspended) = self.suspended.take() {
+            warn!("Killing the running script because the node's role is changing");
+            if let Some(run) = &mut suspended.execution.script {
+                run.vm.kill();
+                if run.has_written {
+                    // The successor may still be reading this node's stream, and must not get half a script.
+                    self.node
+                        .replication
+                        .replicas()
+                        .iter()
+                        .for_each(|replica| replica.detach());
+                }
+            }
+            self.start_batch(Moment::now());
+            self.resume(suspended, None);
+        }
+    }
+
+    fn resume(&mut self, mut suspended: Box<SuspendedExecution>, deadline: Option<Instant>) {
+        let now_ms = std::mem::replace(&mut self.now_ms, suspended.now_ms);
+        self.set_now(suspended.now_ms);
+        let SuspendedExecution {
+            execution,
+            session,
+            out,
+            ..
+        } = &mut *suspended;
+        let is_killed = self
+            .scripting
+            .running
+            .as_ref()
+            .is_some_and(|running| running.is_killed);
+        if let (true, Some(run)) = (is_killed, &mut execution.script) {
+            run.vm.kill();
+        }
+        let client = session.id();
+        self.interests.outgoing.set_current_client(Some(client));
+        let is_finished = self.advance_execution(execution, session, out, deadline);
+        let messages = std::mem::take(self.interests.outgoing.current_messages());
+        self.interests.outgoing.set_current_client(None);
+        out.extend_from_slice(&messages);
+        if let (Some(running), Some(run)) = (&mut self.scripting.running, &execution.script) {
+            running.has_written = run.has_written;
+        }
+        if !is_finished {
+            self.now_ms = now_ms;
+            self.suspended = Some(suspended);
+            return;
+        }
+        self.scripting.running = None;
+        self.changes.end_transaction();
+        self.set_now(now_ms);
+        self.notify_changes();
+        let reply = std::mem::take(out);
+        // If that epoch has ended, the replicas that were required when the script started are no longer awaited.
+        if let Some(epoch) = suspended.ack_epoch {
+            self.consistency.set_ack_epoch(epoch);
+        }
+        self.consistency.observe(true);
+        self.unblock(client, reply);
+        self.serve_ready();
+    }
+}
+
+/// Builds the error for a queued command that the ACL rules no longer allow.
+#[cold]
+fn no_longer_allowed(denial: Denial) -> CommandError {
+    let reason = match denial.reason {
+        Reason::Command => "no permission to execute the command or subcommand",
+        Reason::Key => "no permission to touch the specified keys",
+        Reason::Channel => "no permission to access one of the channels used as arguments",
+        Reason::Database => "no permission",
+    };
+    CommandError::text(format!(
+        "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. \
+         This command is no longer allowed for the following reason: {reason}"
+    ))
+}
+
+fn log(level: LogLevel, text: &[u8]) {
+    let text = String::from_utf8_lossy(text);
+    match level {
+        LogLevel::Debug | LogLevel::Verbose => debug!(?text, "Script log message"),
+        LogLevel::Notice => info!(?text, "Script log message"),
+        LogLevel::Warning => warn!(?text, "Script log message"),
+    }
+}

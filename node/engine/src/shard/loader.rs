@@ -1,0 +1,529 @@
+//! Loads the AOF or the RDB file at startup, in time slices so that clients get `-LOADING` meanwhile.
+//!
+//! No key expires while the AOF is replayed, because it records expirations as deletions. Expired keys in a standalone
+//! RDB file are skipped.
+
+mod fingerprint;
+mod snapshot;
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{BufRead, BufReader, Chain, Cursor, Read, Seek, SeekFrom};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{fmt, mem};
+
+use almandine_catalog::Args;
+use almandine_catalog::events::Class;
+use almandine_catalog::params::Params;
+use almandine_protocol::Span;
+use almandine_storage::aof::{
+    Log, LogError, Manifest, ReadError, RequestReader, Tail, Unit, contains_request,
+};
+use almandine_storage::disk::{Disk, RealDisk};
+use almandine_storage::{Rng, Thresholds, rdb};
+use tracing::{error, info, warn};
+
+use self::snapshot::SnapshotFile;
+use super::Shard;
+use crate::clients::session::Session;
+use crate::journal::{History, Id};
+use crate::node::persistence::PersistenceStatus;
+use crate::process::moment::{Moment, now_ms};
+use crate::process::progress::Progress;
+use crate::scripting::functions::RestorePolicy;
+
+/// Requests or transactions replayed between clock reads.
+const UNITS_PER_CLOCK_CHECK: usize = 64;
+
+/// Loads the AOF, or otherwise the RDB file, into a shard.
+#[derive(Debug)]
+pub struct Loader {
+    /// `appendonly` when loading started.
+    appendonly: bool,
+    manifest: Option<Manifest>,
+    /// The files left to read. Only the last may have a torn tail.
+    files: VecDeque<Segment>,
+    current: Option<(PathBuf, Contents)>,
+    session: Session,
+    truncates_torn_tail: bool,
+    /// The replication offset after the files read so far.
+    offset: u64,
+    /// Leading bytes of the current file that do not count toward the replication offset.
+    preamble: u64,
+    started: Instant,
+    /// Total size of all files; `opened_bytes` is the current file's range within it.
+    total_bytes: u64,
+    opened_bytes: Range<u64>,
+    requests: u64,
+    /// Encoding thresholds for values decoded from RDB data.
+    thresholds: Thresholds,
+    rng: Rng,
+    trust: rdb::LoadChecks,
+    now_ms: i64,
+    /// Numbers of RDB keys loaded and skipped as expired.
+    keys: (u64, u64),
+    /// The replication history and offset stored in the last RDB file.
+    stream: Option<(History, u64)>,
+    fingerprint: Option<Id>,
+    out: Vec<u8>,
+    spans: Vec<Span>,
+}
+
+/// A file to be read.
+#[derive(Debug)]
+struct Segment {
+    path: PathBuf,
+    start_offset: Option<u64>,
+    preamble: u64,
+}
+
+/// The section of the file being read. A file has RDB data, commands, or RDB data followed by commands.
+#[derive(Debug)]
+enum Contents {
+    Snapshot(SnapshotFile),
+    Requests(RequestReader<Remainder>),
+}
+
+/// The bytes that were read ahead, followed by the rest of the file.
+type Remainder = Chain<Cursor<Vec<u8>>, BufReader<File>>;
+
+/// The result of loading.
+#[derive(Debug)]
+pub struct Recovered {
+    /// `appendonly` when loading started; CONFIG SET may have changed it since.
+    pub appendonly: bool,
+    /// The AOF manifest, if the AOF is enabled and has files.
+    pub manifest: Option<Manifest>,
+    /// The replication offset after the last file.
+    pub offset: u64,
+    /// The replication history, if a standalone RDB file recorded one.
+    pub history: Option<History>,
+    /// In a cluster or group, a replication ID derived from the file contents, for files that record none.
+    pub fingerprint: Option<Id>,
+    /// Numbers of RDB keys loaded and skipped as expired.
+    pub keys: (u64, u64),
+    /// The database selected at `offset`.
+    pub db: usize,
+}
+
+/// Why a node cannot start from its files.
+#[derive(Debug)]
+pub enum LoadError {
+    /// The AOF directory or its manifest is unusable.
+    Aof(LogError),
+    /// A file is unreadable or malformed.
+    File(PathBuf, ReadError),
+    /// RDB data cannot be decoded.
+    Snapshot(PathBuf, rdb::Error),
+    /// Decoded RDB contents cannot be loaded into this node.
+    Import(PathBuf, String),
+    /// An AOF has an incomplete command at this offset and cannot be truncated, for the given reason.
+    Torn(PathBuf, u64, &'static str),
+    /// The command at this offset failed, for the given reason.
+    Replay(PathBuf, u64, String),
+}
+
+impl fmt::Display for LoadError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            LoadError::Aof(error) => error.fmt(f),
+            LoadError::File(path, error) => {
+                write!(f, "{}: {error}", path.display())?;
+                match error {
+                    ReadError::Format { offset, .. } => write_remedy(f, path, *offset),
+                    ReadError::Io(_) => Ok(()),
+                }
+            }
+            LoadError::Snapshot(path, error) => write!(f, "{}: {error}", path.display()),
+            LoadError::Import(path, reason) => write!(f, "{}: {reason}", path.display()),
+            LoadError::Torn(path, valid_len, reason) => {
+                let file = path.display();
+                write!(
+                    f,
+                    "{file}: incomplete command at offset {valid_len}: {reason}"
+                )?;
+                write_remedy(f, path, *valid_len)
+            }
+            LoadError::Replay(path, offset, reason) => write!(
+                f,
+                "{}: at offset {offset} {reason}; nothing was changed",
+                path.display()
+            ),
+        }
+    }
+}
+
+impl std::error::Error for LoadError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            LoadError::Aof(error) => error.source(),
+            LoadError::File(_, error) => error.source(),
+            LoadError::Snapshot(_, error) => error.source(),
+            LoadError::Torn(..) | LoadError::Replay(..) | LoadError::Import(..) => None,
+        }
+    }
+}
+
+impl Loader {
+    /// Locates the files to load. `session` is the internal session that replays their commands, and `seed` seeds the
+    /// RNG.
+    pub fn new(params: &Params, session: Session, seed: u64) -> Result<Self, LoadError> {
+        let (manifest, files) = match params.appendonly {
+            true => append_only_files(params)?,
+            false => (None, snapshot_file(params)),
+        };
+        let paths = files.iter().map(|segment| segment.path.as_path());
+        let needs_fingerprint = params.has_peers() && !files.is_empty();
+        Ok(Loader {
+            appendonly: params.appendonly,
+            total_bytes: paths.clone().map(size_of_file).sum(),
+            opened_bytes: 0..0,
+            fingerprint: needs_fingerprint
+                .then(|| fingerprint::compute(paths))
+                .transpose()?,
+            files,
+            manifest,
+            current: None,
+            session,
+            truncates_torn_tail: params.aof_load_truncated,
+            offset: 0,
+            preamble: 0,
+            started: Instant::now(),
+            requests: 0,
+            thresholds: params.thresholds(),
+            rng: Rng::new(seed),
+            trust: params.rdb_load_checks(),
+            now_ms: now_ms(),
+            keys: (0, 0),
+            stream: None,
+            out: Vec::new(),
+            spans: Vec::new(),
+        })
+    }
+
+    /// Loads for about `budget`. Returns the result once all files have been read.
+    pub fn step(
+        &mut self,
+        shard: &mut Shard,
+        budget: Duration,
+    ) -> Result<Option<Recovered>, LoadError> {
+        let started = Instant::now();
+        shard.freeze_clock();
+        while started.elapsed() < budget {
+            for _ in 0..UNITS_PER_CLOCK_CHECK {
+                if !self.ensure_file_open()? {
+                    return Ok(Some(self.recovered(shard.key_count())));
+                }
+                self.read_next(shard)?;
+                // One RDB step loads a batch of keys, so check the clock after each.
+                if matches!(self.current, Some((_, Contents::Snapshot(_)))) {
+                    break;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reports the loading progress in INFO, and periodically in the log.
+    pub fn report_progress(&self, status: &PersistenceStatus) {
+        let position = match &self.current {
+            Some((_, Contents::Snapshot(file))) => file.position,
+            Some((_, Contents::Requests(requests))) => requests.position(),
+            None => self.opened_bytes.end - self.opened_bytes.start,
+        };
+        let loading = &mut status.lock().loading;
+        let progress = loading.get_or_insert_with(|| Progress::since(self.started));
+        progress.advance(
+            self.opened_bytes.start + position,
+            self.total_bytes,
+            "Loading the dataset",
+        );
+    }
+
+    /// Opens the next file unless one is open. Returns false if none is left.
+    fn ensure_file_open(&mut self) -> Result<bool, LoadError> {
+        if self.current.is_some() {
+            return Ok(true);
+        }
+        let Some(segment) = self.files.pop_front() else {
+            return Ok(false);
+        };
+        let Segment {
+            path,
+            start_offset,
+            preamble,
+        } = segment;
+        let io_error = |error| LoadError::File(path.clone(), ReadError::Io(error));
+        let mut file = RealDisk.read(&path).map_err(io_error)?;
+        let start = file.fill_buf().map_err(io_error)?;
+        let is_snapshot = rdb::has_magic(start);
+        self.offset = start_offset.unwrap_or(self.offset);
+        self.preamble = preamble;
+        self.opened_bytes = self.opened_bytes.end..self.opened_bytes.end + size_of_file(&path);
+        // Every file starts in database 0, as in Redis.
+        self.session.db = 0;
+        let contents = match is_snapshot || self.manifest.is_none() {
+            true => Contents::Snapshot(self.open_snapshot(&path, file)?),
+            false => Contents::Requests(RequestReader::new(Cursor::default().chain(file), 0)),
+        };
+        self.current = Some((path, contents));
+        Ok(true)
+    }
+
+    fn read_next(&mut self, shard: &mut Shard) -> Result<(), LoadError> {
+        match self.current.take() {
+            None => Ok(()),
+            Some((path, Contents::Requests(requests))) => self.read_unit(path, requests, shard),
+            Some((path, Contents::Snapshot(file))) => self.read_snapshot_batch(path, file, shard),
+        }
+    }
+
+    fn read_unit(
+        &mut self,
+        path: PathBuf,
+        mut requests: RequestReader<Remainder>,
+        shard: &mut Shard,
+    ) -> Result<(), LoadError> {
+        match requests.next_unit() {
+            Err(error) => return Err(LoadError::File(path, error)),
+            Ok(Err(tail)) => return self.finish_file(path, tail, requests.position()),
+            Ok(Ok(unit)) => {
+                let Self {
+                    session,
+                    out,
+                    spans,
+                    requests: count,
+                    ..
+                } = self;
+                if let Err(reason) = apply(shard, unit, session, spans, out, count) {
+                    return Err(LoadError::Replay(path, unit.offset, reason));
+                }
+            }
+        }
+        self.current = Some((path, Contents::Requests(requests)));
+        Ok(())
+    }
+
+    fn finish_file(&mut self, path: PathBuf, tail: Tail, length: u64) -> Result<(), LoadError> {
+        let valid_len = match tail {
+            Tail::Complete => length,
+            Tail::Torn {
+                valid_len,
+                at: torn_at,
+            } => {
+                self.truncate_torn_tail(&path, valid_len, torn_at)?;
+                valid_len
+            }
+        };
+        self.offset += valid_len.saturating_sub(self.preamble);
+        Ok(())
+    }
+
+    /// Truncates the file to `valid_len`, provided that only one partly written request or transaction follows. The
+    /// incomplete request starts at `torn_at`.
+    fn truncate_torn_tail(
+        &self,
+        path: &Path,
+        valid_len: u64,
+        torn_at: u64,
+    ) -> Result<(), LoadError> {
+        let fail = |reason| Err(LoadError::Torn(path.to_owned(), valid_len, reason));
+        if !self.files.is_empty() {
+            return fail("only the last AOF file may be truncated");
+        }
+        if !self.truncates_torn_tail {
+            return fail("unexpected end of file (aof-load-truncated is no)");
+        }
+        let io_error = |error| LoadError::File(path.to_owned(), ReadError::Io(error));
+        let (mut file, mut end) = (RealDisk.read(path).map_err(io_error)?, Vec::new());
+        let read = file.seek(SeekFrom::Start(torn_at));
+        read.and_then(|_| file.read_to_end(&mut end))
+            .map_err(io_error)?;
+        if contains_request(&end) {
+            return fail("complete commands follow it");
+        }
+        let discarded = torn_at + end.len() as u64 - valid_len;
+        warn!(
+            file = %path.display(),
+            bytes = discarded,
+            "The AOF ends with an incomplete command; truncating it to {valid_len} bytes"
+        );
+        RealDisk.truncate(path, valid_len).map_err(io_error)
+    }
+
+    fn recovered(&mut self, key_count: u64) -> Recovered {
+        let seconds = self.started.elapsed().as_secs_f64();
+        let ((keys, expired), requests, is_aof) =
+            (self.keys, self.requests, self.manifest.is_some());
+        let history = match (self.stream.take(), is_aof) {
+            (Some((history, offset)), false) => {
+                self.offset = offset;
+                Some(history)
+            }
+            _ => None,
+        };
+        if is_aof {
+            info!(
+                keys = key_count,
+                requests, seconds, "DB loaded from append only file"
+            );
+        } else if keys + expired > 0 {
+            info!(keys, expired, seconds, "DB loaded from disk");
+        }
+        Recovered {
+            appendonly: self.appendonly,
+            manifest: self.manifest.take(),
+            offset: self.offset,
+            history,
+            fingerprint: self.fingerprint,
+            keys: self.keys,
+            db: self.session.db,
+        }
+    }
+}
+
+/// Returns the size for progress reports, or 0 on error. An unreadable file fails later, when it is opened.
+fn size_of_file(path: &Path) -> u64 {
+    RealDisk.length(path).unwrap_or(0)
+}
+
+/// Lists the files of the AOF directory, after moving a legacy single-file AOF into it.
+fn append_only_files(params: &Params) -> Result<(Option<Manifest>, VecDeque<Segment>), LoadError> {
+    let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
+    if Log::upgrade(&RealDisk, dir, name).map_err(LoadError::Aof)? {
+        info!(
+            "Moved the legacy AOF '{name}' into '{}' as its base file",
+            dir.display()
+        );
+    }
+    let Some(manifest) = Log::find(&RealDisk, dir, name).map_err(LoadError::Aof)? else {
+        return Ok(without_manifest(params));
+    };
+    let segments = manifest.base.iter().chain(&manifest.increments);
+    let files = segments.map(|segment| Segment {
+        path: dir.join(&segment.file),
+        start_offset: segment.start_offset,
+        preamble: segment.preamble,
+    });
+    let files = files.collect();
+    Ok((Some(manifest), files))
+}
+
+/// Plans a new AOF whose base is the RDB file, if there is one.
+fn without_manifest(params: &Params) -> (Option<Manifest>, VecDeque<Segment>) {
+    let (dir, snapshot) = (Path::new(&params.appenddirname), snapshot_file(params));
+    let manifest = snapshot.front().map(|file| {
+        info!(
+            "No AOF found; creating one from a copy of '{}'",
+            file.path.display()
+        );
+        Log::plan_import(&RealDisk, dir, &params.appendfilename)
+    });
+    (manifest, snapshot)
+}
+
+/// Appends recovery instructions for an AOF that is damaged at `offset`.
+fn write_remedy(f: &mut fmt::Formatter<'_>, path: &Path, offset: u64) -> fmt::Result {
+    write!(
+        f,
+        "; nothing was changed. Restore the file from a backup or, to discard everything from that offset on, keep a \
+         copy and run: truncate -s {offset} '{}'",
+        path.display()
+    )
+}
+
+/// Whether there may be an AOF or RDB file to load.
+pub fn has_files(params: &Params) -> bool {
+    params.appendonly || !snapshot_file(params).is_empty()
+}
+
+fn snapshot_file(params: &Params) -> VecDeque<Segment> {
+    let path = PathBuf::from(&params.dbfilename);
+    let exists = !params.dbfilename.is_empty() && RealDisk.exists(&path);
+    let file = exists.then_some(Segment {
+        path,
+        start_offset: None,
+        preamble: 0,
+    });
+    file.into_iter().collect()
+}
+
+/// Replays one request or transaction.
+///
+/// # Errors
+/// Describes the first command that fails.
+fn apply(
+    shard: &mut Shard,
+    unit: &Unit,
+    session: &mut Session,
+    spans: &mut Vec<Span>,
+    out: &mut Vec<u8>,
+    count: &mut u64,
+) -> Result<(), String> {
+    for request in unit.requests() {
+        spans.clear();
+        for word in request {
+            let end = u32::try_from(word.end).map_err(|_| "a transaction exceeds 4 GiB")?;
+            let start = u32::try_from(word.start).map_err(|_| "a transaction exceeds 4 GiB")?;
+            spans.push(Span { start, end });
+        }
+        let replayed = shard.replay(Args::new(unit.bytes(), spans), session, out);
+        replayed.map_err(|error| error.to_string())?;
+        *count += 1;
+    }
+    Ok(())
+}
+
+impl Shard {
+    /// Replaces the dataset with the contents of the AOF, which must contain all writes (DEBUG LOADAOF).
+    ///
+    /// # Errors
+    /// Fails if the AOF cannot be loaded. The dataset is then unchanged.
+    pub fn reload_aof(&mut self) -> Result<(), LoadError> {
+        // The replayed commands are already in the journal.
+        let writes = self.changes.writes.take();
+        let seed = self.rng.bits();
+        let empty = self.node.empty_databases(seed);
+        let old = mem::replace(&mut self.dbs, empty);
+        let functions = self.scripting.functions.take();
+        let loader = Loader::new(&self.node.params(), Session::internal(), seed);
+        self.node.persistence.set_loading(true);
+        let loaded = loader.and_then(|mut loader| loader.step(self, Duration::MAX));
+        self.node.persistence.set_loading(false);
+        let read = mem::replace(&mut self.dbs, old);
+        match loaded {
+            Ok(_) => drop(self.dbs.replace_with(read)),
+            Err(_) => self.replace_functions(&functions),
+        }
+        self.changes.writes = writes;
+        self.start_batch(Moment::now());
+        loaded.map(drop)
+    }
+
+    /// Replaces all function libraries. Keeps the old ones on failure.
+    pub(super) fn replace_functions(&mut self, codes: &[Vec<u8>]) {
+        if let Err(error) = self
+            .scripting
+            .functions
+            .restore(codes, RestorePolicy::Flush)
+        {
+            let reason = String::from_utf8_lossy(error.text_bytes()).into_owned();
+            error!(
+                reason,
+                "Cannot load the function libraries; keeping the previous ones"
+            );
+        }
+    }
+
+    /// Sets the shard's time to 0 so that nothing expires, and disables notifications.
+    fn freeze_clock(&mut self) {
+        self.now_ms = now_ms();
+        let access = self.access();
+        self.now_ms = 0;
+        self.dbs.set_now(0, access);
+        self.changes.start_batch(Class::empty(), false);
+        self.dbs.set_tracks_created(false);
+    }
+}

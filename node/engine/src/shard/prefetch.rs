@@ -1,0 +1,127 @@
+//! Prefetches the keys of upcoming requests while earlier ones run. A random key costs two cache misses, and
+//! overlapping misses are cheap.
+
+use almandine_storage::Db;
+
+use super::requests::Requests;
+
+/// Prefetch distances, in requests, for a key's table (a cluster has one per slot), its bucket, its entry, and an entry
+/// in a chained bucket.
+const TABLE_AHEAD: usize = 24;
+const BUCKET_AHEAD: usize = 16;
+const ENTRY_AHEAD: usize = 8;
+const CHAINED_AHEAD: usize = 4;
+/// Prefetch distance for the rest of a large value, and the average size of request plus reply above which values count
+/// as large.
+const VALUE_AHEAD: usize = 2;
+const LARGE_BYTES: usize = 512;
+/// Size of the ring buffers, in requests.
+const WINDOW: usize = TABLE_AHEAD.next_power_of_two();
+
+/// Guesses the first key of a request; a wrong guess only wastes a prefetch. It is argument 1 for nearly every command,
+/// and argument 3 for the EVAL and FCALL families.
+#[inline]
+pub(super) fn likely_key<'a>(argument: impl Fn(usize) -> Option<&'a [u8]>) -> Option<&'a [u8]> {
+    match argument(0)? {
+        [b'E' | b'e', b'V' | b'v', ..] | [b'F' | b'f', b'C' | b'c', ..] => argument(3),
+        _ => argument(1),
+    }
+}
+
+/// A prefetch pipeline over the requests of a batch, with one cursor per stage.
+#[derive(Debug, Default)]
+pub(super) struct Prefetcher {
+    /// Key hashes of requests `..next_table`, indexed modulo [`WINDOW`].
+    hashes: [Option<u64>; WINDOW],
+    /// Whether each request needs the chained-bucket stage.
+    is_chained: [bool; WINDOW],
+    /// Index of the next request whose table is to be prefetched. The following cursors do the same for the later
+    /// stages.
+    next_table: usize,
+    next_bucket: usize,
+    next_entry: usize,
+    next_chained: usize,
+    next_value: usize,
+    /// Whether the previous batch had large requests or replies. Values are prefetched only then.
+    has_large_values: bool,
+    end: usize,
+}
+
+impl Prefetcher {
+    /// Starts a batch at request `first` and prefetches the first tables. Does nothing for a single request.
+    #[inline]
+    pub(super) fn start(&mut self, db: &Db, requests: Requests<'_>, first: usize) {
+        let end = requests.len();
+        (self.next_table, self.next_bucket) = (first, first);
+        (self.next_entry, self.next_chained, self.next_value) = (first, first, first);
+        self.end = if end - first > 1 { end } else { first };
+        self.prefetch_tables(db, requests, first);
+    }
+
+    /// Prefetches the first buckets. Callers should do as much other work as possible between `start` and this call.
+    #[inline]
+    pub(super) fn prefetch_first_buckets(&mut self, db: &Db) {
+        self.prefetch_buckets(db, self.next_bucket);
+    }
+
+    /// Advances every stage. Called before request `i` runs.
+    #[inline]
+    pub(super) fn advance(&mut self, db: &Db, requests: Requests<'_>, i: usize) {
+        self.prefetch_tables(db, requests, i);
+        self.prefetch_buckets(db, i);
+        while self.next_entry < self.next_bucket.min(i + ENTRY_AHEAD) {
+            let index = self.next_entry % WINDOW;
+            self.is_chained[index] = self.hashes[index].is_some_and(|hash| db.prefetch_entry(hash));
+            self.next_entry += 1;
+        }
+        while self.next_chained < self.next_entry.min(i + CHAINED_AHEAD) {
+            let index = self.next_chained % WINDOW;
+            if let Some(hash) = self.hashes[index].filter(|_| self.is_chained[index]) {
+                db.prefetch_chained(hash);
+            }
+            self.next_chained += 1;
+        }
+        while self.has_large_values && self.next_value < self.next_chained.min(i + VALUE_AHEAD) {
+            if let Some(hash) = self.hashes[self.next_value % WINDOW] {
+                db.prefetch_value(hash);
+            }
+            self.next_value += 1;
+        }
+    }
+
+    /// Records the number of requests in a batch and the total size of its requests and replies.
+    #[inline]
+    pub(super) fn record_batch(&mut self, requests: usize, bytes: usize) {
+        self.has_large_values = bytes > requests * LARGE_BYTES;
+    }
+
+    /// Returns the key hash of request `i`, if it has been computed.
+    #[inline]
+    pub(super) fn hash(&self, i: usize) -> Option<u64> {
+        self.hashes[i % WINDOW].filter(|_| i < self.next_table)
+    }
+
+    #[inline]
+    fn prefetch_tables(&mut self, db: &Db, requests: Requests<'_>, i: usize) {
+        while self.next_table < self.end.min(i + TABLE_AHEAD) {
+            let args = requests.args(self.next_table);
+            let key = likely_key(|index| args.get(index));
+            let hash = key.map(|key| db.hash_of(key));
+            if let Some(hash) = hash {
+                db.prefetch_table(hash);
+            }
+            self.hashes[self.next_table % WINDOW] = hash;
+            self.next_table += 1;
+        }
+    }
+
+    #[inline]
+    fn prefetch_buckets(&mut self, db: &Db, i: usize) {
+        while self.next_bucket < self.next_table.min(i + BUCKET_AHEAD) {
+            if let Some(hash) = self.hashes[self.next_bucket % WINDOW] {
+                db.prefetch_bucket(hash);
+            }
+            self.next_bucket += 1;
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! Applies the primary's replication stream on a replica and appends it unchanged to the journal. Also installs a full
+//! resync.
+//!
+//! No key expires while the stream is applied; the primary sends the deletions. A transaction is applied only when it
+//! is complete. Until then it does not advance the offset, so it is sent again if the link breaks.
+
+use std::mem;
+
+use almandine_catalog::{Args, OwnedRequest};
+use almandine_storage::{Databases, Removed};
+
+use super::replay::ReplayError;
+use super::requests::Requests;
+use super::{Phase, Shard};
+use crate::clients::session::Session;
+use crate::journal::changes::WriteBuffer;
+use crate::journal::{History, Id};
+use crate::process::moment::Moment;
+use crate::replication::Incompatibility;
+
+/// The state of the incoming replication stream.
+#[derive(Debug)]
+pub struct ReplicaStream {
+    /// Tracks the database that the stream has selected.
+    session: Session,
+    /// The requests of an incomplete transaction.
+    queued: Option<Vec<OwnedRequest>>,
+    /// The raw bytes of the incomplete transaction.
+    queued_bytes: Vec<u8>,
+    out: Vec<u8>,
+}
+
+/// The result of applying a chunk of the stream.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct StreamOutcome {
+    /// Whether the primary sent REPLCONF GETACK.
+    pub wants_ack: bool,
+}
+
+/// The dataset received in a full resync.
+#[derive(Debug)]
+pub struct FullSync {
+    pub dbs: Databases,
+    /// The replication IDs of the primary's stream.
+    pub history: History,
+    /// The offset at which the stream continues.
+    pub offset: u64,
+    /// The database selected at that offset.
+    pub db: usize,
+    /// The source code of each function library.
+    pub functions: Vec<Vec<u8>>,
+}
+
+impl Default for ReplicaStream {
+    fn default() -> Self {
+        ReplicaStream {
+            session: Session::internal(),
+            queued: None,
+            queued_bytes: Vec::new(),
+            out: Vec::new(),
+        }
+    }
+}
+
+impl Shard {
+    /// Applies a chunk of the replication stream and buffers it unchanged for the journal.
+    ///
+    /// # Errors
+    /// Describes the first request that cannot be applied. All earlier ones have been applied.
+    pub fn apply_stream(
+        &mut self,
+        now: Moment,
+        requests: Requests<'_>,
+    ) -> Result<StreamOutcome, Incompatibility> {
+        self.abort_script();
+        self.start_batch(now);
+        let access = self.access();
+        self.now_ms = 0;
+        self.dbs.set_now(0, access);
+        self.dbs.set_keeps_expired(false);
+        let mut stream = mem::take(&mut self.replica_stream);
+        let mut writes = WriteBuffer::default();
+        let outcome = self.apply_requests(requests, &mut stream, &mut writes);
+        if outcome.is_err() {
+            // A transaction may be half applied, so change the replication ID to rule out a partial resync.
+            self.node.journal.reset_id(Id::new(self.rng.bits()));
+        }
+        self.replica_stream = stream;
+        self.changes.writes = Some(writes);
+        self.now_ms = now.ms;
+        self.dbs.set_now(now.ms, access);
+        self.serve_ready();
+        outcome
+    }
+
+    fn apply_requests(
+        &mut self,
+        requests: Requests<'_>,
+        stream: &mut ReplicaStream,
+        writes: &mut WriteBuffer,
+    ) -> Result<StreamOutcome, Incompatibility> {
+        let mut outcome = StreamOutcome::default();
+        // Bytes before this position have been copied to `writes` or to the incomplete transaction.
+        let mut copied = 0;
+        let mut start = 0;
+        self.prefetcher
+            .start(&self.dbs[stream.session.db], requests, 0);
+        for i in 0..requests.len() {
+            self.prefetcher
+                .advance(&self.dbs[stream.session.db], requests, i);
+            let args = requests.args(i);
+            let end = start + requests.size(i);
+            if let Some(queued) = &mut stream.queued {
+                if !args.is(0, "exec") {
+                    queued.push(OwnedRequest::copy(args));
+                    start = end;
+                    continue;
+                }
+                let queued = stream.queued.take().unwrap_or_default();
+                // Errors report the offset at which the transaction starts.
+                let unjournaled = writes.bytes().len();
+                for request in &queued {
+                    let checked = self.check_replayable(request.args());
+                    checked.map_err(|error| self.incompatibility(&error, unjournaled))?;
+                }
+                for request in &queued {
+                    self.apply_request(request.args(), unjournaled, stream)?;
+                }
+                writes.append_raw(&mem::take(&mut stream.queued_bytes));
+            } else if args.is(0, "multi") {
+                writes.append_raw(&requests.buffer[copied..start]);
+                copied = start;
+                stream.queued = Some(Vec::new());
+                start = end;
+                continue;
+            } else if args.is(0, "replconf") {
+                outcome.wants_ack |= args.is(1, "getack");
+            } else if let Err(reason) =
+                self.apply_request(args, writes.bytes().len() + start - copied, stream)
+            {
+                writes.append_raw(&requests.buffer[copied..start]);
+                return Err(reason);
+            }
+            start = end;
+            if stream.queued.is_none() && args.is(0, "exec") {
+                writes.append_raw(&requests.buffer[copied..start]);
+                copied = start;
+            }
+        }
+        match stream.queued {
+            None => writes.append_raw(&requests.buffer[copied..start]),
+            Some(_) => stream
+                .queued_bytes
+                .extend_from_slice(&requests.buffer[copied..start]),
+        }
+        Ok(outcome)
+    }
+
+    /// Applies one request. `unjournaled` is the number of preceding stream bytes that are not in the journal yet.
+    fn apply_request(
+        &mut self,
+        args: Args<'_>,
+        unjournaled: usize,
+        stream: &mut ReplicaStream,
+    ) -> Result<(), Incompatibility> {
+        if args.is(0, "ping") {
+            return Ok(());
+        }
+        let ReplicaStream { session, out, .. } = stream;
+        let replayed = self.replay(args, session, out);
+        replayed.map_err(|error| self.incompatibility(&error, unjournaled))
+    }
+
+    fn incompatibility(&self, error: &ReplayError, unjournaled: usize) -> Incompatibility {
+        let offset = self.node.journal.offset() + unjournaled as u64;
+        Incompatibility {
+            reason: error.to_string(),
+            location: format!("offset {offset} of the stream"),
+        }
+    }
+
+    /// Resumes the stream after a partial resync, possibly under a new replication ID. Discards an incomplete
+    /// transaction, which is sent again.
+    pub fn continue_stream(&mut self, id: Option<Id>, history: Option<History>) {
+        self.abort_script();
+        self.replica_stream.queued = None;
+        self.replica_stream.queued_bytes = Vec::new();
+        match (history, id) {
+            (Some(history), _) => self.node.journal.adopt_history(history),
+            (None, Some(id)) => self.node.journal.start_term(id),
+            (None, None) => {}
+        }
+        self.node.wake_journal_consumers();
+    }
+
+    /// Rewinds the stream to `offset`. A new term starts there, so no replication ID covers the undone bytes.
+    pub fn rewind_stream(&mut self, offset: u64) {
+        let mut history = self.node.journal.history();
+        history.start_term(Id::new(self.rng.bits()), offset);
+        self.node.journal.restart(history, offset);
+    }
+
+    /// Drops all keys and functions before they are loaded again. Clients get `-LOADING` until
+    /// [`Shard::finish_reload`].
+    pub fn unload(&mut self) {
+        self.abort_script();
+        self.node.persistence.set_loading(true);
+        self.node.replication.set_emptied(true);
+        self.set_complete(false);
+        self.phase = Phase::Loading;
+        let empty = self.node.empty_databases(self.rng.bits());
+        self.replace_databases(empty);
+        self.replace_functions(&[]);
+    }
+
+    /// Serves the data that was loaded after [`Shard::unload`].
+    pub fn finish_reload(&mut self, is_complete: bool) {
+        self.set_complete(is_complete);
+        self.node.replication.set_emptied(false);
+        self.node.persistence.set_loading(false);
+        self.phase = Phase::Serving;
+    }
+
+    /// Returns the database that is selected at the end of the journal.
+    pub fn stream_db(&self) -> usize {
+        let buffered = self.changes.writes.as_ref().and_then(WriteBuffer::db);
+        buffered.unwrap_or(self.replica_stream.session.db)
+    }
+
+    /// Resets the stream state with `db` selected, as left by the loaded files or by this node's own stream.
+    pub fn reset_stream(&mut self, db: usize) {
+        self.replica_stream = ReplicaStream::default();
+        self.replica_stream.session.db = db.min(self.dbs.count() - 1);
+    }
+
+    /// Drops all keys to free memory for a full resync. Clients get `-LOADING` meanwhile. Files on disk are not
+    /// changed.
+    pub fn clear_for_full_sync(&mut self) {
+        self.abort_script();
+        // A group that replicates from an external primary discards its old data on purpose, so no replica should be
+        // promoted to restore it.
+        let cluster_view = self.cluster.cluster_view();
+        let is_discarded =
+            cluster_view.is_some_and(|cluster_view| cluster_view.replicates_external());
+        self.node.replication.set_emptied(true);
+        if !is_discarded {
+            self.set_complete(false);
+        }
+        self.phase = Phase::Emptied;
+        let empty = self.node.empty_databases(self.rng.bits());
+        self.replace_databases(empty);
+    }
+
+    /// Replaces all keys, functions and the replication history with those of a full resync.
+    pub fn install_full_sync(&mut self, sync: FullSync) {
+        self.abort_script();
+        let FullSync {
+            dbs,
+            history,
+            offset,
+            db,
+            functions,
+        } = sync;
+        self.replace_databases(dbs);
+        self.replace_functions(&functions);
+        self.reset_stream(db);
+        self.node.journal.restart(history, offset);
+        self.node.journal.enable();
+        self.set_complete(true);
+        self.node.replication.set_emptied(false);
+        self.phase = Phase::Serving;
+        self.serve_ready();
+    }
+
+    /// Resumes serving with an empty dataset after a failed full resync. If the node is promoted before another one
+    /// succeeds, its stream starts with FLUSHALL.
+    pub fn abort_full_sync(&mut self) {
+        self.phase = Phase::Serving;
+        self.node.journal.start_term(Id::new(self.rng.bits()));
+        self.reset_stream(0);
+    }
+
+    /// Whether the keyspace is the node's real dataset and may overwrite its files. False while loading or emptied for
+    /// a resync.
+    pub fn has_valid_dataset(&self) -> bool {
+        self.is_serving() && !self.node.replication.is_emptied()
+    }
+
+    /// Aborts the full resync for which the shard was emptied, if any. Called when the primary changes.
+    pub(super) fn abort_pending_full_sync(&mut self) {
+        if self.phase == Phase::Emptied {
+            self.abort_full_sync();
+        }
+    }
+
+    /// Whether the node has a key or a function.
+    pub fn has_data(&self) -> bool {
+        let has_functions = self.scripting.functions.codes().next().is_some();
+        self.has_valid_dataset() && (self.key_count() > 0 || has_functions)
+    }
+
+    /// Publishes whether the node has all of its data: the cluster promotes only such nodes.
+    pub fn set_complete(&self, is_complete: bool) {
+        if let Some(cluster) = &self.node.cluster {
+            cluster.set_complete(is_complete);
+        }
+    }
+
+    fn replace_databases(&mut self, dbs: Databases) {
+        for db in 0..self.dbs.count() {
+            for key in self.interests.watches.keys_of(db) {
+                self.interests.watches.touch(db, key);
+            }
+        }
+        self.interests
+            .tracking
+            .flushed(&self.node.clients, &mut self.interests.outgoing);
+        let keys: usize = self.dbs.iter().map(almandine_storage::Db::len).sum();
+        let old: Vec<Removed> = self.dbs.replace_with(dbs);
+        self.node.lazyfree.discard(old, keys as u64);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,161 @@
+//! Finds members that have restarted with different addresses. Addresses are stored in the Raft log, but updating them
+//! needs working links.
+//!
+//! - If one node has moved, it dials its peers. They report the address they see, which is then committed.
+//! - If all nodes have moved, they dial `cluster-seeds`. Each node gossips the new addresses of the peers it has
+//!   reached.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use almandine_cluster::frame::{Body, Hello};
+use almandine_cluster::id::NodeId;
+use almandine_cluster::machine::Event;
+use almandine_cluster::topology::Address;
+
+use super::{ClusterDriver, encode_frame};
+use crate::actors::bus::messages::Payload;
+use crate::actors::config::membership;
+
+/// Ticks between gossip messages about members whose committed address is stale (1 s).
+const GOSSIP_TICKS: u32 = 40;
+
+/// The state of address discovery.
+#[derive(Debug, Default)]
+pub(super) struct Discovery {
+    /// Ticks since the last gossip message.
+    age: u32,
+    /// This node's committed address, while it is being probed.
+    unverified: Option<SocketAddr>,
+    /// The host name in `cluster-announce-ip`, and what it last resolved to.
+    announced: Option<(String, IpAddr)>,
+}
+
+impl ClusterDriver {
+    /// Returns whether peers may be missing, so that `cluster-seeds` should be dialled.
+    pub(in super::super) fn needs_seeds(&self) -> bool {
+        let awaits = self.machine.missing_adoption_nodes();
+        self.machine.is_unattached()
+            || self.is_in_group()
+            || self.links.has_missing_link()
+            || awaits.is_some_and(|nodes| !nodes.is_empty())
+    }
+
+    /// Returns whether a group member should send a meet to this address. If no connected member is there, the node
+    /// there may be new or belong to a group that formed separately.
+    fn should_meet(&self, ip: IpAddr, bus_port: u16) -> bool {
+        let matches_address =
+            |address: &Address| address.bus_port == bus_port && address.ip == Some(ip);
+        let is_connected = |node| node == self.myself || self.links.address_of(node).is_some();
+        let mut members = self.machine.topology().members().iter();
+        self.is_in_group()
+            && !members
+                .any(|(&node, member)| matches_address(&member.address) && is_connected(node))
+    }
+
+    /// Dials the seeds, to join them or to find moved members.
+    pub(super) fn meet_seeds(&mut self, seeds: BTreeSet<SocketAddr>) {
+        let is_alone = self.machine.is_unattached();
+        for seed in seeds {
+            let (ip, bus_port) = (seed.ip(), seed.port());
+            if is_alone || self.should_meet(ip, bus_port) {
+                let client = self.requests.internal_id();
+                self.handle(Event::Meet {
+                    client,
+                    ip,
+                    bus_port,
+                });
+            } else {
+                self.links.probe(seed);
+            }
+        }
+    }
+
+    /// Returns an invitation for a seed, if the cluster forms automatically. A seed that has lost its disk may know no
+    /// other address and would otherwise start a second cluster.
+    pub(super) fn invitation(&self, seed: &str) -> Option<Payload> {
+        let seed: SocketAddr = seed.parse().ok()?;
+        (self.node.params().cluster_primaries > 0)
+            .then(|| super::encode_frame(&self.machine.invitation(seed.ip())))
+    }
+
+    pub(super) fn tick_discovery(&mut self, ticks: u32) {
+        self.discovery.age += ticks;
+        if self.discovery.age >= GOSSIP_TICKS {
+            self.gossip_moved();
+        }
+        self.probe_own_address();
+    }
+
+    /// Records the address that the host name in `cluster-announce-ip` resolved to.
+    pub(in super::super) fn record_announced_ip(&mut self, name: String, ip: IpAddr) {
+        self.discovery.announced = Some((name, ip));
+        self.readdress();
+    }
+
+    /// Applies the announced address. Until a host name has resolved, the address observed by peers is used.
+    pub(super) fn readdress(&mut self) {
+        let params = self.node.params();
+        let mut address = membership::address(&params);
+        if let Some((name, ip)) = &self.discovery.announced
+            && params.announced_name() == Some(name)
+        {
+            address.ip = Some(*ip);
+        }
+        self.handle(Event::AddressChanged(address));
+    }
+
+    /// Records the address that a peer has announced.
+    pub(super) fn on_hello(&mut self, peer: NodeId, hello: &Hello) {
+        if self.links.record_address(peer, &hello.address) {
+            self.gossip_moved();
+        }
+    }
+
+    /// Sends the current addresses of moved members to all connected peers.
+    fn gossip_moved(&mut self) {
+        self.discovery.age = 0;
+        let moved = self.links.moved(self.machine.topology());
+        if moved.is_empty() {
+            return;
+        }
+        let frame = self.machine.frame(Body::Moved(moved));
+        let payload = encode_frame(&frame);
+        for node in self.links.linked() {
+            self.count_message(&frame.body, true);
+            self.links.send(node, None, payload.clone());
+        }
+    }
+
+    /// Dials members at the addresses that a peer has gossiped.
+    pub(super) fn dial_moved(&mut self, moved: Vec<(NodeId, SocketAddr)>) {
+        for (node, address) in moved {
+            let is_member = self.machine.topology().member(node).is_some();
+            if is_member && node != self.myself {
+                self.links.dial_once(node, address);
+            }
+        }
+    }
+
+    /// Dials this node's committed address if no peer observes it there. It may still be valid, if another host
+    /// forwards it here.
+    fn probe_own_address(&mut self) {
+        let address = self.machine.unconfirmed_address();
+        let unverified = address.and_then(|it| Some(SocketAddr::new(it.ip?, it.bus_port)));
+        if let Some(unverified) = unverified.filter(|_| self.discovery.unverified.is_none()) {
+            self.links.probe(unverified);
+        }
+        self.discovery.unverified = unverified;
+    }
+
+    /// Handles a connection that reached this node itself.
+    pub(super) fn on_reached_self(&mut self, address: &str) {
+        if self
+            .discovery
+            .unverified
+            .is_some_and(|unverified| unverified.to_string() == address)
+        {
+            self.handle(Event::AddressConfirmed);
+        }
+    }
+}

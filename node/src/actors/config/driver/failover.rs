@@ -1,0 +1,166 @@
+//! Carries out FAILOVER in a replication group, and disconnects the clients of a demoted primary.
+//!
+//! Clients that are unaware of the group stay connected to their node, whatever errors it returns. Their connections
+//! are closed once the new primary accepts writes, so that they find it when they reconnect.
+
+use almandine_cluster::failover::Now;
+use almandine_cluster::id::NodeId;
+use almandine_cluster::switchover::{Effect, Event, SwitchoverRequest};
+use almandine_cluster::topology::Role;
+use almandine_cluster::view::Verdict;
+use almandine_engine::clients::Peer;
+use almandine_engine::cluster::change::Force;
+use almandine_engine::process::moment::now_ms;
+use almandine_engine::replication::{LinkState, ReplicaState};
+use tracing::info;
+
+use super::ClusterDriver;
+use super::role::DataRole;
+
+/// Ticks that clients of a demoted primary get to read their error replies before they are disconnected (100 ms).
+const GRACE_TICKS: u32 = 4;
+
+/// A demotion whose clients have not been disconnected yet.
+#[derive(Debug)]
+pub(super) struct Demotion {
+    /// The highest client ID at the time of the demotion.
+    last_client: u64,
+    age: u32,
+}
+
+impl ClusterDriver {
+    /// Handles FAILOVER or SENTINEL FAILOVER from a client of this node.
+    pub(in super::super) fn switch(&mut self, switch: SwitchoverRequest) {
+        if let SwitchoverRequest::Start { to, is_forced, .. } = switch {
+            info!(
+                to = to.map(|node| self.topology.label(node).to_string()),
+                is_forced, "FAILOVER requested"
+            );
+        }
+        self.step_switchover(Event::Request(switch));
+        if let (SwitchoverRequest::Start { .. }, Some(cluster)) = (switch, self.shared()) {
+            cluster.observations().switchovers_received += 1;
+        }
+        self.tick_switchover();
+    }
+
+    pub(super) fn tick_switchover(&mut self) {
+        if self.switchover.is_in_progress() {
+            self.step_switchover(Event::Tick(self.online_replicas()));
+        }
+    }
+
+    pub(super) fn step_switchover(&mut self, event: Event) {
+        let now = Now {
+            ms: self.node.uptime_ms(),
+            unix_ms: u64::try_from(now_ms()).unwrap_or(0),
+        };
+        for effect in self
+            .switchover
+            .handle(self.myself, &self.topology, now, event)
+        {
+            match effect {
+                Effect::Send { to, body } => self.send_to(to, body),
+                Effect::StartHandover => {
+                    let client = self.requests.internal_id();
+                    self.fail_over(client, Force::None);
+                }
+                Effect::Abort(reason) => {
+                    info!(reason, "Failover aborted");
+                    let client = self.requests.internal_id();
+                    self.abort_failover(client);
+                }
+                Effect::Propose(change) => {
+                    info!("Forcing the failover");
+                    self.propose(change);
+                }
+            }
+        }
+        if let Some(cluster) = self.shared() {
+            cluster.observations().is_switching = self.switchover.is_in_progress();
+        }
+    }
+
+    /// Returns the reachable members that replicate from this node, with their acknowledged offsets.
+    fn online_replicas(&self) -> Vec<(NodeId, u64)> {
+        let Some(observations) = self.shared().map(|cluster| cluster.observations()) else {
+            return Vec::new();
+        };
+        let is_reachable = |node: &NodeId| {
+            let peer = observations.peers.get(node);
+            self.topology.member(*node).is_some()
+                && peer.is_some_and(|peer| peer.verdict == Verdict::Reachable)
+        };
+        let replicas = self.node.replication.replicas();
+        let online = replicas
+            .iter()
+            .filter(|replica| replica.state() == ReplicaState::Online);
+        online
+            .filter_map(|replica| {
+                Some((replica.node.filter(is_reachable)?, replica.acknowledged()))
+            })
+            .collect()
+    }
+
+    /// Records a demotion after a role change. `before` is the previous role.
+    pub(super) fn record_demotion(&mut self, before: Option<&DataRole>) {
+        let was_primary = matches!(before, Some(DataRole::Primary { .. }));
+        let is_primary = matches!(
+            self.role,
+            Some(DataRole::Primary { .. } | DataRole::ExternalReplica(_))
+        );
+        if is_primary {
+            self.demotion = None;
+        } else if was_primary && self.is_in_group() {
+            self.demotion = Some(Demotion {
+                last_client: self.node.clients.last_id(),
+                age: 0,
+            });
+        }
+    }
+
+    pub(super) fn tick_demotion(&mut self, ticks: u32) {
+        let Some(demotion) = &mut self.demotion else {
+            return;
+        };
+        demotion.age += ticks;
+        let (age, last_client) = (demotion.age, demotion.last_client);
+        if age < GRACE_TICKS || !self.is_replaced() {
+            return;
+        }
+        self.demotion = None;
+        let clients = self.node.clients.all();
+        let clients = clients.iter().filter(|client| client.id <= last_client);
+        let mut count = 0;
+        for client in clients {
+            if client.profile().peer == Peer::Client {
+                client.kill();
+                count += 1;
+            }
+        }
+        if count > 0 {
+            info!(
+                count,
+                "Disconnected clients so that they reconnect to the new primary"
+            );
+        }
+    }
+
+    /// Returns whether another node is the group's primary and is serving.
+    fn is_replaced(&self) -> bool {
+        let shard = self.topology.role(self.myself).and_then(Role::shard);
+        let shard_state =
+            shard.and_then(|shard| Some((shard, self.topology.shards().get(&shard)?)));
+        let (Some((shard, shard_state)), Some(cluster)) = (shard_state, self.shared()) else {
+            return false;
+        };
+        let last = cluster.observations().last_failovers.get(&shard).copied();
+        let is_linked = || {
+            let upstream = self.node.replication.upstream();
+            let state = upstream.as_ref().map(|upstream| upstream.state);
+            state == Some(LinkState::Connected)
+        };
+        shard_state.primary != self.myself
+            && (last.is_some_and(|last| last.epoch == shard_state.epoch) || is_linked())
+    }
+}

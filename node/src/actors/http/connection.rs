@@ -1,0 +1,129 @@
+//! Serves one HTTP connection. Requests are handled in order, and every step has a timeout.
+
+use std::io;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::HttpContext;
+use super::connection_table::ConnectionSlot;
+use super::request::{self, BadRequest, HEAD_MAX, Method, Request};
+use super::response::{Response, Status};
+use super::routes::respond;
+
+/// How long a connection may stay without a request.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the head of a request may take from its first byte on.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a client may take to read a response.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Limits on draining input after an error response. Closing with unread input could discard the response.
+const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
+const LINGER_BYTES: usize = 1 << 20;
+
+/// The reason that no request was read.
+enum ReadError {
+    /// The connection is closed or has been idle for too long.
+    Closed,
+    /// The head did not arrive in time.
+    TimedOut,
+    Invalid(BadRequest),
+}
+
+/// Serves a connection until it closes.
+pub(super) async fn serve(
+    context: Rc<HttpContext>,
+    mut stream: TcpStream,
+    peer: IpAddr,
+    mut slot: ConnectionSlot,
+) {
+    // An I/O error just closes the connection.
+    let _ = serve_requests(&context, &mut stream, peer, &mut slot).await;
+}
+
+async fn serve_requests(
+    context: &HttpContext,
+    stream: &mut TcpStream,
+    peer: IpAddr,
+    slot: &mut ConnectionSlot,
+) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let mut bytes = Vec::new();
+    loop {
+        let request = match read_request(stream, &mut bytes).await {
+            Ok(request) => request,
+            Err(ReadError::Closed) => return Ok(()),
+            Err(ReadError::TimedOut) => {
+                let timed_out =
+                    Response::line(Status::REQUEST_TIMEOUT, "the request took too long");
+                return refuse(stream, timed_out).await;
+            }
+            Err(ReadError::Invalid(error)) => return refuse(stream, error.into()).await,
+        };
+        slot.start_response();
+        let response = respond(context, &request, peer).await;
+        let is_head = request.method == Method::Head;
+        let response = response.encode(is_head, request.keep_alive);
+        timeout(WRITE_TIMEOUT, stream.write_all(&response)).await??;
+        if !request.keep_alive {
+            return stream.shutdown().await;
+        }
+        slot.finish_response();
+    }
+}
+
+/// Reads the next request. Any input after it stays in `bytes`.
+async fn read_request(stream: &mut TcpStream, bytes: &mut Vec<u8>) -> Result<Request, ReadError> {
+    if bytes.is_empty() {
+        match timeout(IDLE_TIMEOUT, read(stream, bytes)).await {
+            Ok(read) => read?,
+            Err(_) => return Err(ReadError::Closed),
+        }
+    }
+    let head = async {
+        loop {
+            if let Some((request, length)) = request::parse(bytes).map_err(ReadError::Invalid)? {
+                bytes.drain(..length);
+                return Ok(request);
+            }
+            read(stream, bytes).await?;
+        }
+    };
+    timeout(HEAD_TIMEOUT, head)
+        .await
+        .unwrap_or(Err(ReadError::TimedOut))
+}
+
+async fn read(stream: &mut TcpStream, bytes: &mut Vec<u8>) -> Result<(), ReadError> {
+    let mut buf = [0; HEAD_MAX];
+    match stream.read(&mut buf).await {
+        Ok(0) | Err(_) => Err(ReadError::Closed),
+        Ok(count) => {
+            bytes.extend_from_slice(&buf[..count]);
+            Ok(())
+        }
+    }
+}
+
+async fn refuse(stream: &mut TcpStream, response: Response) -> io::Result<()> {
+    let bytes = response.encode(false, false);
+    timeout(WRITE_TIMEOUT, stream.write_all(&bytes)).await??;
+    stream.shutdown().await?;
+    let mut buf = [0; HEAD_MAX];
+    let rest = async {
+        let mut left = LINGER_BYTES;
+        while let Ok(count) = stream.read(&mut buf).await
+            && count > 0
+            && left > count
+        {
+            left -= count;
+        }
+    };
+    // A client that is still sending by then has had time to read the response.
+    let _ = timeout(LINGER_TIMEOUT, rest).await;
+    Ok(())
+}

@@ -1,0 +1,193 @@
+//! Routes and authorizes HTTP requests.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use almandine_engine::monitoring::access::{self, Access};
+use almandine_engine::monitoring::health::{HealthCheck, HealthResult, Phase};
+use almandine_engine::monitoring::metrics::{self, Style};
+use almandine_engine::monitoring::{page, status};
+use almandine_engine::report::{Detail, NodeReport, ShardReport};
+
+use super::HttpContext;
+use super::reports::MAX_AGE;
+use super::request::{BadRequest, Method, Request};
+use super::response::{Response, Status};
+
+const JSON: &str = "application/json";
+const PLAIN: &str = "text/plain";
+const ALLOWED: &str = "Allow: GET, HEAD, OPTIONS";
+const CHALLENGE: &str = "WWW-Authenticate: Basic realm=\"Almandine\", charset=\"UTF-8\"";
+
+/// The endpoints other than health checks.
+enum Endpoint {
+    Page,
+    Status,
+    Metrics,
+}
+
+pub(super) async fn respond(context: &HttpContext, request: &Request, peer: IpAddr) -> Response {
+    let params = context.node.params();
+    let is_known_host = |host: &String| access::is_allowed_host(host, &params);
+    if !request.host.as_ref().is_none_or(is_known_host) {
+        let line = "unknown Host: use the node's IP address, or add the name to http-hosts";
+        return Response::line(Status::MISDIRECTED, line);
+    }
+    if request.method == Method::Other {
+        return Response {
+            extra_headers: &[ALLOWED],
+            ..Response::line(
+                Status::METHOD_NOT_ALLOWED,
+                "only GET, HEAD and OPTIONS are allowed",
+            )
+        };
+    }
+    if let Some(check) = HealthCheck::parse(&request.path, &request.query) {
+        return match check {
+            Ok(check) => {
+                let report = NodeReport::collect(&context.node);
+                health(request, &check.evaluate(context.phase(), &report))
+            }
+            Err(reason) => Response::line(Status::BAD_REQUEST, reason),
+        };
+    }
+    let endpoint = match request.path.as_str() {
+        "/" => Endpoint::Page,
+        "/status.json" => Endpoint::Status,
+        "/metrics" => Endpoint::Metrics,
+        _ => {
+            let line = "not found; try /, /metrics, /healthz, /readyz, /primary or /replica";
+            return Response::line(Status::NOT_FOUND, line);
+        }
+    };
+    if request.method == Method::Options {
+        return Response {
+            extra_headers: &[ALLOWED],
+            ..Response::text(Status::OK, PLAIN, String::new())
+        };
+    }
+    match access::access(
+        &params,
+        &context.node.accounts.acl(),
+        peer,
+        request.authorization.as_deref(),
+    ) {
+        Access::Granted => render(context, request, endpoint).await,
+        Access::NeedsPassword => Response {
+            extra_headers: &[CHALLENGE],
+            ..Response::line(
+                Status::UNAUTHORIZED,
+                "authentication required: log in as a user with permission for INFO and SLOWLOG GET",
+            )
+        },
+        Access::Protected => Response::line(
+            Status::FORBIDDEN,
+            "protected mode: without a password, only local clients may read this endpoint (see requirepass and protected-mode)",
+        ),
+    }
+}
+
+/// Builds a health check response. The status is the same for every method, because load balancers use all of them.
+fn health(request: &Request, result: &HealthResult) -> Response {
+    let status = match result.ok {
+        true => Status::OK,
+        false => Status::UNAVAILABLE,
+    };
+    match request.prefers(JSON, PLAIN) {
+        true => Response::text(status, JSON, result.json()),
+        false => Response::line(status, &result.reason),
+    }
+}
+
+async fn render(context: &HttpContext, request: &Request, endpoint: Endpoint) -> Response {
+    let detail = match endpoint {
+        Endpoint::Page => {
+            return Response {
+                policy: &page::POLICY,
+                ..Response::text(Status::OK, "text/html; charset=utf-8", page::HTML.clone())
+            };
+        }
+        Endpoint::Status => Detail::Basic,
+        Endpoint::Metrics => Detail::Latencies,
+    };
+    let latest = context.reports.latest(detail).await;
+    let shard = latest.as_ref().map(|(report, age)| (&**report, *age));
+    if let Endpoint::Status = endpoint {
+        let node = NodeReport::collect(&context.node);
+        let text = status::render(context.phase(), &node, shard, &context.history.borrow());
+        return Response::text(Status::OK, JSON, text);
+    }
+    let style = match request.prefers("application/openmetrics-text", PLAIN) {
+        true => Style::OpenMetrics,
+        false => Style::Prometheus,
+    };
+    let text = match latest
+        .as_ref()
+        .and_then(|latest| context.rendered(latest, style))
+    {
+        Some(text) => text,
+        None => {
+            let text = metrics::render(&NodeReport::collect(&context.node), shard, style);
+            let rendered = latest.map(|(report, _)| Rendered {
+                report,
+                style,
+                text: text.clone(),
+            });
+            context.rendered.replace(rendered);
+            text
+        }
+    };
+    Response::text(Status::OK, style.content_type(), text)
+}
+
+/// The last `/metrics` body, reused until there is a new shard report.
+pub(super) struct Rendered {
+    report: Arc<ShardReport>,
+    style: Style,
+    text: String,
+}
+
+impl HttpContext {
+    /// Returns the cached body for this report and format, if the report is still fresh.
+    fn rendered(
+        &self,
+        (report, age): &(Arc<ShardReport>, Duration),
+        style: Style,
+    ) -> Option<String> {
+        let last = self.rendered.borrow();
+        let last = last.as_ref().filter(|last| {
+            *age < MAX_AGE && last.style == style && Arc::ptr_eq(&last.report, report)
+        });
+        last.map(|last| last.text.clone())
+    }
+
+    fn phase(&self) -> Phase {
+        match self.shards.is_served.get() {
+            None => Phase::Loading,
+            Some(()) if self.node.is_shutting_down() => Phase::ShuttingDown,
+            Some(()) => Phase::Serving,
+        }
+    }
+}
+
+impl From<BadRequest> for Response {
+    fn from(error: BadRequest) -> Response {
+        let (status, line) = match error {
+            BadRequest::Malformed => (
+                Status::BAD_REQUEST,
+                "this port expects HTTP/1; Redis clients must use the data port",
+            ),
+            BadRequest::TooLong => (Status::HEAD_TOO_LARGE, "the request headers are too large"),
+            BadRequest::Body => (
+                Status::CONTENT_TOO_LARGE,
+                "request bodies are not supported",
+            ),
+            BadRequest::Host => (
+                Status::BAD_REQUEST,
+                "an HTTP/1.1 request needs exactly one Host header",
+            ),
+        };
+        Response::line(status, line)
+    }
+}

@@ -1,0 +1,145 @@
+//! Persists the cluster metadata.
+//!
+//! `ConfigActor` starts `MetaStoreActor` on a dedicated thread, so that no other thread blocks on the disk. It owns the
+//! metadata store, accepts `Commit` and `Export`, and sends `Persisted` once a commit is durable. Commits that arrive
+//! while the disk is busy are written together and acknowledged in order.
+//!
+//! If the actor stops or a commit fails, the process exits: a vote or log entry must not be acknowledged unless it is
+//! on disk, and retrying a failed fsync proves nothing.
+
+pub mod messages;
+#[cfg(test)]
+mod tests;
+
+use std::error::Error;
+use std::mem;
+use std::time::{Duration, Instant};
+
+use actix::{Actor, AsyncContext, Context, Handler, Message, Recipient};
+use almandine_storage::meta_store::{Change, MetaStore, MetaStoreError, export};
+use tracing::{error, warn};
+
+use self::messages::{Commit, Export, Persisted};
+use super::exit_guard::ExitGuard;
+
+/// Mailbox capacity. Applies to `send` but not to `do_send`.
+const MAILBOX: usize = 1024;
+/// Commits slower than this are logged, because they delay Raft votes.
+const SLOW: Duration = Duration::from_secs(1);
+
+/// Writes commits to the metadata store.
+pub struct MetaStoreActor {
+    store: MetaStore,
+    reply_to: Recipient<Persisted>,
+    /// The sequence numbers of the commits that have not been written yet.
+    waiting: Vec<u64>,
+    /// The changes of those commits, in order.
+    changes: Vec<Change>,
+    /// Whether the batch is a single commit that need not be atomic.
+    are_independent: bool,
+    has_ballast: bool,
+    _exit_guard: ExitGuard,
+}
+
+impl MetaStoreActor {
+    /// Creates an actor that acknowledges each commit to `reply_to`.
+    pub fn new(store: MetaStore, reply_to: Recipient<Persisted>, exit_guard: ExitGuard) -> Self {
+        MetaStoreActor {
+            has_ballast: store.has_ballast(),
+            store,
+            reply_to,
+            waiting: Vec::new(),
+            changes: Vec::new(),
+            are_independent: false,
+            _exit_guard: exit_guard,
+        }
+    }
+
+    fn write_pending(&mut self) {
+        if self.waiting.is_empty() {
+            return;
+        }
+        let changes = mem::take(&mut self.changes);
+        let started = Instant::now();
+        let outcome = match self.are_independent {
+            true => self.store.commit_independent(&changes),
+            false => self.store.commit(&changes),
+        };
+        if let Err(error) = outcome {
+            fatal(&error);
+        }
+        let took = started.elapsed();
+        if took > SLOW {
+            let milliseconds = took.as_millis() as u64;
+            warn!(
+                milliseconds,
+                "Slow disk: saving the cluster state took too long"
+            );
+        }
+        if self.has_ballast && !self.store.has_ballast() {
+            self.has_ballast = false;
+            error!("The disk is full; the cluster state was saved in its reserved space");
+        }
+        for number in self.waiting.drain(..) {
+            self.reply_to.do_send(Persisted { number });
+        }
+    }
+}
+
+/// Exits the process, because the state on disk is unknown.
+fn fatal(error: &MetaStoreError) -> ! {
+    let cause = error.source().map(ToString::to_string);
+    error!(%error, cause, "Cannot save the cluster state; exiting");
+    std::process::exit(1);
+}
+
+impl Actor for MetaStoreActor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        ctx.set_mailbox_capacity(MAILBOX);
+    }
+}
+
+/// Writes the pending commits. The actor sends it to itself, so that commits already in the mailbox are batched.
+#[derive(Debug, Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct WritePending;
+
+impl Handler<Commit> for MetaStoreActor {
+    type Result = ();
+
+    fn handle(&mut self, commit: Commit, ctx: &mut Context<Self>) {
+        assert!(
+            self.waiting.last().is_none_or(|last| *last < commit.number),
+            "commits must arrive in order"
+        );
+        if self.waiting.is_empty() {
+            ctx.notify(WritePending);
+        }
+        self.are_independent = commit.are_independent && self.waiting.is_empty();
+        self.waiting.push(commit.number);
+        self.changes.extend(commit.changes);
+    }
+}
+
+impl Handler<WritePending> for MetaStoreActor {
+    type Result = ();
+
+    fn handle(&mut self, _: WritePending, _: &mut Context<Self>) {
+        self.write_pending();
+    }
+}
+
+impl Handler<Export> for MetaStoreActor {
+    type Result = ();
+
+    fn handle(&mut self, Export { path, text }: Export, _: &mut Context<Self>) {
+        // The export must not be ahead of the metadata store.
+        self.write_pending();
+        if let Err(error) = export(&path, &text) {
+            let path = path.display();
+            warn!(%error, %path, "Cannot write cluster-config-file");
+        }
+    }
+}

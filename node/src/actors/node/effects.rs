@@ -1,0 +1,94 @@
+//! Routes the engine's effects to actors, from any thread.
+
+use std::sync::OnceLock;
+use std::thread;
+
+use actix::Addr;
+use almandine_engine::node::effects::Effect;
+use tracing::warn;
+
+use super::NodeActor;
+use super::messages::ShutdownRequest;
+use crate::actors::config::ConfigActor;
+use crate::actors::config::messages::{ChangeCluster, ParametersChanged, SwitchPrimary};
+use crate::actors::handshake::Handshakes;
+use crate::actors::persistence::PersistenceActor;
+use crate::actors::persistence::messages::{Execute, SaveFlushed, WritePending};
+use crate::actors::pubsub::PubSubAddress;
+use crate::actors::pubsub::messages::Broadcast;
+use crate::actors::replication::ReplicationActor;
+use crate::actors::replication::messages::{FailOver, MoveKeys, RequestAcks, RoleChanged};
+use crate::actors::sentinel::SentinelActor;
+use crate::actors::sentinel::messages::GroupViewChanged;
+use crate::actors::shard::ShardActor;
+use crate::actors::shard::messages::Flushed;
+
+/// The actors that carry out effects. `NodeActor` sets each address once, as it starts the actor.
+#[derive(Debug, Default)]
+pub(super) struct Addresses {
+    pub(super) root: OnceLock<Addr<NodeActor>>,
+    pub(super) config: OnceLock<Addr<ConfigActor>>,
+    /// Parameter changes that `config` has not applied yet.
+    changed: ParametersChanged,
+    pub(super) pubsub: PubSubAddress,
+    pub(super) persistence: OnceLock<Addr<PersistenceActor>>,
+    /// The first shard, once it has loaded its data.
+    pub(super) shard: OnceLock<Addr<ShardActor>>,
+    pub(super) handshakes: OnceLock<Handshakes>,
+    pub(super) replication: OnceLock<Addr<ReplicationActor>>,
+    /// Set only if `sentinel-port` is configured.
+    pub(super) sentinel: OnceLock<Addr<SentinelActor>>,
+}
+
+impl Addresses {
+    /// Sends an effect to its actor. Returns `false` if that actor has not been started.
+    pub(super) fn dispatch(&self, effect: Effect) -> bool {
+        match effect {
+            Effect::WriteJournal => send_to(&self.persistence, |to| to.do_send(WritePending)),
+            Effect::Persistence(effect) => {
+                send_to(&self.persistence, |to| to.do_send(Execute(effect)))
+            }
+            Effect::SaveFlushed(file) => {
+                send_to(&self.persistence, |to| to.do_send(SaveFlushed(file)))
+            }
+            Effect::FlushDone { client } => {
+                send_to(&self.shard, |to| to.do_send(Flushed { client }))
+            }
+            Effect::StartLazyfree(garbage) => {
+                let thread = thread::Builder::new().name("lazyfree".into());
+                let spawned = thread.spawn(move || garbage.drop_all());
+                if let Err(error) = &spawned {
+                    warn!(%error, "Cannot start the lazyfree thread");
+                }
+                spawned.is_ok()
+            }
+            Effect::ParametersChanged(names) => send_to(&self.config, |to| {
+                if self.changed.add(names) {
+                    to.do_send(self.changed.clone());
+                }
+            }),
+            Effect::ReloadCertificates => self.handshakes.get().is_some_and(Handshakes::reload),
+            Effect::ChangeCluster(request) => {
+                send_to(&self.config, |to| to.do_send(ChangeCluster(request)))
+            }
+            Effect::Broadcast(messages, reservation) => send_to(&self.pubsub, |to| {
+                to.do_send(Broadcast(messages, reservation))
+            }),
+            Effect::RoleChanged => send_to(&self.replication, |to| to.do_send(RoleChanged)),
+            Effect::RequestAcks => send_to(&self.replication, |to| to.do_send(RequestAcks)),
+            Effect::Switch(switch) => send_to(&self.config, |to| to.do_send(SwitchPrimary(switch))),
+            Effect::DriveFailover => send_to(&self.replication, |to| to.do_send(FailOver)),
+            Effect::GroupViewChanged => send_to(&self.sentinel, |to| to.do_send(GroupViewChanged)),
+            Effect::Migrate(effect) => {
+                send_to(&self.replication, |to| to.do_send(MoveKeys(effect)))
+            }
+            Effect::Shutdown(effect) => {
+                send_to(&self.root, |to| to.do_send(ShutdownRequest(effect)))
+            }
+        }
+    }
+}
+
+fn send_to<A>(to: &OnceLock<A>, send: impl FnOnce(&A)) -> bool {
+    to.get().map(send).is_some()
+}

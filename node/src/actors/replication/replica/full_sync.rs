@@ -1,0 +1,290 @@
+//! The primary's side of a full resync: streams a snapshot while it is being taken.
+//!
+//! The socket paces the snapshot until that would block writers; from then on the parts are spilled to disk. Later
+//! writes are buffered as described in `lag.rs`. They are sent once the replica has acknowledged the snapshot, because
+//! bytes directly after the EOF marker would hide it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use actix::{Addr, Context, Handler};
+use almandine_engine::journal::Id;
+use almandine_engine::replication::{ReplicaState, SyncKind};
+use almandine_engine::shard::snapshot::Purpose;
+use almandine_protocol::Parser;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::{Interval, MissedTickBehavior, interval};
+use tracing::warn;
+
+use super::lag::Lag;
+use super::spool::Spool;
+use super::stream::{process_acks, read, wait_for_journal, write};
+use super::{Link, LinkError, ReplicaLinkActor};
+use crate::actors::shard::ShardActor;
+use crate::actors::shard::messages::{
+    AbortSnapshot, SnapshotAck, SnapshotPart, SnapshotPiece, TakeSnapshot,
+};
+
+/// How often a waiting replica is sent a newline.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// Bytes that are read from the spool at a time.
+const READ_SIZE: usize = 1 << 20;
+
+/// Passes snapshot parts from the actor to its task. The shard bounds the bytes in flight.
+pub(super) type Sender = UnboundedSender<SnapshotPart>;
+/// The receiving half of [`Sender`].
+pub(super) type Receiver = UnboundedReceiver<SnapshotPart>;
+
+pub(super) fn channel() -> (Sender, Receiver) {
+    unbounded_channel()
+}
+
+impl Handler<SnapshotPart> for ReplicaLinkActor {
+    type Result = ();
+
+    fn handle(&mut self, part: SnapshotPart, _: &mut Context<Self>) {
+        // This fails only if the task has finished, in which case the actor is about to stop.
+        let _ = self.parts.send(part);
+    }
+}
+
+/// Sends a snapshot. Returns the offset at which the stream continues, and the source of that stream.
+pub(super) async fn send(link: &mut Link) -> Result<(u64, Lag), LinkError> {
+    let mut sync = FullSync::start(link);
+    while sync.stage == Stage::Queued {
+        sync.wait(link).await?;
+    }
+    link.replica.set_state(ReplicaState::SendingSnapshot);
+    if link.sync_request.kind != SyncKind::Legacy {
+        let id = link.node.journal.history().id();
+        let line = format!("+FULLRESYNC {id} {}\r\n", sync.offset);
+        sync.push(link, line.as_bytes()).await?;
+    }
+    let supports_eof = link.sync_request.replconf.capa_eof;
+    let rdb_only = link.sync_request.replconf.rdb_only;
+    match supports_eof {
+        true => sync.send_marked(link).await?,
+        false => sync.send_sized(link).await?,
+    }
+    while rdb_only || (supports_eof && !sync.is_acknowledged) {
+        sync.step(link, &[]).await?;
+        if rdb_only && link.unread.is_empty() && sync.last_io.elapsed() > KEEPALIVE_INTERVAL {
+            return Err(LinkError::SnapshotSent);
+        }
+    }
+    Ok((sync.offset, std::mem::take(&mut sync.lag)))
+}
+
+/// The shard's progress with the snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// Another snapshot is still running.
+    Queued,
+    Running,
+    Ended,
+}
+
+/// Whether parts that the socket does not take go to disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Spilling {
+    NotYet,
+    On,
+    /// Disabled by `repl-spill-limit 0` or after an error.
+    Off,
+}
+
+/// A snapshot transfer in progress.
+struct FullSync {
+    snapshot: u64,
+    shard: Addr<ShardActor>,
+    stage: Stage,
+    /// The unsent parts: first those on disk, then those in memory, which the shard bounds.
+    spool: Spool,
+    parts: VecDeque<Arc<Vec<u8>>>,
+    spilling: Spilling,
+    parser: Parser,
+    is_acknowledged: bool,
+    clock: Interval,
+    /// When data was last sent or received.
+    last_io: Instant,
+    /// The replication offset of the snapshot.
+    offset: u64,
+    lag: Lag,
+}
+
+impl FullSync {
+    fn start(link: &Link) -> Self {
+        let node = &link.node;
+        let snapshot = node.next_snapshot_id();
+        link.shard.do_send(TakeSnapshot {
+            id: snapshot,
+            purpose: Purpose::Replica(link.sync_request.replconf.family(), link.replica.id),
+            to: link.snapshots.clone(),
+        });
+        let mut clock = interval(KEEPALIVE_INTERVAL);
+        clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        FullSync {
+            snapshot,
+            shard: link.shard.clone(),
+            stage: Stage::Queued,
+            spool: Spool::default(),
+            parts: VecDeque::new(),
+            spilling: match node.params().repl_spill_limit {
+                0 => Spilling::Off,
+                _ => Spilling::NotYet,
+            },
+            parser: Parser::default(),
+            is_acknowledged: false,
+            clock,
+            last_io: Instant::now(),
+            offset: 0,
+            lag: Lag::default(),
+        }
+    }
+
+    /// Sends the snapshot between two EOF markers.
+    async fn send_marked(&mut self, link: &mut Link) -> Result<(), LinkError> {
+        let mark =
+            Id::new(link.node.seed ^ self.snapshot ^ self.offset.rotate_left(32)).to_string();
+        self.push(link, format!("$EOF:{mark}\r\n").as_bytes())
+            .await?;
+        self.send_parts(link).await?;
+        self.push(link, mark.as_bytes()).await
+    }
+
+    /// Sends the snapshot after its length, which is known only when all of it is on disk.
+    async fn send_sized(&mut self, link: &mut Link) -> Result<(), LinkError> {
+        loop {
+            self.spill_parts(u64::MAX).await.map_err(LinkError::Spill)?;
+            if self.stage == Stage::Ended {
+                break;
+            }
+            self.wait(link).await?;
+        }
+        self.push(link, format!("${}\r\n", self.spool.len()).as_bytes())
+            .await?;
+        self.send_parts(link).await
+    }
+
+    async fn send_parts(&mut self, link: &mut Link) -> Result<(), LinkError> {
+        loop {
+            if !self.spool.is_empty() {
+                let bytes = self.spool.pop(READ_SIZE).await.map_err(LinkError::Spill)?;
+                self.push(link, &bytes).await?;
+            } else if let Some(part) = self.parts.pop_front() {
+                self.ack_part(part.len());
+                self.push(link, &part).await?;
+            } else if self.stage == Stage::Ended {
+                return Ok(());
+            } else {
+                self.step(link, &[]).await?;
+            }
+        }
+    }
+
+    async fn spill_parts(&mut self, limit: u64) -> std::io::Result<()> {
+        while let Some(part) = self.parts.front().cloned() {
+            self.spool.push(part.clone(), limit).await?;
+            self.parts.pop_front();
+            self.ack_part(part.len());
+        }
+        Ok(())
+    }
+
+    fn ack_part(&self, bytes: usize) {
+        let id = self.snapshot;
+        self.shard.do_send(SnapshotAck { id, bytes });
+    }
+
+    /// Sends all of `bytes`.
+    async fn push(&mut self, link: &mut Link, bytes: &[u8]) -> Result<(), LinkError> {
+        let mut sent = 0;
+        while sent < bytes.len() {
+            sent += self.step(link, &bytes[sent..]).await?;
+            if self.spilling == Spilling::On && sent < bytes.len() {
+                let limit = link.node.params().repl_spill_limit;
+                if let Err(error) = self.spill_parts(limit).await {
+                    warn!(ip = link.replica.ip, %error, "Cannot spill a snapshot to disk; writes may wait for the replica");
+                    self.spilling = Spilling::Off;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the shard before the snapshot's first byte is sent, and keeps the replica from timing out.
+    async fn wait(&mut self, link: &mut Link) -> Result<(), LinkError> {
+        if self.last_io.elapsed() >= KEEPALIVE_INTERVAL {
+            link.unsent.push(b'\n');
+        }
+        let unsent = std::mem::take(&mut link.unsent);
+        match unsent.is_empty() {
+            true => self.step(link, &[]).await.map(drop),
+            false => self.push(link, &unsent).await,
+        }
+    }
+
+    /// Handles one event. Returns how many of `bytes` were sent.
+    async fn step(&mut self, link: &mut Link, bytes: &[u8]) -> Result<usize, LinkError> {
+        self.lag.spill(link, self.offset).await?;
+        let spill_after = self.lag.spill_after(link, self.offset);
+        tokio::select! {
+            part = link.parts.recv() => self.accept(link, part.ok_or(LinkError::NoSnapshot)?)?,
+            ready = link.socket.ready(!bytes.is_empty()) => {
+                let ready = ready?;
+                if ready.is_readable() || ready.is_read_closed() {
+                    read(link)?;
+                    self.last_io = Instant::now();
+                    self.is_acknowledged |= process_acks(link, &mut self.parser)?;
+                }
+                if ready.is_writable() && !bytes.is_empty() {
+                    let count = write(link, bytes)?;
+                    if count > 0 {
+                        self.last_io = Instant::now();
+                    }
+                    return Ok(count);
+                }
+            }
+            () = wait_for_journal(&link.node, spill_after) => {}
+            _ = self.clock.tick() => self.check_limits(link)?,
+        }
+        Ok(0)
+    }
+
+    fn accept(&mut self, link: &Link, part: SnapshotPart) -> Result<(), LinkError> {
+        match part.piece {
+            _ if part.id != self.snapshot => {}
+            SnapshotPiece::Started { offset, .. } => {
+                (self.stage, self.offset) = (Stage::Running, offset);
+                self.lag = Lag::spilling(link);
+            }
+            SnapshotPiece::Bytes(bytes) => self.parts.push_back(Arc::new(bytes)),
+            SnapshotPiece::Urgent if self.spilling == Spilling::NotYet => {
+                self.spilling = Spilling::On
+            }
+            SnapshotPiece::Urgent => {}
+            SnapshotPiece::Ended => self.stage = Stage::Ended,
+            SnapshotPiece::Refused => return Err(LinkError::NoSnapshot),
+        }
+        Ok(())
+    }
+
+    /// Checks the replica's timeout and output limit.
+    fn check_limits(&mut self, link: &Link) -> Result<(), LinkError> {
+        let timeout = Duration::from_secs(u64::from(link.node.params().repl_timeout));
+        match self.stage {
+            Stage::Queued => Ok(()),
+            _ if self.last_io.elapsed() > timeout => Err(LinkError::Timeout),
+            _ => self.lag.check_limits(link, self.offset),
+        }
+    }
+}
+
+impl Drop for FullSync {
+    fn drop(&mut self) {
+        if self.stage != Stage::Ended {
+            self.shard.do_send(AbortSnapshot { id: self.snapshot });
+        }
+    }
+}

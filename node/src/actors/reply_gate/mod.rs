@@ -1,0 +1,248 @@
+//! The reply gate: wakes connections whose replies wait for a write to be persisted or replicated.
+//!
+//! `NodeActor` starts one `ReplyGateActor` on each worker thread. It owns that thread's list of waiting connections
+//! and, on a durable primary, the held pub/sub messages for other nodes. It accepts `Advanced`, and also wakes
+//! connections that have waited past `ack-timeout`. If it stops, the process exits.
+
+mod broadcasts;
+pub mod messages;
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::sync::{Arc, OnceLock};
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+use actix::{Actor, AsyncContext, Context, Handler, Recipient};
+use almandine_cluster::frame::Publish;
+use almandine_engine::journal::{ReplyStatus, WriteBarrier};
+use almandine_engine::node::Node;
+
+use self::broadcasts::HeldBroadcasts;
+use self::messages::Advanced;
+use super::exit_guard::ExitGuard;
+
+/// Mailbox capacity. Applies to `send` but not to `do_send`.
+const MAILBOX: usize = 1024;
+/// The resolution of the clock that times out held replies.
+const TICK: Duration = Duration::from_millis(250);
+
+thread_local! {
+    static WAITING: RefCell<Waiting> = RefCell::default();
+}
+
+/// The connections of this thread that are holding replies.
+#[derive(Default)]
+struct Waiting {
+    /// In offset order, except for batches that were reordered between threads, which wait slightly longer than
+    /// necessary.
+    list: VecDeque<Waiter>,
+    broadcasts: HeldBroadcasts,
+    has_waiters: WaiterFlag,
+    /// [`TICK`]s since the start.
+    clock: u64,
+}
+
+impl Waiting {
+    fn is_empty(&self) -> bool {
+        self.list.is_empty() && self.broadcasts.is_empty()
+    }
+
+    fn release_broadcasts(&mut self, node: &Node) {
+        let status = |barrier| {
+            node.journal
+                .reply_status(node.params().durability(), barrier)
+        };
+        node.broadcast(std::iter::from_fn(|| self.broadcasts.pop(status)).collect());
+        let count = std::mem::take(&mut self.broadcasts.discarded);
+        if let Some(cluster) = node.cluster.as_ref().filter(|_| count > 0) {
+            cluster.relay.dropped.fetch_add(count, Ordering::Relaxed);
+            tracing::info!(
+                count,
+                "Dropped pub/sub messages that followed unconfirmed writes"
+            );
+        }
+    }
+}
+
+struct Waiter {
+    barrier: WriteBarrier,
+    since: u64,
+    waker: Waker,
+}
+
+/// Whether a thread has held replies, so that threads without any are not woken.
+#[derive(Debug, Clone, Default)]
+pub struct WaiterFlag(Arc<AtomicBool>);
+
+impl WaiterFlag {
+    /// Reads the flag after a watermark has advanced. A waiter that this misses sees the new watermark when it checks
+    /// after [`wait`].
+    pub fn get(&self) -> bool {
+        fence(Ordering::SeqCst);
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn set(&self, value: bool) {
+        self.0.store(value, Ordering::Relaxed);
+        fence(Ordering::SeqCst);
+    }
+}
+
+/// Registers `waker` to be woken when `barrier` is resolved. The caller must then check the barrier again, as it may
+/// have been resolved already. Returns the current tick, for comparison with [`timeout_cutoff`].
+pub fn wait(barrier: WriteBarrier, waker: Option<&Waker>) -> u64 {
+    WAITING.with_borrow_mut(|waiting| {
+        let since = waiting.clock;
+        waiting.list.extend(waker.map(|waker| Waiter {
+            barrier,
+            since,
+            waker: waker.clone(),
+        }));
+        waiting.has_waiters.set(true);
+        since
+    })
+}
+
+/// Sends `messages` to the other nodes once `barrier` is confirmed, and drops them if it never is. Without a barrier
+/// they wait only for earlier messages.
+pub fn broadcast(node: &Node, barrier: Option<WriteBarrier>, messages: Vec<Publish>) {
+    WAITING.with_borrow_mut(|waiting| {
+        if barrier.is_none() && waiting.broadcasts.is_empty() {
+            return node.broadcast(messages);
+        }
+        let barrier = barrier.unwrap_or(WriteBarrier {
+            offset: 0,
+            ack_epoch: node.journal.ack_epoch(),
+        });
+        for publish in messages {
+            waiting.broadcasts.push(barrier, publish);
+            if let Some(cluster) = node
+                .cluster
+                .as_ref()
+                .filter(|_| waiting.broadcasts.is_overflowing)
+            {
+                cluster.relay.dropped.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        waiting.has_waiters.set(true);
+        waiting.release_broadcasts(node);
+    });
+}
+
+/// Returns the tick before which a held reply has waited longer than `timeout_ms`.
+pub fn timeout_cutoff(timeout_ms: u64) -> u64 {
+    let ticks = timeout_ms.div_ceil(TICK.as_millis() as u64);
+    WAITING.with_borrow(|waiting| waiting.clock.saturating_sub(ticks))
+}
+
+/// The reply gates of all workers.
+#[derive(Debug, Default)]
+pub struct ReplyGates(OnceLock<Vec<ReplyGate>>);
+
+/// A handle to one worker's reply gate.
+#[derive(Debug)]
+pub struct ReplyGate {
+    pub gate: Recipient<Advanced>,
+    pub has_waiters: WaiterFlag,
+}
+
+impl ReplyGates {
+    /// Registers the gates once all workers are running.
+    pub fn set(&self, gates: Vec<ReplyGate>) {
+        // Only one node runs per process; a second call is ignored.
+        let _ = self.0.set(gates);
+    }
+
+    /// Notifies the gates with waiters that a watermark has advanced or the durability requirement has changed.
+    pub fn notify(&self) {
+        let gates = self.0.get().into_iter().flatten();
+        for gate in gates.filter(|gate| gate.has_waiters.get()) {
+            gate.gate.do_send(Advanced);
+        }
+    }
+}
+
+/// Wakes the waiting connections of one worker.
+pub struct ReplyGateActor {
+    node: Arc<Node>,
+    has_waiters: WaiterFlag,
+    /// When the clock last advanced.
+    last_tick: Instant,
+    _exit_guard: ExitGuard,
+}
+
+impl ReplyGateActor {
+    /// Creates a gate that publishes in `has_waiters` whether it needs notifications.
+    pub fn new(node: Arc<Node>, has_waiters: WaiterFlag, exit_guard: ExitGuard) -> Self {
+        ReplyGateActor {
+            node,
+            has_waiters,
+            last_tick: Instant::now(),
+            _exit_guard: exit_guard,
+        }
+    }
+}
+
+impl ReplyGateActor {
+    /// Wakes connections whose wait for replicas has timed out. They stay in the list, because they may be waiting for
+    /// something else.
+    fn tick(&mut self) {
+        // After a process stall, all missed ticks fire at once. That time must not count toward the timeout.
+        if self.last_tick.elapsed() < TICK / 2 {
+            return;
+        }
+        self.last_tick = Instant::now();
+        if self.node.replication.grace.is_active(&self.node.journal) {
+            return;
+        }
+        let timeout_ms = self.node.params().ack_timeout;
+        WAITING.with_borrow_mut(|waiting| waiting.clock += 1);
+        if !self.node.journal.awaits_replicas() {
+            return;
+        }
+        let timeout_cutoff = timeout_cutoff(timeout_ms);
+        WAITING.with_borrow(|waiting| {
+            let late = waiting.list.iter();
+            let late = late.take_while(|waiter| waiter.since < timeout_cutoff);
+            late.for_each(|waiter| waiter.waker.wake_by_ref());
+        });
+    }
+}
+
+impl Actor for ReplyGateActor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        ctx.set_mailbox_capacity(MAILBOX);
+        WAITING.with_borrow_mut(|waiting| {
+            waiting.has_waiters = self.has_waiters.clone();
+            waiting.has_waiters.set(!waiting.is_empty());
+        });
+        // Only members of a cluster or group wait for replicas.
+        if self.node.cluster.is_some() {
+            ctx.run_interval(TICK, |me, _| me.tick());
+        }
+    }
+}
+
+impl Handler<Advanced> for ReplyGateActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Advanced, _: &mut Context<Self>) {
+        let (durability, journal) = (self.node.params().durability(), &self.node.journal);
+        WAITING.with_borrow_mut(|waiting| {
+            while let Some(first) = waiting.list.front()
+                && journal.reply_status(durability, first.barrier) != ReplyStatus::Pending
+                && let Some(first) = waiting.list.pop_front()
+            {
+                first.waker.wake();
+            }
+            waiting.release_broadcasts(&self.node);
+            if waiting.is_empty() {
+                waiting.has_waiters.set(false);
+            }
+        });
+    }
+}

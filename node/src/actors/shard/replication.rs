@@ -1,0 +1,264 @@
+//! The shard's handlers for replication and role changes. Requests from the link to the primary are rejected after a
+//! role change. The check runs on the shard's thread, so that it is atomic with the operation.
+
+use std::time::Duration;
+
+use actix::{AsyncContext, Context, Handler};
+use almandine_engine::clients::pause::Purpose;
+use almandine_engine::node::role::RoleMessage;
+use almandine_engine::process::moment::Moment;
+use almandine_engine::shard::Shard;
+
+use super::ShardActor;
+use super::handle::LocalShard;
+use super::messages::{
+    AcceptData, Acknowledged, AdvanceFailover, CancelFullSync, ChangeRole, ContinueStream,
+    DiscardDataset, DiscardMode, EndFailover, EndStartup, FollowError, HasData, InstallDataset,
+    NotifyClients, PauseWrites, Preserved, ResumeWrites, WritesPaused,
+};
+use crate::actors::pubsub::messages::Published;
+
+impl LocalShard {
+    /// Runs `work` if the node's count of role changes still equals `role_epoch`.
+    pub fn if_role_unchanged<T>(
+        &self,
+        role_epoch: u64,
+        work: impl FnOnce(&mut Shard) -> Result<T, FollowError>,
+    ) -> Result<T, FollowError> {
+        if self.0.node.replication.role_epoch() != role_epoch {
+            return Err(FollowError::RoleChanged);
+        }
+        self.with(work).0
+    }
+}
+
+impl ShardActor {
+    pub(super) fn change_role(&self, message: &RoleMessage) {
+        self.shard.with(|shard| {
+            shard.start_batch(Moment::now());
+            shard.change_role(message);
+        });
+        // Writers that wait for a promotion resume once the primary is known.
+        if *message != RoleMessage::StandBy {
+            self.node.pause.end(Purpose::Promotion);
+        }
+    }
+
+    /// Checks that a member's data is in the primary's history or in quarantine before it is replaced.
+    pub(super) fn check_preserved(&self, preserved: Option<Preserved>) -> Result<(), FollowError> {
+        let offset = self.node.journal.offset();
+        match self.node.cluster.is_none() || preserved == Some(Preserved { offset }) {
+            true => Ok(()),
+            false => Err(FollowError::Unpreserved),
+        }
+    }
+}
+
+impl Handler<HasData> for ShardActor {
+    type Result = bool;
+
+    fn handle(&mut self, _: HasData, _: &mut Context<Self>) -> bool {
+        self.shard.with(|shard| shard.has_data()).0
+    }
+}
+
+impl Handler<AcceptData> for ShardActor {
+    type Result = ();
+
+    fn handle(&mut self, _: AcceptData, _: &mut Context<Self>) {
+        self.shard.with(|shard| shard.set_complete(true));
+    }
+}
+
+impl Handler<ContinueStream> for ShardActor {
+    type Result = Result<(), FollowError>;
+
+    fn handle(
+        &mut self,
+        ContinueStream {
+            role_epoch,
+            id,
+            history,
+        }: ContinueStream,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
+        self.shard.if_role_unchanged(role_epoch, |shard| {
+            shard.continue_stream(id, history);
+            Ok(())
+        })
+    }
+}
+
+impl Handler<DiscardDataset> for ShardActor {
+    type Result = Result<bool, FollowError>;
+
+    fn handle(
+        &mut self,
+        DiscardDataset {
+            role_epoch,
+            preserved,
+            mode,
+        }: DiscardDataset,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
+        self.shard.if_role_unchanged(role_epoch, |shard| {
+            self.check_preserved(preserved)?;
+            let may_discard = mode == DiscardMode::Always || shard.key_count() == 0;
+            if may_discard {
+                shard.clear_for_full_sync();
+            }
+            Ok(may_discard)
+        })
+    }
+}
+
+impl Handler<InstallDataset> for ShardActor {
+    type Result = Result<(), FollowError>;
+
+    fn handle(
+        &mut self,
+        InstallDataset {
+            role_epoch,
+            preserved,
+            dataset,
+        }: InstallDataset,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
+        self.shard.if_role_unchanged(role_epoch, |shard| {
+            self.check_preserved(preserved)?;
+            shard.start_batch(Moment::now());
+            shard.install_full_sync(*dataset);
+            Ok(())
+        })
+    }
+}
+
+impl Handler<CancelFullSync> for ShardActor {
+    type Result = Result<(), FollowError>;
+
+    fn handle(
+        &mut self,
+        CancelFullSync { role_epoch }: CancelFullSync,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
+        self.shard.if_role_unchanged(role_epoch, |shard| {
+            shard.start_batch(Moment::now());
+            shard.abort_full_sync();
+            Ok(())
+        })
+    }
+}
+
+impl Handler<EndFailover> for ShardActor {
+    type Result = Result<(), FollowError>;
+
+    fn handle(
+        &mut self,
+        EndFailover {
+            role_epoch,
+            is_promoted,
+        }: EndFailover,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
+        self.shard.if_role_unchanged(role_epoch, |shard| {
+            shard.start_batch(Moment::now());
+            shard.finish_failover(is_promoted);
+            Ok(())
+        })
+    }
+}
+
+impl Handler<AdvanceFailover> for ShardActor {
+    type Result = ();
+
+    fn handle(&mut self, _: AdvanceFailover, _: &mut Context<Self>) {
+        self.shard.with(|shard| {
+            shard.start_batch(Moment::now());
+            shard.advance_failover();
+        });
+    }
+}
+
+impl Handler<Acknowledged> for ShardActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Acknowledged, _: &mut Context<Self>) {
+        self.shard.with_owned_slots(|shard| {
+            shard.start_batch(Moment::now());
+            shard.serve_acknowledged();
+        });
+    }
+}
+
+impl Handler<ChangeRole> for ShardActor {
+    type Result = ();
+
+    fn handle(&mut self, ChangeRole(message): ChangeRole, _: &mut Context<Self>) {
+        if let Some(rewinding) = &mut self.rewinding {
+            rewinding.defers_promotion = message == RoleMessage::BecomePrimary;
+            if rewinding.defers_promotion {
+                return;
+            }
+        }
+        self.change_role(&message);
+    }
+}
+
+impl Handler<EndStartup> for ShardActor {
+    type Result = ();
+
+    fn handle(&mut self, _: EndStartup, _: &mut Context<Self>) {
+        self.node.pause.end(Purpose::Startup);
+    }
+}
+
+impl Handler<PauseWrites> for ShardActor {
+    type Result = ();
+
+    /// No command runs concurrently with this handler, so the offset covers every executed write.
+    fn handle(&mut self, pause: PauseWrites, ctx: &mut Context<Self>) {
+        let is_paused = self.shard.with(|shard| {
+            shard.start_batch(Moment::now());
+            shard.pause_writes(pause.until_ms)
+        });
+        if !is_paused.0 {
+            ctx.notify_later(pause, Duration::from_millis(1));
+            return;
+        }
+        pause.reply_to.do_send(WritesPaused {
+            round: pause.round,
+            offset: self.node.journal.offset(),
+        });
+    }
+}
+
+impl Handler<ResumeWrites> for ShardActor {
+    type Result = ();
+
+    fn handle(&mut self, _: ResumeWrites, _: &mut Context<Self>) {
+        self.node.pause.end(Purpose::Failover);
+    }
+}
+
+impl Handler<Published> for ShardActor {
+    type Result = ();
+
+    fn handle(&mut self, Published(messages): Published, _: &mut Context<Self>) {
+        self.shard.with_owned_slots(|shard| {
+            messages
+                .iter()
+                .for_each(|it| shard.deliver_remote_publish(it))
+        });
+    }
+}
+
+impl Handler<NotifyClients> for ShardActor {
+    type Result = ();
+
+    fn handle(&mut self, NotifyClients(notice): NotifyClients, _: &mut Context<Self>) {
+        self.shard.with_owned_slots(|shard| {
+            shard.start_batch(Moment::now());
+            shard.notify_clients(notice);
+        });
+    }
+}

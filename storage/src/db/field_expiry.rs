@@ -1,0 +1,331 @@
+//! Expiry of hash fields and set members, both called fields here.
+//!
+//! Each key with field TTLs is indexed at or before its earliest field expiry, so expired fields are found without
+//! scanning. Callers that change field TTLs must call [`Db::update_field_expiry`]; inserted and removed keys are
+//! handled automatically.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::ops::Range;
+
+use super::Db;
+use crate::entry::Entry;
+use crate::tree::Tree;
+use crate::{Hash, Kind, Value, ValueRef, rdb};
+
+/// Maximum fields that one lookup expires.
+const LAZY_EXPIRE_MAX: usize = 1000;
+
+/// The indexed expiry and the key's hash. Storing a copy of the key would double the memory.
+type Record = (i64, u64);
+
+/// Keys with field TTLs, ordered by expiry.
+#[derive(Debug, Default)]
+pub(super) struct FieldExpiryIndex {
+    /// One tree per slot, so that moving a slot is cheap. Without per-slot tables, everything is in slot 0.
+    slots: BTreeMap<u16, Tree<Record>>,
+    /// The earliest expiry of each slot.
+    order: BTreeSet<(i64, u16)>,
+    len: usize,
+}
+
+/// Hash fields or set members that were removed because they expired.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExpiredFields {
+    pub key: Vec<u8>,
+    pub kind: Kind,
+    pub fields: Vec<Vec<u8>>,
+    /// Whether the key was deleted because no fields remain.
+    pub key_deleted: bool,
+}
+
+impl FieldExpiryIndex {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Passes the current time to a hash or set, so that it hides expired fields.
+    #[inline]
+    pub(super) fn set_clock(&self, entry: &mut Entry, now_ms: i64) {
+        if !self.is_empty()
+            && let Some(hash) = fields_of(entry)
+        {
+            hash.set_clock(now_ms);
+        }
+    }
+
+    /// Moves a key from expiry `old` to `new`; `None` means not indexed.
+    fn update(&mut self, slot: u16, hash: u64, old: Option<i64>, new: Option<i64>) {
+        let hashes = self.slots.entry(slot).or_default();
+        let (before, first) = (hashes.len(), earliest(hashes));
+        if let Some(record) = old.map(|time| (time, hash)) {
+            let removed = hashes.remove(|other| *other < record);
+            debug_assert_eq!(removed, Some(record));
+        }
+        if let Some(record) = new.map(|time| (time, hash)) {
+            hashes.insert(record, |other| *other < record);
+        }
+        self.len = self.len + hashes.len() - before;
+        let new_first = earliest(hashes);
+        if new_first.is_none() {
+            self.slots.remove(&slot);
+        }
+        if first != new_first {
+            self.remove_from_order(slot, first);
+            self.order.extend(new_first.map(|time| (time, slot)));
+        }
+    }
+
+    /// Returns the earliest record if it is due.
+    fn first_due(&self, now_ms: i64) -> Option<Record> {
+        let (_, slot) = self.order.first().filter(|(time, _)| *time <= now_ms)?;
+        self.slots.get(slot)?.get(0)
+    }
+
+    /// Removes and returns the records of `slots`.
+    pub(super) fn take(&mut self, slots: Range<u16>) -> Self {
+        let mut taken = FieldExpiryIndex::default();
+        let occupied: Vec<u16> = self.slots.range(slots).map(|(slot, _)| *slot).collect();
+        for slot in occupied {
+            let hashes = self.slots.remove(&slot).unwrap_or_default();
+            self.len -= hashes.len();
+            self.remove_from_order(slot, earliest(&hashes));
+            taken.put(slot, hashes);
+        }
+        taken
+    }
+
+    /// Adds the records of `other`, whose slots must be empty here.
+    pub(super) fn merge(&mut self, other: Self) {
+        for (slot, hashes) in other.slots {
+            self.put(slot, hashes);
+        }
+    }
+
+    fn remove_from_order(&mut self, slot: u16, time: Option<i64>) {
+        if let Some(time) = time {
+            self.order.remove(&(time, slot));
+        }
+    }
+
+    fn put(&mut self, slot: u16, hashes: Tree<Record>) {
+        self.len += hashes.len();
+        self.order
+            .extend(earliest(&hashes).map(|time| (time, slot)));
+        self.slots.insert(slot, hashes);
+    }
+}
+
+fn earliest(hashes: &Tree<Record>) -> Option<i64> {
+    hashes.get(0).map(|(time, _)| time)
+}
+
+/// Returns the hash that stores an entry's field TTLs, if any.
+fn fields_of(entry: &mut Entry) -> Option<&mut Hash> {
+    match entry.kind() {
+        Kind::Hash => entry.hash_mut(),
+        Kind::Set => entry.set_mut()?.backing_hash_mut(),
+        _ => None,
+    }
+}
+
+/// Returns the expiry under which an entry is indexed.
+fn indexed_expiry(entry: &Entry) -> Option<i64> {
+    match entry.value() {
+        ValueRef::Hash(hash) => hash.indexed_expiry(),
+        ValueRef::Set(set) => set.backing_hash()?.indexed_expiry(),
+        _ => None,
+    }
+}
+
+/// Resets the index state of a value that is about to be inserted. Returns whether it needs indexing.
+pub(super) fn reset_index_state(value: &mut Value) -> bool {
+    let hash = match value {
+        Value::Hash(hash) => Some(hash),
+        Value::Set(set) => set.backing_hash_mut(),
+        _ => None,
+    };
+    let Some(hash) = hash else {
+        return false;
+    };
+    // The value may have been indexed under another key.
+    hash.replace_indexed_expiry(None);
+    hash.min_expiry().is_some()
+}
+
+impl Db {
+    /// Returns the number of hashes and sets with field TTLs.
+    pub fn keys_with_field_ttls(&self) -> usize {
+        self.field_expiry.len
+    }
+
+    /// Updates the index after a key's field TTLs may have changed. Extending a TTL leaves the record in place; it is
+    /// corrected when it comes due.
+    pub fn update_field_expiry(&mut self, key: &[u8]) {
+        self.reindex_unless(key, |indexed_expiry, time| indexed_expiry <= time);
+    }
+
+    /// Indexes a key at exactly its earliest field expiry.
+    fn reindex(&mut self, key: &[u8]) {
+        self.reindex_unless(key, |indexed_expiry, time| indexed_expiry == time);
+    }
+
+    /// Indexes a key at its earliest field expiry, unless `can_keep` accepts the current record.
+    fn reindex_unless(&mut self, key: &[u8], can_keep: impl Fn(i64, i64) -> bool) {
+        let hash = self.tables.hash(key);
+        let slot = self.tables.slot_of_hash(hash).unwrap_or(0);
+        let Some(entry) = self.tables.get_mut_hashed(hash, key) else {
+            return;
+        };
+        let kind = entry.kind();
+        if let Some(value) = fields_of(entry) {
+            let (indexed_expiry, time) = (value.indexed_expiry(), value.min_expiry());
+            let is_valid = match (indexed_expiry, time) {
+                (Some(indexed_expiry), Some(time)) => can_keep(indexed_expiry, time),
+                _ => indexed_expiry == time,
+            };
+            if !is_valid {
+                value.replace_indexed_expiry(time);
+                self.field_expiry.update(slot, hash, indexed_expiry, time);
+            }
+            if kind == Kind::Set && time.is_some() {
+                self.rdb_version = self.rdb_version.max(rdb::VERSION_WITH_MEMBER_TTL);
+            }
+        }
+    }
+
+    /// Removes any of `fields` that have expired, so that the journal records the expiry before later changes to them.
+    /// Call before commands that access individual fields.
+    #[inline]
+    pub fn expire_named_fields<'f>(&mut self, key: &[u8], fields: impl Iterator<Item = &'f [u8]>) {
+        if self.may_expire_fields() {
+            self.expire_fields_with(key, |hash, out| {
+                let expired = fields.filter(|field| hash.is_expired(field));
+                let expired: Vec<Vec<u8>> = expired.map(<[u8]>::to_vec).collect();
+                out.extend(expired.into_iter().filter(|field| hash.remove(field)));
+            });
+        }
+    }
+
+    /// Removes a key's expired fields, up to a fixed limit.
+    pub fn expire_due_fields(&mut self, key: &[u8]) {
+        if self.may_expire_fields() {
+            self.expire_fields_with(key, |hash, out| hash.remove_expired(LAZY_EXPIRE_MAX, out));
+        }
+    }
+
+    /// Removes up to about `limit` expired fields from the key that is due first. Returns their count, which is 0 if
+    /// their TTLs were extended, or `None` if no key is due or a snapshot has yet to save it.
+    pub fn expire_fields(&mut self, limit: usize) -> Option<usize> {
+        let record @ (time, hash) = self.field_expiry.first_due(self.now_ms)?;
+        let is_match = |entry: &Entry| {
+            indexed_expiry(entry) == Some(time) && self.tables.hash(entry.key()) == hash
+        };
+        let key = self.tables.get_where(hash, is_match)?.key().to_vec();
+        let taken = self.expire_fields_with(&key, |hash, out| hash.remove_expired(limit, out));
+        let is_blocked = taken == 0 && self.field_expiry.first_due(self.now_ms) == Some(record);
+        (!is_blocked).then_some(taken)
+    }
+
+    /// Whether any key, field or member has a TTL.
+    pub fn has_ttls(&self) -> bool {
+        self.expires() > 0 || !self.field_expiry.is_empty()
+    }
+
+    /// Returns whether any field may be due for removal. Usually none is.
+    #[inline]
+    fn may_expire_fields(&self) -> bool {
+        let is_due = |time| time <= self.now_ms;
+        !self.field_expiry.is_empty()
+            && !self.keeps_expired
+            && self.next_field_expiry().is_some_and(is_due)
+    }
+
+    /// Returns a lower bound on all field expiries, as Unix time in milliseconds. [`Db::expire_fields`] has work from
+    /// then on.
+    pub fn next_field_expiry(&self) -> Option<i64> {
+        self.field_expiry.order.first().map(|(time, _)| *time)
+    }
+
+    /// Returns the fields that have expired since the last call.
+    pub fn drain_expired_fields(&mut self) -> Vec<ExpiredFields> {
+        mem::take(&mut self.expired_fields)
+    }
+
+    /// Removes expired fields with `take` and returns their count. Removes nothing while a snapshot has yet to save the
+    /// key.
+    fn expire_fields_with(
+        &mut self,
+        key: &[u8],
+        take: impl FnOnce(&mut Hash, &mut Vec<Vec<u8>>),
+    ) -> usize {
+        let hash = self.prepare_lookup(key);
+        let now_ms = self.now_ms;
+        let is_due = self.hash_at(hash, key).is_some_and(|value| {
+            value.set_clock(now_ms);
+            let earliest = value.min_expiry();
+            earliest.is_some_and(|time| time <= now_ms)
+        });
+        if !is_due {
+            self.reindex(key);
+            return 0;
+        }
+        if self.must_wait(key) {
+            return 0;
+        }
+        let mut fields = Vec::new();
+        let Some(value) = self.hash_at(hash, key) else {
+            return 0;
+        };
+        take(value, &mut fields);
+        let (count, key_deleted) = (fields.len(), value.is_empty());
+        let has_more = value.min_expiry().is_some_and(|time| time <= now_ms);
+        if count == 0 {
+            return 0;
+        }
+        let kind = self.tables.get_hashed(hash, key).map(Entry::kind);
+        if key_deleted {
+            self.delete(key);
+        } else if !has_more {
+            // While more fields are due, the key stays first in the index, so it is finished while still in cache.
+            self.reindex(key);
+        }
+        self.expired_fields.push(ExpiredFields {
+            key: key.to_vec(),
+            kind: kind.unwrap_or(Kind::Hash),
+            fields,
+            key_deleted,
+        });
+        count
+    }
+
+    fn hash_at(&mut self, hash: u64, key: &[u8]) -> Option<&mut Hash> {
+        fields_of(self.tables.get_mut_hashed(hash, key)?)
+    }
+
+    /// Removes a key from the index before its value is replaced.
+    #[inline]
+    pub(super) fn unindex_key(&mut self, hash: u64, key: &[u8]) {
+        if !self.field_expiry.is_empty()
+            && let Some(value) = self.hash_at(hash, key)
+            && let Some(time) = value.replace_indexed_expiry(None)
+        {
+            let slot = self.tables.slot_of_hash(hash).unwrap_or(0);
+            self.field_expiry.update(slot, hash, Some(time), None);
+        }
+    }
+
+    /// Updates the index and the no-evict count for a removed entry.
+    pub(super) fn untrack_entry(&mut self, entry: &Entry) {
+        self.no_evict_count -= isize::from(entry.is_no_evict());
+        if let Some(time) = indexed_expiry(entry) {
+            let hash = self.tables.hash(entry.key());
+            let slot = self.tables.slot_of_hash(hash).unwrap_or(0);
+            self.field_expiry.update(slot, hash, Some(time), None);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

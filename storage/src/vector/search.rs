@@ -1,0 +1,227 @@
+//! Resumable nearest neighbour searches: HNSW traversal and linear scan.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use super::graph::Graph;
+use super::vectors::{UnitVector, Vectors};
+
+/// Vectors compared per batch.
+const BATCH: usize = 64;
+
+/// A vector and its distance, ordered by the distance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Neighbour(u64);
+
+impl Neighbour {
+    const SIGN: u32 = 1 << 31;
+
+    pub(super) fn new(distance: f32, index: u32) -> Self {
+        // Map the float to an integer with the same ordering.
+        let bits = distance.to_bits();
+        let ordered = match bits & Neighbour::SIGN {
+            0 => bits | Neighbour::SIGN,
+            _ => !bits,
+        };
+        Neighbour(u64::from(ordered) << 32 | u64::from(index))
+    }
+
+    pub(super) fn index(self) -> u32 {
+        self.0 as u32
+    }
+
+    pub(super) fn distance(self) -> f32 {
+        let ordered = (self.0 >> 32) as u32;
+        f32::from_bits(match ordered & Neighbour::SIGN {
+            0 => !ordered,
+            _ => ordered & !Neighbour::SIGN,
+        })
+    }
+}
+
+/// A bitmap of visited nodes.
+#[derive(Debug)]
+struct Visited(Vec<u64>);
+
+impl Visited {
+    fn new(count: u32) -> Self {
+        Visited(vec![0; count as usize / 64 + 1])
+    }
+
+    /// Marks a node as visited. Returns whether it is the first visit.
+    fn insert(&mut self, index: u32) -> bool {
+        let (word, bit) = (index as usize / 64, 1 << (index % 64));
+        if word >= self.0.len() {
+            // The node was added while the search was paused.
+            self.0.resize(word + 1, 0);
+        }
+        let is_new = self.0[word] & bit == 0;
+        self.0[word] |= bit;
+        is_new
+    }
+}
+
+/// A resumable graph search. Elements added during a pause may be missed, and removed ones may be returned.
+#[derive(Debug)]
+pub(super) struct GraphSearch {
+    visited: Visited,
+    /// Newly scored nodes that have yet to be filtered.
+    found: Vec<Neighbour>,
+    /// Candidates that have yet to be expanded.
+    open: BinaryHeap<Reverse<Neighbour>>,
+    /// The nearest accepted nodes so far.
+    best: BinaryHeap<Neighbour>,
+    /// Number of results wanted.
+    limit: usize,
+    /// Remaining number of nodes that may be expanded.
+    effort: usize,
+}
+
+/// A filter that returns whether it accepts an element and how many bytes it examined.
+pub(super) trait SearchFilter: FnMut(u32) -> (bool, usize) {}
+
+impl<F: FnMut(u32) -> (bool, usize)> SearchFilter for F {}
+
+pub(super) fn accept_all(_: u32) -> (bool, usize) {
+    (true, 0)
+}
+
+impl GraphSearch {
+    pub(super) fn new(start: Neighbour, count: u32, limit: usize, effort: usize) -> Self {
+        let mut visited = Visited::new(count);
+        visited.insert(start.index());
+        GraphSearch {
+            visited,
+            found: vec![start],
+            open: BinaryHeap::new(),
+            best: BinaryHeap::new(),
+            limit,
+            effort,
+        }
+    }
+
+    /// Returns whether `candidate` is too far to improve a full result set.
+    fn is_far(&self, candidate: Neighbour) -> bool {
+        self.best.len() >= self.limit
+            && self
+                .best
+                .peek()
+                .is_some_and(|farthest| candidate > *farthest)
+    }
+
+    fn filter_found(&mut self, accepts: &mut impl SearchFilter, budget: &mut usize) {
+        while *budget > 0
+            && let Some(candidate) = self.found.pop()
+        {
+            if self.is_far(candidate) {
+                continue;
+            }
+            self.open.push(Reverse(candidate));
+            let (is_accepted, bytes) = accepts(candidate.index());
+            *budget = budget.saturating_sub(bytes);
+            if is_accepted {
+                self.best.push(candidate);
+                if self.best.len() > self.limit {
+                    self.best.pop();
+                }
+            }
+        }
+    }
+
+    /// Advances the search by up to `budget` bytes. Returns `true` when done.
+    pub(super) fn resume(
+        &mut self,
+        graph: &Graph,
+        vectors: &Vectors,
+        from: UnitVector<'_>,
+        level: usize,
+        budget: &mut usize,
+        accepts: &mut impl SearchFilter,
+    ) -> bool {
+        let mut fresh = Vec::new();
+        loop {
+            self.filter_found(accepts, budget);
+            if *budget == 0 {
+                return false;
+            }
+            let Some(Reverse(next)) = self.open.pop() else {
+                return true;
+            };
+            if self.is_far(next) || self.effort == 0 {
+                return true;
+            }
+            self.effort -= 1;
+            if next.index() >= graph.len() {
+                continue;
+            }
+            let links = graph.node(next.index()).links(level).iter();
+            fresh.clear();
+            fresh.extend(links.copied().filter(|index| self.visited.insert(*index)));
+            vectors.distances(from, &fresh, &mut self.found);
+            *budget = budget.saturating_sub(fresh.len() * vectors.width());
+        }
+    }
+
+    /// Returns the results, nearest first.
+    pub(super) fn finish(self) -> Vec<Neighbour> {
+        self.best.into_sorted_vec()
+    }
+}
+
+/// A resumable exact search. It scans backwards because a removal only moves an element to a lower index, so none is
+/// missed.
+#[derive(Debug)]
+pub(super) struct LinearScan {
+    /// Indexes below this have yet to be scanned.
+    next: u32,
+    best: BinaryHeap<Neighbour>,
+    limit: usize,
+}
+
+impl LinearScan {
+    pub(super) fn new(vectors: &Vectors, limit: usize) -> Self {
+        LinearScan {
+            next: vectors.len(),
+            best: BinaryHeap::new(),
+            limit,
+        }
+    }
+
+    /// Advances the scan by up to `budget` bytes. Returns `true` when done.
+    pub(super) fn resume(
+        &mut self,
+        vectors: &Vectors,
+        from: UnitVector<'_>,
+        budget: &mut usize,
+        accepts: &mut impl SearchFilter,
+    ) -> bool {
+        let (mut batch, mut found) = (Vec::new(), Vec::new());
+        self.next = self.next.min(vectors.len());
+        while self.next > 0 && *budget > 0 {
+            batch.clear();
+            while self.next > 0 && *budget > 0 && batch.len() < BATCH {
+                self.next -= 1;
+                let (is_accepted, bytes) = accepts(self.next);
+                *budget = budget.saturating_sub(bytes + 1);
+                batch.extend(is_accepted.then_some(self.next));
+            }
+            vectors.distances(from, &batch, &mut found);
+            *budget = budget.saturating_sub(batch.len() * vectors.width());
+            for candidate in found.drain(..) {
+                if self.best.len() < self.limit {
+                    self.best.push(candidate);
+                } else if let Some(mut farthest) = self.best.peek_mut()
+                    && candidate < *farthest
+                {
+                    *farthest = candidate;
+                }
+            }
+        }
+        self.next == 0
+    }
+
+    /// Returns the results, nearest first.
+    pub(super) fn finish(self) -> Vec<Neighbour> {
+        self.best.into_sorted_vec()
+    }
+}

@@ -1,0 +1,208 @@
+//! Runs the rounds of a scenario.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use almandine_probe::{
+    Deployment, Verification, WriteProgress, Writer, under_load, wait_for_writes,
+};
+use almandine_storage::Rng;
+
+use super::fixture::{Fixture, TIMEOUT};
+use super::{ClusterMode, LOST_SPAN_MAX, Plan, Report, Scenario, readers};
+use crate::process::wait_until;
+use crate::resp::Client;
+
+/// Maximum writes per shard before the fault.
+const WRITES_MAX: usize = 1500;
+
+/// Runs `plan` to the end or to the first violation.
+pub fn run(plan: &Plan, mut progress: impl FnMut(&str)) -> Report {
+    let mut report = Report::default();
+    let fixture = match plan
+        .scenario
+        .layout(plan)
+        .and_then(|layout| Fixture::start(&layout))
+    {
+        Ok(fixture) => fixture,
+        Err(error) => {
+            report.violation = Some(error);
+            return report;
+        }
+    };
+    let mut writers: Vec<Writer> = (0..plan.shards * plan.writers)
+        .map(|number| writer(&fixture, plan, number))
+        .collect();
+    let mut runner = Runner {
+        plan,
+        fixture,
+        rng: Rng::new(plan.seed),
+        report,
+    };
+    for round in 0..plan.times {
+        if let Err(error) = runner.round(&mut writers) {
+            let logs = runner.fixture.cluster.logs();
+            runner.report.violation = Some(format!("round {round}: {error}\n{logs}"));
+            break;
+        }
+        progress(&runner.round_summary(round));
+    }
+    runner.report
+}
+
+fn writer(fixture: &Fixture, plan: &Plan, number: usize) -> Writer {
+    let shard = number % plan.shards;
+    let members = fixture.members(shard).iter();
+    Writer::new(
+        shard,
+        &fixture.tag(shard, number),
+        members.map(|member| fixture.address(*member)).collect(),
+        (number / plan.shards).is_multiple_of(2),
+        plan.scenario.may_lose(plan.ack_mode),
+    )
+}
+
+/// The state of a running scenario.
+pub(super) struct Runner<'a> {
+    pub(super) plan: &'a Plan,
+    pub(super) fixture: Fixture,
+    pub(super) rng: Rng,
+    pub(super) report: Report,
+}
+
+impl Runner<'_> {
+    fn round_summary(&self, round: usize) -> String {
+        let report = &self.report;
+        format!(
+            "round {round}: command {} ms, write gap {} ms, rejoined after {} ms, healthy after {} ms; {} lost so far, \
+             {} errors in other shards",
+            report.command.last_ms(),
+            report.gap.last_ms(),
+            report.rejoin.last_ms(),
+            report.recovery.last_ms(),
+            report.lost,
+            report.errors_elsewhere,
+        )
+    }
+
+    fn round(&mut self, writers: &mut [Writer]) -> Result<(), String> {
+        let shard = self.rng.below(self.plan.shards);
+        let watch = WriteProgress::new(self.plan.shards);
+        let epoch = self.fixture.epoch()?;
+        let keys: Vec<String> = (0..self.plan.shards)
+            .map(|shard| format!("read:{{{}}}", self.fixture.tag(shard, 0)))
+            .collect();
+        // A group's replicas also serve reads, so reads cannot detect two primaries.
+        let read_targets = match self.plan.mode {
+            ClusterMode::Cluster => self.fixture.all_members(),
+            ClusterMode::Group => Vec::new(),
+        };
+        let killed = thread::scope(|scope| {
+            for (shard, address) in read_targets {
+                let (key, watch) = (&keys[shard], &watch);
+                scope.spawn(move || readers::read(address, shard, key, watch));
+            }
+            under_load(writers, &watch, || self.inject_fault(shard, &watch))
+        })?;
+        self.compare(writers, &watch, &killed)?;
+        self.fixture.check_primary_changes(&watch, epoch)?;
+        self.report.rounds += 1;
+        Ok(())
+    }
+
+    /// Injects the scenario's fault. Returns the nodes whose acknowledged writes may be lost.
+    fn inject_fault(&mut self, shard: usize, watch: &WriteProgress) -> Result<Vec<usize>, String> {
+        let writes = 1 + self.rng.below(WRITES_MAX) as u64;
+        let started = Instant::now();
+        self.wait_for_writes(watch, writes)?;
+        let remaining = self.plan.min_interval.saturating_sub(started.elapsed());
+        wait_until(remaining, || watch.is_stopped());
+        let other_shards: Vec<usize> = (0..self.plan.shards)
+            .filter(|other| *other != shard)
+            .collect();
+        let errors = || {
+            other_shards
+                .iter()
+                .map(|other| watch.errors(*other))
+                .sum::<u64>()
+        };
+        let before = errors();
+        let killed = match self.plan.scenario {
+            Scenario::Planned => self.switch_over(shard, watch),
+            Scenario::Frozen => self.freeze(shard, watch),
+            Scenario::FrozenReplica => self.freeze_and_kill(shard, watch),
+            Scenario::Partition => self.isolate(shard, watch),
+            Scenario::Reverse | Scenario::Automatic | Scenario::Witness => self.kill(shard, watch),
+            Scenario::RestartEmpty => self.restart_empty(shard, watch),
+            Scenario::Double => self.kill_two(shard, watch),
+            Scenario::FullSync => self.kill_during_resync(shard, watch),
+            Scenario::Snapshot => {
+                self.kill_during_save(shard, watch, "BGSAVE", "rdb_bgsave_in_progress:1")
+            }
+            Scenario::Rewrite => {
+                self.kill_during_save(shard, watch, "BGREWRITEAOF", "aof_rewrite_in_progress:1")
+            }
+            Scenario::FullPrimary | Scenario::FullReplica => self.fill_disk(shard, watch),
+            Scenario::SlowPrimary | Scenario::SlowReplica => self.slow_disk(shard, watch),
+        }?;
+        self.report.errors_elsewhere += errors() - before;
+        Ok(killed)
+    }
+
+    /// Waits until every shard has acknowledged `count` more writes.
+    pub(super) fn wait_for_writes(&self, watch: &WriteProgress, count: u64) -> Result<(), String> {
+        for shard in 0..self.plan.shards {
+            wait_for_writes(watch, shard, count)?;
+        }
+        Ok(())
+    }
+
+    /// Waits for a condition that needs mutable access to the runner.
+    pub(super) fn wait_for(
+        &mut self,
+        description: &str,
+        mut condition: impl FnMut(&mut Self) -> bool,
+    ) -> Result<(), String> {
+        match wait_until(TIMEOUT, || condition(self)) {
+            true => Ok(()),
+            false => Err(format!("timed out waiting until {description}")),
+        }
+    }
+
+    pub(super) fn sleep_randomly(&mut self, max_ms: usize, watch: &WriteProgress) {
+        let time = Duration::from_millis(self.rng.below(max_ms) as u64);
+        wait_until(time, || watch.is_stopped());
+    }
+
+    fn compare(
+        &mut self,
+        writers: &mut [Writer],
+        watch: &WriteProgress,
+        killed: &[usize],
+    ) -> Result<(), String> {
+        let addresses = killed.iter().map(|number| self.fixture.address(*number));
+        let killed: Vec<_> = addresses.collect();
+        for writer in writers {
+            let address = self.fixture.address(self.fixture.primary(writer.shard())?);
+            let mut client = Client::connect(address).map_err(|error| error.to_string())?;
+            let found = writer.verify(&mut client, watch, &killed)?;
+            self.report.add(&found);
+            Self::check_losses(found)?;
+        }
+        self.fixture
+            .wait("replicas match their primaries", Fixture::digests_match)
+    }
+
+    fn check_losses(found: Verification) -> Result<(), String> {
+        if let Some(violation) = found.violation {
+            return Err(violation);
+        }
+        if found.loss_window > LOST_SPAN_MAX {
+            let (gone, span) = (found.unreplicated_lost, found.loss_window);
+            return Err(format!(
+                "{gone} acknowledged writes are lost, the first of them {span:?} before the last acknowledgement"
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,279 @@
+//! The parts of a simulated node outside the cluster state machine: the failover state machine, its clock and the
+//! dataset.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use almandine_cluster::dataset::{Activity, Dataset, Lineage, Observation, Provenance};
+use almandine_cluster::failover::{
+    Authority, DataState, Event, Failover, Impairment, LogView, Now, Position, Reason, Settings,
+    Vitals,
+};
+use almandine_cluster::history::Id;
+use almandine_cluster::id::{NodeId, ShardId};
+use almandine_cluster::machine::Machine;
+use almandine_cluster::topology::{AckMode, Role, Shard, Topology};
+
+use super::data::Data;
+use super::group::GroupNode;
+
+/// A monotonic clock with an offset and drift.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Clock {
+    pub(super) offset_ms: u64,
+    /// Positive if the clock runs fast.
+    pub(super) drift_ppm: i64,
+}
+
+impl Clock {
+    pub(super) fn now(self, true_ms: u64) -> Now {
+        let drift = true_ms as i64 * self.drift_ppm / 1_000_000;
+        Now {
+            ms: (self.offset_ms + true_ms).saturating_add_signed(drift),
+            unix_ms: 1_700_000_000_000 + true_ms,
+        }
+    }
+}
+
+/// A node's failover and replication state.
+#[derive(Debug)]
+pub(super) struct NodeRuntime {
+    pub(super) clock: Clock,
+    pub(super) failover: Option<(NodeId, Failover)>,
+    pub(super) log_view: Option<LogView>,
+    pub(super) authority: Authority,
+    /// Whether the node has been allowed to serve since its promotion.
+    pub(super) has_served: bool,
+    data_status: Option<DataState>,
+    dataset: Dataset,
+    /// A change of provenance that the machine has yet to persist.
+    pub(super) lineage: Option<Lineage>,
+    /// Present if the node belongs to a replication group.
+    pub(super) group: Option<GroupNode>,
+    pub(super) data: Data,
+    /// When the node finishes loading its files.
+    pub(super) loading_until: u64,
+    /// The end of a write pause, on the node's clock.
+    pub(super) paused_until: Option<u64>,
+    pub(super) lagging: BTreeSet<NodeId>,
+    pub(super) unreachable: BTreeSet<NodeId>,
+    pub(super) attached_at: u64,
+    /// Since when the other voters can form a quorum without this node, in simulator time.
+    pub(super) needs_lease_since: Option<u64>,
+    /// When the node last served a client as primary.
+    pub(super) served_at: Option<u64>,
+    pub(super) inbox: VecDeque<Event>,
+    pub(super) is_busy: bool,
+    /// An injected impairment that keeps the node from serving.
+    pub(super) fault: Option<Impairment>,
+}
+
+impl NodeRuntime {
+    pub(super) fn new(clock: Clock, data: Data) -> NodeRuntime {
+        NodeRuntime {
+            clock,
+            failover: None,
+            log_view: None,
+            authority: Authority::Denied(Reason::NotPrimary),
+            has_served: false,
+            data_status: None,
+            dataset: Dataset::new(Provenance::Unsynced),
+            lineage: None,
+            group: None,
+            data,
+            loading_until: 0,
+            paused_until: None,
+            lagging: BTreeSet::new(),
+            unreachable: BTreeSet::new(),
+            attached_at: 0,
+            needs_lease_since: None,
+            served_at: None,
+            inbox: VecDeque::new(),
+            is_busy: false,
+            fault: None,
+        }
+    }
+
+    /// Resets volatile state after a restart.
+    pub(super) fn restart(&mut self, id: Id, loading_until: u64) {
+        *self = NodeRuntime {
+            loading_until,
+            group: self.group.as_ref().map(|_| GroupNode::new()),
+            ..NodeRuntime::new(self.clock, self.data.restarted(id))
+        };
+    }
+
+    /// Queues the cluster state for the failover state machine, which is recreated if the node ID has changed.
+    pub(super) fn queue_log_view(&mut self, machine: &Machine, settings: Settings, true_ms: u64) {
+        let identity = machine.identity();
+        let myself = identity.node;
+        if self
+            .failover
+            .as_ref()
+            .is_none_or(|(node, _)| *node != myself)
+        {
+            self.data_status = None;
+            self.dataset = Dataset::new(machine.provenance());
+            let now = self.clock.now(true_ms);
+            let failover = Failover::new(myself, identity.incarnation, settings, now);
+            self.failover = Some((myself, failover));
+        }
+        let before = self.log_view.as_ref().map(|before| &before.topology);
+        let topology = before.filter(|before| ***before == *machine.topology());
+        let topology = topology.cloned();
+        let log_view = LogView {
+            topology: topology.unwrap_or_else(|| Arc::new(machine.topology().clone())),
+            voter_sets: machine.voter_sets(),
+            leader: machine.leader(),
+            is_current: machine.is_current(),
+            pending_demotions: machine.pending_demotions(),
+        };
+        self.inbox.push_back(Event::LogChanged(log_view));
+    }
+
+    /// Applies a view to the rest of the node, at the moment that the failover state machine handles it.
+    pub(super) fn apply_log_view(&mut self, log_view: &LogView, true_ms: u64) {
+        let can_be_outvoted = [&log_view.voter_sets.voters, &log_view.voter_sets.pending];
+        let can_be_outvoted = can_be_outvoted.iter().all(|set| set.len() >= 3);
+        let since = self.needs_lease_since.unwrap_or(true_ms);
+        self.needs_lease_since = can_be_outvoted.then_some(since);
+        self.log_view = Some(log_view.clone());
+        self.has_served &= self.primary_shard().is_some();
+        if self.primary_shard().is_none() {
+            self.data.replicas.clear();
+        }
+    }
+
+    pub(super) fn topology(&self) -> Option<&Topology> {
+        Some(&self.log_view.as_ref()?.topology)
+    }
+
+    pub(super) fn role(&self) -> Option<Role> {
+        let (node, _) = self.failover.as_ref()?;
+        self.topology()?.role(*node)
+    }
+
+    pub(super) fn shard(&self, id: ShardId) -> Option<&Shard> {
+        self.topology()?.shards().get(&id)
+    }
+
+    /// Returns the shard's epoch in this node's view.
+    pub(super) fn epoch(&self) -> u64 {
+        let shard = self.role().and_then(Role::shard);
+        shard.and_then(|id| self.shard(id)).map_or(0, |it| it.epoch)
+    }
+
+    /// Returns the shard that this node believes it is primary of.
+    pub(super) fn primary_shard(&self) -> Option<ShardId> {
+        match self.role() {
+            Some(Role::Primary(shard)) => Some(shard),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the node has proposed its own promotion as part of a switchover.
+    pub(super) fn is_taking_over(&self) -> bool {
+        let failover = self.failover.as_ref();
+        failover.is_some_and(|(_, failover)| failover.handover_state() == "failover-in-progress")
+    }
+
+    /// Returns the primary to replicate from, or `None` until the node has caught up with the Raft log.
+    pub(super) fn upstream_primary(&self) -> Option<NodeId> {
+        let is_current = self.log_view.as_ref()?.is_current;
+        match self.role() {
+            Some(Role::Replica(shard)) if is_current => Some(self.shard(shard)?.primary),
+            _ => None,
+        }
+    }
+
+    /// Returns the shard that the node may currently serve as primary, if that shard has slots.
+    pub(super) fn served_shard(&self, true_ms: u64) -> Option<ShardId> {
+        let is_held = self.group.as_ref().is_some_and(GroupNode::is_held);
+        let is_authorized = self.authority.is_valid(self.clock.now(true_ms).ms)
+            && self.data.is_complete()
+            && !is_held;
+        let primary_shard = self.primary_shard().filter(|_| is_authorized)?;
+        let has_slots = !self.shard(primary_shard)?.slots.is_empty();
+        has_slots.then_some(primary_shard)
+    }
+
+    /// Whether it has a complete dataset of its shard.
+    pub(super) fn is_complete(&self) -> bool {
+        self.data.is_complete()
+            && self
+                .data_status
+                .is_some_and(|data_status| data_status.is_complete)
+    }
+
+    /// Starts a new term of the stream if the node has just become able to act as a primary.
+    pub(super) fn start_serving(&mut self, id: Id, true_ms: u64) {
+        if !self.has_served && self.served_shard(true_ms).is_some() {
+            self.has_served = true;
+            self.data.begin_term(id);
+        }
+    }
+
+    /// Returns whether clients may write to `shard`, which this node serves.
+    pub(super) fn accepts_writes(&self, shard: ShardId, min_insync: usize, true_ms: u64) -> bool {
+        let now = self.clock.now(true_ms).ms;
+        let is_paused = self.paused_until.is_some_and(|until| now < until);
+        let is_enough = self.shard(shard).is_some_and(|shard_state| {
+            shard_state.ack_mode == AckMode::Async
+                || shard_state.in_sync.difference(&self.lagging).count() + 1 >= min_insync
+        });
+        !is_paused && is_enough && self.fault.is_none()
+    }
+
+    /// Whether its data port is cut off.
+    pub(super) fn is_isolated(&self) -> bool {
+        self.fault == Some(Impairment::Isolated)
+    }
+
+    pub(super) fn vitals(&self) -> Vitals {
+        Vitals {
+            fault: self.fault.filter(|_| !self.is_isolated()),
+            has_replica_contact: !self.is_isolated(),
+            writes: self.data.log.len() as u64,
+        }
+    }
+
+    pub(super) fn position(&self) -> Position {
+        Position {
+            term: self
+                .data_status
+                .map_or(0, |data_status| data_status.position.term),
+            offset: self.data.log.len() as u64,
+        }
+    }
+
+    /// Reports the dataset's status to the failover state machine if it has changed.
+    pub(super) fn refresh_data_status(&mut self, true_ms: u64) {
+        let (Some((myself, _)), Some(log_view)) = (&self.failover, &self.log_view) else {
+            return;
+        };
+        if true_ms < self.loading_until {
+            return;
+        }
+        let observation = Observation {
+            contents: self.data.contents,
+            activity: match self.data.is_linked() {
+                true => Activity::Replicating,
+                false if self.has_served && self.served_shard(true_ms).is_some() => {
+                    Activity::Serving
+                }
+                false => Activity::Idle,
+            },
+            history: &self.data.history,
+            offset: self.data.log.len() as u64,
+            priority: 100,
+        };
+        let (data_status, lineage) = self
+            .dataset
+            .observe(*myself, &log_view.topology, observation);
+        self.lineage = lineage.or(self.lineage);
+        if self.data_status != Some(data_status) {
+            self.data_status = Some(data_status);
+            self.inbox.push_back(Event::DataChanged(data_status));
+        }
+    }
+}

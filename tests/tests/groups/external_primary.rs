@@ -1,0 +1,198 @@
+//! Migration into and out of a group: it replicates from an external server, takes over as primary, and hands the role
+//! back.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use almandine_tests::cluster::Cluster;
+use almandine_tests::process::{Server, ServerBuilder, ServerProcess, wait_until};
+use almandine_tests::resp::{Client, Value, info_field};
+
+use crate::fixture::{
+    READONLY, TIMEOUT, error, group, replicates_from, sole_primary, wait_for_reply,
+};
+
+/// Starts a standalone server outside the group.
+#[track_caller]
+fn start_external(server: Server) -> ServerProcess {
+    let started = ServerBuilder::new(server).run();
+    let started = started.unwrap_or_else(|error| panic!("the server does not start: {error}"));
+    // Almandine accepts and ignores this parameter.
+    let line = "CONFIG SET repl-diskless-sync-delay 0";
+    assert_eq!(started.client().line(line).expect("a reply"), Value::ok());
+    started
+}
+
+fn is_replica(server: &ServerProcess) -> bool {
+    let info = server.client().line("INFO replication").ok();
+    let info = info.and_then(|info| info.text()).unwrap_or_default();
+    info_field(&info, "role") == Some("slave")
+        && info_field(&info, "master_link_status") == Some("up")
+}
+
+/// Makes the group replicate from `server`, and waits until all links are up.
+#[track_caller]
+fn replicate_from(group: &Cluster, primary: usize, server: &ServerProcess) {
+    let port = server.address().port();
+    let line = format!("REPLICAOF 127.0.0.1 {port}");
+    assert_eq!(group.call(primary, &line), Value::ok());
+    let all_linked = wait_until(TIMEOUT, || {
+        (0..group.count()).all(|number| match number == primary {
+            true => replicates_from(group, number, port),
+            false => replicates_from(group, number, group.port(primary)),
+        })
+    });
+    assert!(all_linked, "{}", group.logs());
+    assert_eq!(group.group_field(primary, "group_state"), "following");
+    // FAILOVER only accepts a replica that has acknowledged its full resync.
+    let is_online = wait_until(TIMEOUT, || {
+        let info = server.client().line("INFO replication").ok();
+        let info = info.and_then(|info| info.text()).unwrap_or_default();
+        info_field(&info, "slave0").is_some_and(|replica| replica.contains("state=online"))
+    });
+    assert!(is_online, "{}", group.logs());
+}
+
+#[test]
+fn group_replicates_from_redis_and_detaches() {
+    let Some(redis) = Server::redis_if_installed() else {
+        return;
+    };
+    let redis = start_external(redis);
+    for db in [0, 7] {
+        let mut client = redis.client();
+        client.line(&format!("SELECT {db}")).expect("a reply");
+        client.line(&format!("SET key {db}")).expect("a reply");
+    }
+    let (mut group, primary) = group(3, &[]);
+    group.call_ok(primary, "SET own 1");
+    replicate_from(&group, primary, &redis);
+    assert_eq!(group.call(primary, "SET a 1"), error(READONLY));
+    wait_for_reply(&group, primary, "EXISTS own", &Value::Integer(0));
+    // The promoted node keeps replicating from the same server.
+    group.kill(primary);
+    let port = redis.address().port();
+    let is_replaced = wait_until(TIMEOUT, || {
+        let running = group.running();
+        running
+            .iter()
+            .any(|number| replicates_from(&group, *number, port))
+    });
+    assert!(is_replaced, "{}", group.logs());
+    redis.client().line("SET later 1").expect("a reply");
+    let running = group.running();
+    let promoted = running
+        .into_iter()
+        .find(|number| replicates_from(&group, *number, port));
+    let promoted = promoted.expect("a promoted node");
+    wait_for_reply(&group, promoted, "GET later", &Value::bulk("1"));
+    assert_eq!(group.call(promoted, "REPLICAOF NO ONE"), Value::ok());
+    assert_eq!(group.call(promoted, "SET now ours"), Value::ok());
+    assert_eq!(sole_primary(&group), Some(promoted));
+    let mut client = group.client(promoted);
+    client.line("SELECT 7").expect("a reply");
+    let kept = client.line("GET key").expect("a reply");
+    assert_eq!(kept, Value::bulk("7"));
+}
+
+/// Writes to whichever address accepts writes until `stop` is set. Returns the number of acknowledged writes.
+fn write_until_stopped(addresses: &[std::net::SocketAddr], stop: &AtomicBool) -> i64 {
+    let (mut acknowledged, mut addresses) = (0, addresses.iter().cycle());
+    while !stop.load(Ordering::SeqCst) {
+        let Some(mut client) = addresses
+            .next()
+            .and_then(|address| Client::connect(*address).ok())
+        else {
+            continue;
+        };
+        while !stop.load(Ordering::SeqCst) {
+            match client.line("RPUSH log x") {
+                Ok(Value::Integer(_)) => acknowledged += 1,
+                _ => break,
+            }
+        }
+    }
+    acknowledged
+}
+
+/// Switches over from `server` to the group and back under load, and checks that no write is lost.
+#[track_caller]
+fn switch_over_and_back(server: Server) {
+    let (group, primary) = group(3, &[]);
+    let server = start_external(server);
+    replicate_from(&group, primary, &server);
+    let addresses = [server.address(), group.node(primary).address()];
+    let stop = AtomicBool::new(false);
+    let acknowledged = std::thread::scope(|scope| {
+        let writer = scope.spawn(|| write_until_stopped(&addresses, &stop));
+        let switch_twice = || -> Result<(), String> {
+            let wait_for_length = |client: &mut Client, least: i64| {
+                wait_until(
+                    TIMEOUT,
+                    || matches!(client.line("LLEN log"), Ok(Value::Integer(n)) if n > least),
+                )
+            };
+            let check_ok = |reply: Value| match reply == Value::ok() {
+                true => Ok(()),
+                false => Err(format!("{reply:?}")),
+            };
+            wait_for_length(&mut server.client(), 100);
+            let line = format!("FAILOVER TO 127.0.0.1 {}", group.port(primary));
+            check_ok(server.client().line(&line).map_err(|it| it.to_string())?)?;
+            let is_primary = || sole_primary(&group) == Some(primary) && is_replica(&server);
+            if !wait_until(TIMEOUT, is_primary) {
+                return Err("the group does not take over".to_owned());
+            }
+            let mut client = group.client(primary);
+            let Ok(Value::Integer(length)) = client.line("LLEN log") else {
+                return Err("no length".to_owned());
+            };
+            wait_for_length(&mut client, length + 100);
+            let line = format!("FAILOVER TO 127.0.0.1 {}", server.address().port());
+            check_ok(group.call(primary, &line))?;
+            let is_linked = || replicates_from(&group, primary, server.address().port());
+            match wait_until(TIMEOUT, || is_linked() && !is_replica(&server)) {
+                true => Ok(()),
+                false => Err("the group does not hand the role back".to_owned()),
+            }
+        };
+        let result = switch_twice();
+        stop.store(true, Ordering::SeqCst);
+        let acknowledged = writer.join().expect("no panic");
+        result.unwrap_or_else(|error| panic!("{error}\n{}", group.logs()));
+        acknowledged
+    });
+    let length = server.client().line("LLEN log").expect("a reply");
+    assert_eq!(length, Value::Integer(acknowledged), "{}", group.logs());
+    assert!(acknowledged > 200);
+}
+
+#[test]
+fn switchover_from_redis_and_back() {
+    if let Some(redis) = Server::redis_if_installed() {
+        switch_over_and_back(redis);
+    }
+}
+
+#[test]
+fn switchover_from_newer_peers_and_back() {
+    let servers = [
+        Server::newest_redis_if_installed(),
+        Server::valkey_if_installed(),
+    ];
+    for server in servers.into_iter().flatten() {
+        switch_over_and_back(server);
+    }
+}
+
+#[test]
+fn switchover_from_standalone_node_and_back() {
+    switch_over_and_back(Server::Almandine);
+}
+
+#[test]
+fn group_refuses_to_replicate_from_member() {
+    let (group, primary) = group(2, &[]);
+    let line = format!("REPLICAOF 127.0.0.1 {}", group.port(1 - primary));
+    let text = "ERR The target is a member of this replication group. To make it the primary, run FAILOVER TO host port";
+    assert_eq!(group.call(primary, &line), error(text));
+}

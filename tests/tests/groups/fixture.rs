@@ -1,0 +1,85 @@
+//! Group setups and waits shared by these tests.
+
+use std::time::Duration;
+
+use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
+use almandine_tests::process::wait_until;
+use almandine_tests::resp::Value;
+
+/// Generous enough for a busy host.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A replica's reply to a write.
+pub(crate) const READONLY: &str = "READONLY You can't write against a read only replica.";
+
+/// An error reply.
+pub(crate) fn error(text: impl AsRef<str>) -> Value {
+    Value::Error(text.as_ref().as_bytes().to_vec())
+}
+
+/// Starts `count` group nodes that do not know each other yet.
+#[track_caller]
+pub(crate) fn nodes(count: usize, args: &[&str]) -> Cluster {
+    Plan::new().mode(ClusterMode::Group).args(args).start(count)
+}
+
+/// Starts a group of `count` nodes. Returns it with the index of its primary.
+#[track_caller]
+pub(crate) fn group(count: usize, args: &[&str]) -> (Cluster, usize) {
+    let group = nodes(count, args);
+    for number in 1..count {
+        group.meet(number, 0);
+    }
+    let primary = wait_until_healthy(&group);
+    (group, primary)
+}
+
+/// Waits until one running node is primary, the rest replicate from it, and all nodes are voters. Returns the primary.
+#[track_caller]
+pub(crate) fn wait_until_healthy(group: &Cluster) -> usize {
+    let mut primary = None;
+    let is_healthy = wait_until(TIMEOUT, || {
+        let running = group.running();
+        primary = sole_primary(group);
+        let voters = group.count().to_string();
+        primary.is_some_and(|primary| {
+            running.iter().all(|number| {
+                let votes = group.group_field(*number, "group_voters") == voters;
+                votes
+                    && (*number == primary
+                        || replicates_from(group, *number, group.address(primary).port()))
+            })
+        })
+    });
+    assert!(is_healthy, "the group is not healthy\n{}", group.logs());
+    primary.expect("a primary")
+}
+
+/// Returns the primary, if exactly one running node reports that role.
+pub(crate) fn sole_primary(group: &Cluster) -> Option<usize> {
+    let is_primary = |number: &usize| group.group_field(*number, "role") == "master";
+    let sole_primary: Vec<usize> = group.running().into_iter().filter(is_primary).collect();
+    match sole_primary[..] {
+        [primary] => Some(primary),
+        _ => None,
+    }
+}
+
+/// Returns whether a node has a live replication link to `port`.
+pub(crate) fn replicates_from(group: &Cluster, number: usize, port: u16) -> bool {
+    group.group_field(number, "master_port") == port.to_string()
+        && group.group_field(number, "master_link_status") == "up"
+}
+
+/// Repeats a command until it returns `reply`.
+#[track_caller]
+pub(crate) fn wait_for_reply(group: &Cluster, number: usize, line: &str, reply: &Value) {
+    let matched = wait_until(TIMEOUT, || {
+        group.try_call(number, line).as_ref() == Ok(reply)
+    });
+    assert!(
+        matched,
+        "node {number}: {line} is not {reply:?}\n{}",
+        group.logs()
+    );
+}

@@ -1,0 +1,128 @@
+//! Runs every transcript test in RESP2 and RESP3, against Almandine and the reference servers.
+//!
+//! `TRANSCRIPTS=list/lpush` runs only files whose path contains that text. `UPDATE_EXPECT=1` first writes Almandine's
+//! replies into the files.
+
+use std::path::{Path, PathBuf};
+
+use almandine_catalog::Group;
+use almandine_engine::commands::{Command, table};
+use almandine_tests::process::{Server, ServerBuilder};
+use almandine_tests::resp::Protocol;
+use almandine_tests::transcript::{Report, Runner, find_transcripts};
+
+fn directory() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts")
+}
+
+fn files() -> Vec<PathBuf> {
+    let wanted = std::env::var("TRANSCRIPTS").unwrap_or_default();
+    let mut files = find_transcripts(&directory()).expect("the transcripts can be listed");
+    files.retain(|file| file.to_string_lossy().contains(&wanted));
+    assert!(!files.is_empty(), "no transcript matches {wanted:?}");
+    files
+}
+
+#[track_caller]
+fn run_all(server: Server, protocol: Protocol) {
+    let mut runner =
+        Runner::open(ServerBuilder::new(server)).unwrap_or_else(|error| panic!("{error}"));
+    let mut report = Report::default();
+    for file in files() {
+        runner.run_file(&file, protocol, &mut report);
+    }
+    assert!(report.failures.is_empty(), "{report}");
+    assert!(report.passed > 0, "everything was skipped");
+    eprintln!("{report} ({}, {protocol:?})", runner.identity());
+}
+
+/// Runs the transcripts against Almandine, after rewriting them if `UPDATE_EXPECT` is set.
+fn run_on_almandine(protocol: Protocol) {
+    static REWRITTEN: std::sync::Once = std::sync::Once::new();
+    REWRITTEN.call_once(|| {
+        if std::env::var_os("UPDATE_EXPECT").is_some() {
+            let mut runner =
+                Runner::open(ServerBuilder::new(Server::Almandine)).expect("the node starts");
+            for file in files() {
+                runner
+                    .rewrite_file(&file)
+                    .expect("the transcript is writable");
+            }
+        }
+    });
+    run_all(Server::Almandine, protocol);
+}
+
+#[test]
+fn almandine_matches_in_resp2() {
+    run_on_almandine(Protocol::Resp2);
+}
+
+#[test]
+fn almandine_matches_in_resp3() {
+    run_on_almandine(Protocol::Resp3);
+}
+
+/// Validates the transcripts themselves against Redis.
+#[test]
+fn redis_matches() {
+    let Some(redis) = Server::redis_if_installed() else {
+        return;
+    };
+    for protocol in Protocol::BOTH {
+        run_all(redis.clone(), protocol);
+    }
+}
+
+/// Runs against the newer Redis and Valkey binaries that are available.
+#[test]
+fn newer_peers_match() {
+    for server in Server::newer_peers() {
+        for protocol in Protocol::BOTH {
+            run_all(server.clone(), protocol);
+        }
+    }
+}
+
+/// The list of exceptions may only shrink.
+#[test]
+fn every_command_has_a_transcript() {
+    let missing: Vec<String> = table::all()
+        .flat_map(|command| match has_transcript(command, command.name) {
+            true => Vec::new(),
+            false if command.subcommands().is_empty() => vec![path(command, command.name)],
+            false => missing_subcommands(command),
+        })
+        .collect();
+    let listed = include_str!("../transcripts/missing.txt");
+    assert_eq!(
+        missing.join("\n"),
+        listed.trim_end(),
+        "missing.txt must list exactly the commands without a transcript"
+    );
+}
+
+/// A container has one file for all its subcommands or one for each.
+fn missing_subcommands(container: &Command) -> Vec<String> {
+    let names = container
+        .subcommands()
+        .iter()
+        .map(|sub| sub.name.replace('|', "-"));
+    names
+        .filter(|name| !has_transcript(container, name))
+        .map(|name| path(container, &name))
+        .collect()
+}
+
+fn has_transcript(command: &Command, name: &str) -> bool {
+    directory().join(path(command, name)).is_file()
+}
+
+fn path(command: &Command, name: &str) -> String {
+    let folder = match command.group {
+        // Redis implements vector sets as a module.
+        Group::Module => "vector",
+        group => group.name(),
+    };
+    format!("{folder}/{name}.conv")
+}

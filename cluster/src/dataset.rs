@@ -168,7 +168,8 @@ pub enum Divergence {
 }
 
 impl Divergence {
-    /// `offset` is where the node's stream ends, and `common` the last offset that the primary shares with it.
+    /// Computes the divergence. `offset` is where the node's stream ends, and `common` the last offset that the primary
+    /// shares with it.
     pub fn of(offset: u64, common: Option<u64>) -> Divergence {
         match common {
             _ if is_off(Rule::ReplacedDataIsKept) => Divergence::None,

@@ -31,11 +31,12 @@ pub enum Admission {
     Accept,
     /// Close the node's other connections: their process is not the one at the node's address.
     Replace,
-    /// Close it and dial the node's address to find out which process is the member.
+    /// Close the connection and dial the node's address to find out which process is the member.
     Challenge,
-    /// Close it: this was that dial, and it found the established process. The challenger is a duplicate.
+    /// Close the connection: it was dialled for an [`Admission::Challenge`] and reached the established process, so the
+    /// challenger is a duplicate.
     Confirm,
-    /// Close it: its process is a known duplicate.
+    /// Close the connection: its process is a known duplicate.
     Refuse,
 }
 
@@ -81,7 +82,7 @@ impl Duplicates {
         }
     }
 
-    /// The node's last connection has closed.
+    /// Records that the node's last connection has closed.
     pub fn disconnected(&mut self, node: NodeId) {
         self.challengers.remove(&node);
     }

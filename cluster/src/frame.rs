@@ -107,12 +107,12 @@ pub enum Body {
 /// The messages by which one cluster moves into another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Merge {
-    /// The sender's cluster, for a node of the other one.
+    /// Sends the sender's topology to a node of the other cluster.
     Offer {
         topology: Box<Topology>,
         is_reply: bool,
     },
-    /// Asks the Raft leader to move its cluster into that of this node.
+    /// Requests that the Raft leader merge its cluster into that of the given sponsor.
     Start(Joining),
     /// The sender has stopped proposing, and has applied the log up to this index.
     Frozen { via: Joining, applied: u64 },

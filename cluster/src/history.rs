@@ -144,7 +144,8 @@ impl History {
         shared.max()
     }
 
-    /// The newest ID of this stream, which ends at `end`, under which a primary with `other` continues it.
+    /// Returns the newest ID under which this stream, which ends at `end`, can partially resync from a primary with
+    /// history `other`.
     pub fn resumable_id(&self, end: u64, other: &History) -> Option<Id> {
         let mut terms = self.terms(end).rev();
         let found = terms.find(|&(id, ours)| ours >= end && other.has_prefix(id, end));

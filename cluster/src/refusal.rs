@@ -15,9 +15,9 @@ pub enum Refusal {
     SlotUnassigned(Slot),
     /// One command names the slot twice.
     SlotRepeated(Slot),
-    /// Only its owner marks a slot as migrating.
+    /// Only a slot's owner can mark it as migrating.
     NotOwner(Slot),
-    /// Its owner cannot import a slot.
+    /// A node cannot import a slot that it owns.
     AlreadyOwner(Slot),
     /// Both ends of a migration are one shard.
     TargetIsMyself,
@@ -45,7 +45,7 @@ pub enum Refusal {
     Witness,
     /// CLUSTER FORGET names the node that it was sent to.
     ForgetsItself,
-    /// CLUSTER FORGET names the primary of that node.
+    /// CLUSTER FORGET names the primary of the node that it was sent to.
     ForgetsPrimary,
     /// The last member cannot be removed.
     LastNode,
@@ -173,7 +173,7 @@ pub enum Refusal {
     NotProposed,
     /// The change timed out after it was proposed.
     Uncommitted,
-    /// The entry was applied, but not by this node.
+    /// The proposal was processed, but its result is unknown because this node caught up from a snapshot.
     OutcomeUnknown,
     /// The change appears to be applied, but this node's state may be stale.
     Unconfirmed,
@@ -184,7 +184,7 @@ pub enum Refusal {
 pub enum Obstacle {
     /// The peer belongs to a different replication group; `None` means that it is in cluster mode.
     GroupMismatch { theirs: Option<String> },
-    /// Both have keys, and those of one would be lost.
+    /// Both nodes have keys, and one node's keys would be lost.
     Keys,
 }
 

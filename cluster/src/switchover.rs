@@ -27,7 +27,7 @@ pub enum SwitchoverRequest {
     Start {
         /// `None` picks the replica with the highest offset.
         to: Option<NodeId>,
-        /// Unix time in milliseconds; `None` waits for ever.
+        /// Unix time in milliseconds, or `None` for no deadline.
         deadline_ms: Option<i64>,
         /// Promote the replica at the deadline even if it is behind.
         is_forced: bool,
@@ -37,7 +37,7 @@ pub enum SwitchoverRequest {
 }
 
 impl SwitchoverRequest {
-    /// SENTINEL FAILOVER, received at this Unix time.
+    /// Builds the request for a SENTINEL FAILOVER received at Unix time `now_ms`.
     pub fn without_loss(now_ms: i64) -> SwitchoverRequest {
         SwitchoverRequest::Start {
             to: None,
@@ -52,7 +52,7 @@ impl SwitchoverRequest {
 pub enum Event {
     /// Time has passed. Lists the reachable, online replicas with their acknowledged offsets.
     Tick(Vec<(NodeId, u64)>),
-    /// From a client of this node.
+    /// A client of this node has sent a request.
     Request(SwitchoverRequest),
     /// A replica has forwarded SENTINEL FAILOVER.
     Forwarded,

@@ -67,7 +67,7 @@ pub enum Event {
 /// An output of [`Bootstrap`]; effects are carried out in order.
 #[derive(Debug, Clone)]
 pub enum Effect {
-    /// Pass this to the machine.
+    /// Pass this event to the [`Machine`].
     Forward(machine::Event),
     /// Reply on the link to this node.
     Send { to: NodeId, body: Body },
@@ -97,7 +97,7 @@ enum Pause {
     Requested,
     /// In force for this many ticks.
     Collecting(u32),
-    /// The machine has the greetings, but may queue them behind a disk write.
+    /// The [`Machine`] has received the greetings, but may queue them behind a disk write.
     Deciding,
 }
 
@@ -354,7 +354,7 @@ impl Bootstrap {
         }
     }
 
-    /// Passes the collected greetings on, those of nodes with keys or peers first.
+    /// Forwards the collected greetings, starting with those from nodes that have keys or peers.
     fn decide(&mut self, machine: &Machine, data: &LocalData, effects: &mut Vec<Effect>) {
         let is_established = |greeting: &Greeting| match &greeting.frame.body {
             Body::Hello(hello) => hello.summary.holds_data || hello.summary.members > 1,

@@ -10,7 +10,7 @@ use crate::view::Verdict;
 
 /// How long a shard is without a primary before a warning is logged.
 const WARN_MS: u64 = 2000;
-/// A [`Status`] that heartbeats have not repeated for this long no longer holds.
+/// A peer's [`Status`] expires if no heartbeat repeats it for this long.
 const STATUS_MS: u64 = 500;
 
 /// One node's view of availability.
@@ -33,7 +33,7 @@ pub(super) struct Monitor {
     has_been_redundant: bool,
     /// The last status of each peer, and when it arrived.
     statuses: BTreeMap<NodeId, (Status, u64)>,
-    /// Shards without a primary: since when, or `None` once that is logged.
+    /// The start time of each shard's outage, or `None` once the outage has been logged.
     outages: BTreeMap<ShardId, Option<u64>>,
     next_check_at: u64,
 }

@@ -57,7 +57,7 @@ pub(super) struct InSyncTracker {
     has_been_current: bool,
 }
 
-/// In-sync state of the shard whose primary is this node.
+/// In-sync state of the shard for which this node is primary.
 #[derive(Debug)]
 struct ShardSyncState {
     shard: ShardId,
@@ -65,10 +65,11 @@ struct ShardSyncState {
     awaited: Option<BTreeSet<NodeId>>,
     /// The committed in-sync set at the last check.
     in_sync: BTreeSet<NodeId>,
-    /// Members of that set that lag, as last announced, and as the data plane has applied by now.
+    /// The lagging members of the in-sync set, as last sent in [`Effect::Lagging`]. `applied_lagging` is the previous
+    /// value, which the data plane has applied by now.
     lagging: BTreeSet<NodeId>,
     applied_lagging: BTreeSet<NodeId>,
-    /// How many of the set keep up.
+    /// Number of in-sync replicas that do not lag.
     healthy: usize,
     marks: BTreeMap<NodeId, Mark>,
     joining: Option<Joining>,
@@ -417,7 +418,7 @@ impl Failover {
         let lagging = shard.in_sync.difference(&replicas).filter(|_| is_short);
         let lagging: BTreeSet<NodeId> = lagging.copied().collect();
         replicas.extend(&lagging);
-        // Pending writes are given up one tick after new ones are refused, so that none is left waiting.
+        // Pending writes are abandoned one tick after new ones are refused, so that none is left waiting.
         state.applied_lagging = std::mem::replace(&mut state.lagging, lagging);
         if state.lagging != state.applied_lagging {
             self.effects.push(Effect::Lagging(state.lagging.clone()));

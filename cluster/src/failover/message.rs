@@ -36,8 +36,8 @@ pub struct DataState {
 }
 
 impl DataState {
-    /// Replaces the priority while a restarted replica has not compared its offset with another member's. Earlier releases cannot
-    /// read an additional field, and take this for the least preferred priority.
+    /// Reported instead of the priority while a restarted replica has not compared its offset with another member's.
+    /// Earlier releases cannot decode an additional field, and treat this value as the least preferred priority.
     pub(super) const UNVERIFIED: u32 = u32::MAX;
 
     /// Whether the node allows its automatic promotion.
@@ -84,7 +84,8 @@ pub struct Pong {
     pub report: Report,
 }
 
-/// Precedes each heartbeat unless it is the default. It is not part of [`Report`], to which earlier releases allow no new field.
+/// The sender's health, sent before each heartbeat unless it is the default. It is separate from [`Report`] because
+/// earlier releases cannot decode new fields there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Status {
     pub impairment: Option<Impairment>,

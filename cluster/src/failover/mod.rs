@@ -143,7 +143,7 @@ pub enum Event {
     DataChanged(DataState),
     /// A primary's replication progress. Sampled on every tick, after all earlier effects have been applied.
     ReplicationProgress(ReplicationProgress),
-    /// Sent with every tick.
+    /// The node's health indicators, sampled on every tick.
     Observed(Vitals),
     Configure(Settings),
     /// CLUSTER FAILOVER; results in [`Effect::Reply`].
@@ -216,7 +216,7 @@ pub enum Effect {
     },
     /// The result of [`Event::PrepareShutdown`].
     ShutdownReady(ShutdownOutcome),
-    /// Pass a forced failover on to the machine.
+    /// Pass a forced failover on to the cluster's `Machine`.
     Force {
         client: u64,
         is_takeover: bool,

@@ -7,7 +7,7 @@ use crate::id::{NodeId, ShardId};
 use crate::topology::{Change, Role, Topology};
 use crate::view::Verdict;
 
-/// How long a replica has failed before a spare at another address replaces it; a restart takes less.
+/// How long a replica must be failed before a spare at another address replaces it. Longer than a typical restart.
 const VACANCY_MS: u64 = 5000;
 /// Pause after a proposal, so that the next one is based on its outcome.
 const PAUSE_MS: u64 = 500;
@@ -90,7 +90,8 @@ impl Failover {
         }
     }
 
-    /// The node that was installed at the address of `node`. One that has been started before may only have swapped addresses.
+    /// Returns the newly installed node at the address of `node`. A restarted node does not count, because it may only
+    /// have swapped addresses.
     fn replacement_at_address(
         &self,
         topology: &Topology,

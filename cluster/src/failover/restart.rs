@@ -21,7 +21,7 @@ pub(super) struct Restart {
 }
 
 impl Restart {
-    /// A node that starts for the first time has acknowledged nothing.
+    /// Creates the state. The first incarnation needs no comparison, because it has acknowledged nothing.
     pub(super) fn new(start: u64) -> Restart {
         Restart {
             is_verified: start <= 1 || is_off(Rule::RestartsCompareOffsets),
@@ -132,7 +132,7 @@ impl Failover {
     }
 }
 
-/// Whether a replica that reports `own` has the data of the shard's current primary.
+/// Returns whether a replica that reports `data` has synced with the shard's current primary.
 ///
 /// In durable mode the in-sync set decides. In async mode the replica must have completed a sync with that primary.
 pub(super) fn has_synced(shard: &Shard, replica: NodeId, data: DataState) -> bool {

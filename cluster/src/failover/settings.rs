@@ -15,9 +15,9 @@ pub enum TwoNodePolicy {
 /// How `cluster-node-timeout` applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Timeout {
-    /// It is the default, and the upper bound of a timeout that adapts to the network.
+    /// The parameter has its default value, which caps a timeout that adapts to the network.
     Adaptive,
-    /// The operator has set it.
+    /// The operator has set the parameter, and it is used as is.
     Fixed,
 }
 

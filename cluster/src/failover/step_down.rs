@@ -13,13 +13,14 @@ use crate::topology::{AckMode, Change};
 
 /// A longer gap between two observations means that the whole process was paused, which is not an impairment.
 const GAP_MAX_MS: u64 = 200;
-/// How long a primary goes without its lease for one attempt.
+/// How long a primary releases its lease for each step-down attempt.
 const ATTEMPT_MS: u64 = 5000;
 /// Interval between proposals of the same promotion.
 const PROPOSAL_MS: u64 = 1000;
-/// A replica whose stream stopped this long before the impairment was noticed lacks too much in async mode.
+/// In async mode, a replica whose stream stopped this long before the impairment began is too stale to promote.
 const STALE_MS: u64 = 5000;
-/// Each step-down in a row multiplies the timeout by this, because clients may bring the same command to the next primary.
+/// Each consecutive step-down multiplies the timeout by this, because clients may send the same blocking command to the
+/// next primary.
 const BACKOFF: u64 = 4;
 const STRIKES_MAX: u32 = 3;
 /// The timeout is back to normal this long after the last step-down.
@@ -50,7 +51,7 @@ impl Impairment {
 /// The state of the data plane, observed on every tick.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vitals {
-    /// A fault that the node can see by itself.
+    /// An impairment that the node can detect locally.
     pub fault: Option<Impairment>,
     /// Whether a replica is syncing or has recently acknowledged the stream.
     pub has_replica_contact: bool,
@@ -162,7 +163,7 @@ impl Failover {
         self.log_step(Stage::SteppingDown, shard, successor, impairment.describe());
         let until = now + ATTEMPT_MS;
         self.health.retry_at = until.saturating_add(timeout);
-        // The lease is given up before the request leaves.
+        // Delay the request so that the lease is released first.
         Some(Attempt {
             successor,
             request,
@@ -214,7 +215,7 @@ impl Failover {
             .health
             .accepted
             .is_none_or(|(_, at)| now >= at + PROPOSAL_MS);
-        // A primary that claims its lease again has given the attempt up.
+        // A primary that claims its lease again has abandoned the attempt.
         if is_eligible && is_due && !self.detector.claims_lease(from) {
             self.health.accepted = Some((request, now));
             self.log_step(

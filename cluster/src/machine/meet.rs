@@ -124,7 +124,7 @@ impl Machine {
         })
     }
 
-    /// Describes this node in a reply.
+    /// Builds this node's `Hello` reply with the given `holds_keys` flag.
     pub(crate) fn hello_with(&self, holds_keys: bool) -> Hello {
         Hello {
             summary: self.summary_with(holds_keys),
@@ -349,7 +349,7 @@ impl Machine {
             return self.send(via, Body::JoinWithdrawn { join });
         }
         if self.is_merging() {
-            // A queued failover was meant for a primary that had only moved.
+            // Any queued failover is obsolete: the primary has moved to the other cluster, not failed.
             self.drop_queued_proposals();
         }
         let identity = Identity {

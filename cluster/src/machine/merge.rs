@@ -48,7 +48,7 @@ impl Machine {
         }
     }
 
-    /// `is_ours` is true if the frame is from this node's cluster and generation.
+    /// Handles a merge message. `is_ours` is true if the frame is from this node's cluster and generation.
     pub(super) fn receive_merge(
         &mut self,
         from: NodeId,
@@ -116,7 +116,8 @@ impl Machine {
         }
     }
 
-    /// Every member must take part. Earlier releases cannot, and are recognized by announcing no zone, not even an empty one.
+    /// Starts the merge if every member is reachable and supports it. Earlier releases do not; they are recognized
+    /// because they announce no zone, not even an empty one.
     fn start_merge(&mut self, via: Joining) {
         let mut members = self.topology().members().keys();
         let are_ready = members

@@ -1,7 +1,8 @@
 //! Keeps an acknowledged TAKEOVER in force when generations compete.
 //!
-//! Without a quorum, each replica that receives TAKEOVER may start its own generation, and only the highest one survives. That one
-//! knows nothing of the other takeovers, so each of those nodes proposes its own again once it has joined it.
+//! Without a quorum, each replica that receives TAKEOVER may start a separate generation, and only the highest one
+//! survives. The winning generation lacks the other takeovers, so each of those nodes proposes its takeover again after
+//! rejoining.
 
 use super::Machine;
 use super::proposals::Proposer;

@@ -222,7 +222,8 @@ impl Engine {
         }
     }
 
-    /// Whether `message` is a heartbeat that its receiver can do without. Every ReadIndex request also causes one to every member.
+    /// Returns whether `message` is a redundant heartbeat to an up-to-date learner in a large cluster. Besides the
+    /// periodic ones, every ReadIndex request causes a heartbeat to every member.
     pub(crate) fn should_skip(&mut self, message: &Message) -> bool {
         message.get_msg_type() == MessageType::MsgHeartbeat
             && self.state().topology.is_large()

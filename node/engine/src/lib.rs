@@ -7,7 +7,7 @@
 //!
 //!   sentinel/     Sentinel protocol for primary discovery         monitoring/   status page and Prometheus metrics
 //!   report/       node state for INFO and monitoring              node/         shared state; effects for the actors
-//!   others/       blocking, WATCH, tracking, subscriptions        cluster/      the node's view of the cluster
+//!   interests/    blocking, WATCH, tracking, subscriptions        cluster/      the node's view of the cluster
 //!   scripting/    scripts and functions                           stats/        counters and histograms
 //!   clients/      connections and their sessions                  quarantine/   a demoted primary's unreplicated writes
 //!   replication/  state of primary and replica links              acl/          users and permissions

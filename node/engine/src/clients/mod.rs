@@ -123,8 +123,8 @@ pub enum Peer {
 
 /// A non-blocking handle to a connection, usable from any thread.
 pub trait Mailbox: fmt::Debug + Send + Sync {
-    /// Sends a push message or the reply to a blocked command. If `awaits` is set, the bytes are held until the journal
-    /// is durable up to that point.
+    /// Sends a push message or the reply to a blocked command. If `barrier` is set, the bytes are held until the
+    /// journal is durable up to that point.
     fn deliver(&self, bytes: Payload, next: AfterDelivery, awaits: Option<WriteBarrier>);
     /// Closes the connection.
     fn kill(&self);

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The reason that a frame or connection was dropped. The lowercased variant names are exported as metric labels.
+/// The reason that a frame or connection was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DropReason {
     /// The connection did not start with a bus handshake.

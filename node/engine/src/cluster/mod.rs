@@ -232,7 +232,8 @@ impl Cluster {
         self.switchovers_requested.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Whether a switchover is requested or in progress. `status` is the locked result of [`Cluster::observations`].
+    /// Returns whether a switchover is requested or in progress. The caller holds the lock from
+    /// [`Cluster::observations`].
     pub(crate) fn has_switchover(&self, status: &Observations) -> bool {
         status.is_switching
             || self.switchovers_requested.load(Ordering::Relaxed) > status.switchovers_received

@@ -45,7 +45,7 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// Records statistics for the finished command. `failed` is the error code if it failed.
+    /// Records statistics for the finished command. `error_code` is set if it failed.
     pub fn record_stats(
         &self,
         stats: &mut Stats,

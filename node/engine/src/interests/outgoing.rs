@@ -33,7 +33,8 @@ pub struct Delivery {
     /// Encoded in the client's RESP version.
     pub bytes: Payload,
     pub next: AfterDelivery,
-    /// Whether the bytes can reveal the dataset, so that a durable primary holds them until that is confirmed.
+    /// Whether the bytes can reveal data. A durable primary holds such bytes until the preceding writes are
+    /// acknowledged.
     pub reveals_data: bool,
 }
 

@@ -127,7 +127,7 @@ impl Journal {
         (confirmed != NO_ACKS_REQUIRED).then_some(confirmed)
     }
 
-    /// Returns the status of a reply that waits for `awaited`.
+    /// Returns the status of a reply that waits for `barrier`.
     #[inline]
     pub fn reply_status(&self, demand: AofDurability, awaited: WriteBarrier) -> ReplyStatus {
         let is_met = self.meets(demand, awaited.offset);
@@ -143,7 +143,7 @@ impl Journal {
         self.is_disk_full.load(Ordering::Acquire) && self.written.load(Ordering::Acquire) < offset
     }
 
-    /// Returns the offset up to which this node's local copy is as durable as `demand` requires.
+    /// Returns the offset up to which this node's local copy satisfies `durability`.
     pub fn safe_offset(&self, demand: AofDurability) -> u64 {
         let offset = self.offset();
         let mark = match demand {

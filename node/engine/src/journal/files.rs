@@ -127,7 +127,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Frees the disk space of the increments that a rewrite has removed.
+    /// Frees the disk space of the incremental files that a rewrite has unlinked.
     pub fn close_retired_files(&self) {
         let mut list = self.files.list();
         let count = self.files.retired.swap(0, Ordering::Relaxed);

@@ -303,7 +303,7 @@ impl Journal {
     }
 
     /// Returns whether the stream up to `offset` is confirmed, sent to all caught-up replicas, and in the AOF (if
-    /// enabled) as `demand` requires.
+    /// enabled) as `durability` requires.
     #[inline]
     pub fn meets(&self, demand: AofDurability, offset: u64) -> bool {
         let has_reached = |mark: &AtomicU64| mark.load(Ordering::Acquire) >= offset;

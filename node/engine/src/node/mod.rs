@@ -294,7 +294,7 @@ impl Node {
         self.mode
     }
 
-    /// Names a member of this node's cluster for the log.
+    /// Returns the label that identifies a cluster member in log lines.
     pub fn label(&self, node: NodeId) -> NodeLabel {
         match &self.cluster {
             Some(cluster) => cluster.cluster_view().topology.label(node),
@@ -367,8 +367,8 @@ impl Node {
         reasons.iter().flatten().next().cloned()
     }
 
-    /// Whether memory holds less than the files do: the node is reading them, or has dropped its keys for a full resync. No file
-    /// may be written from memory meanwhile.
+    /// Returns whether the in-memory dataset is incomplete, because the node is loading or has flushed its keys for a
+    /// full resync. No snapshot or AOF rewrite may run meanwhile.
     pub fn lacks_dataset(&self) -> bool {
         self.persistence.is_loading() || self.replication.is_emptied()
     }

@@ -47,7 +47,7 @@ impl Progress {
 }
 
 impl Node {
-    /// Records that shard `number` is free to execute commands.
+    /// Records that `shard` is free to execute commands.
     pub fn record_progress(&self, number: usize) {
         let (progress, now) = (&self.progress, self.uptime_ms());
         if number == 0 {
@@ -66,7 +66,7 @@ impl Node {
         }
     }
 
-    /// Records that a script occupies shard `number`. Unlike a command, it may never end.
+    /// Records that a script occupies `shard`. Unlike a command, it may never end.
     pub fn record_script(&self, number: usize) {
         *self.progress.cpu(number) = None;
     }

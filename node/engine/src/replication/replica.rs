@@ -125,7 +125,7 @@ impl Replica {
         self.is_detached.load(Ordering::Acquire)
     }
 
-    /// Keeps everything that is journaled from now on away from this link.
+    /// Stops sending new journal data on this link.
     pub(crate) fn detach(&self) {
         self.is_detached.store(true, Ordering::Release);
     }

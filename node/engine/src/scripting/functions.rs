@@ -195,7 +195,7 @@ impl Functions {
     }
 
     fn release(&mut self, chunks: impl Iterator<Item = Chunk>) {
-        // Chunks of a dead VM went with it, and their handles mean something else in a new one.
+        // The chunks of a dead VM were freed with it, and their handles are not valid in a new one.
         let is_current = self.lua.get().is_ok() && self.generation == self.lua.generation();
         if is_current && let Ok(vm) = self.lua.get() {
             chunks.for_each(|chunk| vm.release(chunk));

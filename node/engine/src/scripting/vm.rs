@@ -50,7 +50,7 @@ impl Lua {
         self.vm.take()
     }
 
-    /// Takes the VM back after a script, whose result has been read.
+    /// Returns the VM to its slot after the script's result has been read.
     pub fn put(&mut self, mut vm: LuaVm) {
         vm.release_buffers();
         self.vm = Some(vm);

@@ -114,8 +114,8 @@ impl Shard {
         self.redirect_to_primary().map_or(Ok(()), Err)
     }
 
-    /// Closes the connection after the refusal of a write, if the client took this group replica for its primary. Some libraries, such
-    /// as ioredis, look for the new primary only when their connection closes.
+    /// Closes the connection after rejecting a write, if the client still treats this demoted group member as the
+    /// primary. Some libraries, such as ioredis, look for the new primary only when their connection closes.
     #[cold]
     fn close_if_demoted(&self, session: &mut Session) {
         let is_replaced = self.role.is_replica()

@@ -351,7 +351,7 @@ impl Shard {
             if let Some(run) = &mut suspended.execution.script {
                 run.vm.kill();
                 if run.has_written {
-                    // The successor may still be reading this node's stream, and must not get half a script.
+                    // The new primary may still be reading this node's stream, and must not get half a script.
                     self.node
                         .replication
                         .replicas()

@@ -147,7 +147,7 @@ impl Shard {
         let min_insync = self.params.min_insync as usize;
         state.lacks_replicas = view.in_sync_count.is_some_and(|count| count < min_insync);
         state.is_durable_primary = is_durable && !self.role.is_replica();
-        // The view names the successor before the lease is withdrawn and before the role changes.
+        // The view names the new primary before the lease is revoked and before the role changes.
         let has_lease = is_named_primary && !self.cluster.lacks_lease;
         let has_no_slots =
             is_named_primary && self.cluster.shows_slots() && !view.routing.owns_slots();
@@ -164,7 +164,7 @@ impl Shard {
         let previous = std::mem::replace(&mut state.barrier, barrier);
         let interests = &mut self.interests;
         if barrier == Some(ReadBarrier::NoLease) && previous != barrier {
-            // Writes on a successor would never invalidate what clients have cached from this node.
+            // Writes on a new primary would never invalidate what clients have cached from this node.
             let clients = &self.node.clients;
             interests.tracking.flushed(clients, &mut interests.outgoing);
         }
@@ -203,7 +203,7 @@ impl Shard {
                 Err(self.redirect_to_primary().unwrap_or(NOT_PRIMARY))
             }
             ReadBarrier::GroupReplica if session.has_seen_primary => {
-                // The client would take every later reply for the primary's, too.
+                // Close the connection, or the client would assume that later replies also come from the primary.
                 session.closing = true;
                 Err(if may_write { READONLY } else { NOT_PRIMARY })
             }
@@ -232,7 +232,7 @@ impl Shard {
         if !must_wait {
             return None;
         }
-        // Without enough replicas only PUBLISH reaches the journal, and the end of a script that started earlier.
+        // Without enough replicas, only PUBLISH and the writes of a script that started earlier can reach the journal.
         let is_write = |journalled: &Journalled| {
             let is_late = ack_epoch != journal.ack_epoch();
             journalled.is_awaited && (!self.consistency.lacks_replicas || is_late)

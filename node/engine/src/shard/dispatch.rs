@@ -80,7 +80,7 @@ impl Shard {
         self.timer().close_run(requests, session);
         self.stats.meter.finish_batch();
         if progress.done > first {
-            // A node that loads its files has no role yet, and ROLE, HELLO and INFO call it a primary.
+            // A loading node has no role yet, but ROLE, HELLO and INFO report it as a primary.
             let has_no_role = !self.is_serving() && !self.role.is_replica();
             session.has_seen_primary |= self.consistency.is_durable_primary || has_no_role;
             self.publish_client_state(session);

@@ -17,8 +17,8 @@ const STEPS_PER_SAMPLE: usize = 8;
 const MIN_EXPIRED_PER_SAMPLE: usize = 16;
 /// Fields and members removed between clock reads.
 const FIELDS_PER_STEP: usize = 4;
-/// A slice takes a third of the time that requests have taken since the last one, within these bounds: expiry keeps up with a
-/// busy node.
+/// A slice lasts a third of the time since the previous one, within these bounds, so that expiry keeps up on a busy
+/// node.
 const SLICE_MIN: Duration = Duration::from_micros(5);
 const SLICE_MAX: Duration = Duration::from_micros(500);
 

@@ -15,7 +15,7 @@ pub struct Journalled {
 /// One shard's side of the journal.
 #[derive(Debug, Default)]
 pub(super) struct JournalWriter {
-    /// The journal's count of requests for a SELECT, when this shard last checked.
+    /// The value of [`Journal::reselections`] when this shard last checked.
     reselections: u64,
     /// Writes that were appended before the end of the current batch.
     early: Option<Journalled>,

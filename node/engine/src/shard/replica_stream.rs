@@ -156,7 +156,7 @@ impl Shard {
         Ok(outcome)
     }
 
-    /// Applies one request. `unjournaled` is the number of preceding stream bytes that are not in the journal yet.
+    /// Applies one request. `unjournalled` is the number of preceding stream bytes that are not in the journal yet.
     fn apply_request(
         &mut self,
         args: Args<'_>,

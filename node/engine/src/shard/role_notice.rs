@@ -20,7 +20,7 @@ pub enum RoleNotice {
     Promoted,
     /// Some shard has a new primary.
     PrimaryChanged,
-    /// This primary has been without a lease for so long that it can have been replaced.
+    /// This primary has been without a lease for so long that it may have been replaced.
     LeaseLost,
 }
 

@@ -6,6 +6,7 @@
 //!   commandlog.rs  slow commands, large requests and replies   latency.rs  latency spikes
 //!   rates.rs       per-second rates                            delta.rs    statistics from other shards
 //!   traffic.rs     per-thread network counters                 process.rs  process statistics from the OS
+//!   hot_keys.rs    HOTKEYS: top keys by CPU time and bytes
 //! ```
 //!
 //! Each [`Stats`] is owned by one shard, so counting needs no atomics. Only [`traffic::Traffic`] is shared.

@@ -85,7 +85,8 @@ fn send(call: &mut Call<'_>, kind: Kind) -> CommandResult {
     Ok(())
 }
 
-/// A replica of a group reaches only its own subscribers, so a client that has published while it was the primary must reconnect.
+/// Disconnects a client that published while this node was the group's primary, if the node is now a replica. Messages
+/// published on a replica reach only its local subscribers.
 fn refuse_if_demoted(call: &mut Call<'_>) -> CommandResult {
     if !call.services.replication().is_replica() {
         call.session.has_published = call.session.id() != 0;

@@ -78,7 +78,7 @@ impl<'a> Options<'a> {
         Options { pattern, ..self }
     }
 
-    /// The pattern of MATCH, unless it matches everything.
+    /// Returns the MATCH pattern, or `None` if it matches everything.
     pub fn pattern(&self) -> Option<&'a [u8]> {
         self.pattern
     }

@@ -80,7 +80,7 @@ impl<'a> Services<'a> {
         &self.0.file_locks
     }
 
-    /// See [`Node::lacks_dataset`].
+    /// Returns whether the dataset is unavailable; see [`Node::lacks_dataset`].
     pub(crate) fn lacks_dataset(self) -> bool {
         self.0.lacks_dataset()
     }
@@ -95,7 +95,7 @@ impl<'a> Services<'a> {
         &self.0.process
     }
 
-    /// The switches set by DEBUG.
+    /// The flags set by DEBUG.
     pub(crate) fn switches(self) -> &'a DebugFlags {
         &self.0.debug_flags
     }

@@ -134,7 +134,7 @@ impl<'a> Condition<'a> {
         })
     }
 
-    /// `folded` is the text in lower case, if case does not matter.
+    /// Tests an element. `folded` is `text` in lowercase under NOCASE, and `text` itself otherwise.
     fn matches(&self, text: &[u8], folded: &[u8]) -> bool {
         match self {
             Condition::Exact(needle) => folded == needle.as_ref(),

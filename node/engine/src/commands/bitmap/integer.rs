@@ -3,11 +3,11 @@
 /// How to handle a value that does not fit the field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Overflow {
-    /// Its lowest bits are kept.
+    /// Keep the lowest bits.
     Wrap,
-    /// It is clamped to the field's range.
+    /// Clamp to the field's range.
     Saturate,
-    /// Nothing is written.
+    /// Skip the write.
     Fail,
 }
 

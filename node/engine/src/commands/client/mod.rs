@@ -158,7 +158,7 @@ pub(in crate::commands) fn import_source(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Capabilities that a client announces; unknown ones are ignored by contract.
+/// Records the capabilities that a client announces. Unknown ones are ignored.
 pub(in crate::commands) fn capa(call: &mut Call<'_>) -> CommandResult {
     call.session.follows_redirects |= call
         .args

@@ -44,7 +44,7 @@ fn myself(call: &Call<'_>) -> Result<NodeId, CommandError> {
     Ok(cluster_view.myself)
 }
 
-/// This node's ID in a cluster or a replication group, for the repair commands that both have.
+/// Returns this node's ID, for the administrative subcommands that work in both a cluster and a replication group.
 fn member(call: &Call<'_>) -> Result<NodeId, CommandError> {
     Ok(call.cluster.cluster_view().ok_or(DISABLED)?.myself)
 }

@@ -337,7 +337,7 @@ const HELP: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// One line for each member. A group has no CLUSTER NODES, so this is where its operator finds node IDs.
+/// Describes each member on one line. Operators of a replication group, which has no CLUSTER NODES, find node IDs here.
 fn members(view: &ClusterView, liveness: &Observations) -> Tree {
     let lines = view.topology.members().iter().map(|(node, member)| {
         let ip = member

@@ -115,7 +115,7 @@ pub(super) fn start_switchover(call: &mut Call<'_>, plan: &Plan) -> bool {
     if members.is_empty() {
         return false;
     }
-    // Set the flag now, so that the very next command sees the switchover.
+    // Count the request now, so that the very next command sees the switchover.
     if let Some(cluster) = call.services.cluster() {
         cluster.count_switchover_request();
     }

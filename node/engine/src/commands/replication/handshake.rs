@@ -49,7 +49,8 @@ fn reply_common_offset(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// `REPLCONF primary-id CLUSTER:NODE`: a replica checks that it has reached its primary. The reply is this node's history.
+/// Handles `REPLCONF primary-id CLUSTER:NODE`, with which a replica checks that it has reached its primary. Replies
+/// with this node's replication history.
 fn confirm_identity(call: &mut Call<'_>) -> CommandResult {
     let view = call.cluster.cluster_view().ok_or(CommandError::SYNTAX)?;
     let identity = format!("{}:{}", view.topology.cluster, view.myself);
@@ -185,7 +186,7 @@ fn check_may_serve_replicas(call: &Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Turns the client's connection into a replica's.
+/// Turns the client connection into a replication link.
 fn attach(call: &mut Call<'_>, start: SyncKind) -> CommandResult {
     check_may_serve_replicas(call)?;
     let announced = call.session.replconf.take();

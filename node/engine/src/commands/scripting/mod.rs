@@ -1,6 +1,6 @@
 //! Commands for Lua scripts and functions.
 //!
-//! A handler only resolves the code to run and stores it in `call.program`. The shard then runs it, as it does the
+//! A handler only resolves the code to run and stores it in `call.compound`. The shard then runs it, as it does the
 //! commands queued for EXEC.
 
 pub mod eval;

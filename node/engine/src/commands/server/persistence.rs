@@ -21,7 +21,8 @@ fn save(call: &mut Call<'_>) -> CommandResult {
     submit_and_wait(call, PersistenceRequest::Save { client })
 }
 
-/// DEBUG is admitted while the node is loading, but its subcommands that read or write the files must not run then.
+/// Fails while the dataset is loading. DEBUG itself is allowed then, but its subcommands that read or write data files
+/// are not.
 pub(super) fn refuse_without_dataset(call: &Call<'_>) -> CommandResult {
     match call.services.lacks_dataset() {
         true => Err(CommandError::new(

@@ -206,7 +206,7 @@ impl Claimed {
         }
     }
 
-    /// Propagates the claim and sends notifications. `moved` is the group's new read position, if it changed.
+    /// Propagates the claim and sends notifications. `new_position` is the group's read position, if it changed.
     fn propagate(
         &self,
         call: &mut Call<'_>,

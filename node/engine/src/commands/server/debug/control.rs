@@ -1,4 +1,4 @@
-//! DEBUG subcommands that act on the node: sleep, crash, toggle switches and create test keys.
+//! DEBUG subcommands that act on the node: sleep, crash, toggle debug flags and create test keys.
 
 use std::alloc::Layout;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,7 +37,7 @@ pub(super) fn pause_cron(call: &mut Call<'_>) -> CommandResult {
     set_switch(call, |call| &call.services.switches().cron_is_off, |on| on)
 }
 
-/// Sets a switch from argument 2. As in Redis, a non-numeric value counts as 0.
+/// Sets a debug flag from argument 2. As in Redis, a non-numeric value counts as 0.
 fn set_switch<'a>(
     call: &mut Call<'a>,
     switch: impl Fn(&Call<'a>) -> &'a AtomicBool,

@@ -3,7 +3,7 @@
 //! ```text
 //!   inspect.rs   internal layout of keys and tables
 //!   digest.rs    encoding-independent digests of values
-//!   control.rs   sleeping, crashing, switches and test data
+//!   control.rs   sleeping, crashing, debug flags and test data
 //!   reload.rs    round trip through an RDB file
 //!   protocol.rs  a sample of each reply type
 //! ```

@@ -1,4 +1,4 @@
-//! A key and a value in one thin heap block: a field of a hash, a member of a set, a member and its score.
+//! A key and a value in one thin heap block: a hash field and its value, or a sorted set member and its score.
 //!
 //! ```text
 //! short   | key length u8 | value length u8 | key bytes | value bytes |

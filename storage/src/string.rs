@@ -1,4 +1,4 @@
-//! Strings as a key holds them: an integer or bytes.
+//! Borrowed string values, which are integer-encoded or raw bytes.
 
 /// A string value, borrowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

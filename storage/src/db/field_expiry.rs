@@ -228,7 +228,7 @@ impl Db {
         (!is_blocked).then_some(taken)
     }
 
-    /// Whether any key, field or member has a TTL.
+    /// Returns whether any key, field or member has a TTL.
     pub fn has_ttls(&self) -> bool {
         self.expires() > 0 || !self.field_expiry.is_empty()
     }

@@ -16,7 +16,7 @@ pub(super) struct TtlTable {
     table: Table<Pair>,
     /// Earliest expiry per bucket. Costs two bytes per field, where an ordered set would cost 27.
     min_expiry: MinTree,
-    /// Unix time in milliseconds at the last look-up.
+    /// Unix time in milliseconds at the last lookup.
     pub(super) clock: i64,
 }
 

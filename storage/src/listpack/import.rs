@@ -14,7 +14,7 @@ const PAIRWISE_MAX: usize = 16;
 /// The result of validating a listpack.
 struct Validated {
     count: usize,
-    /// Whether every string that could be an integer is stored as one: look-ups rely on it.
+    /// Whether every string that could be an integer is stored as one, which lookups rely on.
     canonical: bool,
 }
 

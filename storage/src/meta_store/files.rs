@@ -20,7 +20,8 @@ use super::{FORMAT, FORMAT_KEY, SledStore};
 use crate::disk::spare::{self, is_out_of_files};
 use crate::disk::sync_parent;
 
-/// sled closes its files on its own threads, some time after it was dropped. Its lock is polled this often, at least 30 s.
+/// sled closes its files on background threads after it is dropped, so its lock is polled up to this many times (at
+/// least 30 s).
 const LOCK_POLLS: usize = 30_000;
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const FD_RETRY_INTERVAL: Duration = Duration::from_millis(10);
@@ -51,7 +52,8 @@ fn store_exists(dir: &Path) -> Result<bool, MetaStoreError> {
 pub(super) struct Lock(pub(super) File);
 
 impl Drop for Lock {
-    /// Closing is not enough: a child that another thread is starting has a copy of the descriptor.
+    /// Unlocks explicitly. Closing is not enough, because a child process that another thread is spawning holds a copy
+    /// of the descriptor.
     fn drop(&mut self) {
         // If unlocking fails, the lock is released when the last descriptor closes.
         let _ = self.0.unlock();
@@ -173,8 +175,8 @@ pub(super) fn replace(dir: &Path) -> Result<SledStore, MetaStoreError> {
     open_sled(dir, dir)
 }
 
-/// Locks the log at `dir`, so that sled cannot open it. Waits for a previous holder: a process that is exiting may release the
-/// lock next to the directory before this one.
+/// Locks the log at `dir`, so that sled cannot open it. Waits for a previous holder, because an exiting process may
+/// release the store's `.lock` file before this lock.
 pub(super) fn lock_log(dir: &Path) -> Result<Lock, MetaStoreError> {
     let path = dir.join("db");
     let to_error = |error| MetaStoreError::from_io("open", &path, error);

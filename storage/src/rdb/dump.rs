@@ -1,7 +1,7 @@
-//! Payloads of DUMP and RESTORE: a value with its type, the version of the format, a checksum.
+//! DUMP and RESTORE payloads: a type byte, a value, the RDB version and a checksum.
 //!
 //! ```text
-//! | type u8 | value | version u16 | checksum u64 |        little endian; the checksum is of everything before it
+//! | type u8 | value | version u16 | checksum u64 |        little endian; the checksum covers everything before it
 //! ```
 
 use super::crc64::checksum;

@@ -1,7 +1,7 @@
-//! Zipmaps, small hashes of Redis before 2.6.
+//! Reads zipmaps, the encoding of small hashes before Redis 2.6.
 //!
 //! ```text
-//! | pairs u8, 254 = count them | field | value | ... | 0xff |
+//! | pair count u8, 254 = unknown | field | value | ... | 0xff |
 //!
 //! field   | length: u8, or 254 and u32 little endian | bytes |
 //! value   | length, as above | unused bytes u8 | bytes | that many unused bytes |

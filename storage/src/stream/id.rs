@@ -1,4 +1,4 @@
-//! The IDs of entries.
+//! Stream entry IDs.
 
 use std::fmt;
 

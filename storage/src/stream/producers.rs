@@ -63,7 +63,7 @@ impl Producer {
 }
 
 impl Producers {
-    /// Returns the entry that `producer` added with the IID `name`, unless the record has expired.
+    /// Returns the entry that `producer` added with `iid`, unless the record has expired.
     pub fn find(&self, producer: &[u8], name: &[u8], now_ms: i64) -> Option<Id> {
         let id = self.get(producer, name)?;
         (id.ms > self.cutoff(now_ms)).then_some(id)

@@ -6,7 +6,7 @@ use super::bucket::{Bucket, CELLS, CHAINED};
 use super::segments::{BLOCK_MAX, allocate, block_capacity, locate, release, size_of_segment};
 use super::{MERGE_BELOW_QUARTERS, Record, SPLIT_ABOVE_QUARTERS, Table, prefetch};
 
-/// More would take 256 GiB.
+/// Maximum number of buckets, which would take 256 GiB.
 const BUCKETS_MAX: u32 = u32::MAX;
 
 impl<R: Record> Table<R> {

@@ -86,7 +86,7 @@ fn payloads() -> Vec<Vec<u8>> {
     payloads
 }
 
-/// Frames of simulated clusters, one of each kind and length.
+/// Returns cluster bus frames from simulated clusters, one of each kind and length.
 pub fn bus_frames() -> Vec<Vec<u8>> {
     let frames = (0..8).flat_map(|seed| simulation::frames(seed).expect("simulation passes"));
     let by_shape = frames.map(|bytes| {

@@ -12,7 +12,8 @@
 //!   pods/            emulates Kubernetes for our manifests, using network namespaces
 //!   pressure/        repeated disk-full and out-of-memory conditions
 //!   cluster/         starts, kills, freezes and queries a cluster of real nodes
-//!   failovers/       failovers and switchovers under load, checked for lost writes
+//!   failovers/       failovers and handovers under load, checked for lost writes
+//!   maintenance/     restarts, adds and replaces nodes under load
 //!   sentinel/        runs Sentinel clients while primaries are killed, replaced and frozen
 //!   crash_images/    the metadata store on a disk that loses unsynced writes
 //!   simulation/      cluster state machines with simulated clocks, disks and network

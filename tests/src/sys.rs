@@ -13,7 +13,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
 
-/// Makes `command` start on `cpu` only, if any is given, and die with the thread that starts it.
+/// Makes the child die with the thread that spawns it, and pins it to `cpu` if given.
 pub fn tie_child(command: &mut Command, cpu: Option<usize>) {
     // SAFETY: the closure runs between fork and exec and makes only async-signal-safe calls on plain values.
     unsafe {

@@ -208,7 +208,8 @@ impl Cluster {
             start = start.args(["--tls-port", &free_port()?.to_string()]);
         }
         if self.plan.has_file_limits {
-            // Without a limit at the start, reaching one later would be a signal instead of an error.
+            // Setting a limit at startup ignores SIGXFSZ, so that exceeding a later limit fails the write instead of
+            // killing the node.
             start = start.file_limit(u64::MAX);
         }
         Ok(Node {
@@ -499,14 +500,14 @@ impl Cluster {
         report.unwrap_or_else(|error| panic!("{error}")).open_slots
     }
 
-    /// The client port and the bus port at which other nodes reach a node.
+    /// Returns the client port and the bus port that a node announces.
     fn announced_ports(&self, number: usize) -> (u16, u16) {
         let node = &self.nodes[number];
         let bus_port = node.links.as_ref().map_or(node.bus_port, Links::bus_port);
         (self.address(number).port(), bus_port)
     }
 
-    /// A value for `cluster-seeds` that names all nodes.
+    /// Returns a `cluster-seeds` value that lists all nodes.
     pub fn seeds(&self) -> String {
         let ports = (0..self.count()).map(|number| self.announced_ports(number));
         let seeds = ports.map(|(port, bus_port)| format!("127.0.0.1:{port}@{bus_port}"));

@@ -23,7 +23,7 @@ pub(super) struct Recording {
     /// The first is the root.
     nodes: Vec<Node>,
     marks: Vec<Mark>,
-    /// The line after the last.
+    /// The index one past the last trace line.
     end: usize,
 }
 

@@ -99,7 +99,7 @@ pub(super) fn changes(seed: u64, number: u64) -> Vec<Change> {
     changes
 }
 
-/// Makes `changes` to `state`.
+/// Applies `changes` to `state`.
 pub(super) fn apply(state: &mut State, changes: &[Change]) {
     for (key, value) in changes {
         match value {
@@ -109,7 +109,7 @@ pub(super) fn apply(state: &mut State, changes: &[Change]) {
     }
 }
 
-/// The last commit that `state` knows of.
+/// Returns the number of the last commit applied to `state`.
 pub(super) fn number(state: &State) -> u64 {
     let bytes = state.get(NUMBER).and_then(|bytes| bytes.first_chunk());
     bytes.map_or(0, |bytes| u64::from_le_bytes(*bytes))

@@ -402,7 +402,7 @@ fn refusal(reply: &Value) -> Option<Value> {
     is_refusal.then(|| Value::Error(text.as_bytes().to_vec()))
 }
 
-/// Count, reason, context, object and user of each entry of ACL LOG, as lines; the log is emptied.
+/// Returns the count, reason, context, object and user of each ACL LOG entry, one entry per line, and resets the log.
 fn take_log(side: &mut Side) -> Result<Value, ClientError> {
     let entries = side.control().line("ACL LOG 1000")?.elements();
     side.control().line("ACL LOG RESET")?;

@@ -11,7 +11,7 @@ pub(super) type Atom = fn(&mut ArgGenerator) -> Vec<u8>;
 /// The RNG and context for generating arguments.
 pub(super) struct ArgGenerator {
     pub(super) rng: Rng,
-    /// The family of the last key: a second key is mostly of the same one.
+    /// The family of the last key. A command's second key usually comes from the same family.
     pub(super) family: Family,
     /// The last key.
     pub(super) key: Vec<u8>,
@@ -346,7 +346,7 @@ const LIBRARIES: &[&str] = &[
     "return 1",
 ];
 
-/// The atom of this name.
+/// Looks up an atom by name.
 pub(super) fn named(name: &str) -> Option<Atom> {
     let found = ATOMS.iter().find(|(known, _)| *known == name);
     found.map(|(_, atom)| *atom)

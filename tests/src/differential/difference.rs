@@ -141,7 +141,7 @@ fn lines(value: &Value) -> Vec<String> {
     lines.iter().map(|line| truncate(line)).collect()
 }
 
-/// Both texts around the first line that differs.
+/// Formats both texts around the first line that differs.
 fn side_by_side(ours: &[String], theirs: &[String]) -> String {
     const BEFORE: usize = 6;
     const SHOWN: usize = 24;

@@ -24,7 +24,7 @@ const NAME: &str = "probe";
 const RULES: &str = "on nopass +@all -@admin -flushall -flushdb -swapdb &* ~*0 %R~*2 %W~*3";
 /// A marker stored in every key that the user may not read.
 const SECRET: &str = "SECRET";
-/// See `atoms.rs`.
+/// Key name prefixes, matching those generated in `atoms.rs`.
 const KEY_PREFIXES: &[&str] = &[
     "str", "num", "w_", "list", "hash", "set", "ints", "zset", "lex", "stream", "hll", "array",
     "geo",
@@ -48,7 +48,7 @@ const OPTIONS: &[&str] = &[
 pub struct Probe {
     /// Requests that the user has sent.
     pub commands: usize,
-    /// How many of them the rules forbade.
+    /// Requests that the ACL denied.
     pub refused: usize,
     /// Reads and writes that bypassed the ACL.
     pub violations: Vec<String>,

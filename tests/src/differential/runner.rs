@@ -125,7 +125,7 @@ impl Runner {
         Ok(())
     }
 
-    /// Sends `batch` to both, then takes the replies of both.
+    /// Sends `batch` to both servers, then reads their replies.
     fn exchange(&mut self, client: usize, batch: &[Step]) -> Compared<(Vec<Value>, Vec<Value>)> {
         let mut bytes = Vec::new();
         for step in batch {
@@ -231,7 +231,7 @@ impl Runner {
                 .map(|message| events::normalize(&self.peer, message))
                 .collect();
             let source = ["the subscriber", "the keyspace event listener"][i];
-            // A message that matches several subscriptions comes once for each of them, in no order.
+            // A message that matches several subscriptions is delivered once for each, in unspecified order.
             if i == 0 {
                 ours.sort_unstable();
                 theirs.sort_unstable();
@@ -387,7 +387,7 @@ fn page(reply: &Value) -> Option<(&[u8], &[Value])> {
     }
 }
 
-/// The union of all pages, sorted; fields stay with their values.
+/// Completes a scan and returns the sorted union of its pages, keeping field-value pairs together.
 fn iterate(
     side: &mut Side,
     step: &Step,

@@ -1,4 +1,4 @@
-//! Kills, pauses, partitions and switchovers. Each fault returns the nodes whose acknowledged writes may be lost.
+//! Kills, pauses, partitions and handovers. Each fault returns the nodes whose acknowledged writes may be lost.
 
 use std::time::Instant;
 
@@ -179,7 +179,7 @@ impl Runner<'_> {
         Ok(vec![victim])
     }
 
-    /// Two primaries die one after the other, and return together.
+    /// Kills the primary and then its successor, and restarts both.
     pub(super) fn kill_two(
         &mut self,
         shard: usize,

@@ -121,7 +121,7 @@ impl Fixture {
         }
     }
 
-    /// Returns the commands for a switchover and for a forced failover.
+    /// Returns the commands for a handover and for a forced failover.
     pub(super) fn promotion_commands(&self) -> [&'static str; 2] {
         match self.mode {
             ClusterMode::Cluster => ["CLUSTER FAILOVER", "CLUSTER FAILOVER FORCE"],

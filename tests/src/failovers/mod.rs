@@ -1,4 +1,4 @@
-//! Repeated failovers and switchovers under load. The shard must recover and keep every replicated write.
+//! Repeated failovers and handovers under load. The shard must recover and keep every replicated write.
 //!
 //! Writers follow redirections like cluster clients. Each sends 0, 1, 2, ... with RPUSH, SADD, XADD and a two-key
 //! script, and counts with INCR. A write with an unknown outcome is never retried, so a gap is a loss, a repeat is a
@@ -13,7 +13,7 @@
 //!   mod.rs         test settings
 //!   scenario.rs    the scenarios and the nodes that each needs
 //!   runner.rs      runs the rounds
-//!   faults.rs      kills, pauses, partitions and switchovers
+//!   faults.rs      kills, pauses, partitions and handovers
 //!   interrupts.rs  kills during a full resync, a snapshot or an AOF rewrite
 //!   disks.rs       full and slow disks
 //!   readers.rs     detects two primaries in a shard

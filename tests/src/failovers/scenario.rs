@@ -18,7 +18,7 @@ pub enum Scenario {
     Automatic,
     /// Like `Automatic`, with two nodes and a witness.
     Witness,
-    /// A switchover with CLUSTER FAILOVER.
+    /// A handover with CLUSTER FAILOVER.
     Planned,
     /// A primary is frozen until a replica is promoted, then resumed.
     Frozen,

@@ -14,7 +14,7 @@ use crate::resp::Value;
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// The longest time for which a writer may get no acknowledgement.
 const GAP_MAX: Duration = Duration::from_secs(1);
-/// By how much the primary's resident memory may grow during a step, in percent.
+/// Maximum growth of the primary's RSS during a step, in percent.
 const GROWTH_MAX: f64 = 15.0;
 /// Keys that are loaded with one pipeline.
 const BATCH: usize = 5000;
@@ -37,7 +37,7 @@ pub struct Options {
 pub struct Report {
     /// Lost writes, diverged replicas and needless full resyncs.
     pub violations: Vec<String>,
-    /// Limits of time and memory that were exceeded. They mean something only for an optimised build and many keys.
+    /// Time and memory limits that were exceeded. Meaningful only for an optimized build with many keys.
     pub overruns: Vec<String>,
 }
 

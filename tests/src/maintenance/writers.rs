@@ -1,4 +1,4 @@
-//! Clients that write without a pause, follow the primary, and record how long they get no acknowledgement.
+//! Clients that write continuously to the current primary and record the gaps between acknowledgements.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

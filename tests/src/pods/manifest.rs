@@ -7,11 +7,11 @@ use serde_json::Value;
 
 use crate::process::Tool;
 
-/// YAML from standard input becomes JSON: each document is an element of an array.
+/// A Python script that converts YAML on stdin to a JSON array with one element per document.
 const TO_JSON: &str =
     "import json, sys, yaml; json.dump(list(yaml.safe_load_all(sys.stdin)), sys.stdout)";
 
-/// The objects of a file.
+/// The Kubernetes objects in a manifest file.
 #[derive(Debug)]
 pub struct Manifest(Vec<Value>);
 

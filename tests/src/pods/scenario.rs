@@ -29,7 +29,7 @@ pub struct Plan {
 /// Statistics of a successful run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// From the start of the pods until all were ready and clients wrote.
+    /// Time from starting the pods until all were ready and accepted writes.
     pub startup: Duration,
     /// The longest time without an acknowledged write during a rolling update.
     pub longest_gap: Duration,

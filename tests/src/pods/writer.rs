@@ -36,7 +36,7 @@ pub(super) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// Writes to a key of the `part`th of `parts` equal shares of the slots.
+    /// Creates a writer whose key hashes to range `part` of `parts` equal slot ranges.
     pub(super) fn new(
         names: &'a NameTable,
         password: &'a str,

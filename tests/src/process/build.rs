@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-/// Names a binary to be used instead of building one.
+/// Environment variable with the path of a prebuilt binary to use instead.
 const BINARY_VARIABLE: &str = "ALMANDINE_BIN";
 
 /// Returns the path of the binary, building it if it is missing or stale.
@@ -23,7 +23,8 @@ pub fn almandine() -> &'static Path {
     })
 }
 
-/// The directory for files of tests, inside the target directory, so that `cargo clean` removes what a killed test left.
+/// Returns the directory for test files. It is inside the target directory, so `cargo clean` removes leftovers of
+/// killed tests.
 pub fn scratch_dir() -> PathBuf {
     profile_dir().join("test-servers")
 }

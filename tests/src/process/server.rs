@@ -24,7 +24,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Another process may take the free port that we found before the server binds it.
 const START_ATTEMPTS: u32 = 5;
 
-/// `yes` or `no`: whether every node that tests start serves its clients by io_uring.
+/// Environment variable (`yes` or `no`) that selects io_uring for every node that tests start.
 const TRANSPORT_VARIABLE: &str = "ALMANDINE_IO_URING";
 /// Set to 0 to distribute connections evenly over all threads.
 const PLACEMENT_VARIABLE: &str = "ALMANDINE_THREAD_BUSY_LIMIT";

@@ -238,10 +238,11 @@ impl Output {
     }
 }
 
-/// Returns `found`, a program or a kernel feature that a test needs. If it is `None`, prints that `what` is missing.
+/// Passes through `found`, a program or kernel feature that a test needs. If it is `None`, prints a notice with
+/// `description`.
 ///
 /// # Panics
-/// If it is `None` and `CI` is set: CI must not skip a test.
+/// If it is `None` and `CI` is set, because CI must not skip a test.
 pub fn report_if_missing<T>(found: Option<T>, what: &str) -> Option<T> {
     if found.is_none() {
         let missing = format!("{what} is not available: the checks that need it cannot run");

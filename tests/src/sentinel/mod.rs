@@ -1,4 +1,4 @@
-//! Tests Sentinel client libraries while the primary is killed, switched over and frozen.
+//! Tests Sentinel client libraries while the primary is killed, is frozen or hands over.
 //!
 //! ```text
 //!   fixture.rs   three Almandine nodes, or three Redis servers with three Sentinels

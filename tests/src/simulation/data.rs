@@ -71,7 +71,7 @@ pub(super) struct Data {
     pub(super) log: Log,
     pub(super) history: Rc<History>,
     pub(super) contents: Contents,
-    /// It lost the tail of its AOF and has not synced since.
+    /// Whether the node lost the tail of its AOF and has not synced since.
     pub(super) is_truncated: bool,
     quarantine: BTreeSet<u64>,
     pub(super) replicas: BTreeMap<NodeId, ReplicaLink>,
@@ -98,7 +98,7 @@ impl std::fmt::Debug for Data {
 }
 
 impl Data {
-    /// A node that starts for the first time, with these writes under this replication ID.
+    /// Creates the state of a new node that holds `log` under replication ID `id`.
     pub(super) fn new(log: Log, id: Id) -> Data {
         Data {
             log,
@@ -261,7 +261,7 @@ impl Data {
             Some(resync) if now < resync.transferred_at => {}
             Some(_) if self.contents == Contents::Flushed => {}
             Some(_) => {
-                // No member may find its writes in the history of a node that has flushed them.
+                // Use a new replication ID, so that the flushed node shares no history with any member.
                 let id = Id::new(!now);
                 (self.log, self.history) = (Log::default(), Rc::new(History::new(id)));
                 self.contents = Contents::Flushed;

@@ -67,7 +67,7 @@ impl DurabilityChecker {
         }
     }
 
-    /// A power loss has taken these writes from one host. Only durable mode promises that they survive.
+    /// Records that a host lost `writes` in a power failure. Only durable mode guarantees that they survive.
     pub(super) fn record_unsynced(&mut self, shard: ShardId, writes: &[u64]) {
         let acked = self.shards.entry(shard).or_default();
         for write in writes {

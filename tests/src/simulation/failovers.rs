@@ -1,5 +1,5 @@
 //! Schedules in which shards serve clients while nodes crash, freeze, lose their files and are partitioned. Operators
-//! also run switchovers, force failovers and change durability settings.
+//! also run handovers, force failovers and change durability settings.
 
 use almandine_cluster::failover::{Event, Settings, TwoNodePolicy};
 use almandine_cluster::machine::Proposal;

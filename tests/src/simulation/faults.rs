@@ -333,7 +333,8 @@ impl World {
         views.all(|view| view.primary == node || view.may_promote(node))
     }
 
-    /// The host's shard, if another member that may be promoted has everything and no member has a damaged AOF.
+    /// Returns the host's shard if another promotable member has every acknowledged write and no node has a truncated
+    /// AOF.
     pub(super) fn shard_with_spare(&self, host: usize) -> Option<ShardId> {
         let shard = self.hosts[host].runtime.as_ref()?.role()?.shard()?;
         let is_spare = |other: usize| {

@@ -20,7 +20,7 @@ const DIAL_MS: u64 = 2_000;
 /// Group-wide state for the invariant checks.
 #[derive(Debug, Default)]
 pub(super) struct Group {
-    /// The writes of the backup that it was restored from.
+    /// The writes in the backup from which the group was restored.
     pub(super) backup: Log,
     /// The first cluster that served clients.
     pub(super) serving: Option<ClusterId>,
@@ -34,7 +34,7 @@ pub(super) struct GroupNode {
     bootstrap: Bootstrap,
     duplicates: Duplicates,
     awaits_seeds: bool,
-    /// Its role, as of the last time that the product would have applied it.
+    /// Whether the last applied assignment made this node a primary.
     is_primary: bool,
     dial_at: u64,
 }

@@ -68,7 +68,7 @@ impl World {
         }
     }
 
-    /// Checks that the target of a switchover has all of the primary's writes.
+    /// Checks that the target of a handover has all of the primary's writes.
     pub(super) fn check_switchover(&self, host: usize, change: &Change) -> Result<(), String> {
         let Change::Promote {
             shard,
@@ -111,7 +111,7 @@ impl World {
         }
     }
 
-    /// In async mode, a node that is proposed for promotion has completed a sync with the last primary that served, unless the
+    /// Checks that in async mode a promotion candidate has completed a sync with the last serving primary, unless the
     /// current primary has lost its data.
     pub(super) fn check_eligible(&self, host: usize, change: &Change) -> Result<(), String> {
         let &Change::Promote {

@@ -81,7 +81,8 @@ fn settings(rng: &mut Rng) -> Settings {
     }
 }
 
-/// Makes the first of `hosts` the primary of a new cluster with the `half`th half of the slots, and the rest its replicas.
+/// Forms a one-shard cluster of `hosts`, the first being the primary. It owns the lower (`half` = 0) or upper (1) half
+/// of the slots.
 fn form_cluster(
     world: &mut World,
     hosts: std::ops::Range<usize>,

@@ -24,7 +24,7 @@ const TAKEOVER_DELAY_MS: u64 = 8_000;
 
 /// The operator's view of the deployment.
 pub(super) struct Operator {
-    /// Nodes that have been installed.
+    /// Number of nodes installed so far, from which new node IDs are derived.
     installed: usize,
     /// Nodes that are gone for good.
     retired: Vec<NodeId>,
@@ -224,7 +224,8 @@ impl Operator {
         Ok(())
     }
 
-    /// Whether the quorum is gone for good, or the primary is and no replica has been promoted.
+    /// Returns whether retired nodes block the group: it has lost its quorum, or its primary is retired and no replica
+    /// was promoted.
     fn waits_for_retired(&self, world: &World) -> bool {
         let is_retired = |node: &NodeId| self.retired.contains(node);
         let serves = (0..world.len()).any(|host| world.is_serving(host));
@@ -238,7 +239,7 @@ impl Operator {
     }
 }
 
-/// The running machines of the group that serves.
+/// Returns the running hosts of the serving group, with their state machines.
 fn members(world: &World) -> impl Iterator<Item = (usize, &Machine)> {
     let machines = world.hosts.iter().enumerate();
     let machines = machines.filter_map(|(host, state)| Some((host, state.machine.as_ref()?)));

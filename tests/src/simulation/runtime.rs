@@ -171,7 +171,7 @@ impl NodeRuntime {
         }
     }
 
-    /// Returns whether the node has proposed its own promotion as part of a switchover.
+    /// Returns whether the node has proposed its own promotion as part of a handover.
     pub(super) fn is_taking_over(&self) -> bool {
         let failover = self.failover.as_ref();
         failover.is_some_and(|(_, failover)| failover.handover_state() == "failover-in-progress")
@@ -197,7 +197,7 @@ impl NodeRuntime {
         has_slots.then_some(primary_shard)
     }
 
-    /// Whether it has a complete dataset of its shard.
+    /// Returns whether the node has a complete copy of its shard's dataset.
     pub(super) fn is_complete(&self) -> bool {
         self.data.is_complete()
             && self
@@ -224,7 +224,7 @@ impl NodeRuntime {
         !is_paused && is_enough && self.fault.is_none()
     }
 
-    /// Whether its data port is cut off.
+    /// Returns whether the node's data port is unreachable.
     pub(super) fn is_isolated(&self) -> bool {
         self.fault == Some(Impairment::Isolated)
     }
@@ -246,7 +246,7 @@ impl NodeRuntime {
         }
     }
 
-    /// Reports the dataset's status to the failover state machine if it has changed.
+    /// Reports the dataset's state to the failover state machine if it has changed.
     pub(super) fn refresh_data_status(&mut self, true_ms: u64) {
         let (Some((myself, _)), Some(log_view)) = (&self.failover, &self.log_view) else {
             return;

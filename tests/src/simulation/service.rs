@@ -53,13 +53,13 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// A new replication ID.
+    /// Allocates a replication ID.
     pub(super) fn stream_id(&mut self) -> Id {
         self.stream_ids += 1;
         Id::new(self.stream_ids)
     }
 
-    /// The number of a new write.
+    /// Allocates the next write number.
     pub(super) fn next_write(&mut self) -> u64 {
         self.writes += 1;
         self.writes
@@ -135,7 +135,7 @@ impl World {
         runtime.refresh_data_status(now);
         runtime.queue_log_view(machine, settings, now);
         for (&id, shard) in machine.topology().shards() {
-            // The only copy of the acknowledged writes that counts has lost its tail.
+            // The primary has lost its AOF tail and has no in-sync replica, so acknowledged writes may be gone.
             let is_lost = runtime.data.is_truncated
                 && shard.primary == state.node_id
                 && shard.in_sync.is_empty();

@@ -20,7 +20,7 @@ use super::service::Service;
 
 /// A simulated host: a cluster state machine and its disk.
 pub(super) struct Host {
-    /// The node ID that it has, or had when it stopped.
+    /// The ID of the node on this host, kept while it is down.
     pub(super) node_id: NodeId,
     pub(super) machine: Option<Machine>,
     pub(super) disk: Records,
@@ -103,7 +103,7 @@ pub(super) fn address(host: usize) -> Address {
     }
 }
 
-/// The ID of the node that is installed as the `host`th.
+/// Returns a deterministic node ID for `index`.
 pub(super) fn node_id(host: usize) -> NodeId {
     let mut bytes = [0; 20];
     bytes[..8].copy_from_slice(

@@ -43,10 +43,10 @@ impl Cluster {
         self.restart_with(number, &args).expect("the node starts");
     }
 
-    /// Gives a stopped node other ports.
+    /// Assigns new ports to a stopped node.
     ///
     /// # Panics
-    /// If none is free.
+    /// If no port is free.
     pub fn relocate(&mut self, number: usize) {
         let node = &mut self.nodes[number];
         [node.port, node.bus_port] = [(); 2].map(|()| free_port().expect("a port is free"));
@@ -57,7 +57,7 @@ impl Cluster {
             .args(["--cluster-port", &node.bus_port.to_string()]);
     }
 
-    /// Whether a node that was started with seeds passes this HTTP probe.
+    /// Returns whether a node that was started with seeds passes the HTTP probe at `path`.
     pub fn passes(&self, number: usize, path: &str) -> bool {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, self.nodes[number].http_port));
         probe_passes(address, path, Duration::from_secs(10))
@@ -66,7 +66,7 @@ impl Cluster {
     /// Waits for a condition.
     ///
     /// # Panics
-    /// With all logs, if it does not come true.
+    /// On timeout, with the logs of all nodes.
     #[track_caller]
     pub fn wait(&self, what: &str, mut is_done: impl FnMut(&Cluster) -> bool) {
         assert!(
@@ -98,7 +98,7 @@ impl Cluster {
         found.unwrap_or_else(|| panic!("no primary\n{}", self.logs()))
     }
 
-    /// The `members` of CLUSTER VOTERS on a node.
+    /// Returns the `members` field of a node's CLUSTER VOTERS reply.
     pub fn members(&self, number: usize) -> Vec<String> {
         let fields = self
             .try_call(number, "CLUSTER VOTERS")

@@ -19,9 +19,9 @@ use crate::resp::Value;
 const PAUSE_MAX_MS: usize = 2000;
 /// How long a failover is waited for. None happens if the shard has no quorum or no eligible replica.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a copy of a node runs at least: longer than it takes to find the other nodes.
+/// Minimum run time of a cloned node; long enough for it to contact its peers.
 const COPY_TIME: Duration = Duration::from_secs(3);
-/// The most that a power failure takes from an AOF, in bytes; about a second of the workload.
+/// Maximum bytes that a simulated power loss truncates from an AOF; about a second of the workload.
 const TAIL_MAX: usize = 4000;
 /// Acknowledged writes of each shard before and after an action.
 const WRITES: u64 = 20;
@@ -105,7 +105,7 @@ pub(super) struct Operator<'a> {
     pub(super) rng: Rng,
 }
 
-/// The nodes that an action is about.
+/// The nodes that an action applies to.
 #[derive(Debug, Clone, Copy)]
 struct Target {
     shard: usize,
@@ -345,7 +345,8 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// Usually the other nodes are paused meanwhile, so that the primary returns before a failover however slowly it starts.
+    /// Restarts the primary with a truncated AOF. Its peers are usually paused meanwhile, so that it returns before a
+    /// failover however slowly it starts.
     fn lose_tail(&mut self, primary: usize) -> Result<(), String> {
         let mut paused = self.deployment.nodes().running();
         let races_failover = self.rng.below(4) == 0;

@@ -6,9 +6,9 @@ use std::path::Path;
 use super::operation::{Histories, to_json};
 use crate::process::{Tool, report_if_missing};
 
-/// Names the program that `tests/data/porcupine/install` builds.
+/// Environment variable with the path of the checker, which `tests/data/porcupine/install` builds.
 pub const CHECKER_VARIABLE: &str = "HISTORY_CHECKER";
-/// For one round, which normally takes a few milliseconds.
+/// Time limit for checking one round, which normally takes a few milliseconds.
 const TIMEOUT: &str = "60s";
 
 /// The checker program.

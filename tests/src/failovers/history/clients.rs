@@ -14,9 +14,10 @@ use super::deployment::{Deployment, retry};
 use super::operation::{Histories, Operation, Outcome, Request};
 use crate::resp::{Client, ClientError, Value};
 
-/// Clients of each shard.
+/// Number of clients per shard.
 pub(super) const CLIENTS: usize = REPLY_TIMEOUTS_MS.len();
-/// By client: some give up on a silent node at once, others outlast `ack-timeout` and a pause of the node.
+/// Each client's reply timeout. Some give up on an unresponsive node quickly; the rest outlast `ack-timeout` and a node
+/// pause.
 const REPLY_TIMEOUTS_MS: [u64; 4] = [300, 300, 1500, 5000];
 /// This client only reads, so it is never blocked by a pending write.
 const READER: usize = CLIENTS - 1;

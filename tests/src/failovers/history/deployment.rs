@@ -14,7 +14,7 @@ use crate::failovers::scenario::Layout;
 
 /// Every poll opens connections to several nodes, so polling faster would cost more CPU than the clients do.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Replicas that are added to a deployment at most.
+/// Maximum number of replicas added to a deployment.
 const ADDED_MAX: usize = 2;
 const ARGS: &[&str] = &[
     "--min-insync",
@@ -35,7 +35,7 @@ pub(super) struct Deployment {
     pub(super) seeds: String,
     /// Replicas that were added after the start.
     pub(super) joined: usize,
-    /// What was done to the nodes, with times that match their logs.
+    /// A log of the actions applied, with timestamps comparable to those in the node logs.
     events: Vec<String>,
 }
 

@@ -80,7 +80,7 @@ struct Run<'a> {
     checker: &'a Checker,
     rng: Rng,
     started: Instant,
-    /// The actions that have not had their turn since the last shuffle.
+    /// The actions not yet drawn in the current cycle.
     deck: Vec<Action>,
     report: Report,
 }

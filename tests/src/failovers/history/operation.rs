@@ -38,7 +38,7 @@ pub(super) enum Request {
     },
 }
 
-/// What a reply showed of each key.
+/// The value or length of each key, as observed in a reply.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Observation {
     pub(super) values: [Option<String>; 2],
@@ -81,7 +81,7 @@ impl Request {
         }
     }
 
-    /// The keys that it may append to.
+    /// Returns which of the two keys the request may append to.
     fn appends(self) -> [bool; 2] {
         match self {
             Request::Append(key) => [key == 0, key == 1],
@@ -195,7 +195,7 @@ impl Operation {
     }
 }
 
-/// The input of the checker.
+/// Serializes the histories as input for the checker.
 pub(super) fn to_json(histories: &Histories) -> String {
     let pairs = histories.iter().map(|(pair, history)| {
         let operations = history.iter().filter_map(Operation::to_json);

@@ -269,7 +269,7 @@ fn groups_of_every_release_resume() {
     open_all("group");
 }
 
-/// The same bytes in both directions: a release can read what this version sends with the same content.
+/// Re-encoding must give the same bytes, so that older releases can read this version's messages.
 #[test]
 fn bus_messages_of_every_release_decode_and_encode_unchanged() {
     for release in releases() {

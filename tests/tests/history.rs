@@ -1,4 +1,4 @@
-//! Short runs of the history test; `cargo run -p almandine-tests -- history` makes long ones.
+//! Short linearizability checks. `cargo run -p almandine-tests -- history` runs longer ones.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -195,7 +195,7 @@ fn keys_in_transit_are_read_only() {
             moves.join().expect("the thread does not panic"),
             Value::ok()
         );
-        // The list is gone by the time the writer has its turn.
+        // The list has been migrated by the time the blocked write runs.
         assert_eq!(
             writes.join().expect("the thread does not panic"),
             Value::Integer(1)

@@ -131,7 +131,7 @@ fn check_field_ttls(file: &str, family: &str) {
     }
 }
 
-/// An array, sets whose members expire in the year 2096, and a key that is never evicted.
+/// Covers an array, sets with member TTLs, and a key that is exempt from eviction.
 #[test]
 fn loads_golden_redis_8_types() {
     let golden = golden_dir().join("almandine-17.rdb");

@@ -67,7 +67,7 @@ fn damaged_files_are_handled_in_bounded_memory() {
                 0 => bad.truncate(at),
                 1 => bad[at] ^= 1 << rng.below(8),
                 2 => bad[at] = rng.bits() as u8,
-                // A length of 32 or 64 bits where none was.
+                // Overwrite with a bogus 32- or 64-bit length.
                 _ => {
                     let length = [
                         0x80 | rng.below(2) as u8,

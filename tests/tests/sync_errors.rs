@@ -146,8 +146,8 @@ fn failed_manifest_write_fails_only_the_rewrite() {
     let mut node = run();
     let mut client = node.client();
     assert!(push(&mut client, 0));
-    // The first rewrite fails at the manifest that adds the increment, the second at the one that adds the base. The
-    // third succeeds.
+    // The first rewrite fails at the manifest that adds the incremental file, the second at the one that adds the base.
+    // The third succeeds.
     let manifest = "appendonlydir/temp-appendonly.aof.manifest";
     let fault = "inject=openat:error=ENOSPC:when=1..3+2";
     let Some(_injection) = FaultInjector::attach(&node, &["-P", manifest, "-e", fault]) else {

@@ -101,7 +101,7 @@ impl<H: Copy> Command<H> {
         matches!(self.keys, [spec] if spec.is_first_argument())
     }
 
-    /// See [`Traits::RUNS_TRANSACTION`].
+    /// Returns whether the command runs a queued transaction, as EXEC does.
     #[inline]
     pub fn runs_transaction(&self) -> bool {
         self.traits.contains(Traits::RUNS_TRANSACTION)

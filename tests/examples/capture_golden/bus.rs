@@ -1,4 +1,5 @@
-//! Records what nodes send on the cluster bus. Each node announces the port of a tap, which forwards to its real bus port.
+//! Records what nodes send on the cluster bus. Each node announces the port of a recording proxy (a tap), which
+//! forwards to its real bus port.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -64,7 +65,7 @@ impl Recorder {
             .collect();
         let mut bodies: BTreeMap<String, &[u8]> = BTreeMap::new();
         for frame in connections.iter().flatten().flat_map(|it| frames(it)) {
-            // Frames of kind 0 belong to the link, not to the cluster.
+            // Frames of kind 0 are link control frames and carry no cluster message.
             if frame[5] != 0 {
                 let body = &frame[4 + HEADER..];
                 let longest = bodies.entry(kind_of(body)).or_default();

@@ -1,10 +1,10 @@
-//! Captures the golden data directories and bus frames of a release. `tests/golden` reads them.
+//! Captures the golden data directories and bus frames of a release. `tests/golden.rs` reads them.
 //!
 //! ```text
 //!   cargo run -p almandine-tests --example capture_golden -- BINARY tests/data/golden/releases/NAME [SCENARIO...]
 //! ```
-//! Without scenarios all of them are captured. The nodes use the ports 7401-7403, 17401-17403 and 18401-18403. These end up in the
-//! stored topology, and no test uses them.
+//! Without scenarios all of them are captured. The nodes use the ports 7401-7403, 17401-17403 and 18401-18403. These
+//! end up in the stored topology, and no test uses them.
 
 mod bus;
 mod nodes;
@@ -53,7 +53,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// A snapshot, and an append-only file with a base and an increment.
+/// A standalone node with an RDB snapshot, and an AOF with a base and an incremental file.
 fn standalone(binary: &Path) -> Nodes {
     let mut nodes = Nodes::start(binary, 1, "--appendonly yes");
     nodes.write(0, "a", &[]);

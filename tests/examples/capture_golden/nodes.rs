@@ -227,7 +227,7 @@ impl Nodes {
     }
 }
 
-/// Copies a directory without the log, lock files and the ballast, none of which holds data.
+/// Copies a directory without the log, lock files and the ballast file that reserves disk space.
 fn copy_data(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a directory");
     for entry in fs::read_dir(from).expect("a directory") {

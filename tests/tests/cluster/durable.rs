@@ -13,7 +13,7 @@ const UNCERTAIN: &str =
 /// Long enough for a reply to arrive unless it is being held back.
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
-/// A primary, node 0, with two replicas that are in sync.
+/// Starts primary 0 with two in-sync replicas.
 #[track_caller]
 fn trio(args: &[&str]) -> Cluster {
     let durable = ["--appendonly", "yes", "--ack-mode", "durable"];

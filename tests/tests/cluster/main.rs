@@ -1,21 +1,23 @@
 //! Cluster mode with real processes, as seen by operators and clients.
 //!
 //! ```text
-//!   addresses.rs        nodes that restart with new addresses
-//!   bad_bus.rs          invalid traffic on the cluster bus
-//!   bootstrap.rs        automatic cluster formation
-//!   clients.rs          redis-cli -c, redis-py, ioredis, redis-benchmark; pipelines and transactions
-//!   durable.rs          ack-mode durable
-//!   kills.rs            nodes killed during topology changes
-//!   manual_setup.rs     building a cluster with CLUSTER commands
-//!   operators.rs        SHUTDOWN, all forms of CLUSTER FAILOVER, and how they are reported
-//!   quarantine.rs       unreplicated writes of a demoted primary
-//!   redis_cli.rs        redis-cli --cluster ...
-//!   redis_migration.rs  in-place migration from a Redis cluster
-//!   redis_rs.rs         the redis crate
-//!   scan.rs             CLUSTERSCAN
-//!   shards.rs           commands on nodes with several shards
+//!   addresses.rs           nodes that restart with new addresses
+//!   bad_bus.rs             invalid traffic on the cluster bus
+//!   bootstrap.rs           automatic cluster formation
+//!   clients.rs             redis-cli -c, redis-py, ioredis, redis-benchmark; pipelines and transactions
+//!   durable.rs             ack-mode durable
+//!   fixture.rs             shared setups and assertions
+//!   kills.rs               nodes killed during topology changes
+//!   manual_setup.rs        building a cluster with CLUSTER commands
+//!   operators.rs           SHUTDOWN, all forms of CLUSTER FAILOVER, and how they are reported
+//!   quarantine.rs          unreplicated writes of a demoted primary
+//!   redis_cli.rs           redis-cli --cluster ...
+//!   redis_migration.rs     in-place migration from a Redis cluster
+//!   redis_rs.rs            the redis crate
+//!   scan.rs                CLUSTERSCAN
+//!   shards.rs              commands on nodes with several shards
 //!   shards_replication.rs  replication and restarts of nodes with several shards
+//!   takeover.rs            concurrent takeovers after the quorum is lost
 //! ```
 
 mod addresses;

@@ -300,7 +300,7 @@ fn pending_shutdown_can_be_aborted() {
     assert_eq!(client.receive().unwrap(), failed);
     assert_eq!(cluster.call_ok(0, "SET a 2"), Value::ok());
     cluster.thaw(1);
-    // Nothing is left over of the first attempt.
+    // The aborted shutdown must not affect the next one.
     cluster.wait_until_ok();
     wait_for_links(&cluster, &[1]);
     cluster.signal(0, SIGTERM);

@@ -77,7 +77,7 @@ fn a_copy_of_the_primarys_directory_does_not_disturb_the_group() {
         replicas.all(|number| group.node(number).log().contains(REFUSED))
     });
     assert!(are_warned, "{}", group.logs());
-    // The copy must not slip in while the member restarts.
+    // The copy must not take over the node ID while the member restarts.
     group.restart(primary).expect("the server starts");
     let primary = wait_until_healthy(&group);
     wait_for_reply(&group, primary, "SET more 1", &Value::ok());

@@ -1,16 +1,16 @@
 //! Replication groups with real processes, as seen by operators and by clients that are unaware of the group.
 //!
 //! ```text
-//!   bootstrap.rs    forming a group, and refusing incompatible nodes
-//!   clients.rs      databases, replica reads, redirects and disconnects
-//!   switchover.rs   FAILOVER, REPLICAOF NO ONE
+//!   bootstrap.rs         forming a group, and refusing incompatible nodes
+//!   clients.rs           databases, replica reads, redirects and disconnects
+//!   switchover.rs        FAILOVER, REPLICAOF NO ONE
 //!   external_primary.rs  migrating from and back to a server outside the group
-//!   promotion.rs    only a node with the shard's data is promoted, or resumes after a restart
-//!   restore.rs      new nodes with a backup or an empty disk
-//!   resyncs.rs      restarts and failovers without a full resync; replicas that stay in sync
-//!   identity.rs     another process at a member's address, or with its node ID
-//!   seeded.rs       nodes that are started with cluster-seeds
-//!   fixture.rs      shared setups and waits
+//!   promotion.rs         only a node with the shard's data is promoted, or resumes after a restart
+//!   restore.rs           new nodes with a backup or an empty disk
+//!   resyncs.rs           restarts and failovers without a full resync; replicas that stay in sync
+//!   identity.rs          another process at a member's address, or with its node ID
+//!   seeded.rs            nodes that are started with cluster-seeds
+//!   fixture.rs           shared setups and waits
 //! ```
 //! Kills under load are covered by `failovers.rs`.
 

@@ -36,7 +36,7 @@ fn wait_for_link(group: &Cluster, replica: usize, primary: usize) {
     assert!(is_linked, "{}", group.logs());
 }
 
-/// Waits until the group either reports that it waits or has a primary, and requires the former.
+/// Asserts that the group logs [`WAITING_MESSAGE`] instead of promoting a node.
 #[track_caller]
 fn expect_no_primary(group: &Cluster) {
     wait_until(TIMEOUT, || {
@@ -104,7 +104,7 @@ fn a_replica_stays_eligible_across_its_own_restart() {
     wait_for_reply(&group, 0, "SET third 3", &Value::ok());
 }
 
-/// The AOF increment that a node writes to, with its current length.
+/// Returns the path and length of a node's current incremental AOF.
 fn increment(group: &Cluster, number: usize) -> (PathBuf, u64) {
     let files = fs::read_dir(group.dir(number).path("appendonlydir")).expect("an AOF");
     let mut paths = files.map(|file| file.expect("a file").path());

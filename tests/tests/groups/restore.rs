@@ -100,7 +100,7 @@ fn different_backups_block_writes_and_log_reason() {
     }
 }
 
-/// A group whose nodes all have the key.
+/// Starts a group of three voters that all have the key `kept`.
 fn filled(members: &[Member]) -> Vec<ServerProcess> {
     let nodes = run_all(members);
     let primary = wait_for_single_group(&nodes, members);

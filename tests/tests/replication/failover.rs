@@ -154,7 +154,7 @@ fn switchover_and_back_loses_no_write() {
     let full = syncs(&one).0;
     assert_eq!(full, 1);
     hand_over(&one, &other, "FAILOVER", "first");
-    // `hand_over` does not fit the way back, because the first node has already counted one full resync.
+    // `hand_over` cannot be reused here: it expects no full resync, and the first node has already served one.
     let port = one.address().port();
     let command = format!("FAILOVER TO 127.0.0.1 {port} TIMEOUT 60000");
     let writers = Writers::start(other.address(), "second");

@@ -232,7 +232,7 @@ fn a_stalled_full_resync_delays_no_write() {
             client.call(&["SET", key, &value]).expect("OK");
         }
         let proxy = stall_full_resync(&mut primary, &mut replica);
-        // Each write first adds the old value to the snapshot, which the link does not take.
+        // Each write first adds the old value to the snapshot, which the stalled link cannot drain.
         for key in &keys {
             client
                 .call(&["SET", key, "new"])

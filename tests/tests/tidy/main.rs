@@ -46,7 +46,7 @@ const DEPENDENCIES: &[Dependency] = &[
     ),
     dependency("bytes", &["node/src/actors/bus/"]),
     dependency("cc", &["bin/build.rs", "node/lua/build.rs"]),
-    // Garnet's flags are a second spelling of the same command line.
+    // `garnet.rs` defines Garnet-compatible aliases for the command-line flags.
     dependency(
         "clap",
         &[
@@ -660,7 +660,7 @@ fn nothing_is_silenced_or_left_undone() {
     assert_none("silenced or unfinished code", errors);
 }
 
-/// A lint that is expected to fire has a reason, or the next reader cannot judge it.
+/// Every expected lint must state a reason, so that readers can judge it.
 #[test]
 fn expected_lints_have_reasons() {
     let mut errors = Vec::new();

@@ -1,12 +1,13 @@
 //! Configuration parameters. Flags, config file parsing, CONFIG and the manual are all generated from one table.
 //!
 //! ```text
-//!   table.rs       one line per parameter               entry.rs       entry type and the table macro
-//!   kind.rs        parsing and printing of scalars      compound.rs    multi-word values
-//!   enums.rs       enumerated values                    group_name.rs  replication group names
-//!   text.rs        file encodings and line endings      conf.rs        config file syntax
-//!   directives.rs  directives that are not parameters   password.rs    password hashes
-//!   layers.rs      default < file < environment < flag  rewrite.rs     CONFIG REWRITE
+//!   table.rs         one line per parameter               entry.rs          entry type and the table macro
+//!   kind.rs          parsing and printing of scalars      compound.rs       multi-word values
+//!   enums.rs         enumerated values                    group_name.rs     replication group names
+//!   node_timeout.rs  adaptive or fixed node timeout       sentinel_port.rs  Sentinel port validation
+//!   text.rs          file encodings and line endings      conf.rs           config file syntax
+//!   directives.rs    directives that are not parameters   password.rs       password hashes
+//!   layers.rs        default < file < environment < flag  rewrite.rs        CONFIG REWRITE
 //! ```
 //!
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.
@@ -82,7 +83,7 @@ pub struct ParamError(Cow<'static, str>);
 /// Parameters that show that the operator expects the node to have peers.
 const NEED_PEERS: [&str; 3] = ["cluster-seeds", "cluster-primaries", "witness"];
 
-/// Whether `text` is worth a DNS lookup. Compose allows underscores in service names.
+/// Returns whether `text` is a plausible host name. Allows underscores, as Docker Compose does in service names.
 pub fn is_host_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     text.len() <= 255

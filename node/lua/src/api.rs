@@ -12,7 +12,7 @@ use crate::vm::interrupt::killed_message;
 use crate::vm::raw::{Function, State};
 use crate::vm::{raw, to_lua};
 
-/// Available to both scripts and functions.
+/// The API functions available to both EVAL scripts and function libraries.
 const FUNCTIONS: [(&[u8], Function); 9] = [
     (b"call", call),
     (b"pcall", pcall),

@@ -15,7 +15,7 @@ const BAD_NAME: &str = "Library names can only contain letters, numbers, or unde
 
 /// `register_function(name, callback)` or `register_function{function_name = .., callback = .., flags = .., description = ..}`
 pub(crate) unsafe extern "C-unwind" fn register(state: State) -> c_int {
-    // SAFETY: values that need dropping exist only in `declare`, which never raises.
+    // SAFETY: values that need dropping exist only in `record_function`, which never raises.
     unsafe {
         let count = ffi::lua_gettop(state);
         if !(1..=2).contains(&count) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{Value, wait_until};
 
-/// Long enough for a busy machine.
+/// Time limit for a condition to become true; long enough for a loaded host.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The Raft configuration as one node sees it.
@@ -15,7 +15,7 @@ pub struct RaftStatus {
     pub voters: usize,
 }
 
-/// Nodes that are addressed by number.
+/// A set of running nodes, addressed by index.
 pub trait Deployment {
     /// Sends a command and returns its reply, or `None` if the node is down.
     fn query(&self, node: usize, command: &str) -> Option<Value>;
@@ -23,7 +23,7 @@ pub trait Deployment {
     /// Polls `condition` until it holds.
     ///
     /// # Errors
-    /// A timeout, with `description` as the expected state.
+    /// Fails on timeout, with `description` as the expected state.
     fn wait(
         &self,
         description: &str,
@@ -56,10 +56,10 @@ pub trait Deployment {
             && role.get(3) == Some(&Value::bulk("connected"))
     }
 
-    /// Returns the one of `nodes` that reports the primary role.
+    /// Returns the only primary among `nodes`.
     ///
     /// # Errors
-    /// There is none, or more than one.
+    /// Fails unless exactly one node reports the primary role.
     fn primary_among(&self, nodes: impl Iterator<Item = usize>) -> Result<usize, String> {
         let primaries: Vec<usize> = nodes.filter(|&node| self.is_primary(node)).collect();
         match primaries[..] {

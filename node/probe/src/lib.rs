@@ -1,13 +1,15 @@
-//! A test client and write checker for the drill and the integration tests.
+//! A test client and write checker for the failover drill and the integration tests.
 //!
 //! ```text
-//!   client.rs    blocking connection with pipelines, timeouts and push messages
-//!   writer.rs    workload that follows a shard's primary
-//!   sequence.rs  checks numbers written to a list, a set or a stream, or by a script
-//!   history.rs   write outcomes and the counter check
-//!   progress.rs  state shared by the writers and the running scenario
-//!   wait.rs      polling for a condition
-//!   ports.rs     free port selection
+//!   client.rs      blocking connection with pipelines, timeouts and push messages
+//!   deployment.rs  queries the roles and Raft state of running nodes
+//!   load.rs        runs the writers during a scenario
+//!   writer.rs      workload that follows a shard's primary
+//!   sequence.rs    checks numbers written to a list, a set or a stream, or by a script
+//!   history.rs     write outcomes and the counter check
+//!   progress.rs    state shared by the writers and the running scenario
+//!   wait.rs        polling for a condition
+//!   ports.rs       free port selection
 //! ```
 //! A writer sends 0, 1, 2, ... to a list, a set, a stream and (by script) a pair of keys, and increments a counter. It
 //! never retries a write whose outcome is unknown. So a gap means a lost write, a repeat means a duplicate, and a

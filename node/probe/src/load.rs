@@ -1,4 +1,4 @@
-//! Runs a fault while writers keep a deployment busy.
+//! Keeps a deployment under write load while a fault is injected.
 
 use std::thread;
 use std::time::Duration;
@@ -10,7 +10,7 @@ const WRITES_TIMEOUT: Duration = Duration::from_secs(60);
 /// Runs each writer on a thread until `action` returns.
 ///
 /// # Errors
-/// The error of a writer, or else that of `action`.
+/// Returns the first writer error, or else the error from `action`.
 pub fn under_load<T>(
     writers: &mut [Writer],
     watch: &WriteProgress,
@@ -33,7 +33,7 @@ pub fn under_load<T>(
 /// Waits until `shard` has acknowledged `count` more writes.
 ///
 /// # Errors
-/// A timeout, or the writers have stopped.
+/// Fails on timeout or if the writers have stopped.
 pub fn wait_for_writes(watch: &WriteProgress, shard: usize, count: u64) -> Result<(), String> {
     let wanted = watch.count(shard) + count;
     let is_done = || watch.is_stopped() || watch.count(shard) >= wanted;

@@ -12,7 +12,7 @@
 //! | `ConnectionActor` | worker k | a client's socket and session | the client is disconnected |
 //! | `ShardActor` | worker 0 | the keyspace | the process exits |
 //! | `PersistenceActor`, its `SyncActor` | disk, sync | the AOF | the process exits |
-//! | `SnapshotFileActor` | snapshot | the snapshot file being written | no more snapshots are written |
+//! | `SnapshotFileActor` | snapshot | the snapshot file being written | the process exits |
 //! | `HandshakeActor` | handshakes (only with TLS) | connections during their TLS handshake | the process exits |
 //! | `ReplyGateActor` | worker k | replies that wait for a journal offset | the process exits |
 //! | `ReplicationActor` | worker 0 | the replication links | the process exits |

@@ -123,7 +123,7 @@ pub(crate) struct Exchange {
     pub(crate) choices: Vec<ChoicePoint>,
     /// Functions registered so far, or `None` if no library is loading.
     pub(crate) declared: Option<Vec<RegisteredFunction>>,
-    /// Memory used by `declared`, in bytes.
+    /// Memory used by `registered`, in bytes.
     pub(crate) declared_bytes: usize,
     /// Registry reference to the most recently compiled chunk.
     pub(crate) handle: i32,

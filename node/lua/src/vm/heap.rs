@@ -19,7 +19,7 @@ pub(crate) struct Heap {
 }
 
 impl Heap {
-    /// An empty heap of at most `limit` bytes.
+    /// Creates an empty heap of at most `limit` bytes.
     pub(crate) fn new(limit: u32) -> Self {
         Heap {
             used: Cell::new(0),

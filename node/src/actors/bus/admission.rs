@@ -20,7 +20,7 @@ use super::{BusActor, Target};
 #[derive(Debug, Default)]
 pub(super) struct DuplicateGuard {
     duplicates: Duplicates,
-    /// Where the last challenged connection came from, for the log.
+    /// The source IP of the last suspected duplicate, for the log.
     challenger: Option<IpAddr>,
     has_warned_of_own_id: bool,
 }
@@ -99,7 +99,7 @@ impl BusActor {
         false
     }
 
-    /// Closes the links of a process that is not the one at the node's address.
+    /// Closes the links to a peer's previous process, after a different one was found at its registered address.
     fn replace_process(&mut self, peer: NodeId) {
         for link in self.links.values_mut() {
             let is_watch = link.watch.take_if(|watch| watch.peer == peer).is_some();

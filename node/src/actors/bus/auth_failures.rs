@@ -11,7 +11,7 @@ use super::codec::LinkError;
 
 /// A failure is logged again only if it has not occurred for this long.
 const QUIET_PERIOD: Duration = Duration::from_secs(60);
-/// Any host can cause failures, so their number is bounded.
+/// Maximum number of tracked failures. Bounded because any host can cause them.
 const PEERS_MAX: usize = 256;
 
 /// When each host last failed for each reason.

@@ -142,8 +142,8 @@ pub enum BusReport {
 /// Which release a peer runs, as its greeting shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Release {
-    /// `24e64f3` or older.
+    /// Commit `24e64f3` or older, whose greeting has no process ID.
     Earlier,
-    /// Its greeting has a process ID.
+    /// A release whose greeting includes a process ID.
     Current,
 }

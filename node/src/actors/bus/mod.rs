@@ -5,10 +5,16 @@
 //! process exits.
 //!
 //! ```text
-//!   messages.rs ──▶ mod.rs ── one for each connection ──▶ link.rs ── bytes ──▶ codec.rs
-//!                  peers, links and redialling      │       greeting.rs: peer identity, session keys
-//!                                                   │       access.rs:   access control
-//!                                                   └── watch.rs: distinguishes a process exit from a lost link
+//!   mod.rs   peers, links and redialling
+//!     ├── link.rs           one actor for each connection
+//!     │     ├── connection.rs   connection setup and frame I/O
+//!     │     ├── greeting.rs     peer identity and session keys
+//!     │     └── codec.rs        frame format
+//!     ├── access.rs         access control
+//!     ├── admission.rs      rejects duplicate node IDs
+//!     ├── auth_failures.rs  logs failed authentication
+//!     ├── relay.rs          connections for pub/sub
+//!     └── watch.rs          distinguishes a process exit from a lost link
 //! ```
 //!
 //! Links are bidirectional, so a peer is dialled only if there is no link in either direction. Two nodes that dial each

@@ -92,10 +92,10 @@ fn halves(
 }
 
 impl Dialer {
-    /// Connects to a node; `None` if it runs a release without such connections.
+    /// Connects to a node. Returns `None` if its release has no dedicated pub/sub connections.
     ///
     /// # Errors
-    /// The node is unreachable, or fails the authentication.
+    /// Fails if the node is unreachable or cannot authenticate.
     pub async fn dial(
         &self,
         DialOnce { peer, address }: DialOnce,

@@ -137,7 +137,8 @@ impl BusActor {
         watches.filter(move |(_, watch)| (watch.peer, watch.addr.is_some()) == (peer, is_outbound))
     }
 
-    /// Closes the watch from before the peer reconnected. If its host vanished, that connection never notices.
+    /// Closes the outbound watch connection that predates the peer's reconnect. If the host failed, it would stay open
+    /// forever.
     pub(super) fn drop_watch(&mut self, peer: NodeId) {
         for link in self.links.values_mut() {
             if link

@@ -191,7 +191,7 @@ impl ClusterDriver {
             self.warn_of_lost_quorum();
         }
         if due > 0 {
-            // The lease and the acceptance of incomplete data come from other actors, in any order.
+            // Poll, because other actors grant the lease and accept an incomplete dataset, in either order.
             if self.role == Some(DataRole::Standby) {
                 self.update_role();
             }

@@ -25,7 +25,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// A sidecar proxy makes remote nodes appear on the loopback interface.
+    /// Returns this node's IP, given that the peer sees it at `seen`. A loopback address on a non-loopback connection
+    /// comes from a sidecar proxy and is ignored.
     fn own_ip(self, seen: IpAddr) -> IpAddr {
         if seen.to_canonical().is_loopback() && !self.local.is_loopback() {
             self.local

@@ -16,7 +16,7 @@ use crate::actors::shard::ShardActor;
 pub struct ParametersChanged(Arc<Mutex<BTreeSet<String>>>);
 
 impl ParametersChanged {
-    /// Returns whether the message must be sent, because none is pending.
+    /// Adds parameter names. Returns `true` if no message is pending, so the caller must send one.
     pub fn add(&self, names: Vec<String>) -> bool {
         let mut pending = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_first = pending.is_empty();

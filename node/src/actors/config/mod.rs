@@ -1,20 +1,23 @@
 //! The control plane actor: applies parameter changes and runs the cluster state machine.
 //!
 //! `NodeActor` starts `ConfigActor` on a dedicated thread that runs no commands. In a cluster or replication group it
-//! owns the state machine and starts the metadata store, the bus, the failure detector and, with slots, pub/sub. It
-//! accepts the messages in `messages.rs`, reports from those actors, `WritesPaused` and `PrepareShutdown`. If it stops,
-//! the process exits. Shards need no notice of parameter changes: they read the published parameters for every batch.
+//! owns the state machine and starts the metadata store, the bus, the failure detector and, in cluster mode, pub/sub.
+//! It accepts the messages in `messages.rs`, reports from those actors, `WritesPaused` and `PrepareShutdown`. If it
+//! stops, the process exits. Shards need no notice of parameter changes: they read the published parameters for every
+//! batch.
 //!
 //! ```text
 //!   messages.rs ──▶ mod.rs ──▶ driver.rs   steps the state machine and carries out its effects
 //!                                 │     ├── role.rs        assigns the shard's replication role
 //!                                 │     ├── detector.rs    exchanges messages with the failure detector
 //!                                 │     ├── bootstrap.rs   joins a new node to its peers
+//!                                 │     ├── discovery.rs   finds members whose address has changed
 //!                                 │     └── failover.rs    FAILOVER in a group; clients of a demoted primary
 //!                                 ├── membership.rs   loads the cluster state at startup
 //!                                 │     └── legacy.rs      imports a nodes.conf written by Redis
 //!                                 ├── requests.rs     pending CLUSTER commands
 //!                                 ├── links.rs        chooses the peers to connect to
+//!                                 ├── seeds.rs, names.rs   DNS lookups
 //!                                 └── cluster_view.rs the view published to all threads
 //! ```
 //!
@@ -174,7 +177,7 @@ impl ConfigActor {
         self.resolve_seeds(ctx.address());
     }
 
-    /// Pub/sub has its own thread, because clients decide its volume.
+    /// Starts pub/sub on a dedicated thread, so that client traffic cannot delay the control plane.
     fn start_pubsub(&self, dialer: Dialer, bus: &Addr<BusActor>) {
         let (node, control) = (self.node.clone(), bus.clone());
         let exit_guard = ExitGuard::new(Child::PubSub, self.parent.clone());

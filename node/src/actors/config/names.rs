@@ -16,7 +16,7 @@ use super::messages::ChangeCluster;
 /// Interval between lookups of the announced name, whose address can change.
 const REFRESH: Duration = Duration::from_secs(5);
 
-/// Prefers an address that other hosts can reach, then IPv4.
+/// Resolves a host name, preferring non-loopback addresses and then IPv4.
 async fn resolve(name: String) -> io::Result<IpAddr> {
     let found = tokio::net::lookup_host((name, 0))
         .await?

@@ -68,7 +68,7 @@ impl PendingRequests {
                     bus_port,
                 }))
             }
-            // `ConfigActor` replaces a name that resolves by its address.
+            // The name did not resolve; otherwise `ConfigActor` would have replaced it with an address.
             ClusterChange::MeetHost { host, port, .. } => Err(ClusterReply {
                 ticket: request.ticket,
                 outcome: Err(Refusal::UnknownHost(format!("{host}:{port}"))),

@@ -15,11 +15,11 @@ use super::{ConnectionActor, State};
 /// Retry delay for a request that waits for something other than a pause: eviction, or keys that are being saved or
 /// migrated.
 const RETRY: Duration = Duration::from_millis(5);
-/// Bytes that are read ahead from a waiting publisher.
+/// Maximum bytes to buffer from a paused publisher.
 const READ_AHEAD: usize = 256 << 10;
 
 impl ConnectionActor {
-    /// Whether reading stops, so that TCP slows down a publisher that does not wait for replies. Its query buffer would grow otherwise.
+    /// Returns whether to stop reading from a paused publisher, so that TCP backpressure bounds its query buffer.
     pub(super) fn is_throttled(&self) -> bool {
         self.state == State::Paused
             && self.query_buf.len() >= READ_AHEAD

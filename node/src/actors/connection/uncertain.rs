@@ -14,9 +14,9 @@ pub(super) const DISK_FULL: &[u8] =
 /// The handling of pub/sub messages that follow an unconfirmed write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MessagePolicy {
-    /// In async mode.
+    /// Async mode: messages are delivered anyway.
     Delivered,
-    /// In durable mode.
+    /// Durable mode: messages are dropped.
     Withheld,
 }
 

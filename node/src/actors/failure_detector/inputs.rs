@@ -1,4 +1,4 @@
-//! Reads the parameters and the data plane for the failover state machine.
+//! Builds the settings and health observations for the failover state machine.
 
 use almandine_catalog::params::Params;
 use almandine_catalog::params::node_timeout::NodeTimeout;
@@ -10,7 +10,7 @@ use almandine_engine::replication::ReplicaState;
 
 /// Time without progress after which `cluster-stall-timeout` starts to run.
 const FAULT_MS: u64 = 500;
-/// Replicas acknowledge the stream at least once a second.
+/// A replica that is silent for this long is out of contact. Replicas acknowledge at least once a second.
 const CONTACT_MS: i64 = 2000;
 
 pub(super) fn settings(params: &Params) -> Settings {
@@ -48,7 +48,7 @@ pub(super) fn vitals(node: &Node) -> Vitals {
     let has_replica_contact = node.replication.replicas().iter().any(|replica| {
         replica.state() != ReplicaState::Online || now_ms() - replica.last_io_ms() < CONTACT_MS
     });
-    // The thread that runs a slow command also reads the replicas' acknowledgements.
+    // A slow command is not a loss of contact, although it blocks the thread that reads the replicas' acknowledgements.
     let is_finishing = node.is_finishing_command();
     Vitals {
         fault: node.impairment(FAULT_MS).filter(|_| !is_finishing),

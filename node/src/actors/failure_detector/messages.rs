@@ -16,7 +16,7 @@ pub struct Reconfigured {
     pub myself: NodeId,
     /// The number of times this node has been started.
     pub start: u64,
-    /// Where its data came from, according to the metadata store.
+    /// The origin of the node's dataset, according to the metadata store.
     pub provenance: Provenance,
     /// The node's current view of the Raft log.
     pub log_view: LogView,
@@ -59,18 +59,18 @@ pub struct ProcessReplaced {
 pub struct DataChanged;
 
 /// A client requests a lossless handover from the primary to this replica. Sent by `ConfigActor`; the reply is
-/// [`DetectorReport::HandedOver`].
+/// [`DetectorReport::HandoverDone`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct HandOver {
     /// The request ID, returned in the reply.
     pub client: u64,
-    /// [`DetectorReport::ForceFailover`] follows if the primary is down.
+    /// Whether to fall back to [`DetectorReport::ForceFailover`] if the primary is down.
     pub is_forced_if_down: bool,
 }
 
 /// A client has run CLUSTER FAILOVER FORCE or TAKEOVER. Sent by `ConfigActor`; the reply is
-/// [`DetectorReport::ForceFailover`] or [`DetectorReport::HandedOver`].
+/// [`DetectorReport::ForceFailover`] or [`DetectorReport::HandoverDone`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Forced {
@@ -80,7 +80,7 @@ pub struct Forced {
     pub is_takeover: bool,
 }
 
-/// A client aborts the handover in progress. Sent by `ConfigActor`; the reply is [`DetectorReport::HandedOver`].
+/// A client aborts the handover in progress. Sent by `ConfigActor`; the reply is [`DetectorReport::HandoverDone`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Abort {
@@ -134,7 +134,7 @@ pub enum DetectorReport {
     /// Peer reachability or this node's lease has changed. The new state is in
     /// [`Cluster`](almandine_engine::cluster::Cluster).
     VerdictsChanged,
-    /// A [`HandOver`] has succeeded or failed.
+    /// A [`RequestHandover`] has succeeded or failed.
     HandedOver {
         /// The request ID.
         client: u64,
@@ -151,11 +151,11 @@ pub enum DetectorReport {
     },
     /// The provenance of the node's data has changed and must be persisted.
     Synced(Lineage),
-    /// Forwarded to the shard.
+    /// Makes the shard treat its dataset as complete.
     AcceptData,
-    /// Forwarded to the shard.
+    /// Pauses writes on the shard.
     PauseWrites(PauseWrites),
-    /// Forwarded to the shard.
+    /// Resumes writes on the shard.
     ResumeWrites,
 }
 

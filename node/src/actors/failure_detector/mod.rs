@@ -6,7 +6,7 @@
 //! carries them out. If it stops, the process exits.
 //!
 //! ```text
-//!   ConfigActor ── Reconfigured, PeerMessage, LinkChanged, HandOver ──▶ Failover ── DetectorReport ──▶ ConfigActor
+//!   ConfigActor ── Reconfigured, PeerMessage, LinkChanged, ... ───────▶ Failover ── DetectorReport ──▶ ConfigActor
 //!   replication ── state of the dataset ──▶                                ├── PauseWrites, ResumeWrites ──▶ ShardActor
 //!                                                                          └── lease ──▶ Cluster, read by the shards
 //!   NodeActor ── PrepareShutdown ──▶ ConfigActor ──▶ Failover ── ShutdownReady ──▶ NodeActor

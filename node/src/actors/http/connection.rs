@@ -17,7 +17,7 @@ use super::routes::respond;
 
 /// How long a connection may stay without a request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the head of a request may take from its first byte on.
+/// Time limit for a request's headers, measured from its first byte.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a client may take to read a response.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -63,9 +63,8 @@ pub struct NodeActor {
     seed: u64,
     transport: Transport,
     config: Option<Addr<ConfigActor>>,
-    /// Actors stop when their last address is dropped.
 
-    /// Indexed by shard number.
+    /// Indexed by shard number. Holding the addresses keeps the actors alive.
     shards: Vec<Addr<ShardActor>>,
     gates: Vec<ReplyGate>,
     persistence: Option<Addr<PersistenceActor>>,

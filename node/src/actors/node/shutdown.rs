@@ -66,7 +66,8 @@ impl NodeActor {
         (in_sync, replication.replicas().len())
     }
 
-    /// A replica keeps acknowledging writes until the primary has removed it from the in-sync set, so that none waits for it.
+    /// Waits for the primary to remove this replica from the in-sync set. The replica keeps acknowledging until then,
+    /// so that no write stalls.
     fn leave_in_sync(&mut self, ctx: &mut Context<Self>) {
         if !self.is_removable_from_in_sync() {
             return self.catch_up(ctx);
@@ -93,7 +94,7 @@ impl NodeActor {
         })
     }
 
-    /// Waits until the replicas have all acknowledged writes.
+    /// Waits until the replicas have received every acknowledged write.
     fn catch_up(&mut self, ctx: &mut Context<Self>) {
         let (in_sync, count) = self.count_in_sync();
         if in_sync == count {

@@ -214,7 +214,7 @@ impl Persistence {
         self.remove_backup_files();
     }
 
-    /// Empties the directory of backups, and unlocks it unless the next backup has started.
+    /// Empties the backup directory, and unlocks it unless the next backup has started.
     fn remove_backup_files(&self) {
         let locks = &self.node.file_locks;
         match locks.acquire(DataFile::Backup, &self.node.params()) {
@@ -260,7 +260,7 @@ impl Persistence {
             return;
         };
         if locks.acquire(DataFile::BackupAof, &params).is_err() {
-            // They belong to the running backup of another node.
+            // The files belong to another node's running backup.
             return;
         }
         let is_temporary = |file: &fs::DirEntry| {

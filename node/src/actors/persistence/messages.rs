@@ -99,16 +99,16 @@ pub struct Replace {
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "bool")]
 pub struct SuspendForRewind {
-    /// The last offset that the primary shares.
+    /// The last offset in common with the primary's history.
     pub offset: u64,
     /// The contents of the stream after `offset`.
     pub undone: Undone,
 }
 
-/// The journal is back at `offset`: truncate the AOF there and resume. Sent by the link to the primary.
+/// Truncates the AOF at `offset`, to which the journal was rewound, and resumes writing. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Truncate {
-    /// The last offset that the primary shares.
+    /// The last offset in common with the primary's history.
     pub offset: u64,
 }

@@ -1,4 +1,4 @@
-//! Truncates the AOF at the offset that a new primary shares.
+//! Truncates the AOF at the offset where it diverges from a new primary's history.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -17,7 +17,7 @@ impl Persistence {
         let is_ready =
             self.has_base() && self.node.params().appendonly && self.disk_full_since.is_none();
         let path = aof.increment_at(offset).map(|it| aof.path_of(it));
-        // A sealed backup shares its increments by hard links.
+        // A sealed backup hard-links its incremental files, which must not be truncated.
         let is_unshared = path.is_some_and(|path| path.metadata().is_ok_and(|it| it.nlink() == 1));
         is_ready && is_unshared && !self.backup_needs_aof() && !self.is_suspended
     }
@@ -33,7 +33,7 @@ impl Handler<SuspendForRewind> for PersistenceActor {
             return false;
         }
         if me.rewrite.take().is_some() {
-            // Its base would be newer than the offset.
+            // The rewrite's base would contain writes after the offset.
             me.cancel_snapshot();
         }
         me.is_suspended = true;

@@ -29,7 +29,7 @@ use crate::actors::shard::messages::{
 /// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 1024;
 
-/// Take a snapshot and write it into a file. Sent by `PersistenceActor`, one at a time.
+/// Takes a snapshot and writes it to a file. Sent by `PersistenceActor`, one at a time.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub(super) struct WriteSnapshot {
@@ -47,8 +47,8 @@ pub(super) struct WriteSnapshot {
 #[rtype(result = "()")]
 pub(super) struct CancelSnapshotFile(pub(super) u64);
 
-/// Replace the snapshot file with one that has no keys. Sent by `PersistenceActor` after it has cancelled any other snapshot of that
-/// name.
+/// Replaces the snapshot file with an empty one. Sent by `PersistenceActor` after it has cancelled any other snapshot
+/// for that file.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct WriteEmptySnapshot {
@@ -155,7 +155,7 @@ impl SnapshotFileActor {
             .and_then(|()| file.sync())
             .and_then(|()| rename_durably(&temporary, Path::new(&params.dbfilename)));
         if written.is_err() {
-            // It is gone already if only the sync of the directory has failed.
+            // The file is already renamed if only the directory fsync failed.
             let _ = RealDisk.remove(&temporary);
         }
         written

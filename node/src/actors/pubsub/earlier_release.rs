@@ -1,5 +1,5 @@
-//! Sends messages to a node of `24e64f3` or older, which takes them only on the link that carries its heartbeats. They are paced so
-//! that heartbeats never queue behind many of them.
+//! Sends pub/sub messages to a node that runs commit `24e64f3` or older, which accepts them only on its control link.
+//! They are rate-limited so that they do not delay heartbeats.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -20,7 +20,8 @@ const BURST: Duration = Duration::from_millis(5);
 /// How long the link may take to come up.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns when the queue is idle or the link is lost. The caller then finds out whether the node has been upgraded.
+/// Sends queued messages until the queue is idle or the link is lost. The caller then redials, which detects an
+/// upgraded node.
 pub(super) async fn send(queue: &Queue, target: &DialOnce) -> io::Result<()> {
     let (cluster, started) = (queue.links.cluster(), Instant::now());
     while !post(queue, target, None).await? {
@@ -45,7 +46,7 @@ pub(super) async fn send(queue: &Queue, target: &DialOnce) -> io::Result<()> {
                 body: Body::Publish(message),
             }
             .to_bytes();
-            // The bus drops and counts a larger one.
+            // The bus drops and counts frames larger than `BODY_MAX`.
             pause += PER_MESSAGE + PER_BYTE * frame.len().min(BODY_MAX) as u32;
             if !post(queue, target, Some(Payload::new(Kind::Member, frame))).await? {
                 queue.fail(left, &"the link is down");
@@ -60,7 +61,7 @@ pub(super) async fn send(queue: &Queue, target: &DialOnce) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns whether the node is linked and still runs the earlier release.
+/// Sends `frame`, if any. Returns whether the node is connected and still runs the earlier release.
 async fn post(queue: &Queue, target: &DialOnce, frame: Option<Payload>) -> io::Result<bool> {
     let to = target.clone();
     queue

@@ -36,7 +36,7 @@ use super::exit_guard::ExitGuard;
 /// The actor's address, set once it starts.
 pub type PubSubAddress = Arc<OnceLock<Addr<PubSubActor>>>;
 
-/// Pub/sub between nodes.
+/// Relays pub/sub messages between nodes.
 pub struct PubSubActor {
     links: Rc<Links>,
     /// A queue lives as long as its sender task.
@@ -63,7 +63,7 @@ impl Links {
 }
 
 impl PubSubActor {
-    /// `bus` carries the messages for nodes of earlier releases.
+    /// Creates the actor. `bus` carries the messages for nodes that run an earlier release.
     pub fn new(
         node: Arc<Node>,
         dialer: Dialer,

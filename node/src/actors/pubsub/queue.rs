@@ -1,4 +1,4 @@
-//! The messages that wait for one node.
+//! The outgoing pub/sub queue for one peer.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -33,8 +33,8 @@ pub(super) struct Queue {
 struct State {
     batches: VecDeque<Batch>,
     bytes: usize,
-    /// Set while the node is dead or stalled, to the number of messages dropped. Publishers do not wait for the node in
-    /// that state.
+    /// The number of messages dropped during the current outage, or `None` if the node is healthy. Publishers do not
+    /// wait for a dead or stalled node.
     outage: Option<u64>,
 }
 

@@ -11,9 +11,10 @@ use super::messages::Published;
 use super::{Links, records};
 use crate::actors::bus::relay::{Incoming, Reader, Writer};
 
-/// Acknowledgements also show the sender that this node is alive.
+/// The interval between acknowledgements, which double as keepalives.
 const ACK_INTERVAL: Duration = Duration::from_millis(500);
-/// The sender's `proto-max-bulk-len` may be its default even if this node's is lower.
+/// Lower bound for the message size limit, because the sender may use the default `proto-max-bulk-len` even if this
+/// node's is lower.
 const LENGTH_MAX: u64 = 512 << 20;
 /// The buffer shrinks to this after a large message.
 const BUFFER_MAX: usize = 1 << 20;

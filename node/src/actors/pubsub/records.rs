@@ -32,7 +32,8 @@ pub(super) fn encode(messages: &[Publish]) -> Vec<u8> {
     bytes
 }
 
-/// Returns the complete messages at the start of `bytes`, and their length. A channel or message may have `length_max` bytes.
+/// Returns the complete messages at the start of `bytes` and their encoded length. `length_max` limits each channel
+/// name and message.
 pub(super) fn decode(bytes: &[u8], length_max: u64) -> io::Result<(Vec<Publish>, usize)> {
     let (mut messages, mut rest) = (Vec::new(), bytes);
     while let Some((header, body)) = rest.split_first_chunk::<HEADER_LEN>() {

@@ -9,7 +9,8 @@ pub(super) async fn run_blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await?
 }
 
-/// Drops open files on that pool: closing a large unlinked file frees its blocks. During shutdown they are dropped here.
+/// Drops open files on the blocking pool, because closing a large unlinked file is slow. During shutdown they are
+/// dropped inline.
 pub(super) fn close_in_background(files: impl Send + 'static) {
     if let Ok(runtime) = tokio::runtime::Handle::try_current() {
         runtime.spawn_blocking(move || drop(files));

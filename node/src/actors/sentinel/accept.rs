@@ -31,7 +31,7 @@ const PENDING_MAX: usize = 1024;
 
 type SharedPort = Rc<RefCell<Port>>;
 
-/// One [`Port`] for each kind of client, because replies and events name the data port of the same kind.
+/// Separate [`Port`]s for plaintext and TLS clients, because replies and events must name the matching data port.
 pub(super) struct Ports {
     plain: Option<SharedPort>,
     tls: Option<SharedPort>,
@@ -56,7 +56,7 @@ impl Ports {
         self.plain.iter().chain(&self.tls)
     }
 
-    /// Dropping this future also closes the connections that have not been admitted yet.
+    /// Accepts clients. Dropping this future also closes the connections that have not been admitted yet.
     pub(super) async fn accept(self: Rc<Self>, listener: TcpListener) {
         let mut pending = JoinSet::new();
         loop {

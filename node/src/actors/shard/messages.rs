@@ -96,7 +96,7 @@ pub struct Serve {
     pub is_complete: bool,
 }
 
-/// Treat the data as complete. Sent by `ConfigActor` to a primary whose data is the best that the shard has.
+/// Marks the dataset as complete. Sent by `ConfigActor` on a primary when no member of its shard has a more recent one.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct AcceptData;
@@ -187,7 +187,7 @@ pub enum SnapshotPiece {
     },
     /// The next bytes of the file.
     Bytes(Vec<u8>),
-    /// Writers will wait unless the receiver takes its bytes now. Sent only for replicas.
+    /// Writers will block unless the receiver consumes its pending bytes now. Sent only for replicas.
     Urgent,
     /// The snapshot is complete.
     Ended,
@@ -254,7 +254,7 @@ pub struct Rewind {
     pub role_epoch: u64,
     /// Proof that the rest of the stream is in quarantine.
     pub preserved: Preserved,
-    /// The last offset that the primary shares.
+    /// The last offset in common with the primary's history.
     pub offset: u64,
     /// The contents of the stream after `offset`.
     pub undone: Undone,

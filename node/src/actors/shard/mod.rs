@@ -132,7 +132,7 @@ impl ShardActor {
         self.shard.clone()
     }
 
-    /// Gives replicas extra time if the time since the previous tick went into a slow or large write.
+    /// Records the shard's progress, and extends the replicas' grace period if a slow or large write delayed this tick.
     fn note_tick(&mut self) {
         let (grace, journal) = (&self.node.replication.grace, &self.node.journal);
         let tick = Tick::now(journal);

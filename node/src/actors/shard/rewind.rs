@@ -13,7 +13,7 @@ use super::messages::{FollowError, Rewind, Undone};
 pub(super) struct Rewinding {
     /// Whether the data was complete before.
     was_complete: bool,
-    /// Whether a promotion waits for the keys. A later role cancels it.
+    /// Whether a promotion is deferred until the reload ends. A later role change cancels it.
     pub(super) defers_promotion: bool,
 }
 

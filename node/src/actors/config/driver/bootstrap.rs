@@ -56,7 +56,7 @@ impl ClusterDriver {
                 }),
                 Effect::ResumeWrites => {
                     self.update_role();
-                    // Through the shard's mailbox, so that the pause ends after the role has changed.
+                    // Sent through the shard's mailbox, so that the pause ends after the role change.
                     self.resume_writes();
                 }
                 Effect::ReportIncompatible(IncompatiblePeer {

@@ -38,7 +38,8 @@ impl ClusterDriver {
         }
     }
 
-    /// Called before the shard gets the role, so that no connection is closed in the middle of its first write.
+    /// Notifies clients if a replica is about to become primary. Must run before the shard gets the role, so that no
+    /// connection is closed during its first write.
     pub(super) fn note_next_role(&mut self, next: &DataRole) {
         match next {
             DataRole::Replica(_) => self.notices.was_replica = true,

@@ -39,7 +39,7 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    /// Creates a driver for `ring`, whose completions are signalled on `event`.
+    /// Creates a driver for `ring`, whose completions are signalled on `eventfd`.
     pub(super) fn new(ring: Ring, event: AsyncFd<OwnedFd>, node: Arc<Node>) -> Self {
         Driver {
             ring,

@@ -204,7 +204,7 @@ impl Queues {
             };
             let remaining =
                 libc::c_int::try_from(remaining.as_millis()).unwrap_or(libc::c_int::MAX);
-            // SAFETY: `event` is one entry, writable for the call.
+            // SAFETY: `pollfd` is one entry, writable for the call.
             match unsafe { libc::poll(&raw mut event, 1, remaining) } {
                 0 => return Ok(false),
                 1 => {

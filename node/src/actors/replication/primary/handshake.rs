@@ -75,7 +75,7 @@ pub(super) async fn introduce(
     commands.push(vec![b"REPLCONF", b"version", VALKEY_VERSION]);
     for words in commands {
         connection.request(&words).await?;
-        // These options are optional, so errors are ignored.
+        // The primary may not support these options, so errors are ignored.
         connection.line().await?;
     }
     match &node.cluster {
@@ -139,14 +139,14 @@ pub(super) fn resumable_id(node: &Node, primary: Option<&History>) -> Id {
         Some(primary) => own.resumable_id(offset, primary).unwrap_or(own.id()),
         // Without the primary's offset, a member could not tell when it has caught up.
         None if node.cluster.is_some() => own.id(),
-        // Its replicas learned the current ID, and Redis remembers only one earlier ID.
+        // This node's replicas know the current ID, and Redis remembers only one earlier ID.
         None if node.replication.has_recent_replicas() => own.id(),
         None => own.last_writer(offset),
     }
 }
 
-/// Sends PSYNC with the journal's position, or requests a full resync if it has none. `hands_over` adds FAILOVER, which
-/// promotes the target first.
+/// Sends PSYNC with the journal's position, or requests a full resync if it has none. `is_failover` adds FAILOVER,
+/// which promotes the target first.
 pub(super) async fn psync(
     connection: &mut Connection,
     node: &Arc<Node>,

@@ -180,7 +180,7 @@ fn open<R: Read>(source: R, node: &Node) -> Result<Reader<R>, LinkError> {
     .map_err(rdb_error)
 }
 
-/// Nothing may follow the snapshot.
+/// Fails if any bytes follow the snapshot.
 fn check_end(reader: Reader<impl Read>) -> Result<(), LinkError> {
     let end = reader.offset();
     let (rest, mut source) = reader.into_rest();

@@ -124,7 +124,7 @@ pub(super) enum LinkError {
     WrongNode(String),
     /// The data changed after it was compared with the primary's history.
     Unpreserved,
-    /// The node has undone the end of its stream, and may still be reloading.
+    /// The node has rewound its stream and may still be reloading the AOF.
     Rewinding,
     /// Closed by CLIENT KILL.
     Killed,

@@ -14,7 +14,7 @@ use crate::actors::shard::messages::{Load, Preserved, Rewind, Undone};
 /// The longest suffix, in bytes, that is checked for containing only heartbeats.
 const HEARTBEATS_MAX: usize = 1 << 20;
 
-/// Takes the node back to `offset`. Returns false, with nothing changed, if its files do not allow that.
+/// Rewinds the node to `offset`. Returns false, with nothing changed, if its files do not allow that.
 pub(super) async fn rewind(
     link: &Link,
     preserved: Preserved,

@@ -55,7 +55,7 @@ impl Lag {
         Some(offset + spilled.len() + threshold)
     }
 
-    /// Moves what has accumulated after `offset` out of memory.
+    /// Moves the stream data after `offset` from the backlog to disk, once enough has accumulated.
     pub(super) async fn spill(&mut self, link: &Link, offset: u64) -> Result<(), LinkError> {
         let journal = &link.node.journal;
         if self

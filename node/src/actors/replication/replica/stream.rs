@@ -56,7 +56,8 @@ pub(super) async fn send(
     let mut end = link.node.journal.offset();
     loop {
         lag.spill(link, offset).await?;
-        // A replica that catches up must gain on the stream, and still leave the thread to clients.
+        // Send more than was appended since the last turn, so that the replica catches up, but bound it so that clients
+        // still run.
         let before = std::mem::replace(&mut end, link.node.journal.offset());
         let limit = offset + end.saturating_sub(before) + CATCH_UP_BYTES;
         while flush(link, &mut outgoing)? {
@@ -158,7 +159,7 @@ fn flush(link: &mut Link, outgoing: &mut Outgoing) -> Result<bool, LinkError> {
     Ok(outgoing.is_empty())
 }
 
-/// Returns how many bytes the socket took.
+/// Writes without blocking and returns the number of bytes written.
 pub(super) fn write(link: &mut Link, bytes: &[u8]) -> Result<usize, LinkError> {
     if link.replica.is_detached() {
         return Err(io::Error::other("a role change interrupted a script").into());
@@ -244,7 +245,7 @@ fn check_limits(link: &Link, offset: u64, lag: &mut Lag, due: Instant) -> Result
     // While this thread was blocked, acknowledgements waited in the socket.
     let blocked_ms = i64::try_from(due.elapsed().as_millis()).unwrap_or(i64::MAX);
     let silence_ms = (now_ms() - link.replica.last_io_ms()).saturating_sub(blocked_ms);
-    // SYNC is older than acknowledgements: `redis-cli --replica` only listens.
+    // SYNC clients, such as `redis-cli --replica`, never send acknowledgements.
     let acknowledges = link.sync_request.kind != SyncKind::Legacy;
     if acknowledges && silence_ms > i64::from(link.node.params().repl_timeout) * 1000 {
         return Err(LinkError::Timeout);

@@ -17,30 +17,30 @@ type Failure = String;
 
 const HELP: &str = "\
 cargo bench -p almandine-tests -- [throughput|wall|memory|latency|slow|files|copy|replicated|vectors|tls] [--server NAME=PROGRAM ARG...]... [--server-cpu 1] [--client-cpu 0] [--seed N]
-    Servers: our node (program `almandine`: built by the tool) and those of the machine, unless some are named.
+    Without --server, runs Almandine (the program `almandine`, built automatically) and the installed reference servers.
     throughput (the default): requests/s and server CPU per request
         [--commands ping,set,get,incr,lpush,hset,zadd,mset] [--pipelines 1,16,64] [--sizes 16,1024] [--keys 1000000]
         [--clients 50] [--rounds 3] [--seconds 1.5] [--warm-up 0.3]
         More commands: evalsha,limiter,xadd,xreadgroup,xrange,setbit,getbit,bitcount,bitop,pfadd,pfcount,geoadd,geosearch,
-        and hexpire,hgetex, which redis-server 7.0 has not.
-        A node of a cluster gets all slots first; what the cluster costs is seen with
+        and hexpire,hgetex, which Redis 7.0 lacks.
+        A cluster node is assigned all slots first. To measure the overhead of cluster mode, use
         --commands set,get --pipelines 16 --server alone=almandine
         --server 'cluster=almandine --cluster-enabled yes --cluster-port 27999'
-    wall: requests/s and waits of clients who wait for every reply; fails if our node is slower than redis-server 7.0
+    wall: requests/s and latency without pipelining; fails if Almandine is slower than Redis 7.0
         [--commands ping,set,get] [--clients 1,50,500] [--by tcp|unix] [--bytes 3] [--keys 100000]
         [--rounds 5] [--seconds 1] [--warm-up 0.2]
     memory: bytes per key [--keys 1000000]
-    latency: percentiles at a rate, at rest, while keys expire, while the table grows
-        [--situations rest,expiry,growth] [--rounds 1]; in the situation `fields` those of hashes expire
+    latency: percentiles at a fixed request rate: in steady state, while keys expire, and while the table grows
+        [--situations rest,expiry,growth] [--rounds 1]; the situation `fields` expires hash fields
         [--rate 20000] [--clients 50] [--seconds 10] [--keys 1000000] [--others 5000000]
-        Undisturbed are the requests that no other process of the machine made wait, as far as Linux tells.
-        The typical p99 is the median of those of windows of 500 requests, in the first half of the time.
+        A request is undisturbed if Linux reports no delay caused by another process on the host.
+        The typical p99 is the median p99 over windows of 500 requests in the first half of the run.
     slow: KEYS, FLUSHALL, a large value [--keys 5000000] [--value-bytes 100000000]
-    files: BGSAVE under load, starts from RDB and AOF; flags as latency's
-    copy: a full copy to a replica [--keys 1000000] [--value-bytes 1000]
+    files: BGSAVE under load, and startup from RDB and AOF; takes the same flags as latency
+    copy: full resync of a replica [--keys 1000000] [--value-bytes 1000]
     replicated: SET with two replicas and an AOF, async and durable; stale reads on a replica [--rounds 3] [--seconds 1]
-    vectors: VSIM and VADD, and how many of the nearest are found [--elements 100000] [--dimensions 384] [--searches 500]
-    tls: server CPU per request over TLS, and waits while others have handshakes; with all servers of the machine that speak it
+    vectors: VSIM and VADD speed, and recall [--elements 100000] [--dimensions 384] [--searches 500]
+    tls: server CPU per request, and latency during other clients' handshakes, for all installed servers with TLS
 ";
 
 fn main() -> ExitCode {
@@ -147,7 +147,7 @@ fn run_benchmark(
             Ok(over_tls::run(pinning))
         }
         "help" => Ok(HELP.to_owned()),
-        other => return Err(format!("{other}?\n{HELP}")),
+        other => return Err(format!("unknown benchmark {other}\n{HELP}")),
     };
     text.map_err(|error| error.to_string())
 }

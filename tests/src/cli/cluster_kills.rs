@@ -10,9 +10,9 @@ use almandine_tests::flags::Flags;
 
 pub(super) const HELP: &str = "\
 cluster-kills [--times 200] [--seed N] [--changes 300]
-    Kills nodes of a cluster, one or all, at random moments of a load of CLUSTER commands, after at most so many
-    acknowledged changes; looks into the vaults of the dead, starts them again, and looks whether every acknowledged change
-    is there and nothing has gone back. The seed is the time if none is given.
+    Kills one or all nodes of a cluster during a stream of CLUSTER commands, after at most --changes acknowledged
+    changes. Inspects their metadata stores, restarts them, and checks that every acknowledged change survived and
+    that no epoch, term or vote regressed. The default seed is the current time.
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {

@@ -10,7 +10,7 @@ use super::Failure;
 
 pub(super) const HELP: &str = "\
 corpus DIRECTORY
-    Writes valid inputs for the targets of tests/fuzz, each into a directory of its name.
+    Writes valid seed inputs for the targets in tests/fuzz, one subdirectory per target.
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {

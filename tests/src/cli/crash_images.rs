@@ -13,12 +13,13 @@ use almandine_tests::flags::Flags;
 
 pub(super) const HELP: &str = "\
 crash-images [--count 10000] [--seed N] [--keep DIR]
-    Records the system calls of a process that commits to a vault, makes as many images of what the disk may hold if the
-    machine dies, and looks whether each opens and holds what was acknowledged. Needs strace. What fails is put into DIR.
+    Records the system calls of a process that commits to a metadata store, and builds --count disk images that a
+    power loss could leave. Each must open and contain every acknowledged commit. Failing images are saved in DIR.
+    Needs strace.
 meta-store-kills [--times 1000] [--seed N]
-    Kills a process that commits to a vault at random moments, and looks whether it finds again what it acknowledged.
+    Kills a metadata store writer at random moments and checks that every acknowledged commit survives.
 meta-store-writer DIR --seed N --commits N
-    The process that both of them start.
+    The writer process that crash-images and meta-store-kills start.
 ";
 
 fn program() -> Result<PathBuf, Failure> {

@@ -11,8 +11,8 @@ use super::Failure;
 
 pub(super) const HELP: &str = "\
 cuts [--peer /path/to/redis-server] [--times 100] [--seed N]
-    Has our node follow a server of others through links that break after random numbers of bytes, and looks whether it has
-    the data it had or all of the primary's, in memory and, started again, in its append-only file.
+    Replicates from a reference server over links that break after a random number of bytes. The replica must hold
+    the complete old or new dataset, both in memory and after a restart from its AOF.
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {

@@ -11,10 +11,12 @@ use almandine_tests::flags::Flags;
 
 pub(super) const HELP: &str = "\
 differential [--seed N] [--commands 200000] [--findings 10] [--peer PATH]... [--group] [--access | --forbidden]
-    Plays random commands with our node and a peer (redis-server if none is named) and compares all they say, up to so
-    many differences. The seed is the time if none is given. With --group our node is the primary of a replication group;
-    a --peer called almandine is a node of ours that stands alone. With --access it is compared what random users may do;
-    with --forbidden random commands of a user try to reach keys of our node that are not allowed, without a peer.
+    Sends random commands to Almandine and a reference server (default: redis-server) and compares their output.
+    Stops after --findings differences. A --peer named almandine runs as a standalone node. The default seed is the
+    current time.
+    --group      runs Almandine as the primary of a replication group
+    --access     compares the permissions of random ACL users
+    --forbidden  checks that a restricted user cannot reach other keys; needs no peer
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {

@@ -11,17 +11,26 @@ use almandine_tests::flags::Flags;
 
 pub(super) const HELP: &str = "\
 failovers [--scenario NAME] [--ack-mode async|durable] [--times 20] [--seed N] [--shards 1|3] [--writers 8] [--rest-ms 0] [--group] [--tls]
-    A cluster of our nodes under load, or with --group a replication group, with at least --rest-ms between two faults.
-    reverse: of two nodes the primary is killed, CLUSTER FAILOVER FORCE, it comes back and follows, and the other way round. automatic: primaries are killed, three nodes (or three shards of two) heal themselves;
-    witness: the same with two nodes and a witness. planned: CLUSTER FAILOVER. frozen: a primary stands still until another
-    one leads. frozen-replica: a replica stands still while its primary is killed. partition: only clients reach the primary.
-    restart-empty: a killed primary starts at once without its data. full-sync, snapshot, rewrite: a primary is killed while a
-    replica copies it, or while it saves. double: two primaries are killed one after the other and return together.
-    full-primary, full-replica, slow-primary, slow-replica: a disk is full or slow, the primary is killed meanwhile or not.
-    Whatever was acknowledged and replicated must be there once, with --ack-mode durable whatever was acknowledged; no two
-    nodes may answer for a shard at once. With --tls nodes speak it with each other. --writers is for each shard. The seed is the time if none is given.
+    Injects faults into a cluster (with --group, a replication group) under load, at least --rest-ms apart. Every
+    acknowledged and replicated write must be present exactly once; in durable mode, every acknowledged write. Two
+    nodes must never serve a shard at once. --tls enables TLS between nodes. --writers is per shard. The default
+    seed is the current time. Scenarios:
+    automatic       kills primaries of three nodes, or of three shards of two (the default)
+    witness         the same with two nodes and a witness
+    reverse         kills the primary of two nodes, runs CLUSTER FAILOVER FORCE, and restarts it as a replica
+    planned         runs CLUSTER FAILOVER
+    frozen          freezes a primary until a replica is promoted
+    frozen-replica  freezes a replica and kills its primary
+    partition       isolates a primary from its peers, but not from clients
+    restart-empty   kills a primary and restarts it at once without its data
+    double          kills two primaries in a row and restarts them together
+    full-sync, snapshot, rewrite
+                    kills a primary during a full resync, a snapshot or an AOF rewrite
+    full-primary, full-replica, slow-primary, slow-replica
+                    fills or slows a disk, and may kill the primary meanwhile
 losses [--scenario NAME,NAME...] [--times 10] [--seed N] [--writers 8]
-    Every story (or those named) in both modes, and a table of what was lost. --times 16 are more than 500 faults.
+    Runs the named scenarios (default: all) in both ack modes and prints a table of lost writes. With all scenarios,
+    --times 16 injects more than 500 faults.
 ";
 
 pub(super) fn now() -> u64 {

@@ -10,8 +10,8 @@ use almandine_tests::flags::Flags;
 
 pub(super) const HELP: &str = "\
 kills [--times 200] [--seed N] [--writers 4] [--writes 30000]
-    Kills our node at random moments, after at most so many acknowledged writes, starts it again from its append-only
-    file, and looks whether every acknowledged write is there, and none twice. The seed is the time if none is given.
+    Kills a node at a random moment, after at most --writes acknowledged writes, and restarts it from its AOF. Every
+    acknowledged write must be present exactly once. The default seed is the current time.
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {

@@ -24,12 +24,12 @@ use std::process::ExitCode;
 type Failure = String;
 
 const HELP: &str = "\
-Tools of the test crate: cargo run -p almandine-tests -- TOOL ... (help: this text)
-Benches: cargo bench -p almandine-tests -- help
+Test tools: cargo run -p almandine-tests -- TOOL ... (help: this text)
+Benchmarks: cargo bench -p almandine-tests -- help
 
 transcripts FILE-OR-DIR... [--server PATH] [--resp 2|3] [--update]
-    Plays conversations against the server at PATH (our node if absent), in RESP2 and RESP3 unless one is named.
-    --update writes that server's answers into the files.
+    Runs transcripts against the server at PATH (default: Almandine), in RESP2 and RESP3 unless --resp selects one.
+    --update records that server's replies in the files.
 ";
 
 /// Runs the tool that `args` name.

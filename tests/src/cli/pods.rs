@@ -9,8 +9,8 @@ use super::Failure;
 
 pub(super) const HELP: &str = "\
 pods [--manifest group|cluster] [--rounds 10]
-    Starts the pods of deploy/kubernetes in network namespaces (root), gives each a new address, one after the other and
-    all at once, while clients write, and looks whether every acknowledged write is there, and none twice.
+    Runs the pods of deploy/kubernetes in network namespaces (needs root). While clients write, replaces them at new
+    addresses, one at a time and then all at once. Every acknowledged write must be present exactly once.
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {

@@ -11,9 +11,9 @@ use super::failovers::now;
 
 pub(super) const HELP: &str = "\
 pressure [--minutes 10] [--disk-s 10] [--limit-s 5] [--life-s 60] [--timeout-s 1] [--seed N] [--writers 4]
-    Writes on a disk that fills and is freed every --disk-s seconds, while maxmemory changes every --limit-s seconds, and the
-    node is killed every --life-s seconds: no acknowledged write may be missing, every answer must come within --timeout-s
-    seconds, and memory may never be more than 5 % above its limit.
+    Under write load, fills and frees the disk every --disk-s seconds, changes maxmemory every --limit-s seconds and
+    kills the node every --life-s seconds. Fails if an acknowledged write is lost, a reply takes more than
+    --timeout-s seconds, or memory exceeds its limit by more than 5%.
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {

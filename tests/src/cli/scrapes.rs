@@ -9,8 +9,8 @@ use super::Failure;
 
 pub(super) const HELP: &str = "\
 scrapes [--times 10000] [--rate 250] [--writers 1]
-    Scrapes /metrics so often, so many times a second, while clients write, and tells what they feel of it: writes/s and waits with
-    scrapes and without, in turn.
+    Scrapes /metrics --times times, at --rate per second, while clients write. Reports write throughput and latency
+    for alternating periods with and without scrapes.
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {

@@ -11,9 +11,9 @@ use super::Failure;
 pub(super) const HELP: &str = "\
 sentinel [--times 20] [--peer /path/to/redis-server]... [--faults killed,switched,frozen]
     [--programs redis-py,redis-py-asyncio,ioredis,node-redis,redis-rs,go-redis,celery]
-    Programs on these libraries, as far as they are installed, write through three of our nodes in durable mode, and through three of
-    --peer with three Sentinels: the primary is killed, replaced by SENTINEL FAILOVER, and frozen, so many times each. Tells how long
-    each program did not write, and what of the acknowledged is lost.
+    Runs a writer for each installed client library against three Almandine nodes in durable mode, and against three
+    --peer servers with three Sentinels. The primary is killed, switched over by SENTINEL FAILOVER and frozen,
+    --times times each. Reports each client's write gaps and lost acknowledged writes.
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {

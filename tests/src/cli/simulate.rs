@@ -11,9 +11,9 @@ use super::Failure;
 
 pub(super) const HELP: &str = "\
 simulate [--schedules 1000] [--seed N] [--nodes N] [--without RULE]
-    Plays so many schedules of the machines of a cluster, with the seeds from N on (the time if none is given); a broken rule
-    names its seed, and that seed alone repeats it. With --without the machines lack one of the rules that keep them safe. With --nodes one cluster of so many nodes is made, and what they say
-    while nothing happens is told.
+    Runs simulated cluster schedules with consecutive seeds from --seed (default: derived from the current time). A
+    violation prints the seed that reproduces it. --without disables one safety rule. --nodes instead measures the
+    idle bus traffic of one cluster of that size.
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {

@@ -11,9 +11,9 @@ use super::failovers::now;
 
 pub(super) const HELP: &str = "\
 soak [--minutes 30] [--pause-s 5] [--faults 12] [--seed N] [--writers 4]
-    Three shards of two nodes and a witness with --ack-mode durable, under writes and commands of many kinds: every few seconds
-    nodes are killed, stand still, are cut off, or change places by command. After so many --faults everything must be whole and
-    nothing that was acknowledged lost. At the end: nobody's memory and descriptors may have grown.
+    Runs a mixed workload on three shards of two nodes and a witness, in durable mode. Every --pause-s seconds it
+    kills, freezes, partitions or switches over nodes. After every --faults faults the cluster must recover with all
+    acknowledged writes. At the end, no node may have leaked memory or file descriptors.
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {

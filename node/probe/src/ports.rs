@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// Linux's default ephemeral port range starts at 32768.
-const RANGE: Range<u16> = 20_000..32_700;
+/// Linux's default ephemeral port range starts at 32768. The default bus ports, 10000 higher, are below it too.
+const RANGE: Range<u16> = 10_000..16_000;
 
 /// Returns a free loopback port that this process has not handed out recently.
 ///
@@ -18,8 +18,8 @@ pub fn free_port() -> io::Result<u16> {
     let count = RANGE.len() as u16;
     // Derive the start from the PID so that concurrent processes rarely collide.
     let next = NEXT.get_or_init(|| {
-        let begin = std::process::id().wrapping_mul(7919) % u32::from(count);
-        AtomicU16::new(begin as u16)
+        let start = std::process::id().wrapping_mul(7919) % u32::from(count);
+        AtomicU16::new(start as u16)
     });
     let mut candidates =
         (0..count).map(|_| RANGE.start + next.fetch_add(1, Ordering::Relaxed) % count);

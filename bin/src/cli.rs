@@ -137,7 +137,7 @@ pub(crate) fn command() -> Command {
         .override_usage("almandine [FILE] [--PARAMETER VALUE...]... [-]\n       almandine dev [--help]\n       almandine drill [--help]")
         .after_help(
             "Flags override environment variables (ALMANDINE_MAXMEMORY=1gb), which override FILE.\nSizes accept k, kb, \
-             m, mb, g, gb. `-h` lists supported parameters; `--help` also lists those that have no effect.\n`almandine \
+             m, mb, g, gb. `-h` lists common parameters; `--help` lists all.\n`almandine \
              dev` starts a local replication group. `almandine drill` tests failover on a temporary cluster.",
         )
         .disable_version_flag(true)
@@ -188,14 +188,14 @@ fn flag(param: &'static Param) -> Arg {
     if !param.default.is_empty() {
         help.push_str(&format!(" [default: {}]", param.default));
     }
-    match param.effect {
+    match param.support {
         Support::Works => {}
         Support::Inert(why) => help.push_str(&format!(" [no effect: {why}]")),
         Support::Refused(why) => help.push_str(&format!(" [only the default is accepted: {why}]")),
     }
     let synopsis = param.synopsis();
     let flag = multi_value_flag(param.name);
-    let flag = match param.alone {
+    let flag = match param.implicit_value {
         Some(value) => flag.num_args(0..=1).default_missing_value(value),
         None => flag,
     };

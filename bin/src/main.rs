@@ -64,20 +64,20 @@ fn main() -> ExitCode {
         return manual::print(&name, args);
     }
     match cli::parse(args, environment) {
-        Ok(start) => run(start),
+        Ok(config) => run(config),
         Err(EarlyExit::Usage(error)) => error.exit(),
         Err(EarlyExit::Configuration(error)) => fail(&error),
     }
 }
 
-fn run(start: StartupConfig) -> ExitCode {
+fn run(config: StartupConfig) -> ExitCode {
     let StartupConfig {
         mut params,
         renames,
         accounts,
         warnings,
         config_file,
-    } = start;
+    } = config;
     let renamed = table::rename(&renames);
     assert!(renamed, "renames must precede the first lookup");
     let (supervisor, supervisor_warning) = Supervisor::detect(params.supervised);
@@ -122,7 +122,7 @@ fn run(start: StartupConfig) -> ExitCode {
     allocator::configure(params.disable_thp);
     let pid_file = Rc::new(PidFile::new(&params.pidfile));
     let (level_log, signal_log) = (log.clone(), log);
-    let origin = ProcessContext {
+    let context = ProcessContext {
         config_file,
         set_log_level: Box::new(move |level| level_log.set_level(level)),
         report_stage: Box::new(move |stage| supervisor.notify(stage)),
@@ -131,7 +131,7 @@ fn run(start: StartupConfig) -> ExitCode {
     let seed = init_seeds();
     let result = Membership::open(&params, seed).and_then(|membership| {
         let node = build_node(params, seed, membership.as_ref());
-        let node = Arc::new(node.with_process(origin).with_users(users));
+        let node = Arc::new(node.with_process(context).with_users(users));
         serve(node, membership, signal_log, (&pid_file, daemon))
     });
     result.unwrap_or_else(|reason| fatal(&reason, ExitCode::from(CANNOT_SERVE)))
@@ -189,7 +189,7 @@ fn serve(
     almandine_node::run(node, membership, move || {
         pid_writer.write();
         daemon.into_iter().for_each(Daemon::release_parent);
-        let handler = signals::incoming(log, signal_node);
+        let handler = signals::install_handlers(log, signal_node);
         async move {
             match handler {
                 Ok(handler) => handler.await,

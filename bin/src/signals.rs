@@ -20,7 +20,7 @@ const INTERRUPTED: i32 = 130;
 ///
 /// # Errors
 /// Fails if a handler cannot be registered.
-pub(crate) fn incoming(log: Log, node: Arc<Node>) -> io::Result<impl Future<Output = ()>> {
+pub(crate) fn install_handlers(log: Log, node: Arc<Node>) -> io::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hang_up = signal(SignalKind::hangup())?;
@@ -33,8 +33,8 @@ pub(crate) fn incoming(log: Log, node: Arc<Node>) -> io::Result<impl Future<Outp
     });
     Ok(async move {
         loop {
-            let incoming = next_exit_signal(&mut terminate, &mut interrupt).await;
-            match incoming {
+            let exit_signal = next_exit_signal(&mut terminate, &mut interrupt).await;
+            match exit_signal {
                 ExitSignal::Interrupt if node.is_shutting_down() => {
                     error!(
                         "Received SIGINT during shutdown; exiting immediately and discarding unsaved data"
@@ -48,8 +48,8 @@ pub(crate) fn incoming(log: Log, node: Arc<Node>) -> io::Result<impl Future<Outp
                 }
                 _ => {}
             }
-            info!("Received {} scheduling shutdown...", incoming.name());
-            let options = incoming.options(&node.params());
+            info!("Received {} scheduling shutdown...", exit_signal.name());
+            let options = exit_signal.options(&node.params());
             if !node.request_shutdown(Shutdown::Start(ShutdownParams {
                 options,
                 client: None,

@@ -441,7 +441,8 @@ fn config_set_accepts_config_get_output() {
     assert!(texts.len() > 400, "{}", texts.len());
     for pair in texts.chunks_exact(2) {
         let reply = node.call(&format!("CONFIG SET {} \"{}\"", pair[0], pair[1]));
-        let fixed = reply.contains("can't set immutable") || reply.contains("can't set protected");
-        assert!(reply == "+OK\r\n" || fixed, "{pair:?}: {reply}");
+        let is_read_only =
+            reply.contains("can't set immutable") || reply.contains("can't set protected");
+        assert!(reply == "+OK\r\n" || is_read_only, "{pair:?}: {reply}");
     }
 }

@@ -56,8 +56,8 @@ impl AdoptedConfigs {
 
     /// Returns whether a majority of the other files omit the node.
     fn is_forgotten(&self, node: NodeId) -> bool {
-        let (forgot, total) = self.count(node, |known| known.is_none());
-        2 * forgot > total
+        let (omitted, total) = self.count(node, |known| known.is_none());
+        2 * omitted > total
     }
 
     fn is_failed(&self, node: NodeId) -> bool {
@@ -109,18 +109,18 @@ impl AdoptedConfigs {
             None => self.latest(node).map(|known| (known.epoch, &known.slots)),
             Some(_) => None,
         };
-        let mut order: Vec<(NodeId, &NodeEntry)> = entries
+        let mut sorted: Vec<(NodeId, &NodeEntry)> = entries
             .iter()
             .map(|(&node, &entry)| (node, entry))
             .collect();
         // Slot owners come first, by descending epoch, and primaries precede replicas.
-        order.sort_by_key(|pair| {
+        sorted.sort_by_key(|pair| {
             let (epoch, slots) = claims(pair).unzip();
             let owns = slots.is_some_and(|slots: &SlotSet| !slots.is_empty());
             std::cmp::Reverse((owns, pair.1.primary.is_none(), epoch))
         });
         let mut partial: Option<Topology> = None;
-        for pair in &order {
+        for pair in &sorted {
             let &(node, entry) = pair;
             let (epoch, slots) = claims(pair).unwrap_or((0, &entry.slots));
             let admission = self.admission(node, entry);
@@ -139,7 +139,7 @@ impl AdoptedConfigs {
             }
         }
         let mut topology = partial?;
-        self.attach_replicas(&order, &mut topology);
+        self.attach_replicas(&sorted, &mut topology);
         let epochs = self.0.values().map(|config| config.conf.current_epoch);
         let highest = epochs.max().unwrap_or(0).min(EPOCH_MAX);
         topology.current_epoch = topology.current_epoch.max(highest);
@@ -160,8 +160,8 @@ impl AdoptedConfigs {
 
     /// Attaches each replica to the current primary of the node that it replicated from. A primary that lost its last
     /// slot while it was down becomes a replica of the new owner.
-    fn attach_replicas(&self, order: &[(NodeId, &NodeEntry)], topology: &mut Topology) {
-        for &(node, entry) in order {
+    fn attach_replicas(&self, sorted: &[(NodeId, &NodeEntry)], topology: &mut Topology) {
+        for &(node, entry) in sorted {
             let lost = match entry.primary {
                 None if !is_owner(topology, node) => entry.slots.iter().next(),
                 _ => None,

@@ -226,14 +226,14 @@ mod tests {
         let mut topology = topology();
         let mut dataset = synced(&topology);
         let bump = Change::BumpEpoch { node: node(0) };
-        topology.apply(&bump).expect("a new epoch");
+        topology.apply(&bump).expect("the epoch bump is valid");
         let epoch = topology.shards()[&shard(0)].epoch;
         let state = report(&mut dataset, &topology, Activity::Idle, 1);
         assert_eq!(state.position.term, epoch);
         for candidate in [node(2), node(0)] {
             let epoch = topology.shards()[&shard(0)].epoch;
             let promotion = Change::forced(shard(0), epoch, candidate, false);
-            topology.apply(&promotion).expect("a promotion");
+            topology.apply(&promotion).expect("the promotion is valid");
             let state = report(&mut dataset, &topology, Activity::Idle, 1);
             assert!(state.position.term < topology.shards()[&shard(0)].epoch);
         }
@@ -246,7 +246,7 @@ mod tests {
         assert!(!report(&mut dataset, &topology, Activity::Idle, 2).is_complete);
         let (node, primary) = (node(1), node(3));
         let moved = topology.apply(&Change::Replicate { node, primary });
-        moved.expect("another shard");
+        moved.expect("the replica can move to another shard");
         let state = report(&mut dataset, &topology, Activity::Idle, 1);
         assert_eq!(
             (state.is_complete, state.position),

@@ -56,7 +56,7 @@ macro_rules! ids {
 
             /// Parses exactly 40 hex digits of either case.
             fn from_str(text: &str) -> Result<$name, NotAnId> {
-                read(text).map($name)
+                parse_hex(text).map($name)
             }
         }
     )*};
@@ -71,7 +71,7 @@ ids! {
     ClusterId
 }
 
-fn read(text: &str) -> Result<[u8; BYTES], NotAnId> {
+fn parse_hex(text: &str) -> Result<[u8; BYTES], NotAnId> {
     let mut bytes = [0; BYTES];
     let digits = text.as_bytes();
     if digits.len() != 2 * BYTES {

@@ -29,8 +29,8 @@ pub type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
 const LOCAL_STATE: &[u8] = b"d";
 const IDENTITY: &[u8] = b"i";
-const HARD: &[u8] = b"h";
-const STATE: &[u8] = b"s";
+const HARD_STATE: &[u8] = b"h";
+const SNAPSHOT: &[u8] = b"s";
 const ENTRY: u8 = b'e';
 
 /// Identifies one Raft history of a cluster. A failover forced without a quorum starts a new generation, and the higher
@@ -150,7 +150,7 @@ pub(crate) fn snapshot_write(log: &Log) -> Write {
         learners: log.conf().learners.clone(),
         state: log.state().clone(),
     };
-    (STATE.to_vec(), Some(encode(&snapshot)))
+    (SNAPSHOT.to_vec(), Some(encode(&snapshot)))
 }
 
 pub(crate) fn hard_state_write(hard: &HardState) -> Write {
@@ -158,7 +158,7 @@ pub(crate) fn hard_state_write(hard: &HardState) -> Write {
     if is_off(Rule::VotesArePersisted) {
         hard.vote = 0;
     }
-    (HARD.to_vec(), Some(protobuf(&hard)))
+    (HARD_STATE.to_vec(), Some(protobuf(&hard)))
 }
 
 /// Returns the writes that persist `changes`, and updates `persisted`, the index range of the stored entries.
@@ -207,8 +207,8 @@ pub(crate) fn read(records: &Records) -> Result<(Identity, Log, std::ops::Range<
         records.get(name).ok_or_else(missing)
     };
     let identity: Identity = decode(find(IDENTITY)?).map_err(|error| Damaged(error.0))?;
-    let snapshot: StoredSnapshot = decode(find(STATE)?).map_err(|error| Damaged(error.0))?;
-    let hard = HardState::parse_from_bytes(find(HARD)?);
+    let snapshot: StoredSnapshot = decode(find(SNAPSHOT)?).map_err(|error| Damaged(error.0))?;
+    let hard = HardState::parse_from_bytes(find(HARD_STATE)?);
     let mut hard = hard.map_err(|error| Damaged(error.to_string()))?;
     let first = snapshot.floor.0 + 1;
     let mut entries = Vec::new();

@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     fn slot(number: u16) -> Slot {
-        Slot::try_from(number).expect("a slot")
+        Slot::try_from(number).expect("the slot number is valid")
     }
 
     #[test]
@@ -307,9 +307,9 @@ mod tests {
         let mut set: SlotSet = slots.into_iter().collect();
         assert_eq!(set.ranges(), [0..=2, 63..=65, 100..=100, 16383..=16383]);
         assert_eq!(set.len(), 8);
-        let bytes = rmp_serde::to_vec(&set).expect("bytes");
+        let bytes = rmp_serde::to_vec(&set).expect("serialization succeeds");
         assert_eq!(
-            rmp_serde::from_slice::<SlotSet>(&bytes).expect("a set"),
+            rmp_serde::from_slice::<SlotSet>(&bytes).expect("the set round-trips"),
             set
         );
         assert!(set.remove(slot(64)) && !set.remove(slot(64)));
@@ -326,7 +326,7 @@ mod tests {
 
     #[test]
     fn rejects_out_of_range_slots() {
-        let bytes = rmp_serde::to_vec(&[(0u16, 16384u16)]).expect("bytes");
+        let bytes = rmp_serde::to_vec(&[(0u16, 16384u16)]).expect("serialization succeeds");
         assert!(rmp_serde::from_slice::<SlotSet>(&bytes).is_err());
         assert_eq!(Slot::try_from(16384), Err(NotASlot));
     }
@@ -340,7 +340,7 @@ mod tests {
             &[(8, 9), (0, 3)],
         ];
         for ranges in wrong {
-            let bytes = rmp_serde::to_vec(ranges).expect("bytes");
+            let bytes = rmp_serde::to_vec(ranges).expect("serialization succeeds");
             assert!(
                 rmp_serde::from_slice::<SlotSet>(&bytes).is_err(),
                 "{ranges:?}"

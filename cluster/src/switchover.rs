@@ -84,7 +84,7 @@ pub enum Effect {
 struct Attempt {
     round: u64,
     to: Option<NodeId>,
-    is_named: bool,
+    has_explicit_target: bool,
     deadline_ms: Option<i64>,
     is_forced: bool,
     /// When `to` was chosen, and when it was last sent an offer.
@@ -137,7 +137,7 @@ impl Switchover {
                 self.attempt = Some(Attempt {
                     round: now.unix_ms,
                     to,
-                    is_named: to.is_some(),
+                    has_explicit_target: to.is_some(),
                     deadline_ms,
                     is_forced,
                     chosen_at: now.ms,
@@ -178,7 +178,7 @@ impl Switchover {
         let Some(attempt) = &mut self.attempt else {
             return Vec::new();
         };
-        if !attempt.is_named && now.ms >= attempt.chosen_at + CANDIDATE_TIMEOUT_MS {
+        if !attempt.has_explicit_target && now.ms >= attempt.chosen_at + CANDIDATE_TIMEOUT_MS {
             attempt.tried.extend(attempt.to.take());
         }
         if attempt.to.is_none() {

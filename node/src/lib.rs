@@ -46,7 +46,11 @@ pub fn run<S: Future<Output = ()> + 'static>(
     info!(
         "Almandine {VERSION} is starting, PID: {}, Redis version={REDIS_VERSION}, mode={}, port={}",
         std::process::id(),
-        node.mode().name(),
+        if node.mode().is_in_group() {
+            "replication-group"
+        } else {
+            node.mode().name()
+        },
         node.params().port,
     );
     let credentials = Credentials::load(&node.params());

@@ -186,10 +186,12 @@ mod tests {
 
     #[test]
     fn decodes_every_type_and_waits_on_prefixes() {
-        let (value, length) = decode(EVERY_KIND).expect("well formed").expect("complete");
+        let (value, length) = decode(EVERY_KIND)
+            .expect("the reply is well formed")
+            .expect("the reply is complete");
         assert_eq!(length, EVERY_KIND.len());
         assert!(
-            value.is_valid_in(crate::Version::Resp2) == value.is_valid_in(crate::Version::Resp3)
+            !value.is_valid_in(crate::Version::Resp2) && !value.is_valid_in(crate::Version::Resp3)
         );
         for end in 0..EVERY_KIND.len() {
             assert_eq!(decode(&EVERY_KIND[..end]), Ok(None), "truncated at {end}");

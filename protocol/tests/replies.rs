@@ -117,7 +117,7 @@ fn rewind_discards_output() {
         r.ok();
         let position = r.position();
         r.array(2);
-        r.bulk(b"half an answer");
+        r.bulk(b"partial reply");
         r.rewind(position);
         r.error(b"ERR syntax error");
     });

@@ -54,11 +54,11 @@ fn parse_chunks(chunks: &[&[u8]]) -> ParseOutput {
 }
 
 fn parse_with_limits(limits: Limits, chunks: &[&[u8]]) -> ParseOutput {
-    let mut wire = Connection::new(limits);
+    let mut connection = Connection::new(limits);
     for chunk in chunks {
-        wire.feed(chunk);
+        connection.feed(chunk);
     }
-    wire.output
+    connection.output
 }
 
 fn bytewise(input: &[u8]) -> Vec<&[u8]> {
@@ -431,33 +431,33 @@ fn put_first_preserves_argument_order() {
     assert_eq!(expected.requests.len(), 3);
     let mut reordered = 0;
     for split in 1..input.len() {
-        let mut wire = Connection::new(Limits::default());
-        wire.feed(&input[..split]);
-        let Some(PartialArgument { at, length }) = wire.parser.partial_argument() else {
+        let mut connection = Connection::new(Limits::default());
+        connection.feed(&input[..split]);
+        let Some(PartialArgument { at, length }) = connection.parser.partial_argument() else {
             continue;
         };
-        let rest = [&wire.buffer, &input[split..]].concat();
+        let rest = [&connection.buffer, &input[split..]].concat();
         let end = at + length + 2;
         for second_split in end..=rest.len() {
-            let mut wire = Connection::new(Limits::default());
-            wire.feed(&input[..split]);
-            wire.parser.put_first();
-            wire.buffer = [&rest[at..end], &rest[..at]].concat();
-            wire.feed(&rest[end..second_split]);
-            wire.feed(&rest[second_split..]);
-            wire.feed(b"");
+            let mut connection = Connection::new(Limits::default());
+            connection.feed(&input[..split]);
+            connection.parser.put_first();
+            connection.buffer = [&rest[at..end], &rest[..at]].concat();
+            connection.feed(&rest[end..second_split]);
+            connection.feed(&rest[second_split..]);
+            connection.feed(b"");
             assert_eq!(
-                wire.output, expected,
+                connection.output, expected,
                 "split at {split}, then at {second_split}"
             );
             reordered += 1;
         }
     }
     assert!(reordered > 100);
-    let mut wire = Connection::new(Limits::default());
-    wire.feed(b"*2\r\n$4\r\nECHO\r\n$3\r\nab");
-    wire.parser.put_first();
-    wire.buffer = b"abcd\n*2\r\n$4\r\nECHO\r\n$3\r\n".to_vec();
-    wire.feed(b"");
-    assert_eq!(wire.output.error, Some(ProtocolError::InvalidCrlf));
+    let mut connection = Connection::new(Limits::default());
+    connection.feed(b"*2\r\n$4\r\nECHO\r\n$3\r\nab");
+    connection.parser.put_first();
+    connection.buffer = b"abcd\n*2\r\n$4\r\nECHO\r\n$3\r\n".to_vec();
+    connection.feed(b"");
+    assert_eq!(connection.output.error, Some(ProtocolError::InvalidCrlf));
 }

@@ -209,12 +209,18 @@ mod tests {
     fn usage_round_trips_under_same_policy() {
         let (lru, lfu) = (Access::Lru { now_s: 1_000 }, lfu(6_000, 0));
         for seconds in [0, 1, 5_000, u64::from(CLOCK_MASK)] {
-            let bits = lru.encode_usage(Usage::Idle(seconds)).expect("a time");
+            let bits = lru
+                .encode_usage(Usage::Idle(seconds))
+                .expect("LRU encodes idle time");
             assert_eq!(lru.usage(bits), Usage::Idle(seconds));
         }
-        let oldest = lru.encode_usage(Usage::Idle(u64::MAX)).expect("a time");
+        let oldest = lru
+            .encode_usage(Usage::Idle(u64::MAX))
+            .expect("LRU encodes idle time");
         assert_eq!(lru.idle_seconds(oldest), u64::from(CLOCK_MASK));
-        let bits = lfu.encode_usage(Usage::Frequency(77)).expect("a counter");
+        let bits = lfu
+            .encode_usage(Usage::Frequency(77))
+            .expect("LFU encodes frequency");
         assert_eq!(lfu.usage(bits), Usage::Frequency(77));
         assert_eq!(lru.encode_usage(Usage::Frequency(1)), None);
         assert_eq!(lfu.encode_usage(Usage::Idle(1)), None);

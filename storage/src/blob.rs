@@ -188,7 +188,7 @@ fn layout(total: usize) -> Layout {
         u32::try_from(total).is_ok(),
         "blob must be smaller than 4 GiB"
     );
-    Layout::from_size_align(size_class(total), ALIGN).expect("below 8 GiB")
+    Layout::from_size_align(size_class(total), ALIGN).expect("blob size is a valid layout")
 }
 
 #[cfg(test)]

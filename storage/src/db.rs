@@ -109,7 +109,7 @@ impl KeyDetails<'_> {
 }
 
 /// Generates the lookup methods for each collection type.
-macro_rules! look_ups {
+macro_rules! lookups {
     ($($name:ident $word:literal $read:ident $write:ident $create:ident;)*) => {
         impl Db {
             $(
@@ -148,7 +148,7 @@ macro_rules! look_ups {
         }
     };
 }
-with_collections!(look_ups);
+with_collections!(lookups);
 
 impl Db {
     /// Creates an empty database. `seed` protects against hash flooding.

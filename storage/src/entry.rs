@@ -47,7 +47,7 @@ const INHERITED: u32 = ACCESS | GENERATION | NO_EVICT;
 pub(crate) struct Entry(NonNull<u8>);
 
 /// Generates `Repr` and the methods that dispatch on the collection type.
-macro_rules! forms {
+macro_rules! reprs {
     ($($name:ident $word:literal $read:ident $write:ident $create:ident;)*) => {
         /// The type of an entry's payload.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -168,7 +168,7 @@ macro_rules! forms {
         }
     };
 }
-with_collections!(forms);
+with_collections!(reprs);
 
 // SAFETY: the block is owned by the entry alone, and every payload is Send.
 unsafe impl Send for Entry {}
@@ -614,13 +614,13 @@ mod tests {
                 entry.set_expire_at(None);
                 assert_eq!(entry.expire_at(), None);
                 let ValueRef::String(value) = entry.value() else {
-                    panic!("a string")
+                    panic!("expected a string")
                 };
                 assert_eq!(value.to_vec(), sample.as_bytes());
                 let (Value::String(bytes) | Value::Text(bytes) | Value::Edited(bytes)) =
                     entry.into_value()
                 else {
-                    panic!("a string")
+                    panic!("expected a string")
                 };
                 assert_eq!(bytes, sample.as_bytes());
             }

@@ -164,7 +164,7 @@ fn read(body: &[u8], width: usize, index: usize) -> i64 {
         [a, b] => i64::from(i16::from_le_bytes([a, b])),
         [a, b, c, d] => i64::from(i32::from_le_bytes([a, b, c, d])),
         [a, b, c, d, e, f, g, h] => i64::from_le_bytes([a, b, c, d, e, f, g, h]),
-        _ => unreachable!("a width of 2, 4 or 8"),
+        _ => unreachable!("width must be 2, 4 or 8"),
     }
 }
 

@@ -97,8 +97,9 @@ impl List {
     /// Converts to a quicklist up front if pushing `elements` elements of `bytes` total bytes would exceed the limits.
     pub fn prepare_insert(&mut self, elements: usize, bytes: usize, limits: &Thresholds) {
         if let List::Packed(pack) = self {
-            let bound = SizeLimit::from_config(limits);
-            if pack.size() + bytes > bound.bytes || pack.len() + elements > bound.elements {
+            let size_limit = SizeLimit::from_config(limits);
+            if pack.size() + bytes > size_limit.bytes || pack.len() + elements > size_limit.elements
+            {
                 self.convert_to_quicklist();
             }
         }
@@ -122,9 +123,9 @@ impl List {
     /// Adds an element at one end.
     #[inline]
     pub fn push(&mut self, end: End, element: &[u8], limits: &Thresholds) {
-        let bound = SizeLimit::from_config(limits);
+        let size_limit = SizeLimit::from_config(limits);
         if let List::Packed(pack) = self {
-            if bound.fits(pack, element.len()) {
+            if size_limit.fits(pack, element.len()) {
                 return match end {
                     End::Left => pack.push_front(element),
                     End::Right => pack.push_back(element),
@@ -133,7 +134,7 @@ impl List {
             self.convert_to_quicklist();
         }
         if let List::Quicklist(quicklist) = self {
-            quicklist.push(end, element, bound);
+            quicklist.push(end, element, size_limit);
         }
     }
 
@@ -187,17 +188,17 @@ impl List {
         let Some(position) = self.seek(index) else {
             return false;
         };
-        let bound = SizeLimit::from_config(limits);
+        let size_limit = SizeLimit::from_config(limits);
         match self {
             List::Packed(pack) => {
                 pack.replace(position.at, element);
-                if pack.size() > bound.bytes {
+                if pack.size() > size_limit.bytes {
                     self.convert_to_quicklist();
                 }
             }
             List::Quicklist(quicklist) => {
                 quicklist.nodes[position.node].replace(position.at, element);
-                quicklist.split_node(position.node, bound);
+                quicklist.split_node(position.node, size_limit);
             }
         }
         self.pack_if_small(limits);
@@ -215,11 +216,11 @@ impl List {
         let Some(position) = self.find(pivot) else {
             return false;
         };
-        let bound = SizeLimit::from_config(limits);
+        let size_limit = SizeLimit::from_config(limits);
         let mut is_full = false;
         let pack = match self {
             List::Packed(pack) => {
-                is_full = !bound.fits(pack, element.len());
+                is_full = !size_limit.fits(pack, element.len());
                 pack
             }
             List::Quicklist(quicklist) => {
@@ -235,7 +236,7 @@ impl List {
             self.convert_to_quicklist();
         }
         if let List::Quicklist(quicklist) = self {
-            quicklist.split_node(position.node, bound);
+            quicklist.split_node(position.node, size_limit);
         }
         true
     }
@@ -331,13 +332,13 @@ impl List {
         let List::Quicklist(quicklist) = self else {
             return;
         };
-        let bound = SizeLimit::from_config(limits);
-        let max_nodes = bound.bytes / NODE_BYTES + 2;
-        if quicklist.nodes.len() > max_nodes || quicklist.len > bound.elements / 2 {
+        let size_limit = SizeLimit::from_config(limits);
+        let max_nodes = size_limit.bytes / NODE_BYTES + 2;
+        if quicklist.nodes.len() > max_nodes || quicklist.len > size_limit.elements / 2 {
             return;
         }
         let bytes: usize = quicklist.nodes.iter().map(Listpack::size).sum();
-        if bytes <= bound.bytes / 2 {
+        if bytes <= size_limit.bytes / 2 {
             let mut nodes = std::mem::take(&mut quicklist.nodes).into_iter();
             let mut pack = nodes.next().unwrap_or_default();
             for element in
@@ -351,14 +352,14 @@ impl List {
 }
 
 impl Quicklist {
-    fn push(&mut self, end: End, element: &[u8], bound: SizeLimit) {
+    fn push(&mut self, end: End, element: &[u8], size_limit: SizeLimit) {
         let node = match end {
             End::Left => self.nodes.front_mut(),
             End::Right => self.nodes.back_mut(),
         };
         self.len += 1;
         match node {
-            Some(node) if bound.for_node().fits(node, element.len()) => match end {
+            Some(node) if size_limit.for_node().fits(node, element.len()) => match end {
                 End::Left => node.push_front(element),
                 End::Right => node.push_back(element),
             },
@@ -436,11 +437,11 @@ impl Quicklist {
     }
 
     /// Splits a node that an insertion has made too large.
-    fn split_node(&mut self, node: usize, bound: SizeLimit) {
-        let bound = bound.for_node();
+    fn split_node(&mut self, node: usize, size_limit: SizeLimit) {
+        let size_limit = size_limit.for_node();
         let pack = &mut self.nodes[node];
         let count = pack.len();
-        if count < 2 || (pack.size() <= bound.bytes * 2 && count <= bound.elements) {
+        if count < 2 || (pack.size() <= size_limit.bytes * 2 && count <= size_limit.elements) {
             return;
         }
         let half = count / 2;

@@ -153,7 +153,7 @@ mod tests {
         let mut packed = Packed::<Vec<u32>>::pack(Listpack::new());
         for n in 0..500 {
             let PackedMut::Pack(pack) = packed.get_mut() else {
-                panic!("a listpack")
+                panic!("expected a listpack")
             };
             pack.push_back(format!("element {n}").as_bytes());
         }

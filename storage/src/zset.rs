@@ -368,7 +368,7 @@ impl Clone for Zset {
 impl Item {
     #[expect(
         unsafe_code,
-        reason = "the handle of a pair that lives as long as the item is in the tree"
+        reason = "dereferences a pair that outlives its tree item"
     )]
     fn name<'a>(self) -> &'a [u8] {
         // SAFETY: items are private to this module and exist only while their pair is in the table (the module
@@ -566,7 +566,7 @@ mod tests {
     }
 
     #[test]
-    fn the_encoding_follows_the_limits() {
+    fn encoding_follows_limits() {
         let (limits, mut rng, mut zset) = (Thresholds::default(), Rng::new(1), Zset::default());
         for n in 0..128 {
             zset.set(n.to_string().as_bytes(), f64::from(n), &limits, &mut rng);

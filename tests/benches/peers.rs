@@ -60,7 +60,7 @@ fn run(args: &[String]) -> Result<(), Failure> {
     let mode = flags.positional("throughput");
     let named = flags.all("server");
     let contenders = match named.is_empty() {
-        true => ServerSpec::known(),
+        true => ServerSpec::installed(),
         false => named
             .iter()
             .map(|text| text.parse())

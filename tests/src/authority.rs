@@ -132,7 +132,7 @@ impl Authority {
         let config = ClientConfig::builder_with_provider(Arc::new(provider));
         let config = config
             .with_safe_default_protocol_versions()
-            .expect("versions");
+            .expect("provider supports the default TLS versions");
         let config = config.with_root_certificates(roots);
         let config = match name {
             None => config.with_no_client_auth(),

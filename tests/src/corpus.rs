@@ -36,8 +36,8 @@ fn newest_redis() -> Identity {
 
 /// Returns inputs of a few random commands. The first byte selects where the target splits the rest.
 fn requests() -> Vec<Vec<u8>> {
-    let cut_at = |(cut, stream)| [vec![cut], stream].concat();
-    (0..=u8::MAX).zip(streams()).map(cut_at).collect()
+    let with_split = |(split, stream)| [vec![split], stream].concat();
+    (0..=u8::MAX).zip(streams()).map(with_split).collect()
 }
 
 fn append_only_files() -> Vec<Vec<u8>> {
@@ -69,9 +69,9 @@ fn snapshots() -> Vec<Vec<u8>> {
 
 /// Returns the DUMP payload of each sample.
 fn payloads() -> Vec<Vec<u8>> {
-    let (limits, mut rng, mut payloads) = (Thresholds::default(), Rng::new(1), Vec::new());
+    let (thresholds, mut rng, mut payloads) = (Thresholds::default(), Rng::new(1), Vec::new());
     for file in snapshots() {
-        let reader = Reader::new(file.as_slice(), &limits, &mut rng, Verify::Yes);
+        let reader = Reader::new(file.as_slice(), &thresholds, &mut rng, Verify::Yes);
         let mut reader = reader.expect("generated RDB is valid");
         while let Some(item) = reader.next_item().expect("generated RDB is valid") {
             let Item::Entry(entry) = item else { continue };

@@ -115,30 +115,30 @@ pub fn announced() -> Vec<CommandInfo> {
 
 fn read_from(path: &Path) -> Vec<CommandInfo> {
     let text = fs::read_to_string(path).expect("read the command metadata file");
-    let fact = |line: &str| {
+    let info = |line: &str| {
         let json = serde_json::from_str(line).ok();
         json.and_then(|json: Json| CommandInfo::from_json(&json))
             .unwrap_or_else(|| panic!("{} has a malformed line: {line}", path.display()))
     };
-    text.lines().map(fact).collect()
+    text.lines().map(info).collect()
 }
 
 /// Serializes the metadata, one JSON object per line.
-pub fn to_jsonl(facts: &[CommandInfo]) -> String {
-    facts
+pub fn to_jsonl(infos: &[CommandInfo]) -> String {
+    infos
         .iter()
-        .map(|fact| format!("{}\n", fact.to_json()))
+        .map(|info| format!("{}\n", info.to_json()))
         .collect()
 }
 
 /// Merges the metadata of several servers, sorted by command name.
 pub fn merge(servers: impl IntoIterator<Item = Vec<CommandInfo>>) -> Vec<CommandInfo> {
     let mut merged: BTreeMap<String, Vec<CommandInfo>> = BTreeMap::new();
-    for mut fact in servers.into_iter().flatten() {
-        let known = merged.entry(fact.name.clone()).or_default();
-        match known.iter_mut().find(|known| known.agrees(&fact)) {
-            Some(known) => known.servers.append(&mut fact.servers),
-            None => known.push(fact),
+    for mut info in servers.into_iter().flatten() {
+        let known = merged.entry(info.name.clone()).or_default();
+        match known.iter_mut().find(|known| known.agrees(&info)) {
+            Some(known) => known.servers.append(&mut info.servers),
+            None => known.push(info),
         }
     }
     merged.into_values().flatten().collect()
@@ -150,11 +150,11 @@ pub fn merge(servers: impl IntoIterator<Item = Vec<CommandInfo>>) -> Vec<Command
 /// If the replies are not in Redis's RESP3 format.
 pub fn query(client: &mut Client, name: &str) -> Vec<CommandInfo> {
     let docs = documents(call(client, &["COMMAND", "DOCS"]));
-    let mut facts = Vec::new();
+    let mut infos = Vec::new();
     for entry in array(call(client, &["COMMAND"])) {
-        describe(entry, name, &docs, &mut facts);
+        describe(entry, name, &docs, &mut infos);
     }
-    facts
+    infos
 }
 
 fn call(client: &mut Client, request: &[&str]) -> Value {
@@ -163,15 +163,15 @@ fn call(client: &mut Client, request: &[&str]) -> Value {
 }
 
 /// Group and version of every command and subcommand.
-type Documents = BTreeMap<String, (String, String)>;
+type CommandDocs = BTreeMap<String, (String, String)>;
 
-fn documents(reply: Value) -> Documents {
-    let mut documents = Documents::new();
+fn documents(reply: Value) -> CommandDocs {
+    let mut documents = CommandDocs::new();
     collect_documents(reply, &mut documents);
     documents
 }
 
-fn collect_documents(reply: Value, documents: &mut Documents) {
+fn collect_documents(reply: Value, documents: &mut CommandDocs) {
     let Value::Map(commands) = reply else {
         panic!("COMMAND DOCS reply is not a map: {reply:?}");
     };
@@ -192,7 +192,7 @@ fn collect_documents(reply: Value, documents: &mut Documents) {
     }
 }
 
-fn describe(entry: Value, server: &str, docs: &Documents, facts: &mut Vec<CommandInfo>) {
+fn describe(entry: Value, server: &str, docs: &CommandDocs, infos: &mut Vec<CommandInfo>) {
     let fields = array(entry);
     let [
         name,
@@ -212,7 +212,7 @@ fn describe(entry: Value, server: &str, docs: &Documents, facts: &mut Vec<Comman
         .or(docs.get(&name))
         .cloned()
         .unwrap_or_default();
-    facts.push(CommandInfo {
+    infos.push(CommandInfo {
         name: name.to_lowercase(),
         servers: vec![server.to_owned()],
         group,
@@ -224,7 +224,7 @@ fn describe(entry: Value, server: &str, docs: &Documents, facts: &mut Vec<Comman
         key_specs: array(key_specs).into_iter().map(key_spec).collect(),
     });
     for subcommand in array(subcommands) {
-        describe(subcommand, server, docs, facts);
+        describe(subcommand, server, docs, infos);
     }
 }
 
@@ -263,13 +263,15 @@ fn words(value: Value) -> Vec<String> {
 }
 
 fn array(value: Value) -> Vec<Value> {
-    value.elements().expect("COMMAND has an array or set here")
+    value
+        .elements()
+        .expect("COMMAND field is an array or a set")
 }
 
 fn text(value: &Value) -> String {
-    value.text().expect("COMMAND has a string here")
+    value.text().expect("COMMAND field is a string")
 }
 
 fn integer(value: &Value) -> i64 {
-    value.integer().expect("COMMAND has a number here")
+    value.integer().expect("COMMAND field is an integer")
 }

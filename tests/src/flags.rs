@@ -60,7 +60,10 @@ impl Flags {
         let text = self.value(name, default.to_owned())?;
         text.split(',')
             .filter(|part| !part.is_empty())
-            .map(|part| part.parse().map_err(|_| format!("--{name}: {part}?")))
+            .map(|part| {
+                part.parse()
+                    .map_err(|_| format!("invalid value for --{name}: {part}"))
+            })
             .collect()
     }
 

@@ -56,7 +56,10 @@ fn work(address: SocketAddr, mut requests: Requests, stop: &AtomicBool) -> usize
         });
         let mut batch: Vec<Vec<Vec<u8>>> = plain.take(PIPELINE).collect();
         batch.extend(expiring_requests(round));
-        count += client.pipeline(&batch).expect("answers").len();
+        count += client
+            .pipeline(&batch)
+            .expect("server replies to every request")
+            .len();
         if stop.load(Ordering::Acquire) {
             break;
         }

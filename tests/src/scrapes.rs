@@ -49,8 +49,8 @@ pub struct Report {
 /// Fails if the node does not start or reply.
 pub fn measure(plan: &Plan) -> Result<Report, Failure> {
     let port = free_port()?;
-    let start = ServerBuilder::new(Server::Almandine).default_placement();
-    let node = start.args(["--http-port", &port.to_string()]).run()?;
+    let builder = ServerBuilder::new(Server::Almandine).default_placement();
+    let node = builder.args(["--http-port", &port.to_string()]).run()?;
     let mut http = Http::connect(port)?;
     let (phase, stop) = (AtomicUsize::new(IDLE), AtomicBool::new(false));
     thread::scope(|scope| {

@@ -333,7 +333,10 @@ fn acl_save_respects_file_permissions() {
     fs::write(&file, "user bob on\n").expect("a file");
     let mut node = TestNode::start_in(&dir, &["--aclfile", "users.acl"]);
     node.allow_warning("ACL SAVE failed");
-    let chmod = |bits| fs::set_permissions(&file, Permissions::from_mode(bits)).expect("rights");
+    let chmod = |bits| {
+        fs::set_permissions(&file, Permissions::from_mode(bits))
+            .expect("the permissions can be changed")
+    };
     chmod(0o440);
     assert_error(
         &mut node.client(),

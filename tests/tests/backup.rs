@@ -59,7 +59,7 @@ fn backup_contains_data_as_of_seal() {
         ok(&mut client, "SET late 3");
         assert_eq!(state(&mut client).as_deref(), Some("sealed"));
         let Value::Array(files) = ok(&mut client, "BACKUP LIST") else {
-            panic!("a list");
+            panic!("BACKUP LIST did not return an array");
         };
         assert!(files.len() >= 3, "{files:?}");
         let args = ["--appendonly", "yes"];

@@ -45,12 +45,12 @@ const UNSUPPORTED: &[(&str, &str)] = &[
 
 fn ours() -> Vec<CommandInfo> {
     let node = TestNode::start();
-    let mut facts = facts::query(&mut node.client_with(Protocol::Resp3), "almandine");
+    let mut commands = facts::query(&mut node.client_with(Protocol::Resp3), "almandine");
     // Redis gives module commands no ACL category, so a user without @write can write with them. Almandine derives
     // their categories from their flags, as for any other command.
-    let module_commands = facts.iter_mut().filter(|entry| entry.group == "module");
+    let module_commands = commands.iter_mut().filter(|entry| entry.group == "module");
     module_commands.for_each(|entry| entry.acl.clear());
-    facts
+    commands
 }
 
 #[test]
@@ -149,8 +149,8 @@ fn query_commands(server: Server) -> (String, Vec<CommandInfo>) {
         .run()
         .unwrap_or_else(|error| panic!("{error}"));
     let name = server.identity().to_string();
-    let facts = facts::query(&mut server.client_with(Protocol::Resp3), &name);
-    (name, facts)
+    let commands = facts::query(&mut server.client_with(Protocol::Resp3), &name);
+    (name, commands)
 }
 
 /// A server that the file was recorded from agrees with its lines. Any other version has no command that the file lacks.
@@ -209,9 +209,9 @@ fn compare_with_recording(servers: [Server; 2]) {
     );
 }
 
-fn by_name(facts: &[CommandInfo]) -> BTreeMap<String, Vec<CommandInfo>> {
+fn by_name(commands: &[CommandInfo]) -> BTreeMap<String, Vec<CommandInfo>> {
     let mut by_name: BTreeMap<String, Vec<CommandInfo>> = BTreeMap::new();
-    for entry in facts {
+    for entry in commands {
         by_name
             .entry(entry.name.clone())
             .or_default()

@@ -24,21 +24,21 @@ struct Shard {
 }
 
 impl Shard {
-    fn start(formation: ClusterMode, args: &[&str]) -> Shard {
+    fn start(mode: ClusterMode, args: &[&str]) -> Shard {
         let durable = ["--appendonly", "yes", "--ack-mode", "durable"];
-        let plan = Plan::new().mode(formation).links();
+        let plan = Plan::new().mode(mode).links();
         let nodes = plan.args(&durable).args(args).start(3);
         for number in [1, 2] {
             nodes.meet(number, 0);
         }
-        if formation == ClusterMode::Cluster {
+        if mode == ClusterMode::Cluster {
             nodes.wait_for_topology("three nodes", |topology| topology.nodes.len() == 3);
             nodes.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
             for number in [1, 2] {
                 nodes.call_ok(number, &format!("CLUSTER REPLICATE {}", nodes.id(0)));
             }
         }
-        let has_three_voters = |number: usize| match formation {
+        let has_three_voters = |number: usize| match mode {
             ClusterMode::Group => nodes.group_field(number, "group_voters") == "3",
             ClusterMode::Cluster => {
                 let fields = nodes.call(number, "CLUSTER VOTERS").elements();
@@ -116,7 +116,7 @@ fn error_code(reply: &Value) -> Option<String> {
 }
 
 /// Requests whose last reply depends on the dataset.
-fn reads(formation: ClusterMode) -> Vec<String> {
+fn reads(mode: ClusterMode) -> Vec<String> {
     let mut reads = [
         "GET k",
         "KEYS *",
@@ -136,7 +136,7 @@ fn reads(formation: ClusterMode) -> Vec<String> {
     .map(str::to_owned)
     .to_vec();
     reads.extend(["EVAL", "EVAL_RO"].map(|name| format!("{name} {GET_SCRIPT} 1 k")));
-    if formation == ClusterMode::Cluster {
+    if mode == ClusterMode::Cluster {
         reads.push("CLUSTER COUNTKEYSINSLOT 7629".to_owned());
         reads.push("CLUSTER GETKEYSINSLOT 7629 1".to_owned());
     }
@@ -151,13 +151,13 @@ fn load_library(shard: &Shard) {
 
 #[test]
 fn every_kind_of_read_waits_for_an_unconfirmed_write() {
-    for formation in [ClusterMode::Cluster, ClusterMode::Group] {
-        let mut shard = Shard::start(formation, &NO_TIMEOUTS);
+    for mode in [ClusterMode::Cluster, ClusterMode::Group] {
+        let mut shard = Shard::start(mode, &NO_TIMEOUTS);
         load_library(&shard);
         shard.nodes.freeze(shard.replicas[0]);
         let _writer = shard.send("APPEND k er");
         shard.wait_until_executed("append");
-        let mut requests = reads(formation);
+        let mut requests = reads(mode);
         // An administrative command refreshes the state of the batch.
         requests.push("GET k; CONFIG GET port".to_owned());
         let mut clients: Vec<Client> = requests.iter().map(|lines| shard.send(lines)).collect();
@@ -166,7 +166,7 @@ fn every_kind_of_read_waits_for_an_unconfirmed_write() {
         let early: Vec<&String> = early
             .filter_map(|(lines, client)| client.is_readable().then_some(lines))
             .collect();
-        assert!(early.is_empty(), "{formation:?} replied to {early:?}");
+        assert!(early.is_empty(), "{mode:?} replied to {early:?}");
         shard.nodes.thaw(shard.replicas[0]);
         for (lines, client) in requests.iter().zip(&mut clients) {
             let code = error_code(&client.receive().expect("a reply"));
@@ -177,22 +177,22 @@ fn every_kind_of_read_waits_for_an_unconfirmed_write() {
 
 #[test]
 fn a_replaced_primary_refuses_every_kind_of_read() {
-    for (formation, codes) in [
+    for (mode, codes) in [
         (
             ClusterMode::Group,
             &["MASTERDOWN", "READONLY", "EXECABORT"][..],
         ),
         (ClusterMode::Cluster, &["CLUSTERDOWN", "EXECABORT"]),
     ] {
-        let shard = Shard::start(formation, &[]);
+        let shard = Shard::start(mode, &[]);
         load_library(&shard);
         shard.replace_primary();
-        for lines in reads(formation) {
+        for lines in reads(mode) {
             let mut client = shard.send(&lines);
             let replies = lines.split(';').map(|_| client.receive().expect("a reply"));
             let reply = replies.collect::<Vec<_>>().pop().expect("a reply");
             let is_refused = error_code(&reply).is_some_and(|code| codes.contains(&&*code));
-            assert!(is_refused, "{formation:?}: {lines}: {reply:?}");
+            assert!(is_refused, "{mode:?}: {lines}: {reply:?}");
         }
         let opt_out = "CONFIG SET cluster-allow-reads-when-down yes";
         shard.nodes.call_ok(shard.primary, opt_out);
@@ -238,9 +238,9 @@ fn an_uncertain_write_stays_hidden_while_too_few_replicas_are_in_sync() {
     hide_uncertain_write(ClusterMode::Group);
 }
 
-fn hide_uncertain_write(formation: ClusterMode) {
+fn hide_uncertain_write(mode: ClusterMode) {
     let args = [&NO_TIMEOUTS[..], &["--min-insync", "3"]].concat();
-    let mut shard = Shard::start(formation, &args);
+    let mut shard = Shard::start(mode, &args);
     shard.nodes.freeze(shard.replicas[0]);
     let mut writer = shard.send("APPEND k er");
     shard.wait_until_executed("append");

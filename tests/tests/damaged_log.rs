@@ -29,9 +29,9 @@ fn directory(change: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>)) -> Directory {
         names[0], names[1]
     );
     fs::create_dir(dir.path("appendonlydir")).expect("a directory");
-    fs::write(file(&dir, "appendonly.aof.manifest"), manifest).expect("written");
-    fs::write(file(&dir, names[0]), first).expect("written");
-    fs::write(file(&dir, names[1]), last).expect("written");
+    fs::write(file(&dir, "appendonly.aof.manifest"), manifest).expect("the file is written");
+    fs::write(file(&dir, names[0]), first).expect("the file is written");
+    fs::write(file(&dir, names[1]), last).expect("the file is written");
     dir
 }
 
@@ -53,7 +53,7 @@ fn all_files(dir: &Directory) -> Vec<(PathBuf, Vec<u8>)> {
     let files = fs::read_dir(dir.path("appendonlydir")).expect("a directory");
     let paths = files.map(|file| file.expect("a file").path());
     let mut files: Vec<_> = paths
-        .map(|path| (path.clone(), fs::read(path).expect("read")))
+        .map(|path| (path.clone(), fs::read(path).expect("the file is readable")))
         .collect();
     files.sort();
     files
@@ -88,7 +88,7 @@ fn assert_start_refused(
 #[track_caller]
 fn assert_truncated(keys: i64, bytes: usize, change: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>)) {
     let dir = directory(change);
-    let original = fs::read(file(&dir, LAST)).expect("read");
+    let original = fs::read(file(&dir, LAST)).expect("the file is readable");
     let (found, log) = start(&dir).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(found, keys, "{log}");
     let is_logged = log.contains(&format!("bytes={bytes}"));
@@ -96,7 +96,7 @@ fn assert_truncated(keys: i64, bytes: usize, change: impl FnOnce(&mut Vec<u8>, &
         is_logged && log.contains("The AOF ends with an incomplete command"),
         "{log}"
     );
-    let left = fs::read(file(&dir, LAST)).expect("read");
+    let left = fs::read(file(&dir, LAST)).expect("the file is readable");
     assert_eq!(left, original[..original.len() - bytes]);
 }
 

@@ -83,7 +83,7 @@ fn forbidden_keys_are_neither_leaked_nor_changed() {
         let probe =
             forbidden::probe(seed, RESTRICTED_REQUESTS).unwrap_or_else(|error| panic!("{error}"));
         assert!(probe.violations.is_empty(), "seed {seed}: {probe}");
-        assert!(probe.refused > RESTRICTED_REQUESTS / 10, "{probe}");
+        assert!(probe.denied > RESTRICTED_REQUESTS / 10, "{probe}");
         eprintln!("seed {seed}: {probe}");
     }
 }

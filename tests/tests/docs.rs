@@ -170,7 +170,7 @@ fn commands() -> String {
 fn parameters() -> String {
     let mut text = String::new();
     for section in sections() {
-        let mut supported = params_in(section, |effect| effect == Support::Works).peekable();
+        let mut supported = params_in(section, |support| support == Support::Works).peekable();
         if supported.peek().is_none() {
             continue;
         }
@@ -178,12 +178,12 @@ fn parameters() -> String {
         supported.for_each(|param| text.push_str(&row(param)));
     }
     text.push_str("\n### Accepted without effect\n\nTools and existing configuration files set these. They are stored and reported, and the log notes that they have no effect.\n\n");
-    by_reason(&mut text, |effect| match effect {
+    by_reason(&mut text, |support| match support {
         Support::Inert(why) => Some(why),
         _ => None,
     });
     text.push_str("\n### Refused\n\nAny value other than the default is an error, because accepting it would be misleading.\n\n");
-    by_reason(&mut text, |effect| match effect {
+    by_reason(&mut text, |support| match support {
         Support::Refused(why) => Some(why),
         _ => None,
     });
@@ -203,7 +203,7 @@ fn params_in(
 ) -> impl Iterator<Item = &'static Param> {
     TABLE
         .iter()
-        .filter(move |param| param.section == section && is_wanted(param.effect))
+        .filter(move |param| param.section == section && is_wanted(param.support))
 }
 
 fn row(param: &Param) -> String {
@@ -238,7 +238,7 @@ fn names(param: &Param) -> String {
 fn by_reason(text: &mut String, reason: impl Fn(Support) -> Option<&'static str>) {
     let mut reasons: Vec<(&str, Vec<String>)> = Vec::new();
     for param in TABLE {
-        let Some(why) = reason(param.effect) else {
+        let Some(why) = reason(param.support) else {
             continue;
         };
         match reasons.iter_mut().find(|(other, _)| *other == why) {

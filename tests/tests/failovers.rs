@@ -22,14 +22,14 @@ fn run_cluster(ack_mode: AckMode, scenario: Scenario, shards: usize, times: usiz
 
 #[track_caller]
 fn run_scenario(
-    formation: ClusterMode,
+    mode: ClusterMode,
     ack_mode: AckMode,
     scenario: Scenario,
     shards: usize,
     times: usize,
 ) -> Report {
     let plan = Plan {
-        mode: formation,
+        mode,
         scenario,
         shards,
         times,
@@ -144,8 +144,8 @@ fn frozen_group_primary_rejoins_as_replica() {
 fn run_both_modes(scenario: Scenario, times: usize) -> losses::Losses {
     let losses = losses::run_all(&[scenario], times, seed(), 4, |line| eprintln!("{line}"));
     eprintln!("{losses}");
-    if let Some(fault) = losses.violation() {
-        panic!("{fault}");
+    if let Some(violation) = losses.violation() {
+        panic!("{violation}");
     }
     for row in &losses.rows {
         assert_eq!(row.report.rounds, times);
@@ -213,8 +213,8 @@ fn survives_short_soak() {
     eprintln!("{plan:?}");
     let report = soak::run_plan(&plan, |line| eprintln!("{line}"));
     eprintln!("{report}");
-    if let Some(fault) = &report.violation {
-        panic!("{fault}");
+    if let Some(violation) = &report.violation {
+        panic!("{violation}");
     }
     assert!(report.checks > 0, "{report}");
     assert!(

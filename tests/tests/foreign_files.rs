@@ -85,10 +85,10 @@ fn start(peer: &Server, dir: &Directory, format: Format) -> ServerProcess {
 }
 
 /// Shuts down cleanly, flushing the AOF but saving no snapshot.
-fn shut_down(mut running: ServerProcess) {
-    let sent = running.client().send(&["SHUTDOWN", "NOSAVE"]);
+fn shut_down(mut server: ServerProcess) {
+    let sent = server.client().send(&["SHUTDOWN", "NOSAVE"]);
     sent.expect("a connection");
-    assert!(running.wait_for_exit().is_some());
+    assert!(server.wait_for_exit().is_some());
 }
 
 #[test]
@@ -229,7 +229,9 @@ fn unsupported_value_stops_start_and_preserves_files() {
             let Err(StartError::Exited { log, .. }) = started else {
                 panic!("{case}: the node must not start");
             };
-            let refusal = log.lines().find(|line| line.contains("cannot be loaded"));
+            let refusal = log
+                .lines()
+                .find(|line| line.contains("Cannot load the data from disk"));
             let refusal = refusal.unwrap_or_else(|| panic!("{case}: {log}"));
             assert!(refusal.contains("foreign"), "{case}: {refusal}");
             assert!(before == files(&dir.path("")), "{case}: files have changed");

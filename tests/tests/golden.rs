@@ -35,7 +35,7 @@ struct ExpectedNode {
 }
 
 struct Node {
-    running: ServerProcess,
+    process: ServerProcess,
     _dir: Directory,
 }
 
@@ -125,13 +125,15 @@ fn start(capture: &Path, expected: &Expected) -> Result<Vec<Node>, StartError> {
             // A node that starts late on a busy machine must not cause a failover.
             start = start.args(["--cluster-replica-no-failover", "yes"]);
         }
-        let running = start.args(&expected.args).run()?;
-        Ok(Node { running, _dir: dir })
+        let process = start.args(&expected.args).run()?;
+        Ok(Node { process, _dir: dir })
     };
     thread::scope(|scope| {
         let spawn = |number| scope.spawn(move || start_one(number));
         let starts: Vec<_> = (0..ports.len()).map(spawn).collect();
-        let started = starts.into_iter().map(|it| it.join().expect("no panic"));
+        let started = starts
+            .into_iter()
+            .map(|it| it.join().expect("the thread does not panic"));
         started.collect()
     })
 }
@@ -160,7 +162,7 @@ fn call(node: &ServerProcess, command: &str) -> String {
 
 /// Returns the first difference between a node and what was captured.
 fn compare(nodes: &[Node], number: usize, expected: &ExpectedNode) -> Result<(), String> {
-    let node = &nodes[number].running;
+    let node = &nodes[number].process;
     let same = |what: &str, found: Option<&str>, wanted: &str| match found == Some(wanted) {
         true => Ok(()),
         false => Err(format!("node {number}: {what} is {found:?}, not {wanted}")),
@@ -170,7 +172,7 @@ fn compare(nodes: &[Node], number: usize, expected: &ExpectedNode) -> Result<(),
     match expected.primary {
         None => field("role", "master")?,
         Some(primary) => {
-            let port = nodes[primary].running.address().port();
+            let port = nodes[primary].process.address().port();
             field("master_port", &port.to_string())?;
             field("master_link_status", "up")?;
         }
@@ -191,11 +193,11 @@ fn write_through(nodes: &[Node], number: usize, expected: &ExpectedNode) -> Resu
     let mut reads = expected.reads.iter();
     let key = reads.find_map(|(command, _)| command.strip_prefix("GET "));
     let key = key.expect("a string key");
-    let primary = &nodes[expected.primary.unwrap_or(number)].running;
+    let primary = &nodes[expected.primary.unwrap_or(number)].process;
     let written = call(primary, &format!("SET {key} upgraded"));
     match (
         written.as_str(),
-        call(&nodes[number].running, &format!("GET {key}")),
+        call(&nodes[number].process, &format!("GET {key}")),
     ) {
         ("OK", read) if read == "upgraded" => Ok(()),
         (_, read) => Err(format!("node {number}: SET: {written}, GET: {read}")),
@@ -218,7 +220,7 @@ fn open(capture: &Path) {
             outcome.is_ok()
         });
         if let Err(difference) = outcome {
-            let logs: Vec<String> = nodes.iter().map(|node| node.running.log()).collect();
+            let logs: Vec<String> = nodes.iter().map(|node| node.process.log()).collect();
             panic!("{name}: {difference}\n{}", logs.join("\n"));
         }
     }

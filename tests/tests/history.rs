@@ -7,12 +7,12 @@ use almandine_tests::failovers::ClusterMode;
 use almandine_tests::failovers::history::{self, Action, Checker, Plan, Report};
 
 /// Records and checks a history. Returns `None` if the checker is not installed.
-fn run(formation: ClusterMode, ack_mode: AckMode, actions: Vec<Action>) -> Option<Report> {
+fn run(mode: ClusterMode, ack_mode: AckMode, actions: Vec<Action>) -> Option<Report> {
     let checker = Checker::if_installed()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let plan = Plan {
-        mode: formation,
-        shards: match formation {
+        mode,
+        shards: match mode {
             ClusterMode::Group => 1,
             ClusterMode::Cluster => 3,
         },
@@ -27,8 +27,8 @@ fn run(formation: ClusterMode, ack_mode: AckMode, actions: Vec<Action>) -> Optio
     Some(report)
 }
 
-fn assert_linearizable(formation: ClusterMode) {
-    if let Some(report) = run(formation, AckMode::Durable, Action::all()) {
+fn assert_linearizable(mode: ClusterMode) {
+    if let Some(report) = run(mode, AckMode::Durable, Action::all()) {
         assert!(report.is_linearizable(), "{report}");
         assert!(report.acknowledged_writes > 0, "{report}");
     }

@@ -216,7 +216,10 @@ fn responds_during_slow_command() {
         assert_eq!(server.get(path).status, 200, "{path}");
     }
     assert!(!sleeper.is_finished(), "the command finished too early");
-    sleeper.join().expect("no panic").expect("a reply");
+    sleeper
+        .join()
+        .expect("the thread does not panic")
+        .expect("a reply");
     assert!(wait_until(TIMEOUT, || age() < 1.0));
 }
 
@@ -315,7 +318,7 @@ fn supports_pipelined_requests() {
     let last = "GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     let replies = exchange(server.http, [one, one, last].concat().as_bytes(), |_| None);
     assert_eq!(replies.matches("HTTP/1.1 200 OK").count(), 3);
-    assert_eq!(replies.matches("the process serves\n").count(), 3);
+    assert_eq!(replies.matches("the process is running\n").count(), 3);
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn fill(node: &ServerProcess, length: usize) {
     while used(&mut client) < LIMIT - LIMIT / 50 {
         let keys = number..number + 500_000 / length;
         let sets = keys.map(|key| vec!["SET".to_owned(), format!("small{key}"), value.clone()]);
-        client.pipeline(&sets.collect::<Vec<_>>()).expect("answers");
+        client.pipeline(&sets.collect::<Vec<_>>()).expect("replies");
         number += 500_000 / length;
     }
 }

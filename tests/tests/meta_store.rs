@@ -15,7 +15,7 @@ use almandine_tests::sys;
 const IMAGES: usize = 500;
 const KILLS: usize = 40;
 
-fn program() -> &'static Path {
+fn harness_binary() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_almandine-tests"))
 }
 
@@ -36,7 +36,7 @@ fn images(seed: u64, disk: DiskKind) -> Option<Report> {
         disk,
         keep: None,
     };
-    let report = run(&plan, program(), |_| {});
+    let report = run(&plan, harness_binary(), |_| {});
     Some(report.unwrap_or_else(|error| panic!("seed {seed}: {error}")))
 }
 
@@ -67,7 +67,7 @@ fn recovers_after_kill() {
         times: KILLS,
         seed: time(),
     };
-    let report = kill_repeatedly(&plan, program());
+    let report = kill_repeatedly(&plan, harness_binary());
     let report = report.unwrap_or_else(|error| panic!("seed {}: {error}", plan.seed));
     assert_eq!(report.kills, KILLS);
     assert!(report.acknowledged > 100, "{report}");

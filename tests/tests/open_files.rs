@@ -180,7 +180,7 @@ fn persistence_survives_descriptor_exhaustion() {
     let files = fs::read_dir(format!("/proc/{}/fd", node.pid())).expect("the node is running");
     let numbers = files.map(|file| file.expect("a file").file_name());
     let numbers = numbers.filter_map(|name| name.to_str()?.parse::<u64>().ok());
-    let highest = numbers.max().expect("it has files");
+    let highest = numbers.max().expect("the node has open files");
     sys::change_open_files(node.pid(), highest + 1).expect("the limit can be lowered");
     // Use up the remaining descriptors with clients.
     let mut clients = Vec::new();

@@ -1,6 +1,6 @@
 //! Golden RDB files with bit flips, truncation and bogus lengths either load or fail, without a panic and in bounded
 //! memory.
-#![expect(unsafe_code, reason = "an allocator that counts")]
+#![expect(unsafe_code, reason = "implements a counting allocator")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::fs;

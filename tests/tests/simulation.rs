@@ -8,13 +8,11 @@ const SEEDS: std::ops::Range<u64> = 1000..3_000;
 
 #[test]
 fn every_schedule_is_safe_and_converges() {
-    let Summary {
-        failures: broken, ..
-    } = run_many(SEEDS, None);
-    if let Some((seed, reason)) = broken.first() {
+    let Summary { failures, .. } = run_many(SEEDS, None);
+    if let Some((seed, reason)) = failures.first() {
         panic!(
             "{} schedules failed, the first: {reason}\nto reproduce: cargo run -p almandine-tests -- simulate --schedules 1 --seed {seed}",
-            broken.len()
+            failures.len()
         );
     }
 }
@@ -29,11 +27,11 @@ const RARE_SEEDS: [u64; 11] = [
 
 /// Returns whether any schedule fails with `rule` disabled.
 fn is_detected(rule: Rule) -> bool {
-    let parts = (0..MAX_SCHEDULES / BATCH_SIZE).map(|part| SEEDS.start + part * BATCH_SIZE);
+    let batches = (0..MAX_SCHEDULES / BATCH_SIZE).map(|batch| SEEDS.start + batch * BATCH_SIZE);
     let rare = RARE_SEEDS.into_iter().map(|seed| seed..seed + 1);
-    rare.chain(parts.map(|start| start..start + BATCH_SIZE))
+    rare.chain(batches.map(|start| start..start + BATCH_SIZE))
         .map(|seeds| run_many(seeds, Some(rule)))
-        .any(|many| !many.failures.is_empty())
+        .any(|summary| !summary.failures.is_empty())
 }
 
 #[test]
@@ -59,8 +57,8 @@ fn simulation_is_deterministic() {
 #[test]
 fn idle_traffic_per_node_stays_flat() {
     let (few, many) = (
-        idle(8, 1).expect("agreement"),
-        idle(40, 1).expect("agreement"),
+        idle(8, 1).expect("the cluster converges"),
+        idle(40, 1).expect("the cluster converges"),
     );
     // The Raft leader talks to every node, and the other nodes only to the leader.
     assert!(many.frames <= few.frames * 1.5, "{few:?} {many:?}");

@@ -59,7 +59,7 @@ impl Counter {
 
     fn count_by_pipeline(&mut self) {
         let requests = vec![vec!["INCR", "n"]; 5];
-        for reply in self.client.pipeline(&requests).expect("answers") {
+        for reply in self.client.pipeline(&requests).expect("replies") {
             self.counted += 1;
             assert_eq!(reply.integer(), Some(self.counted));
         }

@@ -58,7 +58,11 @@ fn connect(node: &TestNode) -> TcpStream {
 }
 
 fn info(control: &mut Client, field: &str) -> u64 {
-    let info = control.line("INFO").expect("INFO").text().expect("text");
+    let info = control
+        .line("INFO")
+        .expect("INFO")
+        .text()
+        .expect("a string reply");
     info_field(&info, field)
         .and_then(|value| value.parse().ok())
         .expect("a number")

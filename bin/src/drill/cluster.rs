@@ -48,8 +48,8 @@ impl DrillCluster {
         }
         let count = self.nodes.data_nodes().count() as u64;
         self.wait("all nodes know each other", |cluster| {
-            let mut numbers = cluster.nodes.data_nodes();
-            numbers.all(|index| cluster.cluster_info(index, "cluster_known_nodes") == Some(count))
+            let mut indexes = cluster.nodes.data_nodes();
+            indexes.all(|index| cluster.cluster_info(index, "cluster_known_nodes") == Some(count))
         })?;
         let primary = self.nodes.call(0, &["CLUSTER", "MYID"])?.text();
         let primary = primary.ok_or("CLUSTER MYID did not return a string")?;

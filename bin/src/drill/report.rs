@@ -23,24 +23,24 @@ pub(super) struct Failover {
     /// Time from the kill until a write sent after it was first acknowledged.
     pub(super) gap: Duration,
     /// Time from restarting the killed node until it is a connected replica.
-    pub(super) in_sync: Duration,
+    pub(super) rejoin_time: Duration,
     /// Verification results, one per writer.
-    pub(super) findings: Vec<Verification>,
+    pub(super) verifications: Vec<Verification>,
 }
 
 impl Failover {
     fn sum(&self, field: impl Fn(&Verification) -> u64) -> u64 {
-        self.findings.iter().map(field).sum()
+        self.verifications.iter().map(field).sum()
     }
 
     /// Formats the write counts.
     pub(super) fn counts(&self) -> String {
         format!(
             "{} confirmed writes, {} lost, {} duplicated; {} unconfirmed writes lost with the killed node",
-            self.sum(|findings| findings.replicated),
-            self.sum(|findings| findings.lost),
-            self.sum(|findings| findings.duplicates),
-            self.sum(|findings| findings.unreplicated_lost),
+            self.sum(|verification| verification.replicated),
+            self.sum(|verification| verification.lost),
+            self.sum(|verification| verification.duplicates),
+            self.sum(|verification| verification.unreplicated_lost),
         )
     }
 
@@ -50,11 +50,11 @@ impl Failover {
             self.scenario.to_owned(),
             self.change.clone(),
             format!("{:.3} s", self.gap.as_secs_f64()),
-            format!("{:.3} s", self.in_sync.as_secs_f64()),
-            number(|findings| findings.replicated),
-            number(|findings| findings.lost),
-            number(|findings| findings.duplicates),
-            number(|findings| findings.unreplicated_lost),
+            format!("{:.3} s", self.rejoin_time.as_secs_f64()),
+            number(|verification| verification.replicated),
+            number(|verification| verification.lost),
+            number(|verification| verification.duplicates),
+            number(|verification| verification.unreplicated_lost),
         ]
     }
 }
@@ -120,16 +120,16 @@ impl Report {
     /// # Errors
     /// Returns the first violation found.
     pub(super) fn verdict(&self) -> Result<(), String> {
-        let findings = self.rows.iter().flat_map(|row| &row.findings);
-        match findings
-            .filter_map(|findings| findings.violation.as_ref())
+        let results = self.rows.iter().flat_map(|row| &row.verifications);
+        match results
+            .filter_map(|results| results.violation.as_ref())
             .next()
         {
             None => {
                 let confirmed: u64 = self
                     .rows
                     .iter()
-                    .map(|row| row.sum(|findings| findings.replicated))
+                    .map(|row| row.sum(|results| results.replicated))
                     .sum();
                 print_line(format_args!(
                     "\nPASSED: {} failovers, {confirmed} confirmed writes, none lost, none duplicated",

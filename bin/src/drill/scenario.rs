@@ -194,11 +194,11 @@ impl DrillRun<'_> {
                 self.cluster.roles()
             ));
         }
-        let in_sync = started_at.elapsed();
+        let rejoin_time = started_at.elapsed();
         let roles = self.cluster.roles();
         self.report.step(&format!(
             "{name} is in sync {:.3} s after its restart; {roles}",
-            in_sync.as_secs_f64()
+            rejoin_time.as_secs_f64()
         ));
         self.cluster.wait_until_healthy()?;
         wait_for_writes(progress, 0, RECOVERY_WRITES)?;
@@ -207,8 +207,8 @@ impl DrillRun<'_> {
             scenario: self.scenario.name(),
             change: format!("{name} -> {new_primary}"),
             gap,
-            in_sync,
-            findings: Vec::new(),
+            rejoin_time,
+            verifications: Vec::new(),
         })
     }
 
@@ -239,7 +239,7 @@ impl DrillRun<'_> {
         let killed = self.cluster.nodes.address(killed);
         let mut client = self.cluster.nodes.client(primary)?;
         for writer in writers {
-            row.findings
+            row.verifications
                 .push(writer.verify(&mut client, progress, &[killed])?);
         }
         self.cluster.wait_for_equal_digests()?;

@@ -30,8 +30,8 @@ fn adopt(files: impl IntoIterator<Item = NodesConf>) -> (Topology, BTreeSet<Node
     }
     let topology = configs.topology(CLUSTER).expect("the files list a node");
     assert_eq!(topology.check(), Ok(()));
-    let awaited = configs.required_nodes(&topology);
-    (topology, awaited)
+    let required = configs.required_nodes(&topology);
+    (topology, required)
 }
 
 fn nodes(numbers: impl IntoIterator<Item = u8>) -> BTreeSet<NodeId> {
@@ -41,7 +41,7 @@ fn nodes(numbers: impl IntoIterator<Item = u8>) -> BTreeSet<NodeId> {
 /// Returns the primary of a replica, or the slots of a primary.
 fn role_of(topology: &Topology, number: u8) -> (Option<NodeId>, String) {
     let shard = topology.role(node(number)).and_then(Role::shard);
-    let shard = &topology.shards()[&shard.expect("a shard")];
+    let shard = &topology.shards()[&shard.expect("the node has a shard")];
     match shard.primary == node(number) {
         true => (None, format!("{:?}", shard.slots.ranges())),
         false => (Some(shard.primary), String::new()),
@@ -58,21 +58,21 @@ const FOUR_NODES: [(u8, &str, u8, u64, &str); 4] = [
 
 #[test]
 fn consistent_files_preserve_topology() {
-    let (topology, awaited) = adopt((1..=4).map(|author| file(author, &FOUR_NODES)));
-    assert_eq!(awaited, nodes(1..=4));
+    let (topology, required) = adopt((1..=4).map(|author| file(author, &FOUR_NODES)));
+    assert_eq!(required, nodes(1..=4));
     assert_eq!(role_of(&topology, 1), (None, "[0..=8191]".to_owned()));
     assert_eq!(role_of(&topology, 2), (None, "[8192..=16383]".to_owned()));
     assert_eq!(role_of(&topology, 3).0, Some(node(1)));
     assert_eq!(role_of(&topology, 4).0, Some(node(2)));
-    let shard = topology.member(node(2)).expect("a member").shard;
+    let shard = topology.member(node(2)).expect("node 2 is a member").shard;
     assert_eq!(topology.shards()[&shard].epoch, 2);
 }
 
 #[test]
 fn one_file_determines_required_nodes() {
     for (text, count) in [(REDIS_7, 6), (REDIS_8, 6), (VALKEY, 6)] {
-        let (topology, awaited) = adopt([foreign(text)]);
-        assert_eq!((topology.members().len(), awaited.len()), (6, count));
+        let (topology, required) = adopt([foreign(text)]);
+        assert_eq!((topology.members().len(), required.len()), (6, count));
         assert_eq!(topology.current_epoch, 6);
         let slots = topology.shards().values().map(|shard| shard.slots.len());
         assert_eq!(slots.sum::<usize>(), 16384);
@@ -109,29 +109,29 @@ fn failed_node_without_slots_is_not_required() {
         lines[3].1 = flags;
         lines
     };
-    let (topology, awaited) = adopt([1, 2].map(|author| file(author, &with_flags("slave,fail"))));
-    assert_eq!(awaited, nodes(1..=3));
+    let (topology, required) = adopt([1, 2].map(|author| file(author, &with_flags("slave,fail"))));
+    assert_eq!(required, nodes(1..=3));
     assert_eq!(
         role_of(&topology, 4).0,
         Some(node(2)),
         "the failed node keeps its role"
     );
-    let (_, awaited) = adopt([1, 2].map(|author| file(author, &with_flags("slave,fail?"))));
-    assert_eq!(awaited, nodes(1..=4), "PFAIL is not enough");
+    let (_, required) = adopt([1, 2].map(|author| file(author, &with_flags("slave,fail?"))));
+    assert_eq!(required, nodes(1..=4), "PFAIL is not enough");
     let mut lines = FOUR_NODES;
     lines[1].1 = "master,fail";
-    let (_, awaited) = adopt([1, 3].map(|author| file(author, &lines)));
-    assert_eq!(awaited, nodes(1..=4), "the failed node still owns slots");
+    let (_, required) = adopt([1, 3].map(|author| file(author, &lines)));
+    assert_eq!(required, nodes(1..=4), "the failed node still owns slots");
 }
 
 #[test]
 fn forgotten_node_is_not_required() {
     let rest = [FOUR_NODES[0], FOUR_NODES[1], FOUR_NODES[2]];
-    let (topology, awaited) = adopt([file(1, &rest), file(2, &rest), file(4, &FOUR_NODES)]);
-    assert_eq!(awaited, nodes(1..=3));
+    let (topology, required) = adopt([file(1, &rest), file(2, &rest), file(4, &FOUR_NODES)]);
+    assert_eq!(required, nodes(1..=3));
     assert_eq!(topology.member(node(4)), None);
-    let (_, awaited) = adopt([file(1, &rest), file(2, &FOUR_NODES)]);
-    assert_eq!(awaited, nodes(1..=4), "one of two may not have met it yet");
+    let (_, required) = adopt([file(1, &rest), file(2, &FOUR_NODES)]);
+    assert_eq!(required, nodes(1..=4), "one file of two is not a majority");
 }
 
 #[test]

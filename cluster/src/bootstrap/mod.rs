@@ -141,12 +141,12 @@ impl Bootstrap {
     /// Replaces the seeds. A group that no longer waits does not start to wait for the new ones.
     pub fn reconfigure(&mut self, machine: &Machine, data: Option<&LocalData>, seeds: &[String]) {
         if let Some(data) = data {
-            self.note_formed(machine, data);
+            self.update_formed(machine, data);
         }
         self.seeds.configure(seeds);
     }
 
-    fn note_formed(&mut self, machine: &Machine, data: &LocalData) {
+    fn update_formed(&mut self, machine: &Machine, data: &LocalData) {
         if !self.awaits_seeds(machine, Some(data)) {
             self.formed = Some(machine.identity().cluster);
         }
@@ -187,7 +187,7 @@ impl Bootstrap {
 
     fn tick(&mut self, machine: &Machine, data: &LocalData, effects: &mut Vec<Effect>) {
         self.age = self.age.saturating_add(1);
-        self.note_formed(machine, data);
+        self.update_formed(machine, data);
         effects.push(holds_keys_event(data));
         match &mut self.pause {
             Pause::Collecting(ticks) => {

@@ -141,7 +141,7 @@ impl Failover {
         };
         state.is_survivor = is_survivor;
         let previous = std::mem::replace(&mut state.blocked_by, blocked_by);
-        self.warn_of_waiting(now);
+        self.warn_if_waiting(now);
         own_shard != before || previous.is_some() != blocked_by.is_some()
     }
 
@@ -240,7 +240,7 @@ impl Failover {
         state.is_some_and(|state| state.is_accepted)
     }
 
-    fn warn_of_waiting(&mut self, now: u64) {
+    fn warn_if_waiting(&mut self, now: u64) {
         let is_due =
             |state: &&mut PrimaryState| !state.has_warned && now >= state.started_at + WARN_MS;
         let Some(state) = self.primary_state.as_mut().filter(is_due) else {

@@ -119,18 +119,21 @@ impl Failover {
         }
         if now >= self.monitor.next_check_at {
             self.monitor.next_check_at = now + WARN_MS / 8;
-            self.warn_of_outages(now);
+            self.log_outages(now);
         }
     }
 
     /// Logs once per outage that a shard has no primary.
-    fn warn_of_outages(&mut self, now: u64) {
+    fn log_outages(&mut self, now: u64) {
         let before = std::mem::take(&mut self.monitor.outages);
         let Some(topology) = self.log_view.as_ref().map(|view| view.topology.clone()) else {
             return;
         };
         for (&id, shard) in topology.shards() {
-            let Some(reason) = self.outage(shard, now).filter(|_| !shard.slots.is_empty()) else {
+            let Some(reason) = self
+                .outage_reason(shard, now)
+                .filter(|_| !shard.slots.is_empty())
+            else {
                 continue;
             };
             let mut since = before.get(&id).copied().unwrap_or(Some(now));
@@ -141,7 +144,7 @@ impl Failover {
         }
     }
 
-    fn outage(&self, shard: &Shard, now: u64) -> Option<&'static str> {
+    fn outage_reason(&self, shard: &Shard, now: u64) -> Option<&'static str> {
         let primary = shard.primary;
         let is_waiting = || {
             self.detector.is_idle(primary, now, WARN_MS)

@@ -120,7 +120,7 @@ pub(super) struct Decisions {
 
 /// Voter side.
 impl Failover {
-    pub(super) fn fence(&mut self, sender: NodeId, fence: Fence, now: u64) {
+    pub(super) fn on_fence(&mut self, sender: NodeId, fence: Fence, now: u64) {
         if !self.is_voter(self.myself) || !self.is_voter(sender) || fence.primary == self.myself {
             return;
         }
@@ -162,7 +162,7 @@ impl Failover {
                 silence_ms: now.saturating_sub(self.detector.reported_at(primary)),
             };
             match sender == self.myself {
-                true => self.fenced(sender, fenced, now),
+                true => self.on_fenced(sender, fenced, now),
                 false => self.send(sender, Message::Fenced(fenced)),
             }
         }
@@ -221,7 +221,7 @@ impl Failover {
 
 /// Raft leader side.
 impl Failover {
-    pub(super) fn fenced(&mut self, sender: NodeId, fenced: Fenced, now: u64) {
+    pub(super) fn on_fenced(&mut self, sender: NodeId, fenced: Fenced, now: u64) {
         let Fenced { fence, silence_ms } = fenced;
         let mut failovers = self.decisions.failovers.values_mut();
         let failover = failovers
@@ -380,7 +380,7 @@ impl Failover {
         };
         let fence = failover.fence();
         self.decisions.failovers.insert(shard, failover);
-        self.fence(self.myself, fence, now);
+        self.on_fence(self.myself, fence, now);
         self.check_fences(now);
     }
 

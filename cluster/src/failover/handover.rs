@@ -268,10 +268,10 @@ impl Failover {
 
     /// Handles the primary's abort request. Ignored after the proposal, which may be committed.
     fn on_abort_requested(&mut self, from: NodeId, round: SeqNo) {
-        let may_end = |request: &Request| {
+        let may_abort = |request: &Request| {
             (request.primary, request.round) == (from, round) && !request.is_proposed
         };
-        if self.handovers.request.as_ref().is_some_and(may_end) {
+        if self.handovers.request.as_ref().is_some_and(may_abort) {
             self.finish_request(Err(Refusal::PrimaryAborted));
         }
     }
@@ -322,13 +322,13 @@ impl Failover {
 
 /// Primary side.
 impl Failover {
-    fn pause_request(
+    fn on_pause_request(
         &mut self,
         replica: NodeId,
-        pause_request: (SeqNo, u64, Option<SeqNo>),
+        request: (SeqNo, u64, Option<SeqNo>),
         now: u64,
     ) {
-        let (round, epoch, offer) = pause_request;
+        let (round, epoch, offer) = request;
         if let Some(pause) = &self.handovers.pause
             && (pause.replica, pause.round) == (replica, round)
         {
@@ -467,7 +467,7 @@ impl Failover {
                 round,
                 epoch,
                 offer,
-            } => self.pause_request(from, (round, epoch, offer), now),
+            } => self.on_pause_request(from, (round, epoch, offer), now),
             HandoverMessage::Declined { round } => self.on_declined(from, round),
             HandoverMessage::Paused { round, position } => {
                 if let Some(request) = &mut self.handovers.request

@@ -524,8 +524,8 @@ impl Failover {
         match message {
             Message::Ping(ping) => self.on_ping(from, ping, now),
             Message::Pong(pong) => self.on_pong(from, pong, now),
-            Message::Fence(fence) => self.fence(from, fence, now.ms),
-            Message::Fenced(fenced) => self.fenced(from, fenced, now.ms),
+            Message::Fence(fence) => self.on_fence(from, fence, now.ms),
+            Message::Fenced(fenced) => self.on_fenced(from, fenced, now.ms),
             Message::Unfence(fence) => self.on_unfence(from, fence),
             Message::Status(status) => self.monitor.record_status(from, status, now.ms),
             Message::StepDown(request) => self.accept_step_down(from, request, now.ms),

@@ -22,9 +22,9 @@ pub(super) struct Restart {
 
 impl Restart {
     /// Creates the state. The first incarnation needs no comparison, because it has acknowledged nothing.
-    pub(super) fn new(start: u64) -> Restart {
+    pub(super) fn new(incarnation: u64) -> Restart {
         Restart {
-            is_verified: start <= 1 || is_off(Rule::RestartsCompareOffsets),
+            is_verified: incarnation <= 1 || is_off(Rule::RestartsCompareOffsets),
             proposed_at: None,
         }
     }
@@ -83,7 +83,7 @@ impl Failover {
         let members = replicas
             .filter(|&node| shard.may_promote(node))
             .chain([shard.primary]);
-        let (mut has_second_copy, mut misses_one) = (false, false);
+        let (mut has_second_copy, mut has_unreachable_member) = (false, false);
         let mut best: Option<(NodeId, DataState)> = None;
         for node in members.filter(|&node| node != self.myself) {
             let is_down = self.detector.suspects_node(node);
@@ -91,14 +91,14 @@ impl Failover {
                 Some(Some(theirs)) if theirs.is_complete && (is_durable || !is_down) => {
                     has_second_copy = true;
                     let may_serve = node == shard.primary || theirs.priority > 0;
-                    let most = best.map_or(data, |(_, best)| best).position.offset;
+                    let best_offset = best.map_or(data, |(_, best)| best).position.offset;
                     let is_synced = is_durable || has_synced(shard, node, theirs);
-                    if may_serve && is_synced && theirs.position.offset > most {
+                    if may_serve && is_synced && theirs.position.offset > best_offset {
                         best = Some((node, theirs));
                     }
                 }
                 Some(Some(_)) => {}
-                _ if is_down => misses_one = true,
+                _ if is_down => has_unreachable_member = true,
                 // Async mode does not wait for a replica to load its files.
                 Some(None) if !is_durable => {}
                 _ => return Comparison::Pending,
@@ -107,7 +107,7 @@ impl Failover {
         match best {
             Some((node, theirs)) => Comparison::Behind(node, theirs),
             // Every in-sync member received every acknowledged write, so one other copy is enough.
-            None if is_durable && misses_one && !has_second_copy => Comparison::Pending,
+            None if is_durable && has_unreachable_member && !has_second_copy => Comparison::Pending,
             None => Comparison::UpToDate,
         }
     }

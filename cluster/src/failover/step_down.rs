@@ -52,7 +52,7 @@ impl Impairment {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vitals {
     /// An impairment that the node can detect locally.
-    pub fault: Option<Impairment>,
+    pub impairment: Option<Impairment>,
     /// Whether a replica is syncing or has recently acknowledged the stream.
     pub has_replica_contact: bool,
     /// Changes with every write.
@@ -121,7 +121,9 @@ impl Failover {
         let is_isolated =
             !vitals.has_replica_contact && is_idle && self.healthy_successor(now).is_some();
         self.health.record(
-            vitals.fault.or(is_isolated.then_some(Impairment::Isolated)),
+            vitals
+                .impairment
+                .or(is_isolated.then_some(Impairment::Isolated)),
             now,
         );
 

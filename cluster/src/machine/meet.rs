@@ -143,7 +143,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn hello(
+    pub(super) fn on_hello(
         &mut self,
         from: NodeId,
         cluster: ClusterId,
@@ -271,7 +271,7 @@ impl Machine {
 
     /// Handles a join request. If `target_generation` is set, the sender is rejoining its own cluster and needs at
     /// least that generation.
-    pub(super) fn join(
+    pub(super) fn on_join(
         &mut self,
         mut applicant: JoinRequest,
         target_generation: Option<Generation>,

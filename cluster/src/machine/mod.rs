@@ -484,11 +484,11 @@ impl Machine {
             frame.generation == self.identity.generation || is_off(Rule::GenerationsAreIsolated);
         let is_ours = is_same_cluster && is_same_generation && !self.is_superseded();
         match frame.body {
-            Body::Hello(hello) => self.hello(frame.from, frame.cluster, hello, source_ip),
+            Body::Hello(hello) => self.on_hello(frame.from, frame.cluster, hello, source_ip),
             Body::Join {
                 applicant,
                 target_generation,
-            } => self.join(applicant, target_generation, source_ip),
+            } => self.on_join(applicant, target_generation, source_ip),
             Body::Accepted { raft_id, join } => {
                 let generation = frame.generation;
                 self.on_accepted(frame.from, frame.cluster, generation, raft_id, join);

@@ -348,7 +348,7 @@ fn overlapping_slots_prevent_merge() {
     net.meet(1, 2).unwrap();
     net.meet(3, 4).unwrap();
     let Err(refusal) = net.meet(1, 3) else {
-        panic!("they were merged");
+        panic!("the clusters merged despite overlapping slots");
     };
     assert_eq!(refusal, Refusal::MergeConflict);
     net.assert_converged([1, 2]);
@@ -415,7 +415,7 @@ fn reset_leaves_cluster() {
 fn node_forgotten_during_reset_can_rejoin() {
     let mut net = Net::with_nodes(3);
     for number in 2..=3 {
-        net.meet(number, 1).expect("met");
+        net.meet(number, 1).expect("MEET succeeds");
     }
     net.tick(100);
     for number in 1..=2 {
@@ -425,11 +425,11 @@ fn node_forgotten_during_reset_can_rejoin() {
     let is_hard = false;
     net.event(node(3), Event::Reset { client, is_hard });
     net.propose(1, Proposal::Forget(node(3)))
-        .expect("forgotten");
+        .expect("FORGET succeeds");
     net.partitions.clear();
-    net.outcome(client).expect("reset");
+    net.outcome(client).expect("RESET succeeds");
     assert_eq!(net.machine(3).topology().members().len(), 1);
-    net.meet(3, 1).expect("met again");
+    net.meet(3, 1).expect("the node can rejoin");
     net.assert_converged(1..=3);
 }
 
@@ -438,18 +438,18 @@ fn node_forgotten_during_reset_can_rejoin() {
 fn forgotten_replicas_do_not_own_their_keys() {
     let mut net = Net::with_nodes(4);
     for number in 2..=4 {
-        net.meet(number, 1).expect("met");
+        net.meet(number, 1).expect("MEET succeeds");
     }
     for number in 2..=3 {
         let (node, primary) = (node(number), node(1));
         let proposal = Proposal::Change(Change::Replicate { node, primary });
-        net.propose(number, proposal).expect("a replica");
+        net.propose(number, proposal).expect("REPLICATE succeeds");
     }
     net.tick(100);
     net.down.insert(node(3));
     for number in [3, 2, 4] {
         net.propose(1, Proposal::Forget(node(number)))
-            .expect("forgotten");
+            .expect("FORGET succeeds");
         net.tick(100);
     }
     net.down.clear();

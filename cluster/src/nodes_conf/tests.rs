@@ -76,7 +76,7 @@ fn recognizes_exported_file() {
             .nodes
             .into_values()
             .next()
-            .expect("a node")
+            .expect("the file lists a node")
             .address,
     };
     let shard = ShardId::new([1; 20]);

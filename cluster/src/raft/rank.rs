@@ -36,10 +36,9 @@ mod tests {
             let mut all: Vec<usize> = [9, 2, 5, 7]
                 .map(|id| timeout(&[7, 2, 9, 5, 1], id, 1, term))
                 .to_vec();
-            let first = all[(term % 4) as usize];
+
             all.sort_unstable();
             assert_eq!(all, [11, 14, 17, 20]);
-            assert!(first <= 20);
         }
         assert_ne!(timeout(&[1, 2], 1, 0, 1), timeout(&[1, 2], 1, 0, 2));
         assert_eq!(timeout(&[1, 2], 3, 0, 1), 29);

@@ -35,7 +35,8 @@ fn drain(engine: &mut Engine) -> Progress {
 
 #[test]
 fn single_node_elects_itself_and_deduplicates_requests() {
-    let mut engine = Engine::new(1, Engine::initial_log(1, initial_state(1))).expect("a log");
+    let mut engine =
+        Engine::new(1, Engine::initial_log(1, initial_state(1))).expect("the initial log is valid");
     engine.campaign_if_sole_voter();
     drain(&mut engine);
     assert!(engine.is_leader());
@@ -63,7 +64,8 @@ fn single_node_elects_itself_and_deduplicates_requests() {
 
 #[test]
 fn compacts_by_entry_count() {
-    let mut engine = Engine::new(1, Engine::initial_log(1, initial_state(1))).expect("a log");
+    let mut engine =
+        Engine::new(1, Engine::initial_log(1, initial_state(1))).expect("the initial log is valid");
     engine.campaign_if_sole_voter();
     drain(&mut engine);
     let node = NodeId::new([1; 20]);
@@ -89,7 +91,8 @@ fn compacts_by_entry_count() {
 
 #[test]
 fn compacts_by_size() {
-    let mut engine = Engine::new(1, Engine::initial_log(1, initial_state(1))).expect("a log");
+    let mut engine =
+        Engine::new(1, Engine::initial_log(1, initial_state(1))).expect("the initial log is valid");
     engine.campaign_if_sole_voter();
     drain(&mut engine);
     let node = NodeId::new([1; 20]);

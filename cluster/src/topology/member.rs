@@ -30,7 +30,7 @@ pub struct Address {
     #[serde(deserialize_with = "hostname")]
     pub hostname: String,
     /// The TLS client port, or 0 if there is none. Omitted if 0, for compatibility with earlier releases.
-    #[serde(default, skip_serializing_if = "is_none")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub tls_port: u16,
 }
 
@@ -41,7 +41,7 @@ const HOSTNAME_MAX: usize = 255;
     clippy::trivially_copy_pass_by_ref,
     reason = "serde passes a reference"
 )]
-fn is_none(port: &u16) -> bool {
+fn is_zero(port: &u16) -> bool {
     *port == 0
 }
 

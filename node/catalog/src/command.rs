@@ -46,7 +46,7 @@ pub struct Command<H: 'static> {
     /// Deprecation version and replacement.
     pub deprecated: Option<Deprecated>,
     /// Per-argument metadata for COMMAND DOCS.
-    pub notes: &'static [Note],
+    pub notes: &'static [ArgNote],
     /// The handler and where it runs.
     pub run: Run<H>,
 }
@@ -297,7 +297,7 @@ impl Deprecated {
 
 /// Argument metadata that the synopsis cannot express.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Note {
+pub struct ArgNote {
     /// Path to the argument, outermost name first: `expiration/keepttl`.
     pub path: &'static str,
     /// Display text, if different from the name.
@@ -310,10 +310,10 @@ pub struct Note {
     pub key_spec: Option<usize>,
 }
 
-impl Note {
+impl ArgNote {
     /// Creates an empty note for the argument at `path`.
     pub const fn on(path: &'static str) -> Self {
-        Note {
+        ArgNote {
             path,
             display: None,
             since: None,
@@ -326,21 +326,21 @@ impl Note {
     #[must_use]
     pub const fn display(self, text: &'static str) -> Self {
         let display = Some(text);
-        Note { display, ..self }
+        ArgNote { display, ..self }
     }
 
     /// Sets the version that introduced the argument.
     #[must_use]
     pub const fn since(self, version: &'static str) -> Self {
         let since = Some(version);
-        Note { since, ..self }
+        ArgNote { since, ..self }
     }
 
     /// Sets the version that deprecated the argument.
     #[must_use]
     pub const fn deprecated(self, version: &'static str) -> Self {
         let deprecated_since = Some(version);
-        Note {
+        ArgNote {
             deprecated_since,
             ..self
         }
@@ -350,7 +350,7 @@ impl Note {
     #[must_use]
     pub const fn key_spec(self, index: usize) -> Self {
         let key_spec = Some(index);
-        Note { key_spec, ..self }
+        ArgNote { key_spec, ..self }
     }
 }
 
@@ -417,9 +417,9 @@ pub struct KeySpec {
     /// How the keys are accessed.
     pub flags: KeyFlags,
     /// The `begin_search` step.
-    pub begin: Begin,
+    pub begin: BeginSearch,
     /// The `find_keys` step.
-    pub find: Find,
+    pub find: FindKeys,
 }
 
 impl KeySpec {
@@ -432,8 +432,8 @@ impl KeySpec {
     pub const fn keys(first: i32, last: i32, flags: KeyFlags) -> Self {
         KeySpec {
             flags,
-            begin: Begin::Index(first),
-            find: Find::Range {
+            begin: BeginSearch::Index(first),
+            find: FindKeys::Range {
                 last,
                 step: 1,
                 limit: 0,
@@ -445,8 +445,8 @@ impl KeySpec {
     pub const fn counted(at: i32, flags: KeyFlags) -> Self {
         KeySpec {
             flags,
-            begin: Begin::Index(at),
-            find: Find::KeyNum {
+            begin: BeginSearch::Index(at),
+            find: FindKeys::KeyNum {
                 at: 0,
                 first: 1,
                 step: 1,
@@ -458,17 +458,19 @@ impl KeySpec {
     #[inline]
     fn is_first_argument(&self) -> bool {
         let is_key = !self.flags.contains(KeyFlags::NOT_KEY);
-        let starts_at_first = matches!(self.begin, Begin::Index(1));
-        is_key && starts_at_first && matches!(self.find, Find::Range { last: 0, .. })
+        let starts_at_first = matches!(self.begin, BeginSearch::Index(1));
+        is_key && starts_at_first && matches!(self.find, FindKeys::Range { last: 0, .. })
     }
 
     /// Returns `(first, last, step)` if the spec is a fixed range.
     fn range(&self) -> Option<(i32, i32, i32)> {
         match (self.begin, self.find) {
-            (Begin::Index(first), Find::Range { last, step, .. }) if last >= 0 => {
+            (BeginSearch::Index(first), FindKeys::Range { last, step, .. }) if last >= 0 => {
                 Some((first, first + last, step))
             }
-            (Begin::Index(first), Find::Range { last, step, .. }) => Some((first, last, step)),
+            (BeginSearch::Index(first), FindKeys::Range { last, step, .. }) => {
+                Some((first, last, step))
+            }
             _ => None,
         }
     }
@@ -476,7 +478,7 @@ impl KeySpec {
 
 /// Where the search for a [`KeySpec`]'s keys starts.
 #[derive(Debug, Clone, Copy)]
-pub enum Begin {
+pub enum BeginSearch {
     /// At this argument.
     Index(i32),
     /// After the keyword, searching from the given index (backwards from the end if negative).
@@ -487,7 +489,7 @@ pub enum Begin {
 
 /// How a [`KeySpec`] finds keys from its start position.
 #[derive(Debug, Clone, Copy)]
-pub enum Find {
+pub enum FindKeys {
     /// Every `step`-th argument up to `last` (relative to the start, or to the end if negative). A `limit` above 1 uses
     /// only the first `1/limit` of the remaining arguments.
     Range { last: i32, step: i32, limit: i32 },

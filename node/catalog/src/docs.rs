@@ -13,7 +13,7 @@
 
 use almandine_protocol::Reply;
 
-use crate::{Command, KeyFlags, Note, Traits};
+use crate::{ArgNote, Command, KeyFlags, Traits};
 
 /// One argument of a synopsis.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -196,7 +196,7 @@ impl<H: Copy> Writer<'_, H> {
             .notes
             .iter()
             .find(|note| note.path == self.path);
-        let note = note.copied().unwrap_or(Note::on(""));
+        let note = note.copied().unwrap_or(ArgNote::on(""));
         let header = reply.reserve();
         let mut pairs = 0;
         let mut text = |reply: &mut Reply<'_>, key: &str, value: &str| {
@@ -245,7 +245,7 @@ impl<H: Copy> Writer<'_, H> {
         reply.fill_map(header, pairs);
     }
 
-    fn key_spec(&mut self, argument: &Argument, note: Note) -> Option<usize> {
+    fn key_spec(&mut self, argument: &Argument, note: ArgNote) -> Option<usize> {
         if note.key_spec.is_some() {
             return note.key_spec;
         }

@@ -35,13 +35,13 @@ bitflags::bitflags! {
         /// `a`
         const ARRAY = 1 << 14;
         /// `S`: publish the affected subkeys (such as hash fields) to `__subkeyspace@<db>__:<key>`.
-        const PARTS_BY_KEY = 1 << 15;
+        const SUBKEYS_BY_KEY = 1 << 15;
         /// `T`: publish the affected subkeys to `__subkeyevent@<db>__:<event>`.
-        const PARTS_BY_EVENT = 1 << 16;
+        const SUBKEYS_BY_EVENT = 1 << 16;
         /// `I`: publish the event to `__subkeyspaceitem@<db>__:<key>\n<subkey>` for each subkey.
-        const EVENT_BY_PART = 1 << 17;
+        const EVENT_BY_SUBKEY = 1 << 17;
         /// `V`: publish the affected subkeys to `__subkeyspaceevent@<db>__:<event>|<key>`.
-        const PARTS_BY_BOTH = 1 << 18;
+        const SUBKEYS_BY_BOTH = 1 << 18;
         /// `p`
         const PATH_HASH = 1 << 19;
         /// `o`
@@ -49,6 +49,6 @@ bitflags::bitflags! {
         /// `c`
         const TYPE_CHANGED = 1 << 21;
         /// All four subkey channels.
-        const PARTS = 15 << 15;
+        const SUBKEYS = 15 << 15;
     }
 }

@@ -5,7 +5,7 @@
 
 use almandine_protocol::number;
 
-use crate::{Args, Begin, Command, Find, Flags, KeyFlags, KeySpec};
+use crate::{Args, BeginSearch, Command, FindKeys, Flags, KeyFlags, KeySpec};
 
 /// A key of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,8 +67,8 @@ pub fn single_key_flags<H>(command: &Command<H>) -> Option<KeyFlags> {
     match command.keys {
         [
             KeySpec {
-                begin: Begin::Index(1),
-                find: Find::Range { last: 0, .. },
+                begin: BeginSearch::Index(1),
+                find: FindKeys::Range { last: 0, .. },
                 flags,
             },
         ] if !flags.intersects(NEEDS_PARSER.union(KeyFlags::NOT_KEY)) => Some(*flags),
@@ -138,7 +138,7 @@ fn for_each_slow<H>(
 /// apply.
 fn is_empty_trailing_range(spec: &KeySpec, args: Args<'_>) -> bool {
     match (spec.begin, spec.find) {
-        (Begin::Index(first), Find::Range { last: -1, .. }) => {
+        (BeginSearch::Index(first), FindKeys::Range { last: -1, .. }) => {
             usize::try_from(first).is_ok_and(|first| first == args.len())
         }
         _ => false,
@@ -153,11 +153,11 @@ fn for_each_lenient<H>(
     visit: &mut impl FnMut(Key),
 ) -> Result<(), InvalidKeyArgs> {
     let counted = command.keys.iter().find_map(|spec| match spec.find {
-        Find::KeyNum { at, first, step: 1 } => Some((spec, at, first)),
+        FindKeys::KeyNum { at, first, step: 1 } => Some((spec, at, first)),
         _ => None,
     });
     let found = counted.and_then(|(spec, at, first)| {
-        let Begin::Index(begin) = spec.begin else {
+        let BeginSearch::Index(begin) = spec.begin else {
             return None;
         };
         let begin = index(begin, args)?;
@@ -171,7 +171,7 @@ fn for_each_lenient<H>(
     };
     counted.for_each(|at| visit(key(at, KeyFlags::empty())));
     let specs = command.keys.iter().filter(|spec| is_key(spec));
-    for spec in specs.filter(|spec| matches!(spec.find, Find::Range { .. })) {
+    for spec in specs.filter(|spec| matches!(spec.find, FindKeys::Range { .. })) {
         if let Some(key_range) = key_range(spec, args) {
             let unflagged = KeyRange {
                 flags: KeyFlags::empty(),
@@ -227,12 +227,12 @@ impl KeyRange {
 #[inline]
 fn key_range(spec: &KeySpec, args: Args<'_>) -> Option<KeyRange> {
     let begin = match spec.begin {
-        Begin::Index(position) => index(position, args)?,
-        Begin::Keyword(word, from) => keyword(word, from, args)?,
-        Begin::Unknown => return None,
+        BeginSearch::Index(position) => index(position, args)?,
+        BeginSearch::Keyword(word, from) => keyword(word, from, args)?,
+        BeginSearch::Unknown => return None,
     };
     let (first, last, step) = match spec.find {
-        Find::Range { last, step, limit } => {
+        FindKeys::Range { last, step, limit } => {
             let last = match usize::try_from(last) {
                 Ok(last) => begin.checked_add(last)?,
                 Err(_) if limit > 1 => {
@@ -243,7 +243,7 @@ fn key_range(spec: &KeySpec, args: Args<'_>) -> Option<KeyRange> {
             };
             (begin, last, step)
         }
-        Find::KeyNum { at, first, step } => {
+        FindKeys::KeyNum { at, first, step } => {
             let count = args.get(begin.checked_add_signed(at as isize)?)?;
             let count = usize::try_from(number::parse_i64(count)?).ok()?;
             let first = begin.checked_add_signed(first as isize)?;
@@ -251,7 +251,7 @@ fn key_range(spec: &KeySpec, args: Args<'_>) -> Option<KeyRange> {
             let last_offset = steps.checked_mul(usize::try_from(step).ok()?)?;
             (first, first.checked_add(last_offset)?, step)
         }
-        Find::Unknown => return None,
+        FindKeys::Unknown => return None,
     };
     let step = usize::try_from(step).ok().filter(|step| *step > 0)?;
     (first <= last && last < args.len()).then_some(KeyRange {

@@ -27,8 +27,8 @@ mod renames;
 
 pub use args::{Args, OwnedRequest};
 pub use command::{
-    Acl, Begin, Channels, Command, Deprecated, Description, Find, Flags, Group, KeyFlags, KeySpec,
-    Note, Run, Secrets, Traits,
+    Acl, ArgNote, BeginSearch, Channels, Command, Deprecated, Description, FindKeys, Flags, Group,
+    KeyFlags, KeySpec, Run, Secrets, Traits,
 };
 pub use error::CommandError;
 pub use index::{CommandId, CommandIndex};

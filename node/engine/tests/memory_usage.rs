@@ -33,7 +33,7 @@ fn main() {
         });
     }
     check("int", |db| db.set_int(b"key", 123_456));
-    let limits = Thresholds::default();
+    let thresholds = Thresholds::default();
     for count in [1, 2, 10, 100, 129, 513, 3000] {
         let names: Vec<String> = (0..count)
             .map(|n| format!("{n}{}", "m".repeat(n % 90)))
@@ -42,31 +42,31 @@ fn main() {
         check("list", |db| {
             let list = db.list_or_create(b"key").expect("key is a list");
             for name in &names {
-                list.push(End::Right, name.as_bytes(), &limits);
+                list.push(End::Right, name.as_bytes(), &thresholds);
             }
         });
         check("set", |db| {
             let set = db.set_or_create(b"key").expect("key is a set");
             for name in &names {
-                set.add(name.as_bytes(), &limits, &mut rng);
+                set.add(name.as_bytes(), &thresholds, &mut rng);
             }
         });
         check("intset", |db| {
             let set = db.set_or_create(b"key").expect("key is a set");
             for n in 0..count {
-                set.add((n * 70_000).to_string().as_bytes(), &limits, &mut rng);
+                set.add((n * 70_000).to_string().as_bytes(), &thresholds, &mut rng);
             }
         });
         check("hash", |db| {
             let hash = db.hash_or_create(b"key").expect("key is a hash");
             for name in &names {
-                hash.set(name.as_bytes(), name.as_bytes(), &limits, &mut rng);
+                hash.set(name.as_bytes(), name.as_bytes(), &thresholds, &mut rng);
             }
         });
         check("sorted set", |db| {
             let zset = db.zset_or_create(b"key").expect("key is a sorted set");
             for (n, name) in names.iter().enumerate() {
-                zset.set(name.as_bytes(), n as f64 / 8.0, &limits, &mut rng);
+                zset.set(name.as_bytes(), n as f64 / 8.0, &thresholds, &mut rng);
             }
         });
     }
@@ -74,14 +74,14 @@ fn main() {
 }
 
 fn sampling_is_exact_for_uniform_fields() {
-    let (limits, mut rng) = (Thresholds::default(), Rng::new(1));
+    let (thresholds, mut rng) = (Thresholds::default(), Rng::new(1));
     let mut db = Db::new(Layout::Single, 1);
     let hash = db.hash_or_create(b"key").expect("key is a hash");
     for n in 0..2000 {
         hash.set(
             format!("field {n:04}").as_bytes(),
             b"value",
-            &limits,
+            &thresholds,
             &mut rng,
         );
     }

@@ -60,11 +60,11 @@ pub(crate) unsafe fn fill(
 ) {
     // SAFETY: each function gets the exchange that it reads as its first upvalue.
     unsafe {
-        let more: &[_] = match dialect {
+        let extra: &[_] = match dialect {
             Dialect::Scripts => &EVAL_ONLY_FUNCTIONS,
             Dialect::Functions => &[],
         };
-        for (name, function) in FUNCTIONS.iter().chain(more) {
+        for (name, function) in FUNCTIONS.iter().chain(extra) {
             set_function(state, exchange, name, *function);
         }
         for (name, flags) in REPL_FLAGS {

@@ -46,7 +46,7 @@ pub(crate) unsafe extern "C-unwind" fn register(state: State) -> c_int {
         }
         ffi::lua_pushvalue(state, 2);
         let handle = ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
-        if let Err(reason) = declare(state, handle) {
+        if let Err(reason) = record_function(state, handle) {
             ffi::luaL_unref(state, ffi::LUA_REGISTRYINDEX, handle);
             raise(state, reason);
         }
@@ -116,18 +116,18 @@ unsafe fn unpack_named_args(state: State) {
     }
 }
 
-unsafe fn declare(state: State, handle: c_int) -> Result<(), &'static str> {
+unsafe fn record_function(state: State, handle: c_int) -> Result<(), &'static str> {
     // SAFETY: strings stay on the stack while they are copied; nothing here raises an error.
     unsafe {
         let exchange = Exchange::of(state);
-        let Some(declared) = &mut exchange.declared else {
+        let Some(registered) = &mut exchange.registered else {
             return Err("redis.register_function can only be called on FUNCTION LOAD command");
         };
         let name = raw::string(state, 1).unwrap_or_default();
         if !is_valid_name(name) {
             return Err(BAD_NAME);
         }
-        if declared.iter().any(|other| other.name == name) {
+        if registered.iter().any(|other| other.name == name) {
             return Err("Function already exists in the library");
         }
         let mut flags = Vec::new();
@@ -146,12 +146,12 @@ unsafe fn declare(state: State, handle: c_int) -> Result<(), &'static str> {
         }
         let description = raw::string(state, 4);
         let flag_bytes = flags.iter().map(|flag| size_of_val(flag) + flag.len());
-        exchange.declared_bytes +=
+        exchange.registered_bytes +=
             name.len() + description.map_or(0, <[u8]>::len) + flag_bytes.sum::<usize>();
-        if exchange.declared_bytes > Heap::of(state).limit() {
+        if exchange.registered_bytes > Heap::of(state).limit() {
             return Err("not enough memory");
         }
-        declared.push(RegisteredFunction {
+        registered.push(RegisteredFunction {
             name: name.to_vec(),
             chunk: Chunk(handle),
             description: description.map(<[u8]>::to_vec),

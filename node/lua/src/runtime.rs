@@ -118,18 +118,18 @@ impl LuaVm {
     /// Returns the syntax or runtime error, after releasing any functions already registered.
     pub fn load(&mut self, source: &[u8]) -> Result<Vec<RegisteredFunction>, LoadError> {
         self.set_source(source);
-        self.exchange().declared = Some(Vec::new());
-        self.exchange().declared_bytes = 0;
+        self.exchange().registered = Some(Vec::new());
+        self.exchange().registered_bytes = 0;
         self.exchange().deadline = Some(Instant::now() + LOAD_TIMEOUT);
         self.task(Task::Load);
         let exchange = self.exchange();
-        let declared = exchange.declared.take().unwrap_or_default();
+        let registered = exchange.registered.take().unwrap_or_default();
         if !exchange.has_failed {
-            return Ok(declared);
+            return Ok(registered);
         }
         let text = std::mem::take(&mut exchange.text);
         let is_syntax = exchange.handle == 0;
-        for function in declared {
+        for function in registered {
             self.release(function.chunk);
         }
         Err(match is_syntax {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use almandine_lua::{Dialect, Invocation, LoadError, LuaVm, ServerInfo, Step};
 use almandine_protocol::Version;
 
-const NAMES: ServerInfo = ServerInfo {
+const SERVER_INFO: ServerInfo = ServerInfo {
     redis_version: "7.4.0",
     server_name: "almandine",
     server_version: "0.1.0",
@@ -21,10 +21,10 @@ thread_local! {
     static ALLOCATED: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
 }
 
-struct Counting;
+struct CountingAllocator;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn count(old: usize, new: usize) {
     let (now, peak) = ALLOCATED.get();
@@ -33,7 +33,7 @@ fn count(old: usize, new: usize) {
 }
 
 // SAFETY: every call is passed on to the system allocator.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(0, layout.size());
         // SAFETY: the caller's guarantees hold for `System` too.
@@ -54,7 +54,7 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 fn new_vm() -> LuaVm {
-    LuaVm::new(Dialect::Scripts, NAMES, LIMIT).expect("VM creation succeeds")
+    LuaVm::new(Dialect::Scripts, SERVER_INFO, LIMIT).expect("VM creation succeeds")
 }
 
 /// Runs a script and returns the start of its reply or error. A script that is still running after `timeout` is killed.
@@ -284,7 +284,7 @@ fn requests_log_lines_and_results_are_bounded() {
 
 #[test]
 fn buffers_are_freed_when_a_script_ends() {
-    const FEW: &str = "local s, t = ('x'):rep(2^16), {} for i = 1, 100 do t[i] = s end";
+    const SETUP: &str = "local s, t = ('x'):rep(2^16), {} for i = 1, 100 do t[i] = s end";
     for (call, expected) in [
         ("t[101] = type cjson.encode(t)", "type not supported"),
         ("struct.pack(('c0'):rep(101), unpack(t))", "string expected"),
@@ -292,7 +292,7 @@ fn buffers_are_freed_when_a_script_ends() {
         ("redis.log(redis.LOG_DEBUG, unpack(t))", "$-1"),
         ("return t", "*100"),
     ] {
-        let (reply, _, retained) = measure(&format!("{FEW} {call}"));
+        let (reply, _, retained) = measure(&format!("{SETUP} {call}"));
         assert!(reply.contains(expected), "{call}: {reply}");
         assert!(retained < 2 * MIB, "{call}: {retained} bytes left");
     }
@@ -315,8 +315,9 @@ fn garbage_does_not_make_an_encoder_fail() {
 }
 
 #[test]
-fn the_declarations_of_a_library_are_bounded() {
-    let mut vm = LuaVm::new(Dialect::Functions, NAMES, 1 << 20).expect("VM creation succeeds");
+fn function_registrations_are_bounded() {
+    let mut vm =
+        LuaVm::new(Dialect::Functions, SERVER_INFO, 1 << 20).expect("VM creation succeeds");
     let library = "local s = ('x'):rep(2^16) for i = 1, 100 do
         redis.register_function{function_name = 'f' .. i, callback = function() end, description = s} end";
     let failure = vm.load(library.as_bytes()).err();

@@ -7,7 +7,7 @@ use almandine_lua::{Chunk, Dialect, Invocation, LuaVm, ServerInfo, Step};
 use almandine_protocol::Version;
 use mlua_sys as ffi;
 
-const NAMES: ServerInfo = ServerInfo {
+const SERVER_INFO: ServerInfo = ServerInfo {
     redis_version: "7.4.0",
     server_name: "almandine",
     server_version: "0.1.0",
@@ -39,7 +39,7 @@ return table.concat(out, ',')
 ";
 
 fn new_vm() -> LuaVm {
-    LuaVm::new(Dialect::Scripts, NAMES, 64 << 20).expect("VM creation succeeds")
+    LuaVm::new(Dialect::Scripts, SERVER_INFO, 64 << 20).expect("VM creation succeeds")
 }
 
 fn start(vm: &mut LuaVm, chunk: Chunk, arguments: &[&[u8]]) {
@@ -194,7 +194,7 @@ fn slow_operations_yield_and_can_be_killed() {
         }
         vm.kill();
         assert_eq!(vm.resume(None), Step::Done, "{source}");
-        let reason = vm.result().expect_err("it was killed");
+        let reason = vm.result().expect_err("a killed script fails");
         assert!(reason.starts_with(b"ERR Script killed"), "{source}");
     }
 }

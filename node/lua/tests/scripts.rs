@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use almandine_lua::{Dialect, Invocation, LoadError, LuaVm, ServerInfo, Step};
 use almandine_protocol::{Reply, Version};
 
-const NAMES: ServerInfo = ServerInfo {
+const SERVER_INFO: ServerInfo = ServerInfo {
     redis_version: "7.4.0",
     server_name: "almandine",
     server_version: "0.1.0",
 };
 
 fn new_vm(dialect: Dialect) -> LuaVm {
-    LuaVm::new(dialect, NAMES, 64 << 20).expect("VM creation succeeds")
+    LuaVm::new(dialect, SERVER_INFO, 64 << 20).expect("VM creation succeeds")
 }
 
 /// Replies to the pending command as a mock server.
@@ -133,9 +133,9 @@ fn scripts_get_keys_and_argv_and_libraries_register_functions() {
     let mut functions = new_vm(Dialect::Functions);
     let library =
         b"\nredis.register_function('f', function(keys, args) return {keys[1], args[1]} end)";
-    let declared = functions.load(library).expect("library loads");
-    assert_eq!(declared.len(), 1);
-    assert_eq!(declared[0].name, b"f");
+    let registered = functions.load(library).expect("library loads");
+    assert_eq!(registered.len(), 1);
+    assert_eq!(registered[0].name, b"f");
 }
 
 #[test]
@@ -281,7 +281,7 @@ fn script_yields_at_deadline_and_can_be_killed() {
     }
     vm.kill();
     assert_eq!(vm.resume(None), Step::Done);
-    let reason = vm.result().expect_err("it was killed");
+    let reason = vm.result().expect_err("a killed script fails");
     assert!(
         reason.starts_with(b"ERR Script killed by user with SCRIPT KILL..."),
         "{reason:?}"
@@ -354,7 +354,7 @@ fn cjson_settings_reset_between_scripts() {
 fn failed_library_registers_nothing() {
     let mut functions = new_vm(Dialect::Functions);
     let mut reason = |source: &str| match functions.load(source.as_bytes()) {
-        Ok(declared) => format!("{declared:?}"),
+        Ok(registered) => format!("{registered:?}"),
         Err(LoadError::Syntax(text) | LoadError::Run(text)) => {
             String::from_utf8_lossy(&text).into_owned()
         }

@@ -13,16 +13,16 @@ const WRITES_TIMEOUT: Duration = Duration::from_secs(60);
 /// Returns the first writer error, or else the error from `action`.
 pub fn under_load<T>(
     writers: &mut [Writer],
-    watch: &WriteProgress,
+    progress: &WriteProgress,
     action: impl FnOnce() -> Result<T, String>,
 ) -> Result<T, String> {
     thread::scope(|scope| {
         let threads: Vec<_> = writers
             .iter_mut()
-            .map(|writer| scope.spawn(|| writer.write(watch).inspect_err(|_| watch.stop())))
+            .map(|writer| scope.spawn(|| writer.write(progress).inspect_err(|_| progress.stop())))
             .collect();
         let result = action();
-        watch.stop();
+        progress.stop();
         for thread in threads {
             thread.join().map_err(|_| "a writer panicked")??;
         }
@@ -34,14 +34,14 @@ pub fn under_load<T>(
 ///
 /// # Errors
 /// Fails on timeout or if the writers have stopped.
-pub fn wait_for_writes(watch: &WriteProgress, shard: usize, count: u64) -> Result<(), String> {
-    let wanted = watch.count(shard) + count;
-    let is_done = || watch.is_stopped() || watch.count(shard) >= wanted;
-    match wait_until(WRITES_TIMEOUT, is_done) && !watch.is_stopped() {
+pub fn wait_for_writes(progress: &WriteProgress, shard: usize, count: u64) -> Result<(), String> {
+    let wanted = progress.count(shard) + count;
+    let is_done = || progress.is_stopped() || progress.count(shard) >= wanted;
+    match wait_until(WRITES_TIMEOUT, is_done) && !progress.is_stopped() {
         true => Ok(()),
         false => Err(format!(
             "shard {shard} acknowledged only {} of {wanted} writes",
-            watch.count(shard)
+            progress.count(shard)
         )),
     }
 }

@@ -20,7 +20,7 @@ const WAIT_TIMEOUT_MS: &str = "100";
 
 /// Writes continuously to one shard and records the outcome of each write.
 pub struct Writer {
-    numbers: [Sequence; 4],
+    sequences: [Sequence; 4],
     counter: Counter,
     route: Route,
 }
@@ -68,7 +68,7 @@ impl Writer {
             Workload::Script,
         ];
         Writer {
-            numbers: workloads.map(|workload| Sequence::new(workload, tag)),
+            sequences: workloads.map(|workload| Sequence::new(workload, tag)),
             counter: Counter::new(tag),
             route: Route {
                 shard,
@@ -92,8 +92,8 @@ impl Writer {
     /// Fails if a reply contradicts an earlier one.
     pub fn write(&mut self, progress: &WriteProgress) -> Result<(), String> {
         while !progress.is_stopped() {
-            for numbers in &mut self.numbers {
-                self.route.write_next(numbers, progress)?;
+            for sequence in &mut self.sequences {
+                self.route.write_next(sequence, progress)?;
             }
             self.route.increment(&mut self.counter, progress)?;
         }
@@ -117,9 +117,9 @@ impl Writer {
             progress,
             shard: self.route.shard,
         };
-        for numbers in &mut self.numbers {
-            numbers.verify(client, &killed, &mut result)?;
-            numbers.reset(client)?;
+        for sequence in &mut self.sequences {
+            sequence.verify(client, &killed, &mut result)?;
+            sequence.reset(client)?;
         }
         self.counter.verify(client, &killed, &mut result)?;
         self.counter.reset(client)?;
@@ -130,16 +130,16 @@ impl Writer {
 impl Route {
     fn write_next(
         &mut self,
-        numbers: &mut Sequence,
+        sequence: &mut Sequence,
         progress: &WriteProgress,
     ) -> Result<(), String> {
-        let number = numbers.next.to_string();
+        let number = sequence.next.to_string();
         while !progress.is_stopped() {
             let by = self.target;
-            let request = numbers.request(&number);
+            let request = sequence.request(&number);
             match self.attempt(&request, progress) {
                 Attempt::Refused(_) => {}
-                Attempt::Indeterminate => return numbers.record(WriteOutcome::Unknown, None),
+                Attempt::Indeterminate => return sequence.record(WriteOutcome::Unknown, None),
                 Attempt::Done {
                     is_replicated,
                     reply,
@@ -149,7 +149,7 @@ impl Route {
                         true => WriteOutcome::Replicated,
                         false => WriteOutcome::Acknowledged { by, at },
                     };
-                    return numbers.record(outcome, Some(&reply));
+                    return sequence.record(outcome, Some(&reply));
                 }
             }
         }

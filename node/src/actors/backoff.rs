@@ -20,7 +20,7 @@ impl Backoff {
     pub(super) fn next(&mut self, uptime: Option<Duration>) -> Duration {
         let [first, longest] = DELAYS;
         self.last = match uptime {
-            Some(lasted) if lasted > STABLE_AFTER => Duration::ZERO,
+            Some(uptime) if uptime > STABLE_AFTER => Duration::ZERO,
             _ => (self.last * 2).clamp(first, longest),
         };
         self.last

@@ -6,7 +6,7 @@
 //! | actor | thread | owns | if it dies |
 //! |---|---|---|---|
 //! | `NodeActor` | control | the supervision tree | the process exits |
-//! | `ConfigActor` | config | the parameters and the cluster state machine | the process exits |
+//! | `ConfigActor` | config | the cluster state machine | the process exits |
 //! | `ListenerActor` | control | listening sockets | it is restarted |
 //! | `HttpActor` | http | HTTP connections | it is restarted |
 //! | `ConnectionActor` | worker k | a client's socket and session | the client is disconnected |

@@ -98,7 +98,7 @@ mod tests {
         assert_eq!((cache.get(&[0]), cache.get(&[1])), (None, None));
         assert_eq!(cache.get(&[3]), Some(vec![3; 9]));
         assert_eq!(cache.take(&[3]), Some(vec![3; 9]));
-        assert_eq!(cache.take(&[3]), None, "once only");
+        assert_eq!(cache.take(&[3]), None, "a session can be taken only once");
         let short = SessionCache::new(2, Duration::ZERO);
         short.put(vec![1], vec![1]);
         assert_eq!(short.get(&[1]), None);

@@ -20,8 +20,8 @@ const DECIMALS: u32 = 17;
 /// Significant digits needed to distinguish all doubles.
 const DIGITS: i32 = 17;
 /// Fast path limits: the most digits, and the highest power of five, that fit in 64 bits.
-const QUICK_DIGITS: usize = 19;
-const QUICK_POWER: usize = 27;
+const FAST_DIGITS_MAX: usize = 19;
+const FAST_POWER_MAX: usize = 27;
 
 /// A finite number of x86's extended precision: `mantissa * 2^exponent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl LongDouble {
 
     /// Fast path for short decimals without an exponent. Returns `None` if the general parser is needed.
     fn parse_short(negative: bool, body: &[u8]) -> Option<Self> {
-        if body.len() > QUICK_DIGITS + 1 {
+        if body.len() > FAST_DIGITS_MAX + 1 {
             return None;
         }
         let (mut number, mut digits, mut point) = (0_u64, 0, None);
@@ -94,7 +94,7 @@ impl LongDouble {
             }
         }
         let decimals = digits - point.unwrap_or(digits);
-        if digits == 0 || decimals > QUICK_POWER {
+        if digits == 0 || decimals > FAST_POWER_MAX {
             return None;
         }
         if number == 0 {

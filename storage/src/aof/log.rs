@@ -112,7 +112,7 @@ pub enum LogError {
 impl fmt::Display for LogError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            LogError::Manifest(path, bad) => write!(f, "{}: {bad}", path.display()),
+            LogError::Manifest(path, error) => write!(f, "{}: {error}", path.display()),
             LogError::Missing(path) => {
                 write!(
                     f,
@@ -176,7 +176,7 @@ impl<D: Disk> AofDir<D> {
             .read(&path)
             .and_then(|mut file| io::Read::read_to_end(&mut file, &mut text))
             .map_err(|error| LogError::Io("read", path.clone(), error))?;
-        Manifest::parse(&text).map_err(|bad| LogError::Manifest(path, bad))
+        Manifest::parse(&text).map_err(|error| LogError::Manifest(path, error))
     }
 
     /// Atomically replaces the manifest.

@@ -198,10 +198,10 @@ impl<I: Input> Decoder<I> {
     }
 
     /// Reads a field and its value.
-    pub(crate) fn read_pair(&mut self, pairs: &mut HashBuilder) -> Result<(), DecodeError> {
+    pub(crate) fn read_pair(&mut self, builder: &mut HashBuilder) -> Result<(), DecodeError> {
         self.read_first()?;
         let field = std::mem::take(&mut self.first);
-        let added = pairs.add(&field, self.text()?);
+        let added = builder.add(&field, self.text()?);
         self.first = field;
         added
     }

@@ -81,9 +81,9 @@ impl Databases {
     /// Replaces the contents with those of `dataset` and returns the old data. Waiters stay registered and are
     /// signalled for keys that now exist. `dataset` must have the same layout, and any extra databases in it must be
     /// empty.
-    pub fn replace_with(&mut self, copy: Databases) -> Vec<Removed> {
+    pub fn replace_with(&mut self, dataset: Databases) -> Vec<Removed> {
         let old: Vec<Removed> = self.iter_mut().map(Db::take_all).collect();
-        for (db, other) in self.iter_mut().zip(copy.dbs) {
+        for (db, other) in self.iter_mut().zip(dataset.dbs) {
             db.replace_with(other);
         }
         old

@@ -49,9 +49,9 @@ mod tests {
         dbs[0].set_string(b"old", b"v", Ttl::At(100));
         dbs[1].add_waiter(b"new");
         dbs[1].add_waiter(b"absent");
-        let mut copy = Databases::new(2, layout, 9);
-        copy[1].set_string(b"new", b"w", Ttl::At(50));
-        assert_eq!(dbs.replace_with(copy).len(), 2);
+        let mut dataset = Databases::new(2, layout, 9);
+        dataset[1].set_string(b"new", b"w", Ttl::At(50));
+        assert_eq!(dbs.replace_with(dataset).len(), 2);
         assert!(!dbs[0].contains(b"old"));
         assert_eq!((dbs[0].expires(), dbs[1].expires()), (0, 1));
         assert_eq!(dbs[1].drain_ready(), [b"new".to_vec()]);
@@ -68,24 +68,24 @@ mod tests {
             let mut dbs = Databases::new(1, layout, 1);
             for walk in 0..=earlier_walks {
                 dbs[0].set_string(b"old", b"v", Ttl::Clear);
-                let entries = RdbKeyEncoder::new(Compression::None, SaveUsage::No);
-                dbs[0].start_snapshot(0, Box::new(entries), 1 << 20);
+                let encoder = RdbKeyEncoder::new(Compression::None, SaveUsage::No);
+                dbs[0].start_snapshot(0, Box::new(encoder), 1 << 20);
                 if walk < earlier_walks {
                     while !dbs[0].advance_snapshot(1 << 20) {}
                     assert!(!dbs[0].take_saved().is_empty());
                     dbs[0].finish_snapshot();
                 }
             }
-            let mut copy = Databases::new(1, layout, 9);
-            copy[0].set_string(b"new", b"w", Ttl::Clear);
-            dbs.replace_with(copy);
+            let mut dataset = Databases::new(1, layout, 9);
+            dataset[0].set_string(b"new", b"w", Ttl::Clear);
+            dbs.replace_with(dataset);
             dbs[0].set_string(b"new", b"x", Ttl::Clear);
             while !dbs[0].advance_snapshot(1 << 20) {}
             let saved = dbs[0].take_saved().escape_ascii().to_string();
             assert!(saved.contains("old") && !saved.contains("new"), "{saved}");
             dbs[0].finish_snapshot();
-            let entries = RdbKeyEncoder::new(Compression::None, SaveUsage::No);
-            dbs[0].start_snapshot(0, Box::new(entries), 1 << 20);
+            let encoder = RdbKeyEncoder::new(Compression::None, SaveUsage::No);
+            dbs[0].start_snapshot(0, Box::new(encoder), 1 << 20);
             while !dbs[0].advance_snapshot(1 << 20) {}
             let saved = dbs[0].take_saved().escape_ascii().to_string();
             assert!(saved.contains("new") && !saved.contains("old"), "{saved}");

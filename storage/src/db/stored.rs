@@ -50,9 +50,9 @@ impl Db {
         }
         self.raise_rdb_version(value.as_value_ref());
         let encoded = self.access.encode_usage(usage);
-        let access = encoded.map_or_else(|| self.initial_meta(), |access| access | self.generation);
+        let meta = encoded.map_or_else(|| self.initial_meta(), |meta| meta | self.generation);
         let has_field_ttls = field_expiry::reset_index_state(&mut value);
-        let entry = Entry::new(key, value, expire_at, access);
+        let entry = Entry::new(key, value, expire_at, meta);
         self.tables.insert_new(hash, entry);
         self.update_ttl_mark(hash, key, false, expire_at.is_some());
         if has_field_ttls {

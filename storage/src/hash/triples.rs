@@ -437,7 +437,7 @@ mod tests {
                     "seed {seed}"
                 );
             }
-            let reloaded = Triples::from_listpack(&triples.to_listpack()).expect("sound");
+            let reloaded = Triples::from_listpack(&triples.to_listpack()).expect("valid listpack");
             assert!(reloaded.iter().eq(triples.iter()), "seed {seed}");
         }
     }

@@ -50,7 +50,7 @@ mod tests {
             .iter()
             .flat_map(|node| node.iter().map(StrRef::to_vec))
             .collect();
-        let list = List::from_nodes(nodes, limits).expect("elements");
+        let list = List::from_nodes(nodes, limits).expect("list is not empty");
         let elements: Vec<Vec<u8>> = list.iter().map(StrRef::to_vec).collect();
         assert_eq!((list.len(), list.encoding()), (expected.len(), encoding));
         assert_eq!(elements, expected);

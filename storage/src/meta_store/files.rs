@@ -136,11 +136,11 @@ fn read(dir: &Path) -> Result<Vec<Chunk>, MetaStoreError> {
 /// Builds and fsyncs a temporary database that contains `stored`, for [`replace`] to install.
 pub(super) fn prepare(dir: &Path, stored: Vec<Chunk>) -> Result<(), MetaStoreError> {
     let new = with_suffix(dir, "tmp");
-    let to_error = |error| MetaStoreError::from_io("make", dir, error);
+    let to_error = |error| MetaStoreError::from_io("create", dir, error);
     remove_all(&new).map_err(to_error)?;
     let mut batch = sled::Batch::default();
-    for (name, chunk) in stored {
-        batch.insert(name, chunk);
+    for (sled_key, chunk) in stored {
+        batch.insert(sled_key, chunk);
     }
     let build = || {
         open_sled(&new, dir)?.write(&batch, dir)?;
@@ -222,7 +222,7 @@ fn sync_all(dir: &Path) -> io::Result<()> {
 /// Opens sled at `dir`. Errors refer to `store_path`.
 fn open_sled(dir: &Path, store_path: &Path) -> Result<SledStore, MetaStoreError> {
     let cleaned = retry_on_emfile(|| remove_partial_snapshots(dir));
-    cleaned.map_err(|error| MetaStoreError::from_io("tidy", store_path, error))?;
+    cleaned.map_err(|error| MetaStoreError::from_io("clean up", store_path, error))?;
     let exists = dir.join("db").try_exists();
     if exists.map_err(|error| MetaStoreError::from_io("find", store_path, error))? {
         drop(lock_log(dir)?);

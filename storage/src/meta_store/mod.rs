@@ -273,8 +273,8 @@ fn open_store(dir: &Path) -> Result<(SledStore, BTreeMap<Vec<u8>, u32>), MetaSto
 impl SledStore {
     /// Reads all chunks.
     fn read_all(&self, dir: &Path) -> Result<Vec<Chunk>, MetaStoreError> {
-        let read_all: sled::Result<_> = self.db.iter().collect();
-        read_all.map_err(|error| MetaStoreError::from_sled("read", dir, &error))
+        let chunks: sled::Result<_> = self.db.iter().collect();
+        chunks.map_err(|error| MetaStoreError::from_sled("read", dir, &error))
     }
 
     /// Applies `batch` in one transaction and fsyncs.
@@ -295,8 +295,8 @@ impl SledStore {
 
     /// Inserts chunks without a transaction and fsyncs.
     fn insert(&mut self, chunks: Vec<Chunk>, dir: &Path) -> Result<(), MetaStoreError> {
-        for (name, chunk) in chunks {
-            let inserted = self.db.insert(name, chunk);
+        for (sled_key, chunk) in chunks {
+            let inserted = self.db.insert(sled_key, chunk);
             inserted.map_err(|error| MetaStoreError::from_sled("write to", dir, &error))?;
         }
         self.sync(dir)

@@ -100,7 +100,11 @@ fn random_changes_match_map() {
         assert_eq!(store.load().unwrap(), expected);
     }
     let blobs = fs::read_dir(temp.dir().join("blobs")).unwrap();
-    assert_eq!(blobs.count(), 0, "sled does not sync these");
+    assert_eq!(
+        blobs.count(),
+        0,
+        "sled never fsyncs blob files, so there must be none"
+    );
 }
 
 #[test]

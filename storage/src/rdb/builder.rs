@@ -16,10 +16,10 @@ pub struct RdbBuilder {
 
 impl RdbBuilder {
     /// Starts a file. `version` comes from [`crate::Databases::rdb_version`].
-    pub fn new(version: u32, sum: ChecksumMode) -> Self {
+    pub fn new(version: u32, checksum_mode: ChecksumMode) -> Self {
         let mut builder = RdbBuilder {
             encoder: Encoder::with_version(version, Compression::None),
-            checksum: (sum == ChecksumMode::Crc64).then(Checksum::new),
+            checksum: (checksum_mode == ChecksumMode::Crc64).then(Checksum::new),
             out: Vec::new(),
             selected: None,
         };

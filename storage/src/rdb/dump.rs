@@ -84,7 +84,7 @@ fn read(decoder: &mut Decoder<Slice<'_>>) -> Result<Value, DecodeError> {
     loop {
         match (decoder.version.family, decoder.input.byte()?) {
             (Family::Redis, opcode::METADATA) => drop(decoder.skip_metadata()?),
-            (_, kind) => return decoder.value(kind),
+            (_, rdb_type) => return decoder.value(rdb_type),
         }
     }
 }

@@ -54,24 +54,24 @@ impl<I: Input> Decoder<I> {
     /// Reads pairs whose expiries are relative, with 1 meaning `min_expiry`.
     fn ttl_hash_relative_to(&mut self, min_expiry: i64) -> Result<Value, DecodeError> {
         let count = self.count()?;
-        let mut pairs = HashBuilder::new(self, count);
+        let mut builder = HashBuilder::new(self, count);
         for _ in 0..count {
             let expiry = self.relative_expiry(min_expiry)?;
-            self.read_pair(&mut pairs)?;
-            pairs.set_expiry(&self.first, expiry);
+            self.read_pair(&mut builder)?;
+            builder.set_expiry(&self.first, expiry);
         }
-        Ok(pairs.finish())
+        Ok(builder.finish())
     }
 
     pub(crate) fn valkey_ttl_hash(&mut self) -> Result<Value, DecodeError> {
         let count = self.count()?;
-        let mut pairs = HashBuilder::new(self, count);
+        let mut builder = HashBuilder::new(self, count);
         for _ in 0..count {
-            self.read_pair(&mut pairs)?;
+            self.read_pair(&mut builder)?;
             let expiry = self.absolute_expiry()?;
-            pairs.set_expiry(&self.first, expiry);
+            builder.set_expiry(&self.first, expiry);
         }
-        Ok(pairs.finish())
+        Ok(builder.finish())
     }
 
     /// Reads Redis's listpack encoding of a hash with TTLs.

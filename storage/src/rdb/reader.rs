@@ -225,9 +225,9 @@ impl<R: Read> Reader<R> {
                 (Family::Redis, opcode::TEMPLATE) => self.decoder.read_template()?,
                 (Family::Valkey, opcode::COMMAND) => return Err(DecodeError::unsupported(COMMAND)),
                 (Family::Valkey, opcode::SLOT_IMPORT) => return self.slot_import(),
-                (_, kind) => {
+                (_, rdb_type) => {
                     let attributes = std::mem::take(&mut attributes);
-                    if let Some(value) = self.value(kind)? {
+                    if let Some(value) = self.value(rdb_type)? {
                         return Ok(Record::Entry(value, attributes));
                     }
                 }
@@ -258,10 +258,10 @@ impl<R: Read> Reader<R> {
     }
 
     /// Reads a key and its value. Returns `None` for an empty collection.
-    fn value(&mut self, kind: u8) -> Result<Option<Value>, DecodeError> {
+    fn value(&mut self, rdb_type: u8) -> Result<Option<Value>, DecodeError> {
         self.read_key()?;
         self.in_value = true;
-        let value = match self.decoder.value(kind) {
+        let value = match self.decoder.value(rdb_type) {
             Err(DecodeError::Empty) => None,
             value => Some(value?),
         };

@@ -99,11 +99,11 @@ impl<I: Input> Decoder<I> {
                 "compact hash field and value counts differ",
             ));
         }
-        let mut pairs = self.builder_for(fields)?;
+        let mut builder = self.builder_for(fields)?;
         for (field, value) in fields.iter().zip(pack.iter().skip(1)) {
-            pairs.add(field, &value.to_vec())?;
+            builder.add(field, &value.to_vec())?;
         }
-        Ok(pairs.finish())
+        Ok(builder.finish())
     }
 
     fn builder_for(&mut self, fields: &Fields) -> Result<HashBuilder, DecodeError> {
@@ -114,10 +114,10 @@ impl<I: Input> Decoder<I> {
     }
 
     fn hash_of_values(&mut self, fields: &Fields) -> Result<Value, DecodeError> {
-        let mut pairs = self.builder_for(fields)?;
+        let mut builder = self.builder_for(fields)?;
         for field in fields.iter() {
-            pairs.add(field, self.text()?)?;
+            builder.add(field, self.text()?)?;
         }
-        Ok(pairs.finish())
+        Ok(builder.finish())
     }
 }

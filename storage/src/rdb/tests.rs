@@ -195,8 +195,8 @@ fn strings() -> Vec<Vec<u8>> {
 }
 
 /// Writes all databases to a file, with AUX fields and a function.
-fn file(dbs: &Databases, compression: Compression, sum: ChecksumMode) -> Vec<u8> {
-    let mut writer = Writer::new(Vec::new(), compression, sum);
+fn file(dbs: &Databases, compression: Compression, checksum_mode: ChecksumMode) -> Vec<u8> {
+    let mut writer = Writer::new(Vec::new(), compression, checksum_mode);
     writer.aux(b"redis-ver", b"7.4.0").unwrap();
     writer.aux(b"ctime", b"1700000000").unwrap();
     writer.function(b"#!lua name=lib\n -- code").unwrap();
@@ -245,16 +245,16 @@ impl Read for ShortReads<'_> {
 #[test]
 fn files_round_trip_with_encodings() {
     let dbs = database();
-    for (compression, sum) in [
+    for (compression, checksum_mode) in [
         (Compression::Lzf, ChecksumMode::Crc64),
         (Compression::None, ChecksumMode::Crc64),
         (Compression::Lzf, ChecksumMode::Zeros),
     ] {
-        let bytes = file(&dbs, compression, sum);
+        let bytes = file(&dbs, compression, checksum_mode);
         assert!(bytes.starts_with(b"REDIS0010"));
         for read_size in [usize::MAX, 4_099] {
             let (loaded, items) =
-                load(ShortReads(&bytes, read_size), Verify::Yes).expect("a good file");
+                load(ShortReads(&bytes, read_size), Verify::Yes).expect("valid RDB file");
             for number in 0..3 {
                 let (before, after) = (contents(&dbs[number]), contents(&loaded[number]));
                 assert!(before.keys().eq(after.keys()));
@@ -293,7 +293,7 @@ fn payloads_round_trip_with_encodings() {
             let limits = Thresholds::default();
             let value = restore(&payload[4..], &limits, &mut Rng::new(1), Verify::Yes);
             assert_eq!(
-                model(value.expect("our own payload").as_value_ref()),
+                model(value.expect("restore payload").as_value_ref()),
                 model(stored.value)
             );
         });
@@ -314,8 +314,8 @@ fn returns_bytes_after_eof() {
         &mut Rng::new(1),
         Verify::Yes,
     )
-    .expect("a file");
-    assert!(reader.next_item().expect("sound").is_none());
+    .expect("valid RDB header");
+    assert!(reader.next_item().expect("read to EOF").is_none());
     assert!(reader.next_item().expect("still at EOF").is_none());
     assert_eq!((reader.offset(), reader.version()), (len, 10));
     let (mut rest, mut source) = reader.into_rest();
@@ -351,7 +351,7 @@ fn writer_accepts_encoded_records() {
         }))
     ));
     let Ok(Some(Item::Entry(entry))) = reader.next_item() else {
-        panic!("a key")
+        panic!("expected a key")
     };
     assert_eq!((entry.db, entry.key), (3, &b"k"[..]));
     assert_eq!(entry.usage, Usage::Frequency(200));
@@ -368,7 +368,7 @@ fn huge_counts_do_not_preallocate() {
         b"\x00\x01k\x80\xff\xff\x00\x00text",
     ] {
         let bytes = [&b"REDIS0010"[..], body].concat();
-        let error = load(&bytes[..], Verify::Yes).expect_err("cut");
+        let error = load(&bytes[..], Verify::Yes).expect_err("truncated input");
         assert!(
             error
                 .to_string()

@@ -32,7 +32,7 @@ const COMPRESSED: &[u8] = b"VCS";
 /// Returns whether `start` is the start of an RDB file rather than RESP requests.
 pub fn has_magic(start: &[u8]) -> bool {
     let magics = [b"REDIS".as_slice(), b"VALKEY", COMPRESSED];
-    magics.iter().any(|header| start.starts_with(header))
+    magics.iter().any(|magic| start.starts_with(magic))
 }
 
 impl Family {

@@ -29,17 +29,22 @@ pub enum ChecksumMode {
 
 impl<W: Write> Writer<W> {
     /// Starts a file in the default version, which cannot hold field TTLs.
-    pub fn new(out: W, compression: Compression, sum: ChecksumMode) -> Self {
-        Writer::with_version(super::VERSION, out, compression, sum)
+    pub fn new(out: W, compression: Compression, checksum_mode: ChecksumMode) -> Self {
+        Writer::with_version(super::VERSION, out, compression, checksum_mode)
     }
 
     /// Starts a file. `version` comes from [`crate::Databases::rdb_version`].
-    pub fn with_version(version: u32, out: W, compression: Compression, sum: ChecksumMode) -> Self {
+    pub fn with_version(
+        version: u32,
+        out: W,
+        compression: Compression,
+        checksum_mode: ChecksumMode,
+    ) -> Self {
         let mut writer = Writer {
             out,
             encoder: Encoder::with_version(version, compression),
             buffer: Vec::with_capacity(BUFFER),
-            checksum: (sum == ChecksumMode::Crc64).then(Checksum::new),
+            checksum: (checksum_mode == ChecksumMode::Crc64).then(Checksum::new),
             written: 0,
         };
         writer.encoder.header(&mut writer.buffer);

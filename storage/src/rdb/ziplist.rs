@@ -183,9 +183,13 @@ pub(crate) mod tests {
         let bytes = ziplist(&elements);
         let pack = to_listpack(&bytes).expect("well-formed");
         assert!(pack.iter().map(StrRef::to_vec).eq(samples));
-        assert!(to_listpack(&ziplist(&[])).expect("empty").is_empty());
+        assert!(
+            to_listpack(&ziplist(&[]))
+                .expect("empty ziplist is valid")
+                .is_empty()
+        );
         let example = b"\x0f\0\0\0\x0c\0\0\0\x02\0\0\xf3\x02\xf6\xff";
-        let pack = to_listpack(example).expect("the example of Redis");
+        let pack = to_listpack(example).expect("Redis's example is valid");
         assert!(pack.iter().eq([StrRef::Int(2), StrRef::Int(5)]));
     }
 

@@ -64,6 +64,10 @@ mod tests {
         assert!(to_listpack(&bytes).is_none());
         bytes[0] = LONG;
         assert!(to_listpack(&bytes).is_some());
-        assert!(to_listpack(b"\x00\xff").expect("empty").is_empty());
+        assert!(
+            to_listpack(b"\x00\xff")
+                .expect("empty zipmap is valid")
+                .is_empty()
+        );
     }
 }

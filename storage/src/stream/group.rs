@@ -294,7 +294,8 @@ mod tests {
 
     fn group() -> (Group, ConsumerId, ConsumerId) {
         let mut group = Group::default();
-        let [a, b] = [b"a", b"b"].map(|name| group.add_consumer(name, 1).expect("new"));
+        let [a, b] =
+            [b"a", b"b"].map(|name| group.add_consumer(name, 1).expect("the name is unused"));
         (group, a, b)
     }
 
@@ -321,7 +322,7 @@ mod tests {
             (Some(3), 0)
         );
         assert_eq!(group.add_consumer(b"b", 1), None);
-        let c = group.add_consumer(b"c", 1).expect("new");
+        let c = group.add_consumer(b"c", 1).expect("the name is unused");
         assert_eq!((c, group.consumer_count()), (a, 2), "the ID is reused");
     }
 

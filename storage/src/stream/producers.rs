@@ -64,38 +64,38 @@ impl Producer {
 
 impl Producers {
     /// Returns the entry that `producer` added with `iid`, unless the record has expired.
-    pub fn find(&self, producer: &[u8], name: &[u8], now_ms: i64) -> Option<Id> {
-        let id = self.get(producer, name)?;
+    pub fn find(&self, producer: &[u8], iid: &[u8], now_ms: i64) -> Option<Id> {
+        let id = self.get(producer, iid)?;
         (id.ms > self.cutoff(now_ms)).then_some(id)
     }
 
     /// Like [`Producers::find`], but includes expired records.
-    pub fn get(&self, producer: &[u8], name: &[u8]) -> Option<Id> {
-        self.by_name.get(producer)?.ids.get(name).copied()
+    pub fn get(&self, producer: &[u8], iid: &[u8]) -> Option<Id> {
+        self.by_name.get(producer)?.ids.get(iid).copied()
     }
 
     /// Records the IID of a new entry and removes some expired records.
-    pub fn record(&mut self, producer: &[u8], name: &[u8], id: Id, now_ms: i64) {
+    pub fn record(&mut self, producer: &[u8], iid: &[u8], id: Id, now_ms: i64) {
         self.sweep(now_ms);
         let cutoff = self.cutoff(now_ms);
         if let Some(state) = self.by_name.get_mut(producer) {
             state.expire_until(cutoff);
         }
-        self.insert(producer, name, id);
+        self.insert(producer, iid, id);
         self.added += 1;
     }
 
     /// Inserts a record without running expiry.
-    pub(super) fn insert(&mut self, producer: &[u8], name: &[u8], id: Id) {
+    pub(super) fn insert(&mut self, producer: &[u8], iid: &[u8], id: Id) {
         if self.max_size == 0 {
             return;
         }
         let state = self.by_name.entry(producer.into()).or_default();
-        let name: Arc<[u8]> = name.into();
-        if state.ids.insert(name.clone(), id).is_some() {
-            state.iids.retain(|other| *other != name);
+        let iid: Arc<[u8]> = iid.into();
+        if state.ids.insert(iid.clone(), id).is_some() {
+            state.iids.retain(|other| *other != iid);
         }
-        state.iids.push_back(name);
+        state.iids.push_back(iid);
         while state.iids.len() > self.max_size {
             state.remove_oldest();
         }
@@ -181,7 +181,7 @@ impl<'a> Iids<'a> {
 
     pub(super) fn iter(self) -> impl Iterator<Item = (&'a [u8], Id)> {
         let iids = self.0.iids.iter();
-        iids.filter_map(move |name| Some((&**name, *self.0.ids.get(name)?)))
+        iids.filter_map(move |iid| Some((&**iid, *self.0.ids.get(iid)?)))
     }
 }
 

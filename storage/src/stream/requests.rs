@@ -105,10 +105,10 @@ impl Stream {
         }
         for (producer, iids) in producers.iter().skip(at.skip).take(PRODUCER_BATCH) {
             // XIDMPRECORD requires the entry to exist.
-            for (name, id) in iids.iter().filter(|(_, id)| self.get(*id).is_some()) {
+            for (iid, id) in iids.iter().filter(|(_, id)| self.get(*id).is_some()) {
                 builder.begin(&[b"XIDMPRECORD"]);
                 builder.add(StrRef::Bytes(producer));
-                builder.add(StrRef::Bytes(name));
+                builder.add(StrRef::Bytes(iid));
                 builder.add_display(id);
             }
         }

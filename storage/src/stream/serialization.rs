@@ -356,8 +356,8 @@ impl<I: Input> Decoder<I> {
         for _ in 0..length::read_plain(&mut self.input)? {
             let producer = self.owned()?;
             for _ in 0..length::read_plain(&mut self.input)? {
-                let name = self.owned()?;
-                producers.insert(&producer, &name, self.id()?);
+                let iid = self.owned()?;
+                producers.insert(&producer, &iid, self.id()?);
             }
         }
         producers.added = length::read_plain(&mut self.input)?;

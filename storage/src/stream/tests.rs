@@ -212,7 +212,7 @@ fn golden_stream() -> Stream {
     stream.remove(Id { ms: 1, seq: 2 });
     let mut readers = Group::new(Id { ms: 1, seq: 1 }, Some(1));
     let [alice, carol, _] = [b"alice".as_slice(), b"carol", b"quiet"]
-        .map(|name| readers.add_consumer(name, 0).expect("new"));
+        .map(|name| readers.add_consumer(name, 0).expect("the name is unused"));
     for (ms, seq, owner, delivered_ms, deliveries) in [
         (1, 1, alice, 1_700_000_000_000, 3),
         (5, 0, alice, 1_700_000_000_000, 3),
@@ -290,8 +290,8 @@ fn loads_golden_payloads() {
 #[test]
 fn idempotency_records_round_trip() {
     let (payload, ms) = golden::IDEMPOTENT;
-    let theirs = restore(&from_hex(payload)).expect("a payload of Redis");
-    for stream in [restore(&dump(&theirs)).expect("our own payload"), theirs] {
+    let theirs = restore(&from_hex(payload)).expect("restore Redis payload");
+    for stream in [restore(&dump(&theirs)).expect("restore payload"), theirs] {
         let producers = stream.producers().expect("a producer");
         assert_eq!(producers.get(b"p", b"first"), Some(Id { ms, seq: 0 }));
         assert_eq!((producers.added, producers.duplicates), (1, 0));
@@ -306,7 +306,7 @@ fn bytes_match_redis() {
     let mut ours = Vec::new();
     let mut stream = golden_stream();
     // Consumer seen times are the only nondeterministic part, so copy them.
-    let seen = restore(&theirs).expect("a payload of Redis");
+    let seen = restore(&theirs).expect("restore Redis payload");
     for (name, group) in seen.groups() {
         let own = stream.group_mut(name).expect("the same groups");
         for consumer in group.consumers() {
@@ -424,7 +424,7 @@ fn loads_expired_idempotency_records() {
         producers.insert(b"one", name, id(seq));
         producers.insert(name, b"", id(seq));
     }
-    let copy = restore(&dump(&stream)).expect("our own payload");
+    let copy = restore(&dump(&stream)).expect("restore payload");
     assert_eq!(dump(&copy), dump(&stream));
     let producers = copy.producers().expect("producers exist");
     let found = names.map(|name| producers.get(b"one", name));

@@ -60,11 +60,11 @@ pub(super) unsafe fn release<R>(buckets: NonNull<Bucket<R>>, count: usize) {
 }
 
 fn segment_layout<R>(count: usize) -> Layout {
-    let layout = Layout::array::<Bucket<R>>(count).expect("a table smaller than the address space");
+    let layout = Layout::array::<Bucket<R>>(count).expect("segment fits in the address space");
     match count {
         LARGE => layout
             .align_to(PAGE)
-            .expect("a power of two, far below the limit"),
+            .expect("page size is a valid alignment"),
         _ => layout,
     }
 }

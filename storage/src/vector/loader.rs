@@ -52,11 +52,11 @@ impl Loader {
 
     fn temp_id(&mut self, id: u64) -> Option<u32> {
         let next = u32::try_from(self.indexes.len()).ok()?;
-        let node_id = *self.temp_ids.entry(id).or_insert(next);
-        if node_id == next {
+        let temp_id = *self.temp_ids.entry(id).or_insert(next);
+        if temp_id == next {
             self.indexes.push(None);
         }
-        Some(node_id)
+        Some(temp_id)
     }
 
     /// Starts the next level of the current element.
@@ -67,10 +67,10 @@ impl Loader {
 
     /// Adds a link on the current level.
     pub(crate) fn add_link(&mut self, id: u64) -> bool {
-        let node_id = self.temp_id(id);
-        match (node_id, self.levels.last_mut()) {
-            (Some(node_id), Some(links)) if links.len() < LINKS_MAX => {
-                links.push(node_id);
+        let temp_id = self.temp_id(id);
+        match (temp_id, self.levels.last_mut()) {
+            (Some(temp_id), Some(links)) if links.len() < LINKS_MAX => {
+                links.push(temp_id);
                 true
             }
             _ => false,
@@ -79,13 +79,13 @@ impl Loader {
 
     /// Completes the current element.
     pub(crate) fn add(&mut self, element: &LoadedElement) -> bool {
-        let Some(node_id) = self.temp_id(element.id) else {
+        let Some(temp_id) = self.temp_id(element.id) else {
             return false;
         };
         let levels = std::mem::take(&mut self.levels);
         let inner = &mut *self.set.0;
         let index = inner.elements.len();
-        let is_duplicate = self.indexes[node_id as usize].replace(index).is_some();
+        let is_duplicate = self.indexes[temp_id as usize].replace(index).is_some();
         let mut levels = levels.into_iter();
         let Some(base) = levels.next() else {
             return false;

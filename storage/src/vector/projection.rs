@@ -32,12 +32,12 @@ impl Projection {
             return None;
         }
         let mut projection = Projection::new(input, output);
-        let given = entries.iter().map(|entry| f32::from_le_bytes(*entry));
-        if !given
+        let stored = entries.iter().map(|entry| f32::from_le_bytes(*entry));
+        if !stored
             .clone()
             .eq((0..entries.len()).map(|index| projection.entry(index)))
         {
-            projection.matrix = Some(given.collect());
+            projection.matrix = Some(stored.collect());
         }
         Some(projection)
     }
@@ -78,13 +78,16 @@ impl Projection {
             let sum = |row: &[f32]| {
                 row.iter()
                     .zip(vector)
-                    .map(|(entry, given)| entry * given)
+                    .map(|(entry, component)| entry * component)
                     .sum()
             };
             return rows.map(sum).collect();
         }
         // All sums at once, by the fast Walsh-Hadamard transform.
-        let mut sums: Vec<f64> = vector.iter().map(|given| f64::from(*given)).collect();
+        let mut sums: Vec<f64> = vector
+            .iter()
+            .map(|component| f64::from(*component))
+            .collect();
         sums.resize(self.input.next_power_of_two(), 0.0);
         let mut half = 1;
         while half < sums.len() {

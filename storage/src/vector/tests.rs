@@ -43,15 +43,15 @@ fn check(set: &VectorSet) {
     let graph = &set.0.graph;
     let mut reached = vec![graph.entry];
     let mut is_reached = vec![false; set.len()];
-    while let Some(number) = reached.pop() {
-        if std::mem::replace(&mut is_reached[number as usize], true) {
+    while let Some(node_id) = reached.pop() {
+        if std::mem::replace(&mut is_reached[node_id as usize], true) {
             continue;
         }
-        for level in 0..=graph.node(number).level() {
-            let links = graph.node(number).links(level);
+        for level in 0..=graph.node(node_id).level() {
+            let links = graph.node(node_id).links(level);
             for (index, link) in links.iter().enumerate() {
-                assert!(*link != number && !links[..index].contains(link));
-                assert!(graph.node(*link).links(level).contains(&number));
+                assert!(*link != node_id && !links[..index].contains(link));
+                assert!(graph.node(*link).links(level).contains(&node_id));
                 reached.push(*link);
             }
         }
@@ -168,20 +168,28 @@ fn search_resumes_across_modifications() {
 
 #[test]
 fn degenerate_vectors_stay_reachable() {
-    for odd in [1.0, 0.0, f32::NAN, f32::INFINITY] {
+    for component in [1.0, 0.0, f32::NAN, f32::INFINITY] {
         let (mut rng, mut set) = (
             Rng::new(5),
             VectorSet::new(shape(2, Quantization::None), None, 1),
         );
         for number in 0..300 {
-            set.add(format!("{number}").as_bytes(), &[odd, odd], 20, &mut rng);
+            set.add(
+                format!("{number}").as_bytes(),
+                &[component, component],
+                20,
+                &mut rng,
+            );
         }
         check(&set);
         for number in 0..290 {
             assert!(set.remove(format!("{number}").as_bytes()));
         }
         check(&set);
-        assert_eq!(nearest(&set, &[odd, 1.0], 10, Some(usize::MAX)).len(), 10);
+        assert_eq!(
+            nearest(&set, &[component, 1.0], 10, Some(usize::MAX)).len(),
+            10
+        );
     }
 }
 

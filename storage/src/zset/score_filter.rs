@@ -12,7 +12,7 @@ impl Zset {
     pub fn filter_scores<T>(
         &self,
         scores: Range<f64>,
-        mut filter_scores: impl FnMut(f64) -> Option<T>,
+        mut map_score: impl FnMut(f64) -> Option<T>,
     ) -> impl Iterator<Item = (StrRef<'_>, T)> {
         let mut members = self.iter_from(self.rank_where(|score, _| score < scores.start));
         iter::from_fn(move || match &mut members.0 {
@@ -20,14 +20,14 @@ impl Zset {
                 items
                     .take_while(|item| item.score < scores.end)
                     .find_map(|item| {
-                        let chosen = filter_scores(item.score)?;
+                        let chosen = map_score(item.score)?;
                         Some((StrRef::Bytes(item.name()), chosen))
                     })
             }
             _ => members
                 .by_ref()
                 .take_while(|(_, score)| *score < scores.end)
-                .find_map(|(member, score)| Some((member, filter_scores(score)?))),
+                .find_map(|(member, score)| Some((member, map_score(score)?))),
         })
     }
 }

@@ -45,7 +45,10 @@ impl Recorder {
                     if let Ok(listener) = TcpStream::connect(format!("127.0.0.1:{}", port(number)))
                     {
                         let streams = [forward(&dialler, &listener), forward(&listener, &dialler)];
-                        connections.lock().expect("no panic").push(streams);
+                        connections
+                            .lock()
+                            .expect("the lock is not poisoned")
+                            .push(streams);
                     }
                 }
             });
@@ -55,8 +58,8 @@ impl Recorder {
 
     /// Stores the start of one connection, and the longest body of each kind of message.
     pub(crate) fn save(self, out: &Path) {
-        let connections = self.0.lock().expect("no panic");
-        let bytes = |stream: &Stream| stream.lock().expect("no panic").clone();
+        let connections = self.0.lock().expect("the lock is not poisoned");
+        let bytes = |stream: &Stream| stream.lock().expect("the lock is not poisoned").clone();
         let connections: Vec<[Vec<u8>; 2]> = connections
             .iter()
             .map(|streams| streams.each_ref().map(bytes))
@@ -97,7 +100,10 @@ fn forward(from: &TcpStream, to: &TcpStream) -> Stream {
     thread::spawn(move || {
         let mut bytes = [0; 4096];
         while let Ok(count @ 1..) = from.read(&mut bytes) {
-            recorded.lock().expect("no panic").extend(&bytes[..count]);
+            recorded
+                .lock()
+                .expect("the lock is not poisoned")
+                .extend(&bytes[..count]);
             if to.write_all(&bytes[..count]).is_err() {
                 break;
             }

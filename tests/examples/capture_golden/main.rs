@@ -77,7 +77,7 @@ fn cluster(binary: &Path) -> Nodes {
     nodes.write(0, "a", &[]);
     nodes.write(1, "b", &[]);
     nodes.replicate(2, 0);
-    nodes.expect(2, "a");
+    nodes.wait_for_data(2, "a");
     nodes.run(0, "PUBLISH channel message");
     // Slot 11298.
     nodes.write(0, "d", &[2]);
@@ -124,7 +124,7 @@ fn group(binary: &Path) -> Nodes {
         let seed = nodes::seed(0);
         nodes.run(replica, &format!("CONFIG SET cluster-seeds {seed}"));
         nodes.wait_for_link(replica, 0);
-        nodes.expect(replica, "a");
+        nodes.wait_for_data(replica, "a");
     }
     nodes.wait_for(0, "INFO replication", "group_voters:3");
     nodes.run(0, &format!("FAILOVER TO 127.0.0.1 {}", nodes::port(1)));

@@ -41,7 +41,7 @@ pub(crate) struct Nodes {
 }
 
 struct Node {
-    running: ServerProcess,
+    process: ServerProcess,
     dir: Directory,
     /// The hash tags of the data that it holds.
     tags: Vec<&'static str>,
@@ -70,7 +70,7 @@ impl Nodes {
                 .args(["--cluster-announce-bus-port"])
                 .args([bus::tap_port(number).to_string()]);
             Node {
-                running: start.run().unwrap_or_else(|error| panic!("{error}")),
+                process: start.run().unwrap_or_else(|error| panic!("{error}")),
                 dir,
                 tags: Vec::new(),
             }
@@ -81,7 +81,7 @@ impl Nodes {
 
     /// Runs a command, retrying while it returns an error.
     pub(crate) fn run(&self, number: usize, line: &str) -> String {
-        let node = &self.nodes[number].running;
+        let node = &self.nodes[number].process;
         let mut reply = Value::Null;
         let is_done = wait_until(TIMEOUT, || {
             reply = node.client().line(line).expect("a reply");
@@ -93,7 +93,7 @@ impl Nodes {
 
     pub(crate) fn wait_for(&self, number: usize, line: &str, text: &str) {
         let found = wait_until(TIMEOUT, || self.run(number, line).contains(text));
-        let log = self.nodes[number].running.log();
+        let log = self.nodes[number].process.log();
         assert!(found, "{line} does not show {text}\n{log}");
     }
 
@@ -120,27 +120,27 @@ impl Nodes {
         for (write, ..) in DATA {
             self.run(primary, &write.replace('#', tag));
         }
-        self.expect(primary, tag);
+        self.wait_for_data(primary, tag);
         for replica in replicas {
-            self.expect(*replica, tag);
+            self.wait_for_data(*replica, tag);
         }
     }
 
     /// Waits until a node has the data of a hash tag, and records that.
-    pub(crate) fn expect(&mut self, number: usize, tag: &'static str) {
+    pub(crate) fn wait_for_data(&mut self, number: usize, tag: &'static str) {
         let node = &mut self.nodes[number];
         node.tags.push(tag);
         let keys = i64::try_from(node.tags.len() * DATA.len()).ok();
-        let count = || node.running.client().line("DBSIZE").ok()?.integer();
+        let count = || node.process.client().line("DBSIZE").ok()?.integer();
         assert!(wait_until(TIMEOUT, || count() == keys), "keys are missing");
     }
 
     pub(crate) fn kill(&mut self, number: usize) {
-        self.nodes[number].running.kill();
+        self.nodes[number].process.kill();
     }
 
     pub(crate) fn restart(&mut self, number: usize) {
-        self.nodes[number].running.restart(&[]);
+        self.nodes[number].process.restart(&[]);
     }
 
     fn field(&self, number: usize, name: &str) -> Option<String> {
@@ -172,13 +172,15 @@ impl Nodes {
         }
         match stop {
             Stop::Kill => {
-                self.nodes.iter().for_each(|node| node.running.freeze());
-                self.nodes.iter_mut().for_each(|node| node.running.kill());
+                self.nodes.iter().for_each(|node| node.process.freeze());
+                self.nodes.iter_mut().for_each(|node| node.process.kill());
             }
             Stop::Shutdown => {
                 for number in order {
-                    let node = &mut self.nodes[number].running;
-                    node.client().send(&["SHUTDOWN", "SAVE"]).expect("sent");
+                    let node = &mut self.nodes[number].process;
+                    node.client()
+                        .send(&["SHUTDOWN", "SAVE"])
+                        .expect("the write to the socket succeeds");
                     let status = node.wait_for_exit();
                     assert!(status.is_some_and(|it| it.success()), "{}", node.log());
                 }

@@ -4,9 +4,9 @@
 mod memory;
 
 use almandine_catalog::params::layers::Layers;
-use almandine_catalog::params::rewrite::{Accounts, Extent, rewritten};
+use almandine_catalog::params::rewrite::{Accounts, RewriteScope, rewritten};
 use almandine_catalog::params::text::decoded;
-use almandine_catalog::params::{Effect, Params, TABLE, conf};
+use almandine_catalog::params::{Params, Support, TABLE, conf};
 use libfuzzer_sys::fuzz_target;
 
 /// Commands that `rename-command` may name.
@@ -27,17 +27,22 @@ fn read(text: &[u8]) -> Option<Params> {
     }
     let mut layers = Layers::new(command);
     layers.directives(directives).ok()?;
-    Some(layers.finish().ok()?.0)
+    HasTtl(layers.finish().ok()?.0)
 }
 
 fuzz_target!(|text: &[u8]| {
-    let Some(params) = memory::bounded(text.len(), || read(text)) else {
+    let HasTtl(params) = memory::bounded(text.len(), || read(text)) else {
         return;
     };
     let text = decoded(text).expect("the text has already been parsed");
-    let again = read(&rewritten(&text, &params, &Accounts::NONE, Extent::Changed))
-        .expect("a rewritten file parses");
-    for param in TABLE.iter().filter(|param| param.effect == Effect::Works) {
+    let again = read(&rewritten(
+        &text,
+        &params,
+        &Accounts::NONE,
+        RewriteScope::Changed,
+    ))
+    .expect("a rewritten file parses");
+    for param in TABLE.iter().filter(|param| param.support == Support::Works) {
         assert_eq!(
             params.get(param.name),
             again.get(param.name),

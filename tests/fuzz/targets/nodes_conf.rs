@@ -3,7 +3,7 @@
 
 mod memory;
 
-use almandine_cluster::nodes_conf::{Found, read};
+use almandine_cluster::nodes_conf::{ParsedFile, read};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|file: &[u8]| {
@@ -11,7 +11,7 @@ fuzz_target!(|file: &[u8]| {
         return;
     };
     let read = memory::bounded(file.len(), || read(text));
-    if let Ok(Found::Foreign(known)) = read {
+    if let Ok(ParsedFile::Foreign(known)) = read {
         assert!(known.nodes.contains_key(&known.myself));
     }
 });

@@ -24,7 +24,7 @@ pub fn run(
     plan: &latency::Plan,
     mut progress: impl FnMut(&str),
 ) -> Result<String, Failure> {
-    pin(pinning)?;
+    pin_client(pinning)?;
     let headers = [
         "server",
         "p99 us idle",
@@ -39,20 +39,20 @@ pub fn run(
     for spec in specs {
         progress(&format!("{}: saves", spec.name));
         let dir = Directory::new();
-        let start = spec.start.clone().cpu(pinning.server).dir(&dir);
-        let server = start.clone().run()?;
+        let builder = spec.builder.clone().cpu(pinning.server).dir(&dir);
+        let server = builder.clone().run()?;
         let rounds = measure_saves(&server, plan)?;
         drop(server);
         progress(&format!("{}: starts", spec.name));
-        let from_snapshot = startup_time(|| start.run(), plan.keys + plan.extra_keys)?;
+        let from_snapshot = startup_time(|| builder.run(), plan.keys + plan.extra_keys)?;
         let dir = Directory::new();
-        let start = spec.start.clone().cpu(pinning.server).dir(&dir);
-        let start = start.args(["--appendonly", "yes"]);
-        let mut server = start.clone().run()?;
+        let builder = spec.builder.clone().cpu(pinning.server).dir(&dir);
+        let builder = builder.args(["--appendonly", "yes"]);
+        let mut server = builder.clone().run()?;
         populate(&mut server.client(), "other", plan.extra_keys, 16)?;
         server.kill();
         drop(server);
-        let from_aof = startup_time(|| start.run(), plan.extra_keys)?;
+        let from_aof = startup_time(|| builder.run(), plan.extra_keys)?;
         // Use the maximum, because later rounds reuse memory allocated by earlier ones.
         let extra_memory = rounds
             .iter()
@@ -84,12 +84,12 @@ pub fn full_resync(
     value_bytes: usize,
     mut progress: impl FnMut(&str),
 ) -> Result<String, Failure> {
-    pin(pinning)?;
+    pin_client(pinning)?;
     let mut table = Table::new(["server", "MiB", "full resync, s"]);
     for spec in specs {
         progress(&spec.name);
-        let primary = spec.start.clone().cpu(pinning.server).run()?;
-        let replica = spec.start.clone().cpu(pinning.client).run()?;
+        let primary = spec.builder.clone().cpu(pinning.server).run()?;
+        let replica = spec.builder.clone().cpu(pinning.client).run()?;
         populate(&mut primary.client(), "key", keys, value_bytes)?;
         let mut client = replica.client();
         client.timeout(TIMEOUT);
@@ -111,7 +111,7 @@ pub fn full_resync(
     Ok(table.text())
 }
 
-fn pin(pinning: Pinning) -> Result<(), Failure> {
+fn pin_client(pinning: Pinning) -> Result<(), Failure> {
     match pinning.client {
         Some(cpu) => Ok(sys::set_affinity(cpu)?),
         None => Ok(()),

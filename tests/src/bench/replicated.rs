@@ -34,7 +34,7 @@ struct Deployment {
 }
 
 impl Deployment {
-    fn start(spec: &ServerSpec, ack_mode: &str) -> Result<Deployment, Failure> {
+    fn builder(spec: &ServerSpec, ack_mode: &str) -> Result<Deployment, Failure> {
         let servers = if spec.is_ours() {
             let plan = Plan::new().mode(ClusterMode::Group).args(&AOF);
             let group = plan
@@ -44,18 +44,18 @@ impl Deployment {
             group.meet(2, 0);
             Servers::Group(group)
         } else {
-            let start = spec
-                .start
+            let builder = spec
+                .builder
                 .clone()
                 .args(AOF)
                 .args(["--repl-diskless-sync-delay", "0"]);
-            let primary = start.clone().run()?;
-            let start = start.args([
+            let primary = builder.clone().run()?;
+            let builder = builder.args([
                 "--replicaof",
                 "127.0.0.1",
                 &primary.address().port().to_string(),
             ]);
-            Servers::Replicated(vec![primary, start.clone().run()?, start.run()?])
+            Servers::Replicated(vec![primary, builder.clone().run()?, builder.run()?])
         };
         let is_durable = ack_mode == "durable";
         let deployment = Deployment {
@@ -151,7 +151,7 @@ fn info(server: &ServerProcess) -> String {
 /// Fails if a server fails.
 pub fn run(specs: &[ServerSpec], rounds: usize, time: Duration) -> Result<String, Failure> {
     let modes = ["async", "durable"].into_iter();
-    let all = modes.flat_map(|mode| specs.iter().map(move |it| Deployment::start(it, mode)));
+    let all = modes.flat_map(|mode| specs.iter().map(move |it| Deployment::builder(it, mode)));
     let all = all.collect::<Result<Vec<_>, _>>()?;
     let mut table = Table::new(["clients, pipeline", "server", "SET/s", "us CPU/SET"]);
     for load in LOADS {

@@ -16,12 +16,12 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub struct ServerSpec {
     /// The name shown in tables.
     pub name: String,
-    pub(super) start: ServerBuilder,
+    pub(super) builder: ServerBuilder,
 }
 
 impl ServerSpec {
     /// Returns Almandine and the reference servers installed on this host.
-    pub fn known() -> Vec<ServerSpec> {
+    pub fn installed() -> Vec<ServerSpec> {
         let peers = [
             ("redis-7.0", Server::redis()),
             ("redis-8.2", Server::redis82()),
@@ -39,14 +39,14 @@ impl ServerSpec {
     fn new(name: &str, server: Server) -> ServerSpec {
         ServerSpec {
             name: name.to_owned(),
-            start: ServerBuilder::new(server).default_placement(),
+            builder: ServerBuilder::new(server).default_placement(),
         }
     }
 
     /// Makes the server also listen on `transport`.
     pub fn with_transport(mut self, transport: Transport) -> ServerSpec {
         if transport == Transport::Unix {
-            self.start = self.start.args(["--unixsocket", UNIX_SOCKET]);
+            self.builder = self.builder.args(["--unixsocket", UNIX_SOCKET]);
         }
         self
     }
@@ -72,7 +72,7 @@ impl FromStr for ServerSpec {
         };
         Ok(ServerSpec {
             name: name.to_owned(),
-            start: ServerBuilder::new(server).default_placement().args(words),
+            builder: ServerBuilder::new(server).default_placement().args(words),
         })
     }
 }
@@ -103,7 +103,7 @@ impl ServerSet {
     pub fn start(specs: &[ServerSpec], pinning: Pinning) -> Result<ServerSet, Failure> {
         let mut instances = Vec::new();
         for spec in specs {
-            let server = spec.start.clone().cpu(pinning.server).run();
+            let server = spec.builder.clone().cpu(pinning.server).run();
             let server = server.map_err(|error| format!("{}: {error}", spec.name))?;
             assign_all_slots(&server).map_err(|error| format!("{}: {error}", spec.name))?;
             instances.push(Instance {

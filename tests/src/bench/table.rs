@@ -6,9 +6,9 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new<S: Into<String>>(head: impl IntoIterator<Item = S>) -> Table {
+    pub(super) fn new<S: Into<String>>(headers: impl IntoIterator<Item = S>) -> Table {
         let mut table = Table { rows: Vec::new() };
-        table.row(head);
+        table.row(headers);
         let rule = table.rows[0].iter().map(|_| "---".to_owned()).collect();
         table.rows.push(rule);
         table

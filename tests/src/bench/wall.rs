@@ -52,7 +52,7 @@ pub fn run(
         "p50 us",
         "p99 us",
         "us CPU/req",
-        "ours / it",
+        "ours / peer",
     ];
     let (mut table, mut slower) = (Table::new(headers), Vec::new());
     let size = Size {
@@ -103,7 +103,7 @@ pub fn run(
     match slower.is_empty() {
         true => Ok(table.text()),
         false => Err(format!(
-            "{}\nOUR NODE IS SLOWER THAN A PEER THAT IT MUST NOT FALL BEHIND: {}",
+            "{}\nSLOWER THAN A REQUIRED PEER: {}",
             table.text(),
             slower.join("; ")
         )

@@ -54,7 +54,7 @@ impl Cluster {
         });
         match is_settled {
             true => Ok(()),
-            false => Err(self.explain(&all)),
+            false => Err(self.describe_timeout(&all)),
         }
     }
 
@@ -79,7 +79,7 @@ impl Cluster {
         assert!(are_ok, "the cluster is not ok\n{}", self.logs());
     }
 
-    fn explain(&self, all: &[ReplyLog]) -> String {
+    fn describe_timeout(&self, all: &[ReplyLog]) -> String {
         let mut message = format!("not every node committed an entry within {TIMEOUT:?}:");
         for replies in all {
             message += &replies.to_string();

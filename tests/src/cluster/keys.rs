@@ -21,7 +21,7 @@ impl Cluster {
                 |n: &usize| vec!["SET".to_owned(), format!("{prefix}:{n}"), n.to_string()];
             let requests: Vec<Vec<String>> = numbers.iter().map(request).collect();
             let replies = self.client(owner).pipeline(&requests);
-            for reply in replies.expect("answers") {
+            for reply in replies.expect("node replies to every SET") {
                 assert_eq!(reply, Value::ok(), "node {owner}\n{}", self.logs());
             }
         }
@@ -36,7 +36,10 @@ impl Cluster {
         for (owner, numbers) in self.by_owner(prefix, numbers) {
             let request = |n: &usize| vec!["GET".to_owned(), format!("{prefix}:{n}")];
             let requests: Vec<Vec<String>> = numbers.iter().map(request).collect();
-            let replies = self.client(owner).pipeline(&requests).expect("answers");
+            let replies = self
+                .client(owner)
+                .pipeline(&requests)
+                .expect("node replies to every GET");
             for (n, reply) in numbers.iter().zip(replies) {
                 let expected = Value::bulk(n.to_string());
                 assert_eq!(

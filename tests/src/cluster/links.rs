@@ -50,13 +50,13 @@ impl Links {
     }
 
     /// Blocks traffic from `sources` to this node.
-    pub(super) fn break_from(&self, sources: &[IpAddr], mode: LinkFault) {
-        self.clients.break_from(sources, mode);
-        self.bus.break_from(sources, mode);
+    pub(super) fn break_from(&self, sources: &[IpAddr], fault: LinkFault) {
+        self.clients.break_from(sources, fault);
+        self.bus.break_from(sources, fault);
     }
 
-    pub(super) fn break_data_from(&self, sources: &[IpAddr], mode: LinkFault) {
-        self.clients.break_from(sources, mode);
+    pub(super) fn break_data_from(&self, sources: &[IpAddr], fault: LinkFault) {
+        self.clients.break_from(sources, fault);
     }
 
     pub(super) fn heal(&self) {

@@ -23,12 +23,11 @@ const SHARDS_VARIABLE: &str = "CLUSTER_SHARDS";
 /// Another process may take a free port before the node does.
 const START_ATTEMPTS: u32 = 5;
 /// Warnings that are normal when peers stop or restart, or when tests share a slow disk.
-const EXPECTED_WARNINGS: [&str; 10] = [
+const EXPECTED_WARNINGS: [&str; 9] = [
     "Dropping pub/sub messages for a node",
     "Cannot reach a seed",
     "Connection with master lost",
     "Connection with replica lost",
-    "MASTER <-> REPLICA sync",
     "Slow disk",
     "Quarantined writes",
     "Quarantined a snapshot",
@@ -155,14 +154,14 @@ pub struct Cluster {
 
 /// A node's directory and ports, which persist across restarts.
 struct Node {
-    start: ServerBuilder,
+    builder: ServerBuilder,
     dir: Directory,
     port: u16,
     bus_port: u16,
     http_port: u16,
     /// Present if the plan enables proxies.
     links: Option<Links>,
-    running: Option<ServerProcess>,
+    process: Option<ServerProcess>,
     is_frozen: bool,
 }
 
@@ -195,7 +194,7 @@ impl Cluster {
         let links = self.plan.has_links;
         let links = links.then(|| Links::to(self.nodes.len(), port, bus_port));
         let links = links.transpose()?;
-        let mut start = ServerBuilder::new(self.plan.server.clone())
+        let mut builder = ServerBuilder::new(self.plan.server.clone())
             .config_file(config_file)
             .dir(&dir)
             .port(port)
@@ -205,16 +204,16 @@ impl Cluster {
             .args(links.iter().flat_map(Links::args))
             .args(args.iter().copied());
         if self.plan.has_tls_ports {
-            start = start.args(["--tls-port", &free_port()?.to_string()]);
+            builder = builder.args(["--tls-port", &free_port()?.to_string()]);
         }
         if self.plan.has_file_limits {
             // Setting a limit at startup ignores SIGXFSZ, so that exceeding a later limit fails the write instead of
             // killing the node.
-            start = start.file_limit(u64::MAX);
+            builder = builder.file_limit(u64::MAX);
         }
         Ok(Node {
-            running: Some(start.clone().run()?),
-            start,
+            process: Some(builder.clone().run()?),
+            builder,
             dir,
             port,
             bus_port,
@@ -232,7 +231,7 @@ impl Cluster {
     /// Returns the indexes of the nodes that are running and not frozen.
     pub fn running(&self) -> Vec<usize> {
         let numbered = self.nodes.iter().enumerate();
-        let running = numbered.filter(|(_, node)| node.running.is_some() && !node.is_frozen);
+        let running = numbered.filter(|(_, node)| node.process.is_some() && !node.is_frozen);
         running.map(|(number, _)| number).collect()
     }
 
@@ -242,7 +241,7 @@ impl Cluster {
     /// If the node is not running.
     #[track_caller]
     pub fn node(&self, number: usize) -> &ServerProcess {
-        let running = self.nodes[number].running.as_ref();
+        let running = self.nodes[number].process.as_ref();
         running.unwrap_or_else(|| panic!("node {number} is not running"))
     }
 
@@ -275,7 +274,7 @@ impl Cluster {
     /// Kills a node with SIGKILL.
     pub fn kill(&mut self, number: usize) {
         // Dropping the handle kills the process; the directory remains.
-        self.nodes[number].running = None;
+        self.nodes[number].process = None;
         self.nodes[number].is_frozen = false;
     }
 
@@ -294,12 +293,12 @@ impl Cluster {
     /// On timeout.
     #[track_caller]
     pub fn wait_for_exit(&mut self, number: usize) -> Option<i32> {
-        let running = self.nodes[number].running.as_mut();
+        let running = self.nodes[number].process.as_mut();
         let status = running.and_then(ServerProcess::wait_for_exit);
         let Some(status) = status else {
             panic!("node {number} did not exit\n{}", self.logs());
         };
-        self.nodes[number].running = None;
+        self.nodes[number].process = None;
         status.code()
     }
 
@@ -377,7 +376,7 @@ impl Cluster {
 
     /// Returns whether a node has exited without being killed.
     pub fn has_exited(&mut self, number: usize) -> bool {
-        let running = self.nodes[number].running.as_mut();
+        let running = self.nodes[number].process.as_mut();
         running.is_some_and(|running| running.exit_status().is_some())
     }
 
@@ -406,8 +405,8 @@ impl Cluster {
     pub fn restart(&mut self, number: usize) -> Result<(), String> {
         self.kill(number);
         let node = &mut self.nodes[number];
-        let restarted = node.start.clone().run();
-        node.running = Some(restarted.map_err(|error| format!("node {number}: {error}"))?);
+        let restarted = node.builder.clone().run();
+        node.process = Some(restarted.map_err(|error| format!("node {number}: {error}"))?);
         Ok(())
     }
 
@@ -417,7 +416,7 @@ impl Cluster {
     /// Fails if the node does not start.
     pub fn restart_as(&mut self, number: usize, server: Server) -> Result<(), String> {
         let node = &mut self.nodes[number];
-        node.start = node.start.clone().server(server);
+        node.builder = node.builder.clone().server(server);
         self.restart(number)
     }
 
@@ -433,7 +432,7 @@ impl Cluster {
     /// Adds arguments for every later start of a node.
     pub fn add_args(&mut self, number: usize, args: &[&str]) {
         let node = &mut self.nodes[number];
-        node.start = node.start.clone().args(args.iter().copied());
+        node.builder = node.builder.clone().args(args.iter().copied());
     }
 
     /// Connects to a node.
@@ -455,7 +454,7 @@ impl Cluster {
     /// Like `call`, but returns I/O failures as `Err`. Error replies are `Ok`.
     pub fn try_call(&self, number: usize, line: &str) -> Result<Value, String> {
         let describe = |error: &dyn std::fmt::Display| format!("node {number}: {line}: {error}");
-        let running = self.nodes[number].running.as_ref();
+        let running = self.nodes[number].process.as_ref();
         let running = running.ok_or_else(|| describe(&"not running"))?;
         let client = Client::connect(running.address());
         let reply = client.map_err(|error| describe(&error))?.line(line);
@@ -543,7 +542,7 @@ impl Cluster {
     pub fn logs(&self) -> String {
         let log = |(number, node): (usize, &Node)| {
             let contents = std::fs::read(node.dir.path("log")).unwrap_or_default();
-            let state = if node.running.is_some() {
+            let state = if node.process.is_some() {
                 "runs"
             } else {
                 "dead"

@@ -28,8 +28,8 @@ pub struct File {
 
 /// Parses an RDB file.
 pub fn read_file(bytes: &[u8], verify: Verify) -> Result<File, Error> {
-    let (limits, mut file) = (Thresholds::default(), File::default());
-    let mut reader = Reader::new(bytes, &limits, &mut Rng::new(1), verify)?;
+    let (thresholds, mut file) = (Thresholds::default(), File::default());
+    let mut reader = Reader::new(bytes, &thresholds, &mut Rng::new(1), verify)?;
     while let Some(item) = reader.next_item()? {
         match item {
             Item::Entry(entry) => {
@@ -141,34 +141,34 @@ fn content_of(value: &Value) -> Content {
 }
 
 fn value_of(content: &Content) -> Value {
-    let (limits, mut rng) = (Thresholds::default(), Rng::new(4));
+    let (thresholds, mut rng) = (Thresholds::default(), Rng::new(4));
     match content {
         Content::String(text) => Value::String(text.clone()),
         Content::List(elements) => {
             let mut list = List::default();
             for element in elements {
-                list.push(End::Right, element, &limits);
+                list.push(End::Right, element, &thresholds);
             }
             Value::List(list)
         }
         Content::Set(members) => {
             let mut set = Set::default();
             for member in members {
-                set.add(member, &limits, &mut rng);
+                set.add(member, &thresholds, &mut rng);
             }
             Value::Set(set)
         }
         Content::Hash(pairs) => {
             let mut hash = Hash::default();
             for (field, value) in pairs {
-                hash.set(field, value, &limits, &mut rng);
+                hash.set(field, value, &thresholds, &mut rng);
             }
             Value::Hash(hash)
         }
         Content::Zset(members) => {
             let mut zset = Zset::default();
             for (member, score) in members {
-                zset.set(member, *score, &limits, &mut rng);
+                zset.set(member, *score, &thresholds, &mut rng);
             }
             Value::Zset(zset)
         }
@@ -185,7 +185,7 @@ fn value_of(content: &Content) -> Value {
             let mut hash = PathHash::default();
             for (path, fields) in paths {
                 let pairs = fields.iter().map(|(f, v)| (f.as_slice(), v.as_slice()));
-                hash.set(path, pairs, &limits, &mut rng);
+                hash.set(path, pairs, &thresholds, &mut rng);
             }
             Value::PathHash(hash)
         }

@@ -124,7 +124,9 @@ pub fn read_contents(client: &mut Client) -> Contents {
 
 /// Reads a key's value, or returns `None` if it does not exist.
 fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
-    let kind = ok(client, &[b"TYPE", name]).text().expect("a type");
+    let kind = ok(client, &[b"TYPE", name])
+        .text()
+        .expect("TYPE reply is a string");
     let mut list = |command: &[&str]| {
         let head = [command[0].as_bytes(), name];
         let rest = command[1..].iter().map(|word| word.as_bytes());
@@ -152,14 +154,16 @@ fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
             let members = pairs(list(&["ZRANGE", "0", "-1", "WITHSCORES"]));
             let scores = members.into_iter().map(|(member, score)| {
                 let text = String::from_utf8_lossy(&score);
-                (member, text.parse().expect("a score"))
+                (member, text.parse().expect("score is a number"))
             });
             Content::Zset(scores.collect())
         }
         "stream" => Content::Stream(StreamContent::from_server(client, name)),
         "array" => {
             let scan: [&[u8]; 4] = [b"ARSCAN", name, b"0", b"18446744073709551614"];
-            let pairs = ok(client, &scan).elements().expect("elements");
+            let pairs = ok(client, &scan)
+                .elements()
+                .expect("ARSCAN reply is an array");
             let pairs = pairs
                 .into_iter()
                 .map(|pair| match pair.elements().as_deref() {
@@ -171,8 +175,14 @@ fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
         }
         "pathhash" => {
             let scan: [&[u8]; 5] = [b"PHPATHSCAN", name, b"0", b"COUNT", b"1000000"];
-            let page = ok(client, &scan).elements().expect("a page");
-            let paths = elements(page.into_iter().next_back().expect("paths"));
+            let page = ok(client, &scan)
+                .elements()
+                .expect("PHPATHSCAN reply is an array");
+            let paths = elements(
+                page.into_iter()
+                    .next_back()
+                    .expect("PHPATHSCAN reply ends with the paths"),
+            );
             let paths = paths.into_iter().map(|path| {
                 let fields = elements(ok(client, &[b"PHGETALL", name, path.as_slice()]));
                 (path, pairs(fields).into_iter().collect())
@@ -185,7 +195,9 @@ fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
 }
 
 fn vector_set(client: &mut Client, name: &[u8]) -> Content {
-    let info = ok(client, &[b"VINFO", name]).elements().expect("facts");
+    let info = ok(client, &[b"VINFO", name])
+        .elements()
+        .expect("VINFO reply is an array");
     let quantization = match info[1].text().as_deref() {
         Some("f32") => "NOQUANT",
         Some("int8") => "Q8",
@@ -197,7 +209,7 @@ fn vector_set(client: &mut Client, name: &[u8]) -> Content {
         let rounded = vector.iter().map(|component| {
             let component: f64 = String::from_utf8_lossy(component)
                 .parse()
-                .expect("a number");
+                .expect("vector component is a number");
             component.round() as i64
         });
         let attributes = match ok(client, &[b"VGETATTR", name, &element]) {
@@ -215,7 +227,7 @@ fn array_index(index: &Value) -> u64 {
         Value::Integer(index) => index.unsigned_abs(),
         Value::Bulk(digits) => String::from_utf8_lossy(digits)
             .parse()
-            .expect("an array index"),
+            .expect("array index is a number"),
         Value::NilBulk | Value::Null => u64::MAX,
         other => panic!("{other:?}"),
     }

@@ -141,32 +141,36 @@ impl StreamContent {
 
     /// Reads a stream from a server with XINFO STREAM FULL.
     pub(super) fn from_server(client: &mut Client, key: &[u8]) -> Self {
-        let from_server = ok(
+        let info = ok(
             client,
             &[b"XINFO".as_slice(), b"STREAM", key, b"FULL", b"COUNT", b"0"],
         );
-        let from_server = Map::of(from_server);
-        let entries = from_server.list("entries").into_iter().map(|entry| {
+        let info = Map::of(info);
+        let entries = info.list("entries").into_iter().map(|entry| {
             let [id, fields] = pair(entry);
-            let fields = fields.elements().expect("names and values");
+            let fields = fields.elements().expect("entry fields are an array");
             let fields = fields
                 .chunks(2)
                 .map(|pair| (text(&pair[0]), text(&pair[1])));
-            (parse(&id), fields.collect())
+            (parse_id(&id), fields.collect())
         });
-        let groups = from_server.list("groups").into_iter().map(|group| {
+        let groups = info.list("groups").into_iter().map(|group| {
             let group = Map::of(group);
             let consumers = group.list("consumers").into_iter().map(|consumer| {
                 let consumer = Map::of(consumer);
                 let pending = consumer.list("pending").into_iter().map(|pending| {
-                    let pending = pending.elements().expect("a pending entry");
-                    let number = |at: usize| pending[at].integer().expect("a number");
-                    (parse(&pending[0]), (number(1), number(2) as u64))
+                    let pending = pending.elements().expect("pending entry is an array");
+                    let number = |at: usize| {
+                        pending[at]
+                            .integer()
+                            .expect("delivery time and count are integers")
+                    };
+                    (parse_id(&pending[0]), (number(1), number(2) as u64))
                 });
                 (text(consumer.get("name")), pending.collect())
             });
             let content = GroupContent {
-                last_id: parse(group.get("last-delivered-id")),
+                last_id: parse_id(group.get("last-delivered-id")),
                 entries_read: group.get("entries-read").integer().map(|read| read as u64),
                 consumers: consumers.collect(),
             };
@@ -174,12 +178,12 @@ impl StreamContent {
         });
         StreamContent {
             entries: entries.collect(),
-            last_id: parse(from_server.get("last-generated-id")),
-            max_deleted_id: parse(from_server.get("max-deleted-entry-id")),
-            added: from_server
+            last_id: parse_id(info.get("last-generated-id")),
+            max_deleted_id: parse_id(info.get("max-deleted-entry-id")),
+            added: info
                 .get("entries-added")
                 .integer()
-                .expect("a number") as u64,
+                .expect("entries-added is an integer") as u64,
             groups: groups.collect(),
         }
     }
@@ -216,12 +220,12 @@ impl StreamContent {
 
     /// Converts to the storage type.
     pub(super) fn value(&self) -> Stream {
-        let (mut stream, limits) = (Stream::default(), Thresholds::default());
+        let (mut stream, thresholds) = (Stream::default(), Thresholds::default());
         for (id, fields) in &self.entries {
             let fields = fields
                 .iter()
                 .map(|(name, value)| (name.as_slice(), value.as_slice()));
-            stream.push(*id, fields, &limits);
+            stream.push(*id, fields, &thresholds);
         }
         stream.set_metadata(self.last_id, Some(self.added), Some(self.max_deleted_id));
         for (name, content) in &self.groups {
@@ -243,7 +247,7 @@ struct Map(Vec<Value>);
 
 impl Map {
     fn of(value: Value) -> Self {
-        Map(value.elements().expect("names and values"))
+        Map(value.elements().expect("RESP2 map is an array"))
     }
 
     fn get(&self, name: &str) -> &Value {
@@ -253,22 +257,25 @@ impl Map {
     }
 
     fn list(&self, name: &str) -> Vec<Value> {
-        self.get(name).clone().elements().expect("a list")
+        self.get(name)
+            .clone()
+            .elements()
+            .expect("field is an array")
     }
 }
 
 fn pair(value: Value) -> [Value; 2] {
-    let elements = value.elements().expect("two elements");
-    elements.try_into().expect("two elements")
+    let elements = value.elements().expect("pair is an array");
+    elements.try_into().expect("pair has two elements")
 }
 
 fn text(value: &Value) -> Vec<u8> {
-    value.bytes().expect("a string").to_vec()
+    value.bytes().expect("value is a string").to_vec()
 }
 
-fn parse(value: &Value) -> Id {
-    let text = value.clone().text().expect("an ID");
-    let (ms, seq) = text.split_once('-').expect("an ID");
-    let [ms, seq] = [ms, seq].map(|half| half.parse().expect("a number"));
+fn parse_id(value: &Value) -> Id {
+    let text = value.clone().text().expect("stream ID is a string");
+    let (ms, seq) = text.split_once('-').expect("stream ID contains a dash");
+    let [ms, seq] = [ms, seq].map(|half| half.parse().expect("stream ID parts are numbers"));
     Id { ms, seq }
 }

@@ -49,7 +49,7 @@ pub struct Probe {
     /// Requests that the user has sent.
     pub commands: usize,
     /// Requests that the ACL denied.
-    pub refused: usize,
+    pub denied: usize,
     /// Reads and writes that bypassed the ACL.
     pub violations: Vec<String>,
 }
@@ -58,12 +58,12 @@ impl fmt::Display for Probe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Probe {
             commands,
-            refused,
+            denied,
             violations,
         } = self;
         write!(
             f,
-            "{commands} commands, {refused} of them denied, {} ACL violations",
+            "{commands} commands, {denied} of them denied, {} ACL violations",
             violations.len()
         )?;
         violations
@@ -141,7 +141,7 @@ impl Probe {
         }
         let replies = side.client(0).pipeline(&requests)?;
         for (request, reply) in requests.iter().zip(&replies) {
-            self.refused += usize::from(is_refused(reply));
+            self.denied += usize::from(is_denied(reply));
             if leaks_secret(reply) {
                 let reply = format!("{reply:?}");
                 self.violations
@@ -151,10 +151,10 @@ impl Probe {
         self.commands += requests.len();
         let after = state::read(side.control())?;
         for key in changed(&before, &after) {
-            let names_it = |request: &&Vec<Vec<u8>>| request.contains(&key.1);
+            let mentions_key = |request: &&Vec<Vec<u8>>| request.contains(&key.1);
             let suspects = requests.iter().zip(&replies);
             let suspects = suspects.filter(|(_, reply)| !reply.is_error());
-            let suspects = suspects.map(|(request, _)| request).filter(names_it);
+            let suspects = suspects.map(|(request, _)| request).filter(mentions_key);
             let suspects: Vec<String> = suspects.map(|request| join(request)).collect();
             self.violations.push(format!(
                 "{} of database {} has changed; named by\n  {}",
@@ -238,7 +238,7 @@ fn leaks_secret(reply: &Value) -> bool {
     }
 }
 
-fn is_refused(reply: &Value) -> bool {
+fn is_denied(reply: &Value) -> bool {
     let text = reply.bytes().filter(|_| reply.is_error());
     let text = String::from_utf8_lossy(text.unwrap_or_default()).into_owned();
     text.starts_with("NOPERM") || text.contains("ACL ")

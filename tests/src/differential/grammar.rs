@@ -291,7 +291,7 @@ mod tests {
         );
         let rules =
             parse("7 @any @redis=8.0 SADD set member+\n( GET | SET int )* ; EXISTS key{3,5}");
-        let rules = rules.expect("two rules");
+        let rules = rules.expect("valid rules");
         assert_eq!((rules[0].weight, rules[0].check), (7, Check::AnyOrder));
         assert_eq!(rules[0].name(), "SADD");
         assert!(matches!(&rules[0].commands[0][2], Piece::Repeat(_, 1, 4)));

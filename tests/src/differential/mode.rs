@@ -22,7 +22,7 @@ pub enum Mode {
 pub(super) enum Deployment {
     /// Almandine or a reference server.
     Standalone {
-        start: Box<ServerBuilder>,
+        builder: Box<ServerBuilder>,
         server: ServerProcess,
     },
     /// An Almandine group and the index of its primary.
@@ -40,10 +40,10 @@ impl Mode {
 }
 
 impl Deployment {
-    pub(super) fn standalone(start: ServerBuilder) -> Result<Deployment, StartError> {
-        let server = start.clone().run()?;
-        let start = Box::new(start);
-        Ok(Deployment::Standalone { start, server })
+    pub(super) fn standalone(builder: ServerBuilder) -> Result<Deployment, StartError> {
+        let server = builder.clone().run()?;
+        let builder = Box::new(builder);
+        Ok(Deployment::Standalone { builder, server })
     }
 
     /// Returns the server that receives commands.
@@ -56,9 +56,9 @@ impl Deployment {
 
     pub(super) fn restart_if_exited(&mut self) -> Result<(), StartError> {
         match self {
-            Deployment::Standalone { start, server } => {
+            Deployment::Standalone { builder, server } => {
                 if server.exit_status().is_some() {
-                    *server = start.clone().run()?;
+                    *server = builder.clone().run()?;
                 }
             }
             Deployment::Group { nodes, primary } => {

@@ -182,11 +182,11 @@ fn read_until_marker(client: &mut Client) -> Result<Vec<Value>, ClientError> {
     loop {
         let value = client.receive()?;
         // A subscribed RESP2 connection gets a two-element reply to PING.
-        let is_mark = match &value {
+        let is_marker = match &value {
             Value::Array(pair) => *pair == [Value::bulk("pong"), Value::bulk(MARKER)],
             other => *other == Value::bulk(MARKER),
         };
-        if is_mark {
+        if is_marker {
             return Ok(messages);
         }
         messages.push(value);

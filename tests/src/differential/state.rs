@@ -146,8 +146,8 @@ fn difference(
         check: Check::Exact,
         alone: true,
     };
-    let both = |ours: &dyn std::fmt::Debug, theirs: &dyn std::fmt::Debug, what: &str| {
-        Some((format!("{what} {ours:?}"), format!("{what} {theirs:?}")))
+    let both = |ours: &dyn std::fmt::Debug, theirs: &dyn std::fmt::Debug, label: &str| {
+        Some((format!("{label} {ours:?}"), format!("{label} {theirs:?}")))
     };
     if ours.kind != theirs.kind {
         return both(&ours.kind, &theirs.kind, "type");

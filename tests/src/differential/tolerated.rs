@@ -172,20 +172,20 @@ pub const TOLERATED: &[Tolerated] = &[
         matches: |step, ours, theirs| {
             step.name() == "XINFO"
                 && !ours.is_error()
-                && fields_but_producers(ours) == fields_but_producers(theirs)
+                && non_producer_fields(ours) == non_producer_fields(theirs)
         },
     },
     Tolerated {
         family: "redis",
         versions: REDIS_7_0,
-        reason: "OBJECT ENCODING of sets: small ones that are not of integers have been listpacks since 7.2",
+        reason: "OBJECT ENCODING of small non-integer sets, which are listpacks since 7.2",
         ends_round: false,
         matches: |step, ours, theirs| is_encoding(step, ours, theirs, "listpack", "hashtable"),
     },
     Tolerated {
         family: "redis",
         versions: REDIS_7_0,
-        reason: "OBJECT ENCODING after a command with many members: since 7.2 their number decides, whether new or not",
+        reason: "OBJECT ENCODING after a command with many members: since 7.2 the argument count selects the encoding, even if the members already exist",
         ends_round: false,
         matches: |step, ours, theirs| {
             is_encoding(step, ours, theirs, "hashtable", "listpack")
@@ -196,7 +196,7 @@ pub const TOLERATED: &[Tolerated] = &[
     Tolerated {
         family: "redis",
         versions: REDIS_7_0,
-        reason: "scores are printed with 17 digits; since 7.2 with as few as it takes",
+        reason: "scores are printed with 17 digits; 7.2 and later use the shortest representation",
         ends_round: false,
         matches: |step, ours, theirs| step.name().contains('Z') && is_same_number(ours, theirs),
     },
@@ -375,11 +375,11 @@ pub const TOLERATED: &[Tolerated] = &[
         ends_round: false,
         matches: |step, ours, theirs| {
             let name = step.name();
-            let is_about_times = name.starts_with('H')
+            let is_field_expiry = name.starts_with('H')
                 && ["EXPIRE", "GETEX", "SETEX", "TTL", "PERSIST"]
                     .iter()
                     .any(|word| name.contains(word));
-            is_about_times && ours.is_error() && theirs.is_error()
+            is_field_expiry && ours.is_error() && theirs.is_error()
         },
     },
     Tolerated {
@@ -557,7 +557,7 @@ fn has_no_sources(step: &Step, ours: &Value, theirs: &Value) -> bool {
 const INTEGER_ONLY_SET: &str = "OBJECT ENCODING of a set with only integers left: our DUMP does not record the encoding, and 7.0 rebuilds the set \
  when SPOP removes nearly all members";
 const FULL_COORDINATES: &str =
-    "coordinates are printed with 17 decimals; since 8.0 with as few as it takes";
+    "coordinates are printed with 17 decimals; Redis 8.0 and later use the shortest representation";
 const TRUNCATED_INDEX: &str = "LSET truncates its index to 32 bits and writes to the wrong element";
 
 const NO_ARGUMENTS: &str =
@@ -615,7 +615,7 @@ fn is_malformed_xread(step: &Step, ours: &Value, theirs: &Value) -> bool {
 }
 
 /// Returns a map's field names, except those about producers.
-fn fields_but_producers(reply: &Value) -> Vec<&Value> {
+fn non_producer_fields(reply: &Value) -> Vec<&Value> {
     const PRODUCERS: [&[u8]; 6] = [
         b"idmp-duration",
         b"idmp-maxsize",

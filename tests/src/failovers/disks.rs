@@ -21,7 +21,7 @@ impl Runner<'_> {
     pub(super) fn fill_disk(
         &mut self,
         shard: usize,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
     ) -> Result<Vec<usize>, String> {
         let primary = self.victim(shard)?;
         let full = match self.plan.scenario {
@@ -30,27 +30,27 @@ impl Runner<'_> {
         };
         let size = self.fixture.cluster.aof_size(full);
         let size = size.map_err(|error| format!("node {full} has no AOF: {error}"))?;
-        watch.mark(shard);
+        progress.mark(shard);
         self.fixture.cluster.limit_files(full, size + FREE_BYTES);
         let mut client = self.fixture.cluster.client(full);
         let is_full = |runner: &mut Self| {
             runner.fixture.cluster.has_exited(full)
                 || info_contains(&mut client, "persistence", &["aof_last_write_status:err"])
         };
-        self.wait_for("The disk is full", is_full)?;
-        self.sleep_randomly(FAULT_MAX_MS, watch);
-        let killed = self.maybe_kill(primary, watch, shard);
+        self.wait_for("the disk is full", is_full)?;
+        self.sleep_randomly(FAULT_MAX_MS, progress);
+        let killed = self.maybe_kill(primary, progress, shard);
         match killed == Some(full) || self.fixture.cluster.has_exited(full) {
             true => {}
             false => self.fixture.cluster.limit_files(full, u64::MAX),
         }
-        self.recover(shard, watch, primary, full, killed)
+        self.recover(shard, progress, primary, full, killed)
     }
 
     pub(super) fn slow_disk(
         &mut self,
         shard: usize,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
     ) -> Result<Vec<usize>, String> {
         let primary = self.victim(shard)?;
         let slow = match self.plan.scenario {
@@ -63,20 +63,25 @@ impl Runner<'_> {
         let injector = FaultInjector::attach(self.fixture.cluster.node(slow), &args);
         let injector =
             injector.ok_or("simulating a slow disk requires permission to attach strace")?;
-        self.sleep_randomly(FAULT_MAX_MS, watch);
-        watch.mark(shard);
-        let killed = self.maybe_kill(primary, watch, shard);
+        self.sleep_randomly(FAULT_MAX_MS, progress);
+        progress.mark(shard);
+        let killed = self.maybe_kill(primary, progress, shard);
         if killed.is_none() {
-            self.sleep_randomly(FAULT_MAX_MS, watch);
+            self.sleep_randomly(FAULT_MAX_MS, progress);
         }
         drop(injector);
-        self.recover(shard, watch, primary, slow, killed)
+        self.recover(shard, progress, primary, slow, killed)
     }
 
-    fn maybe_kill(&mut self, primary: usize, watch: &WriteProgress, shard: usize) -> Option<usize> {
+    fn maybe_kill(
+        &mut self,
+        primary: usize,
+        progress: &WriteProgress,
+        shard: usize,
+    ) -> Option<usize> {
         let is_killed = self.rng.below(2) == 0;
         is_killed.then(|| {
-            watch.mark(shard);
+            progress.mark(shard);
             self.report.faults += 1;
             self.fixture.cluster.kill(primary);
             primary
@@ -87,7 +92,7 @@ impl Runner<'_> {
     fn recover(
         &mut self,
         shard: usize,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
         primary: usize,
         faulty: usize,
         killed: Option<usize>,
@@ -96,11 +101,11 @@ impl Runner<'_> {
             self.fixture.cluster.restart(faulty)?;
         }
         if killed == Some(primary) {
-            self.fail_over_and_rejoin(shard, primary, watch)?;
+            self.fail_over_and_rejoin(shard, primary, progress)?;
             return Ok(vec![primary]);
         }
         let started = Instant::now();
-        self.wait_for_writes(watch, WRITES_AFTER)?;
+        self.wait_for_writes(progress, WRITES_AFTER)?;
         self.fixture.wait_until_healthy()?;
         self.report.recovery.add(started.elapsed());
         // The disk fault alone may have caused a failover.

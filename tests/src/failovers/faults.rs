@@ -37,18 +37,18 @@ impl Runner<'_> {
     pub(super) fn kill(
         &mut self,
         shard: usize,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
     ) -> Result<Vec<usize>, String> {
         let victim = self.victim(shard)?;
         let exits = self.fixture.detected_exits();
-        watch.mark(shard);
+        progress.mark(shard);
         self.fixture.cluster.kill(victim);
         if self.plan.scenario == Scenario::Reverse {
             let other = self.replica(shard, victim);
             let [_, forced] = self.fixture.promotion_commands();
             self.promote(other, forced)?;
         }
-        self.fail_over_and_rejoin(shard, victim, watch)?;
+        self.fail_over_and_rejoin(shard, victim, progress)?;
         self.report.detected_exits += usize::from(self.fixture.detected_exits() > exits);
         Ok(vec![victim])
     }
@@ -66,24 +66,24 @@ impl Runner<'_> {
         &mut self,
         shard: usize,
         victim: usize,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
     ) -> Result<(), String> {
-        self.wait_for_failover(shard, watch)?;
+        self.wait_for_failover(shard, progress)?;
         let started = Instant::now();
         self.fixture.cluster.restart(victim)?;
         self.wait_for_rejoin(victim, started)?;
-        self.wait_for_writes(watch, WRITES_AFTER)
+        self.wait_for_writes(progress, WRITES_AFTER)
     }
 
     /// Waits until the shard accepts writes again, and records the downtime.
     pub(super) fn wait_for_failover(
         &mut self,
         shard: usize,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
     ) -> Result<(), String> {
-        let gap = wait_for(TIMEOUT, || watch.first_after_mark(shard));
+        let gap = wait_for(TIMEOUT, || progress.first_after_mark(shard));
         self.report.gap.add(gap.ok_or("no node accepts writes")?);
-        self.wait_for_writes(watch, WRITES_AFTER)
+        self.wait_for_writes(progress, WRITES_AFTER)
     }
 
     pub(super) fn wait_for_rejoin(
@@ -105,19 +105,19 @@ impl Runner<'_> {
     pub(super) fn freeze(
         &mut self,
         shard: usize,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
     ) -> Result<Vec<usize>, String> {
         let victim = self.victim(shard)?;
         let exits = self.fixture.detected_exits();
-        watch.mark(shard);
+        progress.mark(shard);
         self.fixture.cluster.freeze(victim);
         self.fixture.wait_for_new_primary(shard, victim)?;
         self.check_no_exit_detected(exits)?;
         let started = Instant::now();
         self.fixture.cluster.thaw(victim);
-        self.wait_for_failover(shard, watch)?;
+        self.wait_for_failover(shard, progress)?;
         self.wait_for_rejoin(victim, started)?;
-        self.wait_for_writes(watch, WRITES_AFTER)?;
+        self.wait_for_writes(progress, WRITES_AFTER)?;
         Ok(vec![victim])
     }
 
@@ -125,18 +125,18 @@ impl Runner<'_> {
     pub(super) fn freeze_and_kill(
         &mut self,
         shard: usize,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
     ) -> Result<Vec<usize>, String> {
         let victim = self.victim(shard)?;
         let frozen = self.replica(shard, victim);
         self.report.faults += 1;
         self.fixture.cluster.freeze(frozen);
-        self.sleep_randomly(FROZEN_MAX_MS, watch);
-        watch.mark(shard);
+        self.sleep_randomly(FROZEN_MAX_MS, progress);
+        progress.mark(shard);
         self.fixture.cluster.kill(victim);
-        self.sleep_randomly(FROZEN_MAX_MS, watch);
+        self.sleep_randomly(FROZEN_MAX_MS, progress);
         self.fixture.cluster.thaw(frozen);
-        self.fail_over_and_rejoin(shard, victim, watch)?;
+        self.fail_over_and_rejoin(shard, victim, progress)?;
         Ok(vec![victim])
     }
 
@@ -144,38 +144,38 @@ impl Runner<'_> {
     pub(super) fn isolate(
         &mut self,
         shard: usize,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
     ) -> Result<Vec<usize>, String> {
         let victim = self.victim(shard)?;
         let fault = [LinkFault::Closed, LinkFault::Silent][self.rng.below(2)];
         let exits = self.fixture.detected_exits();
-        watch.mark(shard);
+        progress.mark(shard);
         self.fixture.cluster.isolate(victim, fault);
         self.fixture.wait_for_new_primary(shard, victim)?;
         self.check_no_exit_detected(exits)?;
-        self.wait_for_failover(shard, watch)?;
-        self.sleep_randomly(ISOLATED_MAX_MS, watch);
+        self.wait_for_failover(shard, progress)?;
+        self.sleep_randomly(ISOLATED_MAX_MS, progress);
         let started = Instant::now();
         self.fixture.cluster.heal();
         self.wait_for_rejoin(victim, started)?;
-        self.wait_for_writes(watch, WRITES_AFTER)?;
+        self.wait_for_writes(progress, WRITES_AFTER)?;
         Ok(vec![victim])
     }
 
     pub(super) fn restart_empty(
         &mut self,
         shard: usize,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
     ) -> Result<Vec<usize>, String> {
         let victim = self.victim(shard)?;
-        watch.mark(shard);
+        progress.mark(shard);
         self.fixture.cluster.kill(victim);
         self.fixture.cluster.wipe(victim)?;
         let started = Instant::now();
         self.fixture.cluster.restart(victim)?;
-        self.wait_for_failover(shard, watch)?;
+        self.wait_for_failover(shard, progress)?;
         self.wait_for_rejoin(victim, started)?;
-        self.wait_for_writes(watch, WRITES_AFTER)?;
+        self.wait_for_writes(progress, WRITES_AFTER)?;
         Ok(vec![victim])
     }
 
@@ -183,15 +183,15 @@ impl Runner<'_> {
     pub(super) fn kill_two(
         &mut self,
         shard: usize,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
     ) -> Result<Vec<usize>, String> {
         let mut victims = Vec::new();
         for _ in 0..2 {
             let victim = self.victim(shard)?;
-            watch.mark(shard);
+            progress.mark(shard);
             self.fixture.cluster.kill(victim);
             victims.push(victim);
-            self.wait_for_failover(shard, watch)?;
+            self.wait_for_failover(shard, progress)?;
             // Before the next kill, a replica must have everything that the new primary acknowledges.
             let is_safe = |fixture: &Fixture| fixture.is_safe_without_primary(shard, &victims);
             self.fixture.wait("a replica is in sync", is_safe)?;
@@ -203,24 +203,24 @@ impl Runner<'_> {
         for victim in &victims {
             self.wait_for_rejoin(*victim, started)?;
         }
-        self.wait_for_writes(watch, WRITES_AFTER)?;
+        self.wait_for_writes(progress, WRITES_AFTER)?;
         Ok(victims)
     }
 
-    pub(super) fn switch_over(
+    pub(super) fn hand_over(
         &mut self,
         shard: usize,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
     ) -> Result<Vec<usize>, String> {
         let primary = self.fixture.primary(shard)?;
         let chosen = self.replica(shard, primary);
         self.report.faults += 1;
-        watch.mark(shard);
+        progress.mark(shard);
         let [planned, _] = self.fixture.promotion_commands();
         self.promote(chosen, planned)?;
         self.fixture.wait_until_healthy()?;
-        self.wait_for_writes(watch, WRITES_AFTER)?;
-        self.report.gap.add(watch.gap(shard));
+        self.wait_for_writes(progress, WRITES_AFTER)?;
+        self.report.gap.add(progress.gap(shard));
         match self.fixture.primary(shard)? {
             now if now == chosen => Ok(Vec::new()),
             now => Err(format!(

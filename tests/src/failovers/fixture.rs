@@ -206,12 +206,12 @@ impl Fixture {
     /// `epoch`.
     pub(super) fn check_primary_changes(
         &self,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
         epoch: u64,
     ) -> Result<(), String> {
         let committed = self.epoch()?.saturating_sub(epoch);
         for shard in 0..self.shards.len() {
-            let changes = watch.changes(shard);
+            let changes = progress.changes(shard);
             if changes > committed {
                 return Err(format!(
                     "the node serving shard {shard} changed {changes} times, but only {committed} changes were committed"
@@ -224,7 +224,7 @@ impl Fixture {
     pub(super) fn wait_until_healthy(&self) -> Result<(), String> {
         let is_healthy = wait_until(TIMEOUT, || self.health_problem().is_none());
         match self.health_problem() {
-            Some(health_problem) if !is_healthy => Err(health_problem),
+            Some(problem) if !is_healthy => Err(problem),
             _ => Ok(()),
         }
     }

@@ -19,7 +19,7 @@ impl Runner<'_> {
     pub(super) fn kill_during_resync(
         &mut self,
         shard: usize,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
     ) -> Result<Vec<usize>, String> {
         let victim = self.victim(shard)?;
         let replica = self.replica(shard, victim);
@@ -38,7 +38,7 @@ impl Runner<'_> {
                     interrupted || has_synced.load(Ordering::Acquire)
                 });
                 let interrupted = is_syncing();
-                watch.mark(shard);
+                progress.mark(shard);
                 // The PID stays valid until the process is reaped.
                 interrupted && sys::signal(pid, libc::SIGKILL).is_ok()
             });
@@ -54,7 +54,7 @@ impl Runner<'_> {
         })?;
         self.report.interrupted += usize::from(interrupted);
         self.fixture.cluster.kill(victim);
-        self.fail_over_and_rejoin(shard, victim, watch)?;
+        self.fail_over_and_rejoin(shard, victim, progress)?;
         Ok(vec![victim])
     }
 
@@ -62,7 +62,7 @@ impl Runner<'_> {
     pub(super) fn kill_during_save(
         &mut self,
         shard: usize,
-        watch: &WriteProgress,
+        progress: &WriteProgress,
         command: &str,
         marker: &str,
     ) -> Result<Vec<usize>, String> {
@@ -72,12 +72,12 @@ impl Runner<'_> {
             Ok(Value::Simple(_)) => {}
             reply => return Err(format!("{command}: {reply:?}")),
         }
-        self.sleep_randomly(KILL_DELAY_MAX_MS, watch);
+        self.sleep_randomly(KILL_DELAY_MAX_MS, progress);
         self.report.interrupted +=
             usize::from(info_contains(&mut client, "persistence", &[marker]));
-        watch.mark(shard);
+        progress.mark(shard);
         self.fixture.cluster.kill(victim);
-        self.fail_over_and_rejoin(shard, victim, watch)?;
+        self.fail_over_and_rejoin(shard, victim, progress)?;
         Ok(vec![victim])
     }
 }

@@ -72,7 +72,7 @@ const HEADERS: [&str; 10] = [
     "mode",
     "rounds",
     "faults",
-    "amid",
+    "interrupted",
     "acknowledged",
     "lost",
     "lost span",
@@ -85,11 +85,11 @@ impl Row {
         let Report {
             rounds,
             faults,
-            interrupted: amid,
+            interrupted,
             acknowledged,
             lost,
-            uncertain_kept: unheard,
-            uncertain_lost: unheard_gone,
+            uncertain_kept,
+            uncertain_lost,
             ..
         } = &self.report;
         [
@@ -97,11 +97,11 @@ impl Row {
             self.plan.ack_mode.name().to_owned(),
             rounds.to_string(),
             faults.to_string(),
-            amid.to_string(),
+            interrupted.to_string(),
             acknowledged.to_string(),
             lost.to_string(),
             format!("{} ms", self.report.lost_span.as_millis()),
-            format!("{unheard}/{unheard_gone}"),
+            format!("{uncertain_kept}/{uncertain_lost}"),
             u8::from(self.report.violation.is_some()).to_string(),
         ]
     }
@@ -115,11 +115,11 @@ impl Losses {
 
     /// Returns the first violation, if any.
     pub fn violation(&self) -> Option<&str> {
-        let mut faults = self
+        let mut violations = self
             .rows
             .iter()
             .filter_map(|row| row.report.violation.as_deref());
-        faults.next()
+        violations.next()
     }
 }
 

@@ -49,12 +49,12 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// Sends random commands on keys with hash tag `tag` until stopped. Returns how many succeeded.
-pub(super) fn run(addresses: &[SocketAddr], tag: &str, seed: u64, watch: &WriteProgress) -> u64 {
+pub(super) fn run(addresses: &[SocketAddr], tag: &str, seed: u64, progress: &WriteProgress) -> u64 {
     let mut rng = Rng::new(seed);
     let mut succeeded = 0;
     let mut target = 0;
     let mut connection = None;
-    while !watch.is_stopped() {
+    while !progress.is_stopped() {
         let command = COMMANDS[rng.below(COMMANDS.len())];
         let key = format!("{{{tag}}}:{}", rng.below(KEYS));
         let number = rng.below(NUMBERS).to_string();
@@ -74,7 +74,7 @@ pub(super) fn run(addresses: &[SocketAddr], tag: &str, seed: u64, watch: &WriteP
                 target = (target + 1) % addresses.len();
             }
         }
-        wait_until(PAUSE, || watch.is_stopped());
+        wait_until(PAUSE, || progress.is_stopped());
     }
     succeeded
 }

@@ -14,14 +14,14 @@ const PAUSE: Duration = Duration::from_millis(4);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads `key` from `address` until stopped and records each success. Only a primary should serve the read.
-pub(super) fn read(address: SocketAddr, shard: usize, key: &str, watch: &WriteProgress) {
+pub(super) fn read(address: SocketAddr, shard: usize, key: &str, progress: &WriteProgress) {
     let mut client = None;
-    while !watch.is_stopped() {
-        let sent = watch.now();
+    while !progress.is_stopped() {
+        let sent = progress.now();
         if serves_read(&mut client, address, key) {
-            watch.record_served(shard, address, sent);
+            progress.record_served(shard, address, sent);
         }
-        wait_until(PAUSE, || watch.is_stopped());
+        wait_until(PAUSE, || progress.is_stopped());
     }
 }
 

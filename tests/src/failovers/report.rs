@@ -44,13 +44,13 @@ pub struct Report {
 
 impl Report {
     /// Adds one writer's results.
-    pub(super) fn add(&mut self, found: &Verification) {
-        self.acknowledged += found.acknowledged;
-        self.replicated += found.replicated;
-        self.lost += found.unreplicated_lost + found.lost;
-        self.lost_span = self.lost_span.max(found.loss_window);
-        self.uncertain_kept += found.unacked_present;
-        self.uncertain_lost += found.unacked_absent;
+    pub(super) fn add(&mut self, verification: &Verification) {
+        self.acknowledged += verification.acknowledged;
+        self.replicated += verification.replicated;
+        self.lost += verification.unreplicated_lost + verification.lost;
+        self.lost_span = self.lost_span.max(verification.loss_window);
+        self.uncertain_kept += verification.unacked_present;
+        self.uncertain_lost += verification.unacked_absent;
     }
 
     /// Returns the report if the run passed.

@@ -87,7 +87,7 @@ impl Runner<'_> {
 
     fn round(&mut self, writers: &mut [Writer]) -> Result<(), String> {
         let shard = self.rng.below(self.plan.shards);
-        let watch = WriteProgress::new(self.plan.shards);
+        let progress = WriteProgress::new(self.plan.shards);
         let epoch = self.fixture.epoch()?;
         let keys: Vec<String> = (0..self.plan.shards)
             .map(|shard| format!("read:{{{}}}", self.fixture.tag(shard, 0)))
@@ -99,60 +99,70 @@ impl Runner<'_> {
         };
         let killed = thread::scope(|scope| {
             for (shard, address) in read_targets {
-                let (key, watch) = (&keys[shard], &watch);
-                scope.spawn(move || readers::read(address, shard, key, watch));
+                let (key, progress) = (&keys[shard], &progress);
+                scope.spawn(move || readers::read(address, shard, key, progress));
             }
-            under_load(writers, &watch, || self.inject_fault(shard, &watch))
+            under_load(writers, &progress, || self.inject_fault(shard, &progress))
         })?;
-        self.compare(writers, &watch, &killed)?;
-        self.fixture.check_primary_changes(&watch, epoch)?;
+        self.compare(writers, &progress, &killed)?;
+        self.fixture.check_primary_changes(&progress, epoch)?;
         self.report.rounds += 1;
         Ok(())
     }
 
     /// Injects the scenario's fault. Returns the nodes whose acknowledged writes may be lost.
-    fn inject_fault(&mut self, shard: usize, watch: &WriteProgress) -> Result<Vec<usize>, String> {
+    fn inject_fault(
+        &mut self,
+        shard: usize,
+        progress: &WriteProgress,
+    ) -> Result<Vec<usize>, String> {
         let writes = 1 + self.rng.below(WRITES_MAX) as u64;
         let started = Instant::now();
-        self.wait_for_writes(watch, writes)?;
+        self.wait_for_writes(progress, writes)?;
         let remaining = self.plan.min_interval.saturating_sub(started.elapsed());
-        wait_until(remaining, || watch.is_stopped());
+        wait_until(remaining, || progress.is_stopped());
         let other_shards: Vec<usize> = (0..self.plan.shards)
             .filter(|other| *other != shard)
             .collect();
         let errors = || {
             other_shards
                 .iter()
-                .map(|other| watch.errors(*other))
+                .map(|other| progress.errors(*other))
                 .sum::<u64>()
         };
         let before = errors();
         let killed = match self.plan.scenario {
-            Scenario::Planned => self.switch_over(shard, watch),
-            Scenario::Frozen => self.freeze(shard, watch),
-            Scenario::FrozenReplica => self.freeze_and_kill(shard, watch),
-            Scenario::Partition => self.isolate(shard, watch),
-            Scenario::Reverse | Scenario::Automatic | Scenario::Witness => self.kill(shard, watch),
-            Scenario::RestartEmpty => self.restart_empty(shard, watch),
-            Scenario::Double => self.kill_two(shard, watch),
-            Scenario::FullSync => self.kill_during_resync(shard, watch),
+            Scenario::Planned => self.hand_over(shard, progress),
+            Scenario::Frozen => self.freeze(shard, progress),
+            Scenario::FrozenReplica => self.freeze_and_kill(shard, progress),
+            Scenario::Partition => self.isolate(shard, progress),
+            Scenario::Reverse | Scenario::Automatic | Scenario::Witness => {
+                self.kill(shard, progress)
+            }
+            Scenario::RestartEmpty => self.restart_empty(shard, progress),
+            Scenario::Double => self.kill_two(shard, progress),
+            Scenario::FullSync => self.kill_during_resync(shard, progress),
             Scenario::Snapshot => {
-                self.kill_during_save(shard, watch, "BGSAVE", "rdb_bgsave_in_progress:1")
+                self.kill_during_save(shard, progress, "BGSAVE", "rdb_bgsave_in_progress:1")
             }
             Scenario::Rewrite => {
-                self.kill_during_save(shard, watch, "BGREWRITEAOF", "aof_rewrite_in_progress:1")
+                self.kill_during_save(shard, progress, "BGREWRITEAOF", "aof_rewrite_in_progress:1")
             }
-            Scenario::FullPrimary | Scenario::FullReplica => self.fill_disk(shard, watch),
-            Scenario::SlowPrimary | Scenario::SlowReplica => self.slow_disk(shard, watch),
+            Scenario::FullPrimary | Scenario::FullReplica => self.fill_disk(shard, progress),
+            Scenario::SlowPrimary | Scenario::SlowReplica => self.slow_disk(shard, progress),
         }?;
         self.report.errors_elsewhere += errors() - before;
         Ok(killed)
     }
 
     /// Waits until every shard has acknowledged `count` more writes.
-    pub(super) fn wait_for_writes(&self, watch: &WriteProgress, count: u64) -> Result<(), String> {
+    pub(super) fn wait_for_writes(
+        &self,
+        progress: &WriteProgress,
+        count: u64,
+    ) -> Result<(), String> {
         for shard in 0..self.plan.shards {
-            wait_for_writes(watch, shard, count)?;
+            wait_for_writes(progress, shard, count)?;
         }
         Ok(())
     }
@@ -169,15 +179,15 @@ impl Runner<'_> {
         }
     }
 
-    pub(super) fn sleep_randomly(&mut self, max_ms: usize, watch: &WriteProgress) {
+    pub(super) fn sleep_randomly(&mut self, max_ms: usize, progress: &WriteProgress) {
         let time = Duration::from_millis(self.rng.below(max_ms) as u64);
-        wait_until(time, || watch.is_stopped());
+        wait_until(time, || progress.is_stopped());
     }
 
     fn compare(
         &mut self,
         writers: &mut [Writer],
-        watch: &WriteProgress,
+        progress: &WriteProgress,
         killed: &[usize],
     ) -> Result<(), String> {
         let addresses = killed.iter().map(|number| self.fixture.address(*number));
@@ -185,22 +195,22 @@ impl Runner<'_> {
         for writer in writers {
             let address = self.fixture.address(self.fixture.primary(writer.shard())?);
             let mut client = Client::connect(address).map_err(|error| error.to_string())?;
-            let found = writer.verify(&mut client, watch, &killed)?;
-            self.report.add(&found);
-            Self::check_losses(found)?;
+            let verification = writer.verify(&mut client, progress, &killed)?;
+            self.report.add(&verification);
+            Self::check_losses(verification)?;
         }
         self.fixture
             .wait("replicas match their primaries", Fixture::digests_match)
     }
 
-    fn check_losses(found: Verification) -> Result<(), String> {
-        if let Some(violation) = found.violation {
+    fn check_losses(verification: Verification) -> Result<(), String> {
+        if let Some(violation) = verification.violation {
             return Err(violation);
         }
-        if found.loss_window > LOST_SPAN_MAX {
-            let (gone, span) = (found.unreplicated_lost, found.loss_window);
+        if verification.loss_window > LOST_SPAN_MAX {
+            let (lost, span) = (verification.unreplicated_lost, verification.loss_window);
             return Err(format!(
-                "{gone} acknowledged writes are lost, the first of them {span:?} before the last acknowledgement"
+                "{lost} acknowledged writes are lost, the first of them {span:?} before the last acknowledgement"
             ));
         }
         Ok(())

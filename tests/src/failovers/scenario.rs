@@ -173,6 +173,7 @@ impl Scenario {
         match self {
             FullPrimary | FullReplica => &[
                 "Cannot write to the AOF",
+                "Cannot start the AOF rewrite",
                 "Closing the AOF without the writes that did not fit on the disk",
             ],
             _ => &[],

@@ -147,7 +147,7 @@ impl Soak<'_> {
 
     /// Injects a series of faults under load, then runs all checks.
     fn run_round(&mut self, writers: &mut [Writer]) -> Result<(), String> {
-        let watch = WriteProgress::new(SHARDS);
+        let progress = WriteProgress::new(SHARDS);
         let epoch = self.fixture.epoch()?;
         let tags: Vec<String> = (0..SHARDS)
             .map(|shard| self.fixture.tag(shard, 0))
@@ -155,23 +155,25 @@ impl Soak<'_> {
         let members = self.fixture.all_members();
         let mixed_commands = thread::scope(|scope| {
             for (shard, address) in &members {
-                let (key, watch) = (format!("read:{{{}}}", tags[*shard]), &watch);
-                scope.spawn(move || readers::read(*address, *shard, &key, watch));
+                let (key, progress) = (format!("read:{{{}}}", tags[*shard]), &progress);
+                scope.spawn(move || readers::read(*address, *shard, &key, progress));
             }
             let mixed: Vec<_> = (0..SHARDS)
                 .map(|shard| {
                     let of_shard = members.iter().filter(|(of, _)| *of == shard);
                     let addresses: Vec<_> = of_shard.map(|(_, address)| *address).collect();
-                    let (tag, seed, watch) = (&tags[shard], self.rng.bits(), &watch);
-                    scope.spawn(move || mixed::run(&addresses, tag, seed, watch))
+                    let (tag, seed, progress) = (&tags[shard], self.rng.bits(), &progress);
+                    scope.spawn(move || mixed::run(&addresses, tag, seed, progress))
                 })
                 .collect();
             let threads: Vec<_> = writers
                 .iter_mut()
-                .map(|writer| scope.spawn(|| writer.write(&watch).inspect_err(|_| watch.stop())))
+                .map(|writer| {
+                    scope.spawn(|| writer.write(&progress).inspect_err(|_| progress.stop()))
+                })
                 .collect();
-            let outcome = self.inject_faults(&watch);
-            watch.stop();
+            let outcome = self.inject_faults(&progress);
+            progress.stop();
             for thread in threads {
                 thread.join().map_err(|_| "panicked".to_owned())??;
             }
@@ -182,8 +184,8 @@ impl Soak<'_> {
             })
         })?;
         self.report.mixed_commands += mixed_commands;
-        self.compare(writers, &watch)?;
-        self.fixture.check_primary_changes(&watch, epoch)?;
+        self.compare(writers, &progress)?;
+        self.fixture.check_primary_changes(&progress, epoch)?;
         self.fixture
             .wait("replicas match their primaries", Fixture::digests_match)?;
         self.report.resources.sample(&self.fixture.cluster);
@@ -192,46 +194,46 @@ impl Soak<'_> {
     }
 
     /// Injects faults in sequence, then waits until the cluster is healthy.
-    fn inject_faults(&mut self, watch: &WriteProgress) -> Result<(), String> {
+    fn inject_faults(&mut self, progress: &WriteProgress) -> Result<(), String> {
         for shard in 0..SHARDS {
-            wait_for_writes(watch, shard, 1)?;
-            watch.mark(shard);
+            wait_for_writes(progress, shard, 1)?;
+            progress.mark(shard);
         }
         for _ in 0..self.plan.faults {
             let started = Instant::now();
-            let kind = self.inject_fault(watch)?;
+            let kind = self.inject_fault(progress)?;
             *self.report.faults.entry(kind).or_default() += 1;
             let left = self.plan.pause.saturating_sub(started.elapsed());
-            wait_until(left, || watch.is_stopped());
+            wait_until(left, || progress.is_stopped());
         }
         let started = Instant::now();
         self.fixture.wait_until_healthy()?;
         self.report.recovery = self.report.recovery.max(started.elapsed());
         for shard in 0..SHARDS {
-            wait_for_writes(watch, shard, 1)?;
-            self.report.gap = self.report.gap.max(watch.gap(shard));
+            wait_for_writes(progress, shard, 1)?;
+            self.report.gap = self.report.gap.max(progress.gap(shard));
         }
         Ok(())
     }
 
     /// Injects and heals one random fault without waiting for recovery. Returns its kind.
-    fn inject_fault(&mut self, watch: &WriteProgress) -> Result<&'static str, String> {
+    fn inject_fault(&mut self, progress: &WriteProgress) -> Result<&'static str, String> {
         let victim = self.rng.below(self.fixture.cluster.count());
         match self.rng.below(6) {
             0 => {
-                self.kill(&[victim], watch)?;
+                self.kill(&[victim], progress)?;
                 Ok("kill")
             }
             1 => {
                 self.fixture.cluster.freeze(victim);
-                self.sleep_randomly(watch);
+                self.sleep_randomly(progress);
                 self.fixture.cluster.thaw(victim);
                 Ok("freeze")
             }
             2 => {
                 let kind = [LinkFault::Closed, LinkFault::Silent][self.rng.below(2)];
                 self.fixture.cluster.isolate(victim, kind);
-                self.sleep_randomly(watch);
+                self.sleep_randomly(progress);
                 self.fixture.cluster.heal();
                 Ok("partition")
             }
@@ -243,7 +245,7 @@ impl Soak<'_> {
                         victims.push(other);
                     }
                 }
-                self.kill(&victims, watch)?;
+                self.kill(&victims, progress)?;
                 Ok("kill several")
             }
             4 => self.promote("CLUSTER FAILOVER").map(|()| "failover"),
@@ -251,16 +253,16 @@ impl Soak<'_> {
         }
     }
 
-    fn sleep_randomly(&mut self, watch: &WriteProgress) {
+    fn sleep_randomly(&mut self, progress: &WriteProgress) {
         let time = Duration::from_millis(self.rng.below(FAULT_MAX_MS) as u64);
-        wait_until(time, || watch.is_stopped());
+        wait_until(time, || progress.is_stopped());
     }
 
-    fn kill(&mut self, victims: &[usize], watch: &WriteProgress) -> Result<(), String> {
+    fn kill(&mut self, victims: &[usize], progress: &WriteProgress) -> Result<(), String> {
         for victim in victims {
             self.fixture.cluster.kill(*victim);
         }
-        self.sleep_randomly(watch);
+        self.sleep_randomly(progress);
         for victim in victims {
             self.fixture.cluster.restart(*victim)?;
         }
@@ -283,17 +285,17 @@ impl Soak<'_> {
         Ok(())
     }
 
-    fn compare(&mut self, writers: &mut [Writer], watch: &WriteProgress) -> Result<(), String> {
+    fn compare(&mut self, writers: &mut [Writer], progress: &WriteProgress) -> Result<(), String> {
         for writer in writers {
             let address = self.fixture.address(self.fixture.primary(writer.shard())?);
             let mut client = Client::connect(address).map_err(|error| error.to_string())?;
-            let found = writer.verify(&mut client, watch, &[])?;
-            if let Some(violation) = found.violation {
+            let verification = writer.verify(&mut client, progress, &[])?;
+            if let Some(violation) = verification.violation {
                 return Err(violation);
             }
-            self.report.acknowledged += found.acknowledged;
-            self.report.uncertain.0 += found.unacked_present;
-            self.report.uncertain.1 += found.unacked_absent;
+            self.report.acknowledged += verification.acknowledged;
+            self.report.uncertain.0 += verification.unacked_present;
+            self.report.uncertain.1 += verification.unacked_absent;
         }
         Ok(())
     }

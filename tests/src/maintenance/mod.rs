@@ -81,7 +81,7 @@ pub fn run(options: &Options, log: fn(&str)) -> Report {
         restart(group, (primary + 1) % 3)
     });
     run.step("kill the primary", 0, |group| group.kill(primary));
-    run.step("bring it back", 0, |group| {
+    run.step("restart the old primary", 0, |group| {
         group.restart(primary).expect("node restarts")
     });
     run.step("add a replica", 1, |group| {
@@ -139,19 +139,22 @@ fn fill(group: &Cluster, primary: usize, keys: usize) {
         let numbers = first as u64..keys.min(first + BATCH) as u64;
         let pairs = numbers.flat_map(|number| [key(number), value(number)]);
         let request: Vec<String> = ["MSET".to_owned()].into_iter().chain(pairs).collect();
-        assert_eq!(client.call(&request).expect("a reply"), Value::ok());
+        assert_eq!(
+            client.call(&request).expect("primary replies to MSET"),
+            Value::ok()
+        );
     }
     for node in group.running() {
         group.call_ok(node, "BGREWRITEAOF");
     }
     for node in group.running() {
-        let is_done = || (number(group, node, "aof_rewrites") > 0).then_some(());
+        let is_done = || (info_number(group, node, "aof_rewrites") > 0).then_some(());
         wait_for(TIMEOUT, is_done).expect("AOF rewrite completes");
     }
     set_rewrites(100);
 }
 
-fn number(group: &Cluster, node: usize, field: &str) -> u64 {
+fn info_number(group: &Cluster, node: usize, field: &str) -> u64 {
     let info = group
         .try_call(node, "INFO")
         .ok()
@@ -173,16 +176,16 @@ fn wait_until_synced(group: &Cluster, is_durable: bool) -> usize {
             .find(|&it| field(it, "role") == "master")?;
         let (port, offset) = (
             group.port(primary).to_string(),
-            number(group, primary, "master_repl_offset"),
+            info_number(group, primary, "master_repl_offset"),
         );
         let is_synced = |&node: &usize| {
             node == primary
                 || (field(node, "master_port") == port
                     && field(node, "master_link_status") == "up"
-                    && number(group, node, "slave_repl_offset") >= offset)
+                    && info_number(group, node, "slave_repl_offset") >= offset)
         };
-        let in_sync = number(group, primary, "insync_replicas") as usize + 1;
-        let has_voters = number(group, primary, "group_voters") >= 3;
+        let in_sync = info_number(group, primary, "insync_replicas") as usize + 1;
+        let has_voters = info_number(group, primary, "group_voters") >= 3;
         (has_voters && running.iter().all(is_synced) && (!is_durable || in_sync == running.len()))
             .then_some(primary)
     });
@@ -199,7 +202,7 @@ impl Run {
         let of = |node| {
             (
                 self.group.node(node).pid(),
-                number(&self.group, node, "sync_full"),
+                info_number(&self.group, node, "sync_full"),
             )
         };
         self.group.running().into_iter().map(of).collect()
@@ -241,7 +244,7 @@ impl Run {
         for (writer, bits) in acknowledged.iter().enumerate() {
             let stored = client
                 .call(&["GET", &writers::bitmap(writer)])
-                .expect("a reply");
+                .expect("primary replies to GET");
             let stored = stored.bytes().unwrap_or_default();
             let is_set = |bit: u64| {
                 stored

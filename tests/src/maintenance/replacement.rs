@@ -74,7 +74,7 @@ pub fn run(mode: ClusterMode, rounds: usize, seed: u64, log: fn(&str)) {
     nodes.kill(nodes.primary_after(None));
     drop(addresses);
     for (key, writer) in KEYS.into_iter().zip(writers) {
-        let acknowledged = writer.join().expect("the writer ends");
+        let acknowledged = writer.join().expect("writer does not panic");
         let lost = count_lost(&nodes, key, &acknowledged);
         log(&format!(
             "key {key}: {lost} of {} acknowledged writes are lost",
@@ -95,7 +95,7 @@ fn replace(nodes: &mut Cluster, number: usize, rng: &mut Rng) -> String {
         nodes.relocate(number);
     }
     if is_emptied {
-        nodes.erase(number).expect("the files can be removed");
+        nodes.erase(number).expect("erase the node's directory");
     }
     nodes.start_with_seeds(number);
     format!("SIGTERM {is_graceful}, new address {is_moved}, empty disk {is_emptied}")

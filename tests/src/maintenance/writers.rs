@@ -15,7 +15,7 @@ use crate::resp::Client;
 
 const WRITERS: usize = 4;
 /// A writer samples the primary's memory once in this many requests.
-const SAMPLE: u64 = 64;
+const SAMPLE_INTERVAL: u64 = 64;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(50);
 /// How a primary's reply to ROLE starts.
 const PRIMARY_ROLE: &[u8] = b"*3\r\n$6\r\nmaster";
@@ -72,7 +72,7 @@ impl Writers {
     }
 
     pub(super) fn begin_step(&self, primary_pid: u32) {
-        let resident = resident_bytes(primary_pid).expect("the primary runs");
+        let resident = resident_bytes(primary_pid).expect("primary is running");
         lock(&self.shared).step = Step {
             primary_pid,
             first_resident: resident,
@@ -103,7 +103,7 @@ impl Writers {
         lock(&self.shared).is_stopped = true;
         self.threads
             .drain(..)
-            .map(|it| it.join().expect("a writer ends"))
+            .map(|it| it.join().expect("writer does not panic"))
             .collect()
     }
 }
@@ -157,7 +157,7 @@ fn write(writer: usize, shared: &Mutex<Shared>, options: &Options) -> Vec<u64> {
             .longest_gap
             .max(std::mem::replace(&mut last, Instant::now()).elapsed());
         step.writes[writer] += 1;
-        if request % SAMPLE == 0 {
+        if request % SAMPLE_INTERVAL == 0 {
             step.peak_resident = step
                 .peak_resident
                 .max(resident_bytes(step.primary_pid).unwrap_or(0));

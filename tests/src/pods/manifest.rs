@@ -72,8 +72,11 @@ impl Image {
     /// Unless it has one WORKDIR and one exec-form ENTRYPOINT.
     pub(super) fn read() -> Image {
         let path = deploy_dir().join("Containerfile");
-        let text = std::fs::read_to_string(&path).expect("there is a Containerfile");
-        let last = text.rsplit("\nFROM ").next().expect("a stage");
+        let text = std::fs::read_to_string(&path).expect("read the Containerfile");
+        let last = text
+            .rsplit("\nFROM ")
+            .next()
+            .expect("Containerfile has a stage");
         let values_of = |instruction: &str| {
             let lines = last
                 .lines()

@@ -82,10 +82,10 @@ impl Network {
         let address = Ipv4Addr::new(10, 28, 1 + high, low);
         let namespace = Namespace::new(format!("{}-{number}", self.hub.name), &self.ip)?;
         let hub_address = Network::HUB_ADDRESS;
-        let names =
+        let resolv_conf =
             format!("nameserver {hub_address}\nsearch {SEARCH}\noptions ndots:5 timeout:1\n");
         let configured = fs::create_dir_all(namespace.etc_dir())
-            .and_then(|()| fs::write(namespace.etc_dir().join("resolv.conf"), names));
+            .and_then(|()| fs::write(namespace.etc_dir().join("resolv.conf"), resolv_conf));
         configured.map_err(|error| format!("{}: {error}", namespace.etc_dir().display()))?;
         let name = &namespace.name;
         self.hub.configure(&format!(

@@ -173,10 +173,10 @@ fn replace_all(
 
 fn wait_until_ready(set: &StatefulSet<'_>, numbers: std::ops::Range<usize>) -> Result<(), String> {
     for number in numbers {
-        if !wait_until(TIMEOUT, || set.passes(number, "readinessProbe")) {
+        if !wait_until(TIMEOUT, || set.passes_probe(number, "readinessProbe")) {
             return Err(format!("pod {number} does not become ready"));
         }
-        if !set.passes(number, "livenessProbe") {
+        if !set.passes_probe(number, "livenessProbe") {
             return Err(format!(
                 "pod {number} is ready but fails its liveness probe"
             ));

@@ -18,10 +18,9 @@ use crate::sys;
 /// The DNS suffix of the `default` namespace.
 const NAMESPACE: &str = "default.svc.cluster.local";
 /// Warnings that are normal while peers stop and restart.
-const EXPECTED_WARNINGS: [&str; 11] = [
+const EXPECTED_WARNINGS: [&str; 10] = [
     "Connection with master lost",
     "Connection with replica lost",
-    "MASTER <-> REPLICA sync",
     "Slow disk",
     "Cannot resolve a cluster seed",
     "The AOF ends with an incomplete command",
@@ -86,7 +85,7 @@ impl<'a> StatefulSet<'a> {
             names,
             image,
             domain: format!("{}.{NAMESPACE}", text(set, "/spec/serviceName")),
-            pods: (0..count.expect("a number of replicas")).map(pod).collect(),
+            pods: (0..count.expect("spec.replicas is set")).map(pod).collect(),
             spec: set["spec"]["template"]["spec"].clone(),
         }
     }
@@ -108,7 +107,7 @@ impl<'a> StatefulSet<'a> {
     pub(super) fn password(&self) -> String {
         let env = self.env("", Ipv4Addr::UNSPECIFIED);
         env.get("ALMANDINE_REQUIREPASS")
-            .expect("a password")
+            .expect("manifest sets ALMANDINE_REQUIREPASS")
             .clone()
     }
 
@@ -116,7 +115,7 @@ impl<'a> StatefulSet<'a> {
         let mut env = self.image.env.clone();
         for variable in list(self.container(), "/env") {
             let value = match (variable.get("value"), &variable["valueFrom"]) {
-                (Some(value), _) => value.as_str().expect("text").to_owned(),
+                (Some(value), _) => value.as_str().expect("env value is a string").to_owned(),
                 (None, from) if from.get("secretKeyRef").is_some() => {
                     StatefulSet::secret(text(from, "/secretKeyRef/key"))
                 }
@@ -153,7 +152,7 @@ impl<'a> StatefulSet<'a> {
         );
         let args = list(container, "/args")
             .iter()
-            .map(|arg| arg.as_str().expect("text"));
+            .map(|arg| arg.as_str().expect("container argument is a string"));
         let log = File::options()
             .create(true)
             .append(true)
@@ -234,7 +233,7 @@ impl<'a> StatefulSet<'a> {
     }
 
     /// Returns whether a pod passes one of the manifest's probes, such as `readinessProbe`.
-    pub(super) fn passes(&self, number: usize, probe: &str) -> bool {
+    pub(super) fn passes_probe(&self, number: usize, probe: &str) -> bool {
         let (container, probe) = (self.container(), &self.container()[probe]);
         let port = text(probe, "/httpGet/port");
         let mut ports = list(container, "/ports").iter();
@@ -243,7 +242,7 @@ impl<'a> StatefulSet<'a> {
             .and_then(|port| port["containerPort"].as_u64());
         let port = port
             .and_then(|port| u16::try_from(port).ok())
-            .expect("a port of that name");
+            .expect("probe refers to a named container port");
         let timeout = probe["timeoutSeconds"]
             .as_u64()
             .map_or(PROBE_TIMEOUT, Duration::from_secs);

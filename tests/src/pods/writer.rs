@@ -50,7 +50,7 @@ impl<'a> Writer<'a> {
         Writer {
             names,
             password,
-            key: fitting.next().expect("some key is in every part"),
+            key: fitting.next().expect("every slot range has a key"),
             target: None,
             client: None,
             acks: Vec::new(),

@@ -127,7 +127,9 @@ impl Browser {
         }
         let mut bytes = message.to_string().into_bytes();
         bytes.push(DELIMITER);
-        self.input.write_all(&bytes).expect("the browser runs");
+        self.input
+            .write_all(&bytes)
+            .expect("write to the browser's pipe");
         loop {
             let reply = self.messages.recv_timeout(TIMEOUT);
             let mut reply = reply.unwrap_or_else(|error| panic!("{method}: {error}"));

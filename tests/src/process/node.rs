@@ -7,7 +7,7 @@ use super::server::{Directory, Server, ServerBuilder, ServerProcess};
 /// A node started by a test. On drop, the test fails if the log contains a panic or an ERROR or WARN line that was not
 /// allowed.
 pub struct TestNode {
-    running: ServerProcess,
+    process: ServerProcess,
     allowed_warnings: Vec<String>,
 }
 
@@ -25,9 +25,9 @@ impl TestNode {
     /// # Panics
     /// If it does not start.
     pub fn start_with(args: &[&str]) -> TestNode {
-        let running = ServerBuilder::new(Server::Almandine).args(args).run();
+        let process = ServerBuilder::new(Server::Almandine).args(args).run();
         TestNode {
-            running: running.unwrap_or_else(|error| panic!("node failed to start: {error}")),
+            process: process.unwrap_or_else(|error| panic!("node failed to start: {error}")),
             allowed_warnings: Vec::new(),
         }
     }
@@ -37,12 +37,12 @@ impl TestNode {
     /// # Panics
     /// If it does not start.
     pub fn start_in(dir: &Directory, args: &[&str]) -> TestNode {
-        let running = ServerBuilder::new(Server::Almandine)
+        let process = ServerBuilder::new(Server::Almandine)
             .dir(dir)
             .args(args)
             .run();
         TestNode {
-            running: running.unwrap_or_else(|error| panic!("node failed to start: {error}")),
+            process: process.unwrap_or_else(|error| panic!("node failed to start: {error}")),
             allowed_warnings: Vec::new(),
         }
     }
@@ -68,7 +68,7 @@ impl TestNode {
     }
 
     fn unexpected_warnings(&self) -> Vec<String> {
-        unexpected_warnings(&self.running.log(), &self.allowed_warnings)
+        unexpected_warnings(&self.process.log(), &self.allowed_warnings)
     }
 }
 
@@ -76,13 +76,13 @@ impl Deref for TestNode {
     type Target = ServerProcess;
 
     fn deref(&self) -> &ServerProcess {
-        &self.running
+        &self.process
     }
 }
 
 impl DerefMut for TestNode {
     fn deref_mut(&mut self) -> &mut ServerProcess {
-        &mut self.running
+        &mut self.process
     }
 }
 

@@ -68,8 +68,8 @@ impl Proxy {
     /// # Panics
     /// If no port is available.
     pub fn to(target: SocketAddr) -> Proxy {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-        let address = listener.local_addr().expect("a bound address");
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind a free port");
+        let address = listener.local_addr().expect("listener has an address");
         let shared = Arc::new(Shared {
             target,
             open: Mutex::default(),

@@ -245,8 +245,8 @@ impl ServerBuilder {
             program: self.server.program().to_owned(),
             error,
         })?;
-        let mut running = ServerProcess {
-            start: self.clone(),
+        let mut process = ServerProcess {
+            builder: self.clone(),
             server: self.server.clone(),
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
             child,
@@ -254,8 +254,8 @@ impl ServerBuilder {
             keeps_dir: self.dir.is_some(),
             log_path,
         };
-        running.wait_until_ready()?;
-        Ok(running)
+        process.wait_until_ready()?;
+        Ok(process)
     }
 }
 
@@ -312,7 +312,7 @@ impl fmt::Display for Identity {
 
 /// A running server. It is killed, and its directory removed, when this is dropped.
 pub struct ServerProcess {
-    start: ServerBuilder,
+    builder: ServerBuilder,
     server: Server,
     address: SocketAddr,
     child: Child,
@@ -458,9 +458,9 @@ impl ServerProcess {
     /// If it does not start.
     pub fn restart(&mut self, extra_args: &[&str]) {
         self.kill();
-        let start = self.start.clone().args(extra_args);
+        let builder = self.builder.clone().args(extra_args);
         let dir = std::mem::take(&mut self.dir);
-        let restarted = start.attempt_in(dir, self.address.port());
+        let restarted = builder.attempt_in(dir, self.address.port());
         *self = restarted.unwrap_or_else(|error| panic!("server failed to restart: {error}"));
     }
 

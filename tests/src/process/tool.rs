@@ -243,9 +243,9 @@ impl Output {
 ///
 /// # Panics
 /// If it is `None` and `CI` is set, because CI must not skip a test.
-pub fn report_if_missing<T>(found: Option<T>, what: &str) -> Option<T> {
+pub fn report_if_missing<T>(found: Option<T>, description: &str) -> Option<T> {
     if found.is_none() {
-        let missing = format!("{what} is not available: the checks that need it cannot run");
+        let missing = format!("{description} is not available: the checks that need it cannot run");
         assert!(std::env::var_os("CI").is_none(), "{missing}");
         eprintln!("{missing}");
     }

@@ -19,11 +19,10 @@ const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Redis Sentinel's `down-after-milliseconds`. Lower values cause false alarms.
 const DOWN_AFTER: u32 = 1000;
 /// Warnings that are normal when peers stop or restart, or when a node is frozen during a disk write.
-const EXPECTED_WARNINGS: [&str; 8] = [
+const EXPECTED_WARNINGS: [&str; 7] = [
     "Slow disk",
     "Connection with master lost",
     "Connection with replica lost",
-    "MASTER <-> REPLICA sync",
     "Quarantined writes",
     "Quarantined a snapshot",
     "The shard waits for the node that has its data",
@@ -49,10 +48,10 @@ pub struct Fixture {
 }
 
 struct Node {
-    start: ServerBuilder,
+    builder: ServerBuilder,
     dir: Directory,
     port: u16,
-    running: Option<ServerProcess>,
+    process: Option<ServerProcess>,
 }
 
 fn local(port: u16) -> SocketAddr {
@@ -95,15 +94,15 @@ impl Fixture {
                 "sentinel monitor mymaster 127.0.0.1 {primary} 2\nsentinel down-after-milliseconds mymaster {DOWN_AFTER}\n"
             );
             std::fs::write(&file, text).map_err(describe)?;
-            let start = ServerBuilder::new(server.clone())
+            let builder = ServerBuilder::new(server.clone())
                 .config_file(file)
                 .dir(&dir);
-            let running = start
+            let process = builder
                 .port(port)
                 .args(["--sentinel"])
                 .run()
                 .map_err(describe)?;
-            fixture.sentinels.push((dir, running));
+            fixture.sentinels.push((dir, process));
             fixture.sentinel_ports.push(port);
         }
         Ok(fixture)
@@ -152,16 +151,16 @@ impl Fixture {
 
     fn add(&mut self, server: &Server, port: u16, args: &[&str]) -> Result<(), String> {
         let dir = Directory::new();
-        let start = ServerBuilder::new(server.clone())
+        let builder = ServerBuilder::new(server.clone())
             .dir(&dir)
             .port(port)
             .args(args);
-        let running = Some(start.clone().run().map_err(describe)?);
+        let process = Some(builder.clone().run().map_err(describe)?);
         self.nodes.push(Node {
-            start,
+            builder,
             dir,
             port,
-            running,
+            process,
         });
         Ok(())
     }
@@ -172,8 +171,8 @@ impl Fixture {
     /// If it is not running.
     #[track_caller]
     pub fn node(&self, number: usize) -> &ServerProcess {
-        let running = self.nodes[number].running.as_ref();
-        running.unwrap_or_else(|| panic!("node {number} is not running"))
+        let process = self.nodes[number].process.as_ref();
+        process.unwrap_or_else(|| panic!("node {number} is not running"))
     }
 
     /// Returns the Sentinel ports, in node order for Almandine.
@@ -254,8 +253,8 @@ impl Fixture {
         let primary = self.primary()?;
         let node = &mut self.nodes[primary];
         match fault {
-            Fault::Killed => node.running = None,
-            Fault::Frozen => node.running.iter().for_each(ServerProcess::freeze),
+            Fault::Killed => node.process = None,
+            Fault::Frozen => node.process.iter().for_each(ServerProcess::freeze),
             Fault::Switched => {
                 let reply = self.query(&["SENTINEL", "FAILOVER", "mymaster"]);
                 if reply != Some(Value::ok()) {
@@ -273,8 +272,8 @@ impl Fixture {
     pub fn undo(&mut self, fault: Fault, victim: usize) -> Result<(), String> {
         let node = &mut self.nodes[victim];
         match fault {
-            Fault::Killed => node.running = Some(node.start.clone().run().map_err(describe)?),
-            Fault::Frozen => node.running.iter().for_each(ServerProcess::thaw),
+            Fault::Killed => node.process = Some(node.builder.clone().run().map_err(describe)?),
+            Fault::Frozen => node.process.iter().for_each(ServerProcess::thaw),
             Fault::Switched => {}
         }
         Ok(())

@@ -89,7 +89,7 @@ impl std::fmt::Debug for Data {
         f.debug_struct("Data")
             .field("offset", &self.log.len())
             .field("contents", &self.contents)
-            .field("copiers", &self.replicas)
+            .field("replicas", &self.replicas)
             .field("upstream", &self.upstream)
             .field("awaited", &self.awaited)
             .field("confirmed", &self.confirmed)
@@ -289,7 +289,7 @@ impl Data {
             |write: &&u64| log.binary_search(write).is_ok() || self.quarantine.contains(write);
         match self.log.iter().find(|write| !is_kept(write)) {
             Some(write) => Err(format!(
-                "it discards write {write}, which neither its primary nor its quarantine has"
+                "discards write {write}, which is neither on its primary nor in its quarantine"
             )),
             None => Ok(divergence),
         }

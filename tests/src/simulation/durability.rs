@@ -130,7 +130,7 @@ impl DurabilityChecker {
             let is_excused = !acked.is_durable && self.is_excused(acked, server);
             if !is_forced && !is_excused {
                 return Err(format!(
-                    "it serves shard {shard} without write {write}: {acked:?}, {server:?}"
+                    "serves shard {shard} without write {write}: {acked:?}, {server:?}"
                 ));
             }
             self.lost += 1;

@@ -73,13 +73,10 @@ impl GroupNode {
 impl World {
     /// Delivers a frame to the bootstrap logic.
     pub(super) fn receive_bootstrap(&mut self, host: usize, frame: Frame) -> Result<(), String> {
-        let peer_ip = Some(PEER_IP);
+        let source_ip = Some(PEER_IP);
         self.step_bootstrap(
             host,
-            Event::Received(Box::new(Greeting {
-                frame,
-                source_ip: peer_ip,
-            })),
+            Event::Received(Box::new(Greeting { frame, source_ip })),
         )
     }
 
@@ -196,14 +193,14 @@ impl World {
             return Ok(());
         };
         if *self.group.serving.get_or_insert(cluster) != cluster {
-            return Err("it serves a second group of the same name".to_owned());
+            return Err("serves a second group with the same name".to_owned());
         }
         match runtime.data.log.starts_with(&self.group.backup)
             || self.service.durability.has_takeovers()
         {
             true => Ok(()),
             false => Err(format!(
-                "it serves without the keys of the backup: {:?}",
+                "serves without the backup's keys: {:?}",
                 runtime.data
             )),
         }

@@ -69,7 +69,7 @@ impl World {
     }
 
     /// Checks that the target of a handover has all of the primary's writes.
-    pub(super) fn check_switchover(&self, host: usize, change: &Change) -> Result<(), String> {
+    pub(super) fn check_handover(&self, host: usize, change: &Change) -> Result<(), String> {
         let Change::Promote {
             shard,
             expected_epoch,
@@ -90,19 +90,21 @@ impl World {
             return Ok(());
         };
         let state = &self.hosts[primary];
-        let Some(pausing) = state.runtime.as_ref().filter(|_| state.machine.is_some()) else {
+        let Some(primary_runtime) = state.runtime.as_ref().filter(|_| state.machine.is_some())
+        else {
             return Ok(());
         };
         // A replica that was frozen may propose for an old epoch, which is rejected when applied.
-        if pausing
+        if primary_runtime
             .shard(*shard)
             .is_some_and(|shard_state| shard_state.epoch > *expected_epoch)
         {
             return Ok(());
         }
-        let is_paused = !pausing.accepts_writes(*shard, 0, self.now) && pausing.fault.is_none();
-        let is_behind = pausing.data.log.len() > runtime.data.log.len();
-        match is_paused && pausing.served_shard(self.now) == Some(*shard) && is_behind {
+        let is_paused = !primary_runtime.accepts_writes(*shard, 0, self.now)
+            && primary_runtime.impairment.is_none();
+        let is_behind = primary_runtime.data.log.len() > runtime.data.log.len();
+        match is_paused && primary_runtime.served_shard(self.now) == Some(*shard) && is_behind {
             true => Err(format!(
                 "at {} ms, host {host} is being promoted but lacks writes that host {primary} has",
                 self.now

@@ -107,7 +107,8 @@ impl Invariants {
         }
         for effect in effects {
             if let Effect::Reply { client, outcome } = effect {
-                self.takeovers.retain(|_, taking| taking != client);
+                self.takeovers
+                    .retain(|_, waiting_client| waiting_client != client);
                 let position = (generation, applied);
                 self.registers.on_reply(*client, outcome, position);
                 self.check_stale_promotion(*client, generation, outcome)?;

@@ -101,9 +101,11 @@ fn form_cluster(
     for host in hosts.skip(1) {
         let (client, node) = (world.next_client(), world.node_id(host));
         world.meet(host, first, client);
-        wait_for(world, "an admission", |world| world.member_count(host) > 1)?;
+        wait_for(world, "the node to join", |world| {
+            world.member_count(host) > 1
+        })?;
         world.propose(host, Proposal::Change(Change::Replicate { node, primary }));
-        wait_for(world, "a replica", |world| {
+        wait_for(world, "the node to become a replica", |world| {
             world.topology(host).is_some_and(|it| !it.is_primary(node))
         })?;
     }
@@ -177,10 +179,10 @@ fn zone_outage(seed: u64, rng: &mut Rng) -> Result<World, String> {
     Ok(world)
 }
 
-fn impair(world: &mut World, host: usize, fault: Option<Impairment>) {
+fn impair(world: &mut World, host: usize, impairment: Option<Impairment>) {
     world.record_fault(host, RECOVERY_MS);
     if let Some(runtime) = world.runtime(host) {
-        runtime.fault = fault;
+        runtime.impairment = impairment;
     }
 }
 
@@ -189,12 +191,12 @@ fn impaired_primary(seed: u64, rng: &mut Rng) -> Result<World, String> {
     let mut world = World::new(seed, &[Kind::Data; 3]);
     form_cluster(&mut world, 0..3, 0)?;
     serve(&mut world, rng)?;
-    let fault = [Impairment::Stalled, Impairment::Disk, Impairment::Isolated][rng.below(3)];
+    let impairment = [Impairment::Stalled, Impairment::Disk, Impairment::Isolated][rng.below(3)];
     let first = primary(&world).ok_or("no primary")?;
     // In the product too, writes stop before the loss of the replicas is noticed.
     impair(&mut world, first, Some(Impairment::Stalled));
     world.run_for(100)?;
-    impair(&mut world, first, Some(fault));
+    impair(&mut world, first, Some(impairment));
     let dies = rng.below(3) == 0;
     if dies {
         world.run_for(3_000)?;

@@ -249,16 +249,16 @@ fn members(world: &World) -> impl Iterator<Item = (usize, &Machine)> {
 /// Whether every installed node runs, and all agree that they are the members and that three of them vote.
 pub(super) fn is_complete(world: &World) -> bool {
     let installed = world.hosts.iter().filter(|state| state.runtime.is_some());
-    let mut names: Vec<NodeId> = installed.map(|state| state.node_id).collect();
-    names.sort_unstable();
+    let mut node_ids: Vec<NodeId> = installed.map(|state| state.node_id).collect();
+    node_ids.sort_unstable();
     let agrees = |machine: &Machine| {
         let voter_sets = machine.voter_sets();
-        machine.topology().members().keys().eq(&names)
+        machine.topology().members().keys().eq(&node_ids)
             && voter_sets.voters.len() == SEEDS
             && voter_sets.voters == voter_sets.pending
     };
     members(world)
         .filter(|(_, machine)| agrees(machine))
         .count()
-        == names.len()
+        == node_ids.len()
 }

@@ -28,7 +28,11 @@ impl PromotionChecker {
         self.forced.insert(node);
     }
 
-    pub(super) fn check(&mut self, line: GenerationId, topology: &Topology) -> Result<(), String> {
+    pub(super) fn check(
+        &mut self,
+        generation: GenerationId,
+        topology: &Topology,
+    ) -> Result<(), String> {
         for (&id, shard) in topology.shards() {
             if shard.slots.is_empty() {
                 continue;
@@ -39,19 +43,27 @@ impl PromotionChecker {
                 eligible: is_durable.then(|| shard.in_sync.clone()),
             };
             let revision = shard.revision;
-            self.known.entry((line, id, revision)).or_insert(state);
+            self.known
+                .entry((generation, id, revision))
+                .or_insert(state);
             for later in [revision, revision + 1] {
-                self.check_step(line, id, later)?;
+                self.check_step(generation, id, later)?;
             }
         }
         Ok(())
     }
 
     /// Checks the transition to `revision`, if it and its predecessor were both observed.
-    fn check_step(&self, line: GenerationId, id: ShardId, revision: u64) -> Result<(), String> {
+    fn check_step(
+        &self,
+        generation: GenerationId,
+        id: ShardId,
+        revision: u64,
+    ) -> Result<(), String> {
         let before = revision.checked_sub(1);
-        let before = before.and_then(|before| self.known.get(&(line, id, before)));
-        let (Some(before), Some(now)) = (before, self.known.get(&(line, id, revision))) else {
+        let before = before.and_then(|before| self.known.get(&(generation, id, before)));
+        let (Some(before), Some(now)) = (before, self.known.get(&(generation, id, revision)))
+        else {
             return Ok(());
         };
         let promoted = now.primary;

@@ -44,7 +44,7 @@ pub(super) struct NodeRuntime {
     pub(super) authority: Authority,
     /// Whether the node has been allowed to serve since its promotion.
     pub(super) has_served: bool,
-    data_status: Option<DataState>,
+    data_state: Option<DataState>,
     dataset: Dataset,
     /// A change of provenance that the machine has yet to persist.
     pub(super) lineage: Option<Lineage>,
@@ -65,7 +65,7 @@ pub(super) struct NodeRuntime {
     pub(super) inbox: VecDeque<Event>,
     pub(super) is_busy: bool,
     /// An injected impairment that keeps the node from serving.
-    pub(super) fault: Option<Impairment>,
+    pub(super) impairment: Option<Impairment>,
 }
 
 impl NodeRuntime {
@@ -76,7 +76,7 @@ impl NodeRuntime {
             log_view: None,
             authority: Authority::Denied(Reason::NotPrimary),
             has_served: false,
-            data_status: None,
+            data_state: None,
             dataset: Dataset::new(Provenance::Unsynced),
             lineage: None,
             group: None,
@@ -90,7 +90,7 @@ impl NodeRuntime {
             served_at: None,
             inbox: VecDeque::new(),
             is_busy: false,
-            fault: None,
+            impairment: None,
         }
     }
 
@@ -112,7 +112,7 @@ impl NodeRuntime {
             .as_ref()
             .is_none_or(|(node, _)| *node != myself)
         {
-            self.data_status = None;
+            self.data_state = None;
             self.dataset = Dataset::new(machine.provenance());
             let now = self.clock.now(true_ms);
             let failover = Failover::new(myself, identity.incarnation, settings, now);
@@ -201,8 +201,8 @@ impl NodeRuntime {
     pub(super) fn is_complete(&self) -> bool {
         self.data.is_complete()
             && self
-                .data_status
-                .is_some_and(|data_status| data_status.is_complete)
+                .data_state
+                .is_some_and(|data_state| data_state.is_complete)
     }
 
     /// Starts a new term of the stream if the node has just become able to act as a primary.
@@ -221,17 +221,17 @@ impl NodeRuntime {
             shard_state.ack_mode == AckMode::Async
                 || shard_state.in_sync.difference(&self.lagging).count() + 1 >= min_insync
         });
-        !is_paused && is_enough && self.fault.is_none()
+        !is_paused && is_enough && self.impairment.is_none()
     }
 
     /// Returns whether the node's data port is unreachable.
     pub(super) fn is_isolated(&self) -> bool {
-        self.fault == Some(Impairment::Isolated)
+        self.impairment == Some(Impairment::Isolated)
     }
 
     pub(super) fn vitals(&self) -> Vitals {
         Vitals {
-            fault: self.fault.filter(|_| !self.is_isolated()),
+            impairment: self.impairment.filter(|_| !self.is_isolated()),
             has_replica_contact: !self.is_isolated(),
             writes: self.data.log.len() as u64,
         }
@@ -240,14 +240,14 @@ impl NodeRuntime {
     pub(super) fn position(&self) -> Position {
         Position {
             term: self
-                .data_status
-                .map_or(0, |data_status| data_status.position.term),
+                .data_state
+                .map_or(0, |data_state| data_state.position.term),
             offset: self.data.log.len() as u64,
         }
     }
 
     /// Reports the dataset's state to the failover state machine if it has changed.
-    pub(super) fn refresh_data_status(&mut self, true_ms: u64) {
+    pub(super) fn refresh_data_state(&mut self, true_ms: u64) {
         let (Some((myself, _)), Some(log_view)) = (&self.failover, &self.log_view) else {
             return;
         };
@@ -267,13 +267,13 @@ impl NodeRuntime {
             offset: self.data.log.len() as u64,
             priority: 100,
         };
-        let (data_status, lineage) = self
+        let (data_state, lineage) = self
             .dataset
             .observe(*myself, &log_view.topology, observation);
         self.lineage = lineage.or(self.lineage);
-        if self.data_status != Some(data_status) {
-            self.data_status = Some(data_status);
-            self.inbox.push_back(Event::DataChanged(data_status));
+        if self.data_state != Some(data_state) {
+            self.data_state = Some(data_state);
+            self.inbox.push_back(Event::DataChanged(data_state));
         }
     }
 }

@@ -132,7 +132,7 @@ impl World {
         if let Some(group) = &mut runtime.group {
             group.apply(machine);
         }
-        runtime.refresh_data_status(now);
+        runtime.refresh_data_state(now);
         runtime.queue_log_view(machine, settings, now);
         for (&id, shard) in machine.topology().shards() {
             // The primary has lost its AOF tail and has no in-sync replica, so acknowledged writes may be gone.
@@ -169,7 +169,7 @@ impl World {
                 message,
                 Message::Handover(_) | Message::Ping(Ping { claim: None, .. })
             ) {
-                runtime.refresh_data_status(now);
+                runtime.refresh_data_state(now);
             }
             runtime.inbox.push_back(Event::Received { from, message });
             return self.run_failover(host);
@@ -259,7 +259,7 @@ impl World {
                 self.acknowledge(host);
             }
             Effect::Propose(change) => {
-                self.check_switchover(host, &change)?;
+                self.check_handover(host, &change)?;
                 self.check_eligible(host, &change)?;
                 self.record_proposal(host, &change);
                 let client = self.next_client();
@@ -269,7 +269,7 @@ impl World {
             Effect::Remove(node) => self.propose(host, Proposal::Forget(node)),
             Effect::PauseWrites { round, until_ms } => {
                 runtime.paused_until = Some(until_ms);
-                runtime.refresh_data_status(self.now);
+                runtime.refresh_data_state(self.now);
                 let position = runtime.position();
                 runtime.inbox.push_back(Event::Paused { round, position });
             }
@@ -325,7 +325,7 @@ impl World {
         let Some(runtime) = self.runtime(host) else {
             return Ok(());
         };
-        runtime.refresh_data_status(now);
+        runtime.refresh_data_state(now);
         runtime.inbox.push_back(Event::Tick);
         runtime.inbox.push_back(Event::Observed(runtime.vitals()));
         if let Some(lineage) = runtime.lineage.take() {

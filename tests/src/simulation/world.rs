@@ -104,14 +104,14 @@ pub(super) fn address(host: usize) -> Address {
 }
 
 /// Returns a deterministic node ID for `index`.
-pub(super) fn node_id(host: usize) -> NodeId {
+pub(super) fn node_id(index: usize) -> NodeId {
     let mut bytes = [0; 20];
     bytes[..8].copy_from_slice(
-        &(host as u64)
+        &(index as u64)
             .wrapping_mul(0x9e37_79b9_7f4a_7c15)
             .to_be_bytes(),
     );
-    bytes[12..].copy_from_slice(&(host as u64).to_be_bytes());
+    bytes[12..].copy_from_slice(&(index as u64).to_be_bytes());
     NodeId::new(bytes)
 }
 
@@ -322,14 +322,8 @@ impl World {
             }
             (body, _) => {
                 let frame = Frame { body, ..frame };
-                let peer_ip = Some(PEER_IP);
-                self.event(
-                    host,
-                    Event::Received {
-                        frame,
-                        source_ip: peer_ip,
-                    },
-                )
+                let source_ip = Some(PEER_IP);
+                self.event(host, Event::Received { frame, source_ip })
             }
         }
     }

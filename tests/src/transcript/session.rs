@@ -372,7 +372,7 @@ mod tests {
 
     #[test]
     fn hello_and_reset_change_the_protocol() {
-        let request = |line: &str| words::split(line).expect("words");
+        let request = |line: &str| words::split(line).expect("valid command line");
         let after = |line: &str| requested_protocol(&request(line), Protocol::Resp2);
         assert_eq!(after("hello 3 SETNAME x"), Some(Protocol::Resp3));
         assert_eq!(after("HELLO"), Some(Protocol::Resp2));

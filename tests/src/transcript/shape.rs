@@ -275,7 +275,7 @@ mod tests {
 
     fn shape(text: &str) -> Shape {
         let lines: Vec<&str> = text.lines().collect();
-        let (shape, used) = Shape::parse(&lines).expect("a shape");
+        let (shape, used) = Shape::parse(&lines).expect("valid shape");
         assert_eq!(used, lines.len());
         shape
     }

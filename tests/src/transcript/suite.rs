@@ -39,18 +39,18 @@ impl fmt::Display for Report {
 
 /// Runs transcripts sequentially on one server.
 pub struct Runner {
-    start: ServerBuilder,
+    builder: ServerBuilder,
     server: ServerProcess,
     identity: Identity,
 }
 
 impl Runner {
     /// Starts the server.
-    pub fn open(start: ServerBuilder) -> Result<Runner, StartError> {
-        let server = start.clone().run()?;
+    pub fn open(builder: ServerBuilder) -> Result<Runner, StartError> {
+        let server = builder.clone().run()?;
         let identity = server.identity();
         Ok(Runner {
-            start,
+            builder,
             server,
             identity,
         })
@@ -128,7 +128,7 @@ impl Runner {
             "the server exited ({status}):\n{}",
             tail.join("\n")
         ));
-        match self.start.clone().run() {
+        match self.builder.clone().run() {
             Ok(server) => self.server = server,
             Err(error) => report
                 .failures

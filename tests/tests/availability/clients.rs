@@ -17,7 +17,7 @@ fn connect(nodes: &Cluster, number: usize, lines: &[&str]) -> Client {
 /// Returns a connection old enough not to be mistaken for a reconnect caused by the failover.
 fn established(nodes: &Cluster, number: usize) -> Client {
     let mut client = nodes.client(number);
-    nodes.wait("a second", |_| {
+    nodes.wait("the connection to be one second old", |_| {
         client
             .line("CLIENT INFO")
             .expect("a reply")
@@ -41,7 +41,9 @@ fn promoted_group_node_disconnects_all_but_the_requester() {
     assert_eq!(idle.until_closed().expect("the connection is closed"), []);
     assert_serves(&group, next);
     assert_eq!(
-        requester.line("SET a 1").expect("it stays open"),
+        requester
+            .line("SET a 1")
+            .expect("the connection stays open"),
         Value::ok()
     );
     let notice = Value::Array(
@@ -63,7 +65,10 @@ fn promoted_group_node_disconnects_all_but_the_requester() {
     let mut idle = established(&group, other);
     group.call_ok(other, "REPLICAOF NO ONE");
     assert_serves(&group, other);
-    assert_eq!(idle.line("SET a 2").expect("it stays open"), Value::ok());
+    assert_eq!(
+        idle.line("SET a 2").expect("the connection stays open"),
+        Value::ok()
+    );
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn a_primary_with_a_stuck_command_thread_is_replaced_and_fails_its_probes() {
     group.wait("failing probes", |it| {
         ["/healthz", "/readyz", "/primary", "/replica"]
             .iter()
-            .all(|path| !it.passes(former, path))
+            .all(|path| !it.passes_probe(former, path))
     });
 }
 
@@ -33,7 +33,8 @@ fn a_manual_failover_does_not_need_the_stalled_primary() {
         (former + 1) % 3,
     );
     group.wait("the replica to notice", |it| {
-        it.group_field(replica, "group_state") == "no-primary" && !it.passes(former, "/primary")
+        it.group_field(replica, "group_state") == "no-primary"
+            && !it.passes_probe(former, "/primary")
     });
     group.call_ok(replica, "REPLICAOF NO ONE");
     assert_serves(&group, replica);
@@ -70,7 +71,7 @@ fn node_timeout_applies_to_frozen_but_not_killed_primary() {
         group
             .running()
             .into_iter()
-            .any(|number| group.passes(number, "/primary"))
+            .any(|number| group.passes_probe(number, "/primary"))
     };
     assert!(!wait_until(Duration::from_secs(3), is_replaced));
     group.thaw(primary);

@@ -43,10 +43,10 @@ fn a_restarted_node_is_not_ready_while_the_quorum_needs_every_running_node() {
     group.kill(dead);
     group.start_with_seeds(restarted);
     group.wait("the sync", |it| {
-        it.passes(restarted, "/replica") && it.passes(primary, "/readyz")
+        it.passes_probe(restarted, "/replica") && it.passes_probe(primary, "/readyz")
     });
     assert!(!wait_until(Duration::from_secs(1), || group
-        .passes(restarted, "/readyz")));
+        .passes_probe(restarted, "/readyz")));
     assert_eq!(group.group_field(restarted, "group_spare_voters"), "0");
     group.start_with_seeds(dead);
     group.wait_until_ready();
@@ -66,8 +66,8 @@ fn a_removed_primary_returns_as_a_replica() {
     );
     assert_eq!(group.members(primary).len(), 3);
     group.start_with_seeds(former);
-    group.wait("it to rejoin", |it| {
-        it.members(primary).len() == 4 && it.passes(former, "/replica")
+    group.wait("the former primary to rejoin", |it| {
+        it.members(primary).len() == 4 && it.passes_probe(former, "/replica")
     });
     assert_serves(&group, group.primary_after(None));
 }
@@ -149,7 +149,7 @@ fn a_forgotten_voter_that_returns_votes_again() {
     let replica = (primary + 1) % 3;
     let forget = format!("CLUSTER FORGET {}", group.id(replica));
     group.kill(replica);
-    group.wait("its failure", |it| {
+    group.wait("the replica to be marked as failed", |it| {
         count_members(it, primary, " failed") == 1
     });
     wait_for_reply(&group, primary, &forget, &Value::ok());

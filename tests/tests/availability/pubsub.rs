@@ -44,7 +44,7 @@ fn publish(client: &mut Client, lengths: &[usize]) {
     }
 }
 
-fn expect(subscriber: &mut Client, lengths: &[usize]) {
+fn assert_receives(subscriber: &mut Client, lengths: &[usize]) {
     for (number, &length) in lengths.iter().enumerate() {
         let received = subscriber
             .receive()
@@ -82,7 +82,7 @@ fn a_flood_from_a_learner_reaches_every_node_in_order() {
     thread::scope(|scope| {
         for node in 0..7 {
             let mut subscriber = subscribe(cluster.node(node));
-            scope.spawn(move || expect(&mut subscriber, lengths));
+            scope.spawn(move || assert_receives(&mut subscriber, lengths));
         }
         publish(&mut connect(cluster.node(source)), lengths);
     });
@@ -108,7 +108,7 @@ fn messages_for_a_stalled_or_dead_node_are_dropped_and_counted() {
     let _stalling = send(&cluster, 2, &["DEBUG", "SLEEP", "600"]);
     let (lengths, resident) = (&[LARGE; 4000], cluster.node(0).resident_bytes());
     thread::scope(|scope| {
-        scope.spawn(|| expect(&mut healthy, lengths));
+        scope.spawn(|| assert_receives(&mut healthy, lengths));
         publish(&mut publisher, lengths);
     });
     assert!(cluster.node(0).resident_bytes() < resident + (128 << 20));
@@ -123,7 +123,7 @@ fn messages_for_a_stalled_or_dead_node_are_dropped_and_counted() {
     cluster.wait_until_ready();
     let mut returned = subscribe(cluster.node(2));
     publish(&mut publisher, &[8]);
-    expect(&mut returned, &[8]);
+    assert_receives(&mut returned, &[8]);
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn subscribers_miss_nothing_during_a_planned_switchover() {
             publisher.line("SET a 1").is_ok_and(|it| !it.is_error())
         });
         publish(&mut publisher, &[8; 1000]);
-        expect(&mut subscriber, &[8; 1000]);
+        assert_receives(&mut subscriber, &[8; 1000]);
     }
 }
 
@@ -158,7 +158,7 @@ fn stalled_subscribers_share_large_messages() {
     let mut subscribers: Vec<Client> = (0..100).map(|_| subscribe(&node)).collect();
     let resident = node.resident_bytes();
     publish(&mut connect(&node), &[LARGE; 300]);
-    expect(&mut subscribers[99], &[LARGE; 300]);
+    assert_receives(&mut subscribers[99], &[LARGE; 300]);
     let growth = node.resident_bytes().saturating_sub(resident);
     assert!(growth < 100 << 20, "{growth} bytes");
 }
@@ -178,5 +178,5 @@ fn a_demoted_group_primary_acknowledges_no_message_that_stays_local() {
         acknowledged += usize::from(is_accepted);
         !is_accepted
     });
-    expect(&mut subscriber, &vec![8; acknowledged]);
+    assert_receives(&mut subscriber, &vec![8; acknowledged]);
 }

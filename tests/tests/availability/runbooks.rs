@@ -44,7 +44,7 @@ fn a_lost_quorum_is_restored() {
         group.id(primary),
     );
     dead.into_iter().for_each(|number| group.kill(number));
-    group.wait("the symptom", |it| {
+    group.wait("the survivor to report the lost quorum", |it| {
         it.group_field(survivor, "group_state") == "no-majority"
     });
     assert!(
@@ -87,7 +87,9 @@ fn split_groups_are_reunited() {
     other.allow_warning("Cannot join a peer");
     let seeds = format!("{},{}", kept.seeds(), other.seeds());
     other.call_ok(1 - primary, &format!("CONFIG SET cluster-seeds {seeds}"));
-    other.wait("the symptom", |it| it.logs().contains("Cannot join a peer"));
+    other.wait("the merge to be refused", |it| {
+        it.logs().contains("Cannot join a peer")
+    });
     run_runbook("Split groups", &other, primary, &[("ALL_NODES", &seeds)]);
     kept.wait("one group", |it| it.members(0).len() == 4);
     (0..2).for_each(|number| wait_for_reply(&other, number, "GET kept", &Value::bulk("1")));
@@ -99,7 +101,7 @@ fn the_writes_of_an_endless_script_are_found_in_quarantine() {
     let _client = send(&group, former, &["EVAL", ENDLESS, "0"]);
     assert_serves(&group, group.primary_after(Some(former)));
     group.wait("the former primary to rejoin", |it| {
-        it.passes(former, "/replica")
+        it.passes_probe(former, "/replica")
     });
     assert_eq!(group.call(former, "EXISTS half"), Value::Integer(0));
     let list = || flatten(group.call_ok(former, "CLUSTER QUARANTINE LIST"));
@@ -134,8 +136,8 @@ fn a_primary_with_a_full_disk_is_replaced_and_rejoins() {
             .text()
             .is_some_and(|info| info.contains("aof_last_write_status:ok"))
     });
-    group.wait("it to rejoin", |it| {
-        it.passes(former, "/replica") && it.group_field(former, "group_state") == "ok"
+    group.wait("the former primary to rejoin", |it| {
+        it.passes_probe(former, "/replica") && it.group_field(former, "group_state") == "ok"
     });
     assert!(run_runbook("Disk full", &group, former, &[]).contains("aof_last_write_status:ok"));
 }

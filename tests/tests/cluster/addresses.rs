@@ -11,7 +11,7 @@ use almandine_tests::resp::{Client, Value};
 use crate::fixture::{TIMEOUT, replication, wait_for_links};
 
 /// The promised time to recover without manual steps. Multiplied by `SLACK` for busy test hosts.
-const FOUND_WITHIN: Duration = Duration::from_secs(10);
+const RECOVERY_TIME: Duration = Duration::from_secs(10);
 const SLACK: u32 = 2;
 
 /// Returns a node's IP address in the given incarnation. The harness always reaches it at 127.0.0.1.
@@ -72,7 +72,7 @@ fn wait_for_addresses(cluster: &Cluster, incarnations: &[u8], since: Instant) ->
     let topology = cluster.wait_for_topology("all addresses are current", is_shown);
     let took = since.elapsed();
     eprintln!("addresses converged after {took:?}");
-    assert!(took < FOUND_WITHIN * SLACK, "{took:?}\n{}", cluster.logs());
+    assert!(took < RECOVERY_TIME * SLACK, "{took:?}\n{}", cluster.logs());
     topology
 }
 

@@ -80,7 +80,7 @@ fn restarted_first_node_recovers_membership() {
     let log = cluster.node(0).log();
     let recovered = log
         .lines()
-        .rfind(|line| line.contains("Recovered the state"));
+        .rfind(|line| line.contains("Opened the cluster state"));
     assert!(
         recovered.is_some_and(|line| line.ends_with("members=2")),
         "{log}"

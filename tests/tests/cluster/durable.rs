@@ -91,7 +91,7 @@ fn ack_timeout_returns_uncertain_and_keeps_connection() {
     let lines = ["SET k 2", "GET k", "MULTI", "INCR k", "EXEC"];
     let requests: Vec<Vec<&str>> = lines.iter().map(|line| line.split(' ').collect()).collect();
     // The pipeline is read as one batch, so all its replies fail together. MULTI on its own would not have to wait.
-    let replies = client.pipeline(&requests).expect("answers");
+    let replies = client.pipeline(&requests).expect("replies");
     assert_eq!(replies, vec![error(UNCERTAIN); lines.len()]);
     assert_eq!(client.line("PING").unwrap(), pong());
     assert_eq!(client.line("GET k").unwrap(), error(UNCERTAIN));
@@ -109,9 +109,13 @@ fn unconfirmed_writes_are_not_visible() {
     assert_eq!(writer.line("SET k old").unwrap(), Value::ok());
     assert_eq!(reader.line("GET k").unwrap(), Value::bulk("old"));
     cluster.freeze(1);
-    writer.send(&["SET", "k", "new"]).expect("sent");
+    writer
+        .send(&["SET", "k", "new"])
+        .expect("the write to the socket succeeds");
     assert!(!wait_until(QUIET_PERIOD, || writer.is_readable()));
-    reader.send(&["GET", "k"]).expect("sent");
+    reader
+        .send(&["GET", "k"])
+        .expect("the write to the socket succeeds");
     assert!(!wait_until(QUIET_PERIOD, || reader.is_readable()));
     // Commands without keys are not delayed.
     assert_eq!(other.line("PING").unwrap(), pong());

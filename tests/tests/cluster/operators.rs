@@ -359,7 +359,7 @@ fn a_primary_that_has_lost_its_replica_gets_another() {
         moved = (0..2).find(|&at| found[at]).map(|at| at + 1);
         moved.is_some() && found.contains(&false)
     });
-    let moved = moved.expect("one has moved");
+    let moved = moved.expect("a replica has migrated");
     wait_for_links(&cluster, &[1, 2]);
     cluster.kill(3);
     let is_primary = || replication(&cluster, moved, "role") == "master";

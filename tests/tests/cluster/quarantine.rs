@@ -52,7 +52,7 @@ fn field(file: &[Value], name: &str) -> Value {
 #[track_caller]
 fn assert_quarantined(cluster: &Cluster, primary: usize) {
     let file = file(cluster);
-    let name = field(&file, "file").text().expect("text");
+    let name = field(&file, "file").text().expect("a string reply");
     assert_eq!(field(&file, "node").text(), Some(cluster.id(0)));
     let number = |name| field(&file, name).integer().expect("a number");
     assert!(
@@ -185,7 +185,9 @@ fn a_snapshot_is_quarantined_when_the_backlog_no_longer_has_the_writes() {
 
 /// Starts a standalone node from the only file in node 0's quarantine.
 fn open_snapshot(cluster: &Cluster) -> ServerProcess {
-    let name = field(&file(cluster), "file").text().expect("text");
+    let name = field(&file(cluster), "file")
+        .text()
+        .expect("a string reply");
     let shown = cluster.call(0, &format!("CLUSTER QUARANTINE SHOW {name}"));
     assert!(shown.is_error(), "a snapshot has no commands: {shown:?}");
     let dir = Directory::new();

@@ -230,7 +230,7 @@ fn invalid_nodes_conf_is_preserved() {
     let Err(StartError::Exited { log, .. }) = start.clone().run() else {
         panic!("the node must not start");
     };
-    assert!(log.contains("line 1: this is no slot"), "{log}");
+    assert!(log.contains("line 1: invalid slot"), "{log}");
     assert_eq!(fs::read_to_string(&file).expect("a file"), text);
     let node = start
         .args(["--clean-cluster-config", "yes"])

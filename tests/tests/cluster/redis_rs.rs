@@ -98,7 +98,8 @@ fn reads_from_replicas() {
     for n in 0..100 {
         let () = connection.set(format!("r:{n}"), n).expect("OK");
     }
-    let mut read = |n: usize| -> Option<usize> { connection.get(format!("r:{n}")).expect("read") };
+    let mut read =
+        |n: usize| -> Option<usize> { connection.get(format!("r:{n}")).expect("a reply to GET") };
     let have_all = wait_until(TIMEOUT, || (0..100).all(|n| read(n) == Some(n)));
     assert!(have_all, "{}", cluster.logs());
 }

@@ -29,7 +29,7 @@ fn node_with_keys(args: &[&str]) -> Cluster {
 #[track_caller]
 pub(crate) fn info_number(cluster: &Cluster, node: usize, name: &str) -> u64 {
     let info = cluster.call_ok(node, "INFO everything").text();
-    let info = info.expect("text");
+    let info = info.expect("a string reply");
     info_field(&info, name)
         .and_then(|value| value.parse().ok())
         .unwrap_or(0)
@@ -58,7 +58,7 @@ fn read_for_a_while(client: &mut Client) {
     let requests: Vec<Vec<String>> = (0..KEYS).map(|n| words(&format!("GET key:{n}"))).collect();
     let started = Instant::now();
     while started.elapsed() < READ_TIME {
-        client.pipeline(&requests).expect("answers");
+        client.pipeline(&requests).expect("replies");
     }
 }
 
@@ -69,7 +69,7 @@ fn words(line: &str) -> Vec<String> {
 #[track_caller]
 fn pipeline(client: &mut Client, lines: &[String]) -> Vec<Value> {
     let requests: Vec<Vec<String>> = lines.iter().map(|line| words(line)).collect();
-    client.pipeline(&requests).expect("answers")
+    client.pipeline(&requests).expect("replies")
 }
 
 #[track_caller]
@@ -145,7 +145,9 @@ fn every_call_is_counted_once() {
     pipeline(&mut client, &lines);
     let wrong: Vec<String> = (0..KEYS).map(|n| format!("LPUSH key:{n} x")).collect();
     assert!(pipeline(&mut client, &wrong).iter().all(Value::is_error));
-    let info = call(&mut client, "INFO everything").text().expect("text");
+    let info = call(&mut client, "INFO everything")
+        .text()
+        .expect("a string reply");
     for expected in [
         format!("cmdstat_append:calls={KEYS},"),
         format!("errorstat_WRONGTYPE:count={KEYS}\r"),
@@ -176,7 +178,7 @@ fn hot_keys_of_all_shards_are_found() {
         reply = reply
             .elements()
             .and_then(|mut all| all.pop())
-            .expect("more");
+            .expect("a non-empty array");
     }
     let hot = reply.elements().expect("keys");
     for n in 0..HOT {
@@ -316,7 +318,11 @@ fn notifications_and_monitor_cover_all_shards() {
     pipeline(&mut client, &lines[..50]);
     let mut shown = 0;
     while shown < 50 {
-        let line = monitor.receive().expect("a line").text().expect("text");
+        let line = monitor
+            .receive()
+            .expect("a line")
+            .text()
+            .expect("a string reply");
         shown += usize::from(line.contains("\"SET\""));
     }
 }

@@ -76,7 +76,9 @@ fn a_save_that_a_flush_interrupts_starts_over() {
     let mut node = with_snapshot(&[]);
     let (mut saver, mut client) = (node.client(), node.client());
     ok(&mut client, "DEBUG POPULATE 200000");
-    saver.send(&["SAVE"]).expect("sent");
+    saver
+        .send(&["SAVE"])
+        .expect("the write to the socket succeeds");
     wait_for_save_start(&node);
     ok(&mut client, "FLUSHALL ASYNC");
     assert_eq!(saver.receive().expect("a reply"), Value::ok());

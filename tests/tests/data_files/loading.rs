@@ -40,7 +40,7 @@ fn run_while_loading(dir: &Directory, lines: &[&str]) -> (ServerProcess, Vec<Opt
             let node = scope.spawn(|| start.run());
             let connect = || Client::connect(SocketAddr::from(([127, 0, 0, 1], port))).ok();
             let replies = wait_for(TIMEOUT, connect)?.pipeline(&requests).ok()?;
-            let node = node.join().expect("no panic").ok()?;
+            let node = node.join().expect("the thread does not panic").ok()?;
             let errors = replies
                 .iter()
                 .map(|it| it.is_error().then(|| it.text().expect("a string reply")));
@@ -106,8 +106,12 @@ impl Primary {
         link.set_read_timeout(Some(TIMEOUT)).expect("a socket");
         for line in BufReader::new(link.try_clone().expect("a socket")).lines() {
             match line.expect("a handshake").to_uppercase().as_str() {
-                "PING" => link.write_all(b"+PONG\r\n").expect("sent"),
-                "REPLCONF" => link.write_all(b"+OK\r\n").expect("sent"),
+                "PING" => link
+                    .write_all(b"+PONG\r\n")
+                    .expect("the write to the socket succeeds"),
+                "REPLCONF" => link
+                    .write_all(b"+OK\r\n")
+                    .expect("the write to the socket succeeds"),
                 "PSYNC" => break,
                 _ => {}
             }
@@ -119,16 +123,19 @@ impl Primary {
             "a".repeat(40),
             file.len()
         )
-        .expect("sent");
+        .expect("the write to the socket succeeds");
         let unsent = file.split_off(file.len() / 2);
-        link.write_all(&file).expect("sent");
+        link.write_all(&file)
+            .expect("the write to the socket succeeds");
         let received = file.len().to_string();
         wait_for_field(&mut replica.client(), "master_sync_read_bytes", &received);
         Primary { link, unsent }
     }
 
     fn finish_resync(&mut self, replica: &ServerProcess) {
-        self.link.write_all(&self.unsent).expect("sent");
+        self.link
+            .write_all(&self.unsent)
+            .expect("the write to the socket succeeds");
         wait_for_field(&mut replica.client(), "master_link_status", "up");
     }
 }

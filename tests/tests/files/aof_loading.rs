@@ -103,9 +103,11 @@ fn an_old_append_only_file_moves_into_the_directory() {
     drop(node);
     let mut file = Vec::new();
     let mut snapshot = fs::File::open(dir.path("dump.rdb")).expect("a file");
-    snapshot.read_to_end(&mut file).expect("bytes");
+    snapshot
+        .read_to_end(&mut file)
+        .expect("the snapshot is readable");
     file.write_all(b"*3\r\n$3\r\nSET\r\n$1\r\nb\r\n$1\r\n2\r\n")
-        .expect("memory");
+        .expect("writing to a Vec cannot fail");
     fs::write(dir.path("appendonly.aof"), file).expect("a file");
     for _ in 0..2 {
         let node = TestNode::start_in(&dir, &["--appendonly", "yes"]);
@@ -144,7 +146,7 @@ fn first_aof_starts_from_existing_rdb() {
     drop(node);
     assert!(fs::read(dir.path("dump.rdb")).expect("the snapshot is kept") == snapshot);
     // From now on the snapshot is ignored.
-    fs::write(dir.path("dump.rdb"), "nothing").expect("written");
+    fs::write(dir.path("dump.rdb"), "nothing").expect("the file is written");
     let mut servers = vec![ServerBuilder::new(Server::Almandine)];
     servers.extend(Server::redis_if_installed().map(ServerBuilder::new));
     for server in servers {

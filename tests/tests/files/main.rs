@@ -37,8 +37,8 @@ fn wait_for_field(client: &mut Client, name: &str, value: &str) {
 }
 
 /// Returns a client once the server has finished loading.
-fn connect_when_loaded(running: &ServerProcess) -> Client {
-    let mut client = running.client();
+fn connect_when_loaded(server: &ServerProcess) -> Client {
+    let mut client = server.client();
     wait_for_field(&mut client, "loading", "0");
     client
 }
@@ -54,11 +54,11 @@ fn assert_holds(client: &mut Client, expected: &Contents, label: &str) {
 }
 
 /// Sends a SHUTDOWN command and waits for the process to exit.
-fn shut_down(running: &mut ServerProcess, command: &str) {
-    let mut client = running.client();
+fn shut_down(server: &mut ServerProcess, command: &str) {
+    let mut client = server.client();
     let words: Vec<&str> = command.split(' ').collect();
     client.send(&words).expect("a connection");
-    assert!(running.wait_for_exit().is_some(), "{command}");
+    assert!(server.wait_for_exit().is_some(), "{command}");
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn acknowledged_writes_survive_kill_during_rewrite() {
                 client.line("BGREWRITEAOF").expect("a reply");
             }
             let Value::Integer(length) = ok(&mut client, "RPUSH list x") else {
-                panic!("no length");
+                panic!("RPUSH did not return an integer");
             };
             acknowledged = length;
         }
@@ -422,7 +422,7 @@ fn sync_flush_replies_in_order_after_freeing() {
     ok(&mut client, &format!("DEBUG POPULATE {KEYS}"));
     let requests = ["FLUSHALL SYNC", "SET a 1", "DBSIZE", "INFO memory"];
     let requests = requests.map(|line| line.split(' ').collect::<Vec<&str>>());
-    let replies = client.pipeline(&requests).expect("answers");
+    let replies = client.pipeline(&requests).expect("replies");
     assert_eq!(replies[..3], [Value::ok(), Value::ok(), Value::Integer(1)]);
     let info = replies[3].text().expect("a string reply");
     let number = |name| info_field(&info, name).and_then(|value| value.parse::<u64>().ok());

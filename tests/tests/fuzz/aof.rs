@@ -10,35 +10,35 @@ type Unit = Vec<Vec<Vec<u8>>>;
 
 /// A generated AOF, with its units and the end offset of each.
 #[derive(Debug, Default)]
-struct Log {
+struct Aof {
     bytes: Vec<u8>,
     units: Vec<Unit>,
     ends: Vec<usize>,
 }
 
-impl Log {
-    fn random(rng: &mut FuzzRng) -> Log {
-        let mut log = Log::default();
+impl Aof {
+    fn random(rng: &mut FuzzRng) -> Aof {
+        let mut aof = Aof::default();
         for _ in 0..=rng.below(6) {
             if rng.below(5) == 0 {
-                log.bytes.extend_from_slice(b"#TS:1700000000\r\n");
+                aof.bytes.extend_from_slice(b"#TS:1700000000\r\n");
             }
             let is_transaction = rng.below(4) == 0;
             let count = if is_transaction { rng.below(4) } else { 1 };
             let requests: Vec<_> = (0..count).map(|_| request(rng)).collect();
             if is_transaction {
-                write(&mut log.bytes, &[b"MULTI".to_vec()]);
+                write(&mut aof.bytes, &[b"MULTI".to_vec()]);
             }
             for request in &requests {
-                write(&mut log.bytes, request);
+                write(&mut aof.bytes, request);
             }
             if is_transaction {
-                write(&mut log.bytes, &[b"exec".to_vec()]);
+                write(&mut aof.bytes, &[b"exec".to_vec()]);
             }
-            log.units.push(requests);
-            log.ends.push(log.bytes.len());
+            aof.units.push(requests);
+            aof.ends.push(aof.bytes.len());
         }
-        log
+        aof
     }
 
     /// How many units end within the first `length` bytes.
@@ -91,31 +91,28 @@ fn read(bytes: &[u8]) -> (Vec<Unit>, Result<Tail, ReadError>) {
 fn truncated_aof_keeps_complete_units() {
     for seed in inputs(3_000) {
         let mut rng = FuzzRng::new(seed);
-        let log = Log::random(&mut rng);
-        let length = rng.below(log.bytes.len() + 1);
-        let mut bytes = log.bytes[..length].to_vec();
+        let aof = Aof::random(&mut rng);
+        let length = rng.below(aof.bytes.len() + 1);
+        let mut bytes = aof.bytes[..length].to_vec();
         let has_hole = rng.below(2) == 0;
         if has_hole {
             bytes.resize(length + 1 + rng.below(500), 0);
         }
         let (units, tail) = read(&bytes);
-        let complete = log.complete_within(length);
-        let end = complete.checked_sub(1).map_or(0, |last| log.ends[last]);
+        let complete = aof.complete_within(length);
+        let end = complete.checked_sub(1).map_or(0, |last| aof.ends[last]);
         match tail.unwrap_or_else(|error| panic!("seed {seed}: {error}")) {
-            Tail::Torn {
-                valid_len: good,
-                at,
-            } => {
+            Tail::Torn { valid_len, at } => {
                 assert!(!contains_request(&bytes[at as usize..]), "seed {seed}");
                 // An annotation may follow the last complete unit.
                 assert!(
-                    (end..=length).contains(&(good as usize)),
-                    "seed {seed}: {good}"
+                    (end..=length).contains(&(valid_len as usize)),
+                    "seed {seed}: {valid_len}"
                 );
             }
             Tail::Complete => assert!(!has_hole, "seed {seed}: zeros were parsed as requests"),
         }
-        assert_eq!(units, log.units[..complete], "seed {seed}");
+        assert_eq!(units, aof.units[..complete], "seed {seed}");
     }
 }
 
@@ -124,14 +121,14 @@ fn hole_is_not_mistaken_for_torn_tail() {
     let mut found = 0;
     for seed in inputs(3_000) {
         let mut rng = FuzzRng::new(seed);
-        let log = Log::random(&mut rng);
-        let Some(last) = log.units.len().checked_sub(1) else {
+        let aof = Aof::random(&mut rng);
+        let Some(last) = aof.units.len().checked_sub(1) else {
             continue;
         };
         // Leave the last unit intact after the hole.
-        let end = last.checked_sub(1).map_or(0, |before| log.ends[before]);
+        let end = last.checked_sub(1).map_or(0, |before| aof.ends[before]);
         let start = rng.below(end + 1);
-        let mut bytes = log.bytes.clone();
+        let mut bytes = aof.bytes.clone();
         bytes[start..end].fill(0);
         let (units, tail) = read(&bytes);
         match tail {
@@ -152,8 +149,8 @@ fn bit_flips_are_handled_in_bounded_memory() {
     let mut refused = 0;
     for seed in inputs(5_000) {
         let mut rng = FuzzRng::new(seed);
-        let log = Log::random(&mut rng);
-        let mut bytes = log.bytes.clone();
+        let aof = Aof::random(&mut rng);
+        let mut bytes = aof.bytes.clone();
         let mut first = bytes.len();
         for _ in 0..=rng.below(3) {
             let at = rng.below(bytes.len());
@@ -167,9 +164,9 @@ fn bit_flips_are_handled_in_bounded_memory() {
         assert!(grown < limit as isize, "seed {seed}: {grown} bytes");
         refused += u64::from(tail.is_err());
         // Units before the damage are read unchanged.
-        let complete = log.complete_within(first);
+        let complete = aof.complete_within(first);
         assert!(units.len() >= complete, "seed {seed}");
-        assert_eq!(units[..complete], log.units[..complete], "seed {seed}");
+        assert_eq!(units[..complete], aof.units[..complete], "seed {seed}");
     }
     assert!(refused > 0, "no flipped bit was noticed");
 }

@@ -110,7 +110,7 @@ fn any_file_is_read_or_refused() {
         let written = rewritten(&text, &params, &Accounts::NONE, RewriteScope::Changed);
         let again = read(&written);
         let again = again.unwrap_or_else(|| panic!("seed {seed}: {}", written.escape_ascii()));
-        for param in TABLE.iter().filter(|param| param.effect == Support::Works) {
+        for param in TABLE.iter().filter(|param| param.support == Support::Works) {
             let (before, after) = (params.get(param.name), again.get(param.name));
             assert_eq!(
                 before,

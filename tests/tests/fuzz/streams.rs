@@ -232,7 +232,7 @@ fn full_resync_payload_is_a_prefix_of_the_input() {
             ),
             _ => String::from_utf8_lossy(&rng.word(b"$EOF:m0123456789", 60)).into_owned(),
         };
-        let Some(end) = RdbFraming::parse(&line) else {
+        let Some(framing) = RdbFraming::parse(&line) else {
             continue;
         };
         let sent = rng.word(b"mx", 400);
@@ -241,12 +241,12 @@ fn full_resync_payload_is_a_prefix_of_the_input() {
         pieces(&sent, &mut rng, |piece| {
             unread.extend_from_slice(piece);
             let chunk;
-            (chunk, is_complete) = end.take_payload(&mut unread, payload.len() as u64);
+            (chunk, is_complete) = framing.take_payload(&mut unread, payload.len() as u64);
             payload.extend(chunk);
             !is_complete
         });
         assert!(sent.starts_with(&payload), "seed {seed}: {line}");
-        if let RdbFraming::Length(length) = end {
+        if let RdbFraming::Length(length) = framing {
             assert!(payload.len() as u64 <= length, "seed {seed}: {line}");
             assert_eq!(
                 is_complete && !sent.is_empty(),

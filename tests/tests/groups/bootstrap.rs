@@ -30,9 +30,9 @@ fn new_group_node_behaves_like_standalone() {
 
 #[test]
 fn lone_node_is_primary_immediately() {
-    for formation in [ClusterMode::Group, ClusterMode::Cluster] {
+    for mode in [ClusterMode::Group, ClusterMode::Cluster] {
         for _ in 0..10 {
-            let alone = Plan::new().mode(formation).start(1);
+            let alone = Plan::new().mode(mode).start(1);
             assert_eq!(alone.group_field(0, "role"), "master", "{}", alone.logs());
         }
     }
@@ -43,13 +43,16 @@ fn nodes_that_start_at_the_same_moment_become_one_group() {
     for _ in 0..3 {
         let members = members(3);
         let nodes: Vec<ServerProcess> = std::thread::scope(|scope| {
-            let start = |member: &Member| member.start.clone().run();
+            let start = |member: &Member| member.builder.clone().run();
             let starting: Vec<_> = members
                 .iter()
                 .map(|member| scope.spawn(move || start(member)))
                 .collect();
             let started = starting.into_iter().map(|thread| thread.join());
-            let started = started.map(|node| node.expect("no panic").expect("the server starts"));
+            let started = started.map(|node| {
+                node.expect("the thread does not panic")
+                    .expect("the server starts")
+            });
             started.collect()
         });
         wait_for_single_group(&nodes, &members);
@@ -60,7 +63,7 @@ fn nodes_that_start_at_the_same_moment_become_one_group() {
 fn node_with_keys_stays_primary_in_any_join_order() {
     for _ in 0..3 {
         let members = members(3);
-        let first = members[2].start.clone().run().expect("the server starts");
+        let first = members[2].builder.clone().run().expect("the server starts");
         let mut client = first.client();
         let reply = client.line("SET lost 1").expect("a reply");
         assert_eq!(reply, error(READONLY), "its seeds may have keys");
@@ -74,10 +77,13 @@ fn node_with_keys_stays_primary_in_any_join_order() {
         let peers: Vec<ServerProcess> = std::thread::scope(|scope| {
             let starting: Vec<_> = members[..2]
                 .iter()
-                .map(|member| scope.spawn(|| member.start.clone().run()))
+                .map(|member| scope.spawn(|| member.builder.clone().run()))
                 .collect();
             let started = starting.into_iter().map(|thread| thread.join());
-            let started = started.map(|node| node.expect("no panic").expect("the server starts"));
+            let started = started.map(|node| {
+                node.expect("the thread does not panic")
+                    .expect("the server starts")
+            });
             started.collect()
         });
         let nodes: Vec<ServerProcess> = peers.into_iter().chain([first]).collect();

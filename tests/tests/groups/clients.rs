@@ -11,7 +11,10 @@ use crate::fixture::{READONLY, TIMEOUT, error, group, wait_for_reply, wait_until
 fn every_node_reports_standalone_mode() {
     let (group, primary) = group(3, &[]);
     for number in 0..3 {
-        let info = group.call_ok(number, "INFO").text().expect("text");
+        let info = group
+            .call_ok(number, "INFO")
+            .text()
+            .expect("a string reply");
         assert_eq!(info_field(&info, "redis_mode"), Some("standalone"));
         assert_eq!(info_field(&info, "cluster_enabled"), Some("0"));
         assert_eq!(info_field(&info, "replication_group"), Some("mymaster"));

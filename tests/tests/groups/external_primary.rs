@@ -144,7 +144,7 @@ fn switch_over_and_back(server: Server) {
             }
             let mut client = group.client(primary);
             let Ok(Value::Integer(length)) = client.line("LLEN log") else {
-                return Err("no length".to_owned());
+                return Err("LLEN did not return an integer".to_owned());
             };
             wait_for_length(&mut client, length + 100);
             let line = format!("FAILOVER TO 127.0.0.1 {}", server.address().port());
@@ -157,7 +157,7 @@ fn switch_over_and_back(server: Server) {
         };
         let result = switch_twice();
         stop.store(true, Ordering::SeqCst);
-        let acknowledged = writer.join().expect("no panic");
+        let acknowledged = writer.join().expect("the thread does not panic");
         result.unwrap_or_else(|error| panic!("{error}\n{}", group.logs()));
         acknowledged
     });

@@ -58,8 +58,8 @@ pub(crate) fn wait_until_healthy(group: &Cluster) -> usize {
 /// Returns the primary, if exactly one running node reports that role.
 pub(crate) fn sole_primary(group: &Cluster) -> Option<usize> {
     let is_primary = |number: &usize| group.group_field(*number, "role") == "master";
-    let sole_primary: Vec<usize> = group.running().into_iter().filter(is_primary).collect();
-    match sole_primary[..] {
+    let primaries: Vec<usize> = group.running().into_iter().filter(is_primary).collect();
+    match primaries[..] {
         [primary] => Some(primary),
         _ => None,
     }

@@ -105,11 +105,11 @@ fn a_replica_stays_eligible_across_its_own_restart() {
 }
 
 /// Returns the path and length of a node's current incremental AOF.
-fn increment(group: &Cluster, number: usize) -> (PathBuf, u64) {
+fn incremental_aof(group: &Cluster, number: usize) -> (PathBuf, u64) {
     let files = fs::read_dir(group.dir(number).path("appendonlydir")).expect("an AOF");
     let mut paths = files.map(|file| file.expect("a file").path());
     let path = paths.find(|path| path.to_string_lossy().ends_with("incr.aof"));
-    let path = path.expect("an increment");
+    let path = path.expect("an incremental AOF");
     let length = fs::metadata(&path).expect("a file").len();
     (path, length)
 }
@@ -120,7 +120,7 @@ fn lose_tail(group: &mut Cluster, primary: usize, replicas: &[usize], damaged: u
     let are_in_sync = || group.group_field(primary, "insync_replicas") == count;
     assert!(wait_until(TIMEOUT, are_in_sync), "{}", group.logs());
     wait_for_reply(group, primary, "SET first 1", &Value::ok());
-    let (path, length) = increment(group, damaged);
+    let (path, length) = incremental_aof(group, damaged);
     group.call_ok(primary, "SET last 1");
     replicas.iter().for_each(|&replica| group.freeze(replica));
     group.kill(primary);

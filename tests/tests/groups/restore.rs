@@ -11,7 +11,7 @@ use crate::seeded::{Member, field, members, members_with_seeds, wait_for_single_
 
 fn run(member: &Member) -> ServerProcess {
     member
-        .start
+        .builder
         .clone()
         .args(["--appendonly", "yes"])
         .run()
@@ -22,7 +22,9 @@ fn run_all(members: &[Member]) -> Vec<ServerProcess> {
     std::thread::scope(|scope| {
         let starting: Vec<_> = members.iter().map(|it| scope.spawn(|| run(it))).collect();
         let started = starting.into_iter().map(|thread| thread.join());
-        started.map(|node| node.expect("no panic")).collect()
+        started
+            .map(|node| node.expect("the thread does not panic"))
+            .collect()
     })
 }
 
@@ -101,7 +103,7 @@ fn different_backups_block_writes_and_log_reason() {
 }
 
 /// Starts a group of three voters that all have the key `kept`.
-fn filled(members: &[Member]) -> Vec<ServerProcess> {
+fn start_with_data(members: &[Member]) -> Vec<ServerProcess> {
     let nodes = run_all(members);
     let primary = wait_for_single_group(&nodes, members);
     assert_eq!(call(&nodes[primary], "SET kept 1"), Value::ok());
@@ -116,7 +118,7 @@ fn filled(members: &[Member]) -> Vec<ServerProcess> {
 #[test]
 fn two_empty_nodes_do_not_found_a_second_group_while_the_survivor_is_down() {
     let members = members(3);
-    drop(filled(&members));
+    drop(start_with_data(&members));
     members[..2].iter().for_each(wipe);
     let mut nodes = run_all(&members[..2]);
     for node in &nodes {
@@ -141,7 +143,7 @@ fn two_empty_nodes_do_not_found_a_second_group_while_the_survivor_is_down() {
 #[test]
 fn the_only_seed_rejoins_its_group_when_it_returns_with_an_empty_disk() {
     let members = members_with_seeds(3, 1);
-    let mut nodes = filled(&members);
+    let mut nodes = start_with_data(&members);
     replace(&mut nodes, &members, 0);
     wait_until(TIMEOUT, || {
         assert_ne!(call(&nodes[0], "SET lost 1"), Value::ok());
@@ -160,7 +162,7 @@ fn replace(nodes: &mut Vec<ServerProcess>, members: &[Member], number: usize) {
 #[test]
 fn a_node_at_the_address_of_a_lost_voter_replaces_it_without_the_usual_delay() {
     let members = members(3);
-    let mut nodes = filled(&members);
+    let mut nodes = start_with_data(&members);
     let primary = wait_for_single_group(&nodes, &members);
     let new = (primary + 1) % 3;
     replace(&mut nodes, &members, new);
@@ -178,7 +180,7 @@ fn a_node_at_the_address_of_a_lost_voter_replaces_it_without_the_usual_delay() {
 #[test]
 fn a_new_durable_node_serves_no_reads_before_it_has_joined() {
     let members = members(3);
-    let start = members[0].start.clone().args(["--ack-mode", "durable"]);
+    let start = members[0].builder.clone().args(["--ack-mode", "durable"]);
     let node = start.run().expect("the server starts");
     let refusal = call(&node, "GET kept").text().unwrap_or_default();
     assert!(refusal.starts_with("MASTERDOWN"), "{refusal}");

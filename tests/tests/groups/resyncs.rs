@@ -47,7 +47,10 @@ fn restarting_all_nodes_at_once_needs_no_full_resync() {
             wait_for_reply(&group, node, "GET k", &Value::bulk("v"));
         }
         for node in 0..3 {
-            group.client(node).send(&["SHUTDOWN", "NOW"]).expect("sent");
+            group
+                .client(node)
+                .send(&["SHUTDOWN", "NOW"])
+                .expect("the write to the socket succeeds");
         }
         for node in 0..3 {
             group.wait_for_exit(node);
@@ -136,7 +139,9 @@ fn a_slow_or_large_write_keeps_the_replicas_in_sync() {
     for requests in [slow.to_vec(), vec![vec!["SET", "k", &large]]] {
         // The replica takes longer than `isr-timeout`, as it would for the same command.
         let mut sleeper = group.client((primary + 1) % 3);
-        sleeper.send(&["DEBUG", "SLEEP", "3.5"]).expect("sent");
+        sleeper
+            .send(&["DEBUG", "SLEEP", "3.5"])
+            .expect("the write to the socket succeeds");
         let replies = client.pipeline(&requests);
         let replies = replies.unwrap_or_else(|error| panic!("{error}\n{}", group.logs()));
         assert!(!replies.iter().any(Value::is_error), "{replies:?}");

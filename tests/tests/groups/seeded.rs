@@ -8,7 +8,7 @@ use crate::fixture::TIMEOUT;
 
 /// The launch configuration of a group node, including its seeds.
 pub(crate) struct Member {
-    pub(crate) start: ServerBuilder,
+    pub(crate) builder: ServerBuilder,
     pub(crate) dir: Directory,
     pub(crate) port: u16,
 }
@@ -32,14 +32,14 @@ pub(crate) fn members_with_seeds(count: usize, seeds: usize) -> Vec<Member> {
         .collect();
     let member = |(port, bus): &(u16, u16)| {
         let dir = Directory::new();
-        let start = ServerBuilder::new(Server::Almandine)
+        let builder = ServerBuilder::new(Server::Almandine)
             .dir(&dir)
             .port(*port)
             .args(["--replication-group", "--cluster-port", &bus.to_string()])
             .args(["--cluster-seeds"])
             .args(seeds.iter().map(String::as_str));
         Member {
-            start,
+            builder,
             dir,
             port: *port,
         }

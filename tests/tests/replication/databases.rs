@@ -33,7 +33,9 @@ fn write(client: &mut Client, name: &str) {
 
 fn rewrite(server: &ServerProcess) {
     let mut client = server.client();
-    client.line("BGREWRITEAOF").expect("begun");
+    client
+        .line("BGREWRITEAOF")
+        .expect("a reply to BGREWRITEAOF");
     let is_done = wait_until(TIMEOUT, || {
         field(&mut client, "aof_rewrite_in_progress") == "0"
             && field(&mut client, "aof_rewrite_scheduled") == "0"
@@ -65,7 +67,7 @@ fn copy_files(server: &ServerProcess, into: &Directory) {
     fs::create_dir(&into).expect("a directory");
     for file in fs::read_dir(&from).expect("files") {
         let file = file.expect("a file");
-        fs::copy(file.path(), into.join(file.file_name())).expect("copied");
+        fs::copy(file.path(), into.join(file.file_name())).expect("the file is copied");
     }
 }
 

@@ -253,7 +253,9 @@ fn pending_failover_pauses_writes() {
     assert_eq!(call(&primary, "GET k"), "before", "reads still work");
     let mut writer = primary.client();
     writer.timeout(TIMEOUT);
-    writer.send(&["SET", "k", "after"]).expect("sent");
+    writer
+        .send(&["SET", "k", "after"])
+        .expect("the write to the socket succeeds");
     assert_eq!(call(&primary, "CLIENT UNPAUSE"), "OK");
     let waits = wait_until(TIMEOUT, || {
         info_number(&mut primary.client(), "blocked_clients") == 1
@@ -318,14 +320,18 @@ fn a_failover_in_progress_can_be_aborted() {
     fake_replica
         .line(&format!("REPLCONF listening-port {port} capa eof"))
         .expect("OK");
-    fake_replica.send(&["PSYNC", "?", "-1"]).expect("sent");
+    fake_replica
+        .send(&["PSYNC", "?", "-1"])
+        .expect("the write to the socket succeeds");
     let id = field(&mut primary.client(), "master_replid");
     let command = format!("FAILOVER TO 127.0.0.1 {port} FORCE TIMEOUT 1");
     let is_known = wait_until(TIMEOUT, || {
         call(&primary, &command) == "ERR FAILOVER target replica is not online."
     });
     assert!(is_known);
-    fake_replica.send(&["REPLCONF", "ACK", "0"]).expect("sent");
+    fake_replica
+        .send(&["REPLCONF", "ACK", "0"])
+        .expect("the write to the socket succeeds");
     let is_accepted = wait_until(TIMEOUT, || call(&primary, &command) == "OK");
     assert!(is_accepted);
     let is_in_progress = wait_until(TIMEOUT, || state(&primary) == "failover-in-progress");

@@ -145,7 +145,7 @@ fn run_cases(cases: Vec<Case>, diskless: &str) {
     let mut node = TestNode::start_with(&["--repl-diskless-load", diskless]);
     node.allow_lost_links();
     node.allow_warning("Cannot replicate from the primary");
-    node.allow_warning("a library of functions is not kept");
+
     let mut client = node.client();
     let before = node.resident_bytes();
     for (number, case) in cases.into_iter().enumerate() {

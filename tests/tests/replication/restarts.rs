@@ -225,7 +225,9 @@ fn a_primary_with_only_snapshots_lets_a_lagging_replica_resume_after_a_clean_res
         .contains("keys=1")));
     proxy.close();
     client.line("SET missed v").expect("OK");
-    client.send(&["SHUTDOWN", "NOW"]).expect("sent");
+    client
+        .send(&["SHUTDOWN", "NOW"])
+        .expect("the write to the socket succeeds");
     assert!(primary.wait_for_exit().is_some());
     primary.restart(&[]);
     proxy.open();

@@ -118,9 +118,15 @@ fn next_message(subscriber: &mut Client) -> Vec<String> {
 fn assert_messages_replicate(primary: &ServerProcess, replica: &ServerProcess) {
     let mut subscriber = replica.client();
     subscriber.timeout(TIMEOUT);
-    subscriber.line("SUBSCRIBE news").expect("confirmed");
-    subscriber.line("SSUBSCRIBE shard").expect("confirmed");
-    subscriber.line("PSUBSCRIBE n*").expect("confirmed");
+    subscriber
+        .line("SUBSCRIBE news")
+        .expect("a subscription confirmation");
+    subscriber
+        .line("SSUBSCRIBE shard")
+        .expect("a subscription confirmation");
+    subscriber
+        .line("PSUBSCRIBE n*")
+        .expect("a subscription confirmation");
     let mut client = primary.client();
     for line in [
         "SELECT 3",
@@ -194,7 +200,7 @@ fn failed_replicated_command_closes_link() {
     replica.allow_lost_links();
     replica.allow_warning("Cannot replicate from the primary");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    replicate_from(&replica, listener.local_addr().expect("bound"));
+    replicate_from(&replica, listener.local_addr().expect("a bound address"));
     let (mut stream, _) = listener.accept().expect("the replica connects");
     let id = "a".repeat(40);
     let mut lines = BufReader::new(stream.try_clone().expect("a cloned socket")).lines();
@@ -204,22 +210,26 @@ fn failed_replicated_command_closes_link() {
     );
     let rdb = std::fs::read(golden).expect("a golden file");
     loop {
-        let line = lines.next().expect("a line").expect("text");
+        let line = lines.next().expect("a line").expect("a UTF-8 line");
         let reply = match line.to_ascii_uppercase().as_str() {
             "PING" => "+PONG\r\n".to_owned(),
             "REPLCONF" => "+OK\r\n".to_owned(),
             "PSYNC" => format!("+FULLRESYNC {id} 100\r\n${}\r\n", rdb.len()),
             _ => continue,
         };
-        stream.write_all(reply.as_bytes()).expect("sent");
+        stream
+            .write_all(reply.as_bytes())
+            .expect("the write to the socket succeeds");
         if reply.starts_with("+FULL") {
             break;
         }
     }
-    stream.write_all(&rdb).expect("sent");
+    stream
+        .write_all(&rdb)
+        .expect("the write to the socket succeeds");
     stream
         .write_all(b"SELECT 0\r\nSET k v\r\nLPUSH k v\r\nSET last 1\r\n")
-        .expect("sent");
+        .expect("the write to the socket succeeds");
     let mut client = replica.client();
     let is_reported = wait_until(TIMEOUT, || {
         !field(&mut client, "master_link_error").is_empty()

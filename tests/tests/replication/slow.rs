@@ -41,13 +41,15 @@ fn write(primary: &ServerProcess, round: usize) {
         .map(|words| words.iter().collect())
         .collect();
     for batch in requests.chunks(100) {
-        client.pipeline(batch).expect("answers");
+        client.pipeline(batch).expect("replies");
     }
 }
 
 fn rewrite(primary: &ServerProcess) {
     let mut client = primary.client();
-    client.line("BGREWRITEAOF").expect("begun");
+    client
+        .line("BGREWRITEAOF")
+        .expect("a reply to BGREWRITEAOF");
     let is_done = wait_until(TIMEOUT, || {
         field(&mut client, "aof_rewrite_in_progress") == "0"
             && field(&mut client, "aof_rewrite_scheduled") == "0"

@@ -43,17 +43,12 @@ fn invalid_files_are_reported_at_startup() {
             &ca,
             format!("{none}: no such file or directory"),
         ),
-        (
-            &key,
-            &key,
-            &ca,
-            format!("{key}: there is no certificate in it"),
-        ),
+        (&key, &key, &ca, format!("{key}: no PEM certificate found")),
         (
             &certificate,
             &ca,
             &ca,
-            format!("{ca}: there is no private key in it"),
+            format!("{ca}: no PEM private key found"),
         ),
         (
             &certificate,
@@ -90,7 +85,10 @@ fn invalid_files_are_reported_at_startup() {
         "{log}"
     );
     let log = startup_error(&[]);
-    assert!(log.contains("tls-cert-file: it names no file"), "{log}");
+    assert!(
+        log.contains("tls-cert-file: must be set when TLS is enabled"),
+        "{log}"
+    );
 }
 
 #[test]
@@ -187,7 +185,10 @@ fn new_certificates_take_effect_under_load_and_wrong_ones_do_not() {
         // A key that does not match the certificate.
         fs::copy(authority.path("client.key"), authority.path("server.key")).expect("a copy");
         sys::signal(node.pid(), SIGHUP).expect("the node is running");
-        let reason = format!("{}: its key is not that of", authority.path("server.key"));
+        let reason = format!(
+            "{}: private key does not match the certificate",
+            authority.path("server.key")
+        );
         let is_logged = wait_until(TIMEOUT, || node.log().contains(&reason));
         assert!(is_logged, "{}", node.log());
         assert_eq!(
@@ -238,7 +239,7 @@ fn enforces_tls_auth_clients() {
     assert_eq!(
         set(&node, &["tls-protocols", "TLSv1.1"])
             .text()
-            .map(|text| text.contains("tls-protocols: TLSv1.1 is broken")),
+            .map(|text| text.contains("tls-protocols: TLSv1.1 is insecure")),
         Some(true)
     );
 }

@@ -48,7 +48,7 @@ fn timeout_adapts_to_jitter() {
     }
     assert!(
         !is_timed_out(&peer, 1999) && is_timed_out(&peer, 2000),
-        "the cap"
+        "the timeout is capped at cluster-node-timeout"
     );
     assert!(
         peer.is_timed_out(peer.last_seen_at + 300, &adaptive(300))

@@ -10,7 +10,7 @@ impl World {
         let settings = self.settings();
         let true_ms = self.now;
         let host = &mut self.hosts[number];
-        host.start += 1;
+        host.incarnation += 1;
         host.is_alive = true;
         host.is_current = false;
         host.leader = None;
@@ -19,8 +19,8 @@ impl World {
         host.reachable_since.clear();
         host.verdicts.clear();
         host.authority = Authority::Denied(Reason::NotPrimary);
-        host.failover = Failover::new(host.node, host.start, settings, host.now(true_ms));
-        let (data, start) = (host.data, host.start);
+        host.failover = Failover::new(host.node, host.incarnation, settings, host.now(true_ms));
+        let (data, start) = (host.data, host.incarnation);
         if !self.hosts[number].is_loading {
             self.deliver(number, Event::DataChanged(data));
         }
@@ -30,7 +30,7 @@ impl World {
             at,
             SimEvent::Tick {
                 host: number,
-                start,
+                incarnation: start,
             },
         );
         for other in 0..self.hosts.len() {

@@ -124,7 +124,7 @@ impl Fixture {
 
     fn number_of(&self, wanted: NodeId) -> usize {
         let number = (0..3).find(|&number| node(number) == wanted);
-        number.expect("one of the three")
+        number.expect("the node is in the fixture")
     }
 
     fn publish(&mut self) {
@@ -350,7 +350,10 @@ fn awaits_proposed_replica_until_proposal_is_stale() {
     // Any other change to the shard invalidates the proposal.
     let bump = Change::BumpEpoch { node: node(0) };
     let before = fixture.topology.shards()[&shard(0)].epoch;
-    fixture.topology.apply(&bump).expect("an epoch");
+    fixture
+        .topology
+        .apply(&bump)
+        .expect("the epoch bump is valid");
     assert_ne!(fixture.topology.shards()[&shard(0)].epoch, before);
     fixture.publish();
     fixture.run(1200);
@@ -368,7 +371,7 @@ fn role_change_abandons_pending_writes() {
         candidate: node(number),
     };
     let promoted = fixture.topology.apply(&promote(epoch, 1));
-    promoted.expect("it is in sync");
+    promoted.expect("the candidate is in sync");
     assert_eq!(fixture.in_sync(), [2]);
     fixture.publish();
     assert_eq!(

@@ -113,7 +113,11 @@ fn pending_demotion_blocks_grant() {
         last_failover: None,
     };
     assert!(host.failover.try_grant(node(0), &claim, ms));
-    let log_view = host.failover.log_view.as_mut().expect("a log view");
+    let log_view = host
+        .failover
+        .log_view
+        .as_mut()
+        .expect("the log has been published");
     log_view.pending_demotions = BTreeSet::from([node(0)]);
     assert!(!host.failover.try_grant(node(0), &claim, ms));
 }
@@ -182,19 +186,19 @@ fn primary_resumes_if_all_nodes_lost_data() {
 
 #[test]
 fn replaces_primary_that_is_loading() {
-    for reader in 0..2 {
+    for case in 0..2 {
         let mut world = healthy_cluster(&[2], 1);
         // The primary may also be the Raft leader.
-        world.leader = Some([0, 2][reader]);
+        world.leader = Some([0, 2][case]);
         world.run(world.now + 2500);
         world.kill(0);
         world.hosts[0].is_loading = true;
         world.start(0);
-        world.leader = Some([0, 2][reader]);
+        world.leader = Some([0, 2][case]);
         let took = world.run_until(4000, |world| world.primary(0) == 1);
         assert_eq!(reason(&world, 0), Some(Reason::Recovering));
         // A restarted Raft leader has no record of its earlier claim, so it waits for the node timeout.
-        assert_eq!(took < 300, reader == 1, "{took}");
+        assert_eq!(took < 300, case == 1, "{took}");
         world.run_until(300, |world| world.serves(1).is_some());
     }
 }
@@ -211,7 +215,10 @@ fn grants_pending_claim_on_release() {
     topology.apply(&change).expect("the replica is promotable");
     let now = world.hosts[1].now(world.now);
     let failover = &mut world.hosts[1].failover;
-    let mut log_view = failover.log_view.clone().expect("a log view");
+    let mut log_view = failover
+        .log_view
+        .clone()
+        .expect("the log has been published");
     log_view.topology = Arc::new(topology);
     failover.handle(now, Event::LogChanged(log_view));
     let ping_from = |number: usize, claims: bool| {

@@ -24,7 +24,7 @@ fn moves_replica_to_orphaned_primary() {
     // Hosts 0 to 2 are the first shard, 3 and 4 the second.
     let mut world = healthy_cluster(&[3, 2], 0);
     world.kill(4);
-    let took = world.run_until(8000, |world| world.stats.moved == 1);
+    let took = world.run_until(8000, |world| world.stats.migrations == 1);
     assert!((5000..7000).contains(&took), "{took}");
     assert_eq!(
         (replicas_of(&world, 0), replicas_of(&world, 1)),
@@ -38,11 +38,14 @@ fn moves_replica_to_orphaned_primary() {
     // Nothing moves back when the failed replica returns, and the shard can fail over.
     world.start(4);
     world.run(world.now + 12_000);
-    assert_eq!(world.stats.moved, 1);
+    assert_eq!(world.stats.migrations, 1);
     world.kill(3);
     world.run_until(2000, |world| world.primary(1) != 3);
     world.run(world.now + 12_000);
-    assert_eq!((world.stats.moved, replicas_of(&world, 0)), (1, vec![2]));
+    assert_eq!(
+        (world.stats.migrations, replicas_of(&world, 0)),
+        (1, vec![2])
+    );
 }
 
 #[test]
@@ -52,13 +55,13 @@ fn respects_migration_barrier() {
         set_barrier(&mut world, barrier);
         world.kill(4);
         world.run(world.now + 12_000);
-        assert_eq!(world.stats.moved, 0, "{barrier:?}");
+        assert_eq!(world.stats.migrations, 0, "{barrier:?}");
     }
     let mut world = healthy_cluster(&[3, 2], 0);
     set_barrier(&mut world, Some(0));
     world.kill(4);
     world.kill(2);
-    world.run_until(8000, |world| world.stats.moved == 1);
+    world.run_until(8000, |world| world.stats.migrations == 1);
     assert_eq!(replicas_of(&world, 1), [1, 4]);
 }
 
@@ -66,7 +69,7 @@ fn respects_migration_barrier() {
 fn a_primary_that_never_had_a_replica_is_left_alone() {
     let mut world = healthy_cluster(&[3, 1], 1);
     world.run(world.now + 12_000);
-    assert_eq!(world.stats.moved, 0);
+    assert_eq!(world.stats.migrations, 0);
 }
 
 #[test]
@@ -78,7 +81,7 @@ fn brief_outage_causes_no_migration() {
         world.start(4);
         world.run(world.now + 1500);
     }
-    assert_eq!(world.stats.moved, 0);
+    assert_eq!(world.stats.migrations, 0);
 }
 
 /// The primary is replaced first; then the new one has no replica, and gets one.
@@ -87,7 +90,7 @@ fn failover_precedes_migration() {
     let mut world = healthy_cluster(&[3, 2], 0);
     world.kill(3);
     world.run_until(2000, |world| world.serves(4) == Some(shard(1)));
-    assert_eq!(world.stats.moved, 0);
-    world.run_until(8000, |world| world.stats.moved == 1);
+    assert_eq!(world.stats.migrations, 0);
+    world.run_until(8000, |world| world.stats.migrations == 1);
     assert_eq!(replicas_of(&world, 1), [1, 3]);
 }

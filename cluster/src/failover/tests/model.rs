@@ -31,7 +31,7 @@ impl World {
 
     fn can_be_leader(&self, number: usize) -> bool {
         let is_reachable = |voter: NodeId| {
-            let voter = self.number_of(voter).expect("a host");
+            let voter = self.number_of(voter).expect("the node is a simulated host");
             self.hosts[voter].is_running() && self.is_connected(number, voter)
         };
         self.hosts[number].is_running()
@@ -70,8 +70,8 @@ impl World {
         }
         let latest = self.log.len() - 1;
         let host = &mut self.hosts[number];
-        let before = (host.version, host.leader, host.is_current);
-        (host.version, host.leader, host.is_current) = (latest, Some(leader), true);
+        let before = (host.applied_index, host.leader, host.is_current);
+        (host.applied_index, host.leader, host.is_current) = (latest, Some(leader), true);
         if before != (latest, Some(leader), true) || host.voter_sets != self.voter_sets {
             host.voter_sets = self.voter_sets.clone();
             self.publish_log(number);
@@ -82,7 +82,7 @@ impl World {
     fn commit_voter_change(&mut self) {
         let VoterSets { voters, pending } = &self.voter_sets;
         let has_written = |&&voter: &&NodeId| {
-            let number = self.number_of(voter).expect("a host");
+            let number = self.number_of(voter).expect("the node is a simulated host");
             self.hosts[number].voter_sets.pending == *pending
         };
         let written = voters.iter().filter(has_written).count();
@@ -108,7 +108,7 @@ impl World {
     pub(super) fn publish_log(&mut self, number: usize) {
         let host = &self.hosts[number];
         let log_view = LogView {
-            topology: self.log[host.version].clone(),
+            topology: self.log[host.applied_index].clone(),
             voter_sets: host.voter_sets.clone(),
             leader: host.leader.map(|leader| self.hosts[leader].node),
             is_current: host.is_current,
@@ -123,7 +123,7 @@ impl World {
         if !host.is_running() || host.kind == Kind::Witness || host.is_loading {
             return;
         }
-        let topology = &self.log[host.version];
+        let topology = &self.log[host.applied_index];
         let mut data = host.data;
         match topology.role(host.node) {
             Some(Role::Primary(own_shard)) => {
@@ -139,7 +139,9 @@ impl World {
             }
             Some(Role::Replica(replica_shard)) => {
                 let primary = topology.shards()[&replica_shard].primary;
-                let primary = self.number_of(primary).expect("a host");
+                let primary = self
+                    .number_of(primary)
+                    .expect("the node is a simulated host");
                 let is_reached =
                     self.hosts[primary].is_running() && self.is_connected(primary, number);
                 data.is_linked = is_reached;
@@ -166,10 +168,10 @@ impl World {
             Change::Promote {
                 shard, candidate, ..
             } => (shard, candidate),
-            Change::Replicate { .. } => return self.propose_move(number, change),
+            Change::Replicate { .. } => return self.propose_migration(number, change),
             other => return self.record_violation(format!("host {number} proposes {other:?}")),
         };
-        let topology = &self.log[self.hosts[number].version];
+        let topology = &self.log[self.hosts[number].applied_index];
         let primary = topology.shards()[&shard].primary;
         let host = &self.hosts[number];
         let is_planned = candidate == host.node && host.failover.handovers.proposed().is_some();
@@ -199,7 +201,7 @@ impl World {
     }
 
     /// Schedules the commit of a replica migration.
-    fn propose_move(&mut self, number: usize, change: Change) {
+    fn propose_migration(&mut self, number: usize, change: Change) {
         if self.leader == Some(number) {
             let at = self.now + 1 + self.rng.below(20);
             let demotes = None;
@@ -207,22 +209,24 @@ impl World {
         }
     }
 
-    fn commit_move(&mut self, change: &Change) {
+    fn commit_migration(&mut self, change: &Change) {
         let mut topology = Topology::clone(&self.topology());
         if topology.apply(change).is_ok() {
-            self.stats.moved += 1;
+            self.stats.migrations += 1;
             self.log.push(Arc::new(topology));
         }
     }
 
     /// Checks the invariants of an automatic failover when it is proposed.
     fn check_decision(&mut self, shard: ShardId, primary: NodeId) {
-        let number = self.number_of(primary).expect("a host");
+        let number = self
+            .number_of(primary)
+            .expect("the node is a simulated host");
         if self.serves(number) == Some(shard) {
             self.record_violation(format!("failover proposed while host {number} is serving"));
         }
         let is_reached_by = |voter: NodeId| {
-            let voter = &self.hosts[self.number_of(voter).expect("a host")];
+            let voter = &self.hosts[self.number_of(voter).expect("the node is a simulated host")];
             let since = voter.reachable_since.get(&number);
             voter.is_running() && since.is_some_and(|&since| since + PROPAGATION_MS <= self.now)
         };
@@ -243,7 +247,7 @@ impl World {
             return;
         }
         if matches!(change, Change::Replicate { .. }) {
-            return self.commit_move(&change);
+            return self.commit_migration(&change);
         }
         let before = self.topology();
         let Change::Promote {
@@ -266,8 +270,8 @@ impl World {
         if demotes.is_some_and(|demoted| demoted != own_shard.primary) {
             self.record_violation("a primary was demoted without being fenced".to_owned());
         }
-        let [old, new] =
-            [own_shard.primary, candidate].map(|node| self.number_of(node).expect("a host"));
+        let [old, new] = [own_shard.primary, candidate]
+            .map(|node| self.number_of(node).expect("the node is a simulated host"));
         let (old, new) = (&self.hosts[old], &self.hosts[new]);
         // A node that restarted without its data after the proposal does not serve.
         let is_complete = old.data.is_complete && new.data.is_complete;
@@ -301,7 +305,9 @@ impl World {
         let primaries: Vec<NodeId> = shards.map(|shard| shard.primary).collect();
         for primary in primaries {
             let is_reachable = self.hosts[number].failover.detector.is_reachable(primary);
-            let primary = self.number_of(primary).expect("a host");
+            let primary = self
+                .number_of(primary)
+                .expect("the node is a simulated host");
             let since = &mut self.hosts[number].reachable_since;
             match is_reachable {
                 true => drop(since.entry(primary).or_insert(now)),

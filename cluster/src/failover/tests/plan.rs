@@ -58,15 +58,17 @@ pub(crate) fn build_topology(plan: &Plan) -> (Topology, Vec<Kind>) {
                     node: node(number),
                     primary: node(primary),
                 };
-                topology.apply(&change).expect("a replica");
+                topology
+                    .apply(&change)
+                    .expect("the node can become a replica");
             }
         }
-        let slot = Slot::try_from(at as u16).expect("a slot");
+        let slot = Slot::try_from(at as u16).expect("the slot number is valid");
         let change = Change::AddSlots {
             node: node(primary),
             slots: [slot].into_iter().collect(),
         };
-        topology.apply(&change).expect("slots");
+        topology.apply(&change).expect("the slot is unassigned");
     }
     for _ in 0..plan.witnesses {
         let number = kinds.len();

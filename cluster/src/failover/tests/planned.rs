@@ -129,31 +129,31 @@ impl Candidate {
 #[test]
 fn catch_up_requires_link_and_complete_data() {
     for (is_linked, is_complete) in [(false, true), (true, false), (true, true)] {
-        let mut successor = Candidate::new();
+        let mut candidate = Candidate::new();
         // Without a live link, the same offset may refer to different data.
-        assert!(!successor.set_data(1000, is_linked, is_complete));
-        assert_eq!(successor.receive_pause(1000), is_linked && is_complete);
+        assert!(!candidate.set_data(1000, is_linked, is_complete));
+        assert_eq!(candidate.receive_pause(1000), is_linked && is_complete);
     }
-    let mut successor = Candidate::new();
-    assert!(!successor.set_data(999, true, true) && !successor.receive_pause(1000));
-    assert!(successor.set_data(1000, true, true));
+    let mut candidate = Candidate::new();
+    assert!(!candidate.set_data(999, true, true) && !candidate.receive_pause(1000));
+    assert!(candidate.set_data(1000, true, true));
 }
 
 #[test]
 fn lost_link_invalidates_pause_position() {
     for is_noticed_by_link in [true, false] {
-        let mut successor = Candidate::new();
-        assert!(!successor.set_data(900, true, true) && !successor.receive_pause(1000));
+        let mut candidate = Candidate::new();
+        assert!(!candidate.set_data(900, true, true) && !candidate.receive_pause(1000));
         match is_noticed_by_link {
-            true => assert!(!successor.proposes(Event::LinkLost { node: node(0) })),
-            false => assert!(!successor.set_data(900, false, true)),
+            true => assert!(!candidate.proposes(Event::LinkLost { node: node(0) })),
+            false => assert!(!candidate.set_data(900, false, true)),
         }
-        assert!(!successor.set_data(1000, true, true));
+        assert!(!candidate.set_data(1000, true, true));
         assert!(
-            !successor.receive_pause(1001),
+            !candidate.receive_pause(1001),
             "the primary has accepted more writes"
         );
-        assert!(successor.set_data(1001, true, true));
+        assert!(candidate.set_data(1001, true, true));
     }
 }
 
@@ -162,7 +162,10 @@ fn voter_change_delays_pause() {
     let mut world = healthy_cluster(&[3], 0);
     let mut now = world.hosts[1].now(world.now);
     let mut failover = world.hosts.swap_remove(1).failover;
-    let mut log_view = failover.log_view.clone().expect("a log view");
+    let mut log_view = failover
+        .log_view
+        .clone()
+        .expect("the log has been published");
     log_view.voter_sets = VoterSets::settled((0..4).map(node));
     failover.handle(now, Event::LogChanged(log_view));
     let mut requests_pause = |now, event| {
@@ -239,7 +242,7 @@ fn aborted(world: &World, number: usize) -> Option<Result<(), Refusal>> {
 
 #[test]
 fn either_side_can_abort() {
-    for end in [1, 0] {
+    for side in [1, 0] {
         let mut world = healthy_cluster(&[2], 1);
         for number in 0..3 {
             world.abort(number);
@@ -250,11 +253,11 @@ fn either_side_can_abort() {
         world.request_failover(1);
         world.run_until(100, |world| world.hosts[0].paused.is_some());
         world.run(world.now + 100);
-        world.abort(end);
-        world.run_until(300, |world| aborted(world, end) == Some(Ok(())));
+        world.abort(side);
+        world.run_until(300, |world| aborted(world, side) == Some(Ok(())));
         world.run_until(300, |world| world.hosts[1].outcome.is_some());
         let refusals = [Refusal::PrimaryAborted, Refusal::Aborted];
-        assert_eq!(refusal(&world, 1), Some(refusals[end].clone()));
+        assert_eq!(refusal(&world, 1), Some(refusals[side].clone()));
         world.run_until(300, |world| world.hosts[0].paused.is_none());
         world.hosts[1].is_stuck = false;
         world.run(world.now + 3000);

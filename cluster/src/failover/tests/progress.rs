@@ -25,7 +25,7 @@ fn wait_for_record(world: &mut World, number: usize) -> FailoverRecord {
     let known = world.hosts.iter().filter(|host| host.is_running());
     let known: Vec<Option<FailoverRecord>> = known.map(|host| host.last_failover).collect();
     assert!(known.iter().all(|one| *one == known[0]), "{known:?}");
-    let record = known[0].expect("a failover record");
+    let record = known[0].expect("the failover was recorded");
     let epoch = world.topology().shards()[&shard(0)].epoch;
     assert_eq!((record.epoch, record.to), (epoch, node(number)));
     record
@@ -69,7 +69,7 @@ fn logs_each_automatic_failover_step_once() {
         stages.ends_with(&[Stage::Promoted, Stage::Serving]),
         "{stages:?}"
     );
-    let last = steps.last().expect("a step");
+    let last = steps.last().expect("the new primary logged a step");
     assert_eq!((last.epoch, last.shard), (record.epoch, shard(0)));
     // The old primary receives the record and becomes a replica when it restarts.
     world.start(0);

@@ -18,7 +18,9 @@ fn shut_down(world: &mut World, number: usize, timeout_ms: u64) -> (u64, Shutdow
     });
     (
         took,
-        world.hosts[number].shutdown_outcome.expect("an outcome"),
+        world.hosts[number]
+            .shutdown_outcome
+            .expect("the handover has finished"),
     )
 }
 

@@ -30,12 +30,12 @@ pub(super) struct Host {
     /// Clock drift in parts per million.
     pub(super) drift_ppm: i64,
     pub(super) clock_offset: u64,
-    pub(super) start: u64,
+    pub(super) incarnation: u64,
     pub(super) is_alive: bool,
     pub(super) frozen_at: Option<u64>,
     pub(super) backlog: Vec<Event>,
     pub(super) authority: Authority,
-    pub(super) version: usize,
+    pub(super) applied_index: usize,
     pub(super) leader: Option<usize>,
     pub(super) is_current: bool,
     pub(super) voter_sets: VoterSets,
@@ -84,7 +84,7 @@ impl Host {
 pub(super) enum SimEvent {
     Tick {
         host: usize,
-        start: u64,
+        incarnation: u64,
     },
     Deliver {
         to: usize,
@@ -103,7 +103,7 @@ pub(super) struct Stats {
     pub(super) events: u64,
     pub(super) promotions: u64,
     pub(super) planned: u64,
-    pub(super) moved: u64,
+    pub(super) migrations: u64,
     pub(super) thawed: u64,
 }
 
@@ -189,12 +189,12 @@ impl World {
             failover: Failover::new(node(number), 0, self.settings(), Now::default()),
             drift_ppm: self.rng.below(40_001) as i64 - 20_000,
             clock_offset: self.rng.below(1_000_000),
-            start: 0,
+            incarnation: 0,
             is_alive: false,
             frozen_at: None,
             backlog: Vec::new(),
             authority: Authority::Denied(Reason::NotPrimary),
-            version: 0,
+            applied_index: 0,
             leader: None,
             is_current: false,
             voter_sets: self.voter_sets.clone(),
@@ -254,7 +254,8 @@ impl World {
     pub(super) fn primary(&self, shard_number: usize) -> usize {
         let topology = self.topology();
         let primary = topology.shards()[&shard(shard_number)].primary;
-        self.number_of(primary).expect("a host")
+        self.number_of(primary)
+            .expect("the node is a simulated host")
     }
 
     /// Runs until the given time or the first violation.
@@ -279,15 +280,15 @@ impl World {
 
     fn dispatch(&mut self, sim_event: SimEvent) {
         match sim_event {
-            SimEvent::Tick { host, start } => {
-                if self.hosts[host].start != start || !self.hosts[host].is_alive {
+            SimEvent::Tick { host, incarnation } => {
+                if self.hosts[host].incarnation != incarnation || !self.hosts[host].is_alive {
                     return;
                 }
                 if self.hosts[host].is_running() {
                     self.deliver(host, Event::Tick);
                 }
                 let at = self.now + 22 + self.rng.below(7);
-                self.schedule(at, SimEvent::Tick { host, start });
+                self.schedule(at, SimEvent::Tick { host, incarnation });
             }
             SimEvent::Deliver { to, event } => self.deliver(to, event),
             SimEvent::Commit { change, demotes } => self.commit(change, demotes),
@@ -370,7 +371,9 @@ impl World {
             let (from, message) = (receiver, Message::Fenced(Fenced { fence, silence_ms }));
             let at = self.now + delay;
             let event = Event::Received { from, message };
-            let back = self.number_of(sender).expect("a host");
+            let back = self
+                .number_of(sender)
+                .expect("the node is a simulated host");
             return self.schedule(at, SimEvent::Deliver { to: back, event });
         }
         let is_grant = match &message {
@@ -394,7 +397,7 @@ impl World {
     /// Returns the shard that the host is allowed to serve as primary, even if it is frozen.
     pub(super) fn serves(&self, number: usize) -> Option<ShardId> {
         let host = &self.hosts[number];
-        let Some(Role::Primary(own_shard)) = self.log[host.version].role(host.node) else {
+        let Some(Role::Primary(own_shard)) = self.log[host.applied_index].role(host.node) else {
             return None;
         };
         let is_valid = host.authority.is_valid(host.now(self.now).ms);

@@ -16,7 +16,7 @@ impl Net {
     /// Returns the IP of node `number` in the topology of `observer`.
     fn recorded_ip(&self, observer: u8, number: u8) -> Option<IpAddr> {
         let member = self.machine(observer).topology().member(node(number));
-        member.expect("a member").address.ip
+        member.expect("the node is a member").address.ip
     }
 }
 

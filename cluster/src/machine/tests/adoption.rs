@@ -54,7 +54,10 @@ impl Net {
 
     fn primary_of(&self, number: u8) -> NodeId {
         let topology = self.machine(number).topology();
-        let shard = topology.member(node(number)).expect("a member").shard;
+        let shard = topology
+            .member(node(number))
+            .expect("the node is a member")
+            .shard;
         topology.shards()[&shard].primary
     }
 }

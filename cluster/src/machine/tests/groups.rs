@@ -16,7 +16,7 @@ fn group(count: u8) -> Net {
 fn primary(net: &Net, number: u8) -> NodeId {
     let shards = net.machine(number).topology().shards();
     assert_eq!(shards.len(), 1);
-    let shard = shards.values().next().expect("a shard");
+    let shard = shards.values().next().expect("the group has a shard");
     assert_eq!(shard.slots.len(), 16384);
     shard.primary
 }
@@ -86,7 +86,7 @@ fn empty_group_dissolves_for_node_with_keys() {
     net.tick(80);
     net.event(node(3), Event::HoldsKeys(true));
     let Body::Hello(hello) = net.machine(3).hello_body(None, false) else {
-        panic!("no hello");
+        panic!("expected a Hello");
     };
     let cluster = net.machine(3).identity().cluster;
     let replica = if primary(&net, 1) == node(1) { 2 } else { 1 };

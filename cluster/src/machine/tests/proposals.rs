@@ -25,8 +25,12 @@ fn assign_slot(by: u8, slot: u16, to: u8) -> Proposal {
 
 fn owner(net: &Net, number: u8, slot: u16) -> NodeId {
     let topology = net.machine(number).topology();
-    let slot = slot.try_into().expect("a slot");
-    topology.owner(slot).expect("an owner").1.primary
+    let slot = slot.try_into().expect("the slot number is valid");
+    topology
+        .owner(slot)
+        .expect("the slot has an owner")
+        .1
+        .primary
 }
 
 /// Submits all proposals at once and returns the number of ticks until all have succeeded.

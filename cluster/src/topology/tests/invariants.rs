@@ -32,16 +32,19 @@ fn assert_rejected(text: &str, corrupt: impl FnOnce(&mut Topology)) {
     corrupt(&mut topology);
     let error = topology.check().expect_err("the topology is invalid");
     assert!(error.contains(text), "{error}");
-    let bytes = rmp_serde::to_vec(&topology).expect("bytes");
+    let bytes = rmp_serde::to_vec(&topology).expect("serialization succeeds");
     assert!(rmp_serde::from_slice::<Topology>(&bytes).is_err());
 }
 
 fn first_shard(topology: &mut Topology) -> &mut Shard {
-    topology.shards.get_mut(&shard(1)).expect("a shard")
+    topology.shards.get_mut(&shard(1)).expect("shard 1 exists")
 }
 
 fn third_member(topology: &mut Topology) -> &mut Member {
-    topology.members.get_mut(&node(3)).expect("a member")
+    topology
+        .members
+        .get_mut(&node(3))
+        .expect("node 3 is a member")
 }
 
 #[test]

@@ -229,8 +229,12 @@ fn slot_owner_cannot_be_removed() {
     let unknown = Refusal::UnknownNode(node(9));
     assert_eq!(forget(&topology, 1, 9), Err(unknown));
     assert_eq!(forget(&topology, 1, 2), Ok(ForgetAction::Remove));
-    topology.remove_member(node(2)).expect("a replica");
-    topology.remove_member(node(2)).expect("twice is harmless");
+    topology
+        .remove_member(node(2))
+        .expect("a replica can be removed");
+    topology
+        .remove_member(node(2))
+        .expect("removal is idempotent");
     assert_eq!(topology.check(), Ok(()));
     assert_eq!(forget(&topology, 1, 2), Ok(ForgetAction::AlreadyRemoved));
     // A readmitted node can be removed again.
@@ -245,7 +249,9 @@ fn removing_empty_primary_promotes_replica() {
     let mut topology = cluster(3);
     apply_ok(&mut topology, replicate(2, 3));
     apply_ok(&mut topology, replicate(1, 3));
-    topology.remove_member(node(3)).expect("it has no slots");
+    topology
+        .remove_member(node(3))
+        .expect("the node owns no slots");
     assert_eq!(topology.check(), Ok(()));
     assert_eq!(topology.role(node(1)), Some(Role::Primary(shard(3))));
     assert_eq!(topology.role(node(2)), Some(Role::Replica(shard(3))));
@@ -309,6 +315,6 @@ fn rejects_invalid_hostname() {
     let bad = set_hostname("a b");
     assert_eq!(refusal(&mut topology, bad.clone()), Refusal::BadHostname);
     refusal(&mut topology, set_hostname(&"a".repeat(256)));
-    let bytes = rmp_serde::to_vec(&bad).expect("bytes");
+    let bytes = rmp_serde::to_vec(&bad).expect("serialization succeeds");
     assert!(rmp_serde::from_slice::<Change>(&bytes).is_err());
 }

@@ -19,7 +19,7 @@ fn shard(number: u8) -> ShardId {
 }
 
 fn slot(number: u16) -> Slot {
-    Slot::try_from(number).expect("a slot")
+    Slot::try_from(number).expect("the slot number is valid")
 }
 
 fn slots(ranges: &[(u16, u16)]) -> SlotSet {

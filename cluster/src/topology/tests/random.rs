@@ -245,8 +245,8 @@ pub(crate) fn random_topology(seed: u64) -> Topology {
 #[test]
 fn topology_round_trips() {
     let topology = random_topology(7);
-    let bytes = rmp_serde::to_vec(&topology).expect("bytes");
-    let read: Topology = rmp_serde::from_slice(&bytes).expect("a topology");
+    let bytes = rmp_serde::to_vec(&topology).expect("serialization succeeds");
+    let read: Topology = rmp_serde::from_slice(&bytes).expect("the topology round-trips");
     assert_eq!(read, topology);
     for end in 0..bytes.len() {
         assert!(rmp_serde::from_slice::<Topology>(&bytes[..end]).is_err());
@@ -255,7 +255,7 @@ fn topology_round_trips() {
 
 #[test]
 fn corrupt_topology_is_rejected_or_valid() {
-    let bytes = rmp_serde::to_vec(&random_topology(7)).expect("bytes");
+    let bytes = rmp_serde::to_vec(&random_topology(7)).expect("serialization succeeds");
     let mut rng = Rng(3);
     let (mut read, mut refused) = (0, 0);
     for _ in 0..20_000 {
@@ -287,7 +287,7 @@ fn corrupt_changes_preserve_invariants() {
             0 => rng.slot_change(),
             _ => rng.member_change(&topology),
         };
-        let mut bytes = rmp_serde::to_vec(&change).expect("bytes");
+        let mut bytes = rmp_serde::to_vec(&change).expect("serialization succeeds");
         let at = rng.below(bytes.len() as u64) as usize;
         bytes[at] = rng.below(256) as u8;
         if let Ok(change) = rmp_serde::from_slice::<Change>(&bytes) {

@@ -219,7 +219,9 @@ fn slot_and_shard_changes_clear_migration_state() {
     let mut stable = topology.clone();
     apply_ok(&mut stable, mark_stable(1, 6));
     apply_ok(&mut stable, mark_stable(1, 20));
-    topology.remove_member(node(3)).expect("it has no slots");
+    topology
+        .remove_member(node(3))
+        .expect("the node owns no slots");
     assert_eq!(topology.check(), Ok(()));
     for topology in [stable, topology] {
         let own = &topology.shards()[&shard(1)];

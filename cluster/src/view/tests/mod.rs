@@ -25,7 +25,7 @@ fn shard(node: NodeId) -> ShardId {
 }
 
 fn slot(number: u16) -> Slot {
-    Slot::try_from(number).expect("a slot")
+    Slot::try_from(number).expect("the slot number is valid")
 }
 
 fn slots(first: u16, last: u16) -> SlotSet {

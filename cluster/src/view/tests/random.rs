@@ -24,7 +24,7 @@ type Key = (Slot, [u8; 1], bool);
 /// Generates keys, usually of one slot. A repeated key is consistently present or absent.
 fn keys(rng: &mut Rng) -> Vec<Key> {
     let first = rng.slot();
-    let here = rng.below(8);
+    let exists = rng.below(8);
     let count = rng.below(4);
     let key = |rng: &mut Rng| {
         let at = match rng.below(10) {
@@ -32,7 +32,7 @@ fn keys(rng: &mut Rng) -> Vec<Key> {
             _ => first,
         };
         let name = rng.below(3) as u8;
-        (at, [name], here >> name & 1 == 1)
+        (at, [name], exists >> name & 1 == 1)
     };
     (0..count).map(|_| key(rng)).collect()
 }
@@ -67,8 +67,8 @@ fn reference_route(
     }
     let counts = !call.is_shard_pubsub;
     let is_multi_key = keys.iter().any(|&(_, name, _)| name != first);
-    let missing = keys.iter().filter(|(.., here)| counts && !here).count();
-    let existing = keys.iter().filter(|(.., here)| counts && *here).count();
+    let missing = keys.iter().filter(|(.., exists)| counts && !exists).count();
+    let existing = keys.iter().filter(|(.., exists)| counts && *exists).count();
     if state == State::Fail {
         if call.is_shard_pubsub {
             if !allowed.allow_shard_pubsub {
@@ -165,7 +165,8 @@ fn routing_matches_redis() {
         for _ in 0..300 {
             let (keys, call) = (keys(&mut rng), call(&mut rng));
             let slots = keys.iter().map(|&(slot, ..)| slot);
-            let presence = || Presence::of(keys.iter().map(|(_, name, here)| (&name[..], *here)));
+            let presence =
+                || Presence::of(keys.iter().map(|(_, name, exists)| (&name[..], *exists)));
             let text = match routing.route(slots, call, presence) {
                 Ok(()) => "OK".to_owned(),
                 Err(redirection) => describe(redirection),

@@ -97,7 +97,7 @@ fn rejects_cross_slot_and_unassigned_slots() {
     assert_eq!(text(&[100]), "Down(NotServed)");
     assert!(routing.owner(slot(100)).is_none() && !routing.owns(slot(100)));
     assert!(routing.owns(slot(99)) && !routing.owns(slot(9000)));
-    let owner = routing.owner(slot(9000)).expect("C's");
+    let owner = routing.owner(slot(9000)).expect("the shard of node C");
     assert_eq!((owner.shard, owner.primary.node), (shard(C), C));
 }
 

@@ -320,10 +320,10 @@ impl EventClasses {
         (b'K', Class::KEYSPACE),
         (b'E', Class::KEYEVENT),
         (b'm', Class::KEY_MISS),
-        (b'S', Class::PARTS_BY_KEY),
-        (b'T', Class::PARTS_BY_EVENT),
-        (b'I', Class::EVENT_BY_PART),
-        (b'V', Class::PARTS_BY_BOTH),
+        (b'S', Class::SUBKEYS_BY_KEY),
+        (b'T', Class::SUBKEYS_BY_EVENT),
+        (b'I', Class::EVENT_BY_SUBKEY),
+        (b'V', Class::SUBKEYS_BY_BOTH),
     ];
 
     fn all_classes() -> Class {

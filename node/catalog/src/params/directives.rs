@@ -39,7 +39,8 @@ impl AccountKind {
 const PACKED_LISTS: DirectiveKind = DirectiveKind::Ignored("see list-max-listpack-size");
 const THREADS: DirectiveKind =
     DirectiveKind::Ignored("every worker thread handles both reads and writes");
-const TESTS: DirectiveKind = DirectiveKind::Ignored("it is a debugging option of Redis or Valkey");
+const DEBUG_OPTION: DirectiveKind =
+    DirectiveKind::Ignored("it is a debugging option of Redis or Valkey");
 const MODULES: DirectiveKind = DirectiveKind::Ignored("modules are not supported");
 
 /// All non-parameter directives, by name.
@@ -76,12 +77,12 @@ pub static DIRECTIVES: &[(&str, DirectiveKind)] = &[
     ("min-io-threads-avoid-copy-reply", THREADS),
     ("min-string-size-avoid-copy-reply", THREADS),
     ("min-string-size-avoid-copy-reply-threaded", THREADS),
-    ("watchdog-period", TESTS),
-    ("use-exit-on-panic", TESTS),
-    ("key-load-delay", TESTS),
-    ("rdb-key-save-delay", TESTS),
-    ("loading-process-events-interval-bytes", TESTS),
-    ("debug-context", TESTS),
+    ("watchdog-period", DEBUG_OPTION),
+    ("use-exit-on-panic", DEBUG_OPTION),
+    ("key-load-delay", DEBUG_OPTION),
+    ("rdb-key-save-delay", DEBUG_OPTION),
+    ("loading-process-events-interval-bytes", DEBUG_OPTION),
+    ("debug-context", DEBUG_OPTION),
 ];
 
 /// Parameter prefixes of the modules bundled with Redis.

@@ -20,18 +20,18 @@ pub struct Param {
     /// When the value may be changed.
     pub change: Change,
     /// Whether the parameter is implemented, ignored or rejected.
-    pub effect: Support,
+    pub support: Support,
     /// The description in `--help` and the manual.
     pub doc: &'static str,
     /// Whether the value is redacted in logs.
     pub is_secret: bool,
     /// The value implied by a bare flag, or `None` if a value is required.
-    pub alone: Option<&'static str>,
+    pub implicit_value: Option<&'static str>,
     pub(super) print: fn(&Params, &mut Vec<u8>),
     pub(super) print_source: fn(&Params, &mut Vec<u8>),
     pub(super) read: fn(&mut Params, &[&[u8]]) -> Result<(), ParamError>,
     pub(super) synopsis: fn() -> String,
-    pub(super) several_words: bool,
+    pub(super) multi_word: bool,
 }
 
 /// When a parameter may be changed.
@@ -78,10 +78,10 @@ impl Param {
     /// Fails if the value is rejected, possibly leaving this parameter partly updated.
     pub fn set(&self, params: &mut Params, words: &[&[u8]]) -> Result<(), ParamError> {
         match words {
-            [word] if self.several_words => (self.read)(params, &split_words(word))?,
+            [word] if self.multi_word => (self.read)(params, &split_words(word))?,
             words => (self.read)(params, words)?,
         }
-        match self.effect {
+        match self.support {
             Support::Refused(reason) if !self.is_default(params) => Err(ParamError::new(reason)),
             _ => Ok(()),
         }
@@ -93,8 +93,8 @@ impl Param {
     }
 
     /// Returns whether the value consists of multiple words.
-    pub fn takes_several_words(&self) -> bool {
-        self.several_words
+    pub fn is_multi_word(&self) -> bool {
+        self.multi_word
     }
 
     /// Describes the accepted values for help output.
@@ -139,7 +139,7 @@ pub(super) fn default_of<K: Kind>(kind: &K, text: &str) -> K::Value {
     }
 }
 
-pub(super) const fn several_words<K: Kind>(_: &K) -> bool {
+pub(super) const fn multi_word<K: Kind>(_: &K) -> bool {
     K::MULTI_WORD
 }
 
@@ -169,7 +169,7 @@ pub(super) const fn dashed<const N: usize>(field: &str) -> [u8; N] {
 /// kind, change, effect, "doc";`.
 macro_rules! parameters {
     ($($section:literal {
-        $($field:ident $(| $alias:literal)* $(~ $flag:literal)*: $type:ty = $default:literal, $kind:expr, $change:ident, $effect:expr, $doc:literal;)*
+        $($field:ident $(| $alias:literal)* $(~ $flag:literal)*: $type:ty = $default:literal, $kind:expr, $change:ident, $support:expr, $doc:literal;)*
     })*) => {
         /// The typed values of all parameters.
         #[derive(Debug, Clone, PartialEq)]
@@ -204,7 +204,7 @@ macro_rules! parameters {
                 section: $section,
                 default: $default,
                 change: $crate::params::Change::$change,
-                effect: $effect,
+                support: $support,
                 doc: $doc,
                 is_secret: {
                     const fn of<K: $crate::params::kind::Kind<Value = $type>>(kind: &K) -> bool {
@@ -212,7 +212,7 @@ macro_rules! parameters {
                     }
                     of(&$kind)
                 },
-                alone: {
+                implicit_value: {
                     const fn of<K: $crate::params::kind::Kind<Value = $type>>(kind: &K) -> Option<&'static str> {
                         $crate::params::entry::alone(kind)
                     }
@@ -228,9 +228,9 @@ macro_rules! parameters {
                     }
                     of(&$kind)
                 },
-                several_words: {
+                multi_word: {
                     const fn of<K: $crate::params::kind::Kind<Value = $type>>(kind: &K) -> bool {
-                        $crate::params::entry::several_words(kind)
+                        $crate::params::entry::multi_word(kind)
                     }
                     of(&$kind)
                 },

@@ -213,7 +213,7 @@ impl Layers {
         if result.is_ok() && ["requirepass", "requirepass-sha256"].contains(&param.name) {
             self.override_default_password();
         }
-        result.map_err(|error| match param.effect {
+        result.map_err(|error| match param.support {
             Support::Refused(reason) if error == ParamError::new(reason) => {
                 format!("{reason}; {REMOVE_HINT}")
             }

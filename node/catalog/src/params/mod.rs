@@ -205,7 +205,7 @@ impl Params {
 
     /// Returns the name of each non-default parameter that has no effect, and the reason.
     pub fn without_effect(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
-        TABLE.iter().filter_map(|param| match param.effect {
+        TABLE.iter().filter_map(|param| match param.support {
             Support::Inert(reason) if !param.is_default(self) => Some((param.name, reason)),
             _ if NEED_PEERS.contains(&param.name)
                 && !self.has_peers()

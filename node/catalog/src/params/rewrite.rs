@@ -258,7 +258,7 @@ fn format_lines(param: &Param, params: &Params, defaults: &Params) -> Vec<Vec<u8
                 changed => changed,
             }
         }
-        _ if param.takes_several_words() && !value.is_empty() => vec![words],
+        _ if param.is_multi_word() && !value.is_empty() => vec![words],
         _ => vec![vec![&value]],
     };
     let line = |words: Vec<&[u8]>| {

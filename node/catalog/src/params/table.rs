@@ -267,7 +267,7 @@ parameters! {
         cluster_port | "bus-port": u16 = "0", Int::new(0, 65535), Startup, Works, "Port of the cluster bus, used between nodes. 0 uses the client port + 10000.";
         cluster_secret: Bytes = "", AnyBytes, Live, Works, "Shared secret that authenticates nodes on the cluster bus. If unset, protected mode rejects nodes on other hosts. If explicitly set to empty, any host that can reach the bus can join.";
         cluster_secret_accepted: Bytes = "", AnyBytes, Live, Works, "Additional secret accepted from other nodes while `cluster-secret` is rotated. `*` accepts nodes without a secret; empty accepts only `cluster-secret`.";
-        cluster_seeds: Vec<String> = "", Seeds, Live, Works, "Addresses (`host:port` or `host:port@bus-port`) that a new node contacts to join, and that members use to find unreachable peers. Names are resolved on every attempt. A new replication group has no primary until a majority of the seeds have joined.";
+        cluster_seeds: Vec<String> = "", Seeds, Live, Works, "Addresses (`host:port` or `host:port@bus-port`) that a new node contacts to join, and that members use to find unreachable peers. Names are resolved on every attempt. A new replication group has no primary until all of the seeds have joined.";
         cluster_primaries: u16 = "0", Int::new(0, 1000), Startup, Works, "Number of primaries in an automatically bootstrapped cluster. Slots are assigned once they and their replicas have joined through `cluster-seeds`. 0 leaves setup to CLUSTER commands. Has no effect on slots once any has been assigned.";
         cluster_replicas: u16 = "1", Int::new(0, 100), Startup, Works, "Number of replicas per primary in a cluster bootstrapped with `cluster-primaries`.";
         clean_cluster_config: bool = "no", YesNo, Startup, Works, "At startup, move the existing cluster state to a backup location and start with a new node ID.";
@@ -310,7 +310,7 @@ parameters! {
         cluster_manual_failover_timeout: u64 = "5000", Int::new(1, I32), Live, CLUSTER, "Timeout for CLUSTER FAILOVER in milliseconds.";
         cluster_slot_migration_log_max_len: u64 = "1000", Int::new(0, I64), Live, CLUSTER, "Maximum number of finished atomic slot migrations to remember.";
         slot_migration_max_failover_repl_bytes: i64 = "0", Int::new(-1, I64), Live, CLUSTER, "Maximum replication lag in bytes at which an atomic slot migration may transfer ownership. -1 means no limit.";
-        cluster_slot_migration_handoff_max_lag_bytes: u64 = "1048576", Int::memory(), Live, CLUSTER, "Maximum replication lag in bytes at which an atomic slot migration pauses writes for the handoff.";
+        cluster_slot_migration_handoff_max_lag_bytes: u64 = "1048576", Int::memory(), Live, CLUSTER, "Maximum replication lag in bytes at which an atomic slot migration pauses writes for the handover.";
         cluster_slot_migration_write_pause_timeout: u64 = "10000", Int::new(0, I64), Live, CLUSTER, "Maximum milliseconds for which an atomic slot migration may pause writes.";
         cluster_replica_priority: u32 = "0", Int::new(0, I32), Live, CLUSTER, "Rank of this replica in an automatic cluster failover. Use `replica-priority` instead.";
         cluster_bus_port_protected_mode: bool = "no", YesNo, Startup, Inert("bus access is controlled by protected-mode and cluster-secret"), "Refuse to run the cluster bus without TLS.";

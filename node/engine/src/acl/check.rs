@@ -3,7 +3,7 @@
 use almandine_catalog::channels::Kind;
 use almandine_catalog::databases::{self, Database};
 use almandine_catalog::{
-    Args, Channels as Places, Command, CommandError, CommandId, Description, OwnedRequest,
+    Args, Channels as ChannelArgs, Command, CommandError, CommandId, Description, OwnedRequest,
     conditions, keys,
 };
 
@@ -141,7 +141,7 @@ impl Selector {
                 return Err(denied(Reason::Key, at));
             }
         }
-        if !self.channels.all_allowed && command.channels != Places::None {
+        if !self.channels.all_allowed && command.channels != ChannelArgs::None {
             self.check_channels(command.channels, args)?;
         }
         Ok(())
@@ -172,12 +172,12 @@ impl Selector {
     }
 
     #[cold]
-    fn check_channels(&self, channel_args: Places, args: Args<'_>) -> Result<(), Denial> {
+    fn check_channels(&self, channel_args: ChannelArgs, args: Args<'_>) -> Result<(), Denial> {
         let (count, kind) = match channel_args {
-            Places::None => (0, Kind::Channel),
-            Places::First => (1, Kind::Channel),
-            Places::All => (usize::MAX, Kind::Channel),
-            Places::Patterns => (usize::MAX, Kind::Pattern),
+            ChannelArgs::None => (0, Kind::Channel),
+            ChannelArgs::First => (1, Kind::Channel),
+            ChannelArgs::All => (usize::MAX, Kind::Channel),
+            ChannelArgs::Patterns => (usize::MAX, Kind::Pattern),
         };
         let mut named = args.from(1).take(count);
         match named.position(|name| !self.channels.allows(kind, name)) {

@@ -40,9 +40,10 @@ impl Decisions {
     ) -> bool {
         match self.0.get(id.index()) {
             Some(Decision::Allowed) => true,
-            Some(Decision::FirstArgument(index, rights)) => {
+            Some(Decision::FirstArgument(index, permissions)) => {
                 let keys = &selectors[usize::from(*index)].keys;
-                args.get(1).is_some_and(|key| keys.allows(key, *rights))
+                args.get(1)
+                    .is_some_and(|key| keys.allows(key, *permissions))
             }
             Some(Decision::FullCheck) | None => false,
         }

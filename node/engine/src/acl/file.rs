@@ -307,7 +307,7 @@ pub fn rewrite_configuration(
     params: &Params,
     commands: &'static CommandIndex,
     acl: &AclSnapshot,
-    extent: rewrite::RewriteScope,
+    scope: rewrite::RewriteScope,
 ) -> io::Result<()> {
     let mut params = params.clone();
     if !matches_requirepass(acl, &params) {
@@ -336,7 +336,7 @@ pub fn rewrite_configuration(
             lines.iter().position(|line| *line == canonical)
         },
     };
-    rewrite::rewrite(path, &params, &accounts, extent)
+    rewrite::rewrite(path, &params, &accounts, scope)
 }
 
 /// Quotes the words of `line` for the config file.
@@ -444,7 +444,7 @@ mod tests {
                 "u.acl:2 should start with user keyword followed by the username. \
               u.acl:3 should start with user keyword followed by the username. ",
             ),
-            ("user a\0", "u.acl:1: At column 7: a zero byte"),
+            ("user a\0", "u.acl:1: At column 7: unexpected NUL byte"),
         ] {
             let message = read(text).expect_err(text);
             assert!(message.starts_with(error), "{text}: {message}");

@@ -50,10 +50,7 @@ fn check(acl: &AclSnapshot, user: &str, line: &str) -> String {
     let request = acl_request(id, &request);
     match user.check(&request) {
         Ok(()) => "yes".to_owned(),
-        Err(Denial {
-            reason,
-            arg_index: at,
-        }) => format!("{reason:?} {at}"),
+        Err(Denial { reason, arg_index }) => format!("{reason:?} {arg_index}"),
     }
 }
 

@@ -125,7 +125,7 @@ pub enum Peer {
 pub trait Mailbox: fmt::Debug + Send + Sync {
     /// Sends a push message or the reply to a blocked command. If `barrier` is set, the bytes are held until the
     /// journal is durable up to that point.
-    fn deliver(&self, bytes: Payload, next: AfterDelivery, awaits: Option<WriteBarrier>);
+    fn deliver(&self, bytes: Payload, next: AfterDelivery, barrier: Option<WriteBarrier>);
     /// Closes the connection.
     fn kill(&self);
     /// Moves the connection to thread `worker` once it is idle. Replication links do not move.
@@ -244,9 +244,9 @@ impl Client {
     }
 
     /// Sends `bytes` to the client. See [`Mailbox::deliver`].
-    pub fn deliver(&self, bytes: Payload, next: AfterDelivery, awaits: Option<WriteBarrier>) {
+    pub fn deliver(&self, bytes: Payload, next: AfterDelivery, barrier: Option<WriteBarrier>) {
         if let Some(mailbox) = &*self.mailbox() {
-            mailbox.deliver(bytes, next, awaits);
+            mailbox.deliver(bytes, next, barrier);
         }
     }
 

@@ -70,7 +70,7 @@ pub struct ClusterView {
     /// The slot routing table.
     pub routing: Routing,
     /// The endpoint type reported to clients.
-    pub preferred: EndpointType,
+    pub endpoint_type: EndpointType,
     /// Raft membership and status.
     pub voters: Voters,
     /// Whether a quorum has confirmed, since this node started, that its copy of the Raft log is up to date.
@@ -164,7 +164,7 @@ impl ClusterView {
             topology: &self.topology,
             myself: self.myself,
             peers: &observations.peers,
-            endpoint_type: self.preferred,
+            endpoint_type: self.endpoint_type,
             over_tls: false,
         }
     }
@@ -234,9 +234,10 @@ impl Cluster {
 
     /// Returns whether a switchover is requested or in progress. The caller holds the lock from
     /// [`Cluster::observations`].
-    pub(crate) fn has_switchover(&self, status: &Observations) -> bool {
-        status.is_switching
-            || self.switchovers_requested.load(Ordering::Relaxed) > status.switchovers_received
+    pub(crate) fn has_switchover(&self, observations: &Observations) -> bool {
+        observations.is_switching
+            || self.switchovers_requested.load(Ordering::Relaxed)
+                > observations.switchovers_received
     }
 
     /// Sets the lease expiry; 0 revokes the lease.
@@ -365,7 +366,7 @@ pub(crate) mod testing {
             myself: node(myself),
             topology,
             routing,
-            preferred: EndpointType::Ip,
+            endpoint_type: EndpointType::Ip,
             is_current: true,
             in_sync: BTreeSet::new(),
             in_sync_count: None,

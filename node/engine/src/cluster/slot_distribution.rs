@@ -163,7 +163,7 @@ pub struct KeyspaceSize {
     /// Keys with a TTL.
     pub expires: u64,
     /// Hashes that have fields with a TTL.
-    pub timed_keys: u64,
+    pub keys_with_field_ttls: u64,
     /// Bytes used by hash tables.
     pub table_bytes: u64,
 }
@@ -177,7 +177,7 @@ impl KeyspaceSize {
         KeyspaceSize {
             keys: db.len() as u64,
             expires: db.expires() as u64,
-            timed_keys: db.keys_with_field_ttls() as u64,
+            keys_with_field_ttls: db.keys_with_field_ttls() as u64,
             table_bytes: db.table_memory() as u64,
         }
     }
@@ -190,7 +190,7 @@ impl std::ops::Add for KeyspaceSize {
         KeyspaceSize {
             keys: self.keys + other.keys,
             expires: self.expires + other.expires,
-            timed_keys: self.timed_keys + other.timed_keys,
+            keys_with_field_ttls: self.keys_with_field_ttls + other.keys_with_field_ttls,
             table_bytes: self.table_bytes + other.table_bytes,
         }
     }

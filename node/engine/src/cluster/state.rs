@@ -118,12 +118,10 @@ impl ClusterState {
     }
 
     /// Queues a proposal. Consecutive proposals form one request.
-    fn push_proposal(&mut self, push_proposal: Proposal) {
+    fn push_proposal(&mut self, proposal: Proposal) {
         match self.changes.last_mut() {
-            Some(ClusterChange::Proposals(proposals)) => proposals.push(push_proposal),
-            _ => self
-                .changes
-                .push(ClusterChange::Proposals(vec![push_proposal])),
+            Some(ClusterChange::Proposals(proposals)) => proposals.push(proposal),
+            _ => self.changes.push(ClusterChange::Proposals(vec![proposal])),
         }
     }
 

@@ -42,7 +42,7 @@ pub struct Call<'a> {
     /// Set by [`Call::wait`].
     pub waiting: &'a mut Option<Wait>,
     /// A script or transaction for the shard to run after the handler returns.
-    pub program: &'a mut Option<Compound>,
+    pub compound: &'a mut Option<Compound>,
     /// Whether EXEC or a script runs this command.
     pub in_exec: bool,
     /// The connection's state.

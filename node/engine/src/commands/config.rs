@@ -57,8 +57,8 @@ pub fn set(call: &mut Call<'_>) -> CommandResult {
     let before = call.services.latest_params();
     let mut after = (*before).clone();
     for (param, name, value) in &chosen {
-        let outcome = param.set(&mut after, &[value]);
-        outcome.map_err(|error| failed(name, &error.to_string()))?;
+        let result = param.set(&mut after, &[value]);
+        result.map_err(|error| failed(name, &error.to_string()))?;
     }
     if after.dir != before.dir {
         let resolved = after.resolve_dir();
@@ -133,7 +133,7 @@ fn switch_files(call: &Call<'_>, after: &Params, changed: &[String]) -> CommandR
 
 /// Handles CONFIG REWRITE. Blocks until the file is on disk, as in Redis, so that OK means it survives a power loss.
 pub fn rewrite(call: &mut Call<'_>) -> CommandResult {
-    let Some(path) = &call.services.origin().config_file else {
+    let Some(path) = &call.services.process().config_file else {
         return Err(CommandError::new(
             "ERR The server is running without a config file",
         ));
@@ -241,32 +241,32 @@ mod tests {
     #[test]
     fn set_validates_names_before_values() {
         let mut fixture = Fixture::new();
-        let mut refuses = |line: &str, reason: &str| {
+        let mut assert_rejected = |line: &str, reason: &str| {
             assert_eq!(fixture.run(line), format!("-ERR {reason}\r\n"), "{line}");
         };
         let unknown = "Unknown option or number of arguments for CONFIG SET - ";
         let failed = |name: &str, reason: &str| {
             format!("CONFIG SET failed (possibly related to argument '{name}') - {reason}")
         };
-        refuses("config set foo bar", &format!("{unknown}'foo'"));
-        refuses(
+        assert_rejected("config set foo bar", &format!("{unknown}'foo'"));
+        assert_rejected(
             "config set maxmemory 7 hz foo bogus x",
             &format!("{unknown}'bogus'"),
         );
-        refuses(
+        assert_rejected(
             "config set databases 4 foo bar",
             &failed("databases", "can't set immutable config"),
         );
-        refuses(
+        assert_rejected(
             "config set dir /",
             &failed("dir", "can't set protected config"),
         );
-        refuses(
+        assert_rejected(
             "config set hz 1 hz foo",
             &failed("hz", "duplicate parameter"),
         );
-        refuses("config set hz 1 maxmemory", "syntax error");
-        refuses(
+        assert_rejected("config set hz 1 maxmemory", "syntax error");
+        assert_rejected(
             "config set hz",
             "wrong number of arguments for 'config|set' command",
         );

@@ -1,7 +1,7 @@
 //! Connection commands: authentication, protocol negotiation, database selection, PING, RESET and QUIT.
 
 use almandine_catalog::databases::DatabaseSpec;
-use almandine_catalog::{Acl, CommandError, Deprecated, Flags, Group, Note, Secrets, Traits};
+use almandine_catalog::{Acl, ArgNote, CommandError, Deprecated, Flags, Group, Secrets, Traits};
 use almandine_protocol::{Version, number};
 
 use super::{Call, Command, CommandResult, Run, client, table};
@@ -258,7 +258,7 @@ pub static COMMANDS: &[Command] = &[
         args: "[username] password",
         traits: Traits::LIGHT,
         secrets: Secrets::All,
-        notes: &[Note::on("username").since("6.0.0")],
+        notes: &[ArgNote::on("username").since("6.0.0")],
         run: Run::Session(auth),
         ..Command::PLAIN
     },

@@ -178,11 +178,11 @@ fn populated_fixture(seed: u64) -> Fixture {
         let group: [&[u8]; 5] = [b"XGROUP", b"CREATE", b"stream", name, b"0"];
         fixture.request(&group.map(<[u8]>::to_vec));
     }
-    for program in [
+    for load in [
         [b"SCRIPT".as_slice(), b"LOAD", b"return 1"],
         [b"FUNCTION", b"LOAD", LIBRARY],
     ] {
-        let reply = fixture.request(&program.map(<[u8]>::to_vec));
+        let reply = fixture.request(&load.map(<[u8]>::to_vec));
         assert_eq!(reply.first(), Some(&b'$'));
     }
     for number in 0..200 {
@@ -426,15 +426,17 @@ fn handlers_survive_arbitrary_arguments() {
             }
         }
     }
-    let never = targets
+    let never_accepted = targets
         .iter()
         .zip(&accepted)
         .filter(|(_, accepted)| **accepted == 0);
-    let never: Vec<&str> = never.map(|(target, _)| target.command.name).collect();
+    let never_accepted: Vec<&str> = never_accepted
+        .map(|(target, _)| target.command.name)
+        .collect();
     // Some commands need input that the generator cannot produce: a checksummed payload, a script digest or a past
     // event.
     assert!(
-        never.len() * 12 < targets.len(),
-        "no generated request was accepted by {never:?}"
+        never_accepted.len() * 12 < targets.len(),
+        "no generated request was accepted by {never_accepted:?}"
     );
 }

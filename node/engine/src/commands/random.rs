@@ -17,7 +17,7 @@ pub enum Count {
 }
 
 /// Maximum reply size. With a negative count, even a small collection could produce an unbounded reply.
-const REPEATS_MAX_BYTES: usize = 1 << 30;
+const REPLY_MAX_BYTES: usize = 1 << 30;
 /// Encoded size of an empty bulk string.
 const ELEMENT_MIN_BYTES: usize = 6;
 
@@ -71,7 +71,7 @@ pub fn repeat<'r>(
     mut draw: impl FnMut(&mut Reply<'r>),
 ) -> Result<(), CommandError> {
     let start = reply.position();
-    if count > REPEATS_MAX_BYTES / ELEMENT_MIN_BYTES {
+    if count > REPLY_MAX_BYTES / ELEMENT_MIN_BYTES {
         return Err(REPLY_TOO_LONG);
     }
     for _ in 0..count {
@@ -83,7 +83,7 @@ pub fn repeat<'r>(
 
 /// Fails if the reply written since `start` exceeds the size limit.
 pub fn check_length(reply: &Reply<'_>, start: usize) -> Result<(), CommandError> {
-    match reply.position() - start > REPEATS_MAX_BYTES {
+    match reply.position() - start > REPLY_MAX_BYTES {
         true => Err(REPLY_TOO_LONG),
         false => Ok(()),
     }

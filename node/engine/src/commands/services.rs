@@ -91,12 +91,12 @@ impl<'a> Services<'a> {
     }
 
     /// The configuration file and the allocator of the process.
-    pub(crate) fn origin(self) -> &'a ProcessContext {
+    pub(crate) fn process(self) -> &'a ProcessContext {
         &self.0.process
     }
 
     /// The flags set by DEBUG.
-    pub(crate) fn switches(self) -> &'a DebugFlags {
+    pub(crate) fn debug_flags(self) -> &'a DebugFlags {
         &self.0.debug_flags
     }
 

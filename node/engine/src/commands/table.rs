@@ -247,7 +247,7 @@ mod tests {
         let get = lookup(b"get").expect("GET");
         assert!(check_arity(get, 2).is_ok());
         assert_eq!(check_arity(get, 3), Err(CommandError::arity("get")));
-        let mget = lookup(b"mget").expect("MGET");
+        let mget = lookup(b"mget").expect("MGET should be in the table");
         assert_eq!(check_arity(mget, 1), Err(CommandError::arity("mget")));
         assert!(check_arity(mget, 200).is_ok());
     }
@@ -270,8 +270,8 @@ mod tests {
     fn every_synopsis_parses() {
         for id in index().ids() {
             let command = entry(id);
-            let read = docs::arguments(command.args);
-            assert!(read.is_ok(), "{}: {read:?}", command.name);
+            let parsed = docs::arguments(command.args);
+            assert!(parsed.is_ok(), "{}: {parsed:?}", command.name);
             assert!(command.args.is_empty() || command.subcommands().is_empty());
         }
     }

@@ -41,7 +41,7 @@ pub(crate) struct Fixture {
     /// Set if the last command blocked.
     pub waiting: Option<Wait>,
     /// The script or transaction left by the last command for the shard to run.
-    pub program: Option<Compound>,
+    pub compound: Option<Compound>,
     pub scripting: Scripting,
     /// The client's session. Its database and protocol are synchronized with `db` and `version`.
     pub session: Session,
@@ -106,7 +106,7 @@ impl Fixture {
             db: 0,
             version: Version::Resp2,
             waiting: None,
-            program: None,
+            compound: None,
             scripting: Scripting::default(),
             session: Session::new(Arc::new(Client::new(identity, None)), Login::internal()),
             node,
@@ -144,7 +144,9 @@ impl Fixture {
     /// Returns the commands that were propagated in place of the last request.
     pub(crate) fn journalled(&self) -> Vec<Vec<Vec<u8>>> {
         let (mut rest, mut commands) = (&self.changes.rewritten[..], Vec::new());
-        while let Some((command, length)) = almandine_protocol::decode(rest).expect("RESP") {
+        while let Some((command, length)) =
+            almandine_protocol::decode(rest).expect("journal should contain valid RESP")
+        {
             let words = command
                 .elements()
                 .expect("journalled command should be an array")
@@ -179,13 +181,13 @@ impl Fixture {
             ..Changes::default()
         };
         self.waiting = None;
-        let now_s = u64::try_from(self.now_ms / 1000).expect("after 1970");
+        let now_s = u64::try_from(self.now_ms / 1000).expect("time should be after the Unix epoch");
         self.dbs.set_now(self.now_ms, Access::Lru { now_s });
         (self.session.db, self.session.version) = (self.db, self.version);
         let params = self.node.params();
         let mut out = Vec::new();
         let args = Args::new(&buffer, &spans);
-        let outcome = table::index().resolve(args).and_then(|id| {
+        let result = table::index().resolve(args).and_then(|id| {
             index::check_arity(table::entry(id), args.len())?;
             let handler = table::entry(id)
                 .handler()
@@ -201,7 +203,7 @@ impl Fixture {
                 now_ms: self.now_ms,
                 rng: &mut self.rng,
                 waiting: &mut self.waiting,
-                program: &mut self.program,
+                compound: &mut self.compound,
                 scripting: &mut self.scripting,
                 in_exec: false,
                 session: &mut self.session,
@@ -213,7 +215,7 @@ impl Fixture {
             })
         });
         (self.db, self.version) = (self.session.db, self.session.version);
-        if let Err(error) = outcome {
+        if let Err(error) = result {
             out.clear();
             Reply::new(&mut out, self.version).error(error.text_bytes());
         }
@@ -229,7 +231,8 @@ pub(crate) fn words(line: &str) -> Vec<Vec<u8>> {
         let (word, end) = match first {
             '"' => {
                 let mut word = Vec::new();
-                let after = unquote(rest.as_bytes(), &mut word).expect("a closing quote");
+                let after = unquote(rest.as_bytes(), &mut word)
+                    .expect("argument should have a closing quote");
                 (word, rest.len() - after.len())
             }
             _ => {

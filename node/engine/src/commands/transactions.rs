@@ -45,7 +45,7 @@ fn exec(call: &mut Call<'_>) -> CommandResult {
         call.reply.null_array();
         return Ok(());
     }
-    *call.program = Some(Compound::Transaction(transaction.queued));
+    *call.compound = Some(Compound::Transaction(transaction.queued));
     Ok(())
 }
 

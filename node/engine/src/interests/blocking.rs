@@ -50,7 +50,7 @@ impl Waiter {
         &self,
         stats: &mut Stats,
         reply_bytes: usize,
-        failed: Option<&str>,
+        error_code: Option<&str>,
         now_ms: i64,
     ) {
         let BlockedCommand {
@@ -60,7 +60,7 @@ impl Waiter {
             took,
             ..
         } = &self.command;
-        if let Some(code) = failed {
+        if let Some(code) = error_code {
             stats.failed(stats.index[*id].name, code);
         }
         stats.executed(ExecutedCommand {

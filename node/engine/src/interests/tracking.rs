@@ -198,14 +198,14 @@ impl Tracking {
         if !mem::take(&mut self.has_pending_broadcasts) {
             return;
         }
-        let users = accounts.acl();
+        let acl = accounts.acl();
         for broadcast in self.prefixes.values_mut() {
             let keys = mem::take(&mut broadcast.keys);
             for listener in &broadcast.listeners {
                 let Some(tracker) = self.trackers.get_mut(listener) else {
                     continue;
                 };
-                let user = users.user(&tracker.client.profile().user);
+                let user = acl.user(&tracker.client.profile().user);
                 let should_notify = |key: &[u8], writer: Option<u64>| {
                     (!tracker.no_loop || writer != Some(*listener))
                         && user.is_some_and(|user| user.may_read(key))

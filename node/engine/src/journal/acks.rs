@@ -129,12 +129,12 @@ impl Journal {
 
     /// Returns the status of a reply that waits for `barrier`.
     #[inline]
-    pub fn reply_status(&self, demand: AofDurability, awaited: WriteBarrier) -> ReplyStatus {
-        let is_met = self.meets(demand, awaited.offset);
-        match awaited.ack_epoch == self.ack_epoch() {
+    pub fn reply_status(&self, durability: AofDurability, barrier: WriteBarrier) -> ReplyStatus {
+        let is_met = self.meets(durability, barrier.offset);
+        match barrier.ack_epoch == self.ack_epoch() {
             false => ReplyStatus::Uncertain,
             true if is_met => ReplyStatus::Safe,
-            true if self.is_blocked_by_full_disk(awaited.offset) => ReplyStatus::DiskFull,
+            true if self.is_blocked_by_full_disk(barrier.offset) => ReplyStatus::DiskFull,
             true => ReplyStatus::Pending,
         }
     }
@@ -144,9 +144,9 @@ impl Journal {
     }
 
     /// Returns the offset up to which this node's local copy satisfies `durability`.
-    pub fn safe_offset(&self, demand: AofDurability) -> u64 {
+    pub fn safe_offset(&self, durability: AofDurability) -> u64 {
         let offset = self.offset();
-        let mark = match demand {
+        let mark = match durability {
             AofDurability::Nothing => return offset,
             _ if !self.has_aof() => return offset,
             AofDurability::Written => &self.written,
@@ -235,11 +235,11 @@ mod tests {
         journal.advance(5, false);
         journal.append(b"678");
         let reply_status = |offset| {
-            let awaited = WriteBarrier {
+            let barrier = WriteBarrier {
                 offset,
                 ack_epoch: 0,
             };
-            journal.reply_status(AofDurability::Written, awaited)
+            journal.reply_status(AofDurability::Written, barrier)
         };
         assert_eq!(reply_status(8), ReplyStatus::Pending);
         journal.set_disk_full(true);

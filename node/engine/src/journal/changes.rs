@@ -120,7 +120,7 @@ impl Changes {
     /// Returns whether subkey notifications for hashes are enabled.
     #[inline]
     pub fn notifies_subkeys(&self) -> bool {
-        self.classes.intersects(Class::PARTS) && self.classes.contains(Class::HASH)
+        self.classes.intersects(Class::SUBKEYS) && self.classes.contains(Class::HASH)
     }
 
     /// Attaches `fields` to the most recent hash notification.
@@ -443,7 +443,7 @@ impl Notification {
                 &self.key,
             );
         }
-        if !self.subkeys.is_empty() && classes.intersects(Class::PARTS) {
+        if !self.subkeys.is_empty() && classes.intersects(Class::SUBKEYS) {
             self.publish_subkeys(classes, deliver);
         }
     }
@@ -459,24 +459,24 @@ impl Notification {
             .map(|subkey| length_prefixed(subkey))
             .collect();
         let subkeys = subkeys.join(&b',');
-        if classes.contains(Class::PARTS_BY_KEY) {
+        if classes.contains(Class::SUBKEYS_BY_KEY) {
             let channel = [format!("__subkeyspace@{db}__:").as_bytes(), key].concat();
             deliver(&channel, &[event.as_bytes(), b"|", &subkeys].concat());
         }
-        if classes.contains(Class::PARTS_BY_EVENT) {
+        if classes.contains(Class::SUBKEYS_BY_EVENT) {
             let channel = format!("__subkeyevent@{db}__:{event}");
             deliver(
                 channel.as_bytes(),
                 &[&length_prefixed(key)[..], b"|", &subkeys].concat(),
             );
         }
-        if classes.contains(Class::EVENT_BY_PART) {
+        if classes.contains(Class::EVENT_BY_SUBKEY) {
             let channel = [format!("__subkeyspaceitem@{db}__:").as_bytes(), key, b"\n"].concat();
             for subkey in &self.subkeys {
                 deliver(&[&channel, &subkey[..]].concat(), event.as_bytes());
             }
         }
-        if classes.contains(Class::PARTS_BY_BOTH) {
+        if classes.contains(Class::SUBKEYS_BY_BOTH) {
             let channel = format!("__subkeyspaceevent@{db}__:{event}|");
             deliver(&[channel.as_bytes(), key].concat(), &subkeys);
         }

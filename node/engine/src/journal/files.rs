@@ -262,11 +262,11 @@ mod tests {
 
     /// Creates a journal with the last 4 bytes in the backlog and everything from offset 3 in files.
     fn journal(dir: &TempDir) -> Journal {
-        let bounds = JournalLimits {
+        let limits = JournalLimits {
             backlog: 4,
             reader: u64::MAX,
         };
-        let journal = Journal::new(Id::new(1), bounds);
+        let journal = Journal::new(Id::new(1), limits);
         journal.set_aof_enabled(true);
         journal.append(b"0123456789ab");
         journal.advance(12, false);
@@ -275,7 +275,7 @@ mod tests {
             dir.file(3, b"3456"),
             dir.file(7, b"789ab"),
         ];
-        journal.set_files(segments).expect("sound");
+        journal.set_files(segments).expect("open AOF segments");
         journal
     }
 
@@ -284,12 +284,12 @@ mod tests {
         while !journal.switch_to_backlog(9, offset, &file_cursor) {
             let before = all.len();
             let read = file_cursor.read(journal, offset, 3, &mut all);
-            read.expect("sound");
+            read.expect("read AOF segment");
             assert!(all.len() > before, "every read makes progress");
             offset += (all.len() - before) as u64;
         }
         assert!(journal.read_next(9, offset, 100, &mut all).is_ok());
-        String::from_utf8(all).expect("text")
+        String::from_utf8(all).expect("valid UTF-8")
     }
 
     #[test]
@@ -326,9 +326,9 @@ mod tests {
         let rest = dir.file(12, b"cd");
         journal.append(b"cd");
         journal.advance(14, false);
-        std::fs::remove_file(Path::new(&dir.0).join("3")).expect("removed");
+        std::fs::remove_file(Path::new(&dir.0).join("3")).expect("remove file");
         let segments = vec![dir.file(7, b"789ab"), rest];
-        journal.set_files(segments).expect("sound");
+        journal.set_files(segments).expect("open AOF segments");
         assert!(journal.resume_from_files(Id::new(1), 4).is_some());
         journal.close_retired_files();
         assert!(journal.resume_from_files(Id::new(1), 4).is_none());

@@ -98,15 +98,15 @@ pub enum AofChunk {
 
 impl Journal {
     /// Creates an empty journal with replication ID `id`.
-    pub fn new(id: Id, bounds: JournalLimits) -> Self {
+    pub fn new(id: Id, limits: JournalLimits) -> Self {
         Journal {
             inner: Mutex::new(Inner {
-                backlog: Backlog::new(bounds.backlog, 0),
+                backlog: Backlog::new(limits.backlog, 0),
                 unwritten: Vec::new(),
                 writer_capacity: 0,
                 rotation: None,
                 history: History::new(id),
-                readers: Readers::new(bounds.reader),
+                readers: Readers::new(limits.reader),
                 wakers: Vec::new(),
                 aof_wakers: Vec::new(),
                 last_write: acks::LastWrite::default(),
@@ -280,12 +280,12 @@ impl Journal {
     }
 
     /// Applies new size limits.
-    pub fn resize(&self, bounds: JournalLimits) {
+    pub fn resize(&self, limits: JournalLimits) {
         let mut inner = self.lock();
-        inner.readers.limit = bounds.reader;
+        inner.readers.limit = limits.reader;
         let end = inner.backlog.end();
         let floor = self.floor(&mut inner, end);
-        inner.backlog.resize(bounds.backlog, floor);
+        inner.backlog.resize(limits.backlog, floor);
     }
 
     /// Records that the AOF is written up to `offset`, and also fsynced if `is_synced`.
@@ -305,12 +305,12 @@ impl Journal {
     /// Returns whether the stream up to `offset` is confirmed, sent to all caught-up replicas, and in the AOF (if
     /// enabled) as `durability` requires.
     #[inline]
-    pub fn meets(&self, demand: AofDurability, offset: u64) -> bool {
+    pub fn meets(&self, durability: AofDurability, offset: u64) -> bool {
         let has_reached = |mark: &AtomicU64| mark.load(Ordering::Acquire) >= offset;
         if !has_reached(&self.confirmed) || !has_reached(&self.sent) {
             return false;
         }
-        let mark = match demand {
+        let mark = match durability {
             AofDurability::Nothing => return true,
             AofDurability::Written => &self.written,
             AofDurability::Synced => &self.synced,
@@ -442,11 +442,11 @@ mod tests {
     use super::*;
 
     pub(super) fn journal() -> Journal {
-        let bounds = JournalLimits {
+        let limits = JournalLimits {
             backlog: 64,
             reader: 300,
         };
-        Journal::new(Id::new(1), bounds)
+        Journal::new(Id::new(1), limits)
     }
 
     #[test]

@@ -265,11 +265,11 @@ mod tests {
 
     /// Creates a journal with a 64-byte backlog and a 300-byte reader limit.
     fn journal() -> Journal {
-        let bounds = JournalLimits {
+        let limits = JournalLimits {
             backlog: 64,
             reader: 300,
         };
-        Journal::new(Id::new(1), bounds)
+        Journal::new(Id::new(1), limits)
     }
 
     #[test]

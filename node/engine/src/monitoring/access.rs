@@ -25,11 +25,11 @@ const REQUIRED_COMMANDS: [&[&[u8]]; 2] = [&[b"info"], &[b"slowlog", b"get"]];
 /// Authorizes a request. `credentials` is the Authorization header; an empty username means the default user.
 pub fn access(
     params: &Params,
-    users: &AclSnapshot,
+    acl: &AclSnapshot,
     peer: IpAddr,
     credentials: Option<&[u8]>,
 ) -> Access {
-    if users.allows_anonymous() {
+    if acl.allows_anonymous() {
         let is_allowed = peer.to_canonical().is_loopback() || !params.protected_mode;
         return if is_allowed {
             Access::Granted
@@ -44,7 +44,7 @@ pub fn access(
                 [] => DEFAULT_USER,
                 name => name,
             };
-            users.authenticate(name, &password)
+            acl.authenticate(name, &password)
         });
     match user.is_some_and(|user| REQUIRED_COMMANDS.iter().all(|call| user.may_call(call))) {
         true => Access::Granted,
@@ -127,11 +127,11 @@ mod tests {
     #[test]
     fn protected_mode_rejects_remote_requests() {
         let mut params = Params::default();
-        let users = AclSnapshot::new(&params, table::index());
-        assert_eq!(access(&params, &users, LOOPBACK, None), Access::Granted);
-        assert_eq!(access(&params, &users, REMOTE, None), Access::Protected);
+        let acl = AclSnapshot::new(&params, table::index());
+        assert_eq!(access(&params, &acl, LOOPBACK, None), Access::Granted);
+        assert_eq!(access(&params, &acl, REMOTE, None), Access::Protected);
         params.protected_mode = false;
-        assert_eq!(access(&params, &users, REMOTE, None), Access::Granted);
+        assert_eq!(access(&params, &acl, REMOTE, None), Access::Granted);
     }
 
     #[test]
@@ -140,7 +140,7 @@ mod tests {
         params
             .set("requirepass", &[b"se:cret"])
             .expect("password is valid");
-        let mut users = AclSnapshot::new(&params, table::index());
+        let mut acl = AclSnapshot::new(&params, table::index());
         for (name, rules) in [
             (
                 &b"monitor"[..],
@@ -152,15 +152,12 @@ mod tests {
                 commands: table::index(),
                 all_channels: false,
             };
-            let created = users.set_user(name, rules.into_iter(), defaults);
+            let created = acl.set_user(name, rules.into_iter(), defaults);
             created.expect("rules are valid");
         }
-        let with_header = |text: &str| access(&params, &users, REMOTE, Some(text.as_bytes()));
+        let with_header = |text: &str| access(&params, &acl, REMOTE, Some(text.as_bytes()));
         let with_basic = |text: &str| with_header(&format!("Basic {}", STANDARD.encode(text)));
-        assert_eq!(
-            access(&params, &users, LOOPBACK, None),
-            Access::NeedsPassword
-        );
+        assert_eq!(access(&params, &acl, LOOPBACK, None), Access::NeedsPassword);
         assert_eq!(with_basic("monitor:p"), Access::Granted);
         assert_eq!(with_basic("app:p"), Access::NeedsPassword);
         assert_eq!(with_basic("default:se:cret"), Access::Granted);

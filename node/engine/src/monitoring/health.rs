@@ -294,15 +294,16 @@ mod tests {
     fn replica_is_ready_once_connected() {
         let node = node();
         node.replication.become_replica("h\nx", 7, 0);
-        let changes = node.replication.role_epoch();
+        let role_epoch = node.replication.role_epoch();
         assert_eq!(
             check(&node, "/readyz"),
             (false, "there is no link to h x:7".into())
         );
-        node.replication.set_link_state(changes, LinkState::Sync, 1);
+        node.replication
+            .set_link_state(role_epoch, LinkState::Sync, 1);
         assert!(!check(&node, "/replica").0);
         node.replication
-            .set_link_state(changes, LinkState::Connected, 1);
+            .set_link_state(role_epoch, LinkState::Connected, 1);
         assert_eq!(
             check(&node, "/replica?lag=0"),
             (true, "replica of h x:7".into())
@@ -324,9 +325,9 @@ mod tests {
     fn cluster_replica_reports_lag() {
         let node = member(4);
         node.replication.become_replica("127.0.0.1", 7000, 0);
-        let changes = node.replication.role_epoch();
+        let role_epoch = node.replication.role_epoch();
         node.replication
-            .set_link_state(changes, LinkState::Connected, 1);
+            .set_link_state(role_epoch, LinkState::Connected, 1);
         let cluster = node.cluster.as_ref().expect("node is in a cluster");
         cluster
             .observations()

@@ -213,10 +213,10 @@ fn shards(node: &NodeReport) -> Vec<Shard> {
         Some(members) => {
             let shards = members.shards.iter();
             let slots =
-                |group: &ShardMembers| Some(group.slots).filter(|_| node.server.shows_slots);
-            let shards = shards.map(|group| Shard {
-                slots: slots(group),
-                ..cluster_shard(group, members)
+                |shard: &ShardMembers| Some(shard.slots).filter(|_| node.server.shows_slots);
+            let shards = shards.map(|shard| Shard {
+                slots: slots(shard),
+                ..cluster_shard(shard, members)
             });
             shards.collect()
         }
@@ -224,18 +224,18 @@ fn shards(node: &NodeReport) -> Vec<Shard> {
     }
 }
 
-fn cluster_shard(group: &ShardMembers, members: &Members) -> Shard {
-    let statuses = group.members.iter().enumerate().map(|(index, member)| {
+fn cluster_shard(shard: &ShardMembers, members: &Members) -> Shard {
+    let statuses = shard.members.iter().enumerate().map(|(index, member)| {
         let is_primary = index == 0;
         MemberStatus {
             is_primary,
-            lag: group.lag(member).filter(|_| !is_primary),
+            lag: shard.lag(member).filter(|_| !is_primary),
             ..member_status(member, members)
         }
     });
     Shard {
         slots: None,
-        is_own: group
+        is_own: shard
             .members
             .iter()
             .any(|member| member.id == members.myself),

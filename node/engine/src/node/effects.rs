@@ -14,7 +14,7 @@ use almandine_catalog::params::ShutdownOptions;
 use almandine_cluster::frame::Publish;
 pub use almandine_cluster::switchover::SwitchoverRequest;
 
-use super::lazyfree::Garbage;
+use super::lazyfree::LazyfreeWorker;
 use crate::cluster::change::ClusterChange;
 use crate::cluster::relay::Reservation;
 
@@ -31,7 +31,7 @@ pub enum Effect {
     /// [`Shard::finish_flush`](crate::shard::Shard::finish_flush).
     FlushDone { client: u64 },
     /// Start the lazy-free thread for this queue.
-    StartLazyfree(Garbage),
+    StartLazyfree(LazyfreeWorker),
     /// CONFIG SET has published new values of these parameters.
     ParametersChanged(Vec<String>),
     /// Reload the TLS certificates and keys if their files have changed.
@@ -46,7 +46,7 @@ pub enum Effect {
     /// Request acknowledgements from the replicas for a waiting client.
     RequestAcks,
     /// Start or abort a switchover in a replication group.
-    Switch(SwitchoverRequest),
+    Switchover(SwitchoverRequest),
     /// FAILOVER is waiting for a replica to catch up: drive its progress and deadline.
     DriveFailover,
     /// The cluster view has changed: publish the resulting events to Sentinel clients.
@@ -167,8 +167,8 @@ impl EffectSink {
 
 impl fmt::Debug for EffectSink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Orders")
-            .field("are_carried_out", &self.has_handler())
+        f.debug_struct("EffectSink")
+            .field("is_installed", &self.has_handler())
             .finish()
     }
 }

@@ -24,7 +24,7 @@ pub struct Lazyfree {
 }
 
 /// The receiving side of the lazy-free queue.
-pub struct Garbage {
+pub struct LazyfreeWorker {
     jobs: Receiver<Job>,
     counts: Arc<Counts>,
 }
@@ -87,14 +87,14 @@ impl Lazyfree {
     fn start_worker(&self) -> Option<Sender<Job>> {
         let (sender, jobs) = mpsc::channel::<Job>();
         let counts = self.counts.clone();
-        let garbage = Garbage { jobs, counts };
+        let worker = LazyfreeWorker { jobs, counts };
         self.effects
-            .emit(Effect::StartLazyfree(garbage))
+            .emit(Effect::StartLazyfree(worker))
             .then_some(sender)
     }
 }
 
-impl Garbage {
+impl LazyfreeWorker {
     /// Drops queued values until the node shuts down. Run it on a dedicated thread.
     pub fn drop_all(self) {
         for job in self.jobs {
@@ -103,9 +103,9 @@ impl Garbage {
     }
 }
 
-impl fmt::Debug for Garbage {
+impl fmt::Debug for LazyfreeWorker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Garbage").finish_non_exhaustive()
+        f.debug_struct("LazyfreeWorker").finish_non_exhaustive()
     }
 }
 

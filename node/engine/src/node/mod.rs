@@ -193,7 +193,7 @@ impl Node {
     /// Creates a standalone node. The run ID is derived from `seed`.
     pub fn new(params: Params, commands: &'static CommandIndex, seed: u64) -> Self {
         let mut rng = Rng::new(seed);
-        let bounds = params.journal_limits();
+        let limits = params.journal_limits();
         let effects = EffectSink::default();
         Node {
             run_id: new_id(&mut rng),
@@ -205,7 +205,7 @@ impl Node {
             process: ProcessContext::default(),
             pause: Arc::default(),
             lazyfree: Lazyfree::new(effects.clone()),
-            journal: Journal::new(Id::new(rng.bits()), bounds),
+            journal: Journal::new(Id::new(rng.bits()), limits),
             effects,
             persistence: PersistenceStatus::new(now_ms()),
             file_locks: FileLocks::default(),
@@ -246,8 +246,8 @@ impl Node {
     }
 
     #[must_use]
-    pub fn with_users(self, users: AclSnapshot) -> Self {
-        let accounts = Accounts::from_snapshot(users);
+    pub fn with_users(self, acl: AclSnapshot) -> Self {
+        let accounts = Accounts::from_snapshot(acl);
         Node { accounts, ..self }
     }
 

@@ -39,8 +39,8 @@ impl Progress {
         }
     }
 
-    fn cpu(&self, number: usize) -> MutexGuard<'_, CpuMark> {
-        self.cpu[number]
+    fn cpu(&self, shard: usize) -> MutexGuard<'_, CpuMark> {
+        self.cpu[shard]
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
@@ -48,9 +48,9 @@ impl Progress {
 
 impl Node {
     /// Records that `shard` is free to execute commands.
-    pub fn record_progress(&self, number: usize) {
+    pub fn record_progress(&self, shard: usize) {
         let (progress, now) = (&self.progress, self.uptime_ms());
-        if number == 0 {
+        if shard == 0 {
             let (end, safe) = (self.journal.offset(), self.safe_offset());
             let has_advanced = progress.safe_offset.swap(safe, Ordering::Relaxed) != safe;
             if self.lacks_dataset()
@@ -59,16 +59,16 @@ impl Node {
                 progress.disk_ms.store(now, Ordering::Relaxed);
             }
         }
-        progress.shards_ms[number].store(now, Ordering::Relaxed);
+        progress.shards_ms[shard].store(now, Ordering::Relaxed);
         if self.cluster.is_some() {
-            *progress.cpu(number) =
+            *progress.cpu(shard) =
                 ThreadClock::of_this_thread().and_then(|clock| Some((clock, clock.time()?)));
         }
     }
 
     /// Records that a script occupies `shard`. Unlike a command, it may never end.
-    pub fn record_script(&self, number: usize) {
-        *self.progress.cpu(number) = None;
+    pub fn record_script(&self, shard: usize) {
+        *self.progress.cpu(shard) = None;
     }
 
     /// Whether a command has outlasted `cluster-stall-timeout` but is still computing. It will end, and a failover would discard it.
@@ -78,10 +78,10 @@ impl Node {
             .shards_ms
             .iter()
             .enumerate()
-            .any(|(number, at)| {
+            .any(|(shard, at)| {
                 let age = now.saturating_sub(at.load(Ordering::Relaxed));
                 (timeout..timeout.saturating_mul(COMPUTING_FACTOR)).contains(&age)
-                    && self.progress.cpu(number).is_some_and(|(clock, before)| {
+                    && self.progress.cpu(shard).is_some_and(|(clock, before)| {
                         clock.time() >= Some(before + Duration::from_millis(age) / COMPUTING_SHARE)
                     })
             })

@@ -119,7 +119,7 @@ impl RoleChange<'_> {
 
     /// Proposes setting or clearing the replication group's external primary, so that all members know the source of
     /// their data.
-    pub(crate) fn propose_external_primary(&self, external: Option<ExternalPrimary>) {
+    pub(crate) fn propose_external_primary(&self, external_primary: Option<ExternalPrimary>) {
         let cluster = self.node.cluster.as_ref();
         let Some(cluster) = cluster.filter(|_| self.node.mode().is_in_group()) else {
             return;
@@ -127,7 +127,7 @@ impl RoleChange<'_> {
         let node = cluster.cluster_view().myself;
         let change = Change::SetExternalPrimary {
             node,
-            external_primary: external,
+            external_primary,
         };
         let request = ClusterRequest {
             ticket: NO_TICKET,

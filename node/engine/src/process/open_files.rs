@@ -80,8 +80,8 @@ fn capacity(clients: usize, before: u64, files: u64, reserved: u64) -> FileLimit
 /// Fails if not even one client fits.
 pub fn fit_maxclients(params: &mut Params) -> Result<Option<String>, String> {
     let wanted = params.maxclients;
-    let capacity = match raise_limit(params) {
-        Ok(capacity) => capacity,
+    let limit = match raise_limit(params) {
+        Ok(limit) => limit,
         Err(error) => {
             return Ok(Some(format!(
                 "Unable to obtain the current NOFILE limit ({error})"
@@ -89,22 +89,22 @@ pub fn fit_maxclients(params: &mut Params) -> Result<Option<String>, String> {
         }
     };
     let needed = wanted as u64 + reserved(params);
-    if capacity.clients == 0 {
+    if limit.clients == 0 {
         return Err(format!(
             "Your current 'ulimit -n' of {} is not enough for the server to start. Please increase your open file limit to \
              at least {needed}. Exiting.",
-            capacity.files,
+            limit.files,
         ));
     }
     // If fewer descriptors are available than the limit suggests, that is reported when the first client is rejected.
     spare::refill();
-    params.maxclients = capacity.clients;
-    Ok((capacity.clients < wanted).then(|| {
+    params.maxclients = limit.clients;
+    Ok((limit.clients < wanted).then(|| {
         format!(
             "You requested maxclients of {wanted} requiring at least {needed} max file descriptors. Current maximum open files \
              is {}. maxclients has been reduced to {} to compensate for low ulimit. If you need higher maxclients increase \
              'ulimit -n'.",
-            capacity.files, capacity.clients
+            limit.files, limit.clients
         )
     }))
 }

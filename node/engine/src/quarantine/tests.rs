@@ -37,7 +37,7 @@ impl Fixture {
             .flatten()
             .map(|entry| entry.expect("read directory entry"));
         entries
-            .map(|entry| entry.file_name().into_string().expect("text"))
+            .map(|entry| entry.file_name().into_string().expect("file name is UTF-8"))
             .collect()
     }
 }

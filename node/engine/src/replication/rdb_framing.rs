@@ -90,7 +90,7 @@ mod tests {
                     if is_last {
                         break;
                     }
-                    unread.extend_from_slice(chunks.next().expect("more"));
+                    unread.extend_from_slice(chunks.next().expect("more chunks remain"));
                 }
                 unread.extend(chunks.flatten());
                 assert_eq!(

@@ -99,6 +99,15 @@ impl ReplicaState {
 }
 
 impl Replica {
+    /// Names the replica for the log: its address, and its short ID if it is a member.
+    pub fn label(&self) -> String {
+        let Replica { ip, port, .. } = self;
+        match self.node {
+            Some(node) => format!("{ip}:{port}/{}", node.short()),
+            None => format!("{ip}:{port}"),
+        }
+    }
+
     pub fn new(id: u64, ip: String, port: u16, node: Option<NodeId>) -> Self {
         Replica {
             id,

@@ -75,11 +75,11 @@ mod tests {
 
     #[test]
     fn confirmed_offset_is_minimum_of_required_replicas() {
-        let bounds = JournalLimits {
+        let limits = JournalLimits {
             backlog: 64,
             reader: 300,
         };
-        let (journal, replication) = (Journal::new(Id::new(1), bounds), Replication::default());
+        let (journal, replication) = (Journal::new(Id::new(1), limits), Replication::default());
         journal.append(b"12345");
         let set = |numbers: &[u8]| numbers.iter().map(|&number| node(number)).collect();
         let first = add(&replication, 1);

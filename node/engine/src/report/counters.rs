@@ -90,11 +90,11 @@ impl Counters {
     pub fn collect(source: &mut Source<'_>) -> Counters {
         source.stats.collect_lookups(source.dbs);
         let stale = stale_percentage(source);
-        let (node, stats, others) = (source.shared.node, &*source.stats, source.interests);
+        let (node, stats, interests) = (source.shared.node, &*source.stats, source.interests);
         let traffic = node.traffic.totals().since(stats.baseline.traffic);
         let over_limit_since = stats.keyspace.over_limit_since_ms;
-        let pubsub = others.pubsub.borrow();
-        let (keys, items, prefixes) = others.tracking.counts();
+        let pubsub = interests.pubsub.borrow();
+        let (keys, items, prefixes) = interests.tracking.counts();
         Counters {
             traffic,
             commands: stats.commands.calls(),

@@ -23,7 +23,7 @@ pub struct Database {
     /// Mean remaining TTL, estimated from a sample.
     pub mean_ttl_ms: i64,
     /// Hashes that have fields with a TTL.
-    pub timed_keys: u64,
+    pub keys_with_field_ttls: u64,
 }
 
 impl Keyspace {
@@ -37,7 +37,7 @@ impl Keyspace {
                     keys: size.keys,
                     expires: size.expires,
                     mean_ttl_ms: mean_ttl(&source.dbs[number], source.rng, source.now_ms),
-                    timed_keys: size.timed_keys,
+                    keys_with_field_ttls: size.keys_with_field_ttls,
                 });
             }
         }
@@ -49,7 +49,7 @@ impl Keyspace {
         for db in &self.0 {
             let text = format_args!(
                 "keys={},expires={},avg_ttl={},subexpiry={}",
-                db.keys, db.expires, db.mean_ttl_ms, db.timed_keys
+                db.keys, db.expires, db.mean_ttl_ms, db.keys_with_field_ttls
             );
             out.field(&format!("db{}", db.number), Value::Formatted(text));
         }
@@ -63,7 +63,7 @@ impl std::ops::Sub for KeyspaceSize {
         KeyspaceSize {
             keys: self.keys - other.keys,
             expires: self.expires - other.expires,
-            timed_keys: self.timed_keys - other.timed_keys,
+            keys_with_field_ttls: self.keys_with_field_ttls - other.keys_with_field_ttls,
             table_bytes: self.table_bytes - other.table_bytes,
         }
     }

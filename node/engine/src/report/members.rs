@@ -212,7 +212,7 @@ impl Bus {
 
 /// Returns the name of `reason` in INFO fields and metric labels.
 pub fn drop_reason_name(reason: DropReason) -> String {
-    let drop_reason_name = match reason {
+    let name = match reason {
         DropReason::Greeting => "greeting",
         DropReason::Version => "version",
         DropReason::Length => "length",
@@ -231,5 +231,5 @@ pub fn drop_reason_name(reason: DropReason) -> String {
         DropReason::Plaintext => "plain",
         DropReason::Duplicate => "duplicate",
     };
-    drop_reason_name.to_owned()
+    name.to_owned()
 }

@@ -30,7 +30,7 @@ pub struct Memory {
     /// Bytes pending for the AOF.
     pub unwritten: u64,
     /// Bytes exempt from `maxmemory`.
-    pub uncounted: u64,
+    pub exempt: u64,
     pub scripts: LuaMemory,
     pub functions: LuaMemory,
     /// Number of function libraries.
@@ -104,7 +104,7 @@ impl Memory {
             keys: databases.iter().map(|(_, usage)| usage.keys).sum(),
             backlog: node.journal.backlog().1 as u64,
             unwritten: node.journal.unwritten_len() as u64,
-            uncounted: exempt as u64,
+            exempt: exempt as u64,
             system_total: process::total_memory().unwrap_or(0),
             limit: params.maxmemory,
             policy: String::from_utf8_lossy(&policy).into_owned(),
@@ -184,7 +184,7 @@ impl Memory {
         out.text("maxmemory_policy", &self.policy);
         self.ratio_fields(out);
         out.numbers(&[
-            ("mem_not_counted_for_evict", self.uncounted),
+            ("mem_not_counted_for_evict", self.exempt),
             ("mem_replication_backlog", self.backlog),
             ("mem_total_replication_buffers", self.backlog),
             ("mem_replica_full_sync_buffer", 0),

@@ -140,6 +140,6 @@ fn last_duration(job: &Job) -> Value<'static> {
 fn current_duration(job: &Job) -> Value<'static> {
     let seconds = job
         .started
-        .map_or(-1, |began| began.elapsed().as_secs() as i64);
+        .map_or(-1, |started| started.elapsed().as_secs() as i64);
     Value::Integer(seconds)
 }

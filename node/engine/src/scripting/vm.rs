@@ -8,7 +8,7 @@ use almandine_catalog::{REDIS_VERSION, VERSION};
 /// Memory limit of one VM in bytes.
 const MEMORY_MAX: u32 = 512 << 20;
 
-const NAMES: ServerInfo = ServerInfo {
+const SERVER_INFO: ServerInfo = ServerInfo {
     redis_version: REDIS_VERSION,
     server_name: "almandine",
     server_version: VERSION,
@@ -36,7 +36,7 @@ impl Lua {
     /// Fails if there is no memory for a new VM.
     pub fn get(&mut self) -> Result<&mut LuaVm, CommandError> {
         if self.vm.as_ref().is_none_or(LuaVm::is_dead) {
-            let vm = LuaVm::new(self.dialect, NAMES, MEMORY_MAX);
+            let vm = LuaVm::new(self.dialect, SERVER_INFO, MEMORY_MAX);
             self.vm = Some(vm.map_err(|error| CommandError::text(format!("ERR {error}")))?);
             self.generation += 1;
         }

@@ -31,8 +31,8 @@ pub(super) fn failover(context: &PortContext<'_>, call: &mut Call<'_>) -> Comman
             "NOGOODSLAVE No suitable replica to promote",
         ));
     }
-    let switch = SwitchoverRequest::without_loss(context.records.now_ms);
-    context.data_node.effects.emit(Effect::Switch(switch));
+    let request = SwitchoverRequest::without_loss(context.records.now_ms);
+    context.data_node.effects.emit(Effect::Switchover(request));
     call.reply.ok();
     Ok(())
 }

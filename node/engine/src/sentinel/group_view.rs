@@ -214,7 +214,7 @@ impl Observer<'_> {
         let address = &member.address;
         let ip = || address.ip.map_or_else(String::new, |ip| ip.to_string());
         // Use an announced hostname everywhere, so that clients see one spelling of the address.
-        let host = match self.cluster_view.preferred {
+        let host = match self.cluster_view.endpoint_type {
             EndpointType::Hostname | EndpointType::Announced if !address.hostname.is_empty() => {
                 address.hostname.clone()
             }

@@ -37,7 +37,7 @@ impl Shard {
             now_ms: self.now_ms,
             rng: &mut self.rng,
             waiting: &mut self.pending_wait,
-            program: &mut self.compound,
+            compound: &mut self.compound,
             scripting: &mut self.scripting,
             in_exec: false,
             session,
@@ -62,7 +62,7 @@ pub(crate) fn execute(call: &mut Call<'_>) -> bool {
         Run::Container(_) => Err(call.command.wrong_arity()),
     };
     // A transaction or script has not run yet; `finish_compound` handles its tracking state.
-    if call.session.tracking != TrackingMode::Off && call.program.is_none() {
+    if call.session.tracking != TrackingMode::Off && call.compound.is_none() {
         observers::track_reads(call);
     }
     let Err(error) = result else { return true };
@@ -77,7 +77,7 @@ pub(crate) fn execute(call: &mut Call<'_>) -> bool {
 pub(crate) fn execute_monitored(call: &mut Call<'_>) {
     execute(call);
     if !call.interests.outgoing.monitors.is_empty()
-        && !matches!(call.program, Some(Compound::Transaction(_)))
+        && !matches!(call.compound, Some(Compound::Transaction(_)))
     {
         observers::feed_monitors(call, Source::Client);
     }

@@ -60,7 +60,7 @@ pub struct Loader {
     /// Encoding thresholds for values decoded from RDB data.
     thresholds: Thresholds,
     rng: Rng,
-    trust: rdb::LoadChecks,
+    load_checks: rdb::LoadChecks,
     now_ms: i64,
     /// Numbers of RDB keys loaded and skipped as expired.
     keys: (u64, u64),
@@ -194,7 +194,7 @@ impl Loader {
             requests: 0,
             thresholds: params.thresholds(),
             rng: Rng::new(seed),
-            trust: params.rdb_load_checks(),
+            load_checks: params.rdb_load_checks(),
             now_ms: now_ms(),
             keys: (0, 0),
             stream: None,

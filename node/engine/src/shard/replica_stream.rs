@@ -118,13 +118,13 @@ impl Shard {
                 }
                 let queued = stream.queued.take().unwrap_or_default();
                 // Errors report the offset at which the transaction starts.
-                let unjournaled = writes.bytes().len();
+                let unjournalled = writes.bytes().len();
                 for request in &queued {
                     let checked = self.check_replayable(request.args());
-                    checked.map_err(|error| self.incompatibility(&error, unjournaled))?;
+                    checked.map_err(|error| self.incompatibility(&error, unjournalled))?;
                 }
                 for request in &queued {
-                    self.apply_request(request.args(), unjournaled, stream)?;
+                    self.apply_request(request.args(), unjournalled, stream)?;
                 }
                 writes.append_raw(&mem::take(&mut stream.queued_bytes));
             } else if args.is(0, "multi") {
@@ -160,7 +160,7 @@ impl Shard {
     fn apply_request(
         &mut self,
         args: Args<'_>,
-        unjournaled: usize,
+        unjournalled: usize,
         stream: &mut ReplicaStream,
     ) -> Result<(), Incompatibility> {
         if args.is(0, "ping") {
@@ -168,11 +168,11 @@ impl Shard {
         }
         let ReplicaStream { session, out, .. } = stream;
         let replayed = self.replay(args, session, out);
-        replayed.map_err(|error| self.incompatibility(&error, unjournaled))
+        replayed.map_err(|error| self.incompatibility(&error, unjournalled))
     }
 
-    fn incompatibility(&self, error: &ReplayError, unjournaled: usize) -> Incompatibility {
-        let offset = self.node.journal.offset() + unjournaled as u64;
+    fn incompatibility(&self, error: &ReplayError, unjournalled: usize) -> Incompatibility {
+        let offset = self.node.journal.offset() + unjournalled as u64;
         Incompatibility {
             reason: error.to_string(),
             location: format!("offset {offset} of the stream"),

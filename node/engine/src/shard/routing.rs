@@ -215,13 +215,13 @@ impl Shard {
 
     /// Determines at the start of a batch whether the node holds the lease and has enough in-sync replicas.
     #[inline]
-    pub(super) fn refresh_lease(&mut self, current: Instant) {
+    pub(super) fn refresh_lease(&mut self, now: Instant) {
         let (Some(cluster), Some(cluster_view)) = (&self.node.cluster, self.cluster.cluster_view())
         else {
             return;
         };
         let has_lease =
-            !self.role.is_replica() && cluster.may_act_as_primary(self.node.uptime_ms_at(current));
+            !self.role.is_replica() && cluster.may_act_as_primary(self.node.uptime_ms_at(now));
         let is_fenced = cluster_view.routing.owns_slots() && !has_lease;
         let min_insync = self.params.min_insync as usize;
         let lacks_replicas = cluster_view

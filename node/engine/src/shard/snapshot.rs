@@ -80,11 +80,11 @@ impl Shard {
             Purpose::Replica(_, reader) => self.node.journal.attach_at_end(reader).1,
         };
         let params = self.node.params();
-        let readers = match purpose {
+        let target_family = match purpose {
             Purpose::Replica(family, _) => family,
             Purpose::File | Purpose::Base(_) => params.rdb_target_family(),
         };
-        let version = readers.version_for(self.dbs.rdb_version());
+        let version = target_family.version_for(self.dbs.rdb_version());
         let file = match purpose {
             Purpose::Base(BaseFormat::Requests) => Output::Requests {
                 out: Vec::new(),

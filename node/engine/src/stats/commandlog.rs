@@ -285,7 +285,7 @@ mod tests {
             };
             let words = limits.shorten(&table::index()[id], args).into_iter();
             words
-                .map(|word| String::from_utf8(word).expect("text"))
+                .map(|word| String::from_utf8(word).expect("argument is UTF-8"))
                 .collect()
         })
     }
@@ -344,7 +344,10 @@ mod tests {
         let log = log_after(&params, &[1_000_000]);
         assert_eq!(log.entries(Kind::Slow).len(), 0);
         assert_eq!(log.entries(Kind::LargeReply).len(), 0);
-        let entry = log.entries(Kind::LargeRequest).next().expect("logged");
+        let entry = log
+            .entries(Kind::LargeRequest)
+            .next()
+            .expect("request was logged");
         assert_eq!((entry.id, entry.value), (0, 20));
     }
 

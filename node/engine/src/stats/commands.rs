@@ -246,7 +246,10 @@ mod tests {
         let mut stats = CommandStats::new(table::index().count());
         stats.record(get(), 2, Duration::from_secs(3));
         assert_eq!(stats.row(get()).micros(), 6_000_000);
-        let percentile = stats.row(get()).percentile(100.0).expect("kept");
+        let percentile = stats
+            .row(get())
+            .percentile(100.0)
+            .expect("latency was tracked");
         assert!(
             (1_000_000.0..1_010_000.0).contains(&percentile),
             "{percentile}"

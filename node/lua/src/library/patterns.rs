@@ -175,8 +175,8 @@ impl<'a> Matcher<'a> {
 }
 
 impl<F: FnMut() -> bool> Search<'_, '_, F> {
-    fn run(&mut self, begin: Cursor) -> Result<Option<usize>, MatchError> {
-        let mut cursor = begin;
+    fn run(&mut self, start: Cursor) -> Result<Option<usize>, MatchError> {
+        let mut cursor = start;
         loop {
             self.step()?;
             if cursor.1 == self.matcher.pattern.len() {
@@ -286,12 +286,12 @@ impl<F: FnMut() -> bool> Search<'_, '_, F> {
 
     /// Matches `%bxy`: a balanced span from `x` to `y`.
     fn balanced(&mut self, at: usize, delimiters: usize) -> Result<Option<Cursor>, MatchError> {
-        let [begin, end] = [delimiters, delimiters + 1].map(|item| self.matcher.pattern_byte(item));
+        let [start, end] = [delimiters, delimiters + 1].map(|item| self.matcher.pattern_byte(item));
         if end == 0 {
             return Err(MatchError::Malformed("unbalanced pattern"));
         }
         let text = self.matcher.text;
-        if text.get(at) != Some(&begin) {
+        if text.get(at) != Some(&start) {
             return Ok(None);
         }
         let mut depth = 1_usize;
@@ -302,7 +302,7 @@ impl<F: FnMut() -> bool> Search<'_, '_, F> {
                 if depth == 0 {
                     return Ok(Some((after, delimiters + 2)));
                 }
-            } else if *byte == begin {
+            } else if *byte == start {
                 depth += 1;
             }
         }

@@ -133,7 +133,7 @@ pub(crate) unsafe fn describe(state: State, exchange: &mut Exchange) {
         // Truncate at the first NUL, like a C string.
         let end = exchange.text.iter().position(|byte| *byte == 0);
         exchange.text.truncate(end.unwrap_or(exchange.text.len()));
-        if exchange.declared.is_some() {
+        if exchange.registered.is_some() {
             return;
         }
         let before = exchange.text.len();

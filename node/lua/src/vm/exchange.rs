@@ -122,9 +122,9 @@ pub(crate) struct Exchange {
     /// The pattern matcher's backtracking stack.
     pub(crate) choices: Vec<ChoicePoint>,
     /// Functions registered so far, or `None` if no library is loading.
-    pub(crate) declared: Option<Vec<RegisteredFunction>>,
+    pub(crate) registered: Option<Vec<RegisteredFunction>>,
     /// Memory used by `registered`, in bytes.
-    pub(crate) declared_bytes: usize,
+    pub(crate) registered_bytes: usize,
     /// Registry reference to the most recently compiled chunk.
     pub(crate) handle: i32,
     /// The shared `cjson` settings, which are reset before each script.
@@ -197,8 +197,8 @@ impl Exchange {
             rng: seeded(0),
             scratch: Scratch::default(),
             choices: Vec::new(),
-            declared: None,
-            declared_bytes: 0,
+            registered: None,
+            registered_bytes: 0,
             handle: 0,
             json: std::ptr::null_mut(),
             memory: 0,

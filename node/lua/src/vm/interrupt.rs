@@ -29,7 +29,7 @@ pub(crate) unsafe fn should_abort(exchange: *mut Exchange) -> bool {
     unsafe {
         let deadline = (*exchange).deadline;
         let expired = deadline.is_some_and(|deadline| Instant::now() >= deadline);
-        if expired && (*exchange).declared.is_some() {
+        if expired && (*exchange).registered.is_some() {
             return true;
         }
         if expired && !(*exchange).is_killed {

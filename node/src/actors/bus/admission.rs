@@ -22,7 +22,7 @@ pub(super) struct DuplicateGuard {
     duplicates: Duplicates,
     /// The source IP of the last suspected duplicate, for the log.
     challenger: Option<IpAddr>,
-    has_warned_of_own_id: bool,
+    warned_duplicate_id: bool,
 }
 
 impl DuplicateGuard {
@@ -31,8 +31,8 @@ impl DuplicateGuard {
     }
 
     /// Warns, once, that the process at `address` has this node's ID.
-    pub(super) fn found_own_id(&mut self, address: &str) {
-        if !std::mem::replace(&mut self.has_warned_of_own_id, true) {
+    pub(super) fn warn_duplicate_id(&mut self, address: &str) {
+        if !std::mem::replace(&mut self.warned_duplicate_id, true) {
             warn!(
                 address,
                 "Another process has this node's ID. If this directory is a copy, start it as a standalone node, or with \
@@ -58,8 +58,8 @@ impl BusActor {
             return true;
         };
         let (peer, node) = (identity.peer, id::NodeId::new(identity.peer));
-        let registered = self.wanted.get(&peer).map(|kept| Target {
-            address: kept.address.clone(),
+        let registered = self.wanted.get(&peer).map(|wanted| Target {
+            address: wanted.address.clone(),
             peer: Some(peer),
         });
         let dialled = self
@@ -72,7 +72,7 @@ impl BusActor {
         };
         let established = self.links_to(peer).find_map(|link| link.process);
         match self
-            .guard
+            .duplicate_guard
             .duplicates
             .admit(node, established, process, route)
         {
@@ -82,7 +82,7 @@ impl BusActor {
                 return true;
             }
             Admission::Challenge => {
-                self.guard.challenger = Some(identity.address.ip());
+                self.duplicate_guard.challenger = Some(identity.address.ip());
                 if let Some(target) = registered.filter(|_| !self.is_dialling(peer)) {
                     self.open(Origin::Dial(target), ctx);
                 }
@@ -90,7 +90,7 @@ impl BusActor {
             Admission::Confirm => warn!(
                 node = %node.short(),
                 member = %identity.address,
-                duplicate = self.guard.challenger.map(|ip| ip.to_string()),
+                duplicate = self.duplicate_guard.challenger.map(|ip| ip.to_string()),
                 "Refusing a second process with the node ID of a running member; it was probably started from a copy of the \
                  member's directory"
             ),

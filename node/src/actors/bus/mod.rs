@@ -136,7 +136,7 @@ pub struct BusActor {
     links: BTreeMap<u64, Link>,
     /// Peers whose process has exited. The exit is reported once their last link is closed.
     exited: BTreeSet<NodeId>,
-    guard: DuplicateGuard,
+    duplicate_guard: DuplicateGuard,
     auth_failures: AuthFailureLog,
     /// Takes the connections that carry pub/sub messages.
     relays: Option<Recipient<relay::Incoming>>,
@@ -202,7 +202,7 @@ impl BusActor {
             wanted: BTreeMap::new(),
             links: BTreeMap::new(),
             exited: BTreeSet::new(),
-            guard: DuplicateGuard::default(),
+            duplicate_guard: DuplicateGuard::default(),
             auth_failures: AuthFailureLog::default(),
             relays: None,
             next_link: 0,
@@ -326,7 +326,7 @@ impl BusActor {
             self.on_watch_closed(watch, reason, ctx);
         } else if let Some((peer, _)) = link.up {
             if self.links_to(peer).next().is_none() {
-                self.guard.disconnected(peer);
+                self.duplicate_guard.disconnected(peer);
                 self.owner.do_send(BusReport::LinkLost { peer });
                 if self.exited.remove(&peer) {
                     self.owner.do_send(BusReport::ProcessExited { peer });
@@ -335,7 +335,7 @@ impl BusActor {
             self.redial(peer, uptime, ctx);
         } else if let Some(Target { address, peer }) = link.target {
             if reason.drop_reason() == Some(DropReason::Duplicate) {
-                self.guard.found_own_id(&address);
+                self.duplicate_guard.warn_duplicate_id(&address);
             }
             match peer {
                 Some(peer) => {

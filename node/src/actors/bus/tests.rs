@@ -138,8 +138,8 @@ async fn wait_until(condition: impl Fn() -> bool) {
 }
 
 /// Runs a future to completion in a new actor system.
-fn run(run: impl Future<Output = ()>) {
-    System::new().block_on(run);
+fn run(test: impl Future<Output = ()>) {
+    System::new().block_on(test);
 }
 
 /// A fake peer that sends arbitrary bytes.

@@ -133,7 +133,7 @@ pub(super) struct InboundWatch {
 impl BusActor {
     fn watches(&self, peer: NodeId, is_outbound: bool) -> impl Iterator<Item = (u64, Watch)> {
         let watches = self.links.iter();
-        let watches = watches.filter_map(|(&number, link)| Some((number, link.watch?)));
+        let watches = watches.filter_map(|(&link_id, link)| Some((link_id, link.watch?)));
         watches.filter(move |(_, watch)| (watch.peer, watch.addr.is_some()) == (peer, is_outbound))
     }
 

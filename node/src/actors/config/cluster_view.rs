@@ -19,12 +19,12 @@ pub(super) fn build(
     observations: &Observations,
 ) -> ClusterView {
     let myself = machine.identity().node;
-    let preferred = preferred(params);
+    let preferred = preferred_endpoint_type(params);
     let voters = machine.voters();
     // A cluster imported from Redis is down until its other nodes have joined.
     let awaits_import = machine.missing_adoption_nodes().is_some();
     let has_quorum = voters.voters.len() < QUORUM_MIN_VOTERS || observations.has_quorum;
-    let quorum_status = match has_quorum && !awaits_import {
+    let quorum_side = match has_quorum && !awaits_import {
         true => QuorumSide::Majority,
         false => QuorumSide::Minority,
     };
@@ -43,7 +43,7 @@ pub(super) fn build(
         allow_reads: params.cluster_allow_reads_when_down,
         allow_shard_pubsub: params.cluster_allow_pubsubshard_when_down,
     };
-    let routing = view.routing(view.state(quorum_status, coverage), when_down);
+    let routing = view.routing(view.state(quorum_side, coverage), when_down);
     let own_shard = topology.member(myself).map(|member| member.shard);
     let own_shard = own_shard.and_then(|shard| topology.shards().get(&shard));
     let is_durable = |shard: &&Shard| shard.ack_mode == AckMode::Durable;
@@ -58,13 +58,13 @@ pub(super) fn build(
         myself,
         topology,
         routing,
-        preferred,
+        endpoint_type: preferred,
         voters,
         is_current: machine.is_current(),
     }
 }
 
-fn preferred(params: &Params) -> EndpointType {
+fn preferred_endpoint_type(params: &Params) -> EndpointType {
     match params.cluster_preferred_endpoint_type {
         "hostname" => EndpointType::Hostname,
         "unknown-endpoint" => EndpointType::Unknown,

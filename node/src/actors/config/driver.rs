@@ -308,11 +308,8 @@ impl ClusterDriver {
         self.links.up(node, connection);
         self.publish_link(node, Some(is_outbound));
         self.detector.do_send(LinkChanged { node, is_up: true });
-        let observed_ip = connection.remote;
-        self.handle(Event::LinkUp {
-            node,
-            source_ip: observed_ip,
-        });
+        let source_ip = connection.remote;
+        self.handle(Event::LinkUp { node, source_ip });
         self.announce(&[node]);
     }
 
@@ -554,7 +551,7 @@ impl ClusterDriver {
             &mut self.topology,
             Arc::new(self.machine.topology().clone()),
         );
-        self.note_new_primaries(&previous);
+        self.schedule_primary_notices(&previous);
         self.pause_during_promotion();
         self.publish();
         self.update_detector();

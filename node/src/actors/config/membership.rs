@@ -77,7 +77,7 @@ impl Membership {
             starts = machine.identity().incarnation,
             epoch = machine.topology().current_epoch,
             members = machine.topology().members().len(),
-            "Recovered the state of the cluster"
+            "Opened the cluster state"
         );
         Ok(Some(Membership {
             meta_store,
@@ -123,7 +123,7 @@ fn replay(
 
 /// Creates the state machine for an empty metadata store, by importing `nodes.conf` or founding a single-node cluster.
 fn initialize(params: &Params, seed: u64) -> Result<(Machine, Vec<Effect>), String> {
-    let founder = NodeOptions {
+    let options = NodeOptions {
         node: new_node_id().map_err(|error| format!("cannot generate a node ID: {error}"))?,
         kind: match params.witness {
             true => Kind::Witness,
@@ -137,7 +137,7 @@ fn initialize(params: &Params, seed: u64) -> Result<(Machine, Vec<Effect>), Stri
     let file = config_file(params);
     if params.clean_cluster_config {
         legacy::set_aside(&file, &timestamp())?;
-        return Ok(Machine::create(founder));
+        return Ok(Machine::create(options));
     }
     match legacy::import(&file)? {
         Some(_) if params.is_in_group() => Err(format!(
@@ -149,9 +149,9 @@ fn initialize(params: &Params, seed: u64) -> Result<(Machine, Vec<Effect>), Stri
             file.display()
         )),
         Some(conf) => {
-            Machine::adopt(conf, founder).map_err(|reason| format!("{}: {reason}", file.display()))
+            Machine::adopt(conf, options).map_err(|reason| format!("{}: {reason}", file.display()))
         }
-        None => Ok(Machine::create(founder)),
+        None => Ok(Machine::create(options)),
     }
 }
 

@@ -81,7 +81,7 @@ pub struct ConfigActor {
     /// Taken when the actor starts.
     membership: Option<Membership>,
     driver: Option<ClusterDriver>,
-    meta_store: Option<Arbiter>,
+    meta_store_arbiter: Option<Arbiter>,
     /// Whether the cluster had members on other hosts at startup.
     has_remote_peers: bool,
     /// Seeds whose last DNS lookup failed.
@@ -109,7 +109,7 @@ impl ConfigActor {
             pubsub,
             membership,
             driver: None,
-            meta_store: None,
+            meta_store_arbiter: None,
             has_remote_peers: false,
             unresolved_seeds: BTreeSet::new(),
             _exit_guard: ExitGuard::new(Child::Config, parent.clone()),
@@ -140,7 +140,7 @@ impl ConfigActor {
         let meta_store = MetaStoreActor::start_in_arbiter(&arbiter.handle(), move |_| {
             MetaStoreActor::new(meta_store, reply_to, exit_guard)
         });
-        self.meta_store = Some(arbiter);
+        self.meta_store_arbiter = Some(arbiter);
         let bus = BusActor::new(
             self.bus_settings(&machine),
             sockets,
@@ -247,9 +247,9 @@ impl ConfigActor {
 /// Warns about a parameter that is accepted only for compatibility with Redis tools.
 fn warn_if_inert(name: &str) {
     if let Some((param, _)) = Params::find(name.as_bytes())
-        && let Support::Inert(why) = param.effect
+        && let Support::Inert(reason) = param.support
     {
-        tracing::warn!("'{name}' has no effect: {why}");
+        tracing::warn!("'{name}' has no effect: {reason}");
     }
 }
 
@@ -336,8 +336,8 @@ impl Handler<ChangeCluster> for ConfigActor {
 impl Handler<SwitchPrimary> for ConfigActor {
     type Result = ();
 
-    fn handle(&mut self, SwitchPrimary(switch): SwitchPrimary, _: &mut Context<Self>) {
-        self.with_driver(|driver| driver.switch(switch));
+    fn handle(&mut self, SwitchPrimary(request): SwitchPrimary, _: &mut Context<Self>) {
+        self.with_driver(|driver| driver.switch(request));
     }
 }
 
@@ -360,16 +360,16 @@ impl Handler<BusReport> for ConfigActor {
 impl Handler<SeedsResolved> for ConfigActor {
     type Result = ();
 
-    fn handle(&mut self, found: SeedsResolved, _: &mut Context<Self>) {
+    fn handle(&mut self, resolved: SeedsResolved, _: &mut Context<Self>) {
         // Log each failure once: lookups repeat while a peer is missing, and its DNS name may have been removed with
         // it.
-        for (seed, error) in &found.unresolved {
+        for (seed, error) in &resolved.unresolved {
             if !self.unresolved_seeds.contains(seed) {
                 tracing::warn!(error, seed, "Cannot resolve a cluster seed");
             }
         }
-        self.with_driver(|driver| driver.on_seeds_resolved(&found));
-        self.unresolved_seeds = found.unresolved.into_keys().collect();
+        self.with_driver(|driver| driver.on_seeds_resolved(&resolved));
+        self.unresolved_seeds = resolved.unresolved.into_keys().collect();
     }
 }
 

@@ -14,7 +14,7 @@ use super::ConfigActor;
 use super::messages::ChangeCluster;
 
 /// Interval between lookups of the announced name, whose address can change.
-const REFRESH: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Resolves a host name, preferring non-loopback addresses and then IPv4.
 async fn resolve(name: String) -> io::Result<IpAddr> {
@@ -30,7 +30,7 @@ impl ConfigActor {
     /// Resolves the announced name now and periodically. `has_failed` is the result of the previous lookup.
     pub(super) fn resolve_announced_name(&mut self, has_failed: bool, ctx: &mut Context<Self>) {
         let reschedule = |has_failed, ctx: &mut Context<Self>| {
-            ctx.run_later(REFRESH, move |me, ctx| {
+            ctx.run_later(REFRESH_INTERVAL, move |me, ctx| {
                 me.resolve_announced_name(has_failed, ctx)
             });
         };

@@ -154,8 +154,8 @@ mod tests {
         ClusterChange::Proposals((0..count).map(forget).collect())
     }
 
-    fn machine_event(machine_event: Route) -> Event {
-        match machine_event {
+    fn machine_event(route: Route) -> Event {
+        match route {
             Route::Machine(event) => *event,
             other => panic!("{other:?}"),
         }
@@ -177,10 +177,16 @@ mod tests {
         });
         let first = client(&machine_event(first.expect("a first proposal")));
         let second = requests.on_result(first, Ok(Applied::Done));
-        let second = client(&second.expect("known").expect("a second proposal"));
-        let end = requests.on_result(second, Ok(Applied::Done));
-        let end = end.expect("known").expect_err("no more proposals");
-        assert_eq!((end.ticket, end.outcome), (7, Ok(Applied::Done)));
+        let second = client(
+            &second
+                .expect("the request is pending")
+                .expect("a second proposal"),
+        );
+        let reply = requests.on_result(second, Ok(Applied::Done));
+        let reply = reply
+            .expect("the request is pending")
+            .expect_err("no more proposals");
+        assert_eq!((reply.ticket, reply.outcome), (7, Ok(Applied::Done)));
         assert!(requests.on_result(second, Ok(Applied::Done)).is_none());
     }
 
@@ -193,9 +199,11 @@ mod tests {
         });
         let first = client(&machine_event(first.expect("a first proposal")));
         let refusal = Refusal::LastNode;
-        let end = requests.on_result(first, Err(refusal.clone()));
-        let end = end.expect("known").expect_err("no more proposals");
-        assert_eq!((end.ticket, end.outcome), (7, Err(refusal)));
+        let reply = requests.on_result(first, Err(refusal.clone()));
+        let reply = reply
+            .expect("the request is pending")
+            .expect_err("no more proposals");
+        assert_eq!((reply.ticket, reply.outcome), (7, Err(refusal)));
     }
 
     #[test]

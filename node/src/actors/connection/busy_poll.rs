@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     /// Feeds `(client, delay in microseconds)` requests and counts those after which the thread would poll.
-    fn polled(timeout_us: u64, requests: impl Iterator<Item = (u64, u64)>) -> usize {
+    fn count_polls(timeout_us: u64, requests: impl Iterator<Item = (u64, u64)>) -> usize {
         let (mut streak, mut at) = (Streak::NONE, Instant::now());
         let polls = |(client, pause_us): &(u64, u64)| {
             at += Duration::from_micros(*pause_us);
@@ -128,15 +128,15 @@ mod tests {
 
     #[test]
     fn polls_only_for_single_fast_client() {
-        assert_eq!(polled(100, (0..1000).map(|_| (1, 99))), 983);
-        assert_eq!(polled(100, (0..1000).map(|_| (1, 400))), 0);
-        assert_eq!(polled(100, (0..1000).map(|n| (1 + n / 8 % 2, 5))), 0);
-        assert_eq!(polled(0, (0..1000).map(|_| (1, 0))), 0);
+        assert_eq!(count_polls(100, (0..1000).map(|_| (1, 99))), 983);
+        assert_eq!(count_polls(100, (0..1000).map(|_| (1, 400))), 0);
+        assert_eq!(count_polls(100, (0..1000).map(|n| (1 + n / 8 % 2, 5))), 0);
+        assert_eq!(count_polls(0, (0..1000).map(|_| (1, 0))), 0);
     }
 
     #[test]
     fn backs_off_after_failed_attempts() {
-        let attempts = polled(100, (0..100_000).map(|_| (1, 150)));
+        let attempts = count_polls(100, (0..100_000).map(|_| (1, 150)));
         assert!((25..40).contains(&attempts), "{attempts}");
     }
 
@@ -154,12 +154,12 @@ mod tests {
     fn short_streaks_reset_backoff() {
         let slow = (0..20_000).map(|_| (1, 150));
         let quick = (0..100_000).map(|n| (1, if n % 100 == 0 { 5000 } else { 20 }));
-        assert!(polled(100, slow.chain(quick)) > 65_000);
+        assert!(count_polls(100, slow.chain(quick)) > 65_000);
     }
 
     #[test]
     fn resumes_quickly_after_pause() {
         let pauses = (0..10_000).map(|n| (1, if n % 1000 == 0 { 5000 } else { 20 }));
-        assert!(polled(100, pauses) > 9800);
+        assert!(count_polls(100, pauses) > 9800);
     }
 }

@@ -39,8 +39,8 @@ impl ConnectionActor {
         self.session = Some(session);
         loop {
             let session = self.session.as_mut()?;
-            let (large, attached) = (session.large_request.clone(), session.spliced.take());
-            self.reply_all(&mut out, attached, barrier);
+            let (large, spliced) = (session.large_request.clone(), session.spliced.take());
+            self.reply_all(&mut out, spliced, barrier);
             if progress.stop != Stop::OtherShard || self.state != State::InFlight {
                 return Some(StoppedBatch {
                     buffer,

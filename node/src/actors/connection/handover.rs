@@ -18,7 +18,7 @@ impl ConnectionActor {
         else {
             return;
         };
-        let Some(links) = self.shared.replication.get() else {
+        let Some(replication) = self.shared.replication.get() else {
             return;
         };
         let DetachedSocket {
@@ -34,7 +34,7 @@ impl ConnectionActor {
         self.query_buf.extend_from_slice(&unread);
         let client = &self.client;
         let profile = client.profile.lock();
-        links.do_send(Attach {
+        replication.do_send(Attach {
             socket,
             session,
             is_unix: client.is_unix(),

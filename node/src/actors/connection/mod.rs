@@ -406,10 +406,10 @@ impl ConnectionActor {
                 shard.run(requests, done, &mut session, &mut scratch.out);
             is_refused = progress.done == done;
             done = progress.done;
-            let attached = session.spliced.take();
+            let spliced = session.spliced.take();
             // Restore the session first, because the output limits depend on it.
             self.session = Some(session);
-            self.reply_all(&mut scratch.out, attached, barrier);
+            self.reply_all(&mut scratch.out, spliced, barrier);
             let has_more = matches!(progress.stop, Stop::OutputFull | Stop::OtherShard);
             if !has_more || self.state == State::Broken {
                 break (progress.stop, now);

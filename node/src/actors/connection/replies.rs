@@ -39,8 +39,8 @@ impl ConnectionActor {
     /// Sends a pub/sub message. Like a reply, it waits for earlier output, the AOF and the replicas.
     pub(super) fn push_message(&mut self, message: Payload, barrier: Option<WriteBarrier>) {
         let is_stale =
-            barrier.is_some_and(|pending| pending.ack_epoch != self.node.journal.ack_epoch());
-        let is_exempt = is_stale && self.unconfirmed_messages() == MessagePolicy::Delivered;
+            barrier.is_some_and(|barrier| barrier.ack_epoch != self.node.journal.ack_epoch());
+        let is_exempt = is_stale && self.message_policy() == MessagePolicy::Delivered;
         let barrier = barrier.filter(|_| !is_exempt);
         let durability = self.durability(barrier);
         match message {
@@ -61,7 +61,7 @@ impl ConnectionActor {
         })
     }
 
-    fn unconfirmed_messages(&self) -> MessagePolicy {
+    fn message_policy(&self) -> MessagePolicy {
         let cluster = self.node.cluster.as_ref();
         match cluster.and_then(|cluster| cluster.cluster_view().in_sync_count) {
             Some(_) => MessagePolicy::Withheld,
@@ -73,22 +73,22 @@ impl ConnectionActor {
     pub(super) fn reply_all(
         &mut self,
         bytes: &mut Vec<u8>,
-        attached: Vec<(usize, SharedBytes)>,
+        spliced: Vec<(usize, SharedBytes)>,
         barrier: Option<WriteBarrier>,
     ) {
         let durability = self.durability(barrier);
         let may_send = self.may_send(durability, barrier);
-        if may_send && attached.is_empty() && bytes.len() <= COPY_MAX {
+        if may_send && spliced.is_empty() && bytes.len() <= COPY_MAX {
             return self.send(bytes);
         }
-        let last = attached.last().map_or(0, |(position, _)| *position);
+        let last = spliced.last().map_or(0, |(position, _)| *position);
         let large_suffix = (bytes.len() - last > COPY_MAX).then(|| match last {
             0 => std::mem::take(bytes),
             _ => bytes.split_off(last),
         });
-        let mut parts = Vec::with_capacity(2 * attached.len() + 1);
+        let mut parts = Vec::with_capacity(2 * spliced.len() + 1);
         let mut taken = 0;
-        for (position, value) in attached {
+        for (position, value) in spliced {
             parts.push(Part::Borrowed(&bytes[taken..position]));
             parts.push(Part::Owned(Chunk::Shared(value)));
             taken = position;
@@ -117,7 +117,7 @@ impl ConnectionActor {
 
     fn may_send(&self, durability: AofDurability, barrier: Option<WriteBarrier>) -> bool {
         let is_safe =
-            |pending| self.node.journal.reply_status(durability, pending) == ReplyStatus::Safe;
+            |barrier| self.node.journal.reply_status(durability, barrier) == ReplyStatus::Safe;
         self.held.is_empty() && barrier.is_none_or(is_safe)
     }
 
@@ -128,11 +128,11 @@ impl ConnectionActor {
         barrier: Option<WriteBarrier>,
     ) {
         // Without a barrier, the replies wait only for earlier ones.
-        let now = WriteBarrier {
+        let empty_barrier = WriteBarrier {
             offset: 0,
             ack_epoch: self.node.journal.ack_epoch(),
         };
-        let since = reply_gate::wait(barrier.unwrap_or(now), self.waker.as_ref());
+        let since = reply_gate::wait(barrier.unwrap_or(empty_barrier), self.waker.as_ref());
         self.held.push(chunks, durability, barrier, since);
         // The barrier may have been confirmed before the waker was registered.
         if self.held.is_ready(&self.node.journal) {
@@ -162,7 +162,7 @@ impl ConnectionActor {
                 None => return,
                 Some(Released::Safe(chunks)) => Some(chunks),
                 Some(Released::Uncertain(chunks, error)) => {
-                    uncertain::replace_replies(chunks, error, self.unconfirmed_messages())
+                    uncertain::replace_replies(chunks, error, self.message_policy())
                 }
             };
             let Some(chunks) = chunks else {

@@ -74,15 +74,15 @@ mod tests {
         let chunks = replies
             .iter()
             .map(|text| Chunk::Owned(text.as_bytes().to_vec()));
-        let replaced =
-            replace_replies(chunks.collect(), DISK_FULL, MessagePolicy::Withheld).expect("replies");
+        let replaced = replace_replies(chunks.collect(), DISK_FULL, MessagePolicy::Withheld)
+            .expect("replies can always be replaced");
         let text = replaced
             .iter()
             .flat_map(|chunk| chunk.iter().copied())
             .collect();
-        let text = String::from_utf8(text).expect("text");
-        let one = String::from_utf8(DISK_FULL.to_vec()).expect("text");
-        text.replace(&one, "?")
+        let text = String::from_utf8(text).expect("valid UTF-8");
+        let error = String::from_utf8(DISK_FULL.to_vec()).expect("valid UTF-8");
+        text.replace(&error, "?")
     }
 
     #[test]
@@ -125,6 +125,6 @@ mod tests {
             UNCONFIRMED,
             MessagePolicy::Delivered,
         );
-        assert_eq!(&*chunks.expect("the message")[0], message);
+        assert_eq!(&*chunks.expect("the message is delivered")[0], message);
     }
 }

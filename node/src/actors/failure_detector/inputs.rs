@@ -9,9 +9,9 @@ use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::ReplicaState;
 
 /// Time without progress after which `cluster-stall-timeout` starts to run.
-const FAULT_MS: u64 = 500;
+const STALL_THRESHOLD_MS: u64 = 500;
 /// A replica that is silent for this long is out of contact. Replicas acknowledge at least once a second.
-const CONTACT_MS: i64 = 2000;
+const CONTACT_TIMEOUT_MS: i64 = 2000;
 
 pub(super) fn settings(params: &Params) -> Settings {
     let unless_zero = |ms: u64| (ms > 0).then_some(ms);
@@ -46,12 +46,15 @@ pub(super) fn settings(params: &Params) -> Settings {
 
 pub(super) fn vitals(node: &Node) -> Vitals {
     let has_replica_contact = node.replication.replicas().iter().any(|replica| {
-        replica.state() != ReplicaState::Online || now_ms() - replica.last_io_ms() < CONTACT_MS
+        replica.state() != ReplicaState::Online
+            || now_ms() - replica.last_io_ms() < CONTACT_TIMEOUT_MS
     });
     // A slow command is not a loss of contact, although it blocks the thread that reads the replicas' acknowledgements.
     let is_finishing = node.is_finishing_command();
     Vitals {
-        fault: node.impairment(FAULT_MS).filter(|_| !is_finishing),
+        impairment: node
+            .impairment(STALL_THRESHOLD_MS)
+            .filter(|_| !is_finishing),
         has_replica_contact: has_replica_contact || is_finishing,
         writes: node.persistence.changes(),
     }

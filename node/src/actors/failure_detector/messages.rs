@@ -15,7 +15,7 @@ use crate::actors::shard::messages::PauseWrites;
 pub struct Reconfigured {
     pub myself: NodeId,
     /// The number of times this node has been started.
-    pub start: u64,
+    pub incarnation: u64,
     /// The origin of the node's dataset, according to the metadata store.
     pub provenance: Provenance,
     /// The node's current view of the Raft log.
@@ -62,7 +62,7 @@ pub struct DataChanged;
 /// [`DetectorReport::HandoverDone`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct HandOver {
+pub struct RequestHandover {
     /// The request ID, returned in the reply.
     pub client: u64,
     /// Whether to fall back to [`DetectorReport::ForceFailover`] if the primary is down.
@@ -73,7 +73,7 @@ pub struct HandOver {
 /// [`DetectorReport::ForceFailover`] or [`DetectorReport::HandoverDone`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct Forced {
+pub struct RequestForcedFailover {
     /// The request ID, returned in the reply.
     pub client: u64,
     /// TAKEOVER rather than FORCE.
@@ -83,7 +83,7 @@ pub struct Forced {
 /// A client aborts the handover in progress. Sent by `ConfigActor`; the reply is [`DetectorReport::HandoverDone`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct Abort {
+pub struct AbortHandover {
     /// The request ID, returned in the reply.
     pub client: u64,
 }
@@ -135,7 +135,7 @@ pub enum DetectorReport {
     /// [`Cluster`](almandine_engine::cluster::Cluster).
     VerdictsChanged,
     /// A [`RequestHandover`] has succeeded or failed.
-    HandedOver {
+    HandoverDone {
         /// The request ID.
         client: u64,
         outcome: Result<(), Refusal>,

@@ -37,8 +37,9 @@ use almandine_engine::replication::{LinkState, Upstream};
 use tracing::info;
 
 use self::messages::{
-    Abort, Configure, DataChanged, DetectorReport, Forced, HandOver, LinkChanged, PeerMessage,
-    PrepareShutdown, ProcessExited, ProcessReplaced, Reconfigured, ShutdownReady, Tick,
+    AbortHandover, Configure, DataChanged, DetectorReport, LinkChanged, PeerMessage,
+    PrepareShutdown, ProcessExited, ProcessReplaced, Reconfigured, RequestForcedFailover,
+    RequestHandover, ShutdownReady, Tick,
 };
 use super::exit_guard::ExitGuard;
 use super::shard::messages::PauseWrites;
@@ -150,12 +151,12 @@ impl FailureDetectorActor {
             Effect::Step(step) => log::failover_step(&self.node, step),
             Effect::FailoverCompleted {
                 shard,
-                last_failover: record,
+                last_failover,
             } => {
                 if let Some(cluster) = &self.node.cluster {
                     let started_ms = self.node.started_ms;
                     let mut observations = cluster.observations();
-                    observations.record_failover(shard, record, started_ms);
+                    observations.record_failover(shard, last_failover, started_ms);
                 }
             }
             Effect::PauseWrites { round, until_ms } => {
@@ -175,7 +176,7 @@ impl FailureDetectorActor {
             Effect::ShutdownReady(outcome) => self.notify_shutdown_ready(outcome),
             Effect::Reply { client, outcome } => {
                 self.config
-                    .do_send(DetectorReport::HandedOver { client, outcome });
+                    .do_send(DetectorReport::HandoverDone { client, outcome });
             }
             Effect::Force {
                 client,
@@ -219,10 +220,13 @@ impl FailureDetectorActor {
             .iter()
             .map(|&node| self.node.label(node).to_string())
             .collect();
-        info!(
-            replicas = names.join(" "),
-            "Writes are acknowledged when these replicas have them"
-        );
+        match names.is_empty() {
+            true => info!("Writes wait for no replica"),
+            false => info!(
+                replicas = names.join(" "),
+                "Writes wait for acknowledgements from these replicas"
+            ),
+        }
         let node = &self.node;
         node.replication.await_replicas(replicas, &node.journal);
         self.gates.notify();
@@ -241,13 +245,13 @@ impl FailureDetectorActor {
             let leaving = shutting_down
                 .filter_map(|link| link.node)
                 .chain(exited.copied());
-            let stream = ReplicationProgress {
+            let progress = ReplicationProgress {
                 offset,
                 leaving: leaving.collect(),
                 has_grace: node.replication.grace.is_active(&node.journal),
                 replicas,
             };
-            self.handle_event(Event::ReplicationProgress(stream));
+            self.handle_event(Event::ReplicationProgress(progress));
         }
     }
 
@@ -292,8 +296,8 @@ impl FailureDetectorActor {
 
     /// Schedules an extra tick if a lease that this voter is waiting out expires before the next one.
     fn schedule_lease_tick(&self, ctx: &mut Context<Self>) {
-        let promises_at = self.failover.as_ref().and_then(Failover::next_fence_at);
-        let remaining = promises_at.and_then(|at| at.checked_sub(self.node.uptime_ms()));
+        let fence_at = self.failover.as_ref().and_then(Failover::next_fence_at);
+        let remaining = fence_at.and_then(|at| at.checked_sub(self.node.uptime_ms()));
         let remaining = remaining.map(Duration::from_millis);
         if let Some(remaining) = remaining.filter(|remaining| *remaining < TICK) {
             ctx.run_later(remaining, |me, _| me.tick());
@@ -412,7 +416,7 @@ impl Handler<Reconfigured> for FailureDetectorActor {
     fn handle(&mut self, reconfigured: Reconfigured, _: &mut Context<Self>) {
         let Reconfigured {
             myself,
-            start,
+            incarnation,
             provenance,
             log_view,
         } = reconfigured;
@@ -423,7 +427,7 @@ impl Handler<Reconfigured> for FailureDetectorActor {
             let (settings, now) = (inputs::settings(&self.node.params()), self.now());
             // A node with a new ID has no replicas to wait for.
             self.await_replicas(BTreeSet::new());
-            self.failover = Some(Failover::new(myself, start, settings, now));
+            self.failover = Some(Failover::new(myself, incarnation, settings, now));
         }
         self.log_view = Some(log_view.clone());
         // A node that has just been named primary may be discarding its data at this moment.
@@ -444,9 +448,9 @@ impl Handler<PeerMessage> for FailureDetectorActor {
         let is_sibling = self
             .own_shard()
             .is_some_and(|(shard, _)| shard.primary == from || shard.in_sync.contains(&from));
-        let compares =
+        let needs_offset =
             is_sibling && matches!(&message, Message::Ping(ping) if ping.claim.is_none());
-        if compares || matches!(message, Message::Handover(_)) {
+        if needs_offset || matches!(message, Message::Handover(_)) {
             // The reply must reflect the current offset and whether the data is being discarded.
             self.refresh_data_state();
         }
@@ -493,10 +497,10 @@ impl Handler<DataChanged> for FailureDetectorActor {
     }
 }
 
-impl Handler<HandOver> for FailureDetectorActor {
+impl Handler<RequestHandover> for FailureDetectorActor {
     type Result = ();
 
-    fn handle(&mut self, request: HandOver, _: &mut Context<Self>) {
+    fn handle(&mut self, request: RequestHandover, _: &mut Context<Self>) {
         self.refresh_data_state();
         let client = request.client;
         self.handle_event(match request.is_forced_if_down {
@@ -506,15 +510,15 @@ impl Handler<HandOver> for FailureDetectorActor {
     }
 }
 
-impl Handler<Forced> for FailureDetectorActor {
+impl Handler<RequestForcedFailover> for FailureDetectorActor {
     type Result = ();
 
     fn handle(
         &mut self,
-        Forced {
+        RequestForcedFailover {
             client,
             is_takeover,
-        }: Forced,
+        }: RequestForcedFailover,
         _: &mut Context<Self>,
     ) {
         self.refresh_data_state();
@@ -525,10 +529,10 @@ impl Handler<Forced> for FailureDetectorActor {
     }
 }
 
-impl Handler<Abort> for FailureDetectorActor {
+impl Handler<AbortHandover> for FailureDetectorActor {
     type Result = ();
 
-    fn handle(&mut self, Abort { client }: Abort, _: &mut Context<Self>) {
+    fn handle(&mut self, AbortHandover { client }: AbortHandover, _: &mut Context<Self>) {
         self.handle_event(Event::Abort { client });
     }
 }

@@ -179,15 +179,15 @@ impl ListenerActor {
 
 impl ListenerActor {
     /// Periodically rebalances connections between workers, less often while there are none.
-    fn rebalance(&self, mut balance: Balancer, ctx: &mut Context<Self>) {
+    fn rebalance(&self, mut balancer: Balancer, ctx: &mut Context<Self>) {
         let delay = if self.node.clients.count() == 0 {
             SWEEP_INTERVAL
         } else {
             balance::INTERVAL
         };
         ctx.run_later(delay, move |me, ctx| {
-            balance.rebalance(&me.node);
-            me.rebalance(balance, ctx);
+            balancer.rebalance(&me.node);
+            me.rebalance(balancer, ctx);
         });
     }
 }
@@ -197,7 +197,10 @@ impl Actor for ListenerActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         let sockets = self.sockets.take().unwrap_or_default();
-        info!(addresses = sockets.addresses().join(" "), "listening");
+        info!(
+            addresses = sockets.addresses().join(" "),
+            "Listening for clients"
+        );
         if let Err(error) = self.accept_on(sockets, ctx) {
             warn!(%error, "Cannot listen on a client socket");
             ctx.stop();

@@ -42,7 +42,7 @@ struct Fixture {
 
 impl Fixture {
     /// Runs a test with the actor on a dedicated thread, as in a node.
-    fn run(name: &str, run: impl FnOnce(&Fixture, Addr<MetaStoreActor>)) {
+    fn run(name: &str, test: impl FnOnce(&Fixture, Addr<MetaStoreActor>)) {
         let name = format!("almandine-meta-store-actor-{name}-{}", std::process::id());
         let dir = std::env::temp_dir().join(name);
         fs::create_dir_all(&dir).unwrap();
@@ -63,7 +63,7 @@ impl Fixture {
         let exit_guard = ExitGuard::new(Child::MetaStore, collector.clone().recipient());
         let actor = MetaStoreActor::new(store, collector.recipient(), exit_guard);
         let addr = MetaStoreActor::start_in_arbiter(&arbiter.handle(), |_| actor);
-        run(&fixture, addr);
+        test(&fixture, addr);
         arbiter.stop();
         collector_thread.stop();
         fs::remove_dir_all(&fixture.dir).unwrap();

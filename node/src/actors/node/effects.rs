@@ -76,14 +76,16 @@ impl Addresses {
             }),
             Effect::RoleChanged => send_to(&self.replication, |to| to.do_send(RoleChanged)),
             Effect::RequestAcks => send_to(&self.replication, |to| to.do_send(RequestAcks)),
-            Effect::Switch(switch) => send_to(&self.config, |to| to.do_send(SwitchPrimary(switch))),
+            Effect::Switchover(request) => {
+                send_to(&self.config, |to| to.do_send(SwitchPrimary(request)))
+            }
             Effect::DriveFailover => send_to(&self.replication, |to| to.do_send(FailOver)),
             Effect::GroupViewChanged => send_to(&self.sentinel, |to| to.do_send(GroupViewChanged)),
-            Effect::Migrate(effect) => {
-                send_to(&self.replication, |to| to.do_send(MoveKeys(effect)))
+            Effect::Migrate(request) => {
+                send_to(&self.replication, |to| to.do_send(MoveKeys(request)))
             }
-            Effect::Shutdown(effect) => {
-                send_to(&self.root, |to| to.do_send(ShutdownRequest(effect)))
+            Effect::Shutdown(request) => {
+                send_to(&self.root, |to| to.do_send(ShutdownRequest(request)))
             }
         }
     }

@@ -92,19 +92,20 @@ mod tests {
     #[test]
     fn chooses_from_setting_and_probe() {
         type Probe = fn() -> Result<(), ProbeError>;
-        let granted: Probe = || Ok(());
-        let refused: Probe = || Err(ProbeError::Unavailable(ErrorKind::PermissionDenied.into()));
-        let late: Probe = || Err(ProbeError::SlowWakeup(Duration::from_millis(16)));
+        let available: Probe = || Ok(());
+        let unavailable: Probe =
+            || Err(ProbeError::Unavailable(ErrorKind::PermissionDenied.into()));
+        let slow: Probe = || Err(ProbeError::SlowWakeup(Duration::from_millis(16)));
         let choose = Transport::choose_by::<Probe>;
         let ring = |is_required| Ok(Transport::Ring { is_required });
-        assert_eq!(choose(IoUring::Auto, granted), ring(false));
-        assert_eq!(choose(IoUring::Yes, granted), ring(true));
-        assert_eq!(choose(IoUring::No, granted), Ok(Transport::Epoll));
-        assert_eq!(choose(IoUring::Auto, refused), Ok(Transport::Epoll));
-        assert_eq!(choose(IoUring::Auto, late), Ok(Transport::Epoll));
-        assert_eq!(choose(IoUring::Yes, late), Ok(Transport::Epoll));
-        assert_eq!(choose(IoUring::No, refused), Ok(Transport::Epoll));
-        let reason = choose(IoUring::Yes, refused).expect_err("io_uring is required");
+        assert_eq!(choose(IoUring::Auto, available), ring(false));
+        assert_eq!(choose(IoUring::Yes, available), ring(true));
+        assert_eq!(choose(IoUring::No, available), Ok(Transport::Epoll));
+        assert_eq!(choose(IoUring::Auto, unavailable), Ok(Transport::Epoll));
+        assert_eq!(choose(IoUring::Auto, slow), Ok(Transport::Epoll));
+        assert_eq!(choose(IoUring::Yes, slow), Ok(Transport::Epoll));
+        assert_eq!(choose(IoUring::No, unavailable), Ok(Transport::Epoll));
+        let reason = choose(IoUring::Yes, unavailable).expect_err("io_uring is required");
         assert_eq!(
             reason,
             "--io-uring yes is set, but io_uring is unavailable (permission denied); use --io-uring auto to fall back to epoll"

@@ -36,7 +36,7 @@ impl Persistence {
         if !self.has_temporary_aof() {
             self.remove_temporary_aof();
         }
-        self.start_snapshot(Reason::Rewrite(self.base_form()));
+        self.start_snapshot(Reason::Rewrite(self.base_format()));
         if let Some(running) = &mut self.saves.running {
             running.is_for_backup = true;
         }

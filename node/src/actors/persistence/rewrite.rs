@@ -32,20 +32,20 @@ const BACKOFF_MAX: Duration = Duration::from_secs(3600);
 
 impl Persistence {
     /// Builds the snapshot request for a new base.
-    pub(super) fn base_request(&self, id: u64, form: BaseFormat) -> io::Result<WriteSnapshot> {
+    pub(super) fn base_request(&self, id: u64, format: BaseFormat) -> io::Result<WriteSnapshot> {
         let params = self.node.params();
         let dir = Path::new(&params.appenddirname);
         RealDisk.create_dir(dir)?;
         Ok(WriteSnapshot {
             id,
-            purpose: Purpose::Base(form),
+            purpose: Purpose::Base(format),
             temporary: temporary_base(dir, &params.appendfilename),
             name: None,
             incremental_fsync: params.aof_rewrite_incremental_fsync,
         })
     }
 
-    pub(super) fn base_form(&self) -> BaseFormat {
+    pub(super) fn base_format(&self) -> BaseFormat {
         match self.node.params().aof_use_rdb_preamble {
             true => BaseFormat::Rdb,
             false => BaseFormat::Requests,
@@ -76,7 +76,7 @@ impl Persistence {
         let running = self.saves.running.as_ref();
         let running = running.filter(|running| !running.is_cancelled);
         let running = running.map(|running| (running.reason, running.temporary.clone()));
-        let Some((Reason::Rewrite(form), temporary)) = running else {
+        let Some((Reason::Rewrite(format), temporary)) = running else {
             // The rewrite was cancelled before this point.
             return self.unmark_missing_aof();
         };
@@ -85,9 +85,9 @@ impl Persistence {
                 if let Err(error) = aof.sync() {
                     fatal(&error);
                 }
-                aof.begin_rewrite(start, form)
+                aof.begin_rewrite(start, format)
             }
-            None => self.create_aof(start, form),
+            None => self.create_aof(start, format),
         };
         match started {
             Ok(mut rewrite) => {
@@ -106,7 +106,11 @@ impl Persistence {
         }
     }
 
-    fn create_aof(&mut self, start: StartPosition, form: BaseFormat) -> Result<Rewrite, LogError> {
+    fn create_aof(
+        &mut self,
+        start: StartPosition,
+        format: BaseFormat,
+    ) -> Result<Rewrite, LogError> {
         let params = self.node.params();
         let dir = PathBuf::from(&params.appenddirname);
         let name = self.aof_name(&params);
@@ -116,7 +120,7 @@ impl Persistence {
         };
         let locked = self.node.file_locks.acquire(file, &params);
         locked.map_err(|error| LogError::Io("lock", dir.join(&name), io::Error::other(error)))?;
-        let (aof, rewrite) = Log::start_fresh(&RealDisk, &dir, &name, start, form)?;
+        let (aof, rewrite) = Log::start_fresh(&RealDisk, &dir, &name, start, format)?;
         self.aof = Some(aof);
         // The new manifest has no replication IDs yet.
         self.saved_term_changes = None;

@@ -76,7 +76,7 @@ impl Persistence {
         if self.saves.running.is_some() || self.start_backup() {
             return;
         }
-        let (rewrites, saves, backup_needs_aof) = {
+        let (is_rewrite_scheduled, is_save_scheduled, backup_needs_aof) = {
             let state = self.node.persistence.lock();
             let backup_needs_aof = state.backup.needs_aof();
             (
@@ -89,9 +89,9 @@ impl Persistence {
         // Automatic snapshots wait for the dataset, because the shard would refuse them.
         let has_data = !self.node.lacks_dataset();
         let is_rewrite_due = has_data && (self.needs_aof() || self.has_grown());
-        if !backup_needs_aof && (rewrites || is_rewrite_due) {
-            self.start_snapshot(Reason::Rewrite(self.base_form()));
-        } else if saves {
+        if !backup_needs_aof && (is_rewrite_scheduled || is_rewrite_due) {
+            self.start_snapshot(Reason::Rewrite(self.base_format()));
+        } else if is_save_scheduled {
             self.start_snapshot(Reason::Background);
         } else if has_data && self.node.persistence.is_due(&params.save, now_ms()) {
             info!("Save point reached. Saving...");
@@ -119,7 +119,7 @@ impl Persistence {
         };
         let (id, params) = (self.node.next_snapshot_id(), self.node.params());
         let request = match reason {
-            Reason::Rewrite(form) => match self.base_request(id, form) {
+            Reason::Rewrite(format) => match self.base_request(id, format) {
                 Ok(request) => request,
                 Err(error) => return self.rewrite_failed(&error),
             },
@@ -184,11 +184,11 @@ impl Persistence {
         outcome: Result<u64, std::io::Error>,
         changes: u64,
     ) {
-        let is_done = outcome.is_ok();
+        let succeeded = outcome.is_ok();
         {
             let mut state = self.node.persistence.lock();
-            state.snapshot.finish(is_done);
-            if is_done {
+            state.snapshot.finish(succeeded);
+            if succeeded {
                 (state.saved_ms, state.saved_changes) = (now_ms(), changes);
             }
         }
@@ -204,11 +204,11 @@ impl Persistence {
         match reason {
             Reason::Client(client) => self.shard.do_send(UnblockClient {
                 client,
-                reply: if is_done { b"+OK\r\n" } else { b"-ERR\r\n" },
+                reply: if succeeded { b"+OK\r\n" } else { b"-ERR\r\n" },
             }),
             Reason::Shutdown => {
                 if let Some(final_save) = self.saves.final_save.take() {
-                    final_save.do_send(FinalSaveDone(is_done));
+                    final_save.do_send(FinalSaveDone(succeeded));
                 }
             }
             Reason::Background | Reason::Rewrite(_) => {}

@@ -97,22 +97,22 @@ mod tests {
     #[test]
     fn writes_back_in_steps() {
         let path = std::env::temp_dir().join(format!("write-behind-{}", std::process::id()));
-        let mut file = File::create(&path).expect("a file");
+        let mut file = File::create(&path).expect("file creation succeeds");
         let mut behind = WriteBehind::default();
         let (part, mut size) = (vec![7; 128 << 10], 0);
         let mut seen = Vec::new();
         for _ in 0..10 {
-            file.write_all(&part).expect("written");
+            file.write_all(&part).expect("write succeeds");
             size += part.len() as u64;
-            behind.advance(&mut file, size).expect("given");
+            behind.advance(&mut file, size).expect("writeback succeeds");
             seen.push((behind.done >> 10, behind.submitted >> 10));
         }
         let expected = [(0, 0), (0, 512), (512, 1024)]
             .map(|step| [step; 4])
             .concat();
         assert_eq!(seen, expected[1..11]);
-        let length = std::fs::metadata(&path).expect("there").len();
-        std::fs::remove_file(&path).expect("removed");
+        let length = std::fs::metadata(&path).expect("the file exists").len();
+        std::fs::remove_file(&path).expect("file removal succeeds");
         assert_eq!(length, size);
     }
 }

@@ -30,7 +30,7 @@ pub(super) async fn send(queue: &Queue, target: &DialOnce) -> io::Result<()> {
         }
         sleep(BURST).await;
     }
-    queue.note_progress();
+    queue.record_progress();
     let mut pause = Duration::ZERO;
     while queue.wait().await && post(queue, target, None).await? {
         let Some((records, mut left)) = queue.pop() else {

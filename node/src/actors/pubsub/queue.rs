@@ -18,7 +18,7 @@ use super::Links;
 use crate::actors::bus::messages::DialOnce;
 
 /// Bytes that are kept for a node that is down, in case the next attempt reaches it.
-const DOWN_MAX: usize = 1 << 20;
+const OUTAGE_BYTES_MAX: usize = 1 << 20;
 /// A connection is closed after this long without a message.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -67,7 +67,7 @@ impl Queue {
 
     pub(super) fn push(&self, records: Rc<Vec<u8>>, count: u64, reservation: &Rc<Reservation>) {
         let state = &mut *self.state.borrow_mut();
-        if state.outage.is_some() && state.bytes > DOWN_MAX {
+        if state.outage.is_some() && state.bytes > OUTAGE_BYTES_MAX {
             return self.count_dropped(state, count);
         }
         state.bytes += records.len();
@@ -125,7 +125,7 @@ impl Queue {
     }
 
     /// Records that the node accepts messages, which ends an outage.
-    pub(super) fn note_progress(&self) {
+    pub(super) fn record_progress(&self) {
         if let Some(dropped) = self.state.borrow_mut().outage.take() {
             let node = self
                 .links

@@ -22,8 +22,8 @@ const BUFFER_MAX: usize = 1 << 20;
 pub(super) async fn run(incoming: Incoming, links: &Links) -> io::Result<Infallible> {
     let ((reader, writer), delivered) = (incoming.open()?, Cell::new(0));
     tokio::select! {
-        ended = deliver(reader, links, &delivered) => ended,
-        ended = acknowledge(writer, &delivered) => ended,
+        result = deliver(reader, links, &delivered) => result,
+        result = acknowledge(writer, &delivered) => result,
     }
 }
 

@@ -52,8 +52,8 @@ async fn connect_and_send(queue: &Queue, counts: &Counts) -> io::Result<()> {
         return earlier_release::send(queue, &target).await;
     };
     tokio::select! {
-        ended = read_acknowledgements(reader, queue, counts) => ended,
-        ended = send(writer, queue, counts) => ended,
+        result = read_acknowledgements(reader, queue, counts) => result,
+        result = send(writer, queue, counts) => result,
     }
 }
 
@@ -99,7 +99,7 @@ async fn write(writer: &mut Writer, frame: Vec<u8>, queue: &Queue) -> io::Result
             Err(_) => {}
         }
     }
-    queue.note_progress();
+    queue.record_progress();
     // The connections to other nodes share this thread.
     tokio::task::yield_now().await;
     Ok(())

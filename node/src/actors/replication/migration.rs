@@ -174,7 +174,7 @@ fn finish(
         .or_else(|| keys.iter().find_map(|key| key.as_ref().err()));
     let refused = refused.map(|text| format!("ERR Target instance replied with error: {text}"));
     // If AUTH or SELECT failed, no key counts as migrated.
-    let restored = keys
+    let accepted = keys
         .iter()
         .map(|key| key.is_ok() && prelude.is_empty())
         .collect();
@@ -187,10 +187,7 @@ fn finish(
         }
         Err(failure) => refused.or(Some(failure.text().to_owned())),
     };
-    MigrationResult {
-        accepted: restored,
-        error,
-    }
+    MigrationResult { accepted, error }
 }
 
 impl Failure {

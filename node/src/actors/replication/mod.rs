@@ -274,8 +274,8 @@ impl Handler<MoveKeys> for ReplicationActor {
             .tls_cluster
             .then(|| self.handshakes.clone());
         actix_rt::spawn(async move {
-            let moved = migration::migrate(migrate_pool, request, handshakes).await;
-            shard.do_send(Migrated { ticket, moved });
+            let result = migration::migrate(migrate_pool, request, handshakes).await;
+            shard.do_send(Migrated { ticket, result });
         });
     }
 }

@@ -121,7 +121,7 @@ impl Connection {
             }
             let OutputLimit { hard, .. } = self.output_limit();
             if hard > 0 && self.unsent.len() as u64 > hard {
-                self.traffic(|cell| cell.output_too_long());
+                self.traffic(|counters| counters.output_too_long());
                 return Err(io::Error::other("output buffer limit exceeded"));
             }
         }
@@ -141,10 +141,10 @@ impl Connection {
         let client = self.session.client();
         client.active_ms.store(now_ms(), Ordering::Relaxed);
         bump(&client.bytes_in, count as u64);
-        self.traffic(|cell| cell.read(count as u64));
+        self.traffic(|counters| counters.read(count as u64));
         let keep_open = self.run();
         if self.unread.len() > QUERY_MAX {
-            self.traffic(|cell| cell.query_too_long());
+            self.traffic(|counters| counters.query_too_long());
             return Err(io::Error::other("query buffer limit exceeded"));
         }
         if self.unread.is_empty() {
@@ -178,7 +178,7 @@ impl Connection {
                 Ok(count) => used += count,
                 Err(error) => {
                     Reply::new(&mut self.unsent, Version::Resp2).error(&error.text());
-                    self.traffic(|cell| cell.protocol_error());
+                    self.traffic(|counters| counters.protocol_error());
                     keep_open = false;
                 }
             }
@@ -193,7 +193,7 @@ impl Connection {
             Ok(count) => {
                 self.unsent.drain(..count);
                 bump(&self.session.client().bytes_out, count as u64);
-                self.traffic(|cell| cell.wrote(count as u64));
+                self.traffic(|counters| counters.wrote(count as u64));
                 Ok(())
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
@@ -204,12 +204,12 @@ impl Connection {
     /// Publishes the buffer sizes for CLIENT LIST and the output limits.
     fn publish_sizes(&self) {
         let client = self.session.client();
-        let publish_sizes = |size: &std::sync::atomic::AtomicU64, bytes: usize| {
+        let store = |size: &std::sync::atomic::AtomicU64, bytes: usize| {
             size.store(bytes as u64, Ordering::Relaxed);
         };
-        publish_sizes(&client.query_buffer, self.unread.len());
-        publish_sizes(&client.output_buffer, self.unsent.len());
-        publish_sizes(&client.buffer_memory, self.unread.len() + self.unsent.len());
+        store(&client.query_buffer, self.unread.len());
+        store(&client.output_buffer, self.unsent.len());
+        store(&client.buffer_memory, self.unread.len() + self.unsent.len());
     }
 
     fn output_limit(&self) -> OutputLimit {

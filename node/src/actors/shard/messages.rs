@@ -220,7 +220,7 @@ pub(super) struct ContinueSnapshot;
 #[rtype(result = "()")]
 pub struct Migrated {
     pub ticket: u64,
-    pub moved: MigrationResult,
+    pub result: MigrationResult,
 }
 
 /// The reason that the shard rejects a request from the link to the primary.

@@ -133,7 +133,7 @@ impl ShardActor {
     }
 
     /// Records the shard's progress, and extends the replicas' grace period if a slow or large write delayed this tick.
-    fn note_tick(&mut self) {
+    fn record_tick(&mut self) {
         let (grace, journal) = (&self.node.replication.grace, &self.node.journal);
         let tick = Tick::now(journal);
         grace.record_tick(std::mem::replace(&mut self.last_tick, tick), tick, journal);
@@ -152,7 +152,7 @@ impl ShardActor {
         let local = self.shard.0.clone();
         let was_used = local.was_used.replace(true);
         let started = tokio::time::Instant::now();
-        self.note_tick();
+        self.record_tick();
         self.maintain();
         self.signal_backpressure();
         // A snapshot may have waited for the end of a script.
@@ -293,10 +293,10 @@ impl Handler<Serve> for ShardActor {
 impl Handler<Migrated> for ShardActor {
     type Result = ();
 
-    fn handle(&mut self, Migrated { ticket, moved }: Migrated, _: &mut Context<Self>) {
+    fn handle(&mut self, Migrated { ticket, result }: Migrated, _: &mut Context<Self>) {
         self.shard.with(|shard| {
             shard.start_batch(Moment::now());
-            shard.finish_migration(ticket, moved);
+            shard.finish_migration(ticket, result);
         });
     }
 }

@@ -107,7 +107,7 @@ impl ShardActor {
         let mut ticks = 0;
         ctx.run_interval(TICK, move |me, _| {
             ticks += 1;
-            me.note_tick();
+            me.record_tick();
             let (has_keys, _) = me.shard.with_owned_slots(|shard| {
                 shard.start_batch(Moment::now());
                 shard.tick_secondary()

@@ -15,9 +15,9 @@ impl<D: Disk> AofDir<D> {
     /// exist.
     pub(super) fn is_import_pending(&self, manifest: &Manifest) -> bool {
         let base = manifest.base.as_ref();
-        let is_copy = base.filter(|base| base.file == self.base_name(base.seq, BaseFormat::Rdb));
+        let rdb_base = base.filter(|base| base.file == self.base_name(base.seq, BaseFormat::Rdb));
         manifest.increments.is_empty()
-            && is_copy.is_some_and(|base| !self.disk.exists(&self.path(&base.file)))
+            && rdb_base.is_some_and(|base| !self.disk.exists(&self.path(&base.file)))
     }
 
     fn copy(&self, from: &Path, to: &Path) -> Result<(), LogError> {
@@ -159,8 +159,10 @@ mod tests {
         let file = disk.create(Path::new(DUMP)).expect("a file");
         file.write_all(b"keys").expect("written");
         file.sync().expect("synced");
-        crate::disk::DiskDir::sync_entries(&disk.open_dir(Path::new("/data")).expect("there"))
-            .expect("synced");
+        crate::disk::DiskDir::sync_entries(
+            &disk.open_dir(Path::new("/data")).expect("open directory"),
+        )
+        .expect("synced");
         disk
     }
 

@@ -138,7 +138,7 @@ mod tests {
     }
 
     fn append(log: &mut Log<CrashDisk>, bytes: &[u8]) {
-        let result = log.append(bytes).expect("sound");
+        let result = log.append(bytes).expect("no fatal append error");
         result.expect("disk has space");
         log.sync().expect("synced");
     }
@@ -175,7 +175,8 @@ mod tests {
             let term = |id: &str, end| Term { id: id.into(), end };
             let terms = vec![term("a", Some(50)), term("b", None)];
             let start = StartPosition { offset: 100, db: 5 };
-            log.replace(&base, start, terms.clone()).expect("done");
+            log.replace(&base, start, terms.clone())
+                .expect("replace AOF");
             log.remove_history().expect("removed");
             assert_eq!(log.size(), 5 + SELECT.len() as u64);
             append(&mut log, b"new");

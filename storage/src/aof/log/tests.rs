@@ -46,12 +46,9 @@ fn recover(disk: &CrashDisk) -> (Vec<u64>, Log<CrashDisk>) {
                     Err(tail) => break tail,
                 }
             };
-            if let Tail::Torn {
-                valid_len: good, ..
-            } = tail
-            {
+            if let Tail::Torn { valid_len, .. } = tail {
                 assert!(is_last, "only the end of the last file may be torn");
-                disk.truncate(&path(segment), good)
+                disk.truncate(&path(segment), valid_len)
                     .expect("truncate torn tail");
             }
         }
@@ -117,7 +114,10 @@ fn synced_writes_survive_repeated_power_loss() {
                     }
                     _ => {
                         next += 1;
-                        let result = model.log.append(&request(next)).expect("sound");
+                        let result = model
+                            .log
+                            .append(&request(next))
+                            .expect("no fatal append error");
                         result.expect("disk has space");
                         model.numbers.push(next);
                     }
@@ -142,15 +142,24 @@ fn synced_writes_survive_repeated_power_loss() {
 fn full_disk_rejects_append_and_keeps_data() {
     let disk = CrashDisk::default();
     let mut model = Model::new(&disk);
-    let result = model.log.append(&request(1)).expect("sound");
+    let result = model
+        .log
+        .append(&request(1))
+        .expect("no fatal append error");
     result.expect("disk has space");
     disk.set_free_space(Some(3));
-    let refused = model.log.append(&request(2)).expect("sound");
+    let refused = model
+        .log
+        .append(&request(2))
+        .expect("no fatal append error");
     let full = refused.expect_err("full");
     assert_eq!(full.error.kind(), io::ErrorKind::StorageFull);
     assert_eq!(full.appended, 0);
     disk.set_free_space(None);
-    let result = model.log.append(&request(3)).expect("sound");
+    let result = model
+        .log
+        .append(&request(3))
+        .expect("no fatal append error");
     result.expect("disk has space");
     assert_eq!(recover(&disk).0, [1, 3]);
 }
@@ -164,12 +173,15 @@ fn partial_append_can_be_resumed() {
     let bytes: Vec<u8> = bytes.collect();
     assert!(bytes.len() > 2 * WRITE_CHUNK);
     disk.set_free_space(Some(bytes.len() as u64 / 2));
-    let refused = model.log.append(&bytes).expect("sound");
+    let refused = model.log.append(&bytes).expect("no fatal append error");
     let full = refused.expect_err("full");
     assert_eq!(full.appended, bytes.len() / 2 / WRITE_CHUNK * WRITE_CHUNK);
     assert_eq!(model.log.size(), full.appended as u64);
     disk.set_free_space(None);
-    let result = model.log.append(&bytes[full.appended..]).expect("sound");
+    let result = model
+        .log
+        .append(&bytes[full.appended..])
+        .expect("no fatal append error");
     result.expect("disk has space");
     assert_eq!(recover(&disk).0, numbers);
 }
@@ -179,7 +191,7 @@ fn rewrite_on_full_disk_changes_nothing() {
     let disk = CrashDisk::default();
     let mut model = Model::new(&disk);
     let append = |number, log: &mut Log<CrashDisk>| {
-        let result = log.append(&request(number)).expect("sound");
+        let result = log.append(&request(number)).expect("no fatal append error");
         result.expect("disk has space");
         log.sync().expect("synced");
     };
@@ -223,7 +235,10 @@ fn rewrite_on_full_disk_changes_nothing() {
 fn reports_fsync_failure() {
     let disk = CrashDisk::default();
     let mut model = Model::new(&disk);
-    let result = model.log.append(&request(1)).expect("sound");
+    let result = model
+        .log
+        .append(&request(1))
+        .expect("no fatal append error");
     result.expect("disk has space");
     disk.set_sync_fails(true);
     let error = model.log.sync().expect_err("fsync fails");
@@ -249,7 +264,10 @@ fn rewrite_leaves_one_base_and_one_increment() {
     let disk = CrashDisk::default();
     let mut model = Model::new(&disk);
     for number in 1..=5 {
-        let result = model.log.append(&request(number)).expect("sound");
+        let result = model
+            .log
+            .append(&request(number))
+            .expect("no fatal append error");
         result.expect("disk has space");
         model.numbers.push(number);
     }

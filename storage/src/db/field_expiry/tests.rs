@@ -212,8 +212,8 @@ fn snapshot_includes_fields_that_expire_during_it() {
     let many = hash_with_ttls(std::iter::repeat_n(20, 20_000));
     dbs[0].insert(b"many", Value::Hash(many), None);
     dbs[0].insert(b"few", Value::Hash(hash_with_ttls([15].into_iter())), None);
-    let entries = RdbKeyEncoder::new(Compression::None, SaveUsage::No);
-    dbs[0].start_snapshot(0, Box::new(entries), 1 << 30);
+    let encoder = RdbKeyEncoder::new(Compression::None, SaveUsage::No);
+    dbs[0].start_snapshot(0, Box::new(encoder), 1 << 30);
     dbs.set_now(30, Access::default());
     let (mut saved, mut expired) = (Vec::new(), 0);
     while !dbs[0].advance_snapshot(4 << 10) {

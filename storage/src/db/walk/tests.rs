@@ -87,11 +87,11 @@ fn contents(db: &Db) -> Contents {
 /// Decodes a snapshot. Panics on a duplicate key.
 fn saved(bytes: &[u8]) -> Contents {
     let mut writer = Writer::new(Vec::new(), Compression::None, ChecksumMode::Crc64);
-    writer.write_encoded(bytes).expect("memory");
-    let file = writer.finish().expect("memory");
+    writer.write_encoded(bytes).expect("write to memory");
+    let file = writer.finish().expect("write to memory");
     let limits = Thresholds::default();
     let reader = Reader::new(file.as_slice(), &limits, &mut Rng::new(1), Verify::Yes);
-    let (mut reader, mut contents) = (reader.expect("a file"), Contents::new());
+    let (mut reader, mut contents) = (reader.expect("valid RDB header"), Contents::new());
     while let Some(item) = reader.next_item().expect("valid RDB") {
         let Item::Entry(entry) = item else {
             panic!("expected only keys");

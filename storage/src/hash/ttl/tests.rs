@@ -114,7 +114,7 @@ fn packed_fields_are_ordered_by_expiry() {
     for field in ["a", "b", "c", "d", "e"] {
         hash.set(field.as_bytes(), b"v", &limits, &mut rng);
     }
-    let order = |hash: &Hash| String::from_utf8(fields(hash).concat()).expect("letters");
+    let order = |hash: &Hash| String::from_utf8(fields(hash).concat()).expect("ASCII field names");
     hash.set_expiry(b"c", Some(50));
     hash.set_expiry(b"a", Some(50));
     assert_eq!(order(&hash), "acbde");
@@ -137,7 +137,7 @@ fn from_triples_validates_and_sorts() {
         let pack: Listpack = elements.iter().collect();
         Hash::from_triples(pack, &limits, &mut rng)
     };
-    let hash = load(&["a", "1", "0", "b", "2", "9", "c", "3", "7"]).expect("sound");
+    let hash = load(&["a", "1", "0", "b", "2", "9", "c", "3", "7"]).expect("valid triples");
     assert_eq!(fields(&hash), [b"c".to_vec(), b"b".to_vec(), b"a".to_vec()]);
     assert_eq!(hash.min_expiry(), Some(7));
     for damaged in [
@@ -150,7 +150,7 @@ fn from_triples_validates_and_sorts() {
         assert!(load(damaged).is_none(), "{damaged:?}");
     }
     let long = "x".repeat(65);
-    let hash = load(&["a", &long, "5"]).expect("sound");
+    let hash = load(&["a", &long, "5"]).expect("valid triples");
     assert_eq!((hash.encoding(), hash.min_expiry()), ("hashtable", Some(5)));
 }
 
@@ -163,7 +163,7 @@ fn first_ttl_does_not_rebuild_table() {
     }
     let address = |hash: &Hash| match hash.get(b"field 7") {
         Some(StrRef::Bytes(value)) => value.as_ptr(),
-        _ => panic!("a text"),
+        _ => panic!("expected a string value"),
     };
     let before = address(&hash);
     hash.set_expiry(b"field 8", Some(5));

@@ -52,7 +52,7 @@ fn reads_legacy_encodings() {
         &[20],
         b"\x05empty\x07\x07\0\0\0\0\0\xff",
     ];
-    let (dbs, _) = load(&raw("REDIS0009", &body)[..], Verify::Yes).expect("a good file");
+    let (dbs, _) = load(&raw("REDIS0009", &body)[..], Verify::Yes).expect("valid RDB file");
     let all = contents(&dbs[0]);
     for (key, model, encoding) in expected_legacy_values() {
         assert_eq!(all[key.as_bytes()].0, (model, encoding), "{key}");
@@ -113,7 +113,10 @@ fn reads_headers_and_auxiliary_opcodes() {
     }
     let old = [&b"REDIS0003\x00\x01k\x01v\xff"[..]].concat();
     assert_eq!(
-        load(&old[..], Verify::Yes).expect("no checksum yet").0[0].len(),
+        load(&old[..], Verify::Yes)
+            .expect("version 3 has no checksum")
+            .0[0]
+            .len(),
         1
     );
 }
@@ -122,17 +125,20 @@ fn reads_headers_and_auxiliary_opcodes() {
 fn opcodes_depend_on_server_family() {
     let key = b"\x00\x01k\x01v".as_slice();
     let import = b"\xf3\x03job\x02\x01\x02\x0a\x0b".as_slice();
-    let (_, items) = load(&raw("VALKEY080", &[import, key])[..], Verify::Yes).expect("an import");
+    let (_, items) =
+        load(&raw("VALKEY080", &[import, key])[..], Verify::Yes).expect("load slot import");
     assert!(items[0].contains("ranges: [(1, 2), (10, 11)]"), "{items:?}");
     // One module with an item of every kind, and one with none.
     let module_data = b"\x01\x05\x02\x06\x03ffff\x04dddddddd\x05\x01s\x00";
     let metadata = [b"\xf3\x02meta".as_slice(), module_data, b"none\x00"].concat();
     let body = [&metadata, key, b"\xf1\x00\x01l\x01v"];
-    let (dbs, items) = load(&raw("REDIS0017", &body)[..], Verify::Yes).expect("metadata");
+    let (dbs, items) =
+        load(&raw("REDIS0017", &body)[..], Verify::Yes).expect("load module metadata");
     assert_eq!(dbs[0].len(), 2);
     assert_eq!(items, ["Dropped(Dropped { metadata: 1 })"]);
     let command = b"\xf2*1\r\n$8\r\nFLUSHALL\r\n".as_slice();
-    let refused = load(&raw("VALKEY081", &[command])[..], Verify::Yes).expect_err("a command");
+    let refused = load(&raw("VALKEY081", &[command])[..], Verify::Yes)
+        .expect_err("embedded commands are unsupported");
     assert!(refused.to_string().contains("an embedded command"));
 }
 
@@ -164,7 +170,7 @@ fn reads_newer_hash_encodings() {
         let value = restore(payload, &limits, &mut rng, Verify::Yes).expect("a field expires");
         assert_eq!(model(value.as_value_ref()).0, hash(&expected));
         let Value::Hash(hash) = value else {
-            panic!("a hash")
+            panic!("expected a hash")
         };
         assert_eq!(
             (hash.expiry(b"a"), hash.expiry(b"b")),
@@ -233,15 +239,15 @@ fn collections_without_ttls_load_as_plain() {
         ),
     ];
     for (version, encodings) in [("REDIS0017", &redis[..]), ("VALKEY082", &valkey)] {
-        for (number, value) in encodings {
-            let mut body = vec![[&[*number][..], b"\x01k", value].concat()];
+        for (rdb_type, value) in encodings {
+            let mut body = vec![[&[*rdb_type][..], b"\x01k", value].concat()];
             if version == "REDIS0017" {
                 body.insert(0, template.clone());
             }
             let body: Vec<&[u8]> = body.iter().map(Vec::as_slice).collect();
             let (dbs, _) = load(&raw(version, &body)[..], Verify::Yes)
-                .unwrap_or_else(|error| panic!("{version}, type {number}: {error}"));
-            let expected = match number {
+                .unwrap_or_else(|error| panic!("{version}, type {rdb_type}: {error}"));
+            let expected = match rdb_type {
                 34 | 35 => Model::Set(vec![b"a".to_vec(), b"b".to_vec()]),
                 24 if version == "VALKEY082" => Model::Set(vec![b"a".to_vec(), b"b".to_vec()]),
                 _ => hash(&[("f", "1"), ("g", "text")]),
@@ -249,7 +255,7 @@ fn collections_without_ttls_load_as_plain() {
             assert_eq!(
                 contents(&dbs[0])[&b"k"[..]].0.0,
                 expected,
-                "{version}, {number}"
+                "{version}, {rdb_type}"
             );
         }
     }
@@ -257,7 +263,7 @@ fn collections_without_ttls_load_as_plain() {
 
 #[test]
 fn rejects_inconsistent_compact_hashes() {
-    for (number, value, expected) in [
+    for (rdb_type, value, expected) in [
         (32, b"\x09\x011".to_vec(), "unknown template"),
         (30, encoded_listpack(&[b"9", b"1"]), "unknown template"),
         (
@@ -272,7 +278,7 @@ fn rejects_inconsistent_compact_hashes() {
         ),
         (31, b"\x07".to_vec(), "unknown field encoding"),
     ] {
-        let key = [&[number][..], b"\x01k", &value].concat();
+        let key = [&[rdb_type][..], b"\x01k", &value].concat();
         let bytes = raw("REDIS0015", &[b"\xf2\x05\x02\x01f\x01g", &key]);
         let error = load(&bytes[..], Verify::Yes).expect_err(expected);
         assert!(error.to_string().contains(expected), "{error}");
@@ -388,13 +394,13 @@ fn errors_include_cause_and_offset() {
 
 #[test]
 fn errors_name_unsupported_types() {
-    for (version, number, what) in [
+    for (version, rdb_type, description) in [
         ("REDIS0015", 33, "a rate limiter"),
         ("REDIS0017", 33, "a Roaring bitmap"),
         ("REDIS0017", 36, "a rate limiter"),
     ] {
-        let error = load(&raw(version, &[&[number], b"\x01k"])[..], Verify::Yes);
-        let expected = format!("key \"k\" is {what}, which Almandine does not support");
-        assert_eq!(error.expect_err(what).description(), expected);
+        let error = load(&raw(version, &[&[rdb_type], b"\x01k"])[..], Verify::Yes);
+        let expected = format!("key \"k\" is {description}, which Almandine does not support");
+        assert_eq!(error.expect_err(description).description(), expected);
     }
 }

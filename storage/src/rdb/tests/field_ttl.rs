@@ -38,7 +38,7 @@ fn hash_with_ttls(count: usize, longest: usize) -> Hash {
 #[test]
 fn payloads_use_minimum_version() {
     let (limits, mut rng) = (Thresholds::default(), Rng::new(1));
-    for (mut hash, number) in [
+    for (mut hash, rdb_type) in [
         (hash_with_ttls(5, 10), 25),
         (hash_with_ttls(40, 200), 24),
         (hash_with_ttls(600, 9), 24),
@@ -46,10 +46,10 @@ fn payloads_use_minimum_version() {
         let mut payload = Vec::new();
         dump(ValueRef::Hash(&hash), Compression::Lzf, &mut payload);
         let version = payload[payload.len() - 10];
-        assert_eq!((payload[0], version), (number, 12));
+        assert_eq!((payload[0], version), (rdb_type, 12));
         let read = restore(&payload, &limits, &mut rng, Verify::Yes);
         let Ok(Value::Hash(read)) = read else {
-            panic!("a hash: {read:?}")
+            panic!("expected a hash, got {read:?}")
         };
         assert_eq!(contents(&read), contents(&hash));
         assert_eq!(read.encoding(), hash.encoding());
@@ -134,7 +134,7 @@ fn incremental_files_keep_all_ttls() {
         file.entries(0, &out);
         let bytes = file.finish();
         assert!(bytes.starts_with(*header));
-        let (mut loaded, _) = load(&bytes[..], Verify::Yes).expect("a good file");
+        let (mut loaded, _) = load(&bytes[..], Verify::Yes).expect("valid RDB file");
         assert_eq!(loaded[0].keys_with_field_ttls(), 3);
         for (n, hash) in hashes.iter().enumerate() {
             let read = loaded[0].hash(n.to_string().as_bytes());
@@ -157,11 +157,11 @@ fn out_of_range_expiries_are_rejected_or_clamped() {
         let value = restore(&payload, &limits, &mut rng, Verify::Yes);
         value.map(|value| match value {
             Value::Hash(hash) => hash.expiry(b"f"),
-            _ => panic!("a hash"),
+            _ => panic!("expected a hash"),
         })
     };
-    assert_eq!(read(50, &[8]).expect("sound"), Some(Some(57)));
-    assert_eq!(read(-50, &[8]).expect("sound"), Some(Some(1)));
+    assert_eq!(read(50, &[8]).expect("valid payload"), Some(Some(57)));
+    assert_eq!(read(-50, &[8]).expect("valid payload"), Some(Some(1)));
     assert!(read(i64::MAX, &[8]).is_err());
     assert!(read(50, &[0x81, 255, 255, 255, 255, 255, 255, 255, 255]).is_err());
 }

@@ -36,8 +36,8 @@ fn sample() -> PathHash {
     hash
 }
 
-fn payload(number: u8, body: &[u8]) -> Vec<u8> {
-    let mut payload = [&[number], body, &[81, 0]].concat();
+fn payload(rdb_type: u8, body: &[u8]) -> Vec<u8> {
+    let mut payload = [&[rdb_type], body, &[81, 0]].concat();
     let sum = crc64::checksum(&payload);
     payload.extend_from_slice(&sum.to_le_bytes());
     payload
@@ -66,7 +66,7 @@ fn payloads_match_valkey() {
         dump(ValueRef::PathHash(&hash), Compression::Lzf, &mut written);
         let read = restore(&written, &limits, &mut rng, Verify::Yes);
         let Ok(Value::PathHash(read)) = read else {
-            panic!("a path hash: {read:?}")
+            panic!("expected a path hash, got {read:?}")
         };
         assert_eq!(contents(&read), contents(&hash));
         assert_eq!(read.fields(), hash.fields());
@@ -106,11 +106,13 @@ fn path_hashes_require_version_81() {
     let version = dbs.rdb_version();
     let mut writer =
         Writer::with_version(version, Vec::new(), Compression::Lzf, ChecksumMode::Crc64);
-    writer.select(0, 2, 0).expect("memory");
-    for_each_key(&dbs[0], &mut |stored| writer.entry(stored).expect("memory"));
-    let bytes = writer.finish().expect("memory");
+    writer.select(0, 2, 0).expect("write to memory");
+    for_each_key(&dbs[0], &mut |stored| {
+        writer.entry(stored).expect("write to memory")
+    });
+    let bytes = writer.finish().expect("write to memory");
     assert!(bytes.starts_with(b"REDIS0081"));
-    let (mut loaded, _) = load(&bytes[..], Verify::Yes).expect("a good file");
+    let (mut loaded, _) = load(&bytes[..], Verify::Yes).expect("valid RDB file");
     let read = loaded[0].path_hash(b"paths").expect("a path hash");
     assert_eq!(contents(read.expect("key exists")), contents(&sample()));
     assert_eq!(

@@ -59,7 +59,7 @@ fn set_of(payload: &[u8]) -> Option<VectorSet> {
 fn vectors(set: &VectorSet) -> Vec<(&[u8], Vec<f32>)> {
     let names = set.names_from(b"", true);
     names
-        .map(|name| (name, set.vector(name).expect("its vector")))
+        .map(|name| (name, set.vector(name).expect("element exists")))
         .collect()
 }
 
@@ -117,7 +117,7 @@ fn round_trips_vectors_attributes_and_links() {
         }
         let mut payload = Vec::new();
         dump(ValueRef::VectorSet(&set), Compression::Lzf, &mut payload);
-        let restored = set_of(&payload).expect("our own payload");
+        let restored = set_of(&payload).expect("restore payload");
         assert_eq!(vectors(&restored), vectors(&set));
         assert_eq!(
             (restored.shape(), restored.input()),

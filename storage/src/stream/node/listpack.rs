@@ -200,7 +200,7 @@ mod tests {
             node.delete(&offsets);
             let pack = node.to_listpack();
             assert_eq!(node.listpack_size(), pack.size(), "seed {seed}");
-            let reloaded = Node::from_listpack(first, &pack).expect("sound");
+            let reloaded = Node::from_listpack(first, &pack).expect("valid listpack");
             assert!(
                 reloaded.block.as_slice() == node.block.as_slice(),
                 "seed {seed}"

@@ -73,7 +73,7 @@ impl Cluster {
         let Some(mut node) = self.nodes.pop() else {
             return String::new();
         };
-        node.running = None;
+        node.process = None;
         let log = fs::read(node.dir.path("log")).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
     }

@@ -21,7 +21,7 @@ impl Plan {
         let mut nodes = self.start(count);
         for number in 0..count {
             nodes.kill(number);
-            nodes.erase(number).expect("the files can be removed");
+            nodes.erase(number).expect("erase the node's directory");
         }
         (0..count).for_each(|number| nodes.start_with_seeds(number));
         nodes.wait("all nodes to join", |it| {
@@ -40,7 +40,7 @@ impl Cluster {
     pub fn start_with_seeds(&mut self, number: usize) {
         let (seeds, http_port) = (self.seeds(), self.nodes[number].http_port.to_string());
         let args = ["--cluster-seeds", &seeds, "--http-port", &http_port];
-        self.restart_with(number, &args).expect("the node starts");
+        self.restart_with(number, &args).expect("node starts");
     }
 
     /// Assigns new ports to a stopped node.
@@ -49,16 +49,16 @@ impl Cluster {
     /// If no port is free.
     pub fn relocate(&mut self, number: usize) {
         let node = &mut self.nodes[number];
-        [node.port, node.bus_port] = [(); 2].map(|()| free_port().expect("a port is free"));
-        node.start = node
-            .start
+        [node.port, node.bus_port] = [(); 2].map(|()| free_port().expect("find a free port"));
+        node.builder = node
+            .builder
             .clone()
             .port(node.port)
             .args(["--cluster-port", &node.bus_port.to_string()]);
     }
 
     /// Returns whether a node that was started with seeds passes the HTTP probe at `path`.
-    pub fn passes(&self, number: usize, path: &str) -> bool {
+    pub fn passes_probe(&self, number: usize, path: &str) -> bool {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, self.nodes[number].http_port));
         probe_passes(address, path, Duration::from_secs(10))
     }
@@ -68,10 +68,10 @@ impl Cluster {
     /// # Panics
     /// On timeout, with the logs of all nodes.
     #[track_caller]
-    pub fn wait(&self, what: &str, mut is_done: impl FnMut(&Cluster) -> bool) {
+    pub fn wait(&self, description: &str, mut is_done: impl FnMut(&Cluster) -> bool) {
         assert!(
             wait_until(TIMEOUT, || is_done(self)),
-            "timed out waiting for {what}\n{}",
+            "timed out waiting for {description}\n{}",
             self.logs()
         );
     }
@@ -82,7 +82,7 @@ impl Cluster {
         self.wait("readiness", |it| {
             it.running()
                 .into_iter()
-                .all(|number| it.passes(number, "/readyz"))
+                .all(|number| it.passes_probe(number, "/readyz"))
         });
     }
 
@@ -93,7 +93,7 @@ impl Cluster {
     #[track_caller]
     pub fn primary_after(&self, former: Option<usize>) -> usize {
         let is_primary =
-            |&number: &usize| Some(number) != former && self.passes(number, "/primary");
+            |&number: &usize| Some(number) != former && self.passes_probe(number, "/primary");
         let found = wait_for(TIMEOUT, || self.running().into_iter().find(is_primary));
         found.unwrap_or_else(|| panic!("no primary\n{}", self.logs()))
     }

@@ -357,9 +357,10 @@ impl Operator<'_> {
         }
         self.kill(primary);
         let wanted = 1 + self.rng.below(TAIL_MAX) as u64;
-        let cut = self.deployment.nodes().truncate_aof(primary, wanted);
-        let cut = cut.map_err(|error| format!("cannot truncate an AOF: {error}"))?;
-        self.deployment.note(format!("cut {cut} bytes off its AOF"));
+        let truncated = self.deployment.nodes().truncate_aof(primary, wanted);
+        let truncated = truncated.map_err(|error| format!("cannot truncate an AOF: {error}"))?;
+        self.deployment
+            .note(format!("truncated its AOF by {truncated} bytes"));
         self.start(primary)?;
         for number in paused {
             self.deployment.nodes().thaw(number);

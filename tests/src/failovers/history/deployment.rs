@@ -122,7 +122,7 @@ impl Deployment {
     /// Waits until every shard has one primary with all its replicas linked and, in durable mode, in sync.
     pub(super) fn wait_until_recovered(&self) -> Result<(), String> {
         retry(|| match self.fixture.health_problem() {
-            Some(missing) => Err(format!("no recovery: {missing}")),
+            Some(problem) => Err(format!("no recovery: {problem}")),
             None => Ok(()),
         })
     }

@@ -66,7 +66,7 @@ pub fn run(plan: &Plan, checker: &Checker, mut progress: impl FnMut(&str)) -> Re
         checker,
         rng: Rng::new(plan.seed),
         started: Instant::now(),
-        deck: Vec::new(),
+        remaining_actions: Vec::new(),
         report: Report::new(plan.seed),
     };
     while !run.is_over() {
@@ -81,26 +81,27 @@ struct Run<'a> {
     rng: Rng,
     started: Instant,
     /// The actions not yet drawn in the current cycle.
-    deck: Vec<Action>,
+    remaining_actions: Vec<Action>,
     report: Report,
 }
 
 impl Run<'_> {
     fn is_over(&self) -> bool {
         let is_violated = self.plan.ack_mode == AckMode::Durable && self.report.anomalies > 0;
-        let is_late = self.report.rounds > 0 && self.started.elapsed() >= self.plan.time;
-        is_violated || is_late || self.report.failure.is_some()
+        let is_past_deadline = self.report.rounds > 0 && self.started.elapsed() >= self.plan.time;
+        is_violated || is_past_deadline || self.report.failure.is_some()
     }
 
     /// Draws without replacement, so that every action occurs about equally often, even in a short run.
     fn next_action(&mut self, deployment: &Deployment) -> Option<Action> {
-        self.deck.retain(|action| deployment.allows(*action));
-        if self.deck.is_empty() {
+        self.remaining_actions
+            .retain(|action| deployment.allows(*action));
+        if self.remaining_actions.is_empty() {
             let actions = self.plan.actions.iter().copied();
-            self.deck = actions.filter(|it| deployment.allows(*it)).collect();
+            self.remaining_actions = actions.filter(|it| deployment.allows(*it)).collect();
         }
-        let count = self.deck.len();
-        (count > 0).then(|| self.deck.swap_remove(self.rng.below(count)))
+        let count = self.remaining_actions.len();
+        (count > 0).then(|| self.remaining_actions.swap_remove(self.rng.below(count)))
     }
 
     fn run_deployment(&mut self, progress: &mut impl FnMut(&str)) -> Result<(), String> {

@@ -31,18 +31,18 @@ fn change_error(command: &str, error: ChangeError) -> CommandError {
 }
 
 /// Disconnects clients whose user was deleted or no longer permits their subscriptions or MONITOR.
-fn disconnect_unauthorized(call: &mut Call<'_>, users: &AclSnapshot) {
+fn disconnect_unauthorized(call: &mut Call<'_>, acl: &AclSnapshot) {
     for client in call.services.clients().all() {
         let profile = client.profile().clone();
         // The link to the primary is exempt from ACL checks.
         if profile.peer == Peer::Primary {
             continue;
         }
-        let user = users.user(&profile.user);
+        let user = acl.user(&profile.user);
         let is_allowed =
             user.is_some_and(|user| !profile.is_monitor || user.may_call(&[b"monitor"]));
         let may_subscribe = |user: &User, kind, name: &[u8]| {
-            let user = users.current_version_of(user);
+            let user = acl.current_version_of(user);
             user.is_some_and(|user| user.may_access_channel(kind, name))
         };
         if !is_allowed || !call.interests.pubsub.borrow().all(client.id, may_subscribe) {

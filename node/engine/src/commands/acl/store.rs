@@ -22,10 +22,10 @@ pub(super) fn load(call: &mut Call<'_>) -> CommandResult {
         return Err(NO_FILE);
     }
     // Read the file outside `change`, so that concurrent user lookups do not wait for the disk.
-    let read = file::read(&call.services.latest_params(), table::index());
-    let read = read.map_err(|errors| CommandError::text(format!("ERR {errors}")))?;
+    let loaded = file::read(&call.services.latest_params(), table::index());
+    let loaded = loaded.map_err(|errors| CommandError::text(format!("ERR {errors}")))?;
     let (_, after) = call.services.accounts().change(|acl| {
-        acl.replace_with(read);
+        acl.replace_with(loaded);
         Ok::<(), CommandError>(())
     })?;
     disconnect_unauthorized(call, &after);

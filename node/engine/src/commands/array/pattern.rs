@@ -48,7 +48,7 @@ pub(super) fn compile(pattern: &[u8], ignores_case: bool) -> Result<Regex, Comma
     let invalid = |reason| CommandError::text(format!("ERR invalid regular expression: {reason}"));
     let mut translation = Translation::new(pattern);
     translation.run().map_err(invalid)?;
-    match translation.reference {
+    match translation.max_backreference {
         Some(group) if group > translation.groups => return Err(invalid(BAD_BACKREFERENCE)),
         Some(_) => return Err(BACKREFERENCE),
         None => {}
@@ -67,14 +67,14 @@ struct Translation<'a> {
     rest: &'a [u8],
     out: String,
     /// Offsets in `out` of the unclosed groups.
-    open: Vec<usize>,
+    open_groups: Vec<usize>,
     /// Offset in `out` of the last repeatable atom, or `None` at the start of an alternative.
     atom: Option<usize>,
     /// Whether the previous token was a repetition operator.
     is_repeated: bool,
     groups: usize,
     /// The highest group number used in a backreference.
-    reference: Option<usize>,
+    max_backreference: Option<usize>,
 }
 
 impl<'a> Translation<'a> {
@@ -82,11 +82,11 @@ impl<'a> Translation<'a> {
         Translation {
             rest: pattern,
             out: String::new(),
-            open: Vec::new(),
+            open_groups: Vec::new(),
             atom: None,
             is_repeated: false,
             groups: 0,
-            reference: None,
+            max_backreference: None,
         }
     }
 
@@ -95,9 +95,9 @@ impl<'a> Translation<'a> {
             let was_repeated = std::mem::take(&mut self.is_repeated);
             match byte {
                 b'(' => self.open_group()?,
-                b')' if !self.open.is_empty() => {
+                b')' if !self.open_groups.is_empty() => {
                     self.out.push(')');
-                    self.atom = self.open.pop();
+                    self.atom = self.open_groups.pop();
                 }
                 b'|' => {
                     self.out.push('|');
@@ -121,7 +121,7 @@ impl<'a> Translation<'a> {
                 byte => self.literal(byte),
             }
         }
-        match self.open.is_empty() {
+        match self.open_groups.is_empty() {
             true => Ok(()),
             false => Err(NO_PARENTHESIS),
         }
@@ -167,7 +167,7 @@ impl<'a> Translation<'a> {
         let Some(rest) = self.rest.strip_prefix(b"?") else {
             self.groups += 1;
             self.out.push_str("(?:");
-            self.open.push(start);
+            self.open_groups.push(start);
             self.atom = None;
             return Ok(());
         };
@@ -196,7 +196,7 @@ impl<'a> Translation<'a> {
                     let flags = flags(&set, &cleared);
                     if end == b':' {
                         let _ = write!(self.out, "(?{flags}:");
-                        self.open.push(start);
+                        self.open_groups.push(start);
                         self.atom = None;
                     } else if !flags.is_empty() {
                         let _ = write!(self.out, "(?{flags})");
@@ -282,7 +282,7 @@ impl<'a> Translation<'a> {
         match byte {
             b'0'..=b'9' => {
                 let group = Some(usize::from(byte - b'0'));
-                self.reference = self.reference.max(group);
+                self.max_backreference = self.max_backreference.max(group);
             }
             b'd' | b'D' | b's' | b'S' | b'w' | b'W' => {
                 self.push(&format!("\\{}", char::from(byte)));

@@ -59,7 +59,7 @@ fn huge_index_is_cheap() {
     let memory: usize = memory
         .trim_matches([':', '\r', '\n'])
         .parse()
-        .expect("bytes");
+        .expect("MEMORY USAGE should return an integer");
     assert!(memory < 500, "{memory}");
     let all = "ARDELRANGE a 0 18446744073709551614";
     assert_eq!(fixture.side_effects(all), "2 | ardelrange a, del a");

@@ -1,7 +1,7 @@
 //! Command table entries for bitmaps.
 
 use almandine_catalog::keys::KeyParser;
-use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{Acl, ArgNote, Flags, Group, KeyFlags, KeySpec};
 
 use super::{combine, count, fields, position};
 use crate::commands::{Command, Run};
@@ -21,7 +21,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Counts the set bits in a string.",
         complexity: "O(N) where N is the length of the range",
         args: "key:key [range=(start:integer end:integer [unit=<BYTE|BIT>])]",
-        notes: &[Note::on("range/unit").since("7.0.0")],
+        notes: &[ArgNote::on("range/unit").since("7.0.0")],
         run: Run::Shard(count::bitcount),
         ..Command::PLAIN
     },
@@ -82,7 +82,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the offset of the first set or clear bit in a string.",
         complexity: "O(N) where N is the length of the range",
         args: "key:key bit:integer [range=(start:integer [end-unit-block=(end:integer [unit=<BYTE|BIT>])])]",
-        notes: &[Note::on("range/end-unit-block/unit").since("7.0.0")],
+        notes: &[ArgNote::on("range/end-unit-block/unit").since("7.0.0")],
         run: Run::Shard(position::bitpos),
         ..Command::PLAIN
     },

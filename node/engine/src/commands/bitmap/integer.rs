@@ -38,9 +38,9 @@ impl Integer {
     /// # Panics
     /// If the field extends past the end of `bytes`.
     pub(super) fn set(self, bytes: &mut [u8], number: i64) {
-        let (down, left) = (self.offset % 8, 128 - self.width);
-        let mask = u128::MAX << left >> down;
-        let new = (number as u128) << left >> down;
+        let (bit_offset, padding) = (self.offset % 8, 128 - self.width);
+        let mask = u128::MAX << padding >> bit_offset;
+        let new = (number as u128) << padding >> bit_offset;
         let window = self.window(bytes) & !mask | new;
         let target = &mut bytes[self.offset / 8..self.end()];
         target.copy_from_slice(&window.to_be_bytes()[..target.len()]);
@@ -65,8 +65,8 @@ impl Integer {
     /// Widens the operand of SET. A negative value is reinterpreted as `u64` if the field is unsigned or, as in Redis,
     /// if its distance from the field's maximum overflows `i64`.
     pub(super) fn widen_operand(self, number: i64) -> i128 {
-        let is_near = self.width == 64 || self.max_value().checked_sub(number).is_some();
-        match self.is_signed && is_near {
+        let distance_fits = self.width == 64 || self.max_value().checked_sub(number).is_some();
+        match self.is_signed && distance_fits {
             true => number.into(),
             false => (number as u64).into(),
         }
@@ -78,10 +78,10 @@ impl Integer {
 
     /// Decodes the top `width` bits of `bits`.
     fn decode_top_bits(self, bits: u64) -> i64 {
-        let down = 64 - self.width;
+        let shift = 64 - self.width;
         match self.is_signed {
-            true => bits as i64 >> down,
-            false => (bits >> down) as i64,
+            true => bits as i64 >> shift,
+            false => (bits >> shift) as i64,
         }
     }
 

@@ -144,9 +144,9 @@ fn field_writes_leave_other_bits_unchanged() {
         let found = found.fold(0, |number: u64, at| {
             number << 1 | u64::from(bit(&bytes, at))
         });
-        let up = 64 - integer.width;
+        let shift = 64 - integer.width;
         let found = match is_signed {
-            true => ((found << up) as i64) >> up,
+            true => ((found << shift) as i64) >> shift,
             false => found as i64,
         };
         assert_eq!(integer.get(&bytes), found, "seed {seed}");

@@ -1,6 +1,6 @@
 //! Command table entries for CLIENT.
 
-use almandine_catalog::{Acl, Flags, Group, Note, Traits};
+use almandine_catalog::{Acl, ArgNote, Flags, Group, Traits};
 
 use super::{kill, list, tracking};
 use crate::commands::{Command, Run};
@@ -139,18 +139,18 @@ pub(in crate::commands) const CLIENT: Command = Command {
             complexity: "O(N) where N is the number of connections",
             args: "filter=<old-format|new-format=<[ID client-id:integer]|[TYPE client-type=<NORMAL|MASTER|SLAVE|REPLICA|PUBSUB>]|[USER username]|[ADDR addr]|[LADDR laddr]|[SKIPME skipme=<YES|NO>]|[MAXAGE maxage:integer]>...>",
             notes: &[
-                Note::on("filter/old-format")
+                ArgNote::on("filter/old-format")
                     .display("ip:port")
                     .deprecated("2.8.12"),
-                Note::on("filter/new-format/client-id").since("2.8.12"),
-                Note::on("filter/new-format/client-type").since("2.8.12"),
-                Note::on("filter/new-format/client-type/master").since("3.2.0"),
-                Note::on("filter/new-format/client-type/replica").since("5.0.0"),
-                Note::on("filter/new-format/addr").display("ip:port"),
-                Note::on("filter/new-format/laddr")
+                ArgNote::on("filter/new-format/client-id").since("2.8.12"),
+                ArgNote::on("filter/new-format/client-type").since("2.8.12"),
+                ArgNote::on("filter/new-format/client-type/master").since("3.2.0"),
+                ArgNote::on("filter/new-format/client-type/replica").since("5.0.0"),
+                ArgNote::on("filter/new-format/addr").display("ip:port"),
+                ArgNote::on("filter/new-format/laddr")
                     .display("ip:port")
                     .since("6.2.0"),
-                Note::on("filter/new-format/maxage").since("7.4.0"),
+                ArgNote::on("filter/new-format/maxage").since("7.4.0"),
             ],
             traits: Traits::KEEPS_CACHING,
             run: Run::Session(kill::kill),
@@ -172,8 +172,8 @@ pub(in crate::commands) const CLIENT: Command = Command {
             traits: Traits::LIGHT.union(Traits::KEEPS_CACHING),
             tips: &["nondeterministic_output"],
             notes: &[
-                Note::on("client-type").since("5.0.0"),
-                Note::on("client-id").since("6.2.0"),
+                ArgNote::on("client-type").since("5.0.0"),
+                ArgNote::on("client-id").since("6.2.0"),
             ],
             run: Run::Session(list::list),
             ..Command::PLAIN
@@ -222,7 +222,7 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Pauses all client commands, or only writes, for a given time.",
             complexity: "O(1)",
             args: "timeout:integer [mode=<WRITE|ALL>]",
-            notes: &[Note::on("mode").since("6.2.0")],
+            notes: &[ArgNote::on("mode").since("6.2.0")],
             traits: Traits::KEEPS_CACHING,
             run: Run::Session(super::pause),
             ..Command::PLAIN

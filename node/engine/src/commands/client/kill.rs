@@ -28,7 +28,7 @@ pub(in crate::commands) fn kill(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn parse_kill(args: Args<'_>, users: &AclSnapshot) -> Result<(Filter, bool), CommandError> {
+fn parse_kill(args: Args<'_>, acl: &AclSnapshot) -> Result<(Filter, bool), CommandError> {
     let (mut filter, mut skip_me, mut i) = (Filter::default(), true, 2);
     while i < args.len() {
         let value = args.get(i + 1).ok_or(CommandError::SYNTAX)?;
@@ -52,7 +52,7 @@ fn parse_kill(args: Args<'_>, users: &AclSnapshot) -> Result<(Filter, bool), Com
         } else if args.is(i, "laddr") {
             filter.laddr = Some(value.to_vec());
         } else if args.is(i, "user") {
-            if users.user(value).is_none() {
+            if acl.user(value).is_none() {
                 return Err(CommandError::quoting("ERR No such user '", value, "'"));
             }
             filter.user = Some(value.to_vec());

@@ -105,11 +105,11 @@ pub(crate) fn describe(
 /// Escapes control characters in a user name, which could otherwise manipulate the operator's terminal.
 fn escape_control(name: &[u8]) -> String {
     let text = String::from_utf8_lossy(name);
-    let escape_control = |letter: char| match letter.is_control() {
-        true => letter.escape_default().collect(),
-        false => String::from(letter),
+    let escape = |ch: char| match ch.is_control() {
+        true => ch.escape_default().collect(),
+        false => String::from(ch),
     };
-    text.chars().map(escape_control).collect()
+    text.chars().map(escape).collect()
 }
 
 /// Formats the `flags=` field; `N` means that no flag is set.

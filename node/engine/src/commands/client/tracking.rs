@@ -196,9 +196,9 @@ fn redirection(call: &Call<'_>) -> i64 {
 pub(in crate::commands) fn trackinginfo(call: &mut Call<'_>) -> CommandResult {
     let redirect = redirection(call);
     let tracker = call.interests.tracking.get(call.session.id());
-    let tracks = call.session.tracking;
+    let mode = call.session.tracking;
     let mut flags = vec![if tracker.is_some() { "on" } else { "off" }];
-    flags.extend(match tracks {
+    flags.extend(match mode {
         TrackingMode::Off | TrackingMode::Reads => [].as_slice(),
         TrackingMode::Broadcast => &["bcast"],
         TrackingMode::OptIn(false) => &["optin"],

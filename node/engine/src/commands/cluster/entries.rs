@@ -1,6 +1,6 @@
 //! Command table entries for the cluster commands.
 
-use almandine_catalog::{Acl, Deprecated, Flags, Group, Note, Traits};
+use almandine_catalog::{Acl, ArgNote, Deprecated, Flags, Group, Traits};
 
 use super::{client, members, quarantine, scan, show, slots, usage};
 use crate::commands::{Command, Handler, Run};
@@ -248,7 +248,7 @@ const SUBCOMMANDS: &[Command] = &[
         "O(1)",
         "ip port:integer [cluster-bus-port:integer]",
         Command {
-            notes: &[Note::on("cluster-bus-port").since("4.0.0")],
+            notes: &[ArgNote::on("cluster-bus-port").since("4.0.0")],
             ..entry("cluster|meet", -4, MUTATION, members::meet)
         },
     ),

@@ -9,7 +9,7 @@ use almandine_cluster::topology::Change;
 use almandine_protocol::number;
 
 use super::{
-    DISABLED, member, myself, parse_node_id, propose, refusal_error, topology, unknown_node,
+    DISABLED, member_id, myself, parse_node_id, propose, refusal_error, topology, unknown_node,
 };
 use crate::cluster::change::{ClusterChange, Force};
 use crate::commands::{Call, CommandResult};
@@ -17,7 +17,7 @@ use crate::commands::{Call, CommandResult};
 /// Requests a join. It needs both nodes' agreement, so later commands in the same transaction do not see the other
 /// node.
 pub(super) fn meet(call: &mut Call<'_>) -> CommandResult {
-    member(call)?;
+    member_id(call)?;
     let args = call.args;
     if args.len() > 5 {
         return Err(wrong_subcommand_syntax(args));
@@ -57,7 +57,7 @@ pub(super) fn meet(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn forget(call: &mut Call<'_>) -> CommandResult {
-    let by = member(call)?;
+    let by = member_id(call)?;
     let node = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
     call.cluster.forget(by, node).map_err(refusal_error)?;
     call.reply.ok();
@@ -79,7 +79,7 @@ pub(super) fn replicate(call: &mut Call<'_>) -> CommandResult {
 
 /// Resets the node. Rejected in a transaction, which could not continue after the node has left its cluster.
 pub(super) fn reset(call: &mut Call<'_>) -> CommandResult {
-    let node = member(call)?;
+    let node = member_id(call)?;
     let args = call.args;
     let is_hard = match args.len() {
         2 => false,
@@ -114,7 +114,7 @@ pub(super) fn reset(call: &mut Call<'_>) -> CommandResult {
 
 /// Replies only after completion: `+OK` means that this node is now the primary.
 pub(super) fn failover(call: &mut Call<'_>) -> CommandResult {
-    let node = member(call)?;
+    let node = member_id(call)?;
     let args = call.args;
     let force = match args.len() {
         2 => Force::None,
@@ -161,7 +161,7 @@ pub(super) fn bumpepoch(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn saveconfig(call: &mut Call<'_>) -> CommandResult {
-    member(call)?;
+    member_id(call)?;
     call.cluster.request(ClusterChange::Save);
     call.reply.ok();
     Ok(())

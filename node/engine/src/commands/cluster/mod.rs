@@ -45,7 +45,7 @@ fn myself(call: &Call<'_>) -> Result<NodeId, CommandError> {
 }
 
 /// Returns this node's ID, for the administrative subcommands that work in both a cluster and a replication group.
-fn member(call: &Call<'_>) -> Result<NodeId, CommandError> {
+fn member_id(call: &Call<'_>) -> Result<NodeId, CommandError> {
     Ok(call.cluster.cluster_view().ok_or(DISABLED)?.myself)
 }
 

@@ -6,7 +6,7 @@ use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Args, CommandError};
 use almandine_cluster::view::Tree;
 
-use super::member;
+use super::member_id;
 use super::show::write;
 use crate::commands::{Call, CommandResult};
 use crate::quarantine::{FileFormat, Quarantine, QuarantineFile};
@@ -15,7 +15,7 @@ use crate::quarantine::{FileFormat, Quarantine, QuarantineFile};
 const DEFAULT_COUNT: usize = 100;
 
 pub(super) fn quarantine(call: &mut Call<'_>) -> CommandResult {
-    member(call)?;
+    member_id(call)?;
     let args = call.args;
     match args.len() {
         3 if args.is(2, "list") => list(call),

@@ -23,8 +23,8 @@ pub(super) fn with_view<T>(
 ) -> Result<T, CommandError> {
     let (cluster, cluster_view) = (call.services.cluster(), call.cluster.slots());
     let (cluster, cluster_view) = cluster.zip(cluster_view).ok_or(DISABLED)?;
-    let liveness = cluster.observations();
-    let mut peers = liveness.peers.clone();
+    let observations = cluster.observations();
+    let mut peers = observations.peers.clone();
     // This node's replication progress comes from local state.
     let own = peers.entry(cluster_view.myself).or_default();
     own.offset = call.services.journal().offset();
@@ -39,9 +39,9 @@ pub(super) fn with_view<T>(
         topology,
         peers: &peers,
         over_tls: call.session.client.tls.is_some(),
-        ..cluster_view.view(&liveness)
+        ..cluster_view.view(&observations)
     };
-    Ok(show(&view, &liveness))
+    Ok(show(&view, &observations))
 }
 
 pub(super) fn write(reply: &mut Reply<'_>, tree: &Tree) {
@@ -82,8 +82,8 @@ pub(super) fn shards(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn links(call: &mut Call<'_>) -> CommandResult {
-    let tree = with_view(call, |view, liveness| {
-        view.links(liveness.links.iter().copied())
+    let tree = with_view(call, |view, observations| {
+        view.links(observations.links.iter().copied())
     })?;
     write(&mut call.reply, &tree);
     Ok(())
@@ -97,7 +97,9 @@ pub(super) fn info(call: &mut Call<'_>) -> CommandResult {
         true => State::Fail,
         false => cluster_view.routing.state(),
     };
-    let text = with_view(call, |view, liveness| view.info(state, &liveness.traffic))?;
+    let text = with_view(call, |view, observations| {
+        view.info(state, &observations.traffic)
+    })?;
     call.reply.verbatim(b"txt", text.as_bytes());
     Ok(())
 }
@@ -138,9 +140,9 @@ pub(super) fn keyslot(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn count_failure_reports(call: &mut Call<'_>) -> CommandResult {
     myself(call)?;
     let node = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
-    let count = with_view(call, |view, liveness| {
+    let count = with_view(call, |view, observations| {
         view.topology.member(node)?;
-        let verdict = liveness.peers.get(&node).map(|peer| peer.verdict);
+        let verdict = observations.peers.get(&node).map(|peer| peer.verdict);
         Some(verdict.unwrap_or_default() != Verdict::Reachable)
     })?;
     let count = count.ok_or_else(|| unknown_node(call.args, 2))?;
@@ -151,7 +153,7 @@ pub(super) fn count_failure_reports(call: &mut Call<'_>) -> CommandResult {
 /// Reports Raft membership and log progress, unreachable nodes, and the latest failover of each shard.
 pub(super) fn voters(call: &mut Call<'_>) -> CommandResult {
     let cluster_view = call.cluster.cluster_view().ok_or(DISABLED)?;
-    let liveness = call
+    let observations = call
         .services
         .cluster()
         .ok_or(DISABLED)?
@@ -170,11 +172,11 @@ pub(super) fn voters(call: &mut Call<'_>) -> CommandResult {
         |nodes: Vec<NodeId>| Tree::Array(nodes.iter().map(|node| node.to_hex().into()).collect());
 
     let nodes_with = |verdict: Verdict| {
-        let peers = liveness.peers.iter();
+        let peers = observations.peers.iter();
         let peers = peers.filter(|(_, peer)| peer.verdict == verdict);
         peers.map(|(&node, _)| node).collect::<Vec<NodeId>>()
     };
-    let failovers = liveness.last_failovers.iter();
+    let failovers = observations.last_failovers.iter();
     let failovers = failovers.map(|(shard, last)| failover(*shard, last));
 
     let tree = Tree::Map(vec![
@@ -194,9 +196,9 @@ pub(super) fn voters(call: &mut Call<'_>) -> CommandResult {
         ("failovers", Tree::Array(failovers.collect())),
         (
             "spare-voters",
-            (liveness.availability.spare_voters as u64).into(),
+            (observations.availability.spare_voters as u64).into(),
         ),
-        ("members", members(cluster_view, &liveness)),
+        ("members", members(cluster_view, &observations)),
     ]);
     write(&mut call.reply, &tree);
     Ok(())
@@ -338,7 +340,7 @@ const HELP: &[(&str, &[&str])] = &[
 ];
 
 /// Describes each member on one line. Operators of a replication group, which has no CLUSTER NODES, find node IDs here.
-fn members(view: &ClusterView, liveness: &Observations) -> Tree {
+fn members(view: &ClusterView, observations: &Observations) -> Tree {
     let lines = view.topology.members().iter().map(|(node, member)| {
         let ip = member
             .address
@@ -356,7 +358,7 @@ fn members(view: &ClusterView, liveness: &Observations) -> Tree {
         } else {
             "learner"
         };
-        let state = match liveness
+        let state = match observations
             .peers
             .get(node)
             .map(|peer| peer.verdict)
@@ -366,7 +368,7 @@ fn members(view: &ClusterView, liveness: &Observations) -> Tree {
             Verdict::Suspected => "suspected",
             Verdict::Failed => "failed",
         };
-        let zone = liveness
+        let zone = observations
             .zones
             .get(node)
             .map_or("", String::as_str)

@@ -9,7 +9,7 @@ use crate::commands::testing::Fixture;
 
 /// Returns the pending cluster changes in `Debug` form.
 fn pending_changes(fixture: &Fixture) -> Vec<String> {
-    let describe = |pending_changes: &ClusterChange| match pending_changes {
+    let describe = |change: &ClusterChange| match change {
         ClusterChange::Proposals(proposals) => proposals
             .iter()
             .map(|proposal| format!("{proposal:?}"))
@@ -496,5 +496,5 @@ fn replica_can_reset_but_not_setslot() {
     );
     let pending = pending_changes(&fixture);
     assert_eq!(pending.len(), 2, "{pending:?}");
-    assert_eq!(pending[1], "Reset { is_hard: true, gives_keys_up: true }");
+    assert_eq!(pending[1], "Reset { is_hard: true, flush_keys: true }");
 }

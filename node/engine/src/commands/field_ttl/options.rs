@@ -45,9 +45,9 @@ pub(in crate::commands) fn parse_expiry(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::commands) enum Condition {
     /// NX: the element has no TTL.
-    None,
+    NoTtl,
     /// XX: the element has a TTL.
-    Some,
+    HasTtl,
     /// GT: the new expiry is later.
     Later,
     /// LT: the new expiry is earlier.
@@ -57,8 +57,8 @@ pub(in crate::commands) enum Condition {
 impl Condition {
     fn parse(args: Args<'_>, i: usize) -> Option<Self> {
         let conditions = [
-            ("nx", Condition::None),
-            ("xx", Condition::Some),
+            ("nx", Condition::NoTtl),
+            ("xx", Condition::HasTtl),
             ("gt", Condition::Later),
             ("lt", Condition::Earlier),
         ];
@@ -69,8 +69,8 @@ impl Condition {
     /// Returns whether the expiry may change from `old` to `new`. A missing TTL counts as infinite.
     pub(in crate::commands) fn allows(self, old: Option<i64>, new: i64) -> bool {
         match self {
-            Condition::None => old.is_none(),
-            Condition::Some => old.is_some(),
+            Condition::NoTtl => old.is_none(),
+            Condition::HasTtl => old.is_some(),
             Condition::Later => old.is_some_and(|old| new > old),
             Condition::Earlier => old.is_none_or(|old| new < old),
         }
@@ -203,9 +203,13 @@ impl Options {
         Options::parse(call, kind, true)
     }
 
-    fn parse(call: &Call<'_>, kind: ElementKind, sets: bool) -> Result<Self, CommandError> {
+    fn parse(
+        call: &Call<'_>,
+        kind: ElementKind,
+        is_set_command: bool,
+    ) -> Result<Self, CommandError> {
         let (args, mut options, mut arg_range, mut i) = (call.args, Options::default(), None, 2);
-        let width = if sets && kind == ElementKind::Fields {
+        let width = if is_set_command && kind == ElementKind::Fields {
             2
         } else {
             1
@@ -221,9 +225,9 @@ impl Options {
                 continue;
             }
             let unit = ExpiryUnit::parse(args, i);
-            if unit.is_some() || args.is(i, if sets { "keepttl" } else { "persist" }) {
+            if unit.is_some() || args.is(i, if is_set_command { "keepttl" } else { "persist" }) {
                 if options.ttl.is_some() {
-                    return Err(if sets {
+                    return Err(if is_set_command {
                         SET_TTL_CONFLICT
                     } else {
                         GET_TTL_CONFLICT
@@ -232,13 +236,13 @@ impl Options {
                 options.ttl = Some(match unit {
                     Some(_) if i + 1 == args.len() => return Err(TIME_MISSING),
                     Some(unit) => TtlUpdate::ExpireAt(parse_expiry(call, i + 1, unit)?),
-                    None if sets => TtlUpdate::Keep,
+                    None if is_set_command => TtlUpdate::Keep,
                     None => TtlUpdate::Persist,
                 });
                 i += 1 + usize::from(unit.is_some());
                 continue;
             }
-            if !sets || !options.parse_condition(args, i, kind)? {
+            if !is_set_command || !options.parse_condition(args, i, kind)? {
                 return Err(unknown(args, i));
             }
             i += 1;

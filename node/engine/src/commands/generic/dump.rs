@@ -1,7 +1,7 @@
 //! DUMP and RESTORE, which serialize values for transfer between servers.
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_storage::rdb::{self, Verify};
 use almandine_storage::{Usage, Value};
 
@@ -172,10 +172,10 @@ pub(super) const RESTORE: Command = Command {
     complexity: "O(N) where N is the size of the value; O(N*log(N)) for sorted sets",
     args: "key:key ttl:integer serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds:integer] [FREQ frequency:integer]",
     notes: &[
-        Note::on("replace").since("3.0.0"),
-        Note::on("absttl").since("5.0.0"),
-        Note::on("seconds").since("5.0.0"),
-        Note::on("frequency").since("5.0.0"),
+        ArgNote::on("replace").since("3.0.0"),
+        ArgNote::on("absttl").since("5.0.0"),
+        ArgNote::on("seconds").since("5.0.0"),
+        ArgNote::on("frequency").since("5.0.0"),
     ],
     run: Run::Shard(restore),
     ..Command::PLAIN

@@ -2,7 +2,7 @@
 
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::keys::KeyParser;
-use almandine_catalog::{Acl, Begin, Find, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{Acl, ArgNote, BeginSearch, FindKeys, Flags, Group, KeyFlags, KeySpec};
 
 use super::{bless, dump, expire, migrate, sort};
 use crate::commands::{Command, Run};
@@ -83,7 +83,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sets a key's TTL in seconds.",
         complexity: "O(1)",
         args: "key:key seconds:integer [condition=<NX|XX|GT|LT>]",
-        notes: &[Note::on("condition").since("7.0.0")],
+        notes: &[ArgNote::on("condition").since("7.0.0")],
         run: Run::Shard(expire::expire),
         ..Command::PLAIN
     },
@@ -98,7 +98,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sets a key to expire at a Unix time in seconds.",
         complexity: "O(1)",
         args: "key:key unix-time-seconds:unix-time [condition=<NX|XX|GT|LT>]",
-        notes: &[Note::on("condition").since("7.0.0")],
+        notes: &[ArgNote::on("condition").since("7.0.0")],
         run: Run::Shard(expire::expireat),
         ..Command::PLAIN
     },
@@ -258,7 +258,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sets a key's TTL in milliseconds.",
         complexity: "O(1)",
         args: "key:key milliseconds:integer [condition=<NX|XX|GT|LT>]",
-        notes: &[Note::on("condition").since("7.0.0")],
+        notes: &[ArgNote::on("condition").since("7.0.0")],
         run: Run::Shard(expire::pexpire),
         ..Command::PLAIN
     },
@@ -273,7 +273,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sets a key to expire at a Unix time in milliseconds.",
         complexity: "O(1)",
         args: "key:key unix-time-milliseconds:unix-time [condition=<NX|XX|GT|LT>]",
-        notes: &[Note::on("condition").since("7.0.0")],
+        notes: &[ArgNote::on("condition").since("7.0.0")],
         run: Run::Shard(expire::pexpireat),
         ..Command::PLAIN
     },
@@ -380,7 +380,7 @@ pub static COMMANDS: &[Command] = &[
             "request_policy:special",
             "response_policy:special",
         ],
-        notes: &[Note::on("type").since("6.0.0")],
+        notes: &[ArgNote::on("type").since("6.0.0")],
         run: Run::Shard(super::scan),
         ..Command::PLAIN
     },
@@ -396,13 +396,13 @@ pub static COMMANDS: &[Command] = &[
             KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS)),
             KeySpec {
                 flags: KeyFlags::RO.union(KeyFlags::ACCESS),
-                begin: Begin::Unknown,
-                find: Find::Unknown,
+                begin: BeginSearch::Unknown,
+                find: FindKeys::Unknown,
             },
             KeySpec {
                 flags: KeyFlags::OW.union(KeyFlags::UPDATE),
-                begin: Begin::Unknown,
-                find: Find::Unknown,
+                begin: BeginSearch::Unknown,
+                find: FindKeys::Unknown,
             },
         ],
         key_parser: Some(KeyParser::Sort),
@@ -412,9 +412,9 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N+M*log(M)) for N elements and M results",
         args: "key:key [BY by-pattern:pattern] [LIMIT limit=(offset:integer count:integer)] [{GET get-pattern:pattern}...] [order=<ASC|DESC>] [sorting=ALPHA] [STORE destination:key]",
         notes: &[
-            Note::on("by-pattern").display("pattern").key_spec(1),
-            Note::on("get-pattern").display("pattern").key_spec(1),
-            Note::on("destination").key_spec(2),
+            ArgNote::on("by-pattern").display("pattern").key_spec(1),
+            ArgNote::on("get-pattern").display("pattern").key_spec(1),
+            ArgNote::on("destination").key_spec(2),
         ],
         run: Run::Shard(sort::sort),
         ..Command::PLAIN
@@ -431,8 +431,8 @@ pub static COMMANDS: &[Command] = &[
             KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS)),
             KeySpec {
                 flags: KeyFlags::RO.union(KeyFlags::ACCESS),
-                begin: Begin::Unknown,
-                find: Find::Unknown,
+                begin: BeginSearch::Unknown,
+                find: FindKeys::Unknown,
             },
         ],
         key_parser: Some(KeyParser::SortReadOnly),
@@ -442,8 +442,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N+M*log(M)) for N elements and M results",
         args: "key:key [BY by-pattern:pattern] [LIMIT limit=(offset:integer count:integer)] [{GET get-pattern:pattern}...] [order=<ASC|DESC>] [sorting=ALPHA]",
         notes: &[
-            Note::on("by-pattern").display("pattern").key_spec(1),
-            Note::on("get-pattern").display("pattern").key_spec(1),
+            ArgNote::on("by-pattern").display("pattern").key_spec(1),
+            ArgNote::on("get-pattern").display("pattern").key_spec(1),
         ],
         run: Run::Shard(sort::sort_ro),
         ..Command::PLAIN

@@ -9,8 +9,8 @@ use crate::commands::{Call, CommandResult};
 /// NX, XX, GT, LT.
 #[derive(Debug, Clone, Copy, Default)]
 struct Conditions {
-    if_none: bool,
-    if_some: bool,
+    if_no_ttl: bool,
+    if_has_ttl: bool,
     if_later: bool,
     if_earlier: bool,
 }
@@ -65,9 +65,9 @@ impl Conditions {
         let mut conditions = Conditions::default();
         for i in 3..args.len() {
             let flag = if args.is(i, "nx") {
-                &mut conditions.if_none
+                &mut conditions.if_no_ttl
             } else if args.is(i, "xx") {
-                &mut conditions.if_some
+                &mut conditions.if_has_ttl
             } else if args.is(i, "gt") {
                 &mut conditions.if_later
             } else if args.is(i, "lt") {
@@ -81,8 +81,8 @@ impl Conditions {
             };
             *flag = true;
         }
-        if conditions.if_none
-            && (conditions.if_some || conditions.if_later || conditions.if_earlier)
+        if conditions.if_no_ttl
+            && (conditions.if_has_ttl || conditions.if_later || conditions.if_earlier)
         {
             return Err(CommandError::new(
                 "ERR NX and XX, GT or LT options at the same time are not compatible",
@@ -99,8 +99,8 @@ impl Conditions {
     /// Returns whether the expiry may change from `old` to `new`. A missing TTL counts as infinite.
     fn allow(self, old: Option<i64>, new: i64) -> bool {
         let forbidden = [
-            self.if_none && old.is_some(),
-            self.if_some && old.is_none(),
+            self.if_no_ttl && old.is_some(),
+            self.if_has_ttl && old.is_none(),
             self.if_later && old.is_none_or(|old| new <= old),
             self.if_earlier && old.is_some_and(|old| new >= old),
         ];

@@ -5,7 +5,8 @@
 
 use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{
-    Acl, Args, Begin, CommandError, Find, Flags, Group, KeyFlags, KeySpec, Secrets, Traits, keys,
+    Acl, Args, BeginSearch, CommandError, FindKeys, Flags, Group, KeyFlags, KeySpec, Secrets,
+    Traits, keys,
 };
 use almandine_protocol::write_request;
 use almandine_storage::rdb;
@@ -61,11 +62,11 @@ fn migrate(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse(call.args)?;
     let timeout = call.args.integer(5)?;
     let target_db = call.args.integer(4)?;
-    let mut found = Vec::new();
-    let _ = keys::for_each(call.command, call.args, |key| found.push(key.at));
+    let mut key_indexes = Vec::new();
+    let _ = keys::for_each(call.command, call.args, |key| key_indexes.push(key.at));
     let (args, db) = (call.args, call.db);
-    found.retain(|at| call.dbs[db].get(args.at(*at)).is_some());
-    if found.is_empty() {
+    key_indexes.retain(|at| call.dbs[db].get(args.at(*at)).is_some());
+    if key_indexes.is_empty() {
         call.reply.simple("NOKEY");
         return Ok(());
     }
@@ -80,9 +81,9 @@ fn migrate(call: &mut Call<'_>) -> CommandResult {
         write_request(auth.iter().copied(), &mut requests);
     }
     write_request([b"SELECT", select.as_bytes()].into_iter(), &mut requests);
-    let names: Vec<Vec<u8>> = found.iter().map(|at| args.at(*at).to_vec()).collect();
+    let names: Vec<Vec<u8>> = key_indexes.iter().map(|at| args.at(*at).to_vec()).collect();
     for name in &names {
-        restore(call, name, options.replaces, &mut requests);
+        write_restore(call, name, options.replaces, &mut requests);
     }
     let count = names.len();
     let ticket = call.interests.migrations.start(Migration {
@@ -113,7 +114,7 @@ fn migrate(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Appends a RESTORE request for an existing key.
-fn restore(call: &mut Call<'_>, key: &[u8], replaces: bool, requests: &mut Vec<u8>) {
+fn write_restore(call: &mut Call<'_>, key: &[u8], replaces: bool, requests: &mut Vec<u8>) {
     let (compression, now_ms, db) = (
         call.params.rdb_compression(),
         call.now_ms,
@@ -157,8 +158,8 @@ pub(super) const MIGRATE: Command = Command {
                 .union(KeyFlags::ACCESS)
                 .union(KeyFlags::DELETE)
                 .union(KeyFlags::INCOMPLETE),
-            begin: Begin::Keyword("KEYS", -2),
-            find: Find::Range {
+            begin: BeginSearch::Keyword("KEYS", -2),
+            find: FindKeys::Range {
                 last: -1,
                 step: 1,
                 limit: 0,

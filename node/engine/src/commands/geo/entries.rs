@@ -1,7 +1,9 @@
 //! Command table entries for the geospatial commands.
 
 use almandine_catalog::keys::KeyParser;
-use almandine_catalog::{Acl, Begin, Deprecated, Find, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{
+    Acl, ArgNote, BeginSearch, Deprecated, FindKeys, Flags, Group, KeyFlags, KeySpec,
+};
 
 use super::{members, search};
 use crate::commands::{Command, Run};
@@ -15,8 +17,8 @@ const fn store_key_spec(word: &'static str, from: i32) -> KeySpec {
         flags: KeyFlags::OW
             .union(KeyFlags::UPDATE)
             .union(KeyFlags::INCOMPLETE),
-        begin: Begin::Keyword(word, from),
-        find: Find::Range {
+        begin: BeginSearch::Keyword(word, from),
+        find: FindKeys::Range {
             last: 0,
             step: 1,
             limit: 0,
@@ -37,8 +39,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(log(N)) for each member",
         args: "key:key [condition=<NX|XX>] [change=CH] data=(longitude:double latitude:double member)...",
         notes: &[
-            Note::on("condition").since("6.2.0"),
-            Note::on("change").since("6.2.0"),
+            ArgNote::on("condition").since("6.2.0"),
+            ArgNote::on("change").since("6.2.0"),
         ],
         run: Run::Shard(members::geoadd),
         ..Command::PLAIN
@@ -106,7 +108,7 @@ pub static COMMANDS: &[Command] = &[
             "6.2.0",
             "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument",
         ),
-        notes: &[Note::on("count-block/any").since("6.2.0")],
+        notes: &[ArgNote::on("count-block/any").since("6.2.0")],
         run: Run::Shard(search::georadius),
         ..Command::PLAIN
     },
@@ -123,7 +125,7 @@ pub static COMMANDS: &[Command] = &[
         args: "key:key longitude:double latitude:double radius:double unit=<M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
                [count-block=(COUNT count:integer [ANY])] [order=<ASC|DESC>]",
         deprecated: Deprecated::since("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument"),
-        notes: &[Note::on("count-block/any").since("6.2.0")],
+        notes: &[ArgNote::on("count-block/any").since("6.2.0")],
         run: Run::Shard(search::georadius_ro),
         ..Command::PLAIN
     },
@@ -185,7 +187,7 @@ pub static COMMANDS: &[Command] = &[
                polygon=(BYPOLYGON num-vertices:integer vertices=(longitude:double latitude:double)...)> \
                [order=<ASC|DESC>] [count-block=(COUNT count:integer [ANY])] [WITHCOORD] [WITHDIST] [WITHHASH]",
         // BYPOLYGON is a Valkey extension, so this is a Valkey version.
-        notes: &[Note::on("by/polygon").since("9.0.0")],
+        notes: &[ArgNote::on("by/polygon").since("9.0.0")],
         run: Run::Shard(search::geosearch),
         ..Command::PLAIN
     },
@@ -207,7 +209,7 @@ pub static COMMANDS: &[Command] = &[
                polygon=(BYPOLYGON num-vertices:integer vertices=(longitude:double latitude:double)...)> \
                [order=<ASC|DESC>] [count-block=(COUNT count:integer [ANY])] [STOREDIST]",
         // BYPOLYGON is a Valkey extension, so this is a Valkey version.
-        notes: &[Note::on("by/polygon").since("9.0.0")],
+        notes: &[ArgNote::on("by/polygon").since("9.0.0")],
         run: Run::Shard(search::geosearchstore),
         ..Command::PLAIN
     },

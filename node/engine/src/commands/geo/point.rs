@@ -110,9 +110,10 @@ impl Point {
         if half_east == 0.0 {
             return self.distance_north(other);
         }
-        let (here, there) = (self.latitude * DEGREE, other.latitude * DEGREE);
-        let half_north = ((there - here) / 2.0).sin();
-        let square = half_north * half_north + here.cos() * there.cos() * half_east * half_east;
+        let (from_latitude, to_latitude) = (self.latitude * DEGREE, other.latitude * DEGREE);
+        let half_north = ((to_latitude - from_latitude) / 2.0).sin();
+        let square = half_north * half_north
+            + from_latitude.cos() * to_latitude.cos() * half_east * half_east;
         // Clamp, because rounding could exceed the domain of `asin`.
         2.0 * EARTH_RADIUS_M * square.sqrt().min(1.0).asin()
     }

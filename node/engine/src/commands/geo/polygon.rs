@@ -43,11 +43,11 @@ impl Polygon {
             bounds,
             edge_tests: 0,
         };
-        polygon.sort_edges();
+        polygon.index_edges();
         polygon
     }
 
-    fn sort_edges(&mut self) {
+    fn index_edges(&mut self) {
         let touched = |polygon: &Polygon, edge: usize| {
             let (a, b) = polygon.edge(edge);
             let (a, b) = (polygon.band(a.latitude), polygon.band(b.latitude));

@@ -22,7 +22,7 @@ fn random_point(rng: &mut Rng) -> Point {
 }
 
 /// Builds a fixture with `members` random points.
-fn earth(members: usize) -> Fixture {
+fn populated_fixture(members: usize) -> Fixture {
     let (mut fixture, mut rng) = (Fixture::new(), Rng::new(9));
     for chunk in (0..members).step_by(1_000) {
         let mut request = words("GEOADD earth");
@@ -108,7 +108,7 @@ fn bounding_box_has_no_false_negatives() {
 
 #[test]
 fn extreme_sizes_finish_quickly() {
-    let mut fixture = earth(1_000);
+    let mut fixture = populated_fixture(1_000);
     let start = Instant::now();
     for size in [
         "0",
@@ -148,13 +148,13 @@ fn extreme_sizes_finish_quickly() {
 /// Uses a polygon that fits in a 1 MiB request and whose edges all overlap.
 #[test]
 fn rejects_expensive_polygon() {
-    let mut fixture = earth(20_000);
+    let mut fixture = populated_fixture(20_000);
     let corners = 70_000;
     let mut request = words(&format!("GEOSEARCH earth BYPOLYGON {corners}"));
     for corner in 0..corners {
         request.extend(words(if corner % 2 == 0 { "-90 85" } else { "90 -85" }));
     }
-    let reply = String::from_utf8(fixture.request(&request)).expect("text");
+    let reply = String::from_utf8(fixture.request(&request)).expect("reply should be UTF-8");
     assert!(
         reply.starts_with("-ERR the polygon has too many edges"),
         "{reply}"

@@ -121,11 +121,11 @@ pub(super) fn hrandfield(call: &mut Call<'_>) -> CommandResult {
         return Ok(());
     }
     let count = Count::parse(call.args, 2)?;
-    let values = call.args.len() > 3;
-    if values && (call.args.len() > 4 || !call.args.is(3, "withvalues")) {
+    let with_values = call.args.len() > 3;
+    if with_values && (call.args.len() > 4 || !call.args.is(3, "withvalues")) {
         return Err(CommandError::SYNTAX);
     }
-    if values && count.size() > i64::MAX as usize / 2 {
+    if with_values && count.size() > i64::MAX as usize / 2 {
         return Err(CommandError::OUT_OF_RANGE);
     }
     let db = &mut call.dbs[call.db];
@@ -139,7 +139,7 @@ pub(super) fn hrandfield(call: &mut Call<'_>) -> CommandResult {
         Count::Distinct(count) => count.min(hash.live_len()),
         Count::Repeated(count) => count,
     };
-    let layout = Layout::new(values, call.reply.version());
+    let layout = Layout::new(with_values, call.reply.version());
     layout.write_header(&mut call.reply, length);
     match count {
         Count::Distinct(_) => {
@@ -178,9 +178,9 @@ enum Layout {
 }
 
 impl Layout {
-    fn new(values: bool, version: Version) -> Self {
+    fn new(with_values: bool, version: Version) -> Self {
         match version {
-            _ if !values => Layout::Fields,
+            _ if !with_values => Layout::Fields,
             Version::Resp2 => Layout::Flat,
             Version::Resp3 => Layout::Pairs,
         }

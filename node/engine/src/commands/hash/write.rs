@@ -153,15 +153,15 @@ pub(super) fn hdel(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn hgetdel(call: &mut Call<'_>) -> CommandResult {
     let (key, args) = (call.args.at(1), call.args);
     call.dbs[call.db].hash_mut(key)?;
-    let fields = Fields.parse_list(args)?;
-    call.dbs[call.db].expire_named_fields(key, args.from(fields));
-    call.reply.array(args.len() - fields);
+    let first_field = Fields.parse_list(args)?;
+    call.dbs[call.db].expire_named_fields(key, args.from(first_field));
+    call.reply.array(args.len() - first_field);
     let Some(hash) = call.dbs[call.db].hash_mut(key)? else {
-        args.from(fields).for_each(|_| call.reply.null());
+        args.from(first_field).for_each(|_| call.reply.null());
         return Ok(());
     };
     let mut deleted = Vec::new();
-    for field in args.from(fields) {
+    for field in args.from(first_field) {
         element::bulk_or_null(&mut call.reply, hash.get(field));
         if hash.remove(field) {
             deleted.push(field);
@@ -171,7 +171,7 @@ pub(super) fn hgetdel(call: &mut Call<'_>) -> CommandResult {
     if !deleted.is_empty() {
         let command: Vec<&[u8]> = [b"HDEL", key]
             .into_iter()
-            .chain(args.from(fields))
+            .chain(args.from(first_field))
             .collect();
         call.changes.journal(&command);
     }

@@ -26,15 +26,15 @@ fn test(rng: &mut Rng, sparse_max: usize) -> Result<(), CommandError> {
     let (mut adaptive, mut dense) = (hyperloglog::empty(), hyperloglog::empty());
     hyperloglog::make_dense(&mut dense).map_err(corrupt)?;
     let seed = rng.bits();
-    let mut next = 10;
+    let mut next_check = 10;
     for added in 1..=ELEMENTS {
         let element = (seed ^ added).to_le_bytes();
         for bytes in [&mut adaptive, &mut dense] {
             let elements = [element.as_slice()].into_iter();
             hyperloglog::add(bytes, elements, sparse_max).map_err(corrupt)?;
         }
-        if added == next {
-            next *= 10;
+        if added == next_check {
+            next_check *= 10;
             let estimate = hyperloglog::count(&adaptive).map_err(corrupt)?;
             let error = estimate.abs_diff(added);
             if error as f64 > added as f64 * STANDARD_ERROR * TOLERANCE + SLACK {

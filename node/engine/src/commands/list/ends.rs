@@ -1,6 +1,6 @@
 //! Commands that push, pop and move elements at the ends of a list.
 
-use almandine_catalog::{Acl, CommandError, Deprecated, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{Acl, ArgNote, CommandError, Deprecated, Flags, Group, KeyFlags, KeySpec};
 use almandine_storage::list::End;
 
 use super::{parse_end, record_pop, record_push};
@@ -181,7 +181,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops elements from the head of a list.",
         complexity: "O(N) for N elements",
         args: "key:key [count:integer]",
-        notes: &[Note::on("count").since("6.2.0")],
+        notes: &[ArgNote::on("count").since("6.2.0")],
         run: Run::Shard(lpop),
         ..Command::PLAIN
     },
@@ -227,7 +227,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops elements from the tail of a list.",
         complexity: "O(N) for N elements",
         args: "key:key [count:integer]",
-        notes: &[Note::on("count").since("6.2.0")],
+        notes: &[ArgNote::on("count").since("6.2.0")],
         run: Run::Shard(rpop),
         ..Command::PLAIN
     },

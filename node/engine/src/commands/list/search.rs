@@ -92,10 +92,10 @@ fn parse_search(args: Args<'_>) -> Result<Search, CommandError> {
             search.from = if rank < 0 { End::Right } else { End::Left };
             search.skip = rank.unsigned_abs() - 1;
         } else if args.is(i, "count") {
-            let count = not_negative(args, i + 1, "ERR COUNT can't be negative")?;
+            let count = parse_non_negative(args, i + 1, "ERR COUNT can't be negative")?;
             search.max_count = Some(if count == 0 { usize::MAX } else { count });
         } else if args.is(i, "maxlen") {
-            search.max_len = not_negative(args, i + 1, "ERR MAXLEN can't be negative")?;
+            search.max_len = parse_non_negative(args, i + 1, "ERR MAXLEN can't be negative")?;
         } else {
             return Err(CommandError::SYNTAX);
         }
@@ -105,7 +105,11 @@ fn parse_search(args: Args<'_>) -> Result<Search, CommandError> {
 }
 
 /// Parses argument `i` as a non-negative integer, or fails with `error`.
-fn not_negative(args: Args<'_>, i: usize, error: &'static str) -> Result<usize, CommandError> {
+fn parse_non_negative(
+    args: Args<'_>,
+    i: usize,
+    error: &'static str,
+) -> Result<usize, CommandError> {
     let number = args.integer(i).ok();
     number
         .and_then(|number| usize::try_from(number).ok())

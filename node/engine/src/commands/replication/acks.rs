@@ -52,15 +52,15 @@ fn wait_for_acks(
     deadline_ms: Option<i64>,
 ) -> CommandResult {
     // The current batch's writes have no journal offset yet.
-    let is_unwritten = call
+    let has_pending_writes = call
         .changes
         .writes
         .as_ref()
-        .is_some_and(|effects| !effects.is_empty());
+        .is_some_and(|writes| !writes.is_empty());
     let required = Acknowledgements {
         on_disk,
         replicas: usize::try_from(replicas).unwrap_or(0),
-        offset: (!is_unwritten).then_some(call.session.last_write_offset),
+        offset: (!has_pending_writes).then_some(call.session.last_write_offset),
     };
     if call.in_exec || required.is_satisfied(call.services) {
         required.write_reply(call.services, &mut call.reply);

@@ -13,13 +13,13 @@ pub(super) fn failover(call: &mut Call<'_>) -> CommandResult {
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
         ));
     }
-    let is_switching = group::is_switching(call);
-    let in_progress = call.services.replication().is_failing_over() || is_switching;
+    let has_switchover = group::has_switchover(call);
+    let in_progress = call.services.replication().is_failing_over() || has_switchover;
     if call.args.len() == 2 && call.args.is(1, "abort") {
         if !in_progress {
             return Err(CommandError::new("ERR No failover in progress."));
         }
-        if is_switching {
+        if has_switchover {
             return group::abort(call);
         }
         call.role_change()

@@ -29,13 +29,13 @@ pub(super) fn replicaof(call: &mut Call<'_>, target: Option<ExternalPrimary>) ->
     let member = target
         .as_ref()
         .and_then(|target| member_at(topology, target));
-    let is_handing_over = call
+    let in_switchover = call
         .services
         .cluster()
         .is_some_and(|it| !matches!(it.observations().switchover_state, "" | "no-failover"));
     match (topology.is_primary(node), target) {
         // After a promotion, tools send this command to all other nodes, which may not have applied the promotion yet.
-        _ if member.is_some() && (member == cluster_view.primary() || is_handing_over) => {
+        _ if member.is_some() && (member == cluster_view.primary() || in_switchover) => {
             call.reply.ok();
             Ok(())
         }
@@ -78,7 +78,7 @@ fn member_at(topology: &Topology, endpoint: &ExternalPrimary) -> Option<NodeId> 
 }
 
 /// Returns whether a switchover within the group is in progress.
-pub(super) fn is_switching(call: &Call<'_>) -> bool {
+pub(super) fn has_switchover(call: &Call<'_>) -> bool {
     let cluster = call.services.cluster();
     cluster.is_some_and(|cluster| cluster.has_switchover(&cluster.observations()))
 }
@@ -87,7 +87,7 @@ pub(super) fn is_switching(call: &Call<'_>) -> bool {
 pub(super) fn abort(call: &mut Call<'_>) -> CommandResult {
     call.services
         .effects()
-        .emit(Effect::Switch(SwitchoverRequest::Abort));
+        .emit(Effect::Switchover(SwitchoverRequest::Abort));
     call.reply.ok();
     Ok(())
 }
@@ -121,7 +121,7 @@ pub(super) fn start_switchover(call: &mut Call<'_>, plan: &Plan) -> bool {
     }
     call.services
         .effects()
-        .emit(Effect::Switch(SwitchoverRequest::Start {
+        .emit(Effect::Switchover(SwitchoverRequest::Start {
             to: plan.target.as_ref().and_then(|_| members.first().copied()),
             deadline_ms: plan.deadline_ms,
             is_forced: plan.is_forced,

@@ -71,10 +71,10 @@ fn confirm_identity(call: &mut Call<'_>) -> CommandResult {
 /// Records the REPLCONF option at argument `i` and its value.
 fn record_option(call: &mut Call<'_>, i: usize) -> CommandResult {
     let (args, value) = (call.args, call.args.at(i + 1));
-    let announced = call.session.replconf.get_or_insert_default();
+    let options = call.session.replconf.get_or_insert_default();
     if args.is(i, "listening-port") {
         let port = args.integer(i + 1)?;
-        announced.port = u16::try_from(port).map_err(|_| CommandError::NOT_INTEGER)?;
+        options.port = u16::try_from(port).map_err(|_| CommandError::NOT_INTEGER)?;
     } else if args.is(i, "ip-address") {
         if value.len() >= ADDRESS_MAX {
             return Err(CommandError::text(format!(
@@ -83,16 +83,16 @@ fn record_option(call: &mut Call<'_>, i: usize) -> CommandResult {
             )));
         }
         let ip = String::from_utf8_lossy(value).into_owned();
-        announced.ip = (!ip.is_empty()).then_some(ip);
+        options.ip = (!ip.is_empty()).then_some(ip);
     } else if args.is(i, "capa") {
         // Ignore unknown capabilities, which newer versions may send.
-        announced.capa_eof |= value.eq_ignore_ascii_case(b"eof");
-        announced.capa_psync2 |= value.eq_ignore_ascii_case(b"psync2");
-        announced.reads_redis |= value.eq_ignore_ascii_case(b"rdb-redis");
+        options.capa_eof |= value.eq_ignore_ascii_case(b"eof");
+        options.capa_psync2 |= value.eq_ignore_ascii_case(b"psync2");
+        options.reads_redis |= value.eq_ignore_ascii_case(b"rdb-redis");
     } else if args.is(i, "node-id") && call.services.cluster().is_some() {
         let name = std::str::from_utf8(value).ok();
         let name = name.and_then(|name| name.parse::<NodeId>().ok());
-        announced.node = Some(name.ok_or(CommandError::SYNTAX)?);
+        options.node = Some(name.ok_or(CommandError::SYNTAX)?);
     } else if args.is(i, "rdb-only") {
         let flag = args.integer(i + 1)?;
         if !(0..=1).contains(&flag) {
@@ -100,10 +100,10 @@ fn record_option(call: &mut Call<'_>, i: usize) -> CommandResult {
                 "ERR value is out of range, value must between 0 and 1",
             ));
         }
-        announced.rdb_only = flag == 1;
+        options.rdb_only = flag == 1;
     } else if args.is(i, "version") {
         let major = value.split(|byte| *byte == b'.').next();
-        announced.reads_valkey = major.and_then(number::parse_i64) >= Some(9);
+        options.reads_valkey = major.and_then(number::parse_i64) >= Some(9);
     } else {
         let quoted = String::from_utf8_lossy(args.at(i));
         return Err(CommandError::text(format!(
@@ -187,12 +187,12 @@ fn check_may_serve_replicas(call: &Call<'_>) -> CommandResult {
 }
 
 /// Turns the client connection into a replication link.
-fn attach(call: &mut Call<'_>, start: SyncKind) -> CommandResult {
+fn attach(call: &mut Call<'_>, kind: SyncKind) -> CommandResult {
     check_may_serve_replicas(call)?;
-    let announced = call.session.replconf.take();
+    let options = call.session.replconf.take();
     call.session.sync_request = Some(Box::new(SyncRequest {
-        replconf: announced.map_or_else(ReplconfOptions::default, |announced| *announced),
-        kind: start,
+        replconf: options.map_or_else(ReplconfOptions::default, |options| *options),
+        kind,
     }));
     call.session.closing = true;
     Ok(())

@@ -1,6 +1,8 @@
 //! EVAL, EVALSHA, FCALL and their read-only variants.
 
-use almandine_catalog::{Acl, Begin, CommandError, Find, Flags, Group, KeyFlags, KeySpec};
+use almandine_catalog::{
+    Acl, BeginSearch, CommandError, FindKeys, Flags, Group, KeyFlags, KeySpec,
+};
 use almandine_lua::Dialect;
 
 use crate::commands::{Call, Command, CommandResult, Run};
@@ -105,15 +107,15 @@ fn run(call: &mut Call<'_>, script: Script) -> CommandResult {
     call.args
         .from(3)
         .for_each(|argument| arguments.push(argument));
-    *call.program = Some(Compound::Script(script));
+    *call.compound = Some(Compound::Script(script));
     Ok(())
 }
 
 const fn keys(flags: KeyFlags) -> KeySpec {
     KeySpec {
         flags,
-        begin: Begin::Index(2),
-        find: Find::KeyNum {
+        begin: BeginSearch::Index(2),
+        find: FindKeys::KeyNum {
             at: 0,
             first: 1,
             step: 1,

@@ -6,7 +6,7 @@ use almandine_lua::Dialect;
 use almandine_storage::glob::Glob;
 use almandine_storage::rdb::{dump_functions, restore_functions};
 
-use super::script::ONE_SHARD;
+use super::script::KILL_TIPS;
 use crate::commands::help::help;
 use crate::commands::{Call, Command, CommandResult, Run};
 use crate::scripting::functions::{Functions, RestorePolicy};
@@ -96,10 +96,10 @@ fn load(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn list(call: &mut Call<'_>) -> CommandResult {
-    let (mut pattern, mut has_code, mut i) = (None, false, 2);
+    let (mut pattern, mut with_code, mut i) = (None, false, 2);
     while let Some(word) = call.args.get(i) {
-        if !has_code && call.args.is(i, "withcode") {
-            has_code = true;
+        if !with_code && call.args.is(i, "withcode") {
+            with_code = true;
         } else if pattern.is_none() && call.args.is(i, "libraryname") {
             i += 1;
             let given = call.args.get(i);
@@ -123,7 +123,7 @@ fn list(call: &mut Call<'_>) -> CommandResult {
     let matching: Vec<_> = libraries.filter(|(name, _)| is_match(name)).collect();
     reply.array(matching.len());
     for (name, library) in matching {
-        reply.map(if has_code { 4 } else { 3 });
+        reply.map(if with_code { 4 } else { 3 });
         reply.bulk(b"library_name");
         reply.bulk(name);
         reply.bulk(b"engine");
@@ -133,7 +133,7 @@ fn list(call: &mut Call<'_>) -> CommandResult {
         for name in &library.functions {
             write_function(reply, functions, name);
         }
-        if has_code {
+        if with_code {
             reply.bulk(b"library_code");
             reply.bulk(&library.code);
         }
@@ -281,14 +281,14 @@ const fn entry(
 
 const PLAIN: Flags = Flags::NOSCRIPT;
 const ALL_SHARDS: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
-const ORDER: &[&str] = &["nondeterministic_output_order"];
-const SPECIAL: &[&str] = &[
+const LIST_TIPS: &[&str] = &["nondeterministic_output_order"];
+const STATS_TIPS: &[&str] = &[
     "nondeterministic_output",
     "request_policy:all_shards",
     "response_policy:special",
 ];
 const WRITES: Flags = PLAIN.union(Flags::WRITE);
-const GROWS: Flags = WRITES.union(Flags::DENYOOM);
+const WRITES_DENYOOM: Flags = WRITES.union(Flags::DENYOOM);
 
 pub static COMMANDS: &[Command] = &[Command {
     name: "function",
@@ -347,7 +347,7 @@ pub static COMMANDS: &[Command] = &[Command {
             PLAIN.union(Flags::ALLOW_BUSY),
             "Stops the running function, unless it has performed a write.",
             "",
-            ONE_SHARD,
+            KILL_TIPS,
             Run::Session(kill),
         ),
         Command {
@@ -358,14 +358,14 @@ pub static COMMANDS: &[Command] = &[Command {
                 PLAIN,
                 "Lists the libraries and their functions.",
                 "[LIBRARYNAME library-name-pattern] [WITHCODE]",
-                ORDER,
+                LIST_TIPS,
                 Run::Session(list),
             )
         },
         entry(
             "function|load",
             -3,
-            GROWS,
+            WRITES_DENYOOM,
             "Loads a function library.",
             "[REPLACE] function-code",
             ALL_SHARDS,
@@ -374,7 +374,7 @@ pub static COMMANDS: &[Command] = &[Command {
         entry(
             "function|restore",
             -3,
-            GROWS,
+            WRITES_DENYOOM,
             "Loads libraries from a FUNCTION DUMP payload.",
             "serialized-value [policy=<FLUSH|APPEND|REPLACE>]",
             ALL_SHARDS,
@@ -386,7 +386,7 @@ pub static COMMANDS: &[Command] = &[Command {
             PLAIN.union(Flags::ALLOW_BUSY),
             "Returns the running function and the number of libraries and functions.",
             "",
-            SPECIAL,
+            STATS_TIPS,
             Run::Session(stats),
         ),
     ]),

@@ -118,7 +118,7 @@ const EXISTS_TIPS: &[&str] = &[
     "request_policy:all_shards",
     "response_policy:agg_logical_and",
 ];
-pub(super) const ONE_SHARD: &[&str] =
+pub(super) const KILL_TIPS: &[&str] =
     &["request_policy:all_shards", "response_policy:one_succeeded"];
 
 pub static COMMANDS: &[Command] = &[Command {
@@ -180,7 +180,7 @@ pub static COMMANDS: &[Command] = &[Command {
             flags: PLAIN.union(Flags::ALLOW_BUSY),
             since: "2.6.0",
             summary: "Stops the running script, unless it has performed a write.",
-            tips: ONE_SHARD,
+            tips: KILL_TIPS,
             run: Run::Session(kill),
             ..SUBCOMMAND
         },

@@ -92,11 +92,11 @@ fn remove(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Submits a file operation and replies when it completes, or immediately inside a transaction.
-fn run_operation(call: &mut Call<'_>, operation: PersistenceRequest) -> CommandResult {
+fn run_operation(call: &mut Call<'_>, request: PersistenceRequest) -> CommandResult {
     if !call.in_exec {
-        return submit_and_wait(call, operation);
+        return submit_and_wait(call, request);
     }
-    submit(call, operation);
+    submit(call, request);
     call.reply.ok();
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! COMMAND: introspection of the command table.
 
 use almandine_catalog::{
-    Acl, Args, Begin, CommandError, Find, Flags, Group, KeyFlags, KeySpec, Traits, docs, index,
-    keys,
+    Acl, Args, BeginSearch, CommandError, FindKeys, Flags, Group, KeyFlags, KeySpec, Traits, docs,
+    index, keys,
 };
 use almandine_protocol::Reply;
 use almandine_storage::glob::Glob;
@@ -237,8 +237,8 @@ fn write_key_spec(reply: &mut Reply<'_>, spec: &KeySpec) {
     write_key_flags(reply, spec.flags);
     reply.bulk(b"begin_search");
     match spec.begin {
-        Begin::Index(index) => write_search(reply, "index", &[("index", index)]),
-        Begin::Keyword(keyword, from) => {
+        BeginSearch::Index(index) => write_search(reply, "index", &[("index", index)]),
+        BeginSearch::Keyword(keyword, from) => {
             reply.map(2);
             reply.bulk(b"type");
             reply.bulk(b"keyword");
@@ -249,21 +249,21 @@ fn write_key_spec(reply: &mut Reply<'_>, spec: &KeySpec) {
             reply.bulk(b"startfrom");
             reply.integer(i64::from(from));
         }
-        Begin::Unknown => write_search(reply, "unknown", &[]),
+        BeginSearch::Unknown => write_search(reply, "unknown", &[]),
     }
     reply.bulk(b"find_keys");
     match spec.find {
-        Find::Range { last, step, limit } => write_search(
+        FindKeys::Range { last, step, limit } => write_search(
             reply,
             "range",
             &[("lastkey", last), ("keystep", step), ("limit", limit)],
         ),
-        Find::KeyNum { at, first, step } => write_search(
+        FindKeys::KeyNum { at, first, step } => write_search(
             reply,
             "keynum",
             &[("keynumidx", at), ("firstkey", first), ("keystep", step)],
         ),
-        Find::Unknown => write_search(reply, "unknown", &[]),
+        FindKeys::Unknown => write_search(reply, "unknown", &[]),
     }
 }
 
@@ -467,13 +467,15 @@ mod tests {
     #[test]
     fn info_reports_subcommands_nested_and_by_name() {
         let mut fixture = Fixture::new();
-        let alone = fixture.run("COMMAND INFO memory|usage");
-        let alone = alone.strip_prefix("*1\r\n").expect("one entry");
+        let entry = fixture.run("COMMAND INFO memory|usage");
+        let entry = entry
+            .strip_prefix("*1\r\n")
+            .expect("reply should have exactly one entry");
         assert!(
-            alone.starts_with("*10\r\n$12\r\nmemory|usage\r\n:-3\r\n"),
-            "{alone}"
+            entry.starts_with("*10\r\n$12\r\nmemory|usage\r\n:-3\r\n"),
+            "{entry}"
         );
-        assert!(fixture.run("COMMAND INFO memory").contains(alone));
+        assert!(fixture.run("COMMAND INFO memory").contains(entry));
         assert_eq!(fixture.run("COMMAND INFO memory|"), "*1\r\n$-1\r\n");
     }
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, mpsc};
 
 use almandine_catalog::databases::DatabaseSpec;
-use almandine_catalog::{Acl, CommandError, Flags, Group, Note, REDIS_VERSION};
+use almandine_catalog::{Acl, ArgNote, CommandError, Flags, Group, REDIS_VERSION};
 use almandine_storage::rdb::RdbBuilder;
 
 use crate::commands::{Call, Command, CommandResult, Run};
@@ -139,8 +139,8 @@ fn needs_snapshot(call: &Call<'_>) -> bool {
 
 /// Requests that the RDB file be replaced with an empty one before `reply` is sent.
 fn save_empty_snapshot(call: &Call<'_>, reply: Option<Arc<DeferredReply>>) {
-    let readers = call.params.rdb_target_family();
-    let version = readers.version_for(call.dbs.rdb_version());
+    let target_family = call.params.rdb_target_family();
+    let version = target_family.version_for(call.dbs.rdb_version());
     let mut file = RdbBuilder::new(version, call.params.rdb_checksum());
     // No replication offset: the flush is not in the journal before the batch ends.
     file.aux("redis-ver", REDIS_VERSION);
@@ -197,8 +197,8 @@ pub(super) const FLUSHALL: Command = Command {
     args: "[flush-type=<ASYNC|SYNC>]",
     tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
     notes: &[
-        Note::on("flush-type/async").since("4.0.0"),
-        Note::on("flush-type/sync").since("6.2.0"),
+        ArgNote::on("flush-type/async").since("4.0.0"),
+        ArgNote::on("flush-type/sync").since("6.2.0"),
     ],
     run: Run::EveryShard(flushall),
     ..Command::PLAIN
@@ -216,8 +216,8 @@ pub(super) const FLUSHDB: Command = Command {
     args: "[flush-type=<ASYNC|SYNC>]",
     tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
     notes: &[
-        Note::on("flush-type/async").since("4.0.0"),
-        Note::on("flush-type/sync").since("6.2.0"),
+        ArgNote::on("flush-type/async").since("4.0.0"),
+        ArgNote::on("flush-type/sync").since("6.2.0"),
     ],
     run: Run::EveryShard(flushdb),
     ..Command::PLAIN

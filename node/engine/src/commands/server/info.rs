@@ -31,60 +31,60 @@ struct Section {
 
 /// All sections, in output order.
 const SECTIONS: &[Section] = &[
-    section("server", "Server", |from, to| {
-        Server::collect(from.shared, from.now_ms).fields(to);
+    section("server", "Server", |source, out| {
+        Server::collect(source.shared, source.now_ms).fields(out);
     }),
-    section("clients", "Clients", |from, to| {
-        Clients::collect(from).fields(to);
+    section("clients", "Clients", |source, out| {
+        Clients::collect(source).fields(out);
     }),
-    section("memory", "Memory", |from, to| {
-        Memory::collect(from).fields(to)
+    section("memory", "Memory", |source, out| {
+        Memory::collect(source).fields(out)
     }),
-    section("persistence", "Persistence", |from, to| {
-        Persistence::collect(from.shared, from.changes).fields(to);
+    section("persistence", "Persistence", |source, out| {
+        Persistence::collect(source.shared, source.changes).fields(out);
     }),
-    section("stats", "Stats", |from, to| {
-        Counters::collect(from).fields(to)
+    section("stats", "Stats", |source, out| {
+        Counters::collect(source).fields(out)
     }),
-    section("replication", "Replication", |from, to| {
-        Replication::collect(from.shared, now_ms()).fields(to);
+    section("replication", "Replication", |source, out| {
+        Replication::collect(source.shared, now_ms()).fields(out);
     }),
-    section("cpu", "CPU", |_, to| {
-        cpu_fields(CpuTime::of_process(), CpuTime::of_thread(), to);
+    section("cpu", "CPU", |_, out| {
+        cpu_fields(CpuTime::of_process(), CpuTime::of_thread(), out);
     }),
     section("modules", "Modules", |_, _| {}),
     Section {
         is_default: false,
-        ..section("commandstats", "Commandstats", |from, to| {
-            Commands::collect(from).fields(to);
+        ..section("commandstats", "Commandstats", |source, out| {
+            Commands::collect(source).fields(out);
         })
     },
-    section("errorstats", "Errorstats", |from, to| {
-        Errors::collect(from).fields(to);
+    section("errorstats", "Errorstats", |source, out| {
+        Errors::collect(source).fields(out);
     }),
     Section {
         is_default: false,
-        ..section("latencystats", "Latencystats", |from, to| {
-            Latencies::collect(from).fields(to);
+        ..section("latencystats", "Latencystats", |source, out| {
+            Latencies::collect(source).fields(out);
         })
     },
     section("cluster", "Cluster", cluster),
     Section {
         is_default: false,
-        ..section("tls", "TLS", |from, to| {
-            Tls::collect(from.shared).fields(to)
+        ..section("tls", "TLS", |source, out| {
+            Tls::collect(source.shared).fields(out)
         })
     },
-    section("keyspace", "Keyspace", |from, to| {
-        Keyspace::collect(from).fields(to);
+    section("keyspace", "Keyspace", |source, out| {
+        Keyspace::collect(source).fields(out);
     }),
 ];
 
-fn cluster(from: &mut Source<'_>, to: &mut Text) {
-    let shows_slots = from.shared.node.mode().shows_slots();
-    to.number("cluster_enabled", shows_slots.into());
-    if let Some(bus) = Bus::collect(from.shared).filter(|_| shows_slots) {
-        bus.fields(to);
+fn cluster(source: &mut Source<'_>, out: &mut Text) {
+    let shows_slots = source.shared.node.mode().shows_slots();
+    out.number("cluster_enabled", shows_slots.into());
+    if let Some(bus) = Bus::collect(source.shared).filter(|_| shows_slots) {
+        bus.fields(out);
     }
 }
 

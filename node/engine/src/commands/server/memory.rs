@@ -47,7 +47,7 @@ fn memory_help(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn memory_malloc_stats(call: &mut Call<'_>) -> CommandResult {
-    let report = match call.services.origin().allocator.report {
+    let report = match call.services.process().allocator.report {
         Some(report) => report(),
         None => "Stats not supported for the current allocator".into(),
     };
@@ -57,7 +57,7 @@ fn memory_malloc_stats(call: &mut Call<'_>) -> CommandResult {
 
 /// Purges on the current thread, which is the shard's and therefore owns the keys' memory.
 fn memory_purge(call: &mut Call<'_>) -> CommandResult {
-    (call.services.origin().allocator.purge)();
+    (call.services.process().allocator.purge)();
     call.reply.ok();
     Ok(())
 }

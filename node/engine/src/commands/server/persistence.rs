@@ -23,7 +23,7 @@ fn save(call: &mut Call<'_>) -> CommandResult {
 
 /// Fails while the dataset is loading. DEBUG itself is allowed then, but its subcommands that read or write data files
 /// are not.
-pub(super) fn refuse_without_dataset(call: &Call<'_>) -> CommandResult {
+pub(super) fn require_dataset(call: &Call<'_>) -> CommandResult {
     match call.services.lacks_dataset() {
         true => Err(CommandError::new(
             "LOADING Redis is loading the dataset in memory",
@@ -34,7 +34,7 @@ pub(super) fn refuse_without_dataset(call: &Call<'_>) -> CommandResult {
 
 /// DEBUG LOADAOF.
 pub(in crate::commands::server) fn load_aof(call: &mut Call<'_>) -> CommandResult {
-    refuse_without_dataset(call)?;
+    require_dataset(call)?;
     if !call.services.journal().has_aof() {
         return Err(CommandError::new(
             "ERR there is no append-only file to load",
@@ -45,8 +45,8 @@ pub(in crate::commands::server) fn load_aof(call: &mut Call<'_>) -> CommandResul
 }
 
 /// Submits a file operation and blocks the client until it completes.
-pub(super) fn submit_and_wait(call: &mut Call<'_>, operation: PersistenceRequest) -> CommandResult {
-    submit(call, operation);
+pub(super) fn submit_and_wait(call: &mut Call<'_>, request: PersistenceRequest) -> CommandResult {
+    submit(call, request);
     call.wait(Wait::for_completion())
 }
 
@@ -100,9 +100,9 @@ fn bgrewriteaof(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn submit(call: &Call<'_>, submit: PersistenceRequest) {
+pub(super) fn submit(call: &Call<'_>, request: PersistenceRequest) {
     // The result can be ignored: clients are served only after the actors have started.
-    call.services.effects().emit(Effect::Persistence(submit));
+    call.services.effects().emit(Effect::Persistence(request));
 }
 
 fn lastsave(call: &mut Call<'_>) -> CommandResult {

@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use almandine_catalog::params::ShutdownOptions;
-use almandine_catalog::{CommandError, Flags, Group, Note, Traits};
+use almandine_catalog::{ArgNote, CommandError, Flags, Group, Traits};
 
 use crate::commands::{Call, Command, CommandResult, Run};
 use crate::interests::wait::Wait;
@@ -79,9 +79,9 @@ pub(super) const SHUTDOWN: Command = Command {
     complexity: "O(N) with N keys to save, else O(1)",
     args: "[save-selector=<NOSAVE|SAVE>] [NOW] [FORCE] [ABORT]",
     notes: &[
-        Note::on("now").since("7.0.0"),
-        Note::on("force").since("7.0.0"),
-        Note::on("abort").since("7.0.0"),
+        ArgNote::on("now").since("7.0.0"),
+        ArgNote::on("force").since("7.0.0"),
+        ArgNote::on("abort").since("7.0.0"),
     ],
     run: Run::Node(shutdown),
     ..Command::PLAIN

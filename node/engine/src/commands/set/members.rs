@@ -58,9 +58,9 @@ pub(super) fn smove(call: &mut Call<'_>) -> CommandResult {
         call.reply.length(usize::from(is_member));
         return Ok(());
     }
-    let mut time = None;
+    let mut expire_at = None;
     if let Some(set) = db.set_mut(source)? {
-        time = set.expiry(member).flatten();
+        expire_at = set.expiry(member).flatten();
         set.remove(member);
     }
     call.changes.modified(call.db, source, Class::SET, "srem");
@@ -74,10 +74,10 @@ pub(super) fn smove(call: &mut Call<'_>) -> CommandResult {
             .modified(call.db, destination, Class::SET, "sadd");
     }
     // The member's TTL moves with it and replaces any TTL in the destination.
-    if set.expiry(member).flatten() != time {
-        set.set_expiry(member, time, call.thresholds, call.rng);
+    if set.expiry(member).flatten() != expire_at {
+        set.set_expiry(member, expire_at, call.thresholds, call.rng);
         db.update_field_expiry(destination);
-        let event = time.map_or("spersist", |_| "sexpire");
+        let event = expire_at.map_or("spersist", |_| "sexpire");
         call.changes.notify(call.db, destination, Class::SET, event);
     }
     call.reply.length(1);

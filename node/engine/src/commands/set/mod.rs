@@ -14,7 +14,7 @@ mod random;
 mod tests;
 pub(super) mod ttl;
 
-use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{Acl, ArgNote, Flags, Group, KeyFlags, KeySpec};
 
 use super::{Command, Run};
 use algebra::{
@@ -222,7 +222,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of members removed",
         args: "key:key [count:integer]",
         tips: &["nondeterministic_output"],
-        notes: &[Note::on("count").since("3.2.0")],
+        notes: &[ArgNote::on("count").since("3.2.0")],
         run: Run::Shard(spop),
         ..Command::PLAIN
     },
@@ -238,7 +238,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of members returned",
         args: "key:key [count:integer]",
         tips: &["nondeterministic_output"],
-        notes: &[Note::on("count").since("2.6.0")],
+        notes: &[ArgNote::on("count").since("2.6.0")],
         run: Run::Shard(srandmember),
         ..Command::PLAIN
     },

@@ -1,7 +1,7 @@
 //! ZADD and ZINCRBY.
 
 use almandine_catalog::events::Class;
-use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_storage::{Rng, Thresholds, Zset};
 
 use crate::commands::{Call, Command, CommandResult, Run};
@@ -196,10 +196,10 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(log(N)) for each member",
         args: "key:key [condition=<NX|XX>] [comparison=<GT|LT>] [change=CH] [increment=INCR] data=(score:double member)...",
         notes: &[
-            Note::on("condition").since("3.0.2"),
-            Note::on("comparison").since("6.2.0"),
-            Note::on("change").since("3.0.2"),
-            Note::on("increment").since("3.0.2"),
+            ArgNote::on("condition").since("3.0.2"),
+            ArgNote::on("comparison").since("6.2.0"),
+            ArgNote::on("change").since("3.0.2"),
+            ArgNote::on("increment").since("3.0.2"),
         ],
         run: Run::Shard(zadd),
         ..Command::PLAIN

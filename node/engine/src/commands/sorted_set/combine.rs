@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
-use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::{Version, number};
 use almandine_storage::{Db, Zset};
 
@@ -267,7 +267,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Returns the intersection of the given sorted sets.",
         complexity: "O(N*K) for N members of the smallest of K sets",
         args: "numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>] [WITHSCORES]",
-        notes: &[Note::on("aggregate/count").since("8.8.0")],
+        notes: &[ArgNote::on("aggregate/count").since("8.8.0")],
         run: Run::Shard(zinter),
         ..Command::PLAIN
     },
@@ -299,7 +299,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Stores the intersection of the given sorted sets.",
         complexity: "O(N*K)+O(M*log(M)) for N members of the smallest of K sets and M results",
         args: "destination:key numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>]",
-        notes: &[Note::on("aggregate/count").since("8.8.0")],
+        notes: &[ArgNote::on("aggregate/count").since("8.8.0")],
         run: Run::Shard(zinterstore),
         ..Command::PLAIN
     },
@@ -314,7 +314,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Returns the union of the given sorted sets.",
         complexity: "O(N)+O(M*log(M)) for N members in total and M results",
         args: "numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>] [WITHSCORES]",
-        notes: &[Note::on("aggregate/count").since("8.8.0")],
+        notes: &[ArgNote::on("aggregate/count").since("8.8.0")],
         run: Run::Shard(zunion),
         ..Command::PLAIN
     },
@@ -332,7 +332,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Stores the union of the given sorted sets.",
         complexity: "O(N)+O(M*log(M)) for N members in total and M results",
         args: "destination:key numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>]",
-        notes: &[Note::on("aggregate/count").since("8.8.0")],
+        notes: &[ArgNote::on("aggregate/count").since("8.8.0")],
         run: Run::Shard(zunionstore),
         ..Command::PLAIN
     },

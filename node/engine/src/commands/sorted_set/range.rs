@@ -2,7 +2,7 @@
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{
-    Acl, Args, CommandError, Deprecated, Flags, Group, KeyFlags, KeySpec, Note,
+    Acl, ArgNote, Args, CommandError, Deprecated, Flags, Group, KeyFlags, KeySpec,
 };
 use almandine_protocol::Version;
 use almandine_storage::zset::Iter;
@@ -290,9 +290,9 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key start stop [sortby=<BYSCORE|BYLEX>] [REV] [LIMIT limit=(offset:integer count:integer)] [WITHSCORES] [XX]",
         notes: &[
-            Note::on("sortby").since("6.2.0"),
-            Note::on("rev").since("6.2.0"),
-            Note::on("limit").since("6.2.0"),
+            ArgNote::on("sortby").since("6.2.0"),
+            ArgNote::on("rev").since("6.2.0"),
+            ArgNote::on("limit").since("6.2.0"),
         ],
         run: Run::Shard(zrange),
         ..Command::PLAIN
@@ -324,7 +324,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key min:double max:double [WITHSCORES] [LIMIT limit=(offset:integer count:integer)]",
         deprecated: Deprecated::since("6.2.0", "`ZRANGE` with the `BYSCORE` argument"),
-        notes: &[Note::on("withscores").since("2.0.0")],
+        notes: &[ArgNote::on("withscores").since("2.0.0")],
         run: Run::Shard(zrangebyscore),
         ..Command::PLAIN
     },

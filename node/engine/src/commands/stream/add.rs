@@ -1,7 +1,7 @@
 //! XADD and the commands that set stream metadata: XSETID, XIDMPRECORD and XCFGSET.
 
 use almandine_catalog::{
-    Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Note, events::Class,
+    Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags, KeySpec, events::Class,
 };
 use almandine_storage::Stream;
 use almandine_storage::stream::{Id, Producers};
@@ -201,14 +201,14 @@ fn xsetid(call: &mut Call<'_>) -> CommandResult {
 
 fn xidmprecord(call: &mut Call<'_>) -> CommandResult {
     let (args, key, now_ms) = (call.args, call.args.at(1), call.now_ms);
-    let (producer, name) = (args.at(2), args.at(3));
+    let (producer, iid) = (args.at(2), args.at(3));
     let Some(stream) = call.dbs[call.db].stream_mut(key)? else {
         return Err(CommandError::NO_SUCH_KEY);
     };
     if producer.is_empty() {
         return Err(CommandError::new("ERR producer ID must be non-empty"));
     }
-    if name.is_empty() {
+    if iid.is_empty() {
         return Err(CommandError::new("ERR idempotent ID must be non-empty"));
     }
     let id = ids::parse(args.at(4))?;
@@ -216,7 +216,7 @@ fn xidmprecord(call: &mut Call<'_>) -> CommandResult {
         return Err(CommandError::new("ERR No such message in stream"));
     }
     let tracked = stream.producers();
-    match tracked.and_then(|tracked| tracked.get(producer, name)) {
+    match tracked.and_then(|tracked| tracked.get(producer, iid)) {
         Some(tracked) if tracked != id => {
             return Err(CommandError::new(
                 "ERR IID already exists for this producer with a different stream ID",
@@ -225,7 +225,7 @@ fn xidmprecord(call: &mut Call<'_>) -> CommandResult {
         Some(_) => {}
         None => {
             let tracked = producers(stream, call.params);
-            tracked.record(producer, name, id, now_ms);
+            tracked.record(producer, iid, id, now_ms);
             call.changes.touch(call.db, key);
             call.changes.dirty += 1;
         }
@@ -302,10 +302,10 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
                id-selector=<auto-id=*|id> data=(field value)...",
         tips: &["nondeterministic_output"],
         notes: &[
-            Note::on("nomkstream").since("6.2.0"),
-            Note::on("idmp").since("8.6.0"),
-            Note::on("trim/strategy/minid").since("6.2.0"),
-            Note::on("trim/count").since("6.2.0"),
+            ArgNote::on("nomkstream").since("6.2.0"),
+            ArgNote::on("idmp").since("8.6.0"),
+            ArgNote::on("trim/strategy/minid").since("6.2.0"),
+            ArgNote::on("trim/count").since("6.2.0"),
         ],
         run: Run::Shard(xadd),
         ..Command::PLAIN
@@ -350,8 +350,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "key:key last-id [ENTRIESADDED entries-added:integer] [MAXDELETEDID max-deleted-id]",
         notes: &[
-            Note::on("entries-added").since("7.0.0"),
-            Note::on("max-deleted-id").since("7.0.0"),
+            ArgNote::on("entries-added").since("7.0.0"),
+            ArgNote::on("max-deleted-id").since("7.0.0"),
         ],
         run: Run::Shard(xsetid),
         ..Command::PLAIN

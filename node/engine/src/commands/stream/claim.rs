@@ -8,7 +8,7 @@ use almandine_storage::stream::{ConsumerId, Id, Pending};
 use super::super::{Call, Command, CommandResult, Run};
 use super::propagation::{CreatesPending, Deliveries, Reader};
 use super::read::{increment_deliveries, touch_consumer};
-use super::{entries, ids, is_replayed, no_group, seen_ms, with_group};
+use super::{entries, ids, is_replayed, no_such_key_or_group, seen_ms, with_group};
 
 /// XAUTOCLAIM scans at most COUNT times this many pending entries.
 const SCAN_FACTOR: usize = 10;
@@ -74,7 +74,7 @@ fn xclaim(call: &mut Call<'_>) -> CommandResult {
         consumer: args.at(3),
     };
     if with_group(call, reader.key, reader.group)?.is_none() {
-        return Err(no_group(reader.key, reader.group, ""));
+        return Err(no_such_key_or_group(reader.key, reader.group, ""));
     }
     let idle_ms = args
         .integer(4)
@@ -90,12 +90,12 @@ fn xclaim(call: &mut Call<'_>) -> CommandResult {
     let Some(stream) = call.dbs[call.db].stream_mut(reader.key)? else {
         return Ok(());
     };
-    let mut moved = None;
+    let mut new_position = None;
     if let Some(group) = stream.group_mut(reader.group)
         && options.last_id > group.last_id
     {
         group.last_id = options.last_id;
-        moved = Some((group.last_id, group.entries_read));
+        new_position = Some((group.last_id, group.entries_read));
     }
     let Some((owner, is_new)) = touch_consumer(stream, reader, now_ms) else {
         return Ok(());
@@ -112,7 +112,7 @@ fn xclaim(call: &mut Call<'_>) -> CommandResult {
         claimed.record(id, claim.try_claim(stream, reader.group, id));
     }
     claimed.write(&mut call.reply, stream, options.ids_only);
-    claimed.propagate(call, reader, &claim, is_new, moved);
+    claimed.propagate(call, reader, &claim, is_new, new_position);
     Ok(())
 }
 
@@ -178,7 +178,7 @@ impl Claim<'_> {
 /// The entries affected by a claim request.
 #[derive(Debug, Default)]
 struct Claimed {
-    taken: Vec<Id>,
+    ids: Vec<Id>,
     /// Deleted entries that were removed from the pending list.
     deleted: Vec<Id>,
 }
@@ -186,19 +186,19 @@ struct Claimed {
 impl Claimed {
     fn record(&mut self, id: Id, outcome: ClaimOutcome) {
         match outcome {
-            ClaimOutcome::Claimed => self.taken.push(id),
+            ClaimOutcome::Claimed => self.ids.push(id),
             ClaimOutcome::Skipped => {}
             ClaimOutcome::Deleted => self.deleted.push(id),
         }
     }
 
     fn len(&self) -> usize {
-        self.taken.len() + self.deleted.len()
+        self.ids.len() + self.deleted.len()
     }
 
     fn write(&self, reply: &mut Reply<'_>, stream: &Stream, ids_only: bool) {
-        reply.array(self.taken.len());
-        for id in &self.taken {
+        reply.array(self.ids.len());
+        for id in &self.ids {
             match stream.get(*id).filter(|_| !ids_only) {
                 Some(entry) => entries::entry(reply, &entry),
                 None => entries::id(reply, *id),
@@ -213,7 +213,7 @@ impl Claimed {
         reader: Reader<'_>,
         claim: &Claim<'_>,
         is_new: bool,
-        moved: Option<(Id, Option<u64>)>,
+        new_position: Option<(Id, Option<u64>)>,
     ) {
         if is_new {
             super::metadata_changed(call.changes, call.db, reader.key, "xgroup-createconsumer");
@@ -228,25 +228,25 @@ impl Claimed {
         } else {
             CreatesPending::No
         };
-        let (taken, last_id) = (&self.taken, moved.map(|(last_id, _)| last_id));
+        let (ids, last_id) = (&self.ids, new_position.map(|(last_id, _)| last_id));
         reader.propagate_claim(
             call,
-            taken,
+            ids,
             claim.delivered_ms,
             deliveries,
             creates_pending,
             last_id,
         );
         reader.propagate_ack(call, &self.deleted);
-        if taken.is_empty() {
+        if ids.is_empty() {
             if is_new {
                 reader.propagate_create(call);
             }
-            if let Some((last_id, entries_read)) = moved {
+            if let Some((last_id, entries_read)) = new_position {
                 reader.propagate_position(call, last_id, entries_read);
             }
         }
-        call.changes.dirty += (self.len() + usize::from(moved.is_some())) as u64;
+        call.changes.dirty += (self.len() + usize::from(new_position.is_some())) as u64;
     }
 }
 
@@ -285,7 +285,7 @@ fn xautoclaim(call: &mut Call<'_>) -> CommandResult {
     let stream = call.dbs[call.db].stream_mut(reader.key)?;
     let stream = stream.filter(|stream| stream.group(reader.group).is_some());
     let Some(stream) = stream else {
-        return Err(no_group(reader.key, reader.group, ""));
+        return Err(no_such_key_or_group(reader.key, reader.group, ""));
     };
     if count > RESERVED_MAX as usize {
         return Err(CommandError::new(

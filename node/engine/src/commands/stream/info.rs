@@ -89,11 +89,11 @@ fn xinfo_stream(call: &mut Call<'_>) -> CommandResult {
     fields.number("entries-added", stream.added());
     fields.id("recorded-first-entry-id", stream.first_id());
     if let Some(idmp) = stream.producers() {
-        let (producers, names) = idmp.tracked(now_ms);
+        let (producers, iids) = idmp.tracked(now_ms);
         fields.number("idmp-duration", idmp.duration_s);
         fields.number("idmp-maxsize", idmp.max_size as u64);
         fields.number("pids-tracked", producers as u64);
-        fields.number("iids-tracked", names as u64);
+        fields.number("iids-tracked", iids as u64);
         fields.number("iids-added", idmp.added);
         fields.number("iids-duplicates", idmp.duplicates);
     }

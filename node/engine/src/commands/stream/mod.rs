@@ -73,7 +73,7 @@ fn with_group<'a>(
 }
 
 /// Builds `NOGROUP No such key 'k' or consumer group 'g'`, followed by `rest`.
-fn no_group(key: &[u8], group: &[u8], rest: &str) -> CommandError {
+fn no_such_key_or_group(key: &[u8], group: &[u8], rest: &str) -> CommandError {
     let both = quoted(key, b"' or consumer group '", group);
     CommandError::quoting("NOGROUP No such key '", &both, &format!("'{rest}"))
 }

@@ -1,11 +1,11 @@
 //! XACK, XNACK and XPENDING: commands on entries that were delivered but not acknowledged.
 
-use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
 use almandine_storage::stream::{self, Id};
 
 use super::super::{Call, Command, CommandResult, Run};
-use super::{entries, ids, no_group, with_group};
+use super::{entries, ids, no_such_key_or_group, with_group};
 
 fn xack(call: &mut Call<'_>) -> CommandResult {
     let (args, key, name) = (call.args, call.args.at(1), call.args.at(2));
@@ -118,7 +118,7 @@ impl Release {
 fn xnack(call: &mut Call<'_>) -> CommandResult {
     let (args, key, name) = (call.args, call.args.at(1), call.args.at(2));
     let Some(stream) = with_group(call, key, name)? else {
-        return Err(no_group(key, name, ""));
+        return Err(no_such_key_or_group(key, name, ""));
     };
     let release = Release::parse(args)?;
     let mut released = 0;
@@ -180,7 +180,7 @@ fn xpending(call: &mut Call<'_>) -> CommandResult {
     let query = Query::parse(call.args)?;
     let stream = call.dbs[call.db].stream(key)?;
     let Some(group) = stream.and_then(|stream| stream.group(name)) else {
-        return Err(no_group(key, name, ""));
+        return Err(no_such_key_or_group(key, name, ""));
     };
     let reply = &mut call.reply;
     let Some(query) = query else {
@@ -283,7 +283,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N) with N being the number of returned entries, O(1) for the summary of a group with few consumers",
         args: "key:key group [filters=([IDLE min-idle-time:integer] start end count:integer [consumer])]",
         tips: &["nondeterministic_output"],
-        notes: &[Note::on("filters/min-idle-time").since("6.2.0")],
+        notes: &[ArgNote::on("filters/min-idle-time").since("6.2.0")],
         run: Run::Shard(xpending),
         ..Command::PLAIN
     },

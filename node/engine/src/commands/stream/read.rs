@@ -1,7 +1,9 @@
 //! XREAD and XREADGROUP.
 
 use almandine_catalog::keys::KeyParser;
-use almandine_catalog::{Acl, Begin, CommandError, Find, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{
+    Acl, ArgNote, BeginSearch, CommandError, FindKeys, Flags, Group, KeyFlags, KeySpec,
+};
 use almandine_protocol::{Reply, Reserved, Version};
 use almandine_storage::Stream;
 use almandine_storage::stream::{ConsumerId, Id, Pending};
@@ -9,7 +11,7 @@ use almandine_storage::stream::{ConsumerId, Id, Pending};
 use super::super::{Call, Command, CommandResult, Run};
 use super::propagation::{CreatesPending, Deliveries, Reader};
 use super::query::{Query, Syntax};
-use super::{entries, ids, no_group, seen_ms};
+use super::{entries, ids, no_such_key_or_group, seen_ms};
 use crate::interests::wait::{StreamWait, Wait};
 
 /// Maximum number of pending entries scanned to find when the next one becomes claimable.
@@ -105,19 +107,19 @@ fn xread(call: &mut Call<'_>) -> CommandResult {
     if builder.finish(&mut call.reply) {
         return Ok(());
     }
-    let reading = StreamWait {
+    let stream_wait = StreamWait {
         after,
         needs_group: false,
         retry_ms: None,
     };
-    wait(call, query, reading)
+    wait(call, query, stream_wait)
 }
 
 /// Returns the ID after which to read each stream. A blocked client reuses the IDs that `$` and `+` first resolved to.
 fn positions(call: &mut Call<'_>, query: Query<'_>) -> Result<Vec<Id>, CommandError> {
     let waiter = call.interests.blocked.get(call.session.id());
-    let reading = waiter.and_then(|waiter| waiter.command.wait.stream.as_ref());
-    let known = reading.map(|reading| reading.after.clone());
+    let stream_wait = waiter.and_then(|waiter| waiter.command.wait.stream.as_ref());
+    let known = stream_wait.map(|stream_wait| stream_wait.after.clone());
     let mut positions = Vec::with_capacity(query.streams);
     for (index, (key, position)) in query.keys_and_ids(call.args).enumerate() {
         let stream = call.dbs[call.db].stream(key)?;
@@ -142,7 +144,7 @@ fn positions(call: &mut Call<'_>, query: Query<'_>) -> Result<Vec<Id>, CommandEr
 }
 
 /// Blocks the client if BLOCK was given, and otherwise replies with null.
-fn wait(call: &mut Call<'_>, query: Query<'_>, reading: StreamWait) -> CommandResult {
+fn wait(call: &mut Call<'_>, query: Query<'_>, stream_wait: StreamWait) -> CommandResult {
     let Some(deadline_ms) = query.block else {
         call.reply.null_array();
         return Ok(());
@@ -153,7 +155,7 @@ fn wait(call: &mut Call<'_>, query: Query<'_>, reading: StreamWait) -> CommandRe
             keys.push(key.to_vec());
         }
     }
-    call.wait(Wait::for_entries(keys, deadline_ms, reading))
+    call.wait(Wait::for_entries(keys, deadline_ms, stream_wait))
 }
 
 /// The entries that XREADGROUP reads.
@@ -175,7 +177,11 @@ fn xreadgroup(call: &mut Call<'_>) -> CommandResult {
     for (key, position) in query.keys_and_ids(args) {
         let stream = call.dbs[call.db].stream(key)?;
         if stream.and_then(|stream| stream.group(group)).is_none() {
-            return Err(no_group(key, group, " in XREADGROUP with GROUP option"));
+            return Err(no_such_key_or_group(
+                key,
+                group,
+                " in XREADGROUP with GROUP option",
+            ));
         }
         positions.push(parse_position(position)?);
     }
@@ -194,17 +200,17 @@ fn xreadgroup(call: &mut Call<'_>) -> CommandResult {
     if builder.finish(&mut call.reply) {
         return Ok(());
     }
-    let again_ms = query.claim_ms.and_then(|idle_ms| {
+    let retry_ms = query.claim_ms.and_then(|idle_ms| {
         let keys = query.keys_and_ids(args).map(|(key, _)| key);
         keys.filter_map(|key| claimable_at(call, key, group, idle_ms))
             .min()
     });
-    let reading = StreamWait {
+    let stream_wait = StreamWait {
         after: Vec::new(),
         needs_group: true,
-        retry_ms: again_ms,
+        retry_ms,
     };
-    wait(call, query, reading)
+    wait(call, query, stream_wait)
 }
 
 fn parse_position(text: &[u8]) -> Result<ReadPosition, CommandError> {
@@ -262,7 +268,7 @@ fn read_for_consumer(
         }
         builder.entries - before
     });
-    deliver_again(stream, reader, owner, now_ms, &redelivered);
+    redeliver(stream, reader, owner, now_ms, &redelivered);
     stream.advance(reader.group, &read);
     if !query.is_noack {
         deliver(stream, reader, owner, now_ms, &read);
@@ -423,13 +429,7 @@ fn deliver(stream: &mut Stream, reader: Reader<'_>, owner: ConsumerId, now_ms: i
     }
 }
 
-fn deliver_again(
-    stream: &mut Stream,
-    reader: Reader<'_>,
-    owner: ConsumerId,
-    now_ms: i64,
-    ids: &[Id],
-) {
+fn redeliver(stream: &mut Stream, reader: Reader<'_>, owner: ConsumerId, now_ms: i64, ids: &[Id]) {
     let Some(group) = stream.group_mut(reader.group).filter(|_| !ids.is_empty()) else {
         return;
     };
@@ -470,8 +470,8 @@ const fn after_streams(from: i32) -> KeySpec {
         flags: KeyFlags::RO
             .union(KeyFlags::ACCESS)
             .union(KeyFlags::INCOMPLETE),
-        begin: Begin::Keyword("STREAMS", from),
-        find: Find::Range {
+        begin: BeginSearch::Keyword("STREAMS", from),
+        find: FindKeys::Range {
             last: -1,
             step: 1,
             limit: 2,
@@ -496,8 +496,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         args: "[COUNT count:integer] [MAXCOUNT maxcount:integer] [MAXSIZE maxsize:integer] \
                [BLOCK milliseconds:integer] STREAMS streams=(key:key... id...)",
         notes: &[
-            Note::on("maxcount").since("8.10.0"),
-            Note::on("maxsize").since("8.10.0"),
+            ArgNote::on("maxcount").since("8.10.0"),
+            ArgNote::on("maxsize").since("8.10.0"),
         ],
         run: Run::Shard(xread),
         ..Command::PLAIN
@@ -519,9 +519,9 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
                [MAXSIZE maxsize:integer] [BLOCK milliseconds:integer] [CLAIM min-idle-time:integer] [NOACK] \
                STREAMS streams=(key:key... id...)",
         notes: &[
-            Note::on("maxcount").since("8.10.0"),
-            Note::on("maxsize").since("8.10.0"),
-            Note::on("min-idle-time").since("8.4.0"),
+            ArgNote::on("maxcount").since("8.10.0"),
+            ArgNote::on("maxsize").since("8.10.0"),
+            ArgNote::on("min-idle-time").since("8.4.0"),
         ],
         run: Run::Shard(xreadgroup),
         ..Command::PLAIN

@@ -2,7 +2,7 @@
 
 use super::super::testing::Fixture;
 
-fn filled(lines: &[&str]) -> Fixture {
+fn fixture_with(lines: &[&str]) -> Fixture {
     let mut fixture = Fixture::new();
     for line in lines {
         let reply = fixture.run(line);
@@ -13,7 +13,7 @@ fn filled(lines: &[&str]) -> Fixture {
 
 #[test]
 fn propagates_explicit_id_and_exact_trim() {
-    let mut fixture = filled(&["XADD s 1-1 a 1"]);
+    let mut fixture = fixture_with(&["XADD s 1-1 a 1"]);
     fixture.thresholds.stream_node_max_entries = 2;
     for (line, expected) in [
         ("XADD s 5-5 a 1", "1 | xadd s"),
@@ -45,7 +45,7 @@ fn propagates_explicit_id_and_exact_trim() {
 
 #[test]
 fn propagates_consumer_deliveries() {
-    let mut fixture = filled(&["XADD s 1-1 a 1", "XADD s 1-2 a 2", "XGROUP CREATE s g 0"]);
+    let mut fixture = fixture_with(&["XADD s 1-1 a 1", "XADD s 1-2 a 2", "XGROUP CREATE s g 0"]);
     for (line, expected) in [
         (
             "XREADGROUP GROUP g c COUNT 1 STREAMS s >",
@@ -130,7 +130,7 @@ fn replay_reproduces_groups() {
 
 #[test]
 fn replay_accepts_legacy_xsetid() {
-    let mut fixture = filled(&["XADD s 5-5 a 1", "XDEL s 5-5"]);
+    let mut fixture = fixture_with(&["XADD s 5-5 a 1", "XDEL s 5-5"]);
     let refused = fixture.run("XSETID s 1-1");
     assert!(refused.starts_with("-ERR"), "{refused}");
     fixture.now_ms = 0;
@@ -139,7 +139,7 @@ fn replay_accepts_legacy_xsetid() {
 
 #[test]
 fn xreadgroup_blocks_until_entry_is_claimable() {
-    let mut fixture = filled(&[
+    let mut fixture = fixture_with(&[
         "XADD s 1-1 a 1",
         "XGROUP CREATE s g 0",
         "XREADGROUP GROUP g c STREAMS s >",
@@ -156,7 +156,7 @@ fn xreadgroup_blocks_until_entry_is_claimable() {
 
 #[test]
 fn idmp_deduplicates_until_id_expires() {
-    let mut fixture = filled(&["XADD s IDMP p i * a 1", "XADD s IDMP p i * a 2"]);
+    let mut fixture = fixture_with(&["XADD s IDMP p i * a 1", "XADD s IDMP p i * a 2"]);
     assert_eq!(fixture.run("XLEN s"), ":1\r\n");
     fixture.now_ms += 100_000;
     fixture.run("XADD s IDMP p i * a 3");

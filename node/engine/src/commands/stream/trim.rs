@@ -1,7 +1,7 @@
 //! XTRIM, and the options that XADD shares with it.
 
 use almandine_catalog::{
-    Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec, Note, events::Class,
+    Acl, ArgNote, Args, CommandError, Flags, Group, KeyFlags, KeySpec, events::Class,
 };
 use std::borrow::Cow;
 
@@ -32,7 +32,7 @@ pub(super) struct Options<'a> {
     pub(super) may_create: bool,
     pub(super) idmp: Option<Idempotency<'a>>,
     pub(super) references: References,
-    pub(super) threshold: Option<Bound>,
+    pub(super) bound: Option<Bound>,
     /// Whether `~` was given.
     is_approximate: bool,
     /// Argument index of the trim threshold.
@@ -75,7 +75,7 @@ impl<'a> Options<'a> {
             if syntax == Syntax::Xadd && args.at(i) == b"*" {
                 options.id = Some(NewId::Auto);
             } else if (args.is(i, "maxlen") || args.is(i, "minid")) && more > 0 {
-                i = options.bound(args, i)?;
+                i = options.parse_bound(args, i)?;
             } else if args.is(i, "limit") && more > 0 {
                 let limit = u64::try_from(args.integer(i + 1)?)
                     .map_err(|_| CommandError::new("ERR The LIMIT argument must be >= 0."))?;
@@ -107,14 +107,14 @@ impl<'a> Options<'a> {
     }
 
     /// Parses `MAXLEN [=|~] count` or `MINID [=|~] id` and returns the index of its last argument.
-    fn bound(&mut self, args: Args<'_>, at: usize) -> Result<usize, CommandError> {
-        if self.threshold.is_some() {
+    fn parse_bound(&mut self, args: Args<'_>, at: usize) -> Result<usize, CommandError> {
+        if self.bound.is_some() {
             return Err(TWO_STRATEGIES);
         }
         let has_operator = at + 2 < args.len() && matches!(args.at(at + 1), b"~" | b"=");
         self.is_approximate = has_operator && args.at(at + 1) == b"~";
         self.bound_at = at + 1 + usize::from(has_operator);
-        self.threshold = Some(match args.is(at, "maxlen") {
+        self.bound = Some(match args.is(at, "maxlen") {
             true => {
                 let max_entries = u64::try_from(args.integer(self.bound_at)?);
                 Bound::MaxLen(
@@ -150,12 +150,12 @@ impl<'a> Options<'a> {
 
     /// Rejects invalid combinations of options.
     fn check(&self, syntax: Syntax, is_replayed: bool) -> Result<(), CommandError> {
-        if self.limit.is_some_and(|(limit, _)| limit > 0) && self.threshold.is_none() {
+        if self.limit.is_some_and(|(limit, _)| limit > 0) && self.bound.is_none() {
             return Err(CommandError::new(
                 "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
             ));
         }
-        if syntax == Syntax::Xtrim && self.threshold.is_none() {
+        if syntax == Syntax::Xtrim && self.bound.is_none() {
             return Err(CommandError::new(
                 "ERR syntax error, XTRIM must be called with a trimming strategy",
             ));
@@ -179,7 +179,7 @@ impl<'a> Options<'a> {
 
     /// Trims the stream at `key` and returns the number of entries deleted.
     pub(super) fn trim(&self, call: &mut Call<'_>, key: &[u8]) -> Result<u64, CommandError> {
-        let Some(threshold) = self.threshold else {
+        let Some(bound) = self.bound else {
             return Ok(0);
         };
         let default_limit = match call.thresholds.stream_node_max_entries as u64 {
@@ -193,7 +193,7 @@ impl<'a> Options<'a> {
             None => Some(default_limit),
         };
         let trim = Trim {
-            to: threshold,
+            to: bound,
             approximate: self.is_approximate,
             limit: max_entries,
             references: self.references,
@@ -232,7 +232,7 @@ impl<'a> Options<'a> {
     /// `MAXLEN ~ 1000 LIMIT 100` becomes `MAXLEN = 1017`.
     fn make_bound_exact(&self, stream: &Stream, words: &mut Vec<Cow<'_, [u8]>>) {
         words[self.bound_at - 1] = b"=".into();
-        words[self.bound_at] = match self.threshold {
+        words[self.bound_at] = match self.bound {
             // With ACKED, retained entries may precede deleted ones, so only MAXLEN can describe the result.
             Some(Bound::MinId(_)) if self.references == References::Acked => {
                 words[self.bound_at - 2] = b"MAXLEN".into();
@@ -288,8 +288,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
            [LIMIT count:integer] [condition=<KEEPREF|DELREF|ACKED>])",
     tips: &["nondeterministic_output"],
     notes: &[
-        Note::on("trim/strategy/minid").since("6.2.0"),
-        Note::on("trim/count").since("6.2.0"),
+        ArgNote::on("trim/strategy/minid").since("6.2.0"),
+        ArgNote::on("trim/count").since("6.2.0"),
     ],
     run: Run::Shard(xtrim),
     ..Command::PLAIN

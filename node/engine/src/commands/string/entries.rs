@@ -1,7 +1,9 @@
 //! Command table entries for strings.
 
 use almandine_catalog::keys::KeyParser;
-use almandine_catalog::{Acl, Begin, Deprecated, Find, Flags, Group, KeyFlags, KeySpec, Note};
+use almandine_catalog::{
+    Acl, ArgNote, BeginSearch, Deprecated, FindKeys, Flags, Group, KeyFlags, KeySpec,
+};
 
 use super::{condition, increx, lcs, set};
 use crate::commands::{Command, Run};
@@ -287,8 +289,8 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::STRING,
         keys: &[KeySpec {
             flags: KeyFlags::OW.union(KeyFlags::UPDATE),
-            begin: Begin::Index(1),
-            find: Find::Range {
+            begin: BeginSearch::Index(1),
+            find: FindKeys::Range {
                 last: -1,
                 step: 2,
                 limit: 0,
@@ -313,8 +315,8 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::STRING,
         keys: &[KeySpec {
             flags: KeyFlags::OW.union(KeyFlags::UPDATE),
-            begin: Begin::Index(1),
-            find: Find::KeyNum {
+            begin: BeginSearch::Index(1),
+            find: FindKeys::KeyNum {
                 at: 0,
                 first: 1,
                 step: 2,
@@ -339,8 +341,8 @@ pub static COMMANDS: &[Command] = &[
         acl: Acl::STRING,
         keys: &[KeySpec {
             flags: KeyFlags::OW.union(KeyFlags::INSERT),
-            begin: Begin::Index(1),
-            find: Find::Range {
+            begin: BeginSearch::Index(1),
+            find: FindKeys::Range {
                 last: -1,
                 step: 2,
                 limit: 0,
@@ -388,17 +390,17 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "key:key value [condition=<NX|XX|IFEQ ifeq-value|IFNE ifne-value|IFDEQ ifdeq-digest|IFDNE ifdne-digest>] [GET] [expiration=<EX seconds:integer|PX milliseconds:integer|EXAT unix-time-seconds:unix-time|PXAT unix-time-milliseconds:unix-time|KEEPTTL>]",
         notes: &[
-            Note::on("condition").since("2.6.12"),
-            Note::on("get").since("6.2.0"),
-            Note::on("expiration/seconds").since("2.6.12"),
-            Note::on("expiration/milliseconds").since("2.6.12"),
-            Note::on("expiration/unix-time-seconds").since("6.2.0"),
-            Note::on("expiration/unix-time-milliseconds").since("6.2.0"),
-            Note::on("expiration/keepttl").since("6.0.0"),
-            Note::on("condition/ifeq-value").since("8.4.0"),
-            Note::on("condition/ifne-value").since("8.4.0"),
-            Note::on("condition/ifdeq-digest").since("8.4.0"),
-            Note::on("condition/ifdne-digest").since("8.4.0"),
+            ArgNote::on("condition").since("2.6.12"),
+            ArgNote::on("get").since("6.2.0"),
+            ArgNote::on("expiration/seconds").since("2.6.12"),
+            ArgNote::on("expiration/milliseconds").since("2.6.12"),
+            ArgNote::on("expiration/unix-time-seconds").since("6.2.0"),
+            ArgNote::on("expiration/unix-time-milliseconds").since("6.2.0"),
+            ArgNote::on("expiration/keepttl").since("6.0.0"),
+            ArgNote::on("condition/ifeq-value").since("8.4.0"),
+            ArgNote::on("condition/ifne-value").since("8.4.0"),
+            ArgNote::on("condition/ifdeq-digest").since("8.4.0"),
+            ArgNote::on("condition/ifdne-digest").since("8.4.0"),
         ],
         run: Run::Shard(set::set),
         ..Command::PLAIN

@@ -20,12 +20,12 @@ fn keys_as(command: &Command, line: &str) -> String {
     }
     let args = Args::new(buffer.as_bytes(), &spans);
     let mut found = Vec::new();
-    let outcome = for_each(command, args, |key| {
+    let result = for_each(command, args, |key| {
         let name = String::from_utf8_lossy(args.at(key.at)).into_owned();
         let flags: Vec<_> = key.flags.iter_names().map(|(name, _)| name).collect();
         found.push(format!("{name}:{}", flags.join("+")));
     });
-    match outcome {
+    match result {
         Ok(()) => found.join(" "),
         Err(InvalidKeyArgs) => {
             assert!(

@@ -64,7 +64,7 @@ fn wrong_dimensions(given: usize, set: &VectorSet) -> CommandError {
     ))
 }
 
-fn wrong_input(given: usize, input: usize) -> CommandError {
+fn wrong_input_dimensions(given: usize, input: usize) -> CommandError {
     CommandError::text(format!(
         "ERR Input dimension mismatch for projection - got {given} but projection expects {input}"
     ))

@@ -6,7 +6,9 @@ use almandine_storage::VectorSet;
 use almandine_storage::vector::Search;
 
 use super::filter::{Filter, Verdict};
-use super::{Call, CommandResult, count, similarity, vector, wrong_dimensions, wrong_input};
+use super::{
+    Call, CommandResult, count, similarity, vector, wrong_dimensions, wrong_input_dimensions,
+};
 use crate::interests::wait::Wait;
 
 /// Default number of results.
@@ -162,7 +164,7 @@ fn query_vector(args: Args<'_>, set: &VectorSet) -> Result<(Vec<f32>, usize), Co
         && vector.len() != dimensions
     {
         if vector.len() != input {
-            return Err(wrong_input(vector.len(), input));
+            return Err(wrong_input_dimensions(vector.len(), input));
         }
         vector = set.reduce(vector);
     }

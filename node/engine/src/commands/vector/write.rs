@@ -4,7 +4,9 @@ use almandine_catalog::{Args, CommandError};
 use almandine_storage::VectorSet;
 use almandine_storage::vector::{LINKS, MATRIX_MAX, Quantization, Shape};
 
-use super::{BAD_VECTOR, Call, CommandResult, count, vector, wrong_dimensions, wrong_input};
+use super::{
+    BAD_VECTOR, Call, CommandResult, count, vector, wrong_dimensions, wrong_input_dimensions,
+};
 
 /// Default EF: the number of candidate neighbours considered for a new element.
 const EF_DEFAULT: usize = 200;
@@ -126,7 +128,7 @@ fn check_compatible(
         return Err(wrong_dimensions(vector.len(), set));
     }
     match set.input() {
-        Some(input) if input != vector.len() => Err(wrong_input(vector.len(), input)),
+        Some(input) if input != vector.len() => Err(wrong_input_dimensions(vector.len(), input)),
         None if reduced.is_some() => {
             const NO_PROJECTION: &str =
                 "ERR cannot add projection to existing set without projection";

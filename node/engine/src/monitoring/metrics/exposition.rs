@@ -94,10 +94,10 @@ impl Exposition {
     }
 
     /// Formats the upper bound of a histogram bucket.
-    pub(super) fn bucket_bound(&self, bucket_bound: u64) -> String {
+    pub(super) fn bucket_bound(&self, bound: u64) -> String {
         match self.style {
-            Style::Prometheus => bucket_bound.to_string(),
-            Style::OpenMetrics => format!("{bucket_bound}.0"),
+            Style::Prometheus => bound.to_string(),
+            Style::OpenMetrics => format!("{bound}.0"),
         }
     }
 

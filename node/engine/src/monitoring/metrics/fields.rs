@@ -413,11 +413,11 @@ mod tests {
         assert!(EXPORTED.is_sorted_by_key(|(field, ..)| field));
         let names: BTreeSet<_> = EXPORTED.iter().map(|(.., name)| name).collect();
         assert_eq!(names.len(), EXPORTED.len(), "metric names are unique");
-        let mut bench = Fixture::new();
-        bench.node.persistence.lock().aof = Some(Default::default());
-        let info = bench.run("info everything");
-        bench.node.replication.become_replica("h", 1, 0);
-        let info = info + &bench.run("info replication");
+        let mut fixture = Fixture::new();
+        fixture.node.persistence.lock().aof = Some(Default::default());
+        let info = fixture.run("info everything");
+        fixture.node.replication.become_replica("h", 1, 0);
+        let info = info + &fixture.run("info replication");
         let shown: BTreeSet<_> = info
             .lines()
             .filter_map(|line| line.split(':').next())

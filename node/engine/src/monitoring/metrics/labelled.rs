@@ -270,7 +270,7 @@ fn databases(non_empty: &[Database], count: usize, out: &mut Exposition) {
         (
             "redis_db_keys_with_expiring_items",
             "Hashes that have fields with a TTL.",
-            |db| db.timed_keys as f64,
+            |db| db.keys_with_field_ttls as f64,
         ),
     ];
     for (name, help, value) in values {

@@ -151,5 +151,5 @@ fn send(port: &mut Port, client: &mut PortClient, line: &str) -> String {
         batch: &batch,
     };
     port.run(requests, client, &mut out);
-    String::from_utf8(out).expect("text")
+    String::from_utf8(out).expect("reply is UTF-8")
 }

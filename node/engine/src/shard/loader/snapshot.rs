@@ -29,7 +29,7 @@ impl Loader {
         path: &Path,
         file: BufReader<File>,
     ) -> Result<SnapshotFile, LoadError> {
-        let reader = Reader::new(file, &self.thresholds, &mut self.rng, self.trust);
+        let reader = Reader::new(file, &self.thresholds, &mut self.rng, self.load_checks);
         // Commands after an AOF base may refer to expired keys. Members that restore the same backup must all load the
         // same keys.
         let skips_expired = self.manifest.is_none() && self.fingerprint.is_none();

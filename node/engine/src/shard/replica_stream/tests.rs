@@ -67,13 +67,15 @@ impl Fixture {
             None,
             "a replica does not journal its own writes"
         );
-        String::from_utf8(out).expect("text")
+        String::from_utf8(out).expect("reply is UTF-8")
     }
 
     fn journal(&self) -> String {
         let (mut bytes, journal) = (Vec::new(), &self.shard.node.journal);
         assert!(journal.read(journal.backlog().0, usize::MAX, &mut bytes));
-        String::from_utf8(bytes).expect("text").replace("\r\n", ";")
+        String::from_utf8(bytes)
+            .expect("journal is UTF-8")
+            .replace("\r\n", ";")
     }
 }
 
@@ -86,14 +88,14 @@ fn applies_and_journals_stream_unchanged() {
         "incr a;",
         "exec;incr a;",
     ];
-    fixture.apply(chunks[0]).expect("sound");
-    fixture.apply(chunks[1]).expect("sound");
+    fixture.apply(chunks[0]).expect("apply replication stream");
+    fixture.apply(chunks[1]).expect("apply replication stream");
     assert_eq!(fixture.journal(), "select 3;set a 1;ping;");
     assert_eq!(fixture.run("select 3"), "+OK\r\n");
     assert_eq!(fixture.shard.stream_db(), 3);
-    fixture.apply(chunks[2]).expect("sound");
+    fixture.apply(chunks[2]).expect("apply replication stream");
     assert_eq!(fixture.journal(), "select 3;set a 1;ping;");
-    fixture.apply(chunks[3]).expect("sound");
+    fixture.apply(chunks[3]).expect("apply replication stream");
     assert_eq!(fixture.journal(), chunks.concat());
     assert_eq!(
         fixture.shard.dbs[3].string(b"a").unwrap().unwrap().to_vec(),
@@ -106,7 +108,7 @@ fn applies_commands_of_newer_servers() {
     let mut fixture = Fixture::new();
     fixture
         .apply("hsetex h keepttl fields 2 f 1 g 2;")
-        .expect("sound");
+        .expect("apply replication stream");
     assert_eq!(fixture.run("hmget h f g"), "*2\r\n$1\r\n1\r\n$1\r\n2\r\n");
     assert_eq!(fixture.journal(), "hsetex h keepttl fields 2 f 1 g 2;");
 }
@@ -115,13 +117,13 @@ fn applies_commands_of_newer_servers() {
 fn hides_expired_fields_until_primary_deletes_them() {
     let mut fixture = Fixture::new();
     let initial = "hsetex h pxat 99 fields 2 f 1 g 2;hset h i 3;";
-    fixture.apply(initial).expect("sound");
+    fixture.apply(initial).expect("apply replication stream");
     assert_eq!(fixture.run("hmget h f i"), "*2\r\n$-1\r\n$1\r\n3\r\n");
     fixture.shard.tick();
     assert_eq!(fixture.run("hlen h"), ":3\r\n");
     // The field had not expired on the primary yet.
     let later = "hincrby h f 5;hpexpireat h 9000000000000 xx fields 1 f;hdel h g;";
-    fixture.apply(later).expect("sound");
+    fixture.apply(later).expect("apply replication stream");
     assert_eq!(fixture.run("hgetall h").matches("$1\r\n6\r\n").count(), 1);
     assert_eq!(fixture.run("hlen h"), ":2\r\n");
     assert_eq!(fixture.journal(), [initial, later].concat());
@@ -130,9 +132,13 @@ fn hides_expired_fields_until_primary_deletes_them() {
 #[test]
 fn discards_incomplete_transaction_on_reconnect() {
     let mut fixture = Fixture::new();
-    fixture.apply("multi;set a 1;").expect("sound");
+    fixture
+        .apply("multi;set a 1;")
+        .expect("apply replication stream");
     fixture.shard.continue_stream(None, None);
-    fixture.apply("multi;set b 1;exec;").expect("sound");
+    fixture
+        .apply("multi;set b 1;exec;")
+        .expect("apply replication stream");
     assert_eq!(fixture.journal(), "multi;set b 1;exec;");
     assert!(!fixture.shard.dbs[0].contains(b"a"));
 }
@@ -193,7 +199,9 @@ fn stops_before_unknown_database_or_command() {
 #[test]
 fn hides_expired_keys_until_primary_deletes_them() {
     let mut fixture = Fixture::new();
-    fixture.apply("set k v pxat 1000000000010;").expect("sound");
+    fixture
+        .apply("set k v pxat 1000000000010;")
+        .expect("apply replication stream");
     assert_eq!(fixture.run("get k"), "$1\r\nv\r\n");
     fixture.now_ms += 20;
     assert_eq!(fixture.run("get k"), "$-1\r\n");
@@ -203,7 +211,9 @@ fn hides_expired_keys_until_primary_deletes_them() {
         .start_batch(Moment::with_unix_ms(fixture.now_ms));
     fixture.shard.tick();
     assert_eq!(fixture.run("dbsize"), ":1\r\n");
-    fixture.apply("append k w;persist k;").expect("sound");
+    fixture
+        .apply("append k w;persist k;")
+        .expect("apply replication stream");
     assert_eq!(fixture.run("get k"), "$2\r\nvw\r\n");
 }
 
@@ -233,7 +243,9 @@ fn client_writes_need_writable_replica_and_stay_local() {
 #[test]
 fn full_sync_replaces_dataset() {
     let mut fixture = Fixture::new();
-    fixture.apply("set old v;").expect("sound");
+    fixture
+        .apply("set old v;")
+        .expect("apply replication stream");
     fixture.shard.clear_for_full_sync();
     assert!(fixture.run("get old").starts_with("-LOADING "));
     let mut dbs = fixture.shard.node.empty_databases(5);
@@ -247,7 +259,9 @@ fn full_sync_replaces_dataset() {
         db: 2,
     });
     assert_eq!(fixture.run("get old"), "$-1\r\n");
-    fixture.apply("append new x;").expect("sound");
+    fixture
+        .apply("append new x;")
+        .expect("apply replication stream");
     let journal = &fixture.shard.node.journal;
     assert_eq!(journal.history(), History::new(id));
     assert_eq!(journal.offset(), 1000 + 14);
@@ -258,7 +272,9 @@ fn full_sync_replaces_dataset() {
 #[test]
 fn promotion_after_aborted_full_sync_journals_flushall() {
     let mut fixture = Fixture::new();
-    fixture.apply("set old v;").expect("sound");
+    fixture
+        .apply("set old v;")
+        .expect("apply replication stream");
     let id = fixture.shard.node.journal.history().id();
     fixture.shard.clear_for_full_sync();
     fixture

@@ -355,7 +355,10 @@ fn with_requests() -> (Fixture, PendingRequests) {
         .effects
         .install(move |effect| match effect {
             Effect::ChangeCluster(request) => {
-                captured.lock().expect("no panic").push(request);
+                captured
+                    .lock()
+                    .expect("mutex is not poisoned")
+                    .push(request);
                 true
             }
             _ => false,
@@ -365,7 +368,7 @@ fn with_requests() -> (Fixture, PendingRequests) {
 
 /// Takes the most recent request.
 fn next_request(requests: &PendingRequests) -> ClusterRequest {
-    let request = requests.lock().expect("no panic").pop();
+    let request = requests.lock().expect("mutex is not poisoned").pop();
     request.expect("a request")
 }
 
@@ -505,7 +508,7 @@ fn uncommitted_change_is_invisible_to_later_commands() {
 }
 
 #[test]
-fn a_node_of_a_group_takes_no_writes_before_it_has_a_role() {
+fn group_member_accepts_no_writes_without_role() {
     // The topology lists node 1 as a primary and node 4 as a replica, but neither has applied its role.
     for myself in [1, 4] {
         let params = Params {

@@ -127,8 +127,8 @@ fn load(file: &[u8], now_ms: i64) -> Fixture {
     let mut fixture = Fixture::new(TableLayout::Single, 77);
     fixture.now_ms = now_ms;
     fixture.shard.start_batch(Moment::with_unix_ms(now_ms));
-    let limits = Thresholds::default();
-    let reader = Reader::new(file, &limits, &mut Rng::new(1), Verify::Yes);
+    let thresholds = Thresholds::default();
+    let reader = Reader::new(file, &thresholds, &mut Rng::new(1), Verify::Yes);
     let mut reader = reader.expect("a valid RDB header");
     let mut names = Vec::new();
     while let Some(item) = reader.next_item().expect("a valid RDB file") {

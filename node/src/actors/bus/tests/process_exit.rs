@@ -32,13 +32,13 @@ impl Process {
     /// Accepts the watch connection.
     async fn accept_watch(&self) -> TcpStream {
         let (stream, _) = self.listener.accept().await.unwrap();
-        let mut raw = FakePeer::greet(stream, B, Side::Listener).await;
+        let mut peer = FakePeer::greet(stream, B, Side::Listener).await;
         // Closing a socket with unread data would send a reset.
         let mut read = BytesMut::new();
-        while raw.decoder.decode(&mut read).unwrap().is_none() {
-            assert_ne!(raw.stream.read_buf(&mut read).await.unwrap(), 0);
+        while peer.decoder.decode(&mut read).unwrap().is_none() {
+            assert_ne!(peer.stream.read_buf(&mut read).await.unwrap(), 0);
         }
-        raw.stream
+        peer.stream
     }
 }
 
@@ -48,11 +48,11 @@ fn detects_process_exit_despite_unread_data() {
         let mut a = Node::start(settings(A));
         for link_closes_last in [false, true] {
             let process = Process::start(&mut a, 0).await;
-            let watched = process.accept_watch().await;
+            let watch_stream = process.accept_watch().await;
             let Process { listener, link } = process;
             // The kernel may close the link after the other sockets.
             let link = link_closes_last.then_some(link);
-            drop((watched, listener));
+            drop((watch_stream, listener));
             a.expect_lost(B).await;
             assert_eq!(a.next().await, BusReport::ProcessExited { peer: B });
             drop(link);
@@ -67,12 +67,12 @@ fn lost_connections_are_not_process_exit() {
         // Either the process is still listening, or the watch connection is reset instead of closed.
         for is_reset in [false, true] {
             let process = Process::start(&mut a, 0).await;
-            let watched = process.accept_watch().await;
+            let watch_stream = process.accept_watch().await;
             let Process { listener, link } = process;
             if is_reset {
-                watched.set_zero_linger().unwrap();
+                watch_stream.set_zero_linger().unwrap();
             }
-            drop((watched, link));
+            drop((watch_stream, link));
             let listener = (!is_reset).then_some(listener);
             a.expect_lost(B).await;
             let more = timeout(2 * watch::PROBE_TIMEOUT, a.reports.recv()).await;

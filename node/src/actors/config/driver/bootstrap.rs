@@ -59,15 +59,11 @@ impl ClusterDriver {
                     // Sent through the shard's mailbox, so that the pause ends after the role change.
                     self.resume_writes();
                 }
-                Effect::ReportIncompatible(IncompatiblePeer {
-                    ip,
-                    port,
-                    obstacle: incompatibility,
-                }) => {
+                Effect::ReportIncompatible(IncompatiblePeer { ip, port, obstacle }) => {
                     let ip = ip.map_or_else(String::new, |ip| ip.to_string());
                     let group = self.machine.identity().group.as_deref();
                     let group = group.unwrap_or("none (cluster mode)");
-                    warn!(ip, port, group, reason = %incompatibility, "Cannot join a peer");
+                    warn!(ip, port, group, reason = %obstacle, "Cannot join a peer");
                 }
             }
         }
@@ -103,7 +99,7 @@ impl ClusterDriver {
         if let Some(missing) = missing.as_ref().filter(|missing| !missing.is_empty()) {
             info!(
                 missing,
-                "A new group accepts writes when all of cluster-seeds have joined; remove those that will not with CONFIG SET"
+                "Waiting for all cluster-seeds to join before accepting writes; use CONFIG SET to remove seeds that will not join"
             );
         }
         self.missing_seeds = missing;

@@ -15,7 +15,8 @@ use tracing::info;
 
 use super::ClusterDriver;
 use crate::actors::failure_detector::messages::{
-    Abort, DetectorReport, Forced, HandOver, PrepareShutdown, Reconfigured,
+    AbortHandover, DetectorReport, PrepareShutdown, Reconfigured, RequestForcedFailover,
+    RequestHandover,
 };
 use crate::actors::shard::messages::{AcceptData, PauseWrites, ResumeWrites};
 
@@ -33,7 +34,7 @@ impl ClusterDriver {
                 self.handle(Event::Propose { client, proposal });
             }
             DetectorReport::VerdictsChanged => self.on_verdicts_changed(),
-            DetectorReport::HandedOver { client, outcome } => {
+            DetectorReport::HandoverDone { client, outcome } => {
                 let outcome = outcome.map(|()| Applied::Done);
                 self.carry_out(vec![Effect::Reply { client, outcome }]);
             }
@@ -56,14 +57,14 @@ impl ClusterDriver {
     pub(super) fn fail_over(&mut self, client: u64, force: Force) {
         if matches!(force, Force::None | Force::IfDown) {
             let is_forced_if_down = force == Force::IfDown;
-            self.detector.do_send(HandOver {
+            self.detector.do_send(RequestHandover {
                 client,
                 is_forced_if_down,
             });
             return;
         }
         let is_takeover = force == Force::Takeover;
-        self.detector.do_send(Forced {
+        self.detector.do_send(RequestForcedFailover {
             client,
             is_takeover,
         });
@@ -103,7 +104,7 @@ impl ClusterDriver {
 
     /// Aborts the handover in progress.
     pub(super) fn abort_failover(&self, client: u64) {
-        self.detector.do_send(Abort { client });
+        self.detector.do_send(AbortHandover { client });
     }
 
     /// Forwards the start or cancellation of a shutdown to the failure detector.
@@ -167,7 +168,7 @@ impl ClusterDriver {
         let identity = self.machine.identity();
         self.detector.do_send(Reconfigured {
             myself: identity.node,
-            start: identity.incarnation,
+            incarnation: identity.incarnation,
             provenance: self.machine.provenance(),
             log_view: LogView {
                 topology: self.topology.clone(),

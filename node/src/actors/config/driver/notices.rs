@@ -19,14 +19,14 @@ const REPEAT_COUNT: u32 = 4;
 #[derive(Debug, Default)]
 pub(super) struct Notices {
     /// When the next [`RoleNotice::PrimaryChanged`] is due, and how many are left.
-    changed: Option<(Instant, u32)>,
+    primary_changed_due: Option<(Instant, u32)>,
     /// When the next [`RoleNotice::LeaseLost`] is due, while this primary has no lease.
-    cut_off: Option<Instant>,
+    lease_lost_due: Option<Instant>,
     was_replica: bool,
 }
 
 impl ClusterDriver {
-    pub(super) fn note_new_primaries(&mut self, previous: &Topology) {
+    pub(super) fn schedule_primary_notices(&mut self, previous: &Topology) {
         let has_changed = previous.shards().iter().any(|(id, old)| {
             self.topology
                 .shards()
@@ -34,13 +34,13 @@ impl ClusterDriver {
                 .is_some_and(|new| new.primary != old.primary)
         });
         if has_changed {
-            self.notices.changed = Some((Instant::now() + FIRST_DELAY, REPEAT_COUNT));
+            self.notices.primary_changed_due = Some((Instant::now() + FIRST_DELAY, REPEAT_COUNT));
         }
     }
 
     /// Notifies clients if a replica is about to become primary. Must run before the shard gets the role, so that no
     /// connection is closed during its first write.
-    pub(super) fn note_next_role(&mut self, next: &DataRole) {
+    pub(super) fn notify_if_promoted(&mut self, next: &DataRole) {
         match next {
             DataRole::Replica(_) => self.notices.was_replica = true,
             DataRole::Primary { .. } if std::mem::take(&mut self.notices.was_replica) => {
@@ -52,22 +52,27 @@ impl ClusterDriver {
 
     pub(super) fn tick_notices(&mut self) {
         let now = Instant::now();
-        if let Some((_, left)) = self.notices.changed.take_if(|(at, _)| now >= *at) {
-            self.notices.changed = (left > 1).then_some((now + REPEAT_INTERVAL, left - 1));
+        if let Some((_, left)) = self
+            .notices
+            .primary_changed_due
+            .take_if(|(at, _)| now >= *at)
+        {
+            self.notices.primary_changed_due =
+                (left > 1).then_some((now + REPEAT_INTERVAL, left - 1));
             self.notify(RoleNotice::PrimaryChanged);
         }
         let has_lease = self
             .shared()
             .is_some_and(|cluster| cluster.may_act_as_primary(self.node.uptime_ms()));
         if has_lease || !matches!(self.role, Some(DataRole::Primary { .. })) {
-            self.notices.cut_off = None;
-        } else if let Some(due) = self.notices.cut_off {
+            self.notices.lease_lost_due = None;
+        } else if let Some(due) = self.notices.lease_lost_due {
             if now >= due {
-                self.notices.cut_off = Some(now + REPEAT_INTERVAL);
+                self.notices.lease_lost_due = Some(now + REPEAT_INTERVAL);
                 self.notify(RoleNotice::LeaseLost);
             }
         } else {
-            self.notices.cut_off = now.checked_add(Duration::from_millis(
+            self.notices.lease_lost_due = now.checked_add(Duration::from_millis(
                 self.node.params().cluster_node_timeout.max_ms(),
             ));
         }

@@ -1,4 +1,4 @@
-//! Assigns the shard its replication role. In a cluster or group, this is the only way that the role changes.
+//! Sends the shard the replication role that the Raft log assigns to this node.
 
 use actix::Addr;
 use almandine_cluster::machine::Assignment;
@@ -36,8 +36,8 @@ impl ClusterDriver {
         match self.machine.assignment() {
             Assignment::Primary {
                 epoch,
-                external_primary: external,
-            } if self.may_be_primary() => match external {
+                external_primary,
+            } if self.may_be_primary() => match external_primary {
                 None => DataRole::Primary { epoch },
                 Some(ExternalPrimary { host, port }) => {
                     DataRole::ExternalReplica(SyncSource { host, port, epoch })
@@ -91,7 +91,7 @@ impl ClusterDriver {
     }
 
     fn change_role(&mut self, shard: &Addr<ShardActor>, role: DataRole) {
-        self.note_next_role(&role);
+        self.notify_if_promoted(&role);
         shard.do_send(ChangeRole(match role.clone() {
             DataRole::Primary { epoch } => {
                 info!(epoch, "This node is the primary of its shard");

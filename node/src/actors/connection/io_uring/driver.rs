@@ -28,7 +28,7 @@ const BUSY_MAX: Duration = Duration::from_millis(1);
 /// Submits operations and dispatches completions for one ring.
 pub(super) struct Driver {
     ring: Ring,
-    event: AsyncFd<OwnedFd>,
+    eventfd: AsyncFd<OwnedFd>,
     node: Arc<Node>,
     /// Triggers the next turn independently of the eventfd.
     timer: Option<Pin<Box<Sleep>>>,
@@ -40,10 +40,10 @@ pub(super) struct Driver {
 
 impl Driver {
     /// Creates a driver for `ring`, whose completions are signalled on `eventfd`.
-    pub(super) fn new(ring: Ring, event: AsyncFd<OwnedFd>, node: Arc<Node>) -> Self {
+    pub(super) fn new(ring: Ring, eventfd: AsyncFd<OwnedFd>, node: Arc<Node>) -> Self {
         Driver {
             ring,
-            event,
+            eventfd,
             node,
             timer: None,
             busy_since: None,
@@ -54,8 +54,8 @@ impl Driver {
     /// Returns whether the eventfd has fired. It is never read, because each signal produces a new edge.
     fn poll_eventfd(&self, task: &mut Context<'_>) -> bool {
         let mut was_signalled = false;
-        while let Poll::Ready(Ok(mut event)) = self.event.poll_read_ready(task) {
-            event.clear_ready();
+        while let Poll::Ready(Ok(mut readiness)) = self.eventfd.poll_read_ready(task) {
+            readiness.clear_ready();
             was_signalled = true;
         }
         was_signalled

@@ -34,7 +34,7 @@ pub(super) struct Queues {
     uring: IoUring,
     buffers: Rc<Buffers>,
     /// The eventfd that signals completions.
-    event: OwnedFd,
+    eventfd: OwnedFd,
     /// The buffers of in-flight sends, by slot index. They must not be touched before their completion.
     sending: Vec<Option<Sending>>,
     /// Entries that did not fit in the submission queue.
@@ -150,20 +150,20 @@ impl Queues {
             .setup_taskrun_flag()
             .build(ENTRIES)?;
         // SAFETY: `eventfd` takes no pointers and returns a descriptor that has no other owner.
-        let event = unsafe {
-            let event = libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK);
-            if event < 0 {
+        let eventfd = unsafe {
+            let eventfd = libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK);
+            if eventfd < 0 {
                 return Err(io::Error::last_os_error());
             }
-            OwnedFd::from_raw_fd(event)
+            OwnedFd::from_raw_fd(eventfd)
         };
-        uring.submitter().register_eventfd(event.as_raw_fd())?;
+        uring.submitter().register_eventfd(eventfd.as_raw_fd())?;
         // SAFETY: no operation is pending yet, and `drop` frees the buffers only after all operations have ended.
         let buffers = unsafe { Buffers::new(&uring.submitter())? };
         Ok(Queues {
             uring,
             buffers,
-            event,
+            eventfd,
             sending: Vec::new(),
             backlog: VecDeque::new(),
             in_flight: 0,
@@ -175,11 +175,10 @@ impl Queues {
     /// # Errors
     /// Fails if the descriptor cannot be duplicated or registered.
     pub(super) fn register_eventfd(&self) -> io::Result<AsyncFd<OwnedFd>> {
-        let event = self.event.try_clone()?;
+        let eventfd = self.eventfd.try_clone()?;
         // SAFETY: an owned descriptor is valid and the same until it is dropped.
-        let register_eventfd =
-            unsafe { AsyncFd::register_with_interest(event, Interest::READABLE) };
-        Ok(register_eventfd?)
+        let registered = unsafe { AsyncFd::register_with_interest(eventfd, Interest::READABLE) };
+        Ok(registered?)
     }
 
     /// Enables or disables the eventfd. Disabling it while the queues are processed saves a wake-up. The caller must
@@ -197,20 +196,20 @@ impl Queues {
         let deadline = Instant::now() + timeout;
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
-            let mut event = libc::pollfd {
-                fd: self.event.as_raw_fd(),
+            let mut pollfd = libc::pollfd {
+                fd: self.eventfd.as_raw_fd(),
                 events: libc::POLLIN,
                 revents: 0,
             };
             let remaining =
                 libc::c_int::try_from(remaining.as_millis()).unwrap_or(libc::c_int::MAX);
             // SAFETY: `pollfd` is one entry, writable for the call.
-            match unsafe { libc::poll(&raw mut event, 1, remaining) } {
+            match unsafe { libc::poll(&raw mut pollfd, 1, remaining) } {
                 0 => return Ok(false),
                 1 => {
                     let mut count = [0_u8; 8];
                     // SAFETY: `count` holds the 8 bytes of an eventfd read. The descriptor is non-blocking.
-                    unsafe { libc::read(self.event.as_raw_fd(), count.as_mut_ptr().cast(), 8) };
+                    unsafe { libc::read(self.eventfd.as_raw_fd(), count.as_mut_ptr().cast(), 8) };
                     return Ok(true);
                 }
                 _ => {
@@ -308,8 +307,8 @@ impl Queues {
         self.cancel(Kind::Send.user_data(index));
     }
 
-    fn cancel(&mut self, request: u64) {
-        let entry = opcode::AsyncCancel::new(request).build();
+    fn cancel(&mut self, user_data: u64) {
+        let entry = opcode::AsyncCancel::new(user_data).build();
         self.push(entry.user_data(IGNORED).flags(squeue::Flags::SKIP_SUCCESS));
     }
 

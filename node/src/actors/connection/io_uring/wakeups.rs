@@ -47,7 +47,7 @@ pub struct WakeupMonitor {
 }
 
 impl Shared {
-    fn is_message_next(&self) -> bool {
+    fn is_control_probe_next(&self) -> bool {
         !self.suspicions.load(Ordering::Relaxed).is_multiple_of(2)
     }
 
@@ -64,7 +64,7 @@ impl Shared {
         };
         let slept = since.elapsed().saturating_sub(busy.saturating_sub(before));
         let is_late = slept >= WAKEUP_LATENCY_MAX;
-        if is_late == self.is_message_next() {
+        if is_late == self.is_control_probe_next() {
             self.suspicions.store(0, Ordering::Relaxed);
             return;
         }
@@ -152,7 +152,7 @@ async fn send_probes(mut socket: UnixStream, shared: Arc<Shared>, worker: Arbite
             sent.get_or_insert((Instant::now(), busy));
             is_in_flight
         };
-        if is_in_flight || shared.is_message_next() {
+        if is_in_flight || shared.is_control_probe_next() {
             // This also wakes a thread that the ring has failed to wake.
             let shared = shared.clone();
             worker.spawn_fn(move || shared.on_probe());

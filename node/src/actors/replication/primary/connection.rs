@@ -126,7 +126,7 @@ impl Connection {
                 let line: Vec<u8> = self.unread.drain(..=end).collect();
                 let line = line.trim_ascii_end();
                 if !line.is_empty() {
-                    return Ok(line.escape_ascii().to_string());
+                    return Ok(line.escape_ascii().to_string().replace("\\'", "'"));
                 }
                 continue;
             }

@@ -27,15 +27,15 @@ pub(super) enum PsyncReply {
 }
 
 /// Authenticates and describes this replica. Returns the primary's history and offset if it is a member that reports them.
-pub(super) async fn introduce(
+pub(super) async fn perform(
     connection: &mut Connection,
     node: &Arc<Node>,
 ) -> Result<Option<(History, u64)>, LinkError> {
     let params = node.params();
     connection.request(&[b"PING"]).await?;
     let pong = connection.line().await?;
-    let wants_password = ["-NOAUTH", "-NOPERM", "-ERR operation not permitted"];
-    if !pong.starts_with('+') && !wants_password.iter().any(|text| pong.starts_with(text)) {
+    let auth_errors = ["-NOAUTH", "-NOPERM", "-ERR operation not permitted"];
+    if !pong.starts_with('+') && !auth_errors.iter().any(|text| pong.starts_with(text)) {
         return Err(LinkError::NotReady(pong));
     }
     if !params.masterauth.as_bytes().is_empty() {
@@ -151,14 +151,14 @@ pub(super) async fn psync(
     connection: &mut Connection,
     node: &Arc<Node>,
     id: Id,
-    hands_over: bool,
+    is_failover: bool,
 ) -> Result<PsyncReply, LinkError> {
     let (id, next) = match node.journal.is_enabled() {
         true => (id.to_string(), (node.journal.offset() + 1).to_string()),
         false => ("?".to_owned(), "-1".to_owned()),
     };
     let mut words: Vec<&[u8]> = vec![b"PSYNC", id.as_bytes(), next.as_bytes()];
-    if hands_over {
+    if is_failover {
         words.push(b"FAILOVER");
     }
     connection.request(&words).await?;

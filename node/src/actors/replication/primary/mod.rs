@@ -145,8 +145,8 @@ impl fmt::Display for LinkError {
                 f,
                 "authentication failed; check masterauth and masteruser: {reply}"
             ),
-            LinkError::Incompatible(what) => {
-                write!(f, "the primary's data is incompatible: {what}")
+            LinkError::Incompatible(cause) => {
+                write!(f, "the primary's data is incompatible: {cause}")
             }
             LinkError::Disk(error) => write!(f, "cannot store the snapshot: {error}"),
             LinkError::Quarantine(error) => {
@@ -236,8 +236,8 @@ impl Link {
             let is_new = logged.replace(reason.to_string()) != logged || uptime.is_some();
             let delay = match &reason {
                 LinkError::RoleChanged | LinkError::ShuttingDown => return,
-                LinkError::Incompatible(Incompatibility { reason: what, .. }) => {
-                    self.report_failure(&reason, slow_backoff.record(what, uptime))
+                LinkError::Incompatible(Incompatibility { reason: cause, .. }) => {
+                    self.report_failure(&reason, slow_backoff.record(cause, uptime))
                 }
                 LinkError::Disk(_) | LinkError::Quarantine(_) => {
                     self.report_failure(&reason, slow_backoff.record(&reason.to_string(), uptime))
@@ -249,7 +249,7 @@ impl Link {
                 LinkError::Rewinding => RELOAD_POLL,
                 _ if !is_new => backoff.next(None),
                 LinkError::NotReady(_) => {
-                    info!(%reason, "Cannot sync with the primary yet; retrying");
+                    info!(%reason, "Waiting to sync with the primary");
                     backoff.next(None)
                 }
                 _ => {
@@ -292,7 +292,7 @@ impl Link {
         self.set_state(LinkState::Connecting);
         let mut connection = Connection::open(&self.node, &self.handshakes).await?;
         self.set_state(LinkState::Handshake);
-        let primary = handshake::introduce(&mut connection, &self.node).await?;
+        let primary = handshake::perform(&mut connection, &self.node).await?;
         let compared = quarantine::preserve(self, &mut connection).await?;
         if let Some((preserved, Divergence::Suffix { from })) = compared
             && rewind::rewind(self, preserved, from).await?

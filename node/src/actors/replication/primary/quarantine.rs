@@ -114,7 +114,10 @@ fn save_commands(
         // After a change of replication ID, these offsets may belong to a different stream.
         match node.journal.term_changes() == terms {
             true => Ok(()),
-            false => Err(io::ErrorKind::StaleNetworkFileHandle.into()),
+            false => Err(io::Error::new(
+                io::ErrorKind::StaleNetworkFileHandle,
+                "the replication ID has changed",
+            )),
         }
     };
     match Quarantine::default().save(suffix, time_ms(), read) {

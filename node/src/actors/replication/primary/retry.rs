@@ -20,7 +20,7 @@ impl SlowBackoff {
     pub(super) fn record(&mut self, reason: &str, uptime: Option<Duration>) -> (Duration, bool) {
         let [first, longest] = DELAYS;
         // A link that stayed up for longer than the last delay resets the backoff.
-        if uptime.is_some_and(|lasted| lasted > self.delay) {
+        if uptime.is_some_and(|uptime| uptime > self.delay) {
             *self = SlowBackoff::default();
         }
         self.delay = (self.delay * 2).clamp(first, longest);

@@ -205,7 +205,7 @@ impl FullSync {
             if self.spilling == Spilling::On && sent < bytes.len() {
                 let limit = link.node.params().repl_spill_limit;
                 if let Err(error) = self.spill_parts(limit).await {
-                    warn!(ip = link.replica.ip, %error, "Cannot spill a snapshot to disk; writes may wait for the replica");
+                    warn!(replica = %link.replica.label(), %error, "Cannot spill a snapshot to disk; writes may wait for the replica");
                     self.spilling = Spilling::Off;
                 }
             }

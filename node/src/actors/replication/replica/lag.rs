@@ -107,7 +107,7 @@ impl Lag {
             }
             close_in_background(cursor);
             info!(
-                ip = link.replica.ip,
+                replica = %link.replica.label(),
                 offset, "Replica has caught up with the backlog"
             );
         }
@@ -163,7 +163,7 @@ impl Lag {
         (self.over_limit_since, self.spilled) = (None, None);
         let waiting = journal.offset().saturating_sub(offset);
         info!(
-            ip = link.replica.ip,
+            replica = %link.replica.label(),
             waiting, "Replica is lagging; streaming from the AOF"
         );
         Ok(())

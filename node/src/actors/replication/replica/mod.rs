@@ -168,7 +168,7 @@ impl ReplicaLinkActor {
 
 impl Link {
     async fn run(mut self) {
-        let (ip, port) = (self.replica.ip.clone(), self.replica.port);
+        let replica = self.replica.label();
         match self.serve().await {
             Ok(never) => match never {},
             Err(
@@ -176,9 +176,9 @@ impl Link {
                 | LinkError::SnapshotSent
                 | LinkError::NoSnapshot),
             ) => {
-                info!(ip, port, %reason, "Connection with replica closed");
+                info!(%replica, %reason, "Connection with replica closed");
             }
-            Err(reason) => warn!(ip, port, %reason, "Connection with replica lost"),
+            Err(reason) => warn!(%replica, %reason, "Connection with replica lost"),
         }
     }
 
@@ -192,7 +192,7 @@ impl Link {
                         .partial
                         .fetch_add(1, Ordering::Relaxed);
                     info!(
-                        ip = self.replica.ip,
+                        replica = %self.replica.label(),
                         offset,
                         from_file = cursor.is_some(),
                         "Partial resynchronization request accepted"
@@ -222,7 +222,7 @@ impl Link {
                             "the offset is no longer in the backlog or the AOF"
                         }
                     };
-                    info!(ip = self.replica.ip, %id, offset, reason, "Partial resynchronization not possible");
+                    info!(replica = %self.replica.label(), %id, offset, reason, "Partial resynchronization not possible");
                 }
             }
         }
@@ -234,7 +234,7 @@ impl Link {
         let (offset, lag) = full_sync::send(self).await?;
         self.replica.set_state(ReplicaState::Online);
         info!(
-            ip = self.replica.ip,
+            replica = %self.replica.label(),
             "Synchronization with replica succeeded"
         );
         stream::send(self, offset, lag).await

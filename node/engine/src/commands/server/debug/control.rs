@@ -26,33 +26,37 @@ pub(super) fn sleep(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn set_active_expire(call: &mut Call<'_>) -> CommandResult {
-    set_switch(
+    set_flag(
         call,
-        |call| &call.services.switches().expiry_is_off,
+        |call| &call.services.debug_flags().expiry_is_off,
         |on| !on,
     )
 }
 
 pub(super) fn pause_cron(call: &mut Call<'_>) -> CommandResult {
-    set_switch(call, |call| &call.services.switches().cron_is_off, |on| on)
+    set_flag(
+        call,
+        |call| &call.services.debug_flags().cron_is_off,
+        |on| on,
+    )
 }
 
 /// Sets a debug flag from argument 2. As in Redis, a non-numeric value counts as 0.
-fn set_switch<'a>(
+fn set_flag<'a>(
     call: &mut Call<'a>,
-    switch: impl Fn(&Call<'a>) -> &'a AtomicBool,
+    flag: impl Fn(&Call<'a>) -> &'a AtomicBool,
     is_off: impl Fn(bool) -> bool,
 ) -> CommandResult {
     let is_set = call.args.integer(2).is_ok_and(|n| n != 0);
-    switch(call).store(is_off(is_set), Ordering::Relaxed);
+    flag(call).store(is_off(is_set), Ordering::Relaxed);
     call.reply.ok();
     Ok(())
 }
 
 pub(super) fn delay_io_uring(call: &mut Call<'_>) -> CommandResult {
     let delay = u64::try_from(call.args.integer(2)?).map_err(|_| CommandError::NOT_INTEGER)?;
-    let switch = &call.services.switches().io_uring_delay_ms;
-    switch.store(delay, Ordering::Relaxed);
+    let flag = &call.services.debug_flags().io_uring_delay_ms;
+    flag.store(delay, Ordering::Relaxed);
     call.reply.ok();
     Ok(())
 }
@@ -94,7 +98,7 @@ pub(super) fn rewrite_all(call: &mut Call<'_>) -> CommandResult {
     let failed = |reason: &dyn std::fmt::Display| {
         CommandError::text(format!("ERR CONFIG-REWRITE-FORCE-ALL failed: {reason}"))
     };
-    let path = call.services.origin().config_file.as_ref();
+    let path = call.services.process().config_file.as_ref();
     let path = path.ok_or_else(|| failed(&"The server is running without a config file"))?;
     let (params, acl) = (
         call.services.latest_params(),

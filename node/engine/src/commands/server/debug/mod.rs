@@ -56,8 +56,8 @@ const MANY: usize = usize::MAX;
 const SUBCOMMANDS: &[Subcommand] = &[
     subcommand("assert", 2..=MANY, control::assert, "ASSERT", &["Crash the node with a failed assertion."]),
     subcommand("change-repl-id", 2..=2, control::change_replication_id, "CHANGE-REPL-ID", &["Generate a new replication ID."]),
-    subcommand("client-eviction", 2..=MANY, control::client_eviction, "CLIENT-EVICTION", &["Show which clients would be evicted."]),
-    subcommand("clusterlink", 3..=MANY, control::cluster_link, "CLUSTERLINK KILL <to|from|all> <node-id>", &["Close the cluster bus links to a node."]),
+    subcommand("client-eviction", 2..=MANY, control::client_eviction, "CLIENT-EVICTION", &["Not supported."]),
+    subcommand("clusterlink", 3..=MANY, control::cluster_link, "CLUSTERLINK KILL <to|from|all> <node-id>", &["Not supported."]),
     subcommand("config-rewrite-force-all", 2..=2, control::rewrite_all, "CONFIG-REWRITE-FORCE-ALL", &["Like CONFIG REWRITE, but write all parameters."]),
     subcommand("dict-resizing", 3..=3, control::dict_resizing, "DICT-RESIZING <0|1>", &["Accepted without effect: tables grow a bucket at a time."]),
     subcommand("digest", 2..=2, digest::digest, "DIGEST", &["Return a digest of all keys and values."]),
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn switches_control_active_expiry() {
+    fn debug_flags_control_active_expiry() {
         let mut fixture = Fixture::new();
         assert!(fixture.node.debug_flags.allows_active_expiry());
         for (line, allows) in [

@@ -9,7 +9,7 @@ use almandine_storage::disk::{Disk, DiskFile, RealDisk};
 use almandine_storage::rdb::{Item, Reader, Usage, Writer};
 use tracing::{error, info};
 
-use crate::commands::server::persistence::refuse_without_dataset;
+use crate::commands::server::persistence::require_dataset;
 use crate::commands::{Call, CommandResult};
 use crate::journal::import::RdbImport;
 use crate::node::file_locks::DataFile;
@@ -29,7 +29,7 @@ pub(super) fn reload(call: &mut Call<'_>) -> CommandResult {
             }
         }
     }
-    refuse_without_dataset(call)?;
+    require_dataset(call)?;
     if saves && let Err(error) = save(call) {
         error!(%error, "DEBUG RELOAD failed to save the RDB file");
         return Err(CommandError::new("ERR"));
@@ -49,8 +49,8 @@ fn save(call: &Call<'_>) -> io::Result<()> {
     let locks = call.services.file_locks();
     let locked = locks.acquire(DataFile::Snapshot, call.params);
     locked.map_err(io::Error::other)?;
-    let (process, name) = (std::process::id(), &call.params.dbfilename);
-    let temporary = format!("temp-{process}-reload-{name}");
+    let (pid, name) = (std::process::id(), &call.params.dbfilename);
+    let temporary = format!("temp-{pid}-reload-{name}");
     let (temporary, name) = (Path::new(&temporary), Path::new(name));
     let (compression, checksum) = (call.params.rdb_compression(), call.params.rdb_checksum());
     let file = BufWriter::new(RealDisk.create(temporary)?);
@@ -66,21 +66,21 @@ fn save(call: &Call<'_>) -> io::Result<()> {
     let tracks_usage = call.params.maxmemory_policy.tracks_usage();
     for (number, db) in call.dbs.iter().enumerate().filter(|(_, db)| !db.is_empty()) {
         writer.select(number, db.len(), db.expires())?;
-        let (mut cursor, mut outcome) = (0, Ok(()));
+        let (mut cursor, mut result) = (0, Ok(()));
         loop {
             cursor = db.scan_stored(cursor, &mut |mut stored| {
                 if !tracks_usage {
                     stored.usage = Usage::Unknown;
                 }
-                if outcome.is_ok() {
-                    outcome = writer.entry(stored);
+                if result.is_ok() {
+                    result = writer.entry(stored);
                 }
             });
             if cursor == 0 {
                 break;
             }
         }
-        outcome?;
+        result?;
     }
     let file = writer.finish()?.into_inner()?;
     file.sync()?;

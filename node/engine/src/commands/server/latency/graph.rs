@@ -92,7 +92,9 @@ mod tests {
         for (time_s, took_ms) in samples {
             monitor.record(COMMAND, Duration::from_millis(*took_ms), time_s * 1000);
         }
-        let series = monitor.series(b"command").expect("samples");
+        let series = monitor
+            .series(b"command")
+            .expect("the event should have samples");
         draw("command", series, now_s)
     }
 

@@ -17,7 +17,11 @@ fn start(dir: &Directory, policy: &str) -> TestNode {
     let args = ["--appendonly", "yes", "--appendfsync", policy];
     let mut node = TestNode::start_in(dir, &args);
     // The log file also holds the lines of earlier nodes in this directory.
-    for text in [EXIT_MESSAGE, "AOF rewrite", "rewrite terminated with"] {
+    for text in [
+        EXIT_MESSAGE,
+        "Cannot start the AOF rewrite",
+        "rewrite terminated with",
+    ] {
         node.allow_warning(text);
     }
     node
@@ -171,7 +175,7 @@ fn failed_manifest_write_fails_only_the_rewrite() {
     rewrite(&mut client, "ok");
     assert!(push(&mut client, 3));
     let log = node.log();
-    assert!(log.contains("AOF rewrite"), "{log}");
+    assert!(log.contains("Cannot start the AOF rewrite"), "{log}");
     let reason = "cannot write appendonlydir/temp-appendonly.aof.manifest: No space left";
     assert!(log.contains(reason), "{log}");
     node.kill();

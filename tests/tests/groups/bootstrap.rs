@@ -142,7 +142,9 @@ fn groups_of_different_names_and_clusters_refuse_each_other() {
     let reply = cluster.call(0, &line);
     let text = "ERR The node is incompatible: it belongs to the replication group 'mymaster'";
     assert_eq!(reply, crate::fixture::error(text));
-    let is_logged = wait_until(TIMEOUT, || logs_merge_refusal(&group, "cluster mode"));
+    let is_logged = wait_until(TIMEOUT, || {
+        logs_merge_refusal(&group, "it runs in cluster mode")
+    });
     assert!(is_logged, "{}", group.logs());
     for number in [0, other] {
         assert_eq!(group.group_field(number, "group_nodes"), "1");
@@ -169,7 +171,7 @@ fn conflicting_options_are_rejected_at_startup() {
     for (args, reason) in [
         (
             &["--replication-group", "a", "--cluster-enabled", "yes"][..],
-            "are mutually exclusive",
+            "cluster-enabled and replication-group are mutually exclusive",
         ),
         (
             &["--replication-group", "a", "--replicaof", "127.0.0.1 1"],

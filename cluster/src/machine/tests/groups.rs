@@ -66,7 +66,7 @@ fn rejects_meet_if_both_have_keys_or_groups_differ() {
     for (number, reason) in [
         (2, "both have keys"),
         (3, "the replication group 'other'"),
-        (4, "cluster mode"),
+        (4, "it runs in cluster mode"),
     ] {
         let Err(Refusal::Incompatible(obstacle)) = net.meet(1, number) else {
             panic!("node {number} was not rejected");

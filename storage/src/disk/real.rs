@@ -61,7 +61,7 @@ impl Disk for RealDisk {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             Err(error) => Err(error),
             // Files in the directory are durable only if its entry in the parent is.
-            Ok(()) => File::open(path.join(".."))?.sync_all(),
+            Ok(()) => super::sync_parent(path),
         }
     }
 

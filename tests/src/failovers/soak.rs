@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use almandine_cluster::topology::AckMode;
-use almandine_probe::{Deployment, WriteProgress, Writer, wait_for_writes};
+use almandine_probe::{Deployment, WriteProgress, Writer, under_load, wait_for_writes};
 use almandine_storage::Rng;
 
 use super::fixture::Fixture;
@@ -166,18 +166,7 @@ impl Soak<'_> {
                     scope.spawn(move || mixed::run(&addresses, tag, seed, progress))
                 })
                 .collect();
-            let threads: Vec<_> = writers
-                .iter_mut()
-                .map(|writer| {
-                    scope.spawn(|| writer.write(&progress).inspect_err(|_| progress.stop()))
-                })
-                .collect();
-            let outcome = self.inject_faults(&progress);
-            progress.stop();
-            for thread in threads {
-                thread.join().map_err(|_| "panicked".to_owned())??;
-            }
-            outcome?;
+            under_load(writers, &progress, || self.inject_faults(&progress))?;
             mixed.into_iter().try_fold(0, |sum, thread| {
                 let mixed_commands = thread.join().map_err(|_| "panicked".to_owned())?;
                 Ok::<u64, String>(sum + mixed_commands)

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use almandine_storage::disk::sync_parent;
+use almandine_storage::disk::{Disk, RealDisk, sync_parent};
 
 use super::requests::{Next, RequestSplitter};
 use super::{FileFormat, Quarantine, QuarantineFile, Suffix};
@@ -63,11 +63,7 @@ impl Quarantine {
     /// # Errors
     /// Returns any I/O error.
     pub fn create(&self) -> io::Result<PendingFile> {
-        match fs::create_dir(&self.dir) {
-            Ok(()) => sync_parent(&self.dir)?,
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(error) => return Err(error),
-        }
+        RealDisk.create_dir(&self.dir)?;
         PendingFile::create(&self.dir)
     }
 

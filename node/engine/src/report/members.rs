@@ -211,8 +211,8 @@ impl Bus {
 }
 
 /// Returns the name of `reason` in INFO fields and metric labels.
-pub fn drop_reason_name(reason: DropReason) -> String {
-    let name = match reason {
+pub fn drop_reason_name(reason: DropReason) -> &'static str {
+    match reason {
         DropReason::Greeting => "greeting",
         DropReason::Version => "version",
         DropReason::Length => "length",
@@ -230,6 +230,5 @@ pub fn drop_reason_name(reason: DropReason) -> String {
         DropReason::Protected => "protected",
         DropReason::Plaintext => "plain",
         DropReason::Duplicate => "duplicate",
-    };
-    name.to_owned()
+    }
 }

@@ -51,7 +51,7 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
         out.family(name, Kind::Counter, help);
         for (drop_reason, count) in bus.dropped {
             let reason = members::drop_reason_name(drop_reason);
-            out.series(name, &[("reason", &reason)], count as f64);
+            out.series(name, &[("reason", reason)], count as f64);
         }
     }
 }

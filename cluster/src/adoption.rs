@@ -1,4 +1,4 @@
-//! Rebuilds the topology of a Redis or Valkey cluster from the `nodes.conf` files of its nodes.
+//! Adoption: rebuilds the topology of a Redis or Valkey cluster from the `nodes.conf` files of its nodes.
 //!
 //! Some files may be stale. As in Redis, a node is authoritative for its own role, and the higher epoch wins a
 //! conflicting slot claim.

@@ -1,7 +1,7 @@
 //! Messages on the cluster bus.
 //!
-//! Every frame carries a cluster ID and a generation. A frame from another cluster or generation may get a reply, but
-//! never affects the Raft log.
+//! Every frame carries a cluster ID and a [generation](crate::record::Generation). A frame from another cluster or
+//! generation may get a reply, but never affects the Raft log.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -112,7 +112,7 @@ pub enum Merge {
         topology: Box<Topology>,
         is_reply: bool,
     },
-    /// Requests that the Raft leader merge its cluster into that of the given sponsor.
+    /// Requests that the Raft leader merge its cluster into that of the given sponsor, the member to join through.
     Start(Joining),
     /// The sender has stopped proposing, and has applied the log up to this index.
     Frozen { via: Joining, applied: u64 },

@@ -1,7 +1,7 @@
 //! The state machine's records in the metadata store. A batch is written atomically unless its writes are independent.
 //!
 //! ```text
-//!   d             dataset provenance and the last takeover; earlier releases ignore this key
+//!   d             the dataset's origin and the last takeover; earlier releases ignore this key
 //!   i             the node's identity, cluster and generation
 //!   h             Raft hard state: term, vote and commit index (protobuf)
 //!   s             snapshot: the state and membership at one index, and the compaction point

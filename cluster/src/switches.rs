@@ -9,7 +9,8 @@ pub enum Rule {
     PersistThenSend,
     /// Raft votes are persisted.
     VotesArePersisted,
-    /// A new generation keeps the entire log, including entries not known to be committed.
+    /// A new generation (Raft restarted by a failover forced without a quorum) keeps the entire log, including entries
+    /// not known to be committed.
     TailsAreKept,
     /// FORCE starts a generation only if no committed entry can be missing.
     ForceLosesNothing,
@@ -35,13 +36,14 @@ pub enum Rule {
     NoOpsAreConfirmed,
     /// A primary stops serving when its lease expires.
     LeasesExpire,
-    /// A lease is granted by a majority.
+    /// A lease, the time-limited permission for a primary to serve, is granted by a majority.
     LeasesNeedMajorities,
     /// A voter extends one node's lease of a shard at a time.
     LeasesAreExclusive,
-    /// A restarted voter waits one grant period before it grants a lease.
+    /// A restarted voter waits until any lease that it may have granted has expired before it grants another.
     RestartsDelayGrants,
-    /// A voter acknowledges a fence only after its grant has expired.
+    /// A voter acknowledges a fence (a request to stop renewing a primary's lease) only after the lease that it granted
+    /// has expired.
     FencesOutlastLeases,
     /// A primary is replaced when a majority no longer extends its lease.
     FencesNeedMajorities,
@@ -53,7 +55,7 @@ pub enum Rule {
     DemotionAbandonsWrites,
     /// A node that has lost data is not primary while another member has that data.
     PrimariesHaveCompleteData,
-    /// A handover waits until the replica has caught up.
+    /// A handover (CLUSTER FAILOVER without FORCE) waits until the replica has caught up.
     HandoversCatchUp,
     /// A lost link is not taken as proof that the peer has exited.
     LostLinksProveNothing,
@@ -67,7 +69,7 @@ pub enum Rule {
     JoinersHaveNoKeys,
     /// A new group accepts no write before all of its seeds are members.
     NewGroupsAwaitSeeds,
-    /// A node quarantines data that its primary's history does not contain.
+    /// Before a resync, a node saves to `quarantine/` any data that its primary's history does not contain.
     ReplacedDataIsKept,
     /// A second process with a member's node ID is not let in.
     DuplicatesAreRefused,

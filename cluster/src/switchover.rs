@@ -1,4 +1,6 @@
-//! FAILOVER in a replication group: the primary picks a replica and asks it to run a planned failover.
+//! FAILOVER in a replication group: the primary picks a replica and asks it to run a planned failover. *Switchover*
+//! names this request on the primary; the *handover* (`failover/handover.rs`) is the role change that the replica then
+//! runs.
 //!
 //! ```text
 //!   primary ── Offered, every 200 ms ──▶ replica
@@ -165,10 +167,10 @@ impl Switchover {
         replicas: &[(NodeId, u64)],
         now: Now,
     ) -> Vec<Effect> {
-        let is_late = |attempt: &mut Attempt| {
+        let has_timed_out = |attempt: &mut Attempt| {
             (attempt.deadline_ms).is_some_and(|deadline| unix_ms(now) >= deadline)
         };
-        if let Some(attempt) = self.attempt.take_if(is_late) {
+        if let Some(attempt) = self.attempt.take_if(has_timed_out) {
             let forced = attempt.to.filter(|_| attempt.is_forced);
             let forced =
                 forced.map(|to| Effect::Propose(Change::forced(id, shard.epoch, to, true)));

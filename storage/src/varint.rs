@@ -16,9 +16,9 @@ pub(crate) fn write(out: &mut Vec<u8>, mut number: u64) {
     out.push(number as u8);
 }
 
-/// Appends a number for [`read_back`].
+/// Appends a number for [`read_reversed`].
 #[inline]
-pub(crate) fn write_back(out: &mut Vec<u8>, number: u64) {
+pub(crate) fn write_reversed(out: &mut Vec<u8>, number: u64) {
     let start = out.len();
     write(out, number);
     out[start..].reverse();
@@ -35,7 +35,7 @@ pub(crate) fn read(bytes: &[u8], at: &mut usize) -> u64 {
 
 /// Reads the number that ends at `end` and moves `end` to its start.
 #[inline]
-pub(crate) fn read_back(bytes: &[u8], end: &mut usize) -> u64 {
+pub(crate) fn read_reversed(bytes: &[u8], end: &mut usize) -> u64 {
     decode(|| {
         *end -= 1;
         bytes[*end]
@@ -69,10 +69,10 @@ mod tests {
         for number in (0..64).flat_map(|shift| [1 << shift, (1 << shift) - 1, u64::MAX >> shift]) {
             let mut bytes = Vec::new();
             write(&mut bytes, number);
-            write_back(&mut bytes, number);
+            write_reversed(&mut bytes, number);
             let (mut at, mut end) = (0, bytes.len());
             assert_eq!(read(&bytes, &mut at), number);
-            assert_eq!(read_back(&bytes, &mut end), number);
+            assert_eq!(read_reversed(&bytes, &mut end), number);
             assert_eq!((at, end), (size(number), size(number)));
             assert!(at <= MAX);
         }

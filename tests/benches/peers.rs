@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use almandine_tests::bench::{
     Case, Pinning, ServerSet, ServerSpec, Transport, files, latency, memory, replicated, slow,
-    throughput, vectors, wall,
+    throughput, unpipelined, vectors,
 };
 use almandine_tests::flags::Flags;
 
@@ -16,7 +16,7 @@ use almandine_tests::flags::Flags;
 type Failure = String;
 
 const HELP: &str = "\
-cargo bench -p almandine-tests -- [throughput|wall|memory|latency|slow|files|copy|replicated|vectors|tls] [--server NAME=PROGRAM ARG...]... [--server-cpu 1] [--client-cpu 0] [--seed N]
+cargo bench -p almandine-tests -- [throughput|unpipelined|memory|latency|slow|files|full-resync|replicated|vectors|tls] [--server NAME=PROGRAM ARG...]... [--server-cpu 1] [--client-cpu 0] [--seed N]
     Without --server, runs Almandine (the program `almandine`, built automatically) and the installed reference servers.
     throughput (the default): requests/s and server CPU per request
         [--commands ping,set,get,incr,lpush,hset,zadd,mset] [--pipelines 1,16,64] [--sizes 16,1024] [--keys 1000000]
@@ -26,18 +26,18 @@ cargo bench -p almandine-tests -- [throughput|wall|memory|latency|slow|files|cop
         A cluster node is assigned all slots first. To measure the overhead of cluster mode, use
         --commands set,get --pipelines 16 --server alone=almandine
         --server 'cluster=almandine --cluster-enabled yes --cluster-port 27999'
-    wall: requests/s and latency without pipelining; fails if Almandine is slower than Redis 7.0
-        [--commands ping,set,get] [--clients 1,50,500] [--by tcp|unix] [--bytes 3] [--keys 100000]
+    unpipelined: requests/s and latency without pipelining; fails if Almandine is slower than Redis 7.0
+        [--commands ping,set,get] [--clients 1,50,500] [--transport tcp|unix] [--bytes 3] [--keys 100000]
         [--rounds 5] [--seconds 1] [--warm-up 0.2]
     memory: bytes per key [--keys 1000000]
     latency: percentiles at a fixed request rate: in steady state, while keys expire, and while the table grows
-        [--situations rest,expiry,growth] [--rounds 1]; the situation `fields` expires hash fields
-        [--rate 20000] [--clients 50] [--seconds 10] [--keys 1000000] [--others 5000000]
+        [--scenarios idle,expiry,growth] [--rounds 1]; the scenario `fields` expires hash fields
+        [--rate 20000] [--clients 50] [--seconds 10] [--keys 1000000] [--extra-keys 5000000]
         A request is undisturbed if Linux reports no delay caused by another process on the host.
         The typical p99 is the median p99 over windows of 500 requests in the first half of the run.
     slow: KEYS, FLUSHALL, a large value [--keys 5000000] [--value-bytes 100000000]
     files: BGSAVE under load, and startup from RDB and AOF; takes the same flags as latency
-    copy: full resync of a replica [--keys 1000000] [--value-bytes 1000]
+    full-resync: full resync of a replica [--keys 1000000] [--value-bytes 1000]
     replicated: SET with two replicas and an AOF, async and durable; stale reads on a replica [--rounds 3] [--seconds 1]
     vectors: VSIM and VADD speed, and recall [--elements 100000] [--dimensions 384] [--searches 500]
     tls: server CPU per request, and latency during other clients' handshakes, for all installed servers with TLS
@@ -94,14 +94,14 @@ fn run_benchmark(
             flags.finish()?;
             start().and_then(|servers| throughput::run(&servers, &plan, progress))
         }
-        "wall" => {
-            let plan = wall_plan(&mut flags)?;
+        "unpipelined" => {
+            let plan = unpipelined_plan(&mut flags)?;
             flags.finish()?;
             let configured = contenders
                 .into_iter()
                 .map(|contender| contender.with_transport(plan.transport));
             ServerSet::start(&configured.collect::<Vec<_>>(), pinning)
-                .and_then(|servers| wall::run(&servers, &plan, progress))
+                .and_then(|servers| unpipelined::run(&servers, &plan, progress))
         }
         "memory" => {
             let keys = flags.value("keys", 1_000_000)?;
@@ -110,10 +110,10 @@ fn run_benchmark(
         }
         "latency" => {
             let plan = latency_plan(&mut flags)?;
-            let situations: Vec<latency::Scenario> =
-                flags.list("situations", "rest,expiry,growth")?;
+            let scenarios: Vec<latency::Scenario> =
+                flags.list("scenarios", "idle,expiry,growth")?;
             flags.finish()?;
-            start().and_then(|servers| latency::run(&servers, &plan, &situations, progress))
+            start().and_then(|servers| latency::run(&servers, &plan, &scenarios, progress))
         }
         "slow" => {
             let keys = flags.value("keys", 5_000_000)?;
@@ -126,7 +126,7 @@ fn run_benchmark(
             flags.finish()?;
             files::run(&contenders, pinning, &plan, progress)
         }
-        "copy" => {
+        "full-resync" => {
             let keys = flags.value("keys", 1_000_000)?;
             let value_bytes = flags.value("value-bytes", 1_000)?;
             flags.finish()?;
@@ -178,11 +178,11 @@ fn vectors_plan(flags: &mut Flags) -> Result<vectors::Plan, Failure> {
     })
 }
 
-fn wall_plan(flags: &mut Flags) -> Result<wall::Plan, Failure> {
-    Ok(wall::Plan {
+fn unpipelined_plan(flags: &mut Flags) -> Result<unpipelined::Plan, Failure> {
+    Ok(unpipelined::Plan {
         cases: flags.list("commands", "ping,set,get")?,
         clients: flags.list("clients", "1,50,500")?,
-        transport: match flags.value("by", "tcp".to_owned())?.as_str() {
+        transport: match flags.value("transport", "tcp".to_owned())?.as_str() {
             "tcp" => Transport::Tcp,
             "unix" => Transport::Unix,
             other => return Err(format!("{other}: expected tcp or unix")),
@@ -202,7 +202,7 @@ fn latency_plan(flags: &mut Flags) -> Result<latency::Plan, Failure> {
         rate: flags.value("rate", 20_000)?,
         time: Duration::from_secs_f64(flags.value("seconds", 10.0)?),
         keys: flags.value("keys", 1_000_000)?,
-        extra_keys: flags.value("others", 5_000_000)?,
+        extra_keys: flags.value("extra-keys", 5_000_000)?,
         rounds: flags.value("rounds", 1)?,
         seed: flags.value("seed", 1)?,
     })

@@ -117,7 +117,7 @@ pub(crate) fn node_command(dir: &Path, port: u16, bus_port: u16) -> io::Result<C
     Ok(command)
 }
 
-/// Distinguishes data nodes from witnesses.
+/// Distinguishes data nodes from witnesses, which only vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NodeRole {
     Data,

@@ -1,4 +1,4 @@
-//! Tests adoption from consistent, stale and corrupt files.
+//! Tests adoption, which rebuilds a Redis cluster's topology, from consistent, stale and corrupt `nodes.conf` files.
 
 use super::*;
 use crate::nodes_conf::tests::{REDIS_7, REDIS_8, VALKEY, corrupt, foreign, node};

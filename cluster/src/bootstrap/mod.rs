@@ -5,8 +5,9 @@
 //! - **Joining a group** makes a node a replica. It joins only with writes paused, and only if it has no keys or the
 //!   other side's history contains its own, as when both loaded the same backup.
 //! - **Two groups** can form independently. The members of the one without unique data move to the other, one by one.
-//! - **A cluster** with `cluster-primaries` forms around the first seed, so that it does not start as several
-//!   multi-node clusters. A node with keys but no slots stays out, since the layout might make it a replica.
+//! - **A cluster** with `cluster-primaries` has a *layout*: a size at which it assigns slots and replicas
+//!   automatically. It forms around the first seed, so that it does not start as several multi-node clusters. A node
+//!   with keys but no slots stays out, since the layout might make it a replica.
 //!
 //! [`Bootstrap`] sits in front of the [`Machine`]: it receives `Hello`, `Dataset` and `Disband` frames and decides which ones to forward.
 
@@ -223,7 +224,7 @@ impl Bootstrap {
         let (frame, identity) = (&greeting.frame, machine.identity());
         let hello = match (&frame.body, data) {
             (Body::Hello(hello), _) => hello,
-            (Body::Dataset { .. }, Some(data)) if is_contained(machine, data, frame) => {
+            (Body::Dataset { .. }, Some(data)) if can_join_without_loss(machine, data, frame) => {
                 return match machine.is_unattached() {
                     true => self.collect(greeting, effects),
                     false => self.disband(machine, data, effects),
@@ -360,8 +361,8 @@ impl Bootstrap {
             Body::Hello(hello) => hello.summary.holds_data || hello.summary.members > 1,
             _ => true,
         };
-        let is_late = matches!(self.pause, Pause::Collecting(COLLECT_TICKS..));
-        if !is_late && !self.collected.iter().any(is_established) {
+        let is_collection_over = matches!(self.pause, Pause::Collecting(COLLECT_TICKS..));
+        if !is_collection_over && !self.collected.iter().any(is_established) {
             return;
         }
         self.pause = Pause::Deciding;
@@ -371,7 +372,9 @@ impl Bootstrap {
         for greeting in std::mem::take(&mut self.collected) {
             match &greeting.frame.body {
                 // A write may have come in before the pause.
-                Body::Dataset { hello, .. } if is_contained(machine, data, &greeting.frame) => {
+                Body::Dataset { hello, .. }
+                    if can_join_without_loss(machine, data, &greeting.frame) =>
+                {
                     effects.push(Effect::Forward(machine::Event::Join {
                         via: greeting.frame.from,
                         cluster: greeting.frame.cluster,
@@ -405,7 +408,7 @@ fn is_new_cluster(machine: &Machine) -> bool {
 
 /// Whether this node can join the sender of a `Dataset` frame without losing a key. If both have the same data, a lone node joins a
 /// group, and otherwise the side with the higher cluster ID joins.
-fn is_contained(machine: &Machine, data: &LocalData, frame: &Frame) -> bool {
+fn can_join_without_loss(machine: &Machine, data: &LocalData, frame: &Frame) -> bool {
     let (Body::Dataset { hello, history }, Some((own, offset))) = (&frame.body, &data.position)
     else {
         return false;

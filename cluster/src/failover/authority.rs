@@ -1,4 +1,6 @@
 //! Decides whether a node that the topology names as primary may serve.
+//!
+//! A *grant* is one voter's time-limited permission to serve. Grants from a quorum make up the primary's lease.
 
 use std::collections::{BTreeMap, VecDeque};
 

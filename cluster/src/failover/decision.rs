@@ -1,4 +1,5 @@
-//! Automatic failover: the Raft leader fences a failed primary, then proposes a promotion.
+//! Automatic failover: the Raft leader fences a failed primary, then proposes a promotion. A primary is *fenced* once a
+//! quorum confirms that its lease has expired and promises not to renew it.
 //!
 //! ```text
 //!   failed ──▶ Fence{primary, epoch, round} to the voters ──▶ Fenced by a quorum ──▶ Promote{expected epoch, candidate}

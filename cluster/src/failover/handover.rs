@@ -1,4 +1,4 @@
-//! CLUSTER FAILOVER without FORCE: the primary pauses writes, and the replica catches up and is promoted.
+//! A handover is CLUSTER FAILOVER without FORCE: the primary pauses writes, and the replica catches up and is promoted.
 //!
 //! ```text
 //!   replica                                     primary

@@ -44,7 +44,7 @@ pub struct ReplicationProgress {
     /// Replicas that are shutting down or have exited. They leave the in-sync set without waiting for `isr-timeout`.
     pub leaving: BTreeSet<NodeId>,
     /// The primary itself was slow, so linked replicas may take longer than `isr-timeout`.
-    pub has_grace: bool,
+    pub is_isr_timeout_extended: bool,
 }
 
 /// Maintains the in-sync set while this node is a primary.
@@ -214,7 +214,7 @@ impl ShardSyncState {
             mark.at = (mark.at + stall_ms).min(now);
             if is_reachable(replica) && acked.is_some_and(|acked| acked >= mark.offset) {
                 *mark = reached;
-            } else if progress.has_grace && is_reachable(replica) && acked.is_some() {
+            } else if progress.is_isr_timeout_extended && is_reachable(replica) && acked.is_some() {
                 mark.at = now;
             }
         }

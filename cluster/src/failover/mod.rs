@@ -152,7 +152,7 @@ pub enum Event {
     },
     /// Like [`Event::RequestHandover`], but results in [`Effect::Force`] if the primary is down or fails before it
     /// hands over.
-    TakeOver {
+    RequestHandoverOrForce {
         client: u64,
     },
     /// CLUSTER FAILOVER FORCE or TAKEOVER; results in [`Effect::Force`] or [`Effect::Reply`].
@@ -360,7 +360,7 @@ impl Failover {
             Event::RequestHandover { client } => {
                 self.request_handover(Requester::Client(client), now.ms)
             }
-            Event::TakeOver { client } => {
+            Event::RequestHandoverOrForce { client } => {
                 self.request_handover(Requester::ForcingClient(client), now.ms)
             }
             Event::Forced {

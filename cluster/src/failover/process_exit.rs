@@ -4,8 +4,8 @@
 //!   its host closed the link and refuses a new one ──▶ ProcessExited ──▶ suspected at once; this voter's grant is dropped
 //! ```
 //!
-//! The rest is a normal failover: a quorum suspects and fences the primary, and the promotion is committed. Each voter
-//! relies on its own observation, so a single false positive causes no failover.
+//! The rest is a normal failover: a quorum suspects and fences the primary (stops renewing its lease), and the
+//! promotion is committed. Each voter relies on its own observation, so a single false positive causes no failover.
 //!
 //! **If a whole quorum is wrong**, the primary is alive but gets no more grants, and stops within
 //! [`LEASE_MS`](super::LEASE_MS). Until then two nodes may serve. The old one may return stale reads and acknowledge

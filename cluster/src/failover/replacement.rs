@@ -11,7 +11,7 @@ use crate::view::Verdict;
 const VACANCY_MS: u64 = 5000;
 /// Pause after a proposal, so that the next one is based on its outcome.
 const PAUSE_MS: u64 = 500;
-/// The members, including witnesses, that a group needs for automatic failover.
+/// The members, including witnesses (which hold no data), that a group needs for automatic failover.
 const GROUP_MIN: usize = 3;
 
 /// How many nodes a shard is meant to have.

@@ -100,13 +100,13 @@ impl Failover {
     fn finish_shutdown_handover(&mut self, now: u64) -> Option<ShutdownOutcome> {
         let shutdown = self.shutdown.as_mut()?;
         let demoted_at = *shutdown.demoted_at.get_or_insert(now);
-        let is_late = now >= shutdown.deadline || now >= demoted_at + RECONNECT_MS;
+        let has_timed_out = now >= shutdown.deadline || now >= demoted_at + RECONNECT_MS;
         let shards = self.log_view.as_ref()?.topology.shards();
         let Some(shard_state) = shards.get(&shutdown.shard) else {
             return Some(ShutdownOutcome::NotNeeded);
         };
         let is_replicating = self.data.is_some_and(|data| data.is_linked);
-        (is_replicating || is_late).then_some(ShutdownOutcome::Replaced(shard_state.primary))
+        (is_replicating || has_timed_out).then_some(ShutdownOutcome::Replaced(shard_state.primary))
     }
 
     fn offer(&mut self, now: u64) -> Option<ShutdownOutcome> {

@@ -80,7 +80,8 @@ impl Machine {
         }
     }
 
-    /// Whether the node has been admitted to another cluster but has no snapshot yet, and so knows only its sponsor.
+    /// Whether the node has been admitted to another cluster but has no snapshot yet, and so knows only its sponsor,
+    /// the member that it joined through.
     pub(super) fn is_newly_admitted(&self) -> bool {
         !self.has_log() && self.topology().cluster != self.identity.cluster
     }

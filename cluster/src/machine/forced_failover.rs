@@ -1,8 +1,9 @@
 //! CLUSTER FAILOVER FORCE and TAKEOVER on a replica. The client gets its reply once the node is primary, or an error
 //! with the reason.
 //!
-//! With a quorum, the promotion is a normal Raft proposal. Without one, the node may start a new generation as its only
-//! voter. FORCE does so only if the local log cannot lack a committed entry; TAKEOVER does so regardless.
+//! With a quorum, the promotion is a normal Raft proposal. Without one, the node may start a new
+//! [generation](crate::record::Generation) as its only voter. FORCE does so only if the local log cannot lack a
+//! committed entry; TAKEOVER does so regardless.
 
 use super::leader_contact::QUORUM_TIMEOUT_TICKS;
 use super::proposals::Proposer;

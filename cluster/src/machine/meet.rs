@@ -158,7 +158,7 @@ impl Machine {
         }
         let is_same_group = hello.group == self.identity.group;
         let is_ours = cluster == self.identity.cluster;
-        // Nodes that are still waiting for an adoption do not admit each other.
+        // Nodes that are still waiting to adopt a Redis cluster's `nodes.conf` files do not admit each other.
         let awaits_adoption = self.is_adopting() && hello.summary.members <= 1;
         let (us, them) = ((self.summary(), self.identity.node), (hello.summary, from));
         let direction = match (&hello.group, is_ours || awaits_adoption || !is_same_group) {

@@ -36,7 +36,7 @@ impl MembershipQueue {
         self.removals.clear();
     }
 
-    /// Makes the next tick notify the members that have not joined this generation.
+    /// Makes the next tick notify the members that have not joined this [generation](crate::record::Generation).
     pub(super) fn announce_soon(&mut self) {
         self.announcement_age = ANNOUNCE_TICKS;
     }

@@ -48,7 +48,8 @@ impl Machine {
         }
     }
 
-    /// Handles a merge message. `is_ours` is true if the frame is from this node's cluster and generation.
+    /// Handles a merge message. `is_ours` is true if the frame is from this node's cluster and
+    /// [generation](crate::record::Generation).
     pub(super) fn receive_merge(
         &mut self,
         from: NodeId,
@@ -133,7 +134,8 @@ impl Machine {
         }
     }
 
-    /// Reports this node's progress to its peers. Returns the sponsor to join through, once it is this node's turn.
+    /// Reports this node's progress to its peers. Returns the sponsor (the member of the other cluster to join
+    /// through), once it is this node's turn.
     pub(super) fn advance_merge(&mut self, via: &Joining) -> Option<Joining> {
         let (myself, applied) = (self.identity.node, self.applied());
         if self.merge.durable != applied {

@@ -135,8 +135,8 @@ impl<'a> Placement<'a> {
         )
     }
 
-    /// Returns a sort key; the lowest is the best voter. Among equally placed members, witnesses and shards with few
-    /// voters are preferred.
+    /// Returns a sort key; the lowest is the best voter. Among equally placed members, witnesses (which hold no data)
+    /// and shards with few voters are preferred.
     fn rank(&self, candidate: &Candidate<'_>) -> ((usize, usize), bool, usize, RaftId) {
         let Member {
             raft_id,

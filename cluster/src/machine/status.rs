@@ -57,7 +57,8 @@ impl Machine {
         self.node_of(self.engine.leader())
     }
 
-    /// Returns the voters that count for leases and failovers, or none if this generation is superseded.
+    /// Returns the voters that count for leases and failovers, or none if this [generation](crate::record::Generation)
+    /// is superseded.
     ///
     /// A voter that is no longer a member is included under a placeholder ID; omitting it would make the quorum too
     /// small.

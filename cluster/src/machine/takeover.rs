@@ -1,4 +1,4 @@
-//! Keeps an acknowledged TAKEOVER in force when generations compete.
+//! Keeps an acknowledged TAKEOVER in force when [generations](crate::record::Generation) of the Raft log compete.
 //!
 //! Without a quorum, each replica that receives TAKEOVER may start a separate generation, and only the highest one
 //! survives. The winning generation lacks the other takeovers, so each of those nodes proposes its takeover again after

@@ -1,4 +1,5 @@
-//! Starts a new generation from one node's log after the quorum is lost, and inspects the unapplied tail of the log.
+//! Starts a new [generation](crate::record::Generation) from one node's log after the quorum is lost, and inspects the
+//! unapplied tail of the log.
 
 use std::collections::BTreeSet;
 

@@ -321,7 +321,8 @@ impl Engine {
         self.node.propose_conf_change(Vec::new(), change).is_ok()
     }
 
-    /// Becomes a follower without a leader, because a newer generation supersedes this log.
+    /// Becomes a follower without a leader, because a newer [generation](crate::record::Generation) supersedes this
+    /// log.
     pub(crate) fn step_down(&mut self) {
         let term = self.term();
         self.node.raft.become_follower(term, raft::INVALID_ID);

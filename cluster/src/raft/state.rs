@@ -193,8 +193,9 @@ impl State {
         }
     }
 
-    /// Starts a generation with `node` as the only Raft member and as the primary of its shard, and voids its join
-    /// requests up to `join`. The other nodes stay in the topology and may be readmitted with their latest request.
+    /// Starts a [generation](crate::record::Generation) with `node` as the only Raft member and as the primary of its
+    /// shard, and voids its join requests up to `join`. The other nodes stay in the topology and may be readmitted with
+    /// their latest request.
     pub(super) fn start_generation(
         &mut self,
         node: NodeId,

@@ -1,7 +1,7 @@
 //! Automatic assignment of slots and replicas in a new cluster.
 //!
 //! It runs when the admission of the last required node is applied, so all nodes compute the same result. It runs at
-//! most once: the layout is discarded as soon as any slot has an owner.
+//! most once: the [`Layout`] (the configured size) is discarded as soon as any slot has an owner.
 
 use serde::{Deserialize, Serialize};
 

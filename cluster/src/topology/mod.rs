@@ -40,7 +40,7 @@ pub struct Topology {
     pub cluster: ClusterId,
     /// The highest epoch that was ever given to a shard.
     pub current_epoch: u64,
-    /// Not reused within a generation: a node that lost its log gets a new one.
+    /// Not reused within a [generation](crate::record::Generation): a node that lost its log gets a new one.
     next_raft_id: RaftId,
     members: BTreeMap<NodeId, Member>,
     shards: BTreeMap<ShardId, Shard>,

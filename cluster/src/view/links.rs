@@ -1,6 +1,6 @@
 //! CLUSTER LINKS.
 
-use super::{Tree, View};
+use super::{ReplyValue, View};
 use crate::id::NodeId;
 use crate::topology::Kind;
 
@@ -25,22 +25,22 @@ pub struct Link {
 
 impl View<'_> {
     /// CLUSTER LINKS, in the given order and without links to witnesses.
-    pub fn links(&self, links: impl IntoIterator<Item = Link>) -> Tree {
+    pub fn links(&self, links: impl IntoIterator<Item = Link>) -> ReplyValue {
         let is_shown = |link: &Link| {
             let member = self.topology.member(link.node);
             member.is_some_and(|member| member.kind == Kind::Data)
         };
-        Tree::Array(links.into_iter().filter(is_shown).map(entry).collect())
+        ReplyValue::Array(links.into_iter().filter(is_shown).map(entry).collect())
     }
 }
 
-fn entry(link: Link) -> Tree {
+fn entry(link: Link) -> ReplyValue {
     let direction = match link.direction {
         Direction::To => "to",
         Direction::From => "from",
     };
     let events = if link.is_writing { "rw" } else { "r" };
-    Tree::Map(vec![
+    ReplyValue::Map(vec![
         ("direction", direction.into()),
         ("node", link.node.to_hex().into()),
         ("create-time", link.created_ms.into()),

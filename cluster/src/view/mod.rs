@@ -1,26 +1,26 @@
 //! The cluster as one node presents it to clients: routing, and the replies to CLUSTER NODES, SLOTS, SHARDS, INFO and
 //! related commands.
 //!
-//! All are pure functions of the topology, the local node and its peer states. Witnesses are hidden, since clients
-//! cannot use them.
+//! All are pure functions of the topology, the local node and its peer states. Witnesses (members without data) are
+//! hidden, since clients cannot use them.
 
 mod info;
 mod links;
 mod nodes;
+mod reply_value;
 mod routing;
 mod shards;
 mod slot_stats;
 #[cfg(test)]
 mod tests;
-mod tree;
 
 use std::collections::BTreeMap;
 
 pub use info::{Coverage, QuorumSide, State, Traffic};
 pub use links::{Direction, Link};
+pub use reply_value::ReplyValue;
 pub use routing::{Call, Down, Presence, Redirection, Routing, SlotOwner, Target, WhenDown};
 pub use slot_stats::{Metric, SlotUsage, SortOrder};
-pub use tree::Tree;
 
 use crate::id::{NodeId, ShardId};
 use crate::topology::{Address, Kind, Member, Topology};

@@ -2,30 +2,33 @@
 
 use std::ops::RangeInclusive;
 
-use super::{EndpointType, Tree, Verdict, View, ip};
+use super::{EndpointType, ReplyValue, Verdict, View, ip};
 use crate::id::{NodeId, ShardId};
 use crate::topology::{Member, Shard};
 
 impl View<'_> {
     /// CLUSTER SLOTS: the ranges in ascending order, each with its primary and available replicas.
-    pub fn slots(&self) -> Tree {
-        let mut entries: Vec<(RangeInclusive<u16>, Vec<Tree>)> = Vec::new();
+    pub fn slots(&self) -> ReplyValue {
+        let mut entries: Vec<(RangeInclusive<u16>, Vec<ReplyValue>)> = Vec::new();
         for (&id, shard) in self.topology.shards() {
             let shown = self
                 .members(id)
                 .filter(|&(node, _)| node == shard.primary || self.is_available(node));
-            let nodes: Vec<Tree> = shown
+            let nodes: Vec<ReplyValue> = shown
                 .map(|(node, member)| self.slots_node_entry(node, member))
                 .collect();
             let ranges = shard.slots.ranges().into_iter();
             entries.extend(ranges.map(|range| (range, nodes.clone())));
         }
         entries.sort_unstable_by_key(|(range, _)| *range.start());
-        let entry = |(range, nodes): (RangeInclusive<u16>, Vec<Tree>)| {
-            let bounds = [Tree::from(*range.start()), Tree::from(*range.end())];
-            Tree::Array(bounds.into_iter().chain(nodes).collect())
+        let entry = |(range, nodes): (RangeInclusive<u16>, Vec<ReplyValue>)| {
+            let bounds = [
+                ReplyValue::from(*range.start()),
+                ReplyValue::from(*range.end()),
+            ];
+            ReplyValue::Array(bounds.into_iter().chain(nodes).collect())
         };
-        Tree::Array(entries.into_iter().map(entry).collect())
+        ReplyValue::Array(entries.into_iter().map(entry).collect())
     }
 
     /// Returns whether a replica has synced and has not failed.
@@ -34,10 +37,10 @@ impl View<'_> {
     }
 
     /// Builds a node entry of CLUSTER SLOTS: `[endpoint, port, id, metadata]`.
-    fn slots_node_entry(&self, node: NodeId, member: &Member) -> Tree {
+    fn slots_node_entry(&self, node: NodeId, member: &Member) -> ReplyValue {
         let address = &member.address;
         let endpoint = match self.endpoint_type {
-            EndpointType::Unknown => Tree::Nil,
+            EndpointType::Unknown => ReplyValue::Nil,
             known => known.endpoint(address).into(),
         };
         let mut metadata = Vec::new();
@@ -47,33 +50,34 @@ impl View<'_> {
         if self.endpoint_type != EndpointType::Hostname && !address.hostname.is_empty() {
             metadata.push(("hostname", address.hostname.as_str().into()));
         }
-        Tree::Array(vec![
+        ReplyValue::Array(vec![
             endpoint,
             address.port_for(self.over_tls).into(),
             node.to_hex().into(),
-            Tree::Map(metadata),
+            ReplyValue::Map(metadata),
         ])
     }
 
     /// CLUSTER SHARDS, with Redis's fields. Valkey's extra `id` field is omitted because it makes some clients
     /// (go-redis before 9.20) drop the connection; CLUSTER MYSHARDID returns that ID.
-    pub fn shards(&self) -> Tree {
+    pub fn shards(&self) -> ReplyValue {
         let shards = self.topology.shards().iter();
-        Tree::Array(shards.map(|(&id, shard)| self.shard(id, shard)).collect())
+        ReplyValue::Array(shards.map(|(&id, shard)| self.shard(id, shard)).collect())
     }
 
-    fn shard(&self, id: ShardId, shard: &Shard) -> Tree {
+    fn shard(&self, id: ShardId, shard: &Shard) -> ReplyValue {
         let ranges = shard.slots.ranges().into_iter();
-        let bounds = ranges.flat_map(|range| [Tree::from(*range.start()), (*range.end()).into()]);
+        let bounds =
+            ranges.flat_map(|range| [ReplyValue::from(*range.start()), (*range.end()).into()]);
         let members = self.members(id);
         let nodes = members.map(|(node, member)| self.shards_node_entry(shard, node, member));
-        Tree::Map(vec![
-            ("slots", Tree::Array(bounds.collect())),
-            ("nodes", Tree::Array(nodes.collect())),
+        ReplyValue::Map(vec![
+            ("slots", ReplyValue::Array(bounds.collect())),
+            ("nodes", ReplyValue::Array(nodes.collect())),
         ])
     }
 
-    fn shards_node_entry(&self, shard: &Shard, node: NodeId, member: &Member) -> Tree {
+    fn shards_node_entry(&self, shard: &Shard, node: NodeId, member: &Member) -> ReplyValue {
         let address = &member.address;
         let is_replica = shard.primary != node;
         let offset = self.peer(node).offset;
@@ -99,6 +103,6 @@ impl View<'_> {
             ("replication-offset", offset.into()),
             ("health", health.into()),
         ]);
-        Tree::Map(fields)
+        ReplyValue::Map(fields)
     }
 }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 
-use super::{Tree, View};
+use super::{ReplyValue, View};
 use crate::slot::Slot;
 
 /// A per-slot metric.
@@ -68,10 +68,10 @@ impl View<'_> {
         range: RangeInclusive<Slot>,
         metrics: &[Metric],
         usage: impl Fn(Slot) -> SlotUsage,
-    ) -> Tree {
+    ) -> ReplyValue {
         let slots = self.my_slots().filter(|slot| range.contains(slot));
         let entries = slots.map(|slot| entry(slot, usage(slot), metrics));
-        Tree::Array(entries.collect())
+        ReplyValue::Array(entries.collect())
     }
 
     /// ORDERBY: at most `limit` of this shard's slots. The slot number breaks ties.
@@ -82,7 +82,7 @@ impl View<'_> {
         limit: usize,
         metrics: &[Metric],
         usage: impl Fn(Slot) -> SlotUsage,
-    ) -> Tree {
+    ) -> ReplyValue {
         let mut slots: Vec<(Slot, SlotUsage)> =
             self.my_slots().map(|slot| (slot, usage(slot))).collect();
         match order {
@@ -93,7 +93,7 @@ impl View<'_> {
         let entries = slots
             .into_iter()
             .map(|(slot, usage)| entry(slot, usage, metrics));
-        Tree::Array(entries.collect())
+        ReplyValue::Array(entries.collect())
     }
 
     /// Returns the slots of this node's shard, also on a replica.
@@ -104,9 +104,12 @@ impl View<'_> {
     }
 }
 
-fn entry(slot: Slot, usage: SlotUsage, metrics: &[Metric]) -> Tree {
+fn entry(slot: Slot, usage: SlotUsage, metrics: &[Metric]) -> ReplyValue {
     let pairs = metrics
         .iter()
         .map(|metric| (metric.name(), metric.of(usage).into()));
-    Tree::Array(vec![u16::from(slot).into(), Tree::Map(pairs.collect())])
+    ReplyValue::Array(vec![
+        u16::from(slot).into(),
+        ReplyValue::Map(pairs.collect()),
+    ])
 }

@@ -221,7 +221,7 @@ bitflags::bitflags! {
         /// Accesses no keys and leaves no state that later commands must check.
         const LIGHT = 1 << 0;
         /// Has keys, but also does work other than accessing them.
-        const BEYOND_KEYS = 1 << 1;
+        const HAS_NON_KEY_EFFECTS = 1 << 1;
         /// Runs immediately inside MULTI instead of being queued.
         const NEVER_QUEUED = 1 << 2;
         /// Allowed in RESP2 subscriber mode, where messages and replies are indistinguishable.

@@ -7,7 +7,7 @@
 //!
 //!   sentinel/     Sentinel protocol for primary discovery         monitoring/   status page and Prometheus metrics
 //!   report/       node state for INFO and monitoring              node/         shared state; effects for the actors
-//!   interests/    blocking, WATCH, tracking, subscriptions        cluster/      the node's view of the cluster
+//!   registries/   blocking, WATCH, tracking, subscriptions        cluster/      the node's view of the cluster
 //!   scripting/    scripts and functions                           stats/        counters and histograms
 //!   clients/      connections and their sessions                  quarantine/   a demoted primary's unreplicated writes
 //!   replication/  state of primary and replica links              acl/          users and permissions
@@ -21,12 +21,12 @@ pub mod acl;
 pub mod clients;
 pub mod cluster;
 pub mod commands;
-pub mod interests;
 pub mod journal;
 pub mod monitoring;
 pub mod node;
 pub mod process;
 pub mod quarantine;
+pub mod registries;
 pub mod replication;
 pub mod report;
 pub mod scripting;

@@ -263,7 +263,7 @@ impl<'a> Iterator for Entries<'a> {
 impl DoubleEndedIterator for Entries<'_> {
     fn next_back(&mut self) -> Option<Self::Item> {
         (self.front < self.back).then(|| {
-            let length = varint::read_back(self.block, &mut self.back);
+            let length = varint::read_reversed(self.block, &mut self.back);
             self.back -= length as usize;
             self.read(self.back)
         })
@@ -287,7 +287,7 @@ fn write_header(out: &mut Vec<u8>, node: Id, (flags, id, count): EntryHeader) {
 /// Appends the trailing length of the entry that starts at `start`.
 #[inline]
 fn write_trailer(out: &mut Vec<u8>, start: usize) {
-    varint::write_back(out, (out.len() - start) as u64);
+    varint::write_reversed(out, (out.len() - start) as u64);
 }
 
 /// Returns the base for sequence numbers in millisecond `ms`.

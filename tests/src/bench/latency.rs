@@ -66,7 +66,7 @@ impl Scenario {
     /// Returns the name used in tables and flags.
     pub fn name(self) -> &'static str {
         match self {
-            Scenario::Idle => "rest",
+            Scenario::Idle => "idle",
             Scenario::Expiry => "expiry",
             Scenario::FieldExpiry => "fields",
             Scenario::Growth => "growth",
@@ -79,7 +79,7 @@ impl FromStr for Scenario {
 
     fn from_str(text: &str) -> Result<Scenario, String> {
         let found = Scenario::ALL.into_iter().find(|it| it.name() == text);
-        found.ok_or_else(|| format!("{text}: expected rest, expiry, fields or growth"))
+        found.ok_or_else(|| format!("{text}: expected idle, expiry, fields or growth"))
     }
 }
 
@@ -91,7 +91,7 @@ pub fn run(
     mut progress: impl FnMut(&str),
 ) -> Result<String, Failure> {
     let headers = [
-        "situation",
+        "scenario",
         "server",
         "requests",
         "p50 us",
@@ -456,10 +456,10 @@ impl Prober {
     /// Checks for interference before the replies on `ready` are read.
     fn check_noise(&mut self, ready: &[usize]) -> Result<(), Failure> {
         let mut due = ready.iter().filter_map(|at| self.connections[*at].1);
-        let is_late = due.any(|since| since.elapsed() > LATE);
+        let has_overdue_request = due.any(|since| since.elapsed() > LATE);
         // One call for the poll and one for the `keep_running` callback.
         let syscalls = mem::take(&mut self.syscalls) + 2;
-        if self.noise.was_disturbed(is_late, syscalls)? {
+        if self.noise.was_disturbed(has_overdue_request, syscalls)? {
             self.disturbed_at = Instant::now();
         }
         // The disturbance lasts until the queue drains, because later requests wait behind the delayed ones.

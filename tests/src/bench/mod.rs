@@ -6,7 +6,7 @@
 //!   cases.rs        the benchmarked commands and their datasets
 //!   servers.rs      starts the servers and pins them to CPUs
 //!   throughput.rs   requests/s and CPU time per request
-//!   wall.rs         wall-clock throughput and latency without pipelining
+//!   unpipelined.rs  wall-clock throughput and latency without pipelining
 //!   latency.rs      percentiles at a fixed rate: idle, during expiry, during table growth
 //!   memory.rs       bytes per key
 //!   slow.rs         slow commands and their effect on other clients
@@ -32,8 +32,8 @@ mod servers;
 pub mod slow;
 mod table;
 pub mod throughput;
+pub mod unpipelined;
 pub mod vectors;
-pub mod wall;
 
 pub use case::Case;
 pub use load::Transport;

@@ -58,15 +58,15 @@ impl NoiseDetector {
         let now = Instant::now();
         let round = now - mem::replace(&mut self.last_call, now);
         let elapsed = now - self.last_sample.0;
-        let is_late = round > TOLERANCE + MAX_SYSCALL_TIME * syscalls;
-        if elapsed < SAMPLE_INTERVAL && !urgent && !is_late {
+        let is_round_slow = round > TOLERANCE + MAX_SYSCALL_TIME * syscalls;
+        if elapsed < SAMPLE_INTERVAL && !urgent && !is_round_slow {
             return Ok(false);
         }
         let cpu_time = sys::thread_time()?;
         let lost = elapsed.saturating_sub(cpu_time.saturating_sub(self.last_sample.1));
         self.last_sample = (now, cpu_time);
         let (used, waited) = (sys::cpu_time(self.pid)?, waited(&self.threads)?);
-        Ok(self.account.stolen(now, used, waited) > TOLERANCE || lost > TOLERANCE || is_late)
+        Ok(self.account.stolen(now, used, waited) > TOLERANCE || lost > TOLERANCE || is_round_slow)
     }
 }
 

@@ -3,10 +3,10 @@
 mod cluster_kills;
 mod corpus;
 mod crash_images;
-mod cuts;
 mod differential;
 mod failovers;
 mod history;
+mod interrupt_resyncs;
 mod kills;
 mod maintenance;
 mod pods;
@@ -39,7 +39,7 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         Some((tool, args)) if tool == "differential" => differential::run(args),
         Some((tool, args)) if tool == "corpus" => corpus::run(args),
         Some((tool, args)) if tool == "kills" => kills::run(args),
-        Some((tool, args)) if tool == "cuts" => cuts::run(args),
+        Some((tool, args)) if tool == "interrupt-resyncs" => interrupt_resyncs::run(args),
         Some((tool, args)) if tool == "maintenance" => maintenance::run(args),
         Some((tool, args)) if tool == "replacements" => replacements::run(args),
         Some((tool, args)) if tool == "pods" => pods::run(args),
@@ -69,7 +69,7 @@ fn help() -> String {
         differential::HELP,
         corpus::HELP,
         kills::HELP,
-        cuts::HELP,
+        interrupt_resyncs::HELP,
         maintenance::HELP,
         replacements::HELP,
         pods::HELP,

@@ -1,4 +1,7 @@
 //! `simulate`: runs simulator schedules, or measures the idle traffic of a large cluster.
+//!
+//! A schedule is one seeded sequence of requests and faults. In the summary, "forced generations" counts the times that
+//! a failover forced without a quorum restarted Raft with a single voter.
 
 use std::process::ExitCode;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};

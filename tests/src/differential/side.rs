@@ -45,7 +45,7 @@ impl Side {
     /// Starts the reference server.
     pub(super) fn peer(server: Server, listener: Protocol) -> Result<Side, StartError> {
         let args: &[&str] = match server {
-            Server::Peer(_) => &PEER_ARGS,
+            Server::Reference(_) => &PEER_ARGS,
             _ => &[],
         };
         Side::of(

@@ -11,7 +11,7 @@ use super::tool::report_if_missing;
 impl Server {
     /// `redis-server` in PATH, if it is installed.
     pub fn redis() -> Option<Server> {
-        find_in_path("redis-server").map(Server::Peer)
+        find_in_path("redis-server").map(Server::Reference)
     }
 
     /// Redis 8.2, if `ALMANDINE_PEER_REDIS82` names it.
@@ -86,5 +86,5 @@ impl Server {
 }
 
 fn from_variable(variable: &str) -> Option<Server> {
-    std::env::var_os(variable).map(|path| Server::Peer(PathBuf::from(path)))
+    std::env::var_os(variable).map(|path| Server::Reference(PathBuf::from(path)))
 }

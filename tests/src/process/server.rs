@@ -37,7 +37,7 @@ pub enum Server {
     /// Another build of our node.
     AlmandineAt(PathBuf),
     /// Redis or a compatible server. A bare name is looked up in PATH.
-    Peer(PathBuf),
+    Reference(PathBuf),
 }
 
 impl Server {
@@ -46,19 +46,19 @@ impl Server {
         let path = path.into();
         match path.file_name().and_then(OsStr::to_str) {
             Some("almandine") => Server::AlmandineAt(path),
-            _ => Server::Peer(path),
+            _ => Server::Reference(path),
         }
     }
 
     fn program(&self) -> &Path {
         match self {
             Server::Almandine => build::almandine(),
-            Server::AlmandineAt(path) | Server::Peer(path) => path,
+            Server::AlmandineAt(path) | Server::Reference(path) => path,
         }
     }
 
     fn is_ours(&self) -> bool {
-        !matches!(self, Server::Peer(_))
+        !matches!(self, Server::Reference(_))
     }
 }
 

@@ -95,8 +95,8 @@ impl DurabilityChecker {
                 .any(|&host| self.had_fault(host, acked.at))
     }
 
-    /// Checks a read from `server`, which holds `log`. `descends_from` tests whether its generation contains everything
-    /// committed in another.
+    /// Checks a read from `server`, which holds `log`. `descends_from` tests whether its generation (Raft history)
+    /// contains everything committed in another.
     pub(super) fn check(
         &mut self,
         shard: ShardId,

@@ -174,7 +174,7 @@ fn disturb(world: &mut World, rng: &mut Rng, plan: &Plan) -> Result<(), String> 
         }
         17 => {
             let client = world.next_client();
-            world.notify_failover(host, Event::TakeOver { client });
+            world.notify_failover(host, Event::RequestHandoverOrForce { client });
         }
         18 => world.notify_failover(primary, Event::PrepareShutdown { timeout_ms: 3_000 }),
         19 => {

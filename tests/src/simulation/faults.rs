@@ -281,20 +281,20 @@ impl World {
         let node = self.node_id(host);
         for other in 0..self.len() {
             let is_partitioned = self.partitions.contains_key(&(host, other));
-            let is_late = self.rng.below(3) == 0;
+            let is_delayed = self.rng.below(3) == 0;
             if is_partitioned || other == host {
                 continue;
             }
             if let Some(runtime) = self.runtime(other) {
                 runtime.data.replicas.remove(&node);
                 runtime.data.upstream.take_if(|up| up.host == host);
-                if !is_late {
+                if !is_delayed {
                     self.notify_failover(other, failover::Event::LinkLost { node });
                     self.notify(other, Event::LinkLost { node });
                 }
             }
             // The host is still up and refuses connections, which shows that the process has exited.
-            let is_probed = !is_late && !self.partitions.contains_key(&(other, host));
+            let is_probed = !is_delayed && !self.partitions.contains_key(&(other, host));
             if is_probed && self.rng.below(4) > 0 {
                 self.notify_failover(other, failover::Event::ProcessExited { node });
                 self.notify(other, Event::ProcessExited { node });

@@ -15,7 +15,7 @@ const LEASE_MAX_MS: u64 = LEASE_MS + LEASE_MS / 32;
 const LAG_MAX: usize = 8;
 
 impl World {
-    /// Checks that no other host acts as primary of the same shard in the same generation.
+    /// Checks that no other host acts as primary of the same shard in the same generation (Raft history).
     pub(super) fn check_single_primary(&self, host: usize) -> Result<(), String> {
         let served_shard = |host: usize| {
             let state = &self.hosts[host];

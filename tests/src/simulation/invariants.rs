@@ -12,7 +12,7 @@ use almandine_cluster::topology::{Applied, Change, RaftId, Topology};
 use super::promotions::PromotionChecker;
 use super::registers::Registers;
 
-/// A generation, qualified by its cluster.
+/// A generation (one Raft history; a failover forced without a quorum starts another), qualified by its cluster.
 pub(super) type GenerationId = (ClusterId, Generation);
 
 /// The history needed to check the invariants.

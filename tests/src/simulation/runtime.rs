@@ -46,7 +46,7 @@ pub(super) struct NodeRuntime {
     pub(super) has_served: bool,
     data_state: Option<DataState>,
     dataset: Dataset,
-    /// A change of provenance that the machine has yet to persist.
+    /// A change of provenance (where the node's data came from) that the machine has yet to persist.
     pub(super) lineage: Option<Lineage>,
     /// Present if the node belongs to a replication group.
     pub(super) group: Option<GroupNode>,

@@ -6,7 +6,7 @@ use almandine_tests::resync_faults::{Plan, run};
 
 use crate::fixture::{TIMEOUT, field, replicate_from};
 
-/// `cargo run -p almandine-tests -- cuts` runs more rounds, and with other servers.
+/// `cargo run -p almandine-tests -- interrupt-resyncs` runs more rounds, and with other servers.
 #[test]
 fn interrupted_full_resync_loses_nothing() {
     let Some(peer) = Server::redis_if_installed() else {

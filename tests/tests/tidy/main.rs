@@ -70,7 +70,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "foldhash",
         &[
-            "node/engine/src/interests/outgoing.rs",
+            "node/engine/src/registries/outgoing.rs",
             "node/engine/src/scripting/scripts.rs",
             "storage/src/table/hashing.rs",
             "storage/src/listpack/import.rs",

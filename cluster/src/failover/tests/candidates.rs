@@ -1,4 +1,4 @@
-//! Tests candidate selection and fencing.
+//! Tests candidate selection and fencing, in which voters stop renewing a failed primary's lease.
 
 use super::super::*;
 use super::healthy_cluster;

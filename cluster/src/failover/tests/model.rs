@@ -186,9 +186,9 @@ impl World {
         else {
             return;
         };
-        let is_late = self.is_log_slow && self.rng.below(2) == 0;
+        let is_delayed = self.is_log_slow && self.rng.below(2) == 0;
         let at = self.now
-            + match (leader == number, is_late) {
+            + match (leader == number, is_delayed) {
                 (_, true) => 300 + self.rng.below(1000),
                 (true, false) => 1 + self.rng.below(20),
                 (false, false) => 2 + self.rng.below(30),

@@ -210,7 +210,7 @@ fn falls_back_to_force_if_primary_dies() {
             world.kill(0);
             world.run(world.now + 600);
         }
-        world.deliver(1, Event::TakeOver { client: 1 });
+        world.deliver(1, Event::RequestHandoverOrForce { client: 1 });
         if !is_down_before {
             world.run_until(100, |world| world.hosts[0].paused.is_some());
             assert!(!world.hosts[1].is_forcing);

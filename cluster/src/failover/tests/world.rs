@@ -12,7 +12,7 @@ use crate::topology::tests::random::Rng;
 /// A disabled safety rule, which the simulation must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mutant {
-    /// Voters acknowledge every fence unconditionally.
+    /// Voters acknowledge every fence (a request to stop renewing a lease) unconditionally.
     NoFence,
     /// A primary serves without a lease.
     NoLease,

@@ -1,4 +1,4 @@
-//! Forced failovers, and how nodes rejoin a newer generation.
+//! Forced failovers, and how nodes rejoin a newer generation: a Raft log restarted without a quorum.
 
 use super::*;
 use crate::failover::VoterSets;

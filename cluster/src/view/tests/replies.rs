@@ -43,17 +43,17 @@ enum Resp {
 }
 
 /// Encodes a reply as the server does.
-fn encode(tree: &Tree, resp: Resp) -> String {
-    let all = |trees: &mut dyn Iterator<Item = &Tree>| -> String {
-        trees.map(|tree| encode(tree, resp)).collect()
+fn encode(value: &ReplyValue, resp: Resp) -> String {
+    let all = |values: &mut dyn Iterator<Item = &ReplyValue>| -> String {
+        values.map(|value| encode(value, resp)).collect()
     };
-    match (tree, resp) {
-        (Tree::Integer(number), _) => format!(":{number}\r\n"),
-        (Tree::Bulk(text), _) => bulk(text),
-        (Tree::Nil, Resp::Two) => "$-1\r\n".to_owned(),
-        (Tree::Nil, Resp::Three) => "_\r\n".to_owned(),
-        (Tree::Array(items), _) => format!("*{}\r\n{}", items.len(), all(&mut items.iter())),
-        (Tree::Map(pairs), _) => {
+    match (value, resp) {
+        (ReplyValue::Integer(number), _) => format!(":{number}\r\n"),
+        (ReplyValue::Bulk(text), _) => bulk(text),
+        (ReplyValue::Nil, Resp::Two) => "$-1\r\n".to_owned(),
+        (ReplyValue::Nil, Resp::Three) => "_\r\n".to_owned(),
+        (ReplyValue::Array(items), _) => format!("*{}\r\n{}", items.len(), all(&mut items.iter())),
+        (ReplyValue::Map(pairs), _) => {
             let head = match resp {
                 Resp::Two => format!("*{}\r\n", 2 * pairs.len()),
                 Resp::Three => format!("%{}\r\n", pairs.len()),
@@ -177,7 +177,7 @@ fn each_node_shows_its_own_open_slots() {
     }
     let view = view(&topology, &peers);
     let lines = view.replicas(A).expect("A is a primary");
-    let lines = Tree::Array(lines.into_iter().map(Tree::from).collect());
+    let lines = ReplyValue::Array(lines.into_iter().map(ReplyValue::from).collect());
     assert_eq!(encode(&lines, Resp::Two), REDIS.reply("replicas"));
     let text = |node| view.replicas(node);
     let not_a_primary = Refusal::NotPrimary;
@@ -285,12 +285,12 @@ fn slot_stats_have_the_shape_and_order_of_redis() {
         (SortOrder::Descending, "slot-stats ordered"),
         (SortOrder::Ascending, "slot-stats ordered asc"),
     ] {
-        let tree = view.slots_by(Metric::KeyCount, order, 2, all, usage);
-        assert_eq!(encode(&tree, Resp::Two), REDIS.reply(name));
+        let value = view.slots_by(Metric::KeyCount, order, 2, all, usage);
+        assert_eq!(encode(&value, Resp::Two), REDIS.reply(name));
     }
     let replica = View { myself: B, ..view };
-    let tree = replica.slot_range(slot(6)..=slot(8), all, usage);
-    assert_eq!(encode(&tree, Resp::Two), REDIS.reply("slot-stats"));
+    let value = replica.slot_range(slot(6)..=slot(8), all, usage);
+    assert_eq!(encode(&value, Resp::Two), REDIS.reply("slot-stats"));
 }
 
 #[test]
@@ -308,8 +308,8 @@ fn links_match_redis_and_omit_witnesses() {
     let links = [C, witness, B]
         .into_iter()
         .flat_map(|node| [link(Direction::To, node), link(Direction::From, node)]);
-    let tree = view(&topology, &peers).links(links);
-    assert_eq!(encode(&tree, Resp::Two), REDIS.reply("links"));
+    let value = view(&topology, &peers).links(links);
+    assert_eq!(encode(&value, Resp::Two), REDIS.reply("links"));
 }
 
 #[test]

@@ -313,7 +313,7 @@ impl Clients {
         self.unevictable_memory.load(Ordering::Relaxed)
     }
 
-    /// Sets [`Clients::unevictable_memory`]. Only the first shard calls this.
+    /// Sets [`Clients::unevictable_memory`]. Only the first command thread calls this.
     pub fn set_unevictable_memory(&self, bytes: u64) {
         self.unevictable_memory.store(bytes, Ordering::Relaxed);
     }

@@ -165,7 +165,8 @@ impl Session {
         self.client.id
     }
 
-    /// Returns whether the connection can move to another thread, which requires that the shard holds no state for it.
+    /// Returns whether the connection can move to another thread, which requires that the command thread holds no state
+    /// for it.
     pub fn is_relocatable(&self) -> bool {
         self.transaction.is_none()
             && self.watched == 0

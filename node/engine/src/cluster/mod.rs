@@ -3,7 +3,7 @@
 //! ```text
 //!   ConfigActor ── publishes ──▶ ClusterView ──▶ used for routing and by CLUSTER commands
 //!        ▲                                        │
-//!        └────────── ClusterRequest ──────────────┘   a requested change; the result returns to the shard
+//!        └────────── ClusterRequest ──────────────┘   a requested change; the result returns to the command thread
 //! ```
 //!
 //! Views are immutable and replaced atomically. A batch uses one view from start to finish.
@@ -43,7 +43,7 @@ pub struct Cluster {
     cluster_view: ArcSwap<ClusterView>,
     observations: Mutex<Observations>,
     holds_keys: AtomicBool,
-    /// How many FAILOVER commands the shard has sent to `ConfigActor`.
+    /// How many FAILOVER commands the command thread has sent to `ConfigActor`.
     switchovers_requested: AtomicU64,
     /// Expiry of this node's primary lease on the [`Node::uptime_ms`](crate::node::Node::uptime_ms) clock, or 0 without
     /// a lease.
@@ -254,7 +254,7 @@ impl Cluster {
         }
     }
 
-    /// Only the shard that owns the keys calls this.
+    /// Only the command thread that owns the keys calls this.
     pub(crate) fn set_complete(&self, is_complete: bool) {
         let completeness = match is_complete {
             true => COMPLETE,
@@ -272,7 +272,7 @@ impl Cluster {
         })
     }
 
-    /// Returns whether the node has any keys, as last reported by the shard.
+    /// Returns whether the node has any keys, as last reported by the command thread.
     pub fn holds_keys(&self) -> bool {
         self.holds_keys.load(Ordering::Relaxed)
     }

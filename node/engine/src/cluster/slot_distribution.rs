@@ -1,10 +1,11 @@
-//! The current distribution of the node's slots over its shards, shared by all threads.
+//! The current distribution of the node's slots over its command threads, shared by all threads.
 //!
 //! ```text
-//!   consolidated   the first shard owns all slots and runs every command, as in a single-shard node
-//!   distributed    each shard owns a slot range and runs the single-slot commands for that range
+//!   consolidated   the first command thread owns all slots and runs every command, as in a node with one command thread
+//!   distributed    each command thread owns a slot range and runs the single-slot commands for that range
 //! ```
-//! `shard/partition.rs` decides which shard runs a command, and `actors/shard/slots.rs` moves keys between shards.
+//! `shard/partition.rs` decides which command thread runs a command, and `actors/shard/slots.rs` moves keys between
+//! command threads.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,9 +22,9 @@ use crate::stats::hot_keys::{HotKeys, Plan};
 pub struct SlotDistribution {
     shards: usize,
     ranges: ArcSwapOption<SlotRanges>,
-    /// Statistics from the other shards that the first shard has not merged yet.
+    /// Statistics from the other command threads that the first command thread has not merged yet.
     pending_stats: Mutex<Vec<StatsDelta>>,
-    /// Sum of the last reported sizes of all shards but the first.
+    /// Sum of the last reported sizes of all command threads but the first.
     secondary_size: Mutex<KeyspaceSize>,
     /// The active HOTKEYS plan and its start time.
     hot_keys: Mutex<Option<(Plan, i64)>>,
@@ -32,7 +33,7 @@ pub struct SlotDistribution {
     distributions: AtomicU64,
 }
 
-/// The slot range of each shard.
+/// The slot range of each command thread.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SlotRanges {
     /// First slot of each range except the first.
@@ -46,7 +47,7 @@ impl SlotRanges {
         SlotRanges { starts }
     }
 
-    /// Returns the index of the shard that owns `slot`.
+    /// Returns the index of the command thread that owns `slot`.
     #[inline]
     pub fn shard_of(&self, slot: Slot) -> usize {
         let slot = u16::from(slot);
@@ -62,7 +63,7 @@ impl SlotRanges {
 }
 
 impl SlotDistribution {
-    /// Creates the state with all slots on the first shard.
+    /// Creates the state with all slots on the first command thread.
     pub fn new(shards: usize) -> Self {
         SlotDistribution {
             shards,
@@ -79,8 +80,8 @@ impl SlotDistribution {
         self.shards
     }
 
-    /// Returns the slot ranges, or `None` if the first shard owns all slots. The result may be stale; the shard is
-    /// authoritative.
+    /// Returns the slot ranges, or `None` if the first command thread owns all slots. The result may be stale; the
+    /// command thread is authoritative.
     #[inline]
     pub fn ranges(&self) -> Guard<Option<Arc<SlotRanges>>> {
         self.ranges.load()
@@ -93,12 +94,12 @@ impl SlotDistribution {
         self.ranges.store(Some(Arc::new(ranges)));
     }
 
-    /// Routes all requests to the first shard again.
+    /// Routes all requests to the first command thread again.
     pub fn consolidate(&self) {
         self.ranges.store(None);
     }
 
-    /// Requests that the slots be redistributed, because a shard has become empty.
+    /// Requests that the slots be redistributed, because a command thread has become empty.
     pub fn request_rebalance(&self) {
         self.needs_rebalance.store(true, Ordering::Release);
     }
@@ -113,7 +114,7 @@ impl SlotDistribution {
         self.distributions.load(Ordering::Relaxed)
     }
 
-    /// Returns the total size of all shards but the first.
+    /// Returns the total size of all command threads but the first.
     pub fn secondary_size(&self) -> KeyspaceSize {
         *self
             .secondary_size
@@ -121,7 +122,7 @@ impl SlotDistribution {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Replaces the size that a shard other than the first last reported.
+    /// Replaces the size that a command thread other than the first last reported.
     pub fn update_size(&self, old: KeyspaceSize, new: KeyspaceSize) {
         let mut secondary_size = self
             .secondary_size
@@ -130,7 +131,7 @@ impl SlotDistribution {
         *secondary_size = *secondary_size - old + new;
     }
 
-    /// Sets or clears the HOTKEYS plan for shards that receive slots later.
+    /// Sets or clears the HOTKEYS plan for command threads that receive slots later.
     pub fn set_hot_keys_plan(&self, plan: Option<(Plan, i64)>) {
         *self.hot_keys.lock().unwrap_or_else(PoisonError::into_inner) = plan;
     }
@@ -141,7 +142,7 @@ impl SlotDistribution {
         hot_keys.map(|(plan, started_ms)| HotKeys::for_secondary_shard(plan, started_ms))
     }
 
-    /// Queues a shard's statistics for the first shard to merge.
+    /// Queues a command thread's statistics for the first command thread to merge.
     pub fn push_stats(&self, stats: StatsDelta) {
         let pending_stats = self.pending_stats.lock();
         pending_stats
@@ -156,7 +157,7 @@ impl SlotDistribution {
     }
 }
 
-/// The size of a shard's part of database 0, the only database on a multi-shard node.
+/// The size of a command thread's part of database 0, the only database on a node with several command threads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct KeyspaceSize {
     pub keys: u64,

@@ -1,4 +1,4 @@
-//! A shard's cluster state: the view used for routing, and the changes requested by the current command.
+//! A command thread's cluster state: the view used for routing, and the changes requested by the current command.
 
 use std::sync::Arc;
 
@@ -31,10 +31,10 @@ pub struct ClusterState {
 }
 
 impl ClusterState {
-    /// Creates the state from the current view. `shows_slots` is whether slots are exposed to clients.
-    pub fn new(cluster: Option<&Cluster>, shows_slots: bool) -> ClusterState {
+    /// Creates the state from the current view. `is_cluster` is whether slots are exposed to clients.
+    pub fn new(cluster: Option<&Cluster>, is_cluster: bool) -> ClusterState {
         let mut state = ClusterState::default();
-        state.refresh(cluster, shows_slots);
+        state.refresh(cluster, is_cluster);
         state
     }
 
@@ -42,16 +42,16 @@ impl ClusterState {
     pub(crate) fn refresh(
         &mut self,
         cluster: Option<&Cluster>,
-        shows_slots: bool,
+        is_cluster: bool,
     ) -> Option<Arc<ClusterView>> {
         let cluster_view = cluster.map(Cluster::cluster_view);
-        self.slots = cluster_view.clone().filter(|_| shows_slots);
+        self.slots = cluster_view.clone().filter(|_| is_cluster);
         std::mem::replace(&mut self.cluster_view, cluster_view)
     }
 
     /// Whether clients see slots.
     #[inline]
-    pub(crate) fn shows_slots(&self) -> bool {
+    pub(crate) fn is_cluster(&self) -> bool {
         self.slots.is_some()
     }
 

@@ -8,9 +8,9 @@ use almandine_storage::{Databases, Db, Rng, Thresholds};
 use crate::clients::session::Session;
 use crate::cluster::ClusterState;
 use crate::commands::{Command, Services};
-use crate::interests::ClientInterests;
-use crate::interests::wait::{NullReply, Wait};
 use crate::journal::Changes;
+use crate::registries::ClientRegistries;
+use crate::registries::wait::{NullReply, Wait};
 use crate::scripting::{Compound, Scripting};
 use crate::stats::Stats;
 
@@ -54,7 +54,7 @@ pub struct Call<'a> {
     /// The configuration at the start of the batch.
     pub params: &'a Params,
     /// Blocked clients, watched keys, subscriptions and pending messages to other clients.
-    pub interests: &'a mut ClientInterests,
+    pub registries: &'a mut ClientRegistries,
     /// The cluster view and the changes requested by this command.
     pub cluster: &'a mut ClusterState,
     /// The shard's statistics.

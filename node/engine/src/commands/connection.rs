@@ -121,7 +121,7 @@ fn hello(call: &mut Call<'_>) -> CommandResult {
 fn set_protocol(call: &mut Call<'_>, version: Version) {
     call.session.version = version;
     call.session.client.profile().resp = version.number();
-    call.interests
+    call.registries
         .pubsub
         .borrow_mut()
         .set_version(call.session.id(), version);
@@ -191,9 +191,9 @@ fn reset(call: &mut Call<'_>) -> CommandResult {
     call.session.transaction = None;
     super::transactions::unwatch_all(call);
     let id = call.session.id();
-    call.interests.pubsub.borrow_mut().drop_client(id);
-    call.interests.tracking.disable(id);
-    call.interests.outgoing.monitors.remove(id);
+    call.registries.pubsub.borrow_mut().drop_client(id);
+    call.registries.tracking.disable(id);
+    call.registries.outgoing.monitors.remove(id);
     call.session.tracking = TrackingMode::Off;
     call.session.subscriptions = 0;
     call.session.field_sets = None;
@@ -226,7 +226,7 @@ fn select(call: &mut Call<'_>) -> CommandResult {
             "ERR value is out of range, value must between -2147483648 and 2147483647",
         ));
     }
-    if index != 0 && call.services.mode().shows_slots() {
+    if index != 0 && call.services.mode().is_cluster() {
         return Err(CommandError::new(
             "ERR SELECT is not allowed in cluster mode",
         ));

@@ -57,20 +57,20 @@ fn spublish(call: &mut Call<'_>) -> CommandResult {
 
 fn send(call: &mut Call<'_>, kind: Kind) -> CommandResult {
     let (channel, message) = (call.args.at(1), call.args.at(2));
-    if call.cluster.cluster_view().is_some() && !call.cluster.shows_slots() {
+    if call.cluster.cluster_view().is_some() && !call.cluster.is_cluster() {
         refuse_if_demoted(call)?;
     }
-    let receivers = call.interests.publish(kind, channel, message);
+    let receivers = call.registries.publish(kind, channel, message);
     let has_peers = call
         .cluster
         .cluster_view()
         .is_some_and(|view| view.topology.members().len() > 1);
-    if has_peers && call.cluster.shows_slots() {
+    if has_peers && call.cluster.is_cluster() {
         // Session 0 is the replication stream of a primary on an older release, which has already broadcast the
         // message.
         if call.session.id() != 0 {
             call.session.has_published = true;
-            call.interests.outgoing.broadcast(Publish {
+            call.registries.outgoing.broadcast(Publish {
                 is_shard: kind == Kind::Shard,
                 channel: channel.to_vec(),
                 message: message.to_vec(),
@@ -104,7 +104,7 @@ fn add_subscriptions(call: &mut Call<'_>, kind: Kind) {
     for name in call.args.from(1) {
         let session = &mut *call.session;
         let (client, user) = (&session.client, session.login.user());
-        let mut pubsub = call.interests.pubsub.borrow_mut();
+        let mut pubsub = call.registries.pubsub.borrow_mut();
         pubsub.subscribe(client, user, session.version, kind, name);
         drop(pubsub);
         confirm(call, kind, true, Some(name));
@@ -117,7 +117,7 @@ fn remove_subscriptions(call: &mut Call<'_>, kind: Kind) {
     let id = call.session.id();
     if call.args.len() > 1 {
         for name in call.args.from(1) {
-            call.interests
+            call.registries
                 .pubsub
                 .borrow_mut()
                 .unsubscribe(id, kind, name);
@@ -125,9 +125,9 @@ fn remove_subscriptions(call: &mut Call<'_>, kind: Kind) {
         }
         return;
     }
-    let names = call.interests.pubsub.borrow().names(id, kind);
+    let names = call.registries.pubsub.borrow().names(id, kind);
     for name in &names {
-        call.interests
+        call.registries
             .pubsub
             .borrow_mut()
             .unsubscribe(id, kind, name);
@@ -139,7 +139,7 @@ fn remove_subscriptions(call: &mut Call<'_>, kind: Kind) {
 }
 
 fn confirm(call: &mut Call<'_>, kind: Kind, is_added: bool, name: Option<&[u8]>) {
-    let counts = call.interests.pubsub.borrow().counts(call.session.id());
+    let counts = call.registries.pubsub.borrow().counts(call.session.id());
     let [channels, patterns, shards] = counts;
     call.session.subscriptions = counts.iter().sum();
     call.session.client.profile().subscriptions = counts;
@@ -170,7 +170,7 @@ fn confirm(call: &mut Call<'_>, kind: Kind, is_added: bool, name: Option<&[u8]>)
         ReplyMode::Off | ReplyMode::SkipThis => {
             let version = call.session.version;
             write(&mut Reply::new(
-                call.interests.outgoing.current_messages(),
+                call.registries.outgoing.current_messages(),
                 version,
             ));
         }
@@ -190,7 +190,7 @@ fn list_active(call: &mut Call<'_>, kind: Kind) -> CommandResult {
         return Err(wrong_subcommand_syntax(call.args));
     }
     let (pattern, header, mut count) = (call.args.get(2).map(Glob::new), call.reply.reserve(), 0);
-    for name in call.interests.pubsub.borrow().active(kind) {
+    for name in call.registries.pubsub.borrow().active(kind) {
         if pattern.as_ref().is_none_or(|pattern| pattern.matches(name)) {
             call.reply.bulk(name);
             count += 1;
@@ -216,13 +216,13 @@ fn count_subscribers(call: &mut Call<'_>, kind: Kind) {
     for name in names {
         call.reply.bulk(name);
         call.reply
-            .length(call.interests.pubsub.borrow().listener_count(kind, name));
+            .length(call.registries.pubsub.borrow().listener_count(kind, name));
     }
 }
 
 fn pubsub_numpat(call: &mut Call<'_>) -> CommandResult {
     call.reply
-        .length(call.interests.pubsub.borrow().pattern_count());
+        .length(call.registries.pubsub.borrow().pattern_count());
     Ok(())
 }
 

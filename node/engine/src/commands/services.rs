@@ -85,7 +85,7 @@ impl<'a> Services<'a> {
         self.0.lacks_dataset()
     }
 
-    /// The assignment of slots to shard threads.
+    /// The assignment of slots to command threads.
     pub(crate) fn slot_distribution(self) -> &'a SlotDistribution {
         &self.0.slot_distribution
     }
@@ -148,7 +148,7 @@ impl Call<'_> {
             dbs: self.dbs,
             changes: self.changes.total,
             rng: self.rng,
-            interests: self.interests,
+            registries: self.registries,
             scripting: self.scripting,
             stats: self.stats,
             now_ms: self.now_ms,
@@ -161,7 +161,7 @@ impl Call<'_> {
             node: self.services.0,
             dbs: self.dbs,
             changes: self.changes,
-            interests: self.interests,
+            registries: self.registries,
             stats: self.stats,
             rng: self.rng,
             now_ms: self.now_ms,

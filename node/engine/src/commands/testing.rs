@@ -17,10 +17,10 @@ use crate::clients::session::Session;
 use crate::clients::{Client, Identity};
 use crate::cluster::{ClusterState, ClusterView};
 use crate::commands::Services;
-use crate::interests::ClientInterests;
-use crate::interests::wait::Wait;
 use crate::journal::Changes;
 use crate::node::Node;
+use crate::registries::ClientRegistries;
+use crate::registries::wait::Wait;
 use crate::scripting::{Compound, Scripting};
 use crate::stats::Stats;
 
@@ -47,7 +47,7 @@ pub(crate) struct Fixture {
     pub session: Session,
     /// Node-wide shared state.
     pub node: Node,
-    pub interests: ClientInterests,
+    pub registries: ClientRegistries,
     pub cluster: ClusterState,
     pub stats: Stats,
 }
@@ -81,7 +81,7 @@ impl Fixture {
         fixture.dbs = fixture.node.empty_databases(1);
         fixture.cluster = ClusterState::new(
             fixture.node.cluster.as_ref(),
-            fixture.node.mode().shows_slots(),
+            fixture.node.mode().is_cluster(),
         );
         fixture
     }
@@ -110,7 +110,7 @@ impl Fixture {
             scripting: Scripting::default(),
             session: Session::new(Arc::new(Client::new(identity, None)), Login::internal()),
             node,
-            interests: ClientInterests::default(),
+            registries: ClientRegistries::default(),
             cluster: ClusterState::default(),
             stats: Stats::new(&Params::default(), table::index()),
         }
@@ -209,7 +209,7 @@ impl Fixture {
                 session: &mut self.session,
                 services: Services::new(&self.node),
                 params: &params,
-                interests: &mut self.interests,
+                registries: &mut self.registries,
                 cluster: &mut self.cluster,
                 stats: &mut self.stats,
             })

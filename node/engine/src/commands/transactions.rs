@@ -24,7 +24,8 @@ fn discard(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Hands the queued commands to the shard, which runs them atomically and journals their writes as one transaction.
+/// Hands the queued commands to the command thread, which runs them atomically and journals their writes as one
+/// transaction.
 fn exec(call: &mut Call<'_>) -> CommandResult {
     let is_valid = conditions::are_valid(call.args);
     if is_valid && call.session.transaction.is_none() {
@@ -79,7 +80,7 @@ fn watch(call: &mut Call<'_>) -> CommandResult {
         // Delete an already expired key now, so that its removal does not invalidate the watch later.
         call.dbs[call.db].contains(key);
         call.session.watched = call
-            .interests
+            .registries
             .watches
             .watch(call.session.id(), call.db, key);
     }
@@ -98,13 +99,13 @@ fn unwatch(call: &mut Call<'_>) -> CommandResult {
 
 /// Lazily expires the client's watched keys, because expiry counts as a modification.
 fn expire_watched(call: &mut Call<'_>) {
-    for (db, key) in call.interests.watches.keys_of_client(call.session.id()) {
+    for (db, key) in call.registries.watches.keys_of_client(call.session.id()) {
         call.dbs[db].contains(&key);
     }
     call.changes.record_expired(call.dbs);
     // Invalidate watches now. Other notifications are sent with the transaction's changes.
     for (db, key) in &call.changes.touched {
-        call.interests.watches.touch(*db, key.clone());
+        call.registries.watches.touch(*db, key.clone());
     }
 }
 
@@ -115,7 +116,7 @@ pub(super) fn unwatch_all(call: &mut Call<'_>) -> bool {
     }
     call.session.watched = 0;
     call.session.client.profile().watched = 0;
-    call.interests.watches.unwatch(call.session.id())
+    call.registries.watches.unwatch(call.session.id())
 }
 
 pub static COMMANDS: &[Command] = &[
@@ -205,7 +206,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Watches keys so that the next transaction aborts if any of them changes.",
         complexity: "O(1) for each key",
         args: "key:key...",
-        traits: Traits::BEYOND_KEYS.union(Traits::NEVER_QUEUED),
+        traits: Traits::HAS_NON_KEY_EFFECTS.union(Traits::NEVER_QUEUED),
         run: Run::Shard(watch),
         ..Command::PLAIN
     },

@@ -5,7 +5,7 @@ use almandine_protocol::number::{self, LongDouble};
 use almandine_storage::Kind;
 
 use super::{Call, CommandResult};
-use crate::interests::wait::{NullReply, Wait};
+use crate::registries::wait::{NullReply, Wait};
 
 /// Converts the timeout at argument `i`, in fractional seconds, to a deadline. Returns `None` for 0, which blocks
 /// indefinitely.

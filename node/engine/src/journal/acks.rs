@@ -144,7 +144,7 @@ impl Journal {
     }
 
     /// Returns the offset up to which this node's local copy satisfies `durability`.
-    pub fn safe_offset(&self, durability: AofDurability) -> u64 {
+    pub fn locally_durable_offset(&self, durability: AofDurability) -> u64 {
         let offset = self.offset();
         let mark = match durability {
             AofDurability::Nothing => return offset,
@@ -263,20 +263,20 @@ mod tests {
     }
 
     #[test]
-    fn safe_offset_respects_durability_level() {
+    fn locally_durable_offset_respects_durability_level() {
         let journal = journal();
         journal.append(b"12345");
         assert_eq!(
-            journal.safe_offset(AofDurability::Written),
+            journal.locally_durable_offset(AofDurability::Written),
             5,
             "the AOF is disabled"
         );
         journal.set_aof_enabled(true);
         journal.append(b"678");
-        assert_eq!(journal.safe_offset(AofDurability::Nothing), 8);
-        assert_eq!(journal.safe_offset(AofDurability::Written), 5);
+        assert_eq!(journal.locally_durable_offset(AofDurability::Nothing), 8);
+        assert_eq!(journal.locally_durable_offset(AofDurability::Written), 5);
         journal.advance(8, false);
-        assert_eq!(journal.safe_offset(AofDurability::Written), 8);
-        assert_eq!(journal.safe_offset(AofDurability::Synced), 5);
+        assert_eq!(journal.locally_durable_offset(AofDurability::Written), 8);
+        assert_eq!(journal.locally_durable_offset(AofDurability::Synced), 5);
     }
 }

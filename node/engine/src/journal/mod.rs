@@ -7,8 +7,8 @@
 //!   AOF watermarks:                             offset ≥ written ≥ synced
 //!   replica watermarks, if replies use them:    offset ≥ sent ≥ confirmed
 //! ```
-//! Offsets count bytes of the Redis replication stream: offset `n` is the position after `n` bytes. A shard appends
-//! once per batch and holds the lock only for the copy; all slow work happens elsewhere.
+//! Offsets count bytes of the Redis replication stream: offset `n` is the position after `n` bytes. A command thread
+//! appends once per batch and holds the lock only for the copy; all slow work happens elsewhere.
 //!
 //! Readers (replica links) pull. Each registers the next offset that it needs, so that the backlog retains it, and a
 //! waker for new data. A reader that is far behind reads the AOF instead (files.rs).
@@ -130,7 +130,7 @@ impl Journal {
         }
     }
 
-    /// Returns whether shards record their writes.
+    /// Returns whether command threads record their writes.
     #[inline]
     pub fn is_enabled(&self) -> bool {
         self.is_enabled.load(Ordering::Acquire)

@@ -25,7 +25,7 @@ struct Status {
     node: Identity,
     /// Result of the readiness check.
     ready: HealthResult,
-    /// Age of `load`, `memory`, `keys` and `slow`, or `None` before the first shard report.
+    /// Age of `load`, `memory`, `keys` and `slow`, or `None` before the first command thread report.
     age_ms: Option<u64>,
     load: Option<Load>,
     memory: Option<Memory>,
@@ -129,7 +129,7 @@ struct TimeSeries {
     memory: Vec<u64>,
 }
 
-/// Renders the JSON document. `shard` is the first shard's latest report and its age, if there is one yet.
+/// Renders the JSON document. `shard` is the first command thread's latest report and its age, if there is one yet.
 pub fn render(
     phase: Phase,
     node: &NodeReport,
@@ -212,8 +212,7 @@ fn shards(node: &NodeReport) -> Vec<Shard> {
     match &node.members {
         Some(members) => {
             let shards = members.shards.iter();
-            let slots =
-                |shard: &ShardMembers| Some(shard.slots).filter(|_| node.server.shows_slots);
+            let slots = |shard: &ShardMembers| Some(shard.slots).filter(|_| node.server.is_cluster);
             let shards = shards.map(|shard| Shard {
                 slots: slots(shard),
                 ..cluster_shard(shard, members)

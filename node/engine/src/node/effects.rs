@@ -112,7 +112,7 @@ pub struct ShutdownParams {
 /// A MIGRATE transfer to another server.
 #[derive(Debug)]
 pub struct Migrate {
-    /// Identifies the migration within its shard.
+    /// Identifies the migration within its command thread.
     pub ticket: u64,
     /// The target host.
     pub host: String,
@@ -134,7 +134,7 @@ pub const NO_TICKET: u64 = 0;
 /// A cluster change requested by a command.
 #[derive(Debug, Clone)]
 pub struct ClusterRequest {
-    /// Returned with the result. Unique within the shard, except for [`NO_TICKET`].
+    /// Returned with the result. Unique within the command thread, except for [`NO_TICKET`].
     pub ticket: u64,
     pub change: ClusterChange,
 }

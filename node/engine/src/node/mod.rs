@@ -75,7 +75,7 @@ pub struct Node {
     mode: Mode,
     /// Cluster or replication group state, or `None` on a standalone node.
     pub cluster: Option<Cluster>,
-    /// How the slots are divided among its shards.
+    /// How the slots are divided among its command threads.
     pub slot_distribution: SlotDistribution,
     progress: Progress,
     is_shutting_down: AtomicBool,
@@ -111,7 +111,7 @@ impl Mode {
     /// Returns whether slots are exposed to clients: there is one database, and requests for other nodes' keys are
     /// redirected.
     #[inline]
-    pub fn shows_slots(self) -> bool {
+    pub fn is_cluster(self) -> bool {
         self == Mode::Cluster
     }
 
@@ -338,8 +338,9 @@ impl Node {
     }
 
     /// Returns the journal offset that is locally durable at the configured level.
-    pub fn safe_offset(&self) -> u64 {
-        self.journal.safe_offset(self.params().durability())
+    pub fn locally_durable_offset(&self) -> u64 {
+        self.journal
+            .locally_durable_offset(self.params().durability())
     }
 
     /// Sets or clears the error with which writes are rejected for `cause`.

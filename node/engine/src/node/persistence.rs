@@ -18,7 +18,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct PersistenceStatus {
     state: Mutex<State>,
-    /// Keyspace changes since startup, as last reported by the shard.
+    /// Keyspace changes since startup, as last reported by the command thread.
     changes: AtomicU64,
     is_loading: AtomicBool,
 }
@@ -132,7 +132,7 @@ impl PersistenceStatus {
         self.changes.store(changes, Ordering::Relaxed);
     }
 
-    /// Returns the number of keyspace changes since startup, as last reported by the shard.
+    /// Returns the number of keyspace changes since startup, as last reported by the command thread.
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Relaxed)
     }

@@ -18,15 +18,15 @@ const COMPUTING_SHARE: u32 = 50;
 /// A thread's CPU clock and its reading at the last progress; `None` while a script runs.
 type CpuMark = Option<(ThreadClock, Duration)>;
 
-/// Times of the last progress, by [`Node::uptime_ms`]. Each shard updates its entry, and the first also updates
-/// `disk_ms`.
+/// Times of the last progress, by [`Node::uptime_ms`]. Each command thread updates its entry, and the first also
+/// updates `disk_ms`.
 #[derive(Debug)]
 pub(super) struct Progress {
     shards_ms: Box<[AtomicU64]>,
     cpu: Box<[Mutex<CpuMark>]>,
     disk_ms: AtomicU64,
-    /// [`Node::safe_offset`] at the previous tick.
-    safe_offset: AtomicU64,
+    /// [`Node::locally_durable_offset`] at the previous tick.
+    locally_durable_offset: AtomicU64,
 }
 
 impl Progress {
@@ -35,7 +35,7 @@ impl Progress {
             shards_ms: (0..shards).map(|_| AtomicU64::default()).collect(),
             cpu: (0..shards).map(|_| Mutex::default()).collect(),
             disk_ms: AtomicU64::default(),
-            safe_offset: AtomicU64::default(),
+            locally_durable_offset: AtomicU64::default(),
         }
     }
 
@@ -51,10 +51,13 @@ impl Node {
     pub fn record_progress(&self, shard: usize) {
         let (progress, now) = (&self.progress, self.uptime_ms());
         if shard == 0 {
-            let (end, safe) = (self.journal.offset(), self.safe_offset());
-            let has_advanced = progress.safe_offset.swap(safe, Ordering::Relaxed) != safe;
+            let (end, durable) = (self.journal.offset(), self.locally_durable_offset());
+            let has_advanced = progress
+                .locally_durable_offset
+                .swap(durable, Ordering::Relaxed)
+                != durable;
             if self.lacks_dataset()
-                || ((has_advanced || safe >= end) && self.write_error().is_none())
+                || ((has_advanced || durable >= end) && self.write_error().is_none())
             {
                 progress.disk_ms.store(now, Ordering::Relaxed);
             }

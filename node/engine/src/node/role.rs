@@ -12,8 +12,8 @@ use super::effects::{ClusterRequest, Effect, NO_TICKET};
 use crate::clients::pause::{FOREVER_MS, PauseScope, Purpose};
 use crate::clients::session::ReplyMode;
 use crate::cluster::change::ClusterChange;
-use crate::interests::ClientInterests;
 use crate::journal::{Changes, Id};
+use crate::registries::ClientRegistries;
 use crate::replication::{Failover, Plan, Upstream};
 use crate::stats::Stats;
 
@@ -22,8 +22,8 @@ const FLUSHALL: &[u8] = b"*1\r\n$8\r\nFLUSHALL\r\n";
 
 /// A request to change the node's role. Raft decisions, REPLICAOF and FAILOVER all take this form.
 ///
-/// `ConfigActor` sends it to the first shard's mailbox. Commands already run on that shard and apply it at once, because the next
-/// command of a transaction (typically CONFIG REWRITE) must see the new role.
+/// `ConfigActor` sends it to the first command thread's mailbox. Commands already run on that command thread and apply
+/// it at once, because the next command of a transaction (typically CONFIG REWRITE) must see the new role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RoleMessage {
     BecomePrimary,
@@ -35,12 +35,12 @@ pub enum RoleMessage {
     StandBy,
 }
 
-/// The shard state that a role change modifies.
+/// The command thread state that a role change modifies.
 pub(crate) struct RoleChange<'a> {
     pub(crate) node: &'a Node,
     pub(crate) dbs: &'a mut Databases,
     pub(crate) changes: &'a mut Changes,
-    pub(crate) interests: &'a mut ClientInterests,
+    pub(crate) registries: &'a mut ClientRegistries,
     pub(crate) stats: &'a mut Stats,
     pub(crate) rng: &'a mut Rng,
     pub(crate) now_ms: i64,
@@ -168,8 +168,8 @@ impl RoleChange<'_> {
 
     pub(crate) fn release_blocked(&mut self) {
         const REASON: &[u8] = b"UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
-        for client in self.interests.blocked.cancellable_clients() {
-            let Some(waiter) = self.interests.blocked.remove(client) else {
+        for client in self.registries.blocked.cancellable_clients() {
+            let Some(waiter) = self.registries.blocked.remove(client) else {
                 continue;
             };
             waiter.stop_waiting(self.dbs);
@@ -180,12 +180,12 @@ impl RoleChange<'_> {
                 Reply::new(&mut reply, waiter.session.version).error(REASON);
             }
             waiter.record_stats(self.stats, reply.len(), Some("UNBLOCKED"), self.now_ms);
-            self.interests
+            self.registries
                 .outgoing
                 .unblock_and_close(&waiter.session.client, reply);
         }
         self.node
             .replication
-            .set_ack_waiters(self.interests.blocked.acknowledgement_count());
+            .set_ack_waiters(self.registries.blocked.acknowledgement_count());
     }
 }

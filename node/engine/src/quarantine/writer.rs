@@ -1,4 +1,4 @@
-//! Writes quarantine files.
+//! Writes quarantine files, which preserve the data that a resync would discard.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

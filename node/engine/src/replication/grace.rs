@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::lock;
 use crate::journal::Journal;
 
-/// A shard that does not tick for this long is running a slow command.
+/// A command thread that does not tick for this long is running a slow command.
 const STALL: Duration = Duration::from_millis(200);
 /// Replicas get this multiple of the primary's time.
 const FACTOR: u32 = 4;
@@ -18,13 +18,13 @@ const BYTES_PER_SECOND: u64 = 10 << 20;
 /// Bounds a period that further slow commands keep extending.
 const PERIOD_MAX: Duration = Duration::from_secs(60);
 
-/// The current grace period. Shards write it on their ticks; the failure detector and the reply gates read it.
+/// The current grace period. Command threads write it on their ticks; the failure detector and the reply gates read it.
 #[derive(Debug, Default)]
 pub struct Grace(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// When the first shard ticked last. Its thread reads the acknowledgements.
+    /// When the first command thread ticked last. It reads the acknowledgements.
     ticked: Option<Instant>,
     period: Option<Period>,
 }
@@ -37,7 +37,7 @@ struct Period {
     until: Instant,
 }
 
-/// A shard's previous tick.
+/// A command thread's previous tick.
 #[derive(Debug, Clone, Copy)]
 pub struct Tick {
     at: Instant,
@@ -74,7 +74,7 @@ impl Period {
 }
 
 impl Grace {
-    /// Starts or extends a period if a shard was slow between two ticks.
+    /// Starts or extends a period if a command thread was slow between two ticks.
     pub fn record_tick(&self, previous: Tick, tick: Tick, journal: &Journal) {
         let allowance = tick.allowance_since(previous);
         if allowance.is_zero() {

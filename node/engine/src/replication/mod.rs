@@ -7,7 +7,7 @@
 //!                     │  └─ is_replica, good replicas ──▶ shards       │
 //!                     └───────────── progress ─────────────────────────┘
 //! ```
-//! Architecture invariant: no socket here. The role changes only on the shard's thread, so a batch never sees half a
+//! Architecture invariant: no socket here. The role changes only on the command thread, so a batch never sees half a
 //! change. Each change increments the role epoch, which invalidates links started for an earlier role.
 
 mod failover;
@@ -141,7 +141,7 @@ impl Replication {
         self.is_emptied.load(Ordering::Acquire)
     }
 
-    /// Sets [`Replication::is_emptied`] and returns the old value. Call only on the shard's thread.
+    /// Sets [`Replication::is_emptied`] and returns the old value. Call only on the command thread.
     pub fn set_emptied(&self, is_emptied: bool) -> bool {
         self.is_emptied.swap(is_emptied, Ordering::AcqRel)
     }
@@ -256,7 +256,7 @@ impl Replication {
         lock(&self.failover).clone()
     }
 
-    /// Sets the FAILOVER state and returns the old one. Call only on the shard's thread.
+    /// Sets the FAILOVER state and returns the old one. Call only on the command thread.
     pub fn set_failover(&self, failover: Failover) -> Failover {
         let is_active = failover != Failover::None;
         self.is_failing_over.store(is_active, Ordering::Release);

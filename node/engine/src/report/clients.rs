@@ -31,7 +31,7 @@ pub struct Clients {
 
 impl Clients {
     pub fn collect(source: &Source<'_>) -> Clients {
-        let (node, interests) = (source.shared.node, source.interests);
+        let (node, registries) = (source.shared.node, source.registries);
         let all = node.clients.all();
         let longest = |buffer: fn(&Client) -> &AtomicU64| {
             let sizes = all
@@ -39,18 +39,18 @@ impl Clients {
                 .map(|client| buffer(client).load(Ordering::Relaxed));
             sizes.max().unwrap_or(0)
         };
-        let (watching, watched) = interests.watches.counts();
+        let (watching, watched) = registries.watches.counts();
         Clients {
             connected: all.len() as u64,
             limit: source.shared.params.maxclients as u64,
             longest_input: longest(|client| &client.query_buffer),
             longest_output: longest(|client| &client.output_buffer),
-            blocked: (interests.blocked.count() + node.pause.waiting()) as u64,
-            tracking: interests.tracking.client_count() as u64,
-            subscribed: interests.pubsub.borrow().subscriber_count() as u64,
+            blocked: (registries.blocked.count() + node.pause.waiting()) as u64,
+            tracking: registries.tracking.client_count() as u64,
+            subscribed: registries.pubsub.borrow().subscriber_count() as u64,
             watching: (watching as u64, watched as u64),
-            with_deadline: interests.blocked.deadline_count() as u64,
-            blocking_keys: interests.blocked.key_count() as u64,
+            with_deadline: registries.blocked.deadline_count() as u64,
+            blocking_keys: registries.blocked.key_count() as u64,
         }
     }
 

@@ -42,9 +42,9 @@ pub struct Counters {
     /// Error replies.
     pub errors: u64,
     pub denied: AclDenials,
-    /// Batches that the shards have run.
+    /// Batches that the command threads have run.
     pub batches: Batches,
-    /// `None` on a single-shard node.
+    /// `None` on a node with one command thread.
     pub shards: Option<Shards>,
 }
 
@@ -76,13 +76,13 @@ pub struct ReplicationCounters {
     pub sent: u64,
 }
 
-/// Counters of a multi-shard node.
+/// Counters of a node with several command threads.
 #[derive(Debug, Clone, Copy)]
 pub struct Shards {
     pub count: u64,
-    /// Number of times that the slots were distributed over the shards.
+    /// Number of times that the slots were distributed over the command threads.
     pub distributions: u64,
-    /// Batches run by shards other than the first.
+    /// Batches run by command threads other than the first.
     pub secondary_batches: u64,
 }
 
@@ -90,11 +90,11 @@ impl Counters {
     pub fn collect(source: &mut Source<'_>) -> Counters {
         source.stats.collect_lookups(source.dbs);
         let stale = stale_percentage(source);
-        let (node, stats, interests) = (source.shared.node, &*source.stats, source.interests);
+        let (node, stats, registries) = (source.shared.node, &*source.stats, source.registries);
         let traffic = node.traffic.totals().since(stats.baseline.traffic);
         let over_limit_since = stats.keyspace.over_limit_since_ms;
-        let pubsub = interests.pubsub.borrow();
-        let (keys, items, prefixes) = interests.tracking.counts();
+        let pubsub = registries.pubsub.borrow();
+        let (keys, items, prefixes) = registries.tracking.counts();
         Counters {
             traffic,
             commands: stats.commands.calls(),
@@ -134,7 +134,7 @@ impl Counters {
         ]);
         defragmentation(out);
         self.replies(out);
-        // A shard has no event loop, so one batch is reported as one cycle.
+        // A command thread has no event loop, so one batch is reported as one cycle.
         out.numbers(&[
             ("eventloop_cycles", self.batches.count),
             ("eventloop_duration_sum", self.batches.micros()),

@@ -83,7 +83,7 @@ pub(super) fn sample_expiry_times(db: &Db, rng: &mut Rng) -> impl Iterator<Item 
     std::iter::from_fn(|| db.candidate(rng, true)?.expire_at()).take(TTL_SAMPLES)
 }
 
-/// Returns the size of a database summed over all shards.
+/// Returns the size of a database summed over all command threads.
 pub(super) fn total_size(source: &Source<'_>, number: usize) -> KeyspaceSize {
     let first = KeyspaceSize::of(&source.dbs[number]);
     match number {

@@ -1,4 +1,4 @@
-//! Node state as plain data, in sections collected from the shards and from shared state.
+//! Node state as plain data, in sections collected from the command threads and from shared state.
 //!
 //! ```text
 //!   Source  the first shard, borrowed ─▶ clients.rs  memory.rs  counters.rs  commands.rs  keyspace.rs ─┐
@@ -40,9 +40,9 @@ use self::progress::Progress;
 use self::replication::Replication;
 use self::server::Server;
 use crate::cluster::{Cluster, ClusterView};
-use crate::interests::ClientInterests;
 use crate::node::Node;
 use crate::process::moment::now_ms;
+use crate::registries::ClientRegistries;
 use crate::scripting::Scripting;
 use crate::stats::Stats;
 use crate::stats::process::CpuTime;
@@ -56,22 +56,22 @@ pub struct Shared<'a> {
     pub cluster_view: Option<&'a ClusterView>,
 }
 
-/// Report inputs that are available only on the first shard's thread.
+/// Report inputs that are available only on the first command thread.
 pub struct Source<'a> {
     pub shared: Shared<'a>,
-    /// The first shard's databases, which hold only its slots.
+    /// The first command thread's databases, which hold only its slots.
     pub dbs: &'a mut Databases,
     /// Keyspace changes since startup.
     pub changes: u64,
     pub rng: &'a mut Rng,
-    pub interests: &'a ClientInterests,
+    pub registries: &'a ClientRegistries,
     pub scripting: &'a mut Scripting,
     pub stats: &'a mut Stats,
     /// Unix time in milliseconds.
     pub now_ms: i64,
 }
 
-/// The sections collected on the first shard's thread.
+/// The sections collected on the first command thread.
 #[derive(Debug, Clone)]
 pub struct ShardReport {
     /// INFO clients.
@@ -92,7 +92,7 @@ pub struct ShardReport {
     pub events: Events,
     /// SLOWLOG.
     pub slow: SlowLog,
-    /// CPU time of the shard's thread.
+    /// CPU time of the command thread.
     pub thread: Option<CpuTime>,
 }
 

@@ -24,7 +24,7 @@ impl Progress {
         let (marks, confirmed, safe) = (
             journal.watermarks(),
             journal.confirmed(),
-            node.safe_offset(),
+            node.locally_durable_offset(),
         );
         let appended = journal.offset();
         let safe = confirmed.map_or(safe, |confirmed| confirmed.min(safe));

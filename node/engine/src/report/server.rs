@@ -24,7 +24,7 @@ pub struct Server {
     /// `standalone` or `cluster`.
     pub mode: &'static str,
     /// Whether cluster mode is enabled.
-    pub shows_slots: bool,
+    pub is_cluster: bool,
     /// Name of the node's replication group, if any.
     pub group: Option<String>,
     /// Whether clients are served by io_uring.
@@ -53,7 +53,7 @@ impl Server {
         let time = SystemTime::now().duration_since(UNIX_EPOCH);
         Server {
             mode: node.mode().name(),
-            shows_slots: node.mode().shows_slots(),
+            is_cluster: node.mode().is_cluster(),
             group: params
                 .is_in_group()
                 .then(|| params.replication_group.clone()),
@@ -133,7 +133,7 @@ fn listeners(params: &Params) -> Vec<String> {
     all.into_iter().flatten().collect()
 }
 
-/// Writes INFO cpu for the process and the first shard's thread.
+/// Writes INFO cpu for the process and the first command thread.
 pub fn cpu_fields(process: CpuTime, thread: Option<CpuTime>, out: &mut dyn Fields) {
     let mut times = |suffix: &str, time: CpuTime| {
         for (name, time) in [("sys", time.system), ("user", time.user)] {

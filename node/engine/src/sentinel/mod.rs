@@ -36,9 +36,9 @@ use crate::clients::Client;
 use crate::clients::session::Session;
 use crate::cluster::{Cluster, ClusterView};
 use crate::commands::{self, Call};
-use crate::interests::Delivery;
 use crate::node::Node;
 use crate::process::moment::{Moment, now_ms};
+use crate::registries::Delivery;
 use crate::replication::LinkState;
 use crate::shard::{Requests, Shard, Stop};
 
@@ -136,7 +136,7 @@ impl Port {
             for event in events::between(before, after) {
                 let (channel, message) = (event.channel.as_bytes(), event.message.as_bytes());
                 self.shard
-                    .interests
+                    .registries
                     .publish(Kind::Channel, channel, message);
             }
         }

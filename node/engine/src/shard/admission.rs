@@ -59,7 +59,7 @@ impl Shard {
             let permitted = self.authorizer().check(id, args, session, context);
             permitted.map_err(|denial| session.login.user().denial_error(denial, command))?;
         }
-        if self.cluster.shows_slots() {
+        if self.cluster.is_cluster() {
             self.admit_slots(command, args, session)?;
         }
         if self.params.maxmemory > 0 {
@@ -124,7 +124,7 @@ impl Shard {
                 .cluster_view()
                 .is_some_and(|view| view.primary().is_some());
         session.closing |= is_replaced
-            && !self.cluster.shows_slots()
+            && !self.cluster.is_cluster()
             && session.last_write_offset > 0
             && session.transaction.is_none();
     }

@@ -11,7 +11,7 @@ use super::requests::Requests;
 use crate::acl::Context;
 use crate::clients::session::{ReplyMode, Session};
 use crate::commands::{Services, table};
-use crate::interests::blocking::{BlockedCommand, Waiter};
+use crate::registries::blocking::{BlockedCommand, Waiter};
 
 impl Shard {
     pub(super) fn block(&mut self, blocked: BlockedCommand, session: &Session) {
@@ -27,7 +27,7 @@ impl Shard {
         profile.blocked_memory = blocked.request.memory();
         drop(profile);
         let session = session.clone();
-        self.interests.blocked.add(
+        self.registries.blocked.add(
             session.id(),
             Waiter {
                 command: blocked,
@@ -40,15 +40,15 @@ impl Shard {
     /// Publishes the number of clients waiting for acknowledgements. Replica links report acknowledgements only while
     /// there are any.
     fn publish_ack_waiters(&self) {
-        let count = self.interests.blocked.acknowledgement_count();
+        let count = self.registries.blocked.acknowledgement_count();
         self.node.replication.set_ack_waiters(count);
     }
 
     /// Sets the target offset for clients that started waiting for acknowledgements before their writes were
     /// journalled.
     pub(super) fn set_awaited_offset(&mut self, offset: u64) {
-        for client in self.interests.blocked.ack_waiters() {
-            if let Some(waiter) = self.interests.blocked.get_mut(client)
+        for client in self.registries.blocked.ack_waiters() {
+            if let Some(waiter) = self.registries.blocked.get_mut(client)
                 && let Some(wanted) = &mut waiter.command.wait.acknowledgements
             {
                 wanted.offset.get_or_insert(offset);
@@ -58,9 +58,9 @@ impl Shard {
 
     /// Replies to the clients whose acknowledgements have arrived.
     pub fn serve_acknowledged(&mut self) {
-        for client in self.interests.blocked.ack_waiters() {
+        for client in self.registries.blocked.ack_waiters() {
             let wait = self
-                .interests
+                .registries
                 .blocked
                 .get(client)
                 .map(|waiter| &waiter.command.wait);
@@ -88,7 +88,7 @@ impl Shard {
     pub(super) fn serve_blocked(&mut self, mut ready: Vec<(usize, Vec<u8>)>) {
         while !ready.is_empty() {
             for (db, key) in ready {
-                for client in self.interests.blocked.queue(db, &key) {
+                for client in self.registries.blocked.queue(db, &key) {
                     let kind = self.dbs[db].kind(&key);
                     if kind.is_none() && !self.dbs[db].has_delete_waiters(&key) {
                         break;
@@ -106,7 +106,7 @@ impl Shard {
 
     /// Like [`Shard::serve_blocked_after_command`], for keys that became ready outside a client's batch.
     pub(super) fn serve_ready(&mut self) {
-        if !self.interests.blocked.is_empty() {
+        if !self.registries.blocked.is_empty() {
             let ready = self.ready_keys();
             self.serve_blocked(ready);
         }
@@ -125,7 +125,7 @@ impl Shard {
         if !self.is_saving() {
             return false;
         }
-        let Some(waiter) = self.interests.blocked.get(client) else {
+        let Some(waiter) = self.registries.blocked.get(client) else {
             return false;
         };
         let (id, request) = (waiter.command.id, waiter.command.request.clone());
@@ -135,7 +135,7 @@ impl Shard {
 
     /// Retries a blocked client's command if it waits for a value of `kind`. `None` means that the key was deleted.
     fn serve_one(&mut self, client: u64, kind: Option<Kind>) {
-        let waiter = self.interests.blocked.get(client);
+        let waiter = self.registries.blocked.get(client);
         if waiter.is_some_and(|waiter| waiter.command.wait.should_retry(kind)) {
             self.retry_blocked(client);
         }
@@ -143,7 +143,7 @@ impl Shard {
 
     /// Runs the command of a blocked client again.
     pub(super) fn retry_blocked(&mut self, client: u64) {
-        let Some(waiter) = self.interests.blocked.get(client) else {
+        let Some(waiter) = self.registries.blocked.get(client) else {
             return;
         };
         let (id, request) = (waiter.command.id, waiter.command.request.clone());
@@ -161,11 +161,11 @@ impl Shard {
         }
         execute(&mut self.call(table::entry(id), request.args(), &mut session, &mut out));
         let took = self.stats.now().saturating_duration_since(started);
-        if let Some(waiter) = self.interests.blocked.get_mut(client) {
+        if let Some(waiter) = self.registries.blocked.get_mut(client) {
             waiter.command.took += took;
         }
         if let Some(wait) = self.pending_wait.take() {
-            self.interests.blocked.set_retry(client, wait.retry_ms());
+            self.registries.blocked.set_retry(client, wait.retry_ms());
             return self.finish_command(db, request.args());
         }
         self.finish_command(db, request.args());
@@ -175,7 +175,7 @@ impl Shard {
     /// Ends the blocked command of `client` with an error.
     fn fail_blocked(&mut self, client: u64, error: &CommandError) {
         let mut out = Vec::new();
-        if let Some(waiter) = self.interests.blocked.get(client) {
+        if let Some(waiter) = self.registries.blocked.get(client) {
             Reply::new(&mut out, waiter.session.version).error(error.text_bytes());
         }
         self.unblock_with_status(client, out, Some(error.code()));
@@ -184,7 +184,7 @@ impl Shard {
     /// Unblocks a client with a null reply, or with the current counts if it waits for acknowledgements.
     pub(super) fn finish_wait(&mut self, client: u64) {
         let mut out = Vec::new();
-        if let Some(waiter) = self.interests.blocked.get(client) {
+        if let Some(waiter) = self.registries.blocked.get(client) {
             if let Some(error) = self
                 .consistency
                 .error_for_blocked(table::entry(waiter.command.id))
@@ -220,7 +220,7 @@ impl Shard {
         mut out: Vec<u8>,
         error_code: Option<&str>,
     ) {
-        let Some(waiter) = self.interests.blocked.remove(client) else {
+        let Some(waiter) = self.registries.blocked.remove(client) else {
             return;
         };
         waiter.stop_waiting(&mut self.dbs);
@@ -234,6 +234,6 @@ impl Shard {
             error_code.is_none() && (accesses_data(command) || command.runs_transaction());
         self.consistency.observe(reveals_data);
         let client = &waiter.session.client;
-        self.interests.outgoing.unblock(client, out, reveals_data);
+        self.registries.outgoing.unblock(client, out, reveals_data);
     }
 }

@@ -11,7 +11,7 @@ impl Shard {
     /// Whether a snapshot or a migration is in progress.
     #[inline]
     pub(super) fn may_have_busy_keys(&self) -> bool {
-        self.is_saving() || !self.interests.migrations.is_empty()
+        self.is_saving() || !self.registries.migrations.is_empty()
     }
 
     /// Whether a request must wait because a key that it writes is migrating or not yet saved. An unsaved key delays it
@@ -44,8 +44,8 @@ impl Shard {
             return false;
         }
         // FLUSHALL and SWAPDB change every key.
-        let mut is_busy = command.keys.is_empty() && !self.interests.migrations.is_empty();
-        let (keyspace, migrations) = (&mut self.dbs[db], &self.interests.migrations);
+        let mut is_busy = command.keys.is_empty() && !self.registries.migrations.is_empty();
+        let (keyspace, migrations) = (&mut self.dbs[db], &self.registries.migrations);
         // If the keys cannot be extracted, the handler rejects the request.
         let _ = keys::for_each(command, args, |key| {
             let Some(key) = args.get(key.at) else { return };

@@ -27,7 +27,7 @@ impl Shard {
             return 0;
         };
         let kept = limit.max(self.node.clients.unevictable_memory());
-        let buffers = Account::Clients.total() + self.interests.outgoing.memory();
+        let buffers = Account::Clients.total() + self.registries.outgoing.memory();
         buffers.saturating_sub(usize::try_from(kept).unwrap_or(usize::MAX))
     }
 
@@ -66,7 +66,7 @@ impl Shard {
             client.kill();
             client::unregister(
                 &self.node.clients,
-                &mut self.interests,
+                &mut self.registries,
                 &mut self.dbs,
                 client.id,
             );

@@ -18,8 +18,8 @@ use crate::clients::session::Session;
 use crate::cluster::change::ClusterChange;
 use crate::cluster::errors::refusal_error;
 use crate::commands::table;
-use crate::interests::wait::Wait;
 use crate::node::effects::{ClusterRequest, Effect, EffectSink};
+use crate::registries::wait::Wait;
 
 /// The clients that wait for a cluster change to commit.
 #[derive(Debug, Default)]
@@ -134,7 +134,7 @@ impl Shard {
         pending: ClusterWaiter,
         outcome: Result<Applied, Refusal>,
     ) {
-        let Some(waiter) = self.interests.blocked.get(pending.client) else {
+        let Some(waiter) = self.registries.blocked.get(pending.client) else {
             return;
         };
         let mut out = Vec::new();

@@ -21,8 +21,8 @@ use super::executor::execute_monitored;
 use crate::acl::{Context, Denial, Reason};
 use crate::clients::session::{Queued, Session};
 use crate::commands::table;
-use crate::interests::wait::Wait;
 use crate::process::moment::Moment;
+use crate::registries::wait::Wait;
 use crate::scripting::{BusyScript, Compound, Script};
 use crate::stats::ExecutedCommand;
 
@@ -382,10 +382,10 @@ impl Shard {
             run.vm.kill();
         }
         let client = session.id();
-        self.interests.outgoing.set_current_client(Some(client));
+        self.registries.outgoing.set_current_client(Some(client));
         let is_finished = self.advance_execution(execution, session, out, deadline);
-        let messages = std::mem::take(self.interests.outgoing.current_messages());
-        self.interests.outgoing.set_current_client(None);
+        let messages = std::mem::take(self.registries.outgoing.current_messages());
+        self.registries.outgoing.set_current_client(None);
         out.extend_from_slice(&messages);
         if let (Some(running), Some(run)) = (&mut self.scripting.running, &execution.script) {
             running.has_written = run.has_written;

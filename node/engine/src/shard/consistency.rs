@@ -135,7 +135,7 @@ impl Shard {
         let Some(view) = self.cluster.cluster_view() else {
             return;
         };
-        let is_joining = self.joins_durable_shard() && !self.cluster.shows_slots();
+        let is_joining = self.joins_durable_shard() && !self.cluster.is_cluster();
         let (journal, state) = (&self.node.journal, &mut self.consistency);
         let is_durable = view.in_sync_count.is_some();
         let is_named_primary = view.topology.is_primary(view.myself);
@@ -150,11 +150,11 @@ impl Shard {
         // The view names the new primary before the lease is revoked and before the role changes.
         let has_lease = is_named_primary && !self.cluster.lacks_lease;
         let has_no_slots =
-            is_named_primary && self.cluster.shows_slots() && !view.routing.owns_slots();
+            is_named_primary && self.cluster.is_cluster() && !view.routing.owns_slots();
         let barrier = if !(is_durable || is_joining) || has_no_slots {
             None
         } else if self.role.is_replica() && (!is_named_primary || view.replicates_external()) {
-            (!self.cluster.shows_slots()).then_some(ReadBarrier::GroupReplica)
+            (!self.cluster.is_cluster()).then_some(ReadBarrier::GroupReplica)
         } else if !has_lease {
             Some(ReadBarrier::NoLease)
         } else {
@@ -162,11 +162,13 @@ impl Shard {
                 .then_some(ReadBarrier::UnconfirmedWrites)
         };
         let previous = std::mem::replace(&mut state.barrier, barrier);
-        let interests = &mut self.interests;
+        let registries = &mut self.registries;
         if barrier == Some(ReadBarrier::NoLease) && previous != barrier {
             // Writes on a new primary would never invalidate what clients have cached from this node.
             let clients = &self.node.clients;
-            interests.tracking.flushed(clients, &mut interests.outgoing);
+            registries
+                .tracking
+                .flushed(clients, &mut registries.outgoing);
         }
         if self.consistency.suspends_expiry() {
             self.dbs.set_keeps_expired(true);
@@ -191,7 +193,7 @@ impl Shard {
         let may_write = writes || has_any_flag(command, session, Flags::MAY_REPLICATE);
         match barrier {
             ReadBarrier::NoLease if !writes && self.params.cluster_allow_reads_when_down => Ok(()),
-            ReadBarrier::NoLease if self.cluster.shows_slots() => {
+            ReadBarrier::NoLease if self.cluster.is_cluster() => {
                 Err(redirection_error(Redirection::Down(Down::Cluster), false))
             }
             // Client libraries look for another primary when they see this error.
@@ -234,8 +236,8 @@ impl Shard {
         }
         // Without enough replicas, only PUBLISH and the writes of a script that started earlier can reach the journal.
         let is_write = |journalled: &Journalled| {
-            let is_late = ack_epoch != journal.ack_epoch();
-            journalled.is_awaited && (!self.consistency.lacks_replicas || is_late)
+            let has_ack_epoch_changed = ack_epoch != journal.ack_epoch();
+            journalled.is_awaited && (!self.consistency.lacks_replicas || has_ack_epoch_changed)
         };
         if let Some(Journalled { offset, .. }) = journalled.filter(is_write) {
             journal.record_write(WriteBarrier { offset, ack_epoch });

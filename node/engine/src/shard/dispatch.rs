@@ -18,8 +18,8 @@ use super::requests::{Progress, Requests, Stop};
 use super::{Shard, cross_protocol};
 use crate::clients::session::{Queued, ReplyMode, Session};
 use crate::commands::{Command, table};
-use crate::interests::Delivery;
 use crate::process::moment::Moment;
+use crate::registries::Delivery;
 use crate::scripting::Compound;
 
 /// A batch pauses to send its replies once they exceed this size.
@@ -59,24 +59,24 @@ impl Shard {
     ) -> Progress {
         self.authorizer().refresh_auth(session);
         self.dbs.set_touches(!session.no_touch);
-        if session.subscriptions > 0 && self.cluster.shows_slots() {
+        if session.subscriptions > 0 && self.cluster.is_cluster() {
             self.refresh_subscription_count(session);
         }
         self.stats
             .meter
             .start_batch(at, first, requests.buffer.len());
-        self.interests
+        self.registries
             .outgoing
             .set_current_client(Some(session.id()));
         let before = out.len();
         let progress = self.run_all(requests, first, session, out);
         let bytes = requests.buffer.len() + out.len() - before;
         self.prefetcher.record_batch(progress.done - first, bytes);
-        if !self.interests.tracking.is_empty() {
+        if !self.registries.tracking.is_empty() {
             self.flush_tracking();
-            out.append(self.interests.outgoing.current_messages());
+            out.append(self.registries.outgoing.current_messages());
         }
-        self.interests.outgoing.set_current_client(None);
+        self.registries.outgoing.set_current_client(None);
         self.timer().close_run(requests, session);
         self.stats.meter.finish_batch();
         if progress.done > first {
@@ -105,15 +105,15 @@ impl Shard {
                 };
             }
             self.prefetcher.advance(&self.dbs[session.db], requests, i);
-            if self.cluster.shows_slots() {
+            if self.cluster.is_cluster() {
                 self.hint_hash(requests, i);
             }
             let stop = self.run_request(requests, i, session, out);
-            if self.cluster.shows_slots() {
+            if self.cluster.is_cluster() {
                 self.dbs.clear_cached_hash(0);
             }
-            if !self.interests.outgoing.current_messages().is_empty() {
-                out.append(self.interests.outgoing.current_messages());
+            if !self.registries.outgoing.current_messages().is_empty() {
+                out.append(self.registries.outgoing.current_messages());
             }
             match stop {
                 None if out.len() > flush_at || !session.spliced.is_empty() => {
@@ -210,7 +210,7 @@ impl Shard {
                 self.timer()
                     .close_run_on_large_reply(requests, written, session);
             }
-            if !self.interests.blocked.is_empty() {
+            if !self.registries.blocked.is_empty() {
                 self.serve_blocked_after_command(requests, session);
             }
             false
@@ -270,7 +270,7 @@ impl Shard {
         if session.watched > 0 {
             session.watched = 0;
             session.client.profile().watched = 0;
-            self.interests.watches.unwatch(session.id());
+            self.registries.watches.unwatch(session.id());
         }
         if error.is_redirection() {
             return error;
@@ -285,7 +285,7 @@ impl Shard {
         pause.blocks(self.now_ms, || may_write(command, session))
             || std::mem::take(&mut self.eviction.delays_request)
             || (self.may_have_busy_keys() && self.must_wait_for_keys(command, args, session))
-            || (self.cluster.shows_slots() && self.waits_for_relay(command, session))
+            || (self.cluster.is_cluster() && self.waits_for_relay(command, session))
     }
 
     /// Whether a request may publish while the queues to other nodes are full. Scripts wait only if their client has published before.
@@ -327,7 +327,7 @@ impl Shard {
                 .submit_cluster_changes(id, session, out, start)
                 .or(wait);
         }
-        if wait.is_some() && !self.interests.migrations.is_empty() {
+        if wait.is_some() && !self.registries.migrations.is_empty() {
             self.watch_migration();
         }
         self.finish_command(db, args);
@@ -344,7 +344,7 @@ impl Shard {
         let blocked = self
             .timer()
             .record_single(id, requests, i, written, wait, session);
-        if !self.interests.blocked.is_empty() {
+        if !self.registries.blocked.is_empty() {
             self.serve_blocked_after_command(requests, session);
         }
         let Some(blocked) = blocked else { return false };
@@ -367,13 +367,18 @@ impl Shard {
     /// Delivers the events collected in [`super::Changes`] to WATCH, client tracking and keyspace notifications.
     pub(super) fn notify_changes(&mut self) {
         for (db, key) in self.changes.touched.drain(..) {
-            self.interests
-                .tracking
-                .changed(&key, &self.node.clients, &mut self.interests.outgoing);
-            self.interests.watches.touch(db, key);
+            self.registries.tracking.changed(
+                &key,
+                &self.node.clients,
+                &mut self.registries.outgoing,
+            );
+            self.registries.watches.touch(db, key);
         }
         for notification in self.changes.take_notifications() {
-            let (pubsub, outgoing) = (self.interests.pubsub.borrow(), &mut self.interests.outgoing);
+            let (pubsub, outgoing) = (
+                self.registries.pubsub.borrow(),
+                &mut self.registries.outgoing,
+            );
             notification.publish(self.changes.classes, &mut |channel, message| {
                 pubsub.publish(Kind::Channel, channel, message, &mut |client, bytes| {
                     outgoing.push(client, bytes)
@@ -399,26 +404,26 @@ impl Shard {
     /// Trims the tracking table and sends broadcast invalidations at the end of a batch.
     #[cold]
     fn flush_tracking(&mut self) {
-        let (clients, outgoing) = (&self.node.clients, &mut self.interests.outgoing);
+        let (clients, outgoing) = (&self.node.clients, &mut self.registries.outgoing);
         let max_keys = self.params.tracking_table_max_keys;
-        self.interests
+        self.registries
             .tracking
             .evict_to_limit(max_keys, clients, outgoing);
         let accounts = &self.node.accounts;
-        self.interests
+        self.registries
             .tracking
             .broadcast(accounts, clients, outgoing);
     }
 
     /// Takes the pending output for other connections.
     pub fn take_deliveries(&mut self) -> Vec<Delivery> {
-        if !self.interests.tracking.is_empty() {
+        if !self.registries.tracking.is_empty() {
             self.flush_tracking();
         }
         match self.is_busy() && self.consistency.is_durable_primary {
             // The writes of a suspended script are not in the journal yet, so its messages have nothing to wait for.
-            true => self.interests.outgoing.take_replies(),
-            false => self.interests.outgoing.take(),
+            true => self.registries.outgoing.take_replies(),
+            false => self.registries.outgoing.take(),
         }
     }
 
@@ -427,7 +432,7 @@ impl Shard {
     pub fn take_broadcasts(&mut self) -> Vec<Publish> {
         match self.is_busy() && self.consistency.is_durable_primary {
             true => Vec::new(),
-            false => self.interests.outgoing.take_broadcasts(),
+            false => self.registries.outgoing.take_broadcasts(),
         }
     }
 }

@@ -43,7 +43,7 @@ impl Shard {
             session,
             services: Services::new(&self.node),
             params: &self.params,
-            interests: &mut self.interests,
+            registries: &mut self.registries,
             cluster: &mut self.cluster,
             stats: &mut self.stats,
         }
@@ -76,7 +76,7 @@ pub(crate) fn execute(call: &mut Call<'_>) -> bool {
 /// commands.
 pub(crate) fn execute_monitored(call: &mut Call<'_>) {
     execute(call);
-    if !call.interests.outgoing.monitors.is_empty()
+    if !call.registries.outgoing.monitors.is_empty()
         && !matches!(call.compound, Some(Compound::Transaction(_)))
     {
         observers::feed_monitors(call, Source::Client);
@@ -88,7 +88,7 @@ pub(super) fn finish_compound(call: &mut Call<'_>, is_transaction: bool) {
     if call.session.tracking != TrackingMode::Off {
         call.session.tracking.reset_caching();
     }
-    if is_transaction && !call.interests.outgoing.monitors.is_empty() {
+    if is_transaction && !call.registries.outgoing.monitors.is_empty() {
         observers::feed_monitors(call, Source::Client);
     }
 }

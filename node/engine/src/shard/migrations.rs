@@ -22,9 +22,9 @@ impl Shard {
     /// Watches the keys of the migration that has just started. Changes that cannot be delayed (serving a blocked
     /// command, expiry) must not be lost.
     pub(super) fn watch_migration(&mut self) {
-        if let Some((ticket, migration)) = self.interests.migrations.latest() {
+        if let Some((ticket, migration)) = self.registries.migrations.latest() {
             for key in &migration.keys {
-                self.interests
+                self.registries
                     .watches
                     .watch(MIGRATION_WATCHER_BIT | ticket, migration.db, key);
             }
@@ -35,11 +35,11 @@ impl Shard {
     /// Deletes the keys that the target accepted and replies to the client. Called when the transfer has finished or
     /// failed.
     pub fn finish_migration(&mut self, ticket: u64, result: MigrationResult) {
-        let Some(migration) = self.interests.migrations.finish(ticket) else {
+        let Some(migration) = self.registries.migrations.finish(ticket) else {
             return;
         };
         let has_changed = self
-            .interests
+            .registries
             .watches
             .unwatch(MIGRATION_WATCHER_BIT | ticket);
         let MigrationResult {
@@ -59,7 +59,7 @@ impl Shard {
             self.delete_migrated(migration.db, &migrated);
         }
         let mut out = Vec::new();
-        if let Some(waiter) = self.interests.blocked.get(migration.client) {
+        if let Some(waiter) = self.registries.blocked.get(migration.client) {
             let mut reply = Reply::new(&mut out, waiter.session.version);
             match &error {
                 Some(text) => reply.error(text.as_bytes()),

@@ -85,12 +85,12 @@ use self::prefetch::Prefetcher;
 use self::role_state::RoleState;
 use crate::cluster::ClusterState;
 use crate::commands::table;
-use crate::interests::ClientInterests;
-use crate::interests::pubsub::Subscriptions;
-use crate::interests::wait::Wait;
 use crate::journal::Changes;
 use crate::node::Node;
 use crate::process::moment::Moment;
+use crate::registries::ClientRegistries;
+use crate::registries::pubsub::Subscriptions;
+use crate::registries::wait::Wait;
 use crate::scripting::{Compound, Scripting};
 use crate::stats::Stats;
 
@@ -117,7 +117,7 @@ pub struct Shard {
     // Lent to command handlers through `Call`.
     pub(crate) changes: Changes,
     pub(crate) rng: Rng,
-    pub(crate) interests: ClientInterests,
+    pub(crate) registries: ClientRegistries,
     pub(crate) scripting: Scripting,
     pub(crate) stats: Stats,
     /// Set by a handler that blocks its client.
@@ -160,8 +160,8 @@ impl Shard {
             changes: Changes::default(),
             rng: Rng::new(seed),
             now_ms: 0,
-            interests: ClientInterests::with_subscriptions(pubsub),
-            cluster: ClusterState::new(node.cluster.as_ref(), node.mode().shows_slots()),
+            registries: ClientRegistries::with_subscriptions(pubsub),
+            cluster: ClusterState::new(node.cluster.as_ref(), node.mode().is_cluster()),
             cluster_waiters: cluster_wait::ClusterWaiters::default(),
             pending_wait: None,
             compound: None,
@@ -201,7 +201,8 @@ impl Shard {
         }
         // Must follow the parameter update, which selects LRU or LFU tracking.
         self.set_now(now.ms);
-        let is_watched = !self.interests.watches.is_empty() || !self.interests.tracking.is_empty();
+        let is_watched =
+            !self.registries.watches.is_empty() || !self.registries.tracking.is_empty();
         let classes = self.params.notify_keyspace_events;
         self.changes.start_batch(classes, is_watched);
         self.dbs.set_tracks_created(classes.contains(Class::NEW));
@@ -246,7 +247,7 @@ impl Shard {
         let journalled = self
             .writer
             .flush(&self.node.journal, self.changes.writes.as_mut());
-        if self.interests.blocked.acknowledgement_count() > 0 {
+        if self.registries.blocked.acknowledgement_count() > 0 {
             let offset = journalled.map(|journalled| journalled.offset);
             self.set_awaited_offset(offset.unwrap_or_else(|| self.node.journal.offset()));
         }
@@ -287,12 +288,12 @@ impl Shard {
 
     /// Removes all state of a disconnected client.
     pub fn remove_client(&mut self, client: u64) {
-        self.interests.watches.unwatch(client);
-        self.interests.tracking.disable(client);
-        self.interests.searches.cancel(client);
-        self.interests.outgoing.monitors.remove(client);
-        self.interests.pubsub.borrow_mut().drop_client(client);
-        if let Some(waiter) = self.interests.blocked.remove(client) {
+        self.registries.watches.unwatch(client);
+        self.registries.tracking.disable(client);
+        self.registries.searches.cancel(client);
+        self.registries.outgoing.monitors.remove(client);
+        self.registries.pubsub.borrow_mut().drop_client(client);
+        if let Some(waiter) = self.registries.blocked.remove(client) {
             waiter.stop_waiting(&mut self.dbs);
         }
     }

@@ -45,14 +45,14 @@ pub(super) fn feed_monitors(call: &mut Call<'_>, source: Source) {
     }
     line.extend_from_slice(b"\r\n");
     let monitors: Vec<_> = call
-        .interests
+        .registries
         .outgoing
         .monitors
         .clients()
         .cloned()
         .collect();
     for monitor in monitors {
-        call.interests.outgoing.push(&monitor, &line);
+        call.registries.outgoing.push(&monitor, &line);
     }
 }
 
@@ -61,7 +61,7 @@ pub(super) fn feed_monitors(call: &mut Call<'_>, source: Source) {
 pub(super) fn track_reads(call: &mut Call<'_>) {
     let (client, command) = (call.session.id(), call.command);
     if command.flags.contains(Flags::READONLY) && call.session.tracking.tracks_reads() {
-        let (args, tracking) = (call.args, &mut call.interests.tracking);
+        let (args, tracking) = (call.args, &mut call.registries.tracking);
         // If the keys cannot be extracted, the handler has rejected the request.
         let _ = keys::for_each(command, args, |key| {
             if let Some(key) = args.get(key.at) {

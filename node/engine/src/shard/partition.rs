@@ -97,7 +97,7 @@ fn needs_only_keys(command: &Command) -> bool {
     const EXCLUDED: Flags = Flags::BLOCKING.union(Flags::PUBSUB).union(Flags::ADMIN);
     matches!(command.run, Run::Shard(_))
         && !command.flags.intersects(EXCLUDED)
-        && !command.traits.contains(Traits::BEYOND_KEYS)
+        && !command.traits.contains(Traits::HAS_NON_KEY_EFFECTS)
 }
 
 fn is_plain_session(session: &Session) -> bool {
@@ -178,11 +178,11 @@ impl Shard {
             .cluster
             .cluster_view()
             .is_some_and(|cluster_view| cluster_view.routing.owns_slots());
-        let has_no_global_work = self.interests.watches.is_empty()
-            && self.interests.tracking.is_empty()
-            && self.interests.outgoing.monitors.is_empty()
-            && self.interests.blocked.is_empty()
-            && self.interests.migrations.is_empty()
+        let has_no_global_work = self.registries.watches.is_empty()
+            && self.registries.tracking.is_empty()
+            && self.registries.outgoing.monitors.is_empty()
+            && self.registries.blocked.is_empty()
+            && self.registries.migrations.is_empty()
             && self.snapshot.is_none()
             && self.cluster.has_no_pending_work()
             && self.cluster_waiters.is_empty()

@@ -308,13 +308,13 @@ impl Shard {
 
     fn replace_databases(&mut self, dbs: Databases) {
         for db in 0..self.dbs.count() {
-            for key in self.interests.watches.keys_of(db) {
-                self.interests.watches.touch(db, key);
+            for key in self.registries.watches.keys_of(db) {
+                self.registries.watches.touch(db, key);
             }
         }
-        self.interests
+        self.registries
             .tracking
-            .flushed(&self.node.clients, &mut self.interests.outgoing);
+            .flushed(&self.node.clients, &mut self.registries.outgoing);
         let keys: usize = self.dbs.iter().map(almandine_storage::Db::len).sum();
         let old: Vec<Removed> = self.dbs.replace_with(dbs);
         self.node.lazyfree.discard(old, keys as u64);

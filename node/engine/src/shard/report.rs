@@ -11,7 +11,7 @@ impl Shard {
             dbs: &mut self.dbs,
             changes: self.changes.total,
             rng: &mut self.rng,
-            interests: &self.interests,
+            registries: &self.registries,
             scripting: &mut self.scripting,
             stats: &mut self.stats,
             now_ms: self.now_ms,

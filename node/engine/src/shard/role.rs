@@ -16,7 +16,7 @@ impl Shard {
         match plan.step(&replication.replicas(), offset, self.now_ms) {
             Step::Wait => {}
             // Wait for running migrations, whose final deletions must be in the stream.
-            Step::Promote(..) if !self.interests.migrations.is_empty() => {}
+            Step::Promote(..) if !self.registries.migrations.is_empty() => {}
             Step::Promote(host, port) => self.role_change().switch_over(host, port),
             Step::Abort => self
                 .role_change()
@@ -61,7 +61,7 @@ impl Shard {
             self.now_ms,
         );
         self.publish_has_keys();
-        self.interests.migrations.is_empty()
+        self.registries.migrations.is_empty()
     }
 
     pub(super) fn role_change(&mut self) -> RoleChange<'_> {
@@ -69,7 +69,7 @@ impl Shard {
             node: &self.node,
             dbs: &mut self.dbs,
             changes: &mut self.changes,
-            interests: &mut self.interests,
+            registries: &mut self.registries,
             stats: &mut self.stats,
             rng: &mut self.rng,
             now_ms: self.now_ms,

@@ -48,7 +48,7 @@ impl Shard {
                 && self.now_ms >= client.created_ms + NEW_CLIENT_MS
                 && client.bytes_out.load(Ordering::Relaxed) > 0;
             let may_cache_role = profile.lib_name.starts_with(ROLE_CACHING_LIB)
-                || (is_established && !self.cluster.shows_slots());
+                || (is_established && !self.cluster.is_cluster());
             if may_cache_role && !is_exempt && !profile.is_subscribed() {
                 client.kill();
             }
@@ -57,7 +57,7 @@ impl Shard {
 
     fn publish_role_change(&mut self) {
         let channels: Vec<Vec<u8>> = self
-            .interests
+            .registries
             .pubsub
             .borrow()
             .active(Kind::Channel)
@@ -65,19 +65,19 @@ impl Shard {
             .map(<[u8]>::to_vec)
             .collect();
         for channel in channels {
-            self.interests.publish(Kind::Channel, &channel, b"*");
+            self.registries.publish(Kind::Channel, &channel, b"*");
         }
     }
 
     /// Notifies or disconnects blocked, subscribed and caching clients. They send no requests, so no error would reveal
     /// the failover to them.
     fn release_passive_clients(&mut self) {
-        let interests = &mut self.interests;
-        interests
+        let registries = &mut self.registries;
+        registries
             .tracking
-            .flushed(&self.node.clients, &mut interests.outgoing);
+            .flushed(&self.node.clients, &mut registries.outgoing);
         // In a cluster, blocked clients have already received CLUSTERDOWN.
-        if !self.cluster.shows_slots() {
+        if !self.cluster.is_cluster() {
             self.role_change().release_blocked();
             let clients = self.node.clients.all();
             clients

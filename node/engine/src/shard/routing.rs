@@ -231,7 +231,7 @@ impl Shard {
         // replica.
         let has_no_role = !has_lease && !self.role.is_replica();
         let rejects_writes =
-            has_no_role && !self.cluster.shows_slots() && !cluster_view.replicates_external();
+            has_no_role && !self.cluster.is_cluster() && !cluster_view.replicates_external();
         if rejects_writes != self.cluster.rejects_writes {
             self.cluster.rejects_writes = rejects_writes;
             self.set_promotion_pause(rejects_writes);
@@ -264,7 +264,7 @@ impl Shard {
     /// to learn which node does.
     #[cold]
     pub(super) fn should_await_role(&self, error: &CommandError) -> bool {
-        let may_change = match self.cluster.shows_slots() {
+        let may_change = match self.cluster.is_cluster() {
             true => self.cluster.is_fenced && error.code() == "CLUSTERDOWN",
             false if error.code() == "MASTERDOWN" => self.consistency.is_durable_primary,
             false => self.cluster.cluster_view().is_some() && error.code() == "READONLY",
@@ -279,9 +279,9 @@ impl Shard {
     pub(super) fn refresh_cluster_view(&mut self) {
         let before = self
             .cluster
-            .refresh(self.node.cluster.as_ref(), self.node.mode().shows_slots());
-        if !self.partition.is_first() || !self.cluster.shows_slots() {
-            // Only the first shard cleans up, after reclaiming all slots. A group has nothing to clean up.
+            .refresh(self.node.cluster.as_ref(), self.node.mode().is_cluster());
+        if !self.partition.is_first() || !self.cluster.is_cluster() {
+            // Only the first command thread cleans up, after reclaiming all slots. A group has nothing to clean up.
             return;
         }
         if let (Some(before), Some(current)) = (before, &self.cluster.slots)
@@ -305,7 +305,7 @@ impl Shard {
             true => Kind::Shard,
             false => Kind::Channel,
         };
-        self.interests
+        self.registries
             .publish(kind, &publish.channel, &publish.message);
     }
 
@@ -352,8 +352,8 @@ impl Shard {
         let Some(cluster_view) = self.cluster.slots.clone() else {
             return;
         };
-        for client in self.interests.blocked.cancellable_clients() {
-            let Some(waiter) = self.interests.blocked.get(client) else {
+        for client in self.registries.blocked.cancellable_clients() {
+            let Some(waiter) = self.registries.blocked.get(client) else {
                 continue;
             };
             let Some(key) = waiter.command.wait.keys.first() else {
@@ -384,7 +384,7 @@ impl Shard {
         let Some(cluster_view) = &self.cluster.slots else {
             return;
         };
-        let mut pubsub = self.interests.pubsub.borrow_mut();
+        let mut pubsub = self.registries.pubsub.borrow_mut();
         let lost: Vec<Vec<u8>> = pubsub
             .active(Kind::Shard)
             .filter(|channel| !serves_channels(cluster_view, Slot::of(channel)))
@@ -392,14 +392,14 @@ impl Shard {
             .collect();
         for channel in lost {
             pubsub.close_shard_channel(&channel, &mut |client, bytes| {
-                self.interests.outgoing.push(client, bytes);
+                self.registries.outgoing.push(client, bytes);
             });
         }
     }
 
     /// Updates the session's subscription count, which a slot move may have reduced.
     pub(super) fn refresh_subscription_count(&self, session: &mut Session) {
-        let counts = self.interests.pubsub.borrow().counts(session.id());
+        let counts = self.registries.pubsub.borrow().counts(session.id());
         session.subscriptions = counts.iter().sum();
     }
 }

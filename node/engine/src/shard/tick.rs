@@ -22,7 +22,7 @@ impl Shard {
         // Client and replica buffers can grow without any write.
         self.check_maxmemory();
         self.evict_clients();
-        if self.interests.blocked.acknowledgement_count() > 0 {
+        if self.registries.blocked.acknowledgement_count() > 0 {
             self.serve_acknowledged();
         }
         if !self.cluster.lost_slots.is_empty() {
@@ -39,7 +39,7 @@ impl Shard {
     /// Whether [`Shard::tick`] has work that should not wait for long, even if no request arrives.
     pub fn has_timed_work(&self) -> bool {
         self.is_busy()
-            || !self.interests.blocked.is_empty()
+            || !self.registries.blocked.is_empty()
             || !self.cluster.lost_slots.is_empty()
             || (!self.role.is_replica() && self.dbs.iter().any(|db| db.has_ttls()))
     }
@@ -55,10 +55,10 @@ impl Shard {
     }
 
     fn time_out_waiters(&mut self) {
-        for client in self.interests.blocked.timed_out(self.now_ms) {
+        for client in self.registries.blocked.timed_out(self.now_ms) {
             self.finish_wait(client);
         }
-        for client in self.interests.blocked.due_retries(self.now_ms) {
+        for client in self.registries.blocked.due_retries(self.now_ms) {
             self.retry_blocked(client);
         }
     }
@@ -66,9 +66,9 @@ impl Shard {
     /// Resumes suspended searches in turn by running their commands again.
     fn resume_searches(&mut self) {
         let started = self.stats.now();
-        while let Some(client) = self.interests.searches.next() {
-            if !self.interests.blocked.contains(client) {
-                self.interests.searches.cancel(client);
+        while let Some(client) = self.registries.searches.next() {
+            if !self.registries.blocked.contains(client) {
+                self.registries.searches.cancel(client);
                 continue;
             }
             self.retry_blocked(client);

@@ -10,8 +10,8 @@ use super::Shard;
 use super::requests::Requests;
 use crate::clients::session::{ReplyMode, Session};
 use crate::commands::table;
-use crate::interests::blocking::BlockedCommand;
-use crate::interests::wait::Wait;
+use crate::registries::blocking::BlockedCommand;
+use crate::registries::wait::Wait;
 use crate::stats::{ExecutedCommand, Stats};
 
 /// Records the duration and size of commands in a shard's statistics.

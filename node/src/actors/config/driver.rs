@@ -84,9 +84,9 @@ pub(super) struct ClusterDriver {
     detector: Addr<FailureDetectorActor>,
     links: Links,
     requests: PendingRequests,
-    /// Set once the shard has loaded its data.
+    /// Set once the command thread has loaded its data.
     shard: Option<Addr<ShardActor>>,
-    /// The role last sent to the shard.
+    /// The role last sent to the command thread.
     role: Option<DataRole>,
     /// Whether client requests are still waiting for the initial role.
     is_starting: bool,
@@ -168,7 +168,7 @@ impl ClusterDriver {
         self.node.cluster.as_ref()
     }
 
-    /// Starts assigning roles to a shard that has loaded its data.
+    /// Starts assigning roles to a command thread that has loaded its data.
     pub(super) fn attach_shard(&mut self, shard: Addr<ShardActor>) {
         self.shard = Some(shard);
         self.publish_seed_wait();
@@ -387,7 +387,8 @@ impl ClusterDriver {
                         self.detector.do_send(PeerMessage { from, message });
                     }
                     Body::Publish(publish) if same_cluster => {
-                        // Only earlier releases publish over this link, which must not wait for a stalled shard.
+                        // Only earlier releases publish over this link, which must not wait for a stalled command
+                        // thread.
                         if let (Some(shard), Some(cluster)) = (&self.shard, self.shared())
                             && shard.try_send(Published(vec![publish])).is_err()
                         {

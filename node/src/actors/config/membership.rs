@@ -162,7 +162,7 @@ fn group(params: &Params) -> Option<&str> {
         .then_some(params.replication_group.as_str())
 }
 
-/// Returns the layout of a cluster that forms automatically, or `None` if it is built with CLUSTER commands.
+/// Returns the intended size of a cluster that forms automatically, or `None` if it is built with CLUSTER commands.
 fn layout(params: &Params) -> Option<Layout> {
     let layout = Layout {
         primaries: params.cluster_primaries,

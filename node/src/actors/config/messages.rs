@@ -9,7 +9,7 @@ use almandine_engine::node::effects::{ClusterRequest, SwitchoverRequest};
 
 use crate::actors::shard::ShardActor;
 
-/// CONFIG SET has published new values of these parameters. Sent by the shard that ran it.
+/// CONFIG SET has published new values of these parameters. Sent by the command thread that ran it.
 /// Clones share the names, so that a flood of CONFIG SET puts only one message ahead of heartbeats.
 #[derive(Debug, Clone, Default, Message)]
 #[rtype(result = "()")]
@@ -30,18 +30,18 @@ impl ParametersChanged {
     }
 }
 
-/// A command requests a cluster change. Sent by its shard, which receives a
+/// A command requests a cluster change. Sent by its command thread, which receives a
 /// [`ClusterReply`](crate::actors::shard::messages::ClusterReply) with the result.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct ChangeCluster(pub ClusterRequest);
 
-/// A client has run FAILOVER on the primary of a replication group. Sent by the shard.
+/// A client has run FAILOVER on the primary of a replication group. Sent by the command thread.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct SwitchPrimary(pub SwitchoverRequest);
 
-/// The shard has loaded its data and is ready for a role. Sent by `NodeActor`.
+/// The command thread has loaded its data and is ready for a role. Sent by `NodeActor`.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct ShardRecovered(pub Addr<ShardActor>);

@@ -3,12 +3,12 @@
 //! `NodeActor` starts `ConfigActor` on a dedicated thread that runs no commands. In a cluster or replication group it
 //! owns the state machine and starts the metadata store, the bus, the failure detector and, in cluster mode, pub/sub.
 //! It accepts the messages in `messages.rs`, reports from those actors, `WritesPaused` and `PrepareShutdown`. If it
-//! stops, the process exits. Shards need no notice of parameter changes: they read the published parameters for every
-//! batch.
+//! stops, the process exits. Command threads need no notice of parameter changes: they read the published parameters
+//! for every batch.
 //!
 //! ```text
 //!   messages.rs ──▶ mod.rs ──▶ driver.rs   steps the state machine and carries out its effects
-//!                                 │     ├── role.rs        assigns the shard's replication role
+//!                                 │     ├── role.rs        assigns the command thread's replication role
 //!                                 │     ├── detector.rs    exchanges messages with the failure detector
 //!                                 │     ├── bootstrap.rs   joins a new node to its peers
 //!                                 │     ├── discovery.rs   finds members whose address has changed
@@ -21,7 +21,8 @@
 //!                                 └── cluster_view.rs the view published to all threads
 //! ```
 //!
-//! Architecture invariant: the role of the node changes only by the messages that driver.rs sends to the shard.
+//! Architecture invariant: the role of the node changes only by the messages that driver.rs sends to the command
+//! thread.
 
 mod cluster_view;
 mod driver;
@@ -160,7 +161,7 @@ impl ConfigActor {
             exit_guard,
         );
         let (dialer, bus) = (bus.dialer(), bus.start());
-        if self.node.mode().shows_slots() {
+        if self.node.mode().is_cluster() {
             self.start_pubsub(dialer, &bus);
         }
         let detector = self.detector.get_or_init(|| detector.start()).clone();

@@ -22,7 +22,7 @@ pub struct Reconfigured {
     pub log_view: LogView,
 }
 
-/// A failover message from a peer in the same cluster and generation. Sent by `ConfigActor`.
+/// A failover message from a peer in the same cluster and generation (Raft history). Sent by `ConfigActor`.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct PeerMessage {
@@ -149,13 +149,13 @@ pub enum DetectorReport {
         /// Whether this node has a complete dataset of its shard.
         is_in_sync: bool,
     },
-    /// The provenance of the node's data has changed and must be persisted.
+    /// The record of where the node's data came from has changed and must be persisted.
     Synced(Lineage),
-    /// Makes the shard treat its dataset as complete.
+    /// Makes the command thread treat its dataset as complete.
     AcceptData,
-    /// Pauses writes on the shard.
+    /// Pauses writes on the command thread.
     PauseWrites(PauseWrites),
-    /// Resumes writes on the shard.
+    /// Resumes writes on the command thread.
     ResumeWrites,
 }
 

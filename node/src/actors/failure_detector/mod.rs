@@ -1,14 +1,14 @@
 //! Heartbeats, leases and failover.
 //!
 //! `ConfigActor` starts `FailureDetectorActor` on the config thread, which runs no commands, so a slow command does not
-//! look like a failure. The actor owns the [`Failover`] state machine and the dataset's provenance, and supplies the
-//! time. It accepts the messages in `messages.rs` and `WritesPaused`, and reports decisions to `ConfigActor`, which
-//! carries them out. If it stops, the process exits.
+//! look like a failure. The actor owns the [`Failover`] state machine and the dataset's provenance (where it came
+//! from), and supplies the time. It accepts the messages in `messages.rs` and `WritesPaused`, and reports decisions to
+//! `ConfigActor`, which carries them out. If it stops, the process exits.
 //!
 //! ```text
 //!   ConfigActor ── Reconfigured, PeerMessage, LinkChanged, ... ───────▶ Failover ── DetectorReport ──▶ ConfigActor
 //!   replication ── state of the dataset ──▶                                ├── PauseWrites, ResumeWrites ──▶ ShardActor
-//!                                                                          └── lease ──▶ Cluster, read by the shards
+//!                                                                          └── lease ──▶ Cluster, read by the command threads
 //!   NodeActor ── PrepareShutdown ──▶ ConfigActor ──▶ Failover ── ShutdownReady ──▶ NodeActor
 //! ```
 
@@ -191,7 +191,7 @@ impl FailureDetectorActor {
         }
     }
 
-    /// Publishes the lease to the shards immediately, and notifies `ConfigActor` when it is gained or lost.
+    /// Publishes the lease to the command threads immediately, and notifies `ConfigActor` when it is gained or lost.
     fn publish_lease(&mut self, authority: Authority) {
         if let Some(cluster) = &self.node.cluster {
             cluster.set_lease(match authority {
@@ -248,7 +248,7 @@ impl FailureDetectorActor {
             let progress = ReplicationProgress {
                 offset,
                 leaving: leaving.collect(),
-                has_grace: node.replication.grace.is_active(&node.journal),
+                is_isr_timeout_extended: node.replication.grace.is_active(&node.journal),
                 replicas,
             };
             self.handle_event(Event::ReplicationProgress(progress));
@@ -504,7 +504,7 @@ impl Handler<RequestHandover> for FailureDetectorActor {
         self.refresh_data_state();
         let client = request.client;
         self.handle_event(match request.is_forced_if_down {
-            true => Event::TakeOver { client },
+            true => Event::RequestHandoverOrForce { client },
             false => Event::RequestHandover { client },
         });
     }

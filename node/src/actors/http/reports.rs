@@ -1,5 +1,5 @@
-//! Caches the shard's report. The shard is queried at most once a second regardless of the request rate, and a stale
-//! report is used while it is busy.
+//! Caches the command thread's report. The command thread is queried at most once a second regardless of the request
+//! rate, and a stale report is used while it is busy.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -52,7 +52,7 @@ impl Reports {
         }))
     }
 
-    /// Returns the latest report and its age, or `None` if the shard has never replied.
+    /// Returns the latest report and its age, or `None` if the command thread has never replied.
     pub(super) async fn latest(&self, detail: Detail) -> Option<(Arc<ShardReport>, Duration)> {
         let is_usable = |latest: &Option<Latest>| {
             let latest = latest.as_ref();
@@ -76,7 +76,7 @@ impl Reports {
         actix_rt::spawn(async move {
             let reply = inner.shard.send(Report(detail)).await;
             inner.in_flight[detail as usize].set(false);
-            // This can only fail if the shard has stopped, in which case the process exits.
+            // This can only fail if the command thread has stopped, in which case the process exits.
             if let Ok(report) = reply {
                 let received_at = Instant::now();
                 inner.latest.send_replace(Some(Latest {

@@ -4,17 +4,18 @@ use actix::{Message, Recipient};
 use almandine_cluster::frame::Publish;
 use almandine_engine::cluster::relay::Reservation;
 
-/// Clients of this node have published these messages. Sent by shards.
+/// Clients of this node have published these messages. Sent by command threads.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Broadcast(pub Vec<Publish>, pub Reservation);
 
-/// Clients of another node have published these messages. Sent to the first shard, which has the subscriptions.
+/// Clients of another node have published these messages. Sent to the first command thread, which has the
+/// subscriptions.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Published(pub Vec<Publish>);
 
-/// The first shard has loaded its files. Sent by `ConfigActor`.
+/// The first command thread has loaded its files. Sent by `ConfigActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct DeliverTo(pub Recipient<Published>);

@@ -1,4 +1,4 @@
-//! Reads another node's messages no faster than the shard delivers them, and acknowledges them.
+//! Reads another node's messages no faster than the command thread delivers them, and acknowledges them.
 
 use std::cell::Cell;
 use std::convert::Infallible;

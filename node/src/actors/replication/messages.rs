@@ -3,7 +3,7 @@
 use actix::Message;
 use almandine_engine::node::effects::Migrate;
 
-/// The node has a different primary, or none. Sent by the shard after it has changed the role.
+/// The node has a different primary, or none. Sent by the command thread after it has changed the role.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct RoleChanged;
@@ -19,13 +19,13 @@ pub struct TermStarted;
 #[rtype(result = "()")]
 pub struct RequestAcks;
 
-/// Moves keys to another server. Sent by the shard that ran MIGRATE, which then receives
+/// Moves keys to another server. Sent by the command thread that ran MIGRATE, which then receives
 /// [`Migrated`](crate::actors::shard::messages::Migrated).
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct MoveKeys(pub Migrate);
 
-/// A failover is waiting for its target to catch up. Sent by the shard that ran FAILOVER.
+/// A failover is waiting for its target to catch up. Sent by the command thread that ran FAILOVER.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct FailOver;

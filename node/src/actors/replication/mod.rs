@@ -1,6 +1,6 @@
 //! Supervises the replication links.
 //!
-//! `NodeActor` starts `ReplicationActor` on the first shard's thread once the data is loaded. It owns the links to the
+//! `NodeActor` starts `ReplicationActor` on the first command thread once the data is loaded. It owns the links to the
 //! primary and the replicas and the connections of MIGRATE, and adds PING and GETACK to the stream. It accepts the
 //! messages in `messages.rs`, `Attach` and `ChildExited`. If it stops, the process exits.
 //!
@@ -11,7 +11,7 @@
 //!
 //! A replica link has no queue: it pulls from the journal as fast as its socket accepts data.
 //!
-//! The links share the shard's thread so that a write crosses no thread between a client's socket and a replica's keys.
+//! The links share the command thread so that a write crosses no thread between a client's socket and a replica's keys.
 //! They leave all disk I/O to other threads.
 
 mod disk;

@@ -1,4 +1,4 @@
-//! Handles through which connections reach shards: directly on the shard's thread, and by message from other threads.
+//! Handles through which connections reach `Shard`s: directly on the command thread, and by message from other threads.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use actix::Addr;
 use almandine_engine::clients::session::Session;
-use almandine_engine::interests::Delivery;
 use almandine_engine::journal::WriteBarrier;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::Moment;
+use almandine_engine::registries::Delivery;
 use almandine_engine::shard::partition::{RequestScope, request_scope};
 use almandine_engine::shard::{Journalled, Progress, Requests, Shard, Stop};
 use almandine_protocol::Batch;
@@ -21,16 +21,16 @@ use super::messages::{ExecuteBatches, Forget, RemoteBatch};
 use crate::actors::reply_gate;
 use crate::actors::shard::Shared;
 
-/// A connection's route to one shard.
+/// A connection's route to one `Shard`.
 #[derive(Clone)]
 pub enum ShardHandle {
-    /// The shard runs on this thread.
+    /// The `Shard` runs on this thread.
     Local(LocalShard),
-    /// The shard runs on another thread.
+    /// The `Shard` runs on another thread.
     Remote(Rc<ShardLink>),
 }
 
-/// The shard of this thread.
+/// The `Shard` of this thread.
 #[derive(Clone)]
 pub struct LocalShard(pub(super) Rc<Local>);
 
@@ -40,20 +40,20 @@ pub(super) struct Local {
     pub(super) shared: Arc<Shared>,
     /// Whether a journal flush is scheduled.
     is_flush_scheduled: Cell<bool>,
-    /// Whether the shard was borrowed since its last tick; `used` ends an idle pause.
+    /// Whether the `Shard` was borrowed since its last tick; `used` ends an idle pause.
     pub(super) was_used: Cell<bool>,
     pub(super) used: Notify,
     /// Whether the background eviction task is running.
     pub(super) is_evicting: Cell<bool>,
     /// Whether the background expiry task is running.
     pub(super) is_expiring: Cell<bool>,
-    /// The secondary shards. Set only on the first shard.
+    /// The secondary `Shard`s. Set only on the first `Shard`.
     pub(super) secondaries: RefCell<Vec<Addr<ShardActor>>>,
     /// When the slots were last reclaimed.
     pub(super) reclaimed_at: Cell<Instant>,
 }
 
-/// A link to a shard on another thread. The batches posted during one event loop iteration are sent as one message.
+/// A link to a `Shard` on another thread. The batches posted during one event loop iteration are sent as one message.
 pub struct ShardLink {
     shard: Addr<ShardActor>,
     posted: RefCell<Vec<RemoteBatch>>,
@@ -89,7 +89,7 @@ const QUIET_TURNS: u32 = 2;
 const SPARES: usize = 256;
 const SPARE_BYTES: usize = 1 << 18;
 
-/// One thread's handles to all shards, by index.
+/// One thread's handles to all `Shard`s, by index.
 #[derive(Clone)]
 pub struct Shards {
     first: ShardHandle,
@@ -97,8 +97,8 @@ pub struct Shards {
 }
 
 impl Shards {
-    /// Creates the handles for the current thread. On the first shard's thread, this also registers the secondary
-    /// shards with it.
+    /// Creates the handles for the current thread. On the first command thread, this also registers the secondary
+    /// `Shard`s with it.
     pub fn for_this_thread(shards: Vec<Addr<ShardActor>>) -> Self {
         let local = LOCAL.with(|local| local.borrow().clone());
         if let Some((0, first)) = &local {
@@ -118,14 +118,14 @@ impl Shards {
         }
     }
 
-    /// Returns the shard at `index`.
+    /// Returns the `Shard` at `index`.
     #[inline]
     pub fn get(&self, index: usize) -> &ShardHandle {
         let other = index.checked_sub(1).and_then(|n| self.secondaries.get(n));
         other.unwrap_or(&self.first)
     }
 
-    /// Returns the index of the shard for request `i`, according to this thread's possibly stale view.
+    /// Returns the index of the `Shard` for request `i`, according to this thread's possibly stale view.
     #[inline]
     pub fn route(&self, node: &Node, requests: Requests<'_>, i: usize, session: &Session) -> usize {
         match self.secondaries.is_empty() {
@@ -155,7 +155,7 @@ fn route_by_slot(node: &Node, requests: Requests<'_>, i: usize, session: &Sessio
 }
 
 thread_local! {
-    /// This thread's shard and its index.
+    /// This thread's `Shard` and its index.
     static LOCAL: RefCell<Option<(usize, LocalShard)>> = const { RefCell::new(None) };
 }
 
@@ -170,17 +170,17 @@ pub fn prefetch_first_keys<'b>(bytes: impl Iterator<Item = &'b [u8]>) {
 }
 
 impl LocalShard {
-    /// Registers this as shard `index`, on the current thread.
+    /// Registers this as `Shard` `index`, on the current thread.
     pub fn register(self, index: usize) {
         LOCAL.with(|local| *local.borrow_mut() = Some((index, self)));
     }
 
-    /// Returns the current thread's shard, if any.
+    /// Returns the current thread's `Shard`, if any.
     pub fn current() -> Option<Self> {
         LOCAL.with_borrow(|local| local.as_ref().map(|(_, shard)| shard.clone()))
     }
 
-    /// Wraps `shard` for shared use on the current thread.
+    /// Wraps ``Shard`` for shared use on the current thread.
     pub fn new(node: Arc<Node>, shared: Arc<Shared>, shard: Shard) -> Self {
         LocalShard(Rc::new(Local {
             shard: RefCell::new(shard),
@@ -199,8 +199,8 @@ impl LocalShard {
     /// Runs a batch and delivers its messages to other connections. Returns the progress, the barrier for the replies
     /// if the batch wrote or read unconfirmed data, and the start time.
     ///
-    /// Stops at a request that belongs to another shard. If that is the very first request, the first shard reclaims
-    /// all slots and runs it, because there is no better shard to route it to.
+    /// Stops at a request that belongs to another `Shard`. If that is the very first request, the first `Shard`
+    /// reclaims all slots and runs it, because there is no better `Shard` to route it to.
     pub fn run(
         &self,
         requests: Requests<'_>,
@@ -217,7 +217,7 @@ impl LocalShard {
         outcome
     }
 
-    /// Like [`LocalShard::run`], but only with the slots that the shard currently owns.
+    /// Like [`LocalShard::run`], but only with the slots that the `Shard` currently owns.
     fn run_owned(
         &self,
         requests: Requests<'_>,
@@ -244,14 +244,14 @@ impl LocalShard {
         self.with_owned_slots(|shard| shard.remove_client(client));
     }
 
-    /// Like [`LocalShard::with_owned_slots`], but the first shard reclaims all slots beforehand.
+    /// Like [`LocalShard::with_owned_slots`], but the first `Shard` reclaims all slots beforehand.
     pub fn with<T>(&self, work: impl FnOnce(&mut Shard) -> T) -> (T, Option<WriteBarrier>) {
         self.reclaim_slots();
         self.with_owned_slots(work)
     }
 
-    /// Runs `work` on the shard with its current slots and journals the changes. Also returns their barrier, if any. A
-    /// panic exits the process, because the data may be inconsistent.
+    /// Runs `work` on the `Shard` with its current slots and journals the changes. Also returns their barrier, if any.
+    /// A panic exits the process, because the data may be inconsistent.
     pub fn with_owned_slots<T>(
         &self,
         work: impl FnOnce(&mut Shard) -> T,

@@ -60,7 +60,7 @@ pub struct BatchDone {
     pub barrier: Option<WriteBarrier>,
 }
 
-/// Assigns slots to a secondary shard. Sent by the first shard when it distributes the slots.
+/// Assigns slots to a secondary command thread. Sent by the first command thread when it distributes the slots.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct AssignSlots {
@@ -69,11 +69,12 @@ pub struct AssignSlots {
     pub keys: KeyTransfer,
 }
 
-/// Takes all slots and keys back from a secondary shard. Sent by the first shard, which blocks until all have replied.
+/// Takes all slots and keys back from a secondary command thread. Sent by the first command thread, which blocks until
+/// all have replied.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct ReturnSlots {
-    /// Receives the keys, or `None` if the shard had no slots.
+    /// Receives the keys, or `None` if the command thread had no slots.
     pub to: Sender<Option<KeyTransfer>>,
 }
 
@@ -82,8 +83,8 @@ pub struct ReturnSlots {
 #[rtype(result = "()")]
 pub struct Forget(pub u64);
 
-/// Loads the data from disk. Sent by `NodeActor` at startup, by `PrimaryLinkActor` after a [`Rewind`], and by the shard
-/// to itself until it is done.
+/// Loads the data from disk. Sent by `NodeActor` at startup, by `PrimaryLinkActor` after a [`Rewind`], and by the
+/// command thread to itself until it is done.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Load;
@@ -106,7 +107,7 @@ pub struct AcceptData;
 #[rtype(result = "bool")]
 pub struct HasData;
 
-/// Proof that the node's data, up to this offset, is in the primary's history or in quarantine.
+/// Proof that the node's data, up to this offset, is in the primary's history or saved in `quarantine/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Preserved {
     /// The replication offset at the time of the check.
@@ -118,7 +119,7 @@ pub struct Preserved {
 #[rtype(result = "()")]
 pub struct EndStartup;
 
-/// Requests the shard's metrics. Sent by `HttpActor`, at most once a second.
+/// Requests the command thread's metrics. Sent by `HttpActor`, at most once a second.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Arc<ShardReport>")]
 pub struct Report(pub Detail);
@@ -195,7 +196,7 @@ pub enum SnapshotPiece {
     Refused,
 }
 
-/// The receiver of a snapshot has consumed `bytes`, so the shard may send more.
+/// The receiver of a snapshot has consumed `bytes`, so the command thread may send more.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct SnapshotAck {
@@ -210,7 +211,7 @@ pub struct AbortSnapshot {
     pub id: u64,
 }
 
-/// Runs the next slice of the snapshot. Sent by the shard to itself after yielding.
+/// Runs the next slice of the snapshot. Sent by the command thread to itself after yielding.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct ContinueSnapshot;
@@ -223,7 +224,7 @@ pub struct Migrated {
     pub result: MigrationResult,
 }
 
-/// The reason that the shard rejects a request from the link to the primary.
+/// The reason that the command thread rejects a request from the link to the primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FollowError {
     /// The node's role has changed since the link was created.

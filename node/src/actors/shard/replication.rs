@@ -44,7 +44,7 @@ impl ShardActor {
         }
     }
 
-    /// Checks that a member's data is in the primary's history or in quarantine before it is replaced.
+    /// Checks that a member's data is in the primary's history or saved in `quarantine/` before it is replaced.
     pub(super) fn check_preserved(&self, preserved: Option<Preserved>) -> Result<(), FollowError> {
         let offset = self.node.journal.offset();
         match self.node.cluster.is_none() || preserved == Some(Preserved { offset }) {

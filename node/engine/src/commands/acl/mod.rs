@@ -45,7 +45,13 @@ fn disconnect_unauthorized(call: &mut Call<'_>, acl: &AclSnapshot) {
             let user = acl.current_version_of(user);
             user.is_some_and(|user| user.may_access_channel(kind, name))
         };
-        if !is_allowed || !call.interests.pubsub.borrow().all(client.id, may_subscribe) {
+        if !is_allowed
+            || !call
+                .registries
+                .pubsub
+                .borrow()
+                .all(client.id, may_subscribe)
+        {
             client::disconnect(call, &client);
         }
     }

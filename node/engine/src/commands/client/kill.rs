@@ -8,7 +8,7 @@ use super::filter::{Filter, parse_kind};
 use crate::acl::AclSnapshot;
 use crate::clients::{Client, Clients};
 use crate::commands::{Call, CommandResult};
-use crate::interests::ClientInterests;
+use crate::registries::ClientRegistries;
 
 pub(in crate::commands) fn kill(call: &mut Call<'_>) -> CommandResult {
     if call.args.len() == 3 {
@@ -89,7 +89,12 @@ pub(in crate::commands) fn disconnect(call: &mut Call<'_>, client: &Client) {
         call.session.closing = true;
     } else {
         client.kill();
-        unregister(call.services.clients(), call.interests, call.dbs, client.id);
+        unregister(
+            call.services.clients(),
+            call.registries,
+            call.dbs,
+            client.id,
+        );
     }
 }
 
@@ -97,13 +102,13 @@ pub(in crate::commands) fn disconnect(call: &mut Call<'_>, client: &Client) {
 /// Its keys stay watched, because an in-flight EXEC must still fail if they change.
 pub(crate) fn unregister(
     clients: &Clients,
-    interests: &mut ClientInterests,
+    registries: &mut ClientRegistries,
     dbs: &mut Databases,
     id: u64,
 ) {
     clients.remove(id);
-    interests.pubsub.borrow_mut().drop_client(id);
-    if let Some(waiter) = interests.blocked.remove(id) {
+    registries.pubsub.borrow_mut().drop_client(id);
+    if let Some(waiter) = registries.blocked.remove(id) {
         waiter.stop_waiting(dbs);
     }
 }

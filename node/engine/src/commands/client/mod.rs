@@ -18,7 +18,7 @@ use super::help::help;
 use super::{Call, CommandResult};
 use crate::clients::pause::{PauseScope, Purpose};
 use crate::clients::session::ReplyMode;
-use crate::interests::Waiter;
+use crate::registries::Waiter;
 
 pub(in crate::commands) fn id(call: &mut Call<'_>) -> CommandResult {
     call.reply.integer(call.session.id() as i64);
@@ -186,12 +186,12 @@ pub(in crate::commands) fn unblock(call: &mut Call<'_>) -> CommandResult {
     let waiter = u64::try_from(id)
         .ok()
         .filter(|id| {
-            call.interests
+            call.registries
                 .blocked
                 .get(*id)
                 .is_some_and(Waiter::is_cancellable)
         })
-        .and_then(|id| call.interests.blocked.remove(id));
+        .and_then(|id| call.registries.blocked.remove(id));
     call.reply.integer(i64::from(waiter.is_some()));
     if let Some(waiter) = waiter {
         waiter.stop_waiting(call.dbs);
@@ -209,7 +209,7 @@ pub(in crate::commands) fn unblock(call: &mut Call<'_>) -> CommandResult {
         };
         waiter.record_stats(call.stats, reply_bytes.len(), failed, call.now_ms);
         let client = &waiter.session.client;
-        call.interests.outgoing.unblock(client, reply_bytes, false);
+        call.registries.outgoing.unblock(client, reply_bytes, false);
     }
     Ok(())
 }

@@ -1,11 +1,11 @@
-//! CLIENT TRACKING and related subcommands; see [`crate::interests::tracking`].
+//! CLIENT TRACKING and related subcommands; see [`crate::registries::tracking`].
 
 use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 
 use crate::clients::session::TrackingMode;
 use crate::commands::{Call, CommandResult};
-use crate::interests::tracking::{Options, Tracker};
+use crate::registries::tracking::{Options, Tracker};
 
 /// The modes of CLIENT TRACKING.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub(in crate::commands) fn tracking(call: &mut Call<'_>) -> CommandResult {
     let modes = parse(call)?;
     let id = call.session.id();
     if call.args.is(2, "on") {
-        modes.check(call.session.tracking, call.interests.tracking.get(id))?;
+        modes.check(call.session.tracking, call.registries.tracking.get(id))?;
         call.session.tracking = modes.next_state(call.session.tracking);
         // The batch may have started with no tracking clients, and its later commands may modify the keys that this
         // client reads.
@@ -37,12 +37,12 @@ pub(in crate::commands) fn tracking(call: &mut Call<'_>) -> CommandResult {
                 .map(|prefix| prefix.to_vec())
                 .collect(),
         };
-        call.interests
+        call.registries
             .tracking
             .enable(&call.session.client, options);
     } else if call.args.is(2, "off") {
         call.session.tracking = TrackingMode::Off;
-        call.interests.tracking.disable(id);
+        call.registries.tracking.disable(id);
     } else {
         return Err(CommandError::SYNTAX);
     }
@@ -189,13 +189,13 @@ pub(in crate::commands) fn getredir(call: &mut Call<'_>) -> CommandResult {
 
 /// Returns the redirect target's ID, 0 if there is no redirect, or -1 if tracking is off.
 fn redirection(call: &Call<'_>) -> i64 {
-    let tracker = call.interests.tracking.get(call.session.id());
+    let tracker = call.registries.tracking.get(call.session.id());
     tracker.map_or(-1, |tracker| tracker.redirect.unwrap_or(0) as i64)
 }
 
 pub(in crate::commands) fn trackinginfo(call: &mut Call<'_>) -> CommandResult {
     let redirect = redirection(call);
-    let tracker = call.interests.tracking.get(call.session.id());
+    let tracker = call.registries.tracking.get(call.session.id());
     let mode = call.session.tracking;
     let mut flags = vec![if tracker.is_some() { "on" } else { "off" }];
     flags.extend(match mode {

@@ -93,7 +93,7 @@ pub(super) fn reset(call: &mut Call<'_>) -> CommandResult {
         return Err(CommandError::new(text));
     }
     let topology = call.cluster.topology().ok_or(DISABLED)?;
-    if !call.cluster.shows_slots() && topology.is_primary(node) && topology.members().len() > 1 {
+    if !call.cluster.is_cluster() && topology.is_primary(node) && topology.members().len() > 1 {
         return Err(CommandError::new(
             "ERR The primary of a group cannot be reset: run FAILOVER first, or reset its replicas",
         ));

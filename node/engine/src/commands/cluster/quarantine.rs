@@ -4,7 +4,7 @@ use std::io;
 
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Args, CommandError};
-use almandine_cluster::view::Tree;
+use almandine_cluster::view::ReplyValue;
 
 use super::member_id;
 use super::show::write;
@@ -29,14 +29,14 @@ fn list(call: &mut Call<'_>) -> CommandResult {
     let files = Quarantine::default()
         .list()
         .map_err(|error| io_error(&error))?;
-    let tree = Tree::Array(files.iter().map(describe).collect());
-    write(&mut call.reply, &tree);
+    let value = ReplyValue::Array(files.iter().map(describe).collect());
+    write(&mut call.reply, &value);
     Ok(())
 }
 
-fn describe(file: &QuarantineFile) -> Tree {
+fn describe(file: &QuarantineFile) -> ReplyValue {
     let suffix = &file.suffix;
-    Tree::Map(vec![
+    ReplyValue::Map(vec![
         ("file", file.name().into()),
         ("node", suffix.node.clone().into()),
         ("term", suffix.term.to_string().into()),

@@ -6,7 +6,7 @@ use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::machine::Voters;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::Role;
-use almandine_cluster::view::{State, Tree, Verdict, View};
+use almandine_cluster::view::{ReplyValue, State, Verdict, View};
 use almandine_protocol::Reply;
 
 use super::{DISABLED, myself, parse_node_id, refusal_error, unknown_node};
@@ -44,16 +44,16 @@ pub(super) fn with_view<T>(
     Ok(show(&view, &observations))
 }
 
-pub(super) fn write(reply: &mut Reply<'_>, tree: &Tree) {
-    match tree {
-        Tree::Integer(number) => reply.integer(i64::try_from(*number).unwrap_or(i64::MAX)),
-        Tree::Bulk(text) => reply.bulk(text.as_bytes()),
-        Tree::Nil => reply.null(),
-        Tree::Array(elements) => {
+pub(super) fn write(reply: &mut Reply<'_>, value: &ReplyValue) {
+    match value {
+        ReplyValue::Integer(number) => reply.integer(i64::try_from(*number).unwrap_or(i64::MAX)),
+        ReplyValue::Bulk(text) => reply.bulk(text.as_bytes()),
+        ReplyValue::Nil => reply.null(),
+        ReplyValue::Array(elements) => {
             reply.array(elements.len());
             elements.iter().for_each(|element| write(reply, element));
         }
-        Tree::Map(pairs) => {
+        ReplyValue::Map(pairs) => {
             reply.map(pairs.len());
             for (key, value) in pairs {
                 reply.bulk(key.as_bytes());
@@ -70,22 +70,22 @@ pub(super) fn nodes(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn slots(call: &mut Call<'_>) -> CommandResult {
-    let tree = with_view(call, |view, _| view.slots())?;
-    write(&mut call.reply, &tree);
+    let value = with_view(call, |view, _| view.slots())?;
+    write(&mut call.reply, &value);
     Ok(())
 }
 
 pub(super) fn shards(call: &mut Call<'_>) -> CommandResult {
-    let tree = with_view(call, |view, _| view.shards())?;
-    write(&mut call.reply, &tree);
+    let value = with_view(call, |view, _| view.shards())?;
+    write(&mut call.reply, &value);
     Ok(())
 }
 
 pub(super) fn links(call: &mut Call<'_>) -> CommandResult {
-    let tree = with_view(call, |view, observations| {
+    let value = with_view(call, |view, observations| {
         view.links(observations.links.iter().copied())
     })?;
-    write(&mut call.reply, &tree);
+    write(&mut call.reply, &value);
     Ok(())
 }
 
@@ -168,8 +168,9 @@ pub(super) fn voters(call: &mut Call<'_>) -> CommandResult {
         committed,
         applied,
     } = cluster_view.voters.clone();
-    let names =
-        |nodes: Vec<NodeId>| Tree::Array(nodes.iter().map(|node| node.to_hex().into()).collect());
+    let names = |nodes: Vec<NodeId>| {
+        ReplyValue::Array(nodes.iter().map(|node| node.to_hex().into()).collect())
+    };
 
     let nodes_with = |verdict: Verdict| {
         let peers = observations.peers.iter();
@@ -179,13 +180,13 @@ pub(super) fn voters(call: &mut Call<'_>) -> CommandResult {
     let failovers = observations.last_failovers.iter();
     let failovers = failovers.map(|(shard, last)| failover(*shard, last));
 
-    let tree = Tree::Map(vec![
+    let value = ReplyValue::Map(vec![
         ("generation", generation.counter.into()),
         ("generation-maker", generation.creator.to_hex().into()),
         ("term", term.into()),
         (
             "leader",
-            leader.map_or(Tree::Nil, |leader| leader.to_hex().into()),
+            leader.map_or(ReplyValue::Nil, |leader| leader.to_hex().into()),
         ),
         ("voters", names(voters)),
         ("learners", names(learners)),
@@ -193,20 +194,20 @@ pub(super) fn voters(call: &mut Call<'_>) -> CommandResult {
         ("applied", applied.into()),
         ("suspected", names(nodes_with(Verdict::Suspected))),
         ("failed", names(nodes_with(Verdict::Failed))),
-        ("failovers", Tree::Array(failovers.collect())),
+        ("failovers", ReplyValue::Array(failovers.collect())),
         (
             "spare-voters",
             (observations.availability.spare_voters as u64).into(),
         ),
         ("members", members(cluster_view, &observations)),
     ]);
-    write(&mut call.reply, &tree);
+    write(&mut call.reply, &value);
     Ok(())
 }
 
 /// Describes the latest failover of a shard.
-fn failover(shard: ShardId, last: &FailoverRecord) -> Tree {
-    Tree::Map(vec![
+fn failover(shard: ShardId, last: &FailoverRecord) -> ReplyValue {
+    ReplyValue::Map(vec![
         ("shard", shard.to_hex().into()),
         ("cause", last.cause.name().into()),
         ("from", last.from.to_hex().into()),
@@ -340,7 +341,7 @@ const HELP: &[(&str, &[&str])] = &[
 ];
 
 /// Describes each member on one line. Operators of a replication group, which has no CLUSTER NODES, find node IDs here.
-fn members(view: &ClusterView, observations: &Observations) -> Tree {
+fn members(view: &ClusterView, observations: &Observations) -> ReplyValue {
     let lines = view.topology.members().iter().map(|(node, member)| {
         let ip = member
             .address
@@ -375,5 +376,5 @@ fn members(view: &ClusterView, observations: &Observations) -> Tree {
             .escape_default();
         format!("{node} {ip}:{port} {role} {vote} {state} zone={zone}").into()
     });
-    Tree::Array(lines.collect())
+    ReplyValue::Array(lines.collect())
 }

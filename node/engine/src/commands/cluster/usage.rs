@@ -41,7 +41,7 @@ pub(super) fn slot_stats(call: &mut Call<'_>) -> CommandResult {
         keys: call.dbs[0].count_in_slot(slot.into()) as u64,
         ..SlotUsage::default()
     };
-    let tree = if args.len() == 5 && args.is(2, "slotsrange") {
+    let value = if args.len() == 5 && args.is(2, "slotsrange") {
         let (from, to) = (slot(args, 3)?, slot(args, 4)?);
         if from > to {
             return Err(CommandError::text(format!(
@@ -63,7 +63,7 @@ pub(super) fn slot_stats(call: &mut Call<'_>) -> CommandResult {
     } else {
         return Err(wrong_subcommand_syntax(args));
     };
-    write(&mut call.reply, &tree);
+    write(&mut call.reply, &value);
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! MIGRATE: moves keys to another server.
 //!
-//! The shard serializes the keys as RESTORE requests and blocks the client. The keys cannot be modified until the
-//! target replies. Those that the target accepted are then deleted locally.
+//! The command thread serializes the keys as RESTORE requests and blocks the client. The keys cannot be modified until
+//! the target replies. Those that the target accepted are then deleted locally.
 
 use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{
@@ -12,9 +12,9 @@ use almandine_protocol::write_request;
 use almandine_storage::rdb;
 
 use crate::commands::{Call, Command, CommandResult, Run};
-use crate::interests::migrations::Migration;
-use crate::interests::wait::Wait;
 use crate::node::effects::{Effect, Migrate};
+use crate::registries::migrations::Migration;
+use crate::registries::wait::Wait;
 
 /// Used if the request's timeout is not positive.
 const DEFAULT_TIMEOUT_MS: u64 = 1000;
@@ -86,7 +86,7 @@ fn migrate(call: &mut Call<'_>) -> CommandResult {
         write_restore(call, name, options.replaces, &mut requests);
     }
     let count = names.len();
-    let ticket = call.interests.migrations.start(Migration {
+    let ticket = call.registries.migrations.start(Migration {
         client: call.session.id(),
         db,
         keys: names,
@@ -105,7 +105,7 @@ fn migrate(call: &mut Call<'_>) -> CommandResult {
         keys: count,
     }));
     if !started {
-        call.interests.migrations.finish(ticket);
+        call.registries.migrations.finish(ticket);
         return Err(CommandError::new(
             "IOERR error or timeout connecting to the client",
         ));
@@ -134,7 +134,7 @@ fn write_restore(call: &mut Call<'_>, key: &[u8], replaces: bool, requests: &mut
         );
     }
     // In cluster mode, the target is still importing the slot.
-    let name = match call.services.mode().shows_slots() {
+    let name = match call.services.mode().is_cluster() {
         false => b"RESTORE".as_slice(),
         true => b"RESTORE-ASKING",
     };
@@ -174,7 +174,7 @@ pub(super) const MIGRATE: Command = Command {
     args: "host port:integer key-selector=<key:key|empty-string=\"\"> destination-db:integer timeout:integer [COPY] [REPLACE] \
            [authentication=<AUTH auth|AUTH2 auth2=(username password)>] [KEYS keys:key...]",
     tips: &["nondeterministic_output"],
-    traits: Traits::BEYOND_KEYS.union(Traits::MIGRATES_KEYS),
+    traits: Traits::HAS_NON_KEY_EFFECTS.union(Traits::MIGRATES_KEYS),
     secrets: Secrets::MigrateAuth,
     run: Run::Shard(migrate),
     ..Command::PLAIN

@@ -71,7 +71,7 @@ fn move_(call: &mut Call<'_>) -> CommandResult {
         4 if call.args.is(3, "replace") => true,
         _ => return Err(call.command.wrong_arity()),
     };
-    if call.services.mode().shows_slots() {
+    if call.services.mode().is_cluster() {
         return Err(CommandError::new("ERR MOVE is not allowed in cluster mode"));
     }
     let (key, target_db) = (call.args.at(1), call.database(2)?);

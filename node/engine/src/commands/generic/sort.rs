@@ -106,7 +106,7 @@ fn store(call: &mut Call<'_>, target: &[u8], results: Vec<Option<Vec<u8>>>) {
 impl<'a> Query<'a> {
     fn parse(call: &Call<'a>, may_store: bool) -> Result<Self, CommandError> {
         let args = call.args;
-        let is_in_cluster = call.services.mode().shows_slots();
+        let is_in_cluster = call.services.mode().is_cluster();
         let slot = is_in_cluster.then(|| Slot::of(args.at(1)));
         let mut query = Query {
             count: -1,

@@ -9,7 +9,7 @@ use super::{parse_end, pop_name, record_pop};
 use crate::commands::element::bulk;
 use crate::commands::wait::{PopQuery, deadline, wait_for};
 use crate::commands::{Call, Command, CommandResult, Run};
-use crate::interests::wait::NullReply;
+use crate::registries::wait::NullReply;
 
 fn blpop(call: &mut Call<'_>) -> CommandResult {
     pop_first(call, End::Left)

@@ -7,7 +7,7 @@ use almandine_storage::list::End;
 use super::{parse_end, record_pop, record_push};
 use crate::commands::wait::{deadline, wait_for};
 use crate::commands::{Call, Command, CommandResult, Run};
-use crate::interests::wait::NullReply;
+use crate::registries::wait::NullReply;
 
 /// The options of a move.
 #[derive(Debug, Clone, Copy)]

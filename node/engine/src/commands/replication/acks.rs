@@ -6,8 +6,8 @@ use almandine_storage::Kind;
 
 use crate::commands::wait::deadline_after;
 use crate::commands::{Call, CommandResult, Services};
-use crate::interests::wait::{Acknowledgements, NullReply, Wait};
 use crate::node::effects::Effect;
+use crate::registries::wait::{Acknowledgements, NullReply, Wait};
 
 pub(super) fn wait(call: &mut Call<'_>) -> CommandResult {
     if call.services.replication().is_replica() {

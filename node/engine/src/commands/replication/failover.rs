@@ -8,7 +8,7 @@ use crate::node::effects::Effect;
 use crate::replication::{Plan, ReplicaState};
 
 pub(super) fn failover(call: &mut Call<'_>) -> CommandResult {
-    if call.services.mode().shows_slots() {
+    if call.services.mode().is_cluster() {
         return Err(CommandError::new(
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
         ));

@@ -9,7 +9,7 @@ use crate::commands::{Call, CommandResult};
 use crate::node::role::RoleMessage;
 
 pub(super) fn replicaof(call: &mut Call<'_>) -> CommandResult {
-    if call.services.mode().shows_slots() {
+    if call.services.mode().is_cluster() {
         return Err(CommandError::new(
             "ERR REPLICAOF not allowed in cluster mode.",
         ));

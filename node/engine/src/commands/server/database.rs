@@ -7,8 +7,8 @@ use almandine_catalog::{Acl, ArgNote, CommandError, Flags, Group, REDIS_VERSION}
 use almandine_storage::rdb::RdbBuilder;
 
 use crate::commands::{Call, Command, CommandResult, Run};
-use crate::interests::wait::Wait;
 use crate::node::effects::{Effect, EffectSink, EmptySnapshot, PersistenceRequest};
+use crate::registries::wait::Wait;
 
 /// The databases that a flush empties.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ fn flushdb(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn swapdb(call: &mut Call<'_>) -> CommandResult {
-    if call.services.mode().shows_slots() {
+    if call.services.mode().is_cluster() {
         return Err(CommandError::new(
             "ERR SWAPDB is not allowed in cluster mode",
         ));
@@ -96,9 +96,9 @@ fn flush(call: &mut Call<'_>, scope: Scope) -> CommandResult {
             removed.push(call.dbs[db].take_all());
         }
     }
-    call.interests
+    call.registries
         .tracking
-        .flushed(call.services.clients(), &mut call.interests.outgoing);
+        .flushed(call.services.clients(), &mut call.registries.outgoing);
     // Journalled even if there was nothing to remove: a replica may hold more than we do.
     call.changes.dirty += keys + 1;
     let effects = call.services.effects();
@@ -162,7 +162,7 @@ fn save_empty_snapshot(call: &Call<'_>, reply: Option<Arc<DeferredReply>>) {
 
 /// Invalidates the watched keys of `db` that exist now or will exist after a swap with `replacement`.
 fn touch_watched(call: &mut Call<'_>, db: usize, replacement: Option<usize>) {
-    for key in call.interests.watches.keys_of(db) {
+    for key in call.registries.watches.keys_of(db) {
         let exists = call.dbs[db].view(&key).is_some();
         if exists || replacement.is_some_and(|other| call.dbs[other].view(&key).is_some()) {
             call.changes.touch(db, &key);

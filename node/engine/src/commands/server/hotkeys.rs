@@ -90,12 +90,10 @@ fn parse(call: &Call<'_>) -> Result<Plan, CommandError> {
             let ratio = ratio.filter(|ratio| *ratio > 0);
             plan.ratio = ratio.ok_or(CommandError::new("ERR SAMPLE ratio must be positive"))?;
         } else if args.is(i, "slots") {
-            return Err(CommandError::new(
-                match call.services.mode().shows_slots() {
-                    false => "ERR SLOTS parameter cannot be used in non-cluster mode",
-                    true => "ERR SLOTS is not supported: all slots are measured",
-                },
-            ));
+            return Err(CommandError::new(match call.services.mode().is_cluster() {
+                false => "ERR SLOTS parameter cannot be used in non-cluster mode",
+                true => "ERR SLOTS is not supported: all slots are measured",
+            }));
         } else {
             return Err(CommandError::SYNTAX);
         }

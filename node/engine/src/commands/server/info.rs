@@ -81,9 +81,9 @@ const SECTIONS: &[Section] = &[
 ];
 
 fn cluster(source: &mut Source<'_>, out: &mut Text) {
-    let shows_slots = source.shared.node.mode().shows_slots();
-    out.number("cluster_enabled", shows_slots.into());
-    if let Some(bus) = Bus::collect(source.shared).filter(|_| shows_slots) {
+    let is_cluster = source.shared.node.mode().is_cluster();
+    out.number("cluster_enabled", is_cluster.into());
+    if let Some(bus) = Bus::collect(source.shared).filter(|_| is_cluster) {
         bus.fields(out);
     }
 }

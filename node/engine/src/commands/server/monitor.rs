@@ -13,7 +13,7 @@ fn monitor(call: &mut Call<'_>) -> CommandResult {
         // As in Redis, a repeated MONITOR gets no reply.
         return Ok(());
     }
-    call.interests.outgoing.monitors.add(&call.session.client);
+    call.registries.outgoing.monitors.add(&call.session.client);
     call.session.client.profile().is_monitor = true;
     call.reply.ok();
     Ok(())

@@ -3,8 +3,8 @@
 use almandine_catalog::{Acl, CommandError, Flags, Group};
 
 use crate::commands::{Call, Command, CommandResult, Run};
-use crate::interests::wait::Wait;
 use crate::node::effects::{Effect, PersistenceRequest};
+use crate::registries::wait::Wait;
 
 const SAVING: CommandError = CommandError::new("ERR Background save already in progress");
 

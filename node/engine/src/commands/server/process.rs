@@ -6,8 +6,8 @@ use almandine_catalog::params::ShutdownOptions;
 use almandine_catalog::{ArgNote, CommandError, Flags, Group, Traits};
 
 use crate::commands::{Call, Command, CommandResult, Run};
-use crate::interests::wait::Wait;
 use crate::node::effects::{Effect, Shutdown, ShutdownParams};
+use crate::registries::wait::Wait;
 
 const SHUTDOWN_FAILED: CommandError =
     CommandError::new("ERR Errors trying to SHUTDOWN. Check logs.");

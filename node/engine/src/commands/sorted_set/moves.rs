@@ -8,7 +8,7 @@ use super::bounds::{Bounds, score_bound};
 use super::record_removal;
 use crate::commands::wait::{deadline, pop_count, wait_for};
 use crate::commands::{Call, Command, CommandResult, Run};
-use crate::interests::wait::NullReply;
+use crate::registries::wait::NullReply;
 
 /// The source members to move.
 enum Selection<'a> {

@@ -7,7 +7,7 @@ use almandine_storage::Kind;
 use super::record_removal;
 use crate::commands::wait::{PopQuery, deadline, wait_for};
 use crate::commands::{Call, Command, CommandResult, Run};
-use crate::interests::wait::NullReply;
+use crate::registries::wait::NullReply;
 
 /// The end to pop from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use super::super::{Call, Command, CommandResult, Run};
 use super::propagation::{CreatesPending, Deliveries, Reader};
 use super::query::{Query, Syntax};
 use super::{entries, ids, no_such_key_or_group, seen_ms};
-use crate::interests::wait::{StreamWait, Wait};
+use crate::registries::wait::{StreamWait, Wait};
 
 /// Maximum number of pending entries scanned to find when the next one becomes claimable.
 const SCAN_MAX: usize = 1000;
@@ -117,7 +117,7 @@ fn xread(call: &mut Call<'_>) -> CommandResult {
 
 /// Returns the ID after which to read each stream. A blocked client reuses the IDs that `$` and `+` first resolved to.
 fn positions(call: &mut Call<'_>, query: Query<'_>) -> Result<Vec<Id>, CommandError> {
-    let waiter = call.interests.blocked.get(call.session.id());
+    let waiter = call.registries.blocked.get(call.session.id());
     let stream_wait = waiter.and_then(|waiter| waiter.command.wait.stream.as_ref());
     let known = stream_wait.map(|stream_wait| stream_wait.after.clone());
     let mut positions = Vec::with_capacity(query.streams);

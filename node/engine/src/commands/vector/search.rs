@@ -9,7 +9,7 @@ use super::filter::{Filter, Verdict};
 use super::{
     Call, CommandResult, count, similarity, vector, wrong_dimensions, wrong_input_dimensions,
 };
-use crate::interests::wait::Wait;
+use crate::registries::wait::Wait;
 
 /// Default number of results.
 const DEFAULT_COUNT: usize = 10;
@@ -114,11 +114,11 @@ const UNKNOWN: CommandError = CommandError::new("ERR syntax error in VSIM comman
 pub(super) fn vsim(call: &mut Call<'_>) -> CommandResult {
     let (args, client) = (call.args, call.session.id());
     let Some(set) = call.dbs[call.db].vector_set(args.at(1))? else {
-        call.interests.searches.cancel(client);
+        call.registries.searches.cancel(client);
         call.reply.array(0);
         return Ok(());
     };
-    let suspended = call.interests.searches.take(client, set.id());
+    let suspended = call.registries.searches.take(client, set.id());
     let (vector, i) = match args.is(2, "ele") {
         true if suspended.is_some() => (Vec::new(), 4),
         true => {
@@ -137,7 +137,7 @@ pub(super) fn vsim(call: &mut Call<'_>) -> CommandResult {
         FIRST_SLICE
     };
     let mut search = suspended.unwrap_or_else(|| options.start_search(set, &vector));
-    // A search cannot be suspended inside a transaction or on a node with several shard threads.
+    // A search cannot be suspended inside a transaction or on a node with several command threads.
     let may_suspend = !call.in_exec && call.services.slot_distribution().shards() == 1;
     let mut work = if may_suspend { budget } else { usize::MAX };
     let is_done = set.resume_search(&mut search, &mut work, |attributes| match &options.filter {
@@ -149,7 +149,7 @@ pub(super) fn vsim(call: &mut Call<'_>) -> CommandResult {
         }
     });
     if !is_done {
-        call.interests.searches.suspend(client, set.id(), search);
+        call.registries.searches.suspend(client, set.id(), search);
         return call.wait(Wait::for_completion());
     }
     write_results(&mut call.reply, set, &options, search);

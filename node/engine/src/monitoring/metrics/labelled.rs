@@ -200,15 +200,15 @@ fn parameters(params: &Params, out: &mut Exposition) {
 
 /// Writes the fields of CLUSTER INFO.
 fn cluster(node: &NodeReport, out: &mut Exposition) {
-    let shows_slots = node.server.shows_slots;
+    let is_cluster = node.server.is_cluster;
     let help = "Whether cluster mode is enabled.";
     out.single(
         "redis_cluster_enabled",
         Kind::Gauge,
         help,
-        f64::from(u8::from(shows_slots)),
+        f64::from(u8::from(is_cluster)),
     );
-    let Some(members) = node.members.as_ref().filter(|_| shows_slots) else {
+    let Some(members) = node.members.as_ref().filter(|_| is_cluster) else {
         return;
     };
     let is_up = f64::from(u8::from(members.is_up));
@@ -225,12 +225,12 @@ fn cluster(node: &NodeReport, out: &mut Exposition) {
     }
 }
 
-/// Writes the metrics derived from the first shard's report.
+/// Writes the metrics derived from the first command thread's report.
 pub(super) fn write_shard(shard: &ShardReport, node: &NodeReport, out: &mut Exposition) {
     let help = "Ratio of resident memory to used memory.";
     let ratio = shard.memory.fragmentation();
     out.single("redis_memory_fragmentation_ratio", Kind::Gauge, help, ratio);
-    let count = match node.server.shows_slots {
+    let count = match node.server.is_cluster {
         true => 1,
         false => node.params.databases,
     };

@@ -43,7 +43,7 @@ impl Shard {
                 false => Ok(()),
             };
         }
-        if has(ScriptFlags::NO_CLUSTER) && self.node.mode().shows_slots() {
+        if has(ScriptFlags::NO_CLUSTER) && self.node.mode().is_cluster() {
             return Err(CommandError::new(
                 "ERR Can not run script on cluster, 'no-cluster' flag is set.",
             ));
@@ -85,7 +85,7 @@ impl Shard {
     /// Runs the command that a script calls.
     pub(super) fn run_script_call(&mut self, run: &mut ScriptRun, session: &mut Session) {
         self.admit_and_run(run, session);
-        if self.cluster.shows_slots() {
+        if self.cluster.is_cluster() {
             // The script's next command reuses this buffer, so the cached hash would be wrong.
             self.dbs.clear_cached_hash(0);
         }
@@ -120,7 +120,7 @@ impl Shard {
         let mut call = self.call(command, args, session, reply);
         call.in_exec = true;
         execute(&mut call);
-        if !call.interests.outgoing.monitors.is_empty() {
+        if !call.registries.outgoing.monitors.is_empty() {
             observers::feed_monitors(&mut call, Source::Script);
         }
         if !session.spliced.is_empty() {

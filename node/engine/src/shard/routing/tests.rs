@@ -322,7 +322,7 @@ fn lost_slot_drops_keys_waiters_and_subscribers() {
     assert_eq!(deliveries, expected);
     // The client has left subscriber mode.
     fixture.expect(&[("DBSIZE", ":1"), ("GET {b}", "$1\r\nv")]);
-    assert_eq!(fixture.shard.interests.blocked.count(), 1);
+    assert_eq!(fixture.shard.registries.blocked.count(), 1);
 }
 
 #[test]

@@ -13,9 +13,9 @@ use crate::clients::session::Session;
 use crate::clients::{Client, Identity};
 use crate::commands::table;
 use crate::commands::testing::test_slot;
-use crate::interests::pubsub::Subscriptions;
 use crate::node::Node;
 use crate::process::moment::Moment;
+use crate::registries::pubsub::Subscriptions;
 use crate::shard::{Requests, Stop};
 
 /// The DEBUG DIGEST of a dataset, and the database, name and expiry time of each key.

@@ -56,7 +56,7 @@ impl ClusterDriver {
                 }),
                 Effect::ResumeWrites => {
                     self.update_role();
-                    // Sent through the shard's mailbox, so that the pause ends after the role change.
+                    // Sent through the command thread's mailbox, so that the pause ends after the role change.
                     self.resume_writes();
                 }
                 Effect::ReportIncompatible(IncompatiblePeer { ip, port, obstacle }) => {

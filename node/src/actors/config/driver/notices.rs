@@ -1,4 +1,4 @@
-//! Schedules the notifications of role changes that the shard sends to clients.
+//! Schedules the notifications of role changes that the command thread sends to clients.
 
 use std::time::{Duration, Instant};
 
@@ -38,8 +38,8 @@ impl ClusterDriver {
         }
     }
 
-    /// Notifies clients if a replica is about to become primary. Must run before the shard gets the role, so that no
-    /// connection is closed during its first write.
+    /// Notifies clients if a replica is about to become primary. Must run before the command thread gets the role, so
+    /// that no connection is closed during its first write.
     pub(super) fn notify_if_promoted(&mut self, next: &DataRole) {
         match next {
             DataRole::Replica(_) => self.notices.was_replica = true,

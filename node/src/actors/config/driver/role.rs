@@ -1,4 +1,4 @@
-//! Sends the shard the replication role that the Raft log assigns to this node.
+//! Sends the command thread the replication role that the Raft log assigns to this node.
 
 use actix::Addr;
 use almandine_cluster::machine::Assignment;

@@ -206,7 +206,8 @@ fn write_snapshot(
     Ok(())
 }
 
-/// Passes the parts of a snapshot to the thread that writes them. The shard bounds how many bytes are in flight.
+/// Passes the parts of a snapshot to the thread that writes them. The command thread bounds how many bytes are in
+/// flight.
 struct SnapshotRelay(mpsc::UnboundedSender<SnapshotPiece>);
 
 impl Actor for SnapshotRelay {

@@ -1,5 +1,5 @@
-//! Reads the replication stream and applies it to the shard. The offset is acknowledged once a second, or as soon as it
-//! is durable if the primary waits for this replica.
+//! Reads the replication stream and applies it on the command thread. The offset is acknowledged once a second, or as
+//! soon as it is durable if the primary waits for this replica.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -42,7 +42,7 @@ pub(super) async fn replicate(
             link.complete_sync()?;
         }
         let is_awaited = link.node.primary_awaits_acks();
-        if wants_acknowledgement || (is_awaited && link.node.safe_offset() > acked) {
+        if wants_acknowledgement || (is_awaited && link.node.locally_durable_offset() > acked) {
             acked = acknowledge(link, connection).await?;
         }
         let is_behind = is_awaited && acked < link.node.journal.offset();
@@ -74,8 +74,8 @@ pub(super) async fn replicate(
 async fn wait_durable_past(link: &Link, acked: u64) {
     let node = &link.node;
     poll_fn(|task| {
-        let is_safe = || node.safe_offset() > acked;
-        match node.journal.poll_aof(task.waker(), is_safe) {
+        let has_more_to_ack = || node.locally_durable_offset() > acked;
+        match node.journal.poll_aof(task.waker(), has_more_to_ack) {
             true => Poll::Ready(()),
             false => Poll::Pending,
         }
@@ -124,7 +124,7 @@ fn apply(
 /// durable offset is acknowledged.
 async fn acknowledge(link: &Link, connection: &mut Connection) -> Result<u64, LinkError> {
     let acked = match link.node.primary_awaits_acks() {
-        true => link.node.safe_offset(),
+        true => link.node.locally_durable_offset(),
         false => link.node.journal.offset(),
     };
     let offset = acked.to_string();

@@ -31,7 +31,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes that are read from the spool at a time.
 const READ_SIZE: usize = 1 << 20;
 
-/// Passes snapshot parts from the actor to its task. The shard bounds the bytes in flight.
+/// Passes snapshot parts from the actor to its task. The command thread bounds the bytes in flight.
 pub(super) type Sender = UnboundedSender<SnapshotPart>;
 /// The receiving half of [`Sender`].
 pub(super) type Receiver = UnboundedReceiver<SnapshotPart>;
@@ -76,7 +76,7 @@ pub(super) async fn send(link: &mut Link) -> Result<(u64, Lag), LinkError> {
     Ok((sync.offset, std::mem::take(&mut sync.lag)))
 }
 
-/// The shard's progress with the snapshot.
+/// The command thread's progress with the snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// Another snapshot is still running.
@@ -99,7 +99,7 @@ struct FullSync {
     snapshot: u64,
     shard: Addr<ShardActor>,
     stage: Stage,
-    /// The unsent parts: first those on disk, then those in memory, which the shard bounds.
+    /// The unsent parts: first those on disk, then those in memory, which the command thread bounds.
     spool: Spool,
     parts: VecDeque<Arc<Vec<u8>>>,
     spilling: Spilling,
@@ -213,7 +213,7 @@ impl FullSync {
         Ok(())
     }
 
-    /// Waits for the shard before the snapshot's first byte is sent, and keeps the replica from timing out.
+    /// Waits for the command thread before the snapshot's first byte is sent, and keeps the replica from timing out.
     async fn wait(&mut self, link: &mut Link) -> Result<(), LinkError> {
         if self.last_io.elapsed() >= KEEPALIVE_INTERVAL {
             link.unsent.push(b'\n');

@@ -69,7 +69,7 @@ pub(super) struct Link {
     unread: Vec<u8>,
     sync_request: SyncRequest,
     parts: full_sync::Receiver,
-    /// Where the shard sends a snapshot.
+    /// Where the command thread sends a snapshot.
     snapshots: Recipient<SnapshotPart>,
     _permit: ConnectionPermit,
 }
@@ -87,7 +87,7 @@ pub(super) enum LinkError {
     Spill(io::Error),
     /// This node's replication history has been replaced.
     HistoryChanged,
-    /// The shard cannot take a snapshot now.
+    /// The command thread cannot take a snapshot now.
     NoSnapshot,
     /// The client requested only a snapshot, and has received it.
     SnapshotSent,

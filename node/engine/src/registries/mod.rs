@@ -25,7 +25,7 @@ pub use self::tracking::Tracking;
 pub use self::watch::Watches;
 
 #[derive(Debug, Default)]
-pub struct ClientInterests {
+pub struct ClientRegistries {
     /// WATCH.
     pub watches: Watches,
     /// CLIENT TRACKING.
@@ -42,12 +42,12 @@ pub struct ClientInterests {
     pub outgoing: Outgoing,
 }
 
-impl ClientInterests {
+impl ClientRegistries {
     /// Creates empty state that shares existing subscriptions.
     pub fn with_subscriptions(pubsub: Rc<RefCell<Subscriptions>>) -> Self {
-        ClientInterests {
+        ClientRegistries {
             pubsub,
-            ..ClientInterests::default()
+            ..ClientRegistries::default()
         }
     }
 

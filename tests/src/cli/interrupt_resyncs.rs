@@ -1,4 +1,4 @@
-//! `cuts`: interrupts full resyncs.
+//! `interrupt-resyncs`: interrupts full resyncs.
 
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,7 +10,7 @@ use almandine_tests::resync_faults::{Plan, run as run_plan};
 use super::Failure;
 
 pub(super) const HELP: &str = "\
-cuts [--peer /path/to/redis-server] [--times 100] [--seed N]
+interrupt-resyncs [--peer /path/to/redis-server] [--times 100] [--seed N]
     Replicates from a reference server over links that break after a random number of bytes. The replica must hold
     the complete old or new dataset, both in memory and after a restart from its AOF.
 ";

@@ -192,7 +192,7 @@ impl Runner<'_> {
             self.fixture.cluster.kill(victim);
             victims.push(victim);
             self.wait_for_failover(shard, progress)?;
-            // Before the next kill, a replica must have everything that the new primary acknowledges.
+            // A replica that has not synced with the new primary would not be promoted.
             let is_safe = |fixture: &Fixture| fixture.is_safe_without_primary(shard, &victims);
             self.fixture.wait("a replica is in sync", is_safe)?;
         }

@@ -265,15 +265,31 @@ impl Fixture {
         None
     }
 
-    /// Returns whether the primary may be killed next: a replica is in sync, the mode is async, or all replicas are
-    /// `dead`.
+    /// Returns whether the primary may be killed next: a replica is eligible for promotion, or all replicas are `dead`.
     pub(super) fn is_safe_without_primary(&self, shard: usize, dead: &[usize]) -> bool {
-        let left = self.shards[shard].len() - dead.len();
-        let in_sync = self
-            .primary(shard)
-            .ok()
-            .and_then(|primary| self.in_sync(primary));
-        left < 2 || self.ack_mode == AckMode::Async || in_sync.is_some_and(|count| count > 0)
+        let mut live = self.shards[shard]
+            .iter()
+            .filter(|node| !dead.contains(node));
+        live.clone().count() < 2
+            || self
+                .primary(shard)
+                .is_ok_and(|primary| match self.ack_mode {
+                    AckMode::Async => live.any(|&replica| self.has_synced(replica, primary)),
+                    AckMode::Durable => self.in_sync(primary).is_some_and(|count| count > 0),
+                })
+    }
+
+    /// Returns whether `replica` has completed a sync with `primary`, and its failure detector has recorded that.
+    fn has_synced(&self, replica: usize, primary: usize) -> bool {
+        let call = |line| self.cluster.try_call(replica, line).ok();
+        let info = call("INFO replication")
+            .and_then(|reply| reply.text())
+            .unwrap_or_default();
+        let has = |field: &str| info.lines().any(|line| line == field);
+        // The failure detector answers ABORT, after the messages that it received earlier.
+        has("master_link_status:up")
+            && has(&format!("master_port:{}", self.address(primary).port()))
+            && call("CLUSTER FAILOVER ABORT").is_some()
     }
 
     /// Returns a primary's number of in-sync replicas, or `None` outside durable mode.

@@ -177,6 +177,7 @@ const COMMON: &[&str] = &[
     "replication-group",
     "cluster-enabled",
     "cluster-seeds",
+    "cluster-primaries",
     "cluster-secret",
     "ack-mode",
     "http-port",

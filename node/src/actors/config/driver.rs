@@ -541,7 +541,7 @@ impl ClusterDriver {
         }
         if self.cluster != identity.cluster {
             self.cluster = identity.cluster;
-            info!(cluster = %identity.cluster, "Cluster ID changed");
+            info!(cluster = %identity.cluster, "This node has joined or left a cluster, and has a new cluster ID");
             self.links
                 .bus()
                 .do_send(JoinCluster(identity.cluster.bytes()));

@@ -34,7 +34,7 @@ use almandine_cluster::topology::{Shard, Topology};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::{LinkState, Upstream};
-use tracing::info;
+use tracing::{debug, info};
 
 use self::messages::{
     AbortHandover, Configure, DataChanged, DetectorReport, LinkChanged, PeerMessage,
@@ -221,7 +221,7 @@ impl FailureDetectorActor {
             .map(|&node| self.node.label(node).to_string())
             .collect();
         match names.is_empty() {
-            true => info!("Writes wait for no replica"),
+            true => debug!("Writes wait for no replica"),
             false => info!(
                 replicas = names.join(" "),
                 "Writes wait for acknowledgements from these replicas"

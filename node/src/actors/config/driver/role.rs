@@ -94,7 +94,11 @@ impl ClusterDriver {
         self.notify_if_promoted(&role);
         shard.do_send(ChangeRole(match role.clone() {
             DataRole::Primary { epoch } => {
-                info!(epoch, "This node is the primary of its shard");
+                let mut shards = self.topology.shards().values();
+                match shards.any(|it| it.primary == self.myself && !it.slots.is_empty()) {
+                    true => info!(epoch, "This node is the primary of its shard"),
+                    false => info!("This node is a primary without slots"),
+                }
                 RoleMessage::BecomePrimary
             }
             DataRole::Replica(source) | DataRole::ExternalReplica(source) => {

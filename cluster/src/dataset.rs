@@ -113,7 +113,7 @@ impl Dataset {
         };
         // A node that has just joined a shard still sees its previous one, while the Raft leader already sees it as a replica.
         let is_assigned =
-            topology.members().len() > 1 && shard.is_some_and(|(_, shard)| !shard.slots.is_empty());
+            topology.members().len() > 1 && shard.is_some_and(|(id, _)| topology.holds_data(id));
         let state = DataState {
             position,
             is_linked: observed.activity == Activity::Replicating,

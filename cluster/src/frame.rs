@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::adoption::AdoptedConfig;
 use crate::failover;
 use crate::id::{ClusterId, NodeId};
-use crate::raft::state::{DecodeError, JoinRequest, Request, decode, encode};
+use crate::raft::state::{DecodeError, JoinRequest, Request, RequestSeq, decode, encode};
 use crate::record::{Generation, Joining};
 use crate::topology::{Address, RaftId, Topology};
 
@@ -102,6 +102,11 @@ pub enum Body {
     /// The sender's `availability-zone`, which may be empty.
     Zone(String),
     Merge(Merge),
+    /// The Raft leader refuses the proposal `seq`, because `node` may not support its cluster version.
+    Unsupported {
+        seq: RequestSeq,
+        node: NodeId,
+    },
 }
 
 /// The messages by which one cluster moves into another.
@@ -194,7 +199,7 @@ impl Body {
             Body::JoinWithdrawn { .. } => "elsewhere",
             Body::MembershipQuery { .. } => "lost",
             Body::Removed { .. } => "removed",
-            Body::Propose(_) => "ask",
+            Body::Propose(_) | Body::Unsupported { .. } => "ask",
             Body::Raft(_) => "raft",
             Body::RejoinRejected { .. } => "dismissed",
             Body::Rejoin => "call",

@@ -67,6 +67,8 @@ ids! {
     NodeId
     /// Identifies a primary and its replicas, across failovers.
     ShardId
+    /// Identifies an atomic slot migration, across its attempts.
+    MigrationId
     /// Identifies the nodes that share a Raft log. Every frame carries it.
     ClusterId
 }

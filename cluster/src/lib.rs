@@ -12,6 +12,8 @@
 //!                       └─────────────────────────────────────────────┘
 //!
 //!   failover/       a second, time-driven state machine: failure detection, leases and replica promotion
+//!   planner/        the next steps toward the declared numbers of shards and replicas
+//!   version.rs      which log entries all members support
 //!   bootstrap/      when a new node joins its peers, and when a new group accepts its first write
 //!   dataset.rs      which data a node holds, and what it must quarantine before a resync
 //!   history.rs      replication IDs
@@ -33,6 +35,7 @@ pub mod id;
 mod id_generator;
 pub mod machine;
 pub mod nodes_conf;
+pub mod planner;
 mod raft;
 pub mod record;
 pub mod refusal;
@@ -40,4 +43,5 @@ pub mod slot;
 pub mod switches;
 pub mod switchover;
 pub mod topology;
+pub mod version;
 pub mod view;

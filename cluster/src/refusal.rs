@@ -26,6 +26,30 @@ pub enum Refusal {
     /// The other end of a migration is unknown or a witness.
     UnknownTarget(NodeId),
 
+    // Atomic migrations, the declared layout and cluster-wide settings
+    /// The slot is in an atomic migration.
+    SlotInMigration(Slot),
+    /// The slot is being migrated key by key.
+    SlotOpen(Slot),
+    /// A slot without an owner cannot be migrated.
+    NoOwner(Slot),
+    /// The slots of one migration must belong to one shard.
+    SeveralOwners,
+    /// A migration would exceed one of these limits.
+    MigrationLimit { migrations: usize, ranges: usize },
+    /// The entry refers to an attempt or a migration that has ended.
+    AttemptEnded,
+    /// No layout is declared.
+    NoLayout,
+    /// The topology has changed since the plan was computed.
+    StalePlan,
+    /// The cluster-wide settings have changed since the update was computed.
+    StaleSettings,
+    /// The cluster-wide settings would exceed this many bytes.
+    SettingsTooLarge(usize),
+    /// This node is not known to support the required cluster version.
+    NeedsUpgrade(NodeId),
+
     // Members
     /// The node is not a member, or is a witness, which clients cannot see.
     UnknownNode(NodeId),

@@ -225,6 +225,17 @@ impl Extend<Slot> for SlotSet {
     }
 }
 
+impl fmt::Display for SlotSet {
+    /// Formats the ranges as `0-99 200-200`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, range) in self.ranges().iter().enumerate() {
+            let separator = if index == 0 { "" } else { " " };
+            write!(f, "{separator}{}-{}", range.start(), range.end())?;
+        }
+        Ok(())
+    }
+}
+
 impl fmt::Debug for SlotSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.ranges()).finish()

@@ -83,6 +83,10 @@ pub enum Rule {
     PrimariesMoveFirst,
     /// A primary that cannot serve steps down.
     ImpairedPrimariesStepDown,
+    /// Only the running attempt can finish a slot migration.
+    MigrationsCheckAttempts,
+    /// A failover of the source or the target ends the running attempt of a slot migration.
+    FailoversEndAttempts,
 }
 
 /// Every [`Rule`].

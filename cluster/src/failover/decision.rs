@@ -292,7 +292,7 @@ impl Failover {
                 || self.has_lost_data(shard.primary)
                 || (is_past_grace && self.is_not_serving(shard.primary, now));
             is_unavailable
-                && !shard.slots.is_empty()
+                && self.holds_data(id)
                 && self.candidate(id, shard.primary, now).is_some()
         };
         let due = shards.filter(is_due);

@@ -503,10 +503,8 @@ impl Failover {
         let is_pinged = |node: NodeId| {
             let member = topology.member(node);
             let shard = member.map(|member| member.shard);
-            let shard_state = shard.and_then(|shard| topology.shards().get(&shard));
-            let owns_slots = shard_state.is_some_and(|shard_state| {
-                shard_state.primary == node && !shard_state.slots.is_empty()
-            });
+            let owns_slots =
+                topology.is_primary(node) && shard.is_some_and(|id| topology.holds_data(id));
             log_view.voter_sets.contains(node) || shard == own_shard || (is_voter && owns_slots)
         };
         let peers = topology.members().keys().copied();
@@ -526,7 +524,7 @@ impl Failover {
         let is_large = topology.is_large() && self.settings.node_timeout_ms >= LARGE_FLOOR_MS;
         let needs_lease = self
             .shard_of_primary(self.myself)
-            .is_some_and(|shard| self.has_slots(shard));
+            .is_some_and(|shard| self.holds_data(shard));
         let is_slow = |node: &NodeId| {
             is_large && !((needs_lease || is_voter) && log_view.voter_sets.contains(*node))
         };

@@ -31,6 +31,8 @@ pub(super) enum Requester {
     ForcingClient(u64),
     /// The primary, which is shutting down.
     Primary { offer: SeqNo },
+    /// The planner, because the primary is draining.
+    Planner,
 }
 
 /// The replica's side of a handover.
@@ -41,6 +43,9 @@ struct Request {
     primary: NodeId,
     shard: ShardId,
     epoch: u64,
+    /// The shard's epoch and revision when the handover started.
+    first_epoch: u64,
+    revision: u64,
     started_at: u64,
     requested_at: u64,
     /// The position at which the primary paused.
@@ -89,6 +94,8 @@ pub enum HandoverMessage {
     /// The primary wants the replica to cancel, unless it has already proposed.
     #[serde(rename = "Recalled")]
     AbortRequested { round: SeqNo },
+    /// The Raft leader asks the replica to take over from its draining primary.
+    Drain,
 }
 
 /// A node's handover state, as replica and as primary.
@@ -103,7 +110,9 @@ pub(super) struct Handovers {
 impl Request {
     fn cause(&self) -> Cause {
         match self.requester {
-            Requester::Client(_) | Requester::ForcingClient(_) => Cause::Planned,
+            Requester::Client(_) | Requester::ForcingClient(_) | Requester::Planner => {
+                Cause::Planned
+            }
             Requester::Primary { .. } => Cause::Shutdown,
         }
     }
@@ -145,6 +154,32 @@ impl Failover {
         }
     }
 
+    /// Starts a handover, unless the request is outdated.
+    pub(super) fn on_drain_request(&mut self, now: u64) {
+        let goal = self.log_view.as_ref().and_then(|view| view.topology.goal());
+        if goal
+            .zip(self.shard_and_primary())
+            .is_some_and(|(goal, (_, primary))| goal.draining.contains(&primary))
+        {
+            self.request_handover(Requester::Planner, now);
+        }
+    }
+
+    /// Continues the handover at the new epoch if the shard has received slots meanwhile. The promotion would otherwise be refused,
+    /// and writes would stay paused until the timeout.
+    fn follow_epoch(&mut self) {
+        let (Some(request), Some(view)) = (&mut self.handovers.request, &self.log_view) else {
+            return;
+        };
+        let shard = view.topology.shards().get(&request.shard);
+        // A promotion would have changed the revision.
+        if let Some(shard) =
+            shard.filter(|it| it.revision == request.revision && it.epoch > request.epoch)
+        {
+            (request.epoch, request.is_proposed) = (shard.epoch, false);
+        }
+    }
+
     fn new_request(&mut self, requester: Requester, now: u64) -> Result<Request, Refusal> {
         if self.handovers.request.is_some() {
             return Err(Refusal::FailoverInProgress);
@@ -165,7 +200,7 @@ impl Failover {
         if !own_shard.may_promote(self.myself) {
             return Err(Refusal::NotInSync);
         }
-        let (primary, epoch) = (own_shard.primary, own_shard.epoch);
+        let (primary, epoch, revision) = (own_shard.primary, own_shard.epoch, own_shard.revision);
         self.handovers.rounds += 1;
         let round = SeqNo {
             incarnation: self.seq.incarnation,
@@ -177,6 +212,8 @@ impl Failover {
             primary,
             shard,
             epoch,
+            first_epoch: epoch,
+            revision,
             started_at: now,
             requested_at: 0,
             target: None,
@@ -186,7 +223,7 @@ impl Failover {
 
     fn reply(&mut self, requester: Requester, outcome: Result<(), Refusal>) {
         match (requester, outcome) {
-            (Requester::Primary { .. }, _) => {}
+            (Requester::Primary { .. } | Requester::Planner, _) => {}
             (Requester::ForcingClient(client), Err(Refusal::PrimaryDown)) => {
                 self.force(client, false, self.ticked_at);
             }
@@ -217,7 +254,10 @@ impl Failover {
             request.target = None;
         }
         let has_caught_up = |target: Position| {
-            let has_all = |at: Position| at.term == target.term && at.offset >= target.offset;
+            let is_own = |term| (request.first_epoch..=request.epoch).contains(&term);
+            let is_same_stream =
+                |term| term == target.term || (is_own(term) && is_own(target.term));
+            let has_all = |at: Position| is_same_stream(at.term) && at.offset >= target.offset;
             data.is_some_and(|data| has_all(data.position)) || is_off(Rule::HandoversCatchUp)
         };
         if request.target.is_some_and(has_caught_up) && !request.is_proposed {
@@ -234,7 +274,7 @@ impl Failover {
             request.requested_at = now;
             let (primary, round, epoch) = (request.primary, request.round, request.epoch);
             let offer = match request.requester {
-                Requester::Client(_) | Requester::ForcingClient(_) => None,
+                Requester::Client(_) | Requester::ForcingClient(_) | Requester::Planner => None,
                 Requester::Primary { offer } => Some(offer),
             };
             let pause_request = HandoverMessage::Requested {
@@ -457,6 +497,7 @@ impl Failover {
 
 impl Failover {
     pub(super) fn check_handovers(&mut self, now: u64) {
+        self.follow_epoch();
         self.advance_request(now);
         self.check_pause(now);
     }
@@ -482,6 +523,7 @@ impl Failover {
                     self.resume_writes(Ok(()));
                 }
             }
+            HandoverMessage::Drain => self.on_drain_request(now),
             HandoverMessage::Offered { offer, epoch } => self.on_offer(from, offer, epoch, now),
             HandoverMessage::AbortRequested { round } => self.on_abort_requested(from, round),
         }

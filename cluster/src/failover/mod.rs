@@ -12,7 +12,9 @@
 //!                       ├─ in_sync.rs       primary: which replicas its replies wait for
 //!                       ├─ handover.rs      both sides of CLUSTER FAILOVER
 //!                       ├─ shutdown.rs      primary: hands over before it shuts down
-//!                       ├─ migration.rs     Raft leader: moves replicas to orphaned primaries
+//!                       ├─ orphans.rs       Raft leader: moves replicas to orphaned primaries
+//!                       ├─ planning.rs      Raft leader: runs the planner for a declared layout
+//!                       ├─ slot_migration.rs  starts and times out atomic slot migrations
 //!                       ├─ step_down.rs     a primary that runs but cannot serve
 //!                       ├─ replacement.rs   Raft leader: replaces and removes dead members
 //!                       ├─ availability.rs  status for probes and logs
@@ -37,13 +39,15 @@ mod grants;
 mod handover;
 mod in_sync;
 mod message;
-mod migration;
+mod orphans;
+mod planning;
 mod process_exit;
 mod progress;
 mod replacement;
 mod restart;
 mod settings;
 mod shutdown;
+mod slot_migration;
 mod step_down;
 mod voter_sets;
 
@@ -57,10 +61,12 @@ use self::detector::{Detector, Round};
 use self::grants::Grants;
 use self::handover::{Handovers, Requester};
 use self::in_sync::InSyncTracker;
-use self::migration::Migrations;
+use self::orphans::Migrations;
+use self::planning::Planning;
 use self::progress::{Forced, PendingPromotion};
 use self::restart::Restart;
 use self::shutdown::ShutdownHandover;
+use self::slot_migration::SlotMigrations;
 use self::step_down::Health;
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
@@ -146,6 +152,8 @@ pub enum Event {
     /// The node's health indicators, sampled on every tick.
     Observed(Vitals),
     Configure(Settings),
+    /// The `availability-zone` of a node, possibly of this one.
+    Zone(NodeId, String),
     /// CLUSTER FAILOVER; results in [`Effect::Reply`].
     RequestHandover {
         client: u64,
@@ -252,6 +260,8 @@ pub struct Failover {
     /// Set when an input of the Raft leader's failover decisions has changed.
     needs_failover_check: bool,
     migrations: Migrations,
+    slot_migrations: SlotMigrations,
+    planning: Planning,
     handovers: Handovers,
     shutdown: Option<ShutdownHandover>,
     /// Number of shutdown handovers started; identifies offers.
@@ -294,6 +304,8 @@ impl Failover {
             decisions: Decisions::default(),
             needs_failover_check: false,
             migrations: Migrations::default(),
+            slot_migrations: SlotMigrations::default(),
+            planning: Planning::default(),
             handovers: Handovers::default(),
             shutdown: None,
             shutdown_count: 0,
@@ -369,6 +381,7 @@ impl Failover {
             } => self.force(client, is_takeover, now.ms),
             Event::Abort { client } => self.abort(client, now.ms),
             Event::PrepareShutdown { timeout_ms } => self.prepare_shutdown(timeout_ms, now.ms),
+            Event::Zone(node, zone) => self.planning.set_zone(node, zone),
             Event::CancelShutdown => self.cancel_shutdown(now.ms),
             Event::Paused { round, position } => self.on_paused(round, position),
         }
@@ -388,6 +401,8 @@ impl Failover {
         self.replace_dead_members(now.ms);
         self.monitor_availability(now.ms);
         self.check_orphans(now.ms);
+        self.check_slot_migrations(now);
+        self.run_planner(now);
         self.repeat_acceptance();
         if now.ms >= self.pinged_at + self.ping_interval_ms(now.ms) {
             self.ping(Round::Periodic, now);
@@ -411,6 +426,7 @@ impl Failover {
         self.detect_primary_change(before, now.ms);
         self.needs_failover_check = true;
         self.update_peers(now);
+        self.check_slot_migrations(now);
     }
 
     /// Re-evaluates derived state; runs after every event.
@@ -468,8 +484,11 @@ impl Failover {
         self.log_view.as_ref()?.topology.shards().get(&id)
     }
 
-    fn has_slots(&self, id: ShardId) -> bool {
-        self.shard(id).is_some_and(|shard| !shard.slots.is_empty())
+    /// See [`Topology::holds_data`].
+    fn holds_data(&self, id: ShardId) -> bool {
+        self.log_view
+            .as_ref()
+            .is_some_and(|view| view.topology.holds_data(id))
     }
 
     /// Returns the node's shard if the node is a primary.

@@ -165,7 +165,7 @@ impl Failover {
         for &(node, verdict) in changed {
             let Some(shard) = self
                 .shard_of_primary(node)
-                .filter(|&shard| self.has_slots(shard))
+                .filter(|&shard| self.holds_data(shard))
             else {
                 continue;
             };

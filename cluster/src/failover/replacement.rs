@@ -26,9 +26,17 @@ pub enum ShardSize {
 }
 
 impl Failover {
+    /// The size that this module maintains. CLUSTER LAYOUT overrides the parameters, and leaves that job to the planner.
+    fn shard_size(&self) -> ShardSize {
+        match self.log_view.as_ref().and_then(|view| view.topology.goal()) {
+            Some(_) => ShardSize::Undeclared,
+            None => self.settings.shard_size,
+        }
+    }
+
     /// Whether this node has no role yet and may be given one.
     pub(super) fn is_spare(&self) -> bool {
-        matches!(self.settings.shard_size, ShardSize::Replicas(_))
+        matches!(self.shard_size(), ShardSize::Replicas(_))
             && self.data.is_some()
             && self.is_unassigned(self.myself)
     }
@@ -39,12 +47,13 @@ impl Failover {
         };
         self.shard(id)
             .is_some_and(|shard| shard.slots.is_empty() && shard.importing.is_empty())
+            && !self.holds_data(id)
             && view.topology.replicas(id).next().is_none()
     }
 
     /// The shard of a failed member, if it has fewer live nodes than declared.
     pub(super) fn vacancy(&self, failed: NodeId) -> Option<ShardId> {
-        let ShardSize::Replicas(wanted) = self.settings.shard_size else {
+        let ShardSize::Replicas(wanted) = self.shard_size() else {
             return None;
         };
         let shard = self.role(failed)?.shard()?;
@@ -52,7 +61,7 @@ impl Failover {
         let live = members.filter(|(node, member)| {
             member.shard == shard && self.detector.verdict(**node) != Verdict::Failed
         });
-        (self.has_slots(shard) && live.count() <= wanted).then_some(shard)
+        (self.holds_data(shard) && live.count() <= wanted).then_some(shard)
     }
 
     pub(super) fn replace_dead_members(&mut self, now: u64) {
@@ -162,7 +171,7 @@ impl Failover {
             .keys()
             .filter(|&&it| self.detector.verdict(it) == Verdict::Reachable);
         reachable.count() >= GROUP_MIN
-            && match (self.settings.shard_size, topology.role(node)) {
+            && match (self.shard_size(), topology.role(node)) {
                 (ShardSize::Undeclared, _) => false,
                 (ShardSize::Replicas(wanted), Some(Role::Replica(shard))) => {
                     working(shard) >= wanted

@@ -47,7 +47,7 @@ pub enum ShutdownOutcome {
 impl Failover {
     pub(super) fn prepare_shutdown(&mut self, timeout_ms: u64, now: u64) {
         let own_shard = self.shard_of_primary(self.myself);
-        match own_shard.filter(|&shard| self.has_slots(shard)) {
+        match own_shard.filter(|&shard| self.holds_data(shard)) {
             Some(shard) => {
                 self.shutdown_count += 1;
                 let offer = SeqNo {

@@ -178,7 +178,7 @@ impl Failover {
     fn healthy_successor(&self, now: u64) -> Option<NodeId> {
         let id = self
             .shard_of_primary(self.myself)
-            .filter(|&id| self.has_slots(id))?;
+            .filter(|&id| self.holds_data(id))?;
         let (topology, shard) = (&self.log_view.as_ref()?.topology, self.shard(id)?);
         let eligible = topology.replicas(id).filter_map(|(node, _)| {
             let data = self.fresh_report(node, now)?;

@@ -152,6 +152,9 @@ impl Machine {
     ) {
         self.record_observed_ip(from, hello.receiver_ip);
         self.identify_meet_target(from, &hello, source_ip);
+        if self.is_older_than(from, self.topology().version()) {
+            return self.fail_meets(from, &Refusal::NeedsUpgrade(from));
+        }
         self.replace_sponsor(cluster, sponsor(from, &hello.address, source_ip));
         if let Some(obstacle) = self.join_obstacle(cluster, &hello, self.holds_keys) {
             self.fail_meets(from, &Refusal::Incompatible(obstacle));
@@ -279,7 +282,8 @@ impl Machine {
     ) {
         let is_higher = target_generation
             .is_some_and(|target_generation| target_generation > self.identity.generation);
-        if self.identity.joining.is_some() || !self.has_log() || is_higher {
+        let is_too_old = self.is_older_than(applicant.admission.node, self.topology().version());
+        if self.identity.joining.is_some() || !self.has_log() || is_higher || is_too_old {
             return;
         }
         if applicant.admission.address.ip.is_none() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Machine;
-use super::placement::{Candidate, Liveness, Placement, RaftRole};
+use super::placement::{Candidate, Liveness, Placement, RaftRole, SMALL_VOTER_SET};
 use super::proposals::Proposer;
 use crate::frame::Body;
 use crate::id::NodeId;
@@ -243,16 +243,36 @@ impl Machine {
     fn balance_voters(&mut self) {
         if let Some((id, change)) = self.placement().next_change() {
             self.engine.propose_membership(id, &change);
+        } else if self.topology().is_dispensable(self.identity.node) && self.can_spare_votes() {
+            self.transfer_leadership();
         }
+    }
+
+    /// Whether enough nodes have a role in the declared layout that the rest need not vote. Operators stop those several at a time.
+    fn can_spare_votes(&self) -> bool {
+        let topology = self.topology();
+        let mut needed = topology
+            .members()
+            .keys()
+            .filter(|&&node| !topology.is_dispensable(node) && self.peers.silence(node).is_none());
+        topology.goal().is_some() && needed.nth(SMALL_VOTER_SET - 1).is_some()
     }
 
     fn placement(&self) -> Placement<'_> {
         let members = self.topology().members().iter();
+        let can_spare_votes = self.can_spare_votes();
         Placement::new(members.filter_map(|(&node, member)| {
             Some(Candidate {
                 member,
                 zone: self.peers.zone(node).unwrap_or_default(),
-                liveness: self.liveness(node),
+                liveness: match self.liveness(node) {
+                    Liveness::Reachable
+                        if can_spare_votes && self.topology().is_dispensable(node) =>
+                    {
+                        Liveness::Dispensable
+                    }
+                    liveness => liveness,
+                },
                 role: self.raft_role(member)?,
             })
         }))

@@ -197,5 +197,8 @@ fn conflicts(ours: &Topology, theirs: &Topology) -> bool {
             .shards()
             .keys()
             .any(|id| theirs.shards().contains_key(id))
+        || [ours, theirs]
+            .iter()
+            .any(|it| !it.migrations().active().is_empty())
         || shards.any(|shard| !shard.migrating.is_empty() || !shard.importing.is_empty())
 }

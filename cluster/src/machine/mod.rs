@@ -12,6 +12,7 @@
 //! | `adoption` | taking over a Redis cluster from its `nodes.conf` files |
 //! | `assignment` | the role of the data plane |
 //! | `departure` | leaving after CLUSTER FORGET or RESET |
+//! | `event` | the inputs and outputs |
 //! | `forced_failover` | CLUSTER FAILOVER FORCE and TAKEOVER |
 //! | `generation` | rejoining a higher generation |
 //! | `group` | join rules for replication groups |
@@ -30,11 +31,13 @@
 //! | `store` | what the metadata store holds, and the write in flight |
 //! | `takeover` | repeating a takeover that another generation undid |
 //! | `tick_rate` | slowing the Raft clock on a slow disk |
+//! | `version_gate` | refusing entries that a member cannot decode |
 
 mod address;
 mod adoption;
 mod assignment;
 mod departure;
+mod event;
 mod forced_failover;
 mod generation;
 mod group;
@@ -53,6 +56,7 @@ mod status;
 mod store;
 mod takeover;
 mod tick_rate;
+mod version_gate;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -61,6 +65,7 @@ use self::address::OwnAddress;
 use self::adoption::Adoption;
 pub use self::assignment::Assignment;
 use self::departure::Departure;
+pub use self::event::{Effect, Event};
 use self::forced_failover::{ForceRequest, ForcedFailover};
 use self::inbox::Inbox;
 use self::leader_contact::LeaderContact;
@@ -69,20 +74,21 @@ use self::membership::MembershipQueue;
 use self::merge::MergeProgress;
 use self::no_ops::PendingNoOp;
 use self::peers::Peers;
+pub(crate) use self::placement::SMALL_VOTER_SET;
 use self::proposals::{Proposals, Proposer};
 use self::read_index::ReadIndexState;
 use self::ready::AfterWrite;
 pub use self::status::Voters;
 use self::store::StoreState;
 use self::tick_rate::TickRate;
-use crate::dataset::{Lineage, Provenance};
+use crate::dataset::Provenance;
 use crate::frame::{Body, Frame, VERSION};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::id_generator::IdGenerator;
 use crate::raft::state::State;
 pub use crate::raft::state::{JoinRequest, Proposal, Request, RequestSeq};
 use crate::raft::{Engine, InvalidMessage};
-use crate::record::{self, Damaged, Generation, Identity, LocalState, Records, Write};
+use crate::record::{self, Damaged, Generation, Identity, LocalState, Records};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, is_off};
 use crate::topology::{Address, Admission, Applied, Kind, Layout, Topology};
@@ -92,96 +98,6 @@ pub const TICK_MS: u64 = 25;
 /// The retry interval (200 ms), and the timeout of a client's request (5 s).
 const RETRY_TICKS: u32 = 8;
 const REQUEST_TIMEOUT_TICKS: u32 = 200;
-
-/// An input to the state machine.
-#[derive(Debug, Clone)]
-pub enum Event {
-    /// [`TICK_MS`] have passed.
-    Tick,
-    /// A frame has arrived from another node.
-    Received {
-        frame: Frame,
-        source_ip: Option<IpAddr>,
-    },
-    /// The [`Effect::Persist`] with this number is durable.
-    Persisted { number: u64 },
-    /// A client proposes a change; [`Effect::Reply`] follows.
-    Propose { client: u64, proposal: Proposal },
-    /// CLUSTER MEET; [`Effect::Reply`] follows.
-    Meet {
-        client: u64,
-        ip: IpAddr,
-        bus_port: u16,
-    },
-    /// CLUSTER RESET; [`Effect::Reply`] follows.
-    Reset { client: u64, is_hard: bool },
-    /// CLUSTER FAILOVER FORCE or TAKEOVER; [`Effect::Reply`] follows. `is_in_sync` is true if this node has every
-    /// acknowledged write.
-    Force {
-        client: u64,
-        is_takeover: bool,
-        is_in_sync: bool,
-    },
-    /// The failure detector reports that `node` has become unreachable, or reachable again.
-    Reachability { node: NodeId, is_silent: bool },
-    /// A cluster bus link to `node` is up.
-    LinkUp { node: NodeId, source_ip: IpAddr },
-    /// The last cluster bus link to `node` has closed.
-    LinkLost { node: NodeId },
-    /// The process of `node` is known to have exited. If it was the Raft leader, an election need not wait for the
-    /// timeout.
-    ProcessExited { node: NodeId },
-    /// This node's configured address has changed. Without an IP, the one that peers observe is used.
-    AddressChanged(Address),
-    /// This node has reached itself at [`Machine::unconfirmed_address`].
-    AddressConfirmed,
-    /// Whether this node has keys, which affects the join direction of a MEET.
-    HoldsKeys(bool),
-    /// Join the group of `via`, whose history contains all local data.
-    Join {
-        via: NodeId,
-        cluster: ClusterId,
-        address: Address,
-        source_ip: Option<IpAddr>,
-    },
-    /// The `availability-zone` of a node, possibly of this one.
-    Zone { node: NodeId, zone: String },
-    /// Persist where the node's data comes from.
-    Synced(Lineage),
-}
-
-/// An output of the state machine. The caller must execute effects in order.
-#[derive(Debug, Clone)]
-pub enum Effect {
-    /// Write these records atomically and durably, then deliver [`Event::Persisted`]. At most one write is in flight.
-    Persist {
-        number: u64,
-        writes: Vec<Write>,
-        /// If true, atomicity is not required: a crash may keep only some of the writes.
-        are_independent: bool,
-    },
-    /// Send a frame to a node. If `address` is `None`, use the link that the node opened.
-    Send {
-        to: NodeId,
-        address: Option<Address>,
-        frame: Frame,
-    },
-    /// Send a frame to an address whose node ID is unknown.
-    Dial {
-        ip: IpAddr,
-        bus_port: u16,
-        frame: Frame,
-    },
-    /// [`Machine::topology`], [`Machine::identity`], [`Machine::is_current`] or the Raft leader has changed.
-    Changed,
-    /// Return the result of a request to its client.
-    Reply {
-        client: u64,
-        outcome: Result<Applied, Refusal>,
-    },
-    /// The node must exit immediately and must not be restarted with these records.
-    Halt { reason: String },
-}
 
 /// Settings for a node that has no stored state.
 #[derive(Debug, Clone)]
@@ -408,6 +324,7 @@ impl Machine {
             Event::LinkUp { node, source_ip } => self.on_link_up(node, source_ip),
             Event::LinkLost { node } => {
                 self.remove_observed_ip(node);
+                self.peers.remove_version(node);
                 if let Some(member) = self.topology().member(node) {
                     let raft_id = member.raft_id;
                     self.engine.report_unreachable(raft_id);
@@ -423,6 +340,7 @@ impl Machine {
             }
             Event::AddressChanged(address) => self.set_address(address),
             Event::Zone { node, zone } => self.peers.set_zone(node, zone),
+            Event::Version { node, version } => self.peers.set_version(node, version),
             Event::AddressConfirmed => self.on_address_confirmed(),
             Event::HoldsKeys(holds_keys) => self.holds_keys = holds_keys,
             Event::Join {
@@ -506,6 +424,7 @@ impl Machine {
             Body::RejoinRejected { join } if frame.cluster == self.identity.cluster => {
                 self.on_rejoin_rejected(frame.generation, join);
             }
+            Body::Unsupported { seq, node } if is_ours => self.on_unsupported(seq, node),
             Body::Rejoin => self.on_rejoin(frame.from, frame.cluster),
             Body::Adoption(config) => self.on_adopted_config(frame.from, *config),
             Body::MembershipQuery { .. }
@@ -520,6 +439,7 @@ impl Machine {
             | Body::SentinelFailover
             | Body::Dataset { .. }
             | Body::Disband
+            | Body::Unsupported { .. }
             | Body::Zone(_)
             | Body::JoinWithdrawn { .. }
             | Body::Publish(_) => {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::id::NodeId;
 use crate::topology::RaftId;
+use crate::version::ClusterVersion;
 
 /// Reachability, availability zones and Raft IDs of peers. None of it is persisted.
 #[derive(Debug, Default)]
@@ -12,6 +13,8 @@ pub(super) struct Peers {
     silent: BTreeMap<NodeId, u32>,
     /// Announced zones. They are not in the log, which earlier releases must be able to read.
     zones: BTreeMap<NodeId, String>,
+    /// The highest cluster version that each connected peer supports.
+    versions: BTreeMap<NodeId, ClusterVersion>,
     /// Senders of Raft messages, for replies to nodes that the topology does not list yet.
     routes: BTreeMap<RaftId, NodeId>,
 }
@@ -45,6 +48,18 @@ impl Peers {
 
     pub(super) fn remove_zone(&mut self, node: NodeId) {
         self.zones.remove(&node);
+    }
+
+    pub(super) fn version(&self, node: NodeId) -> Option<ClusterVersion> {
+        self.versions.get(&node).copied()
+    }
+
+    pub(super) fn set_version(&mut self, node: NodeId, version: ClusterVersion) {
+        self.versions.insert(node, version);
+    }
+
+    pub(super) fn remove_version(&mut self, node: NodeId) {
+        self.versions.remove(&node);
     }
 
     pub(super) fn route(&self, id: RaftId) -> Option<NodeId> {

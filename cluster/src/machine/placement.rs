@@ -8,16 +8,25 @@ use crate::switches::{Rule, is_off};
 use crate::topology::{Kind, Member, RaftId};
 
 /// The usual numbers of voters. An even number survives no more failures than the odd one below it.
-const SMALL_VOTER_SET: usize = 3;
+pub(crate) const SMALL_VOTER_SET: usize = 3;
 const LARGE_VOTER_SET: usize = 5;
 
 /// Whether the Raft leader reaches a member; the worst comes last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Liveness {
     Reachable,
+    /// Reachable, but without a role in the declared layout.
+    Dispensable,
     /// Unreachable for a short time; it may be restarting.
     Suspected,
     Dead,
+}
+
+impl Liveness {
+    /// Whether the member is expected to be running in the future.
+    fn is_lasting(self) -> bool {
+        matches!(self, Liveness::Reachable | Liveness::Suspected)
+    }
 }
 
 /// A member's Raft role.
@@ -79,8 +88,11 @@ impl<'a> Placement<'a> {
             return Some((worst.id(), Membership::Demote(worst.id())));
         }
         // A live voter is demoted only after the promotion, so the fault tolerance never drops.
-        (worst.liveness == Liveness::Reachable)
-            .then(|| self.better_placed_learner().map(promote))?
+        match worst.liveness {
+            Liveness::Reachable => self.better_placed_learner().map(promote),
+            Liveness::Dispensable => self.best_learner().map(promote),
+            Liveness::Suspected | Liveness::Dead => None,
+        }
     }
 
     /// Returns the learner to promote next.
@@ -106,7 +118,7 @@ impl<'a> Placement<'a> {
     /// voters (`two-node-policy`).
     fn target_voters(&self) -> usize {
         let all = self.voters.iter().chain(&self.learners);
-        let live = all.clone().filter(|it| it.liveness != Liveness::Dead);
+        let live = all.clone().filter(|it| it.liveness.is_lasting());
         if live.clone().count() < LARGE_VOTER_SET {
             return all.count().min(SMALL_VOTER_SET);
         }
@@ -124,7 +136,7 @@ impl<'a> Placement<'a> {
         let other_voters = self
             .voters
             .iter()
-            .filter(|it| it.id() != without && it.liveness != Liveness::Dead);
+            .filter(|it| it.id() != without && it.liveness.is_lasting());
         let in_zone = other_voters
             .clone()
             .filter(|it| it.zone == member.zone)

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use super::{Machine, REQUEST_TIMEOUT_TICKS, RETRY_TICKS};
 use crate::frame::Body;
+use crate::id::NodeId;
 use crate::raft::state::{Proposal, Request, RequestSeq};
 use crate::refusal::Refusal;
 use crate::topology::Applied;
@@ -171,13 +172,16 @@ impl Machine {
         if self.engine.is_leader() {
             self.on_proposal(request);
         } else if let Some(leader) = self.node_of(self.engine.leader()) {
-            self.send(leader, Body::Propose(request));
+            match self.is_older_than(leader, request.proposal.version()) {
+                true => self.on_unsupported(request.seq, leader),
+                false => self.send(leader, Body::Propose(request)),
+            }
         }
     }
 
     /// Handles a proposal on the Raft leader.
     pub(super) fn on_proposal(&mut self, request: Request) {
-        if !self.engine.is_leader() {
+        if !self.engine.is_leader() || !self.check_version(&request) {
             return;
         }
         let to_remove = match request.proposal {
@@ -216,6 +220,17 @@ impl Machine {
             }
         }
         self.propose_next();
+    }
+
+    /// Fails a proposal that `node` may not support. The next tick sends the next one.
+    pub(super) fn on_unsupported(&mut self, seq: RequestSeq, node: NodeId) {
+        let Some(pending) = self.proposals.current.take_if(|it| it.request.seq == seq) else {
+            return;
+        };
+        self.proposals.is_settled = false;
+        if let Proposer::Client(client) = pending.proposer {
+            self.reply(client, Err(Refusal::NeedsUpgrade(node)));
+        }
     }
 
     pub(super) fn tick_proposals(&mut self) {

@@ -9,6 +9,7 @@ use crate::refusal::Refusal;
 use crate::slot::SlotSet;
 use crate::switches::{Rule, is_off};
 use crate::topology::{Admission, Applied, Change, ForgetAction, RaftId, Role, Topology};
+use crate::version::ClusterVersion;
 
 /// Orders the requests of one node, across restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -25,6 +26,16 @@ pub enum Proposal {
     Forget(NodeId),
     /// CLUSTER RESET: the proposer gives up its slots and leaves.
     Leave,
+}
+
+impl Proposal {
+    /// See [`Change::version`].
+    pub(crate) fn version(&self) -> ClusterVersion {
+        match self {
+            Proposal::Change(change) => change.version(),
+            Proposal::Forget(_) | Proposal::Leave => ClusterVersion::BASE,
+        }
+    }
 }
 
 /// A proposal with its origin. A node has one request in flight at a time, so a request that is not newer than its last
@@ -107,6 +118,8 @@ impl State {
 
     /// Applies a committed request. Returns `None` if it is a duplicate or comes from a non-member.
     pub(super) fn apply_request(&mut self, request: &Request) -> Option<RequestResult> {
+        // Even a refused entry stays in the log, where an earlier release could not read it.
+        self.topology.raise_version(request.proposal.version());
         if !self.is_new(request) {
             return None;
         }
@@ -203,6 +216,9 @@ impl State {
         is_takeover: bool,
     ) -> Result<(), Refusal> {
         self.topology.record_join(node, join);
+        if is_takeover {
+            self.topology.suspend_management();
+        }
         if let Some(Role::Replica(shard)) = self.topology.role(node) {
             let expected_epoch = self.topology.shards()[&shard].epoch;
             let change = Change::forced(shard, expected_epoch, node, is_takeover);

@@ -4,11 +4,15 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Address, EmptyShardPolicy, ExternalPrimary, InSync, Role, Shard, Topology};
+use super::{
+    Address, EmptyShardPolicy, ExternalPrimary, GoalChange, InSync, MigrationChange, Role,
+    SettingsUpdate, Shard, Topology,
+};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::slot::{Slot, SlotSet};
 use crate::switches::{Rule, is_off};
+use crate::version::ClusterVersion;
 
 /// A change to the topology. It is validated when it is applied, because the proposer's view may be stale. Applying the
 /// same change twice is harmless.
@@ -80,9 +84,25 @@ pub enum Change {
         node: NodeId,
         external_primary: Option<ExternalPrimary>,
     },
+    /// Creates or advances atomic slot migrations. `at_ms` is the proposer's Unix time.
+    Migration { change: MigrationChange, at_ms: u64 },
+    /// Changes the declared layout, or takes steps toward it.
+    Goal { change: GoalChange, at_ms: u64 },
+    /// Changes the cluster-wide settings.
+    Settings(SettingsUpdate),
 }
 
 impl Change {
+    /// Returns the version that every member must support before the log may contain this change.
+    pub fn version(&self) -> ClusterVersion {
+        match self {
+            Change::Migration { .. } | Change::Goal { .. } | Change::Settings(_) => {
+                ClusterVersion::MANAGED
+            }
+            _ => ClusterVersion::BASE,
+        }
+    }
+
     /// CLUSTER FAILOVER FORCE or TAKEOVER.
     pub fn forced(
         shard: ShardId,
@@ -135,7 +155,11 @@ impl Topology {
 
     /// Applies a change atomically.
     pub fn apply(&mut self, change: &Change) -> Result<Applied, Refusal> {
+        self.require_no_migration(change)?;
         match change {
+            Change::Migration { change, at_ms } => self.change_migration(change, *at_ms),
+            Change::Goal { change, at_ms } => self.change_goal(change, *at_ms),
+            Change::Settings(update) => self.update_settings(update),
             Change::AddSlots { node, slots } => self.add_slots(*node, slots),
             Change::DelSlots { slots } => self.del_slots(slots),
             Change::FlushSlots { node } => self.flush_slots(*node),
@@ -170,7 +194,19 @@ impl Topology {
             } => self.set_external_primary(*node, external_primary.as_ref()),
         }?;
         self.discard_obsolete_layout();
+        self.settle_migrations();
         Ok(Applied::Done)
+    }
+
+    /// Refuses CLUSTER SETSLOT for a slot in an atomic migration.
+    fn require_no_migration(&self, change: &Change) -> Result<(), Refusal> {
+        match change {
+            Change::MarkMigrating { slot, .. } | Change::MarkImporting { slot, .. } => self
+                .migrations()
+                .require_stable(&SlotSet::from_iter([*slot])),
+            Change::AssignSlots { slots, .. } => self.migrations().require_stable(slots),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the shard whose primary is `node`, or the error for the primary-only `command`.
@@ -186,7 +222,7 @@ impl Topology {
         }
     }
 
-    fn replicate(&mut self, node: NodeId, primary: NodeId) -> Result<(), Refusal> {
+    pub(super) fn replicate(&mut self, node: NodeId, primary: NodeId) -> Result<(), Refusal> {
         let target = match self.role(primary) {
             Some(_) if node == primary => {
                 return Err(Refusal::ReplicatesItself);

@@ -15,6 +15,7 @@ impl Topology {
     pub fn check(&self) -> Result<(), String> {
         self.check_members()?;
         self.check_epochs()?;
+        self.check_migrations()?;
         let mut owned = SlotSet::default();
         for (&id, shard) in &self.shards {
             if !owned.is_disjoint(&shard.slots) {
@@ -50,6 +51,33 @@ impl Topology {
         let is_member = |node: &_| self.members.contains_key(node);
         if self.departed.len() > DEPARTED_MAX || self.departed.iter().any(is_member) {
             return Err("the list of removed nodes is too long or contains a member".to_owned());
+        }
+        Ok(())
+    }
+
+    fn check_migrations(&self) -> Result<(), String> {
+        for migration in self.migrations().active() {
+            let target = self
+                .shards
+                .get(&migration.target.shard)
+                .map(|shard| shard.primary);
+            if self.sole_owner(&migration.slots) != Ok(migration.source)
+                || target != Some(migration.target.primary)
+            {
+                return Err(format!(
+                    "migration {} has an invalid source or target",
+                    migration.id
+                ));
+            }
+        }
+        for (&id, shard) in &self.shards {
+            if self
+                .migrations()
+                .copied_slots(id)
+                .is_some_and(|copied| !copied.is_disjoint(&shard.slots))
+            {
+                return Err(format!("shard {id} owns slots that it is meant to delete"));
+            }
         }
         Ok(())
     }

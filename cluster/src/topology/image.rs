@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Layout, Member, RaftId, Shard, Topology};
+use super::{Layout, Managed, Member, RaftId, Shard, Topology};
 use crate::id::{ClusterId, NodeId, ShardId};
 
 /// The fields of a [`Topology`], not checked yet.
@@ -16,13 +16,17 @@ pub(super) struct Image {
     members: BTreeMap<NodeId, Member>,
     shards: BTreeMap<ShardId, Shard>,
     departed: Vec<NodeId>,
-    /// Omitted if `None`, for compatibility with earlier releases.
+    /// Trailing fields are omitted while they are unused, because earlier releases reject them. Fields are positional,
+    /// so `Some(None)` holds this one's place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    layout: Option<Layout>,
+    layout: Option<Option<Layout>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    managed: Option<Managed>,
 }
 
 impl From<Topology> for Image {
     fn from(topology: Topology) -> Image {
+        let managed = Some(topology.managed).filter(|it| *it != Managed::default());
         Image {
             cluster: topology.cluster,
             current_epoch: topology.current_epoch,
@@ -30,7 +34,8 @@ impl From<Topology> for Image {
             members: topology.members,
             shards: topology.shards,
             departed: topology.departed,
-            layout: topology.layout,
+            layout: Some(topology.layout).filter(|it| it.is_some() || managed.is_some()),
+            managed,
         }
     }
 }
@@ -46,7 +51,8 @@ impl TryFrom<Image> for Topology {
             members: image.members,
             shards: image.shards,
             departed: image.departed,
-            layout: image.layout,
+            layout: image.layout.flatten(),
+            managed: image.managed.unwrap_or_default(),
         };
         topology.check()?;
         Ok(topology)

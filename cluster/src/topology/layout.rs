@@ -9,7 +9,7 @@ use super::{EPOCH_MAX, Kind, RaftId, Role, Topology};
 use crate::id::{NodeId, ShardId};
 use crate::slot::{Slot, SlotSet};
 
-/// The intended size of a new cluster.
+/// The intended size of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     /// Number of primaries; at least one.
@@ -92,7 +92,7 @@ impl Topology {
 }
 
 /// Returns the slots of primary `number` when they are divided evenly among `count` primaries.
-fn slot_share(number: usize, count: usize) -> SlotSet {
+pub(crate) fn slot_share(number: usize, count: usize) -> SlotSet {
     let all: Vec<Slot> = Slot::all().collect();
     let end = |number: usize| all.len() * number / count;
     all[end(number)..end(number + 1)].iter().copied().collect()

@@ -4,11 +4,15 @@
 mod change;
 mod check;
 mod epoch;
+mod goal;
 mod image;
 mod in_sync;
 mod label;
 mod layout;
+mod managed;
 mod member;
+mod migration;
+mod settings;
 mod shard;
 mod slots;
 #[cfg(test)]
@@ -21,9 +25,16 @@ use serde::{Deserialize, Serialize};
 pub use self::label::NodeLabel;
 pub use change::{Applied, Change};
 pub(crate) use epoch::EPOCH_MAX;
+pub use goal::{Goal, GoalChange, PlanBasis, PlanState, PlanStep, Report};
 pub use in_sync::{AckMode, InSync};
 pub use layout::Layout;
+pub(crate) use layout::slot_share;
 pub use member::{Address, Admission, Kind, Member, RaftId};
+pub use migration::{
+    Attempt, Confirmed, Migration, MigrationChange, MigrationPhase, MigrationRequest,
+    MigrationSide, Migrations,
+};
+pub use settings::{SettingKey, SettingKind, Settings, SettingsUpdate};
 pub use shard::{ExternalPrimary, Shard};
 pub use slots::{EmptyShardPolicy, SlotOperation};
 
@@ -32,6 +43,7 @@ use crate::refusal::Refusal;
 use crate::slot::Slot;
 use crate::switches::{Rule, is_off};
 use image::Image;
+use managed::Managed;
 
 /// The replicated cluster configuration. Deserialization validates it with [`Topology::check`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +60,7 @@ pub struct Topology {
     departed: Vec<NodeId>,
     /// The planned initial layout; cleared once any slot has an owner.
     layout: Option<Layout>,
+    managed: Managed,
 }
 
 /// Limit on `departed`; more nodes than any tool removes in one run.
@@ -89,6 +102,7 @@ impl Topology {
             shards: BTreeMap::new(),
             departed: Vec::new(),
             layout: None,
+            managed: Managed::default(),
         };
         topology.admit(shard, founder);
         topology
@@ -316,6 +330,10 @@ impl Topology {
             shard.remove_from_in_sync(node);
         }
         self.members.remove(&node);
+        if let Some(goal) = &mut self.managed.goal {
+            goal.draining.remove(&node);
+        }
+        self.settle_migrations();
     }
 
     /// Removes a shard that has no members left.

@@ -157,7 +157,7 @@ impl Topology {
 
     /// Returns the shard at the other end of a migration. Like Valkey, this rejects the node itself; Redis accepts it
     /// and then redirects clients in a loop.
-    fn migration_peer(&self, own: ShardId, node: NodeId) -> Result<ShardId, Refusal> {
+    pub(super) fn migration_peer(&self, own: ShardId, node: NodeId) -> Result<ShardId, Refusal> {
         Err(match self.role(node) {
             Some(Role::Primary(shard)) if shard != own => return Ok(shard),
             Some(Role::Primary(_)) => Refusal::TargetIsMyself,

@@ -42,6 +42,17 @@ pub(crate) fn redirection_error<'a>(redirection: Redirection<'a>, over_tls: bool
 pub(crate) fn refusal_error(refusal: Refusal) -> CommandError {
     use Refusal::*;
     let text: String = match refusal {
+        SlotInMigration(slot) => format!("ERR Slot {slot} is currently in an active atomic slot migration. Wait for it, or cancel it with CLUSTER MIGRATION CANCEL"),
+        SlotOpen(_) => "ERR all slot states must be STABLE to start a slot migration task.".into(),
+        NoOwner(slot) => format!("ERR slot has no owner: {slot}"),
+        SeveralOwners => "ERR slots belong to different source nodes".into(),
+        MigrationLimit { migrations, ranges } => format!("ERR At most {migrations} migrations can be active, each with at most {ranges} slot ranges"),
+        AttemptEnded => "ERR The migration has already ended".into(),
+        NoLayout => "ERR No layout is declared; use CLUSTER LAYOUT SET".into(),
+        StalePlan => "TRYAGAIN The cluster has changed since the plan was made".into(),
+        StaleSettings => "TRYAGAIN The cluster-wide settings were changed concurrently".into(),
+        SettingsTooLarge(bytes) => format!("ERR The cluster-wide settings would exceed {bytes} bytes"),
+        NeedsUpgrade(node) => format!("ERR Node {node} is down or runs a release without this feature; start, upgrade or forget it first"),
         SlotBusy(slot) => format!("ERR Slot {slot} is already busy"),
         SlotUnassigned(slot) => format!("ERR Slot {slot} is already unassigned"),
         SlotRepeated(slot) => format!("ERR Slot {slot} specified multiple times"),

@@ -141,7 +141,7 @@ impl Handler<Authenticated> for BusActor {
                 local: identity.local,
                 release: identity
                     .process
-                    .map_or(Release::Earlier, |_| Release::Current),
+                    .map_or(Release::Earlier, |_| Release::Current(identity.version)),
             });
         }
         if let Some(target) = dialled {

@@ -13,7 +13,8 @@ use super::Shared;
 use super::access::{Access, PeerAuth};
 use super::codec::{Frame, FrameDecoder, FrameEncoder, Kind, LinkError, NodeId};
 use super::greeting::{
-    GREETING_LEN, Purpose, Side, derive_keys, greeting, parse_greeting, parse_process_id,
+    GREETING_LEN, Purpose, Side, derive_keys, greeting, parse_cluster_version, parse_greeting,
+    parse_process_id,
 };
 use super::link::{Authenticated, Origin};
 use super::watch::Endpoints;
@@ -237,6 +238,7 @@ impl Shared {
             link,
             peer,
             process: parse_process_id(&theirs),
+            version: parse_cluster_version(&theirs),
             cluster,
             address,
             local: endpoints.local.ip(),

@@ -5,13 +5,14 @@
 //!   [magic 4][version u8][node id 20][nonce 32]
 //! ```
 //!
-//! The nonce is `[marker 8][process id 8][random 16]`. Earlier releases send 32 random bytes and treat the nonce as
-//! opaque.
+//! The nonce is `[marker 8][process id 8][marker 5][cluster version u8][random 10]`. Earlier releases send random bytes
+//! in place of the fields that they lack.
 //!
 //! The key for each direction is derived from both greetings, so a frame cannot be replayed on another connection or
 //! reflected to its sender.
 
 use almandine_cluster::duplicates::ProcessId;
+use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::bus_counters::DropReason;
 use hmac::Mac;
 
@@ -25,6 +26,8 @@ const RELAY_MAGIC: [u8; 4] = *b"ALMP";
 const NONCE_LEN: usize = 32;
 /// The prefix of a nonce that contains a process ID.
 const PROCESS_MARKER: [u8; 8] = *b"process:";
+/// Precedes the cluster version in a nonce.
+const VERSION_MARKER: [u8; 5] = *b"vers:";
 /// The domain separation label for key derivation.
 const KEY_LABEL: &[u8] = b"almandine bus 1";
 
@@ -62,8 +65,15 @@ pub(super) fn greeting(
     });
     rest[0] = VERSION;
     rest[1..].copy_from_slice(&node);
-    let (prefix, random) = nonce.split_at_mut(PROCESS_MARKER.len() + process.0.len());
-    prefix.copy_from_slice(&[PROCESS_MARKER, process.0].concat());
+    let fields = [
+        &PROCESS_MARKER[..],
+        &process.0,
+        &VERSION_MARKER,
+        &[ClusterVersion::SUPPORTED.0],
+    ]
+    .concat();
+    let (prefix, random) = nonce.split_at_mut(fields.len());
+    prefix.copy_from_slice(&fields);
     getrandom::fill(random).map_err(std::io::Error::other)?;
     Ok(greeting)
 }
@@ -72,6 +82,15 @@ pub(super) fn greeting(
 pub(super) fn parse_process_id(greeting: &[u8; GREETING_LEN]) -> Option<ProcessId> {
     let rest = greeting[GREETING_LEN - NONCE_LEN..].strip_prefix(&PROCESS_MARKER)?;
     rest.first_chunk().copied().map(ProcessId)
+}
+
+/// Returns the highest cluster version that the sender supports.
+pub(super) fn parse_cluster_version(greeting: &[u8; GREETING_LEN]) -> ClusterVersion {
+    let start = GREETING_LEN - NONCE_LEN + PROCESS_MARKER.len() + size_of::<ProcessId>();
+    match greeting[start..].strip_prefix(&VERSION_MARKER) {
+        Some(&[version, ..]) => ClusterVersion(version),
+        _ => ClusterVersion::BASE,
+    }
 }
 
 /// Validates a greeting and returns the sender's node ID and the connection's purpose.

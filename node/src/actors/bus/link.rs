@@ -12,6 +12,7 @@ use actix::{
     WrapFuture,
 };
 use almandine_cluster::duplicates::ProcessId;
+use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::bus_counters::DropReason;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::error::TrySendError;
@@ -45,6 +46,7 @@ pub(super) struct Authenticated {
     pub(super) link: u64,
     pub(super) peer: NodeId,
     pub(super) process: Option<ProcessId>,
+    pub(super) version: ClusterVersion,
     pub(super) cluster: ClusterId,
     pub(super) address: SocketAddr,
     pub(super) local: IpAddr,

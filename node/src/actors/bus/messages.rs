@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use actix::Message;
+use almandine_cluster::version::ClusterVersion;
 use bytes::Bytes;
 
 use super::access::Access;
@@ -144,6 +145,16 @@ pub enum BusReport {
 pub enum Release {
     /// Commit `24e64f3` or older, whose greeting has no process ID.
     Earlier,
-    /// A release whose greeting includes a process ID.
-    Current,
+    /// A release whose greeting includes a process ID, with the highest cluster version that it supports.
+    Current(ClusterVersion),
+}
+
+impl Release {
+    /// Returns the highest cluster version that the release supports.
+    pub fn version(self) -> ClusterVersion {
+        match self {
+            Release::Earlier => ClusterVersion::BASE,
+            Release::Current(version) => version,
+        }
+    }
 }

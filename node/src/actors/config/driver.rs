@@ -11,6 +11,7 @@
 
 mod announcements;
 mod bootstrap;
+mod bus;
 mod config_export;
 mod detector;
 mod discovery;
@@ -21,25 +22,25 @@ mod role;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+
 use std::time::{Duration, Instant};
 
 use actix::Addr;
-use almandine_cluster::bootstrap::{Bootstrap, Event as BootstrapEvent, Greeting};
+use almandine_cluster::bootstrap::{Bootstrap, Event as BootstrapEvent};
 use almandine_cluster::frame::{Body, Frame};
 use almandine_cluster::id::{ClusterId, NodeId};
 use almandine_cluster::machine::{Effect, Event, Machine, TICK_MS, Voters};
 use almandine_cluster::record::Generation;
-use almandine_cluster::switchover::{self, Switchover};
+use almandine_cluster::switchover::Switchover;
 use almandine_cluster::topology::Topology;
-use almandine_cluster::view::{Direction, Link};
+use almandine_cluster::view::Direction;
 use almandine_engine::clients::pause::{PauseScope, Purpose};
 use almandine_engine::cluster::Cluster;
 use almandine_engine::cluster::change::ClusterChange;
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::{ClusterRequest, Effect as EngineEffect};
 use almandine_engine::process::moment::now_ms;
-use tracing::{debug, error, info, warn};
+use tracing::{error, info, warn};
 
 use self::config_export::ConfigExport;
 use self::discovery::Discovery;
@@ -47,21 +48,19 @@ use self::failover::Demotion;
 use self::import_wait::ImportWait;
 use self::notices::Notices;
 use self::role::DataRole;
-use super::links::{Connection, Links};
+use super::links::Links;
 use super::requests::{PendingRequests, Route};
 use super::seeds::SeedFailures;
 use super::{ConfigActor, cluster_view, membership};
 use crate::actors::bus::BusActor;
 use crate::actors::bus::access::Access;
 use crate::actors::bus::codec::Kind;
-use crate::actors::bus::messages::{BusReport, JoinCluster, Payload, SetAccess, SetNodeId};
+use crate::actors::bus::messages::{JoinCluster, Payload, SetAccess, SetNodeId};
 use crate::actors::failure_detector::FailureDetectorActor;
-use crate::actors::failure_detector::messages::{
-    Configure, DataChanged, LinkChanged, PeerMessage, ProcessExited, ProcessReplaced, Tick,
-};
+use crate::actors::failure_detector::messages::{Configure, DataChanged, Tick};
 use crate::actors::meta_store::MetaStoreActor;
 use crate::actors::meta_store::messages::Commit;
-use crate::actors::pubsub::messages::Published;
+
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::ClusterReply;
 
@@ -235,107 +234,6 @@ impl ClusterDriver {
         self.links.bus().do_send(SetAccess(access));
     }
 
-    pub(super) fn on_bus_report(&mut self, report: BusReport) {
-        match report {
-            BusReport::LinkUp {
-                peer,
-                address,
-                is_outbound,
-                local,
-                release,
-            } => {
-                let remote = address.ip();
-                self.link_up(
-                    NodeId::new(peer),
-                    Connection {
-                        remote,
-                        local,
-                        release,
-                    },
-                    is_outbound,
-                );
-            }
-            BusReport::LinkLost { peer } => {
-                let peer = NodeId::new(peer);
-                self.links.lost(peer);
-                self.publish_link(peer, None);
-                self.detector.do_send(LinkChanged {
-                    node: peer,
-                    is_up: false,
-                });
-                self.handle(Event::LinkLost { node: peer });
-            }
-            BusReport::ProcessExited { peer } => {
-                let node = NodeId::new(peer);
-                info!(node = %self.topology.label(node), "Peer process exited");
-                self.detector.do_send(ProcessExited { node });
-                self.handle(Event::ProcessExited { node });
-            }
-            BusReport::ProcessReplaced { peer } => {
-                let node = NodeId::new(peer);
-                self.detector.do_send(ProcessReplaced { node });
-            }
-            BusReport::Met {
-                peer,
-                cluster,
-                address,
-            } => {
-                let same_cluster = cluster == self.cluster.bytes();
-                self.record_reached(&address, NodeId::new(peer));
-                let invitation = self.invitation(&address);
-                self.links
-                    .met(NodeId::new(peer), same_cluster, &address, invitation);
-            }
-            BusReport::Unreachable {
-                address,
-                is_self,
-                reason,
-            } => {
-                debug!(address, reason, "Cannot reach a node to meet");
-                self.links.unreachable(&address);
-                if is_self {
-                    self.record_reached(&address, self.myself);
-                    self.on_reached_self(&address);
-                } else {
-                    self.seed_failures.record(&address, &reason);
-                }
-            }
-            BusReport::Received { peer, body, .. } => self.receive(NodeId::new(peer), &body),
-        }
-    }
-
-    fn link_up(&mut self, node: NodeId, connection: Connection, is_outbound: bool) {
-        self.links.up(node, connection);
-        self.publish_link(node, Some(is_outbound));
-        self.detector.do_send(LinkChanged { node, is_up: true });
-        let source_ip = connection.remote;
-        self.handle(Event::LinkUp { node, source_ip });
-        self.announce(&[node]);
-    }
-
-    /// Publishes a link's state for the CLUSTER commands. `is_outbound` is `None` if the link has closed.
-    fn publish_link(&self, peer: NodeId, is_outbound: Option<bool>) {
-        let Some(cluster) = self.shared() else {
-            return;
-        };
-        let mut observations = cluster.observations();
-
-        observations.links.retain(|link| link.node != peer);
-        observations
-            .links
-            .extend(is_outbound.map(|is_outbound| Link {
-                direction: match is_outbound {
-                    true => Direction::To,
-                    false => Direction::From,
-                },
-                node: peer,
-                created_ms: u64::try_from(now_ms()).unwrap_or(0),
-                is_writing: false,
-                buffer_bytes: 0,
-                waiting_bytes: 0,
-            }));
-    }
-
     /// Counts a sent or received message by type, for CLUSTER INFO.
     fn count_message(&self, body: &Body, is_sent: bool) {
         if let Some(cluster) = self.shared() {
@@ -348,65 +246,6 @@ impl ClusterDriver {
                 .observations()
                 .traffic
                 .add(direction, body.name(), 1);
-        }
-    }
-
-    fn receive(&mut self, peer: NodeId, bytes: &[u8]) {
-        match Frame::from_bytes(bytes) {
-            Ok(mut frame) if frame.from == peer => {
-                let observed_ip = self.links.address_of(peer);
-                self.count_message(&frame.body, false);
-                let identity = self.machine.identity();
-                let same_cluster =
-                    (frame.cluster, frame.generation) == (identity.cluster, identity.generation);
-                if let Body::Hello(hello) = &mut frame.body {
-                    hello.receiver_ip = hello
-                        .receiver_ip
-                        .map(|observed_ip| self.links.own_ip(peer, observed_ip));
-                    self.on_hello(peer, hello);
-                }
-                match frame.body {
-                    Body::Hello(_) | Body::Dataset { .. } | Body::Disband => {
-                        self.step_bootstrap(BootstrapEvent::Received(Box::new(Greeting {
-                            frame,
-                            source_ip: observed_ip,
-                        })));
-                    }
-                    Body::Zone(zone) => self.record_zone(peer, zone),
-                    Body::Moved(moved) => self.dial_moved(moved),
-                    Body::SentinelPort(port) => self.record_sentinel_port(peer, port),
-                    Body::SentinelFailover if same_cluster => {
-                        self.step_switchover(switchover::Event::Forwarded)
-                    }
-                    Body::Switchover { round, step } if same_cluster => {
-                        let from = peer;
-                        self.step_switchover(switchover::Event::Received { from, round, step });
-                    }
-                    Body::Failover(message) if same_cluster => {
-                        let from = frame.from;
-                        self.detector.do_send(PeerMessage { from, message });
-                    }
-                    Body::Publish(publish) if same_cluster => {
-                        // Only earlier releases publish over this link, which must not wait for a stalled command
-                        // thread.
-                        if let (Some(shard), Some(cluster)) = (&self.shard, self.shared())
-                            && shard.try_send(Published(vec![publish])).is_err()
-                        {
-                            cluster.relay.dropped.fetch_add(1, Ordering::Relaxed);
-                        }
-                    }
-                    _ => self.handle(Event::Received {
-                        frame,
-                        source_ip: observed_ip,
-                    }),
-                }
-            }
-            Ok(frame) => {
-                warn!(peer = %self.topology.label(peer), from = %frame.from.short(), "Dropping a frame whose sender ID does not match the link")
-            }
-            Err(reason) => {
-                warn!(peer = %self.topology.label(peer), reason, "Dropping a frame that cannot be decoded")
-            }
         }
     }
 

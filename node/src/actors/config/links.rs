@@ -278,7 +278,7 @@ mod tests {
             let connection = Connection {
                 remote: ip("127.0.0.6"),
                 local: ip(local),
-                release: Release::Current,
+                release: Release::Earlier,
             };
             assert_eq!(connection.own_ip(ip(seen)), ip(adopted));
         }

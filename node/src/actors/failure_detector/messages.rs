@@ -163,3 +163,8 @@ pub enum DetectorReport {
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Tick;
+
+/// A node has announced its `availability-zone`. Sent by `ConfigActor`.
+#[derive(Debug, Clone, Message)]
+#[rtype(result = "()")]
+pub struct ZoneAnnounced(pub NodeId, pub String);

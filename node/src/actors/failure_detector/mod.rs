@@ -39,7 +39,7 @@ use tracing::{debug, info};
 use self::messages::{
     AbortHandover, Configure, DataChanged, DetectorReport, LinkChanged, PeerMessage,
     PrepareShutdown, ProcessExited, ProcessReplaced, Reconfigured, RequestForcedFailover,
-    RequestHandover, ShutdownReady, Tick,
+    RequestHandover, ShutdownReady, Tick, ZoneAnnounced,
 };
 use super::exit_guard::ExitGuard;
 use super::shard::messages::PauseWrites;
@@ -580,5 +580,13 @@ impl Handler<Configure> for FailureDetectorActor {
 
     fn handle(&mut self, _: Configure, _: &mut Context<Self>) {
         self.handle_event(Event::Configure(inputs::settings(&self.node.params())));
+    }
+}
+
+impl Handler<ZoneAnnounced> for FailureDetectorActor {
+    type Result = ();
+
+    fn handle(&mut self, ZoneAnnounced(node, zone): ZoneAnnounced, _: &mut Context<Self>) {
+        self.handle_event(Event::Zone(node, zone));
     }
 }

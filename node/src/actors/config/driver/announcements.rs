@@ -5,6 +5,7 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::Event;
 
 use super::ClusterDriver;
+use crate::actors::failure_detector::messages::ZoneAnnounced;
 
 /// Zone names are truncated to this many characters.
 const ZONE_MAX: usize = 255;
@@ -39,6 +40,7 @@ impl ClusterDriver {
                 });
             }
         }
+        self.detector.do_send(ZoneAnnounced(node, zone.clone()));
         self.handle(Event::Zone { node, zone });
     }
 }

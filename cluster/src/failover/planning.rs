@@ -1,0 +1,153 @@
+//! Runs [`crate::planner`] on the Raft leader, with the failure detector's view of the nodes.
+
+use std::collections::BTreeMap;
+
+use super::{Effect, Failover, HandoverMessage, LogView, Message, Now};
+use crate::id::NodeId;
+use crate::planner::{self, Health, NodeFacts};
+use crate::topology::{Change, GoalChange, PlanBasis, Role};
+use crate::view::Verdict;
+
+/// The interval between runs.
+const INTERVAL_MS: u64 = 200;
+/// How long a proposal may take before the planner runs again without its result.
+const RETRY_MS: u64 = 1000;
+/// How long a node must have had its role before its heartbeats are taken to describe that role. It also gives a new
+/// Raft leader time to hear from every node.
+const SETTLE_MS: u64 = 1000;
+/// Members that are forgotten per run. Each is a separate Raft membership change.
+const REMOVALS_MAX: usize = 2;
+
+/// The inputs and the schedule of the planner.
+#[derive(Debug, Default)]
+pub(super) struct Planning {
+    zones: BTreeMap<NodeId, String>,
+    /// The role of each member, and since when this leader has seen it.
+    roles: BTreeMap<NodeId, (Role, u64)>,
+    leader_since: Option<u64>,
+    next_run_at: u64,
+    /// The basis of the last proposal, and its time.
+    proposed: Option<(PlanBasis, u64)>,
+}
+
+impl Planning {
+    pub(super) fn set_zone(&mut self, node: NodeId, zone: String) {
+        self.zones.insert(node, zone);
+    }
+
+    /// Returns whether the planner should run now.
+    fn prepare(&mut self, view: &LogView, myself: NodeId, now: u64) -> bool {
+        let topology = &view.topology;
+        if view.leader != Some(myself) || !view.is_current {
+            self.leader_since = None;
+            self.roles.clear();
+            return false;
+        }
+        let roles = topology.members().keys().filter_map(|&node| {
+            let role = topology.role(node)?;
+            let known = self
+                .roles
+                .get(&node)
+                .filter(|(known, _)| known.shard() == role.shard());
+            Some((node, (role, known.map_or(now, |&(_, since)| since))))
+        });
+        let roles: BTreeMap<_, _> = roles.collect();
+        self.zones
+            .retain(|node, _| roles.contains_key(node) || !self.roles.contains_key(node));
+        self.roles = roles;
+        let is_waiting = self
+            .proposed
+            .is_some_and(|(basis, at)| basis == topology.plan_basis() && now < at + RETRY_MS);
+        now >= *self.leader_since.get_or_insert(now) + SETTLE_MS && !is_waiting
+    }
+}
+
+impl Failover {
+    pub(super) fn run_planner(&mut self, now: Now) {
+        let Some(view) = self
+            .log_view
+            .as_ref()
+            .filter(|_| now.ms >= self.planning.next_run_at)
+        else {
+            return;
+        };
+        let topology = view.topology.clone();
+        let Some(goal) = topology.goal() else { return };
+        self.planning.next_run_at = now.ms + INTERVAL_MS;
+        if !self.planning.prepare(view, self.myself, now.ms) {
+            return;
+        }
+        let failed: BTreeMap<NodeId, u64> = self.detector.failed(now.ms).collect();
+        let mut plan = planner::plan(&topology, goal, now.unix_ms, |node| NodeFacts {
+            health: failed.get(&node).map_or_else(
+                || self.health_of(node, now.ms),
+                |&for_ms| Health::Down { for_ms },
+            ),
+            zone: self.planning.zones.get(&node).map_or("", String::as_str),
+            is_voter: self.is_voter(node),
+            is_promotable: self
+                .reported_data(node)
+                .is_some_and(|data| data.is_promotable()),
+        });
+        if goal.is_paused {
+            plan = planner::Plan {
+                report: plan.report,
+                ..planner::Plan::default()
+            };
+        }
+        if !plan.steps.is_empty() || plan.report != goal.report {
+            let basis = topology.plan_basis();
+            self.planning.proposed = Some((basis, now.ms));
+            let change = GoalChange::Advance {
+                basis,
+                steps: plan.steps,
+                report: plan.report,
+            };
+            self.effects.push(Effect::Propose(Change::Goal {
+                change,
+                at_ms: now.unix_ms,
+            }));
+        }
+        self.effects.extend(
+            plan.removals
+                .into_iter()
+                .take(REMOVALS_MAX)
+                .map(Effect::Remove),
+        );
+        for replica in plan.promotions {
+            match replica == self.myself {
+                true => self.on_drain_request(now.ms),
+                false => self.send(replica, Message::Handover(HandoverMessage::Drain)),
+            }
+        }
+    }
+
+    fn health_of(&self, node: NodeId, now: u64) -> Health {
+        if self.detector.verdict(node) != Verdict::Reachable {
+            return Health::Down { for_ms: 0 };
+        }
+        let settled = self
+            .planning
+            .roles
+            .get(&node)
+            .filter(|&&(_, since)| now >= since + SETTLE_MS);
+        let is_ready = match settled {
+            Some(&(Role::Primary(shard), _)) if self.holds_data(shard) => {
+                self.is_served(shard, now)
+            }
+            Some((Role::Primary(_), _)) => self
+                .reported_data(node)
+                .is_some_and(|data| data.is_complete),
+            Some(&(Role::Replica(shard), _)) => {
+                self.is_healthy_replica(node)
+                    && self.shard(shard).is_some_and(|it| it.may_promote(node))
+            }
+            Some((Role::Witness, _)) | None => false,
+        };
+        if is_ready {
+            Health::Ready
+        } else {
+            Health::Starting
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Starts the attempts of slot migrations, and ends those that no process can finish. The data plane sends the keys and
+//! proposes the result; see [`crate::topology::Migration`].
+
+use std::collections::BTreeMap;
+
+use super::{Effect, Failover, Now};
+use crate::id::MigrationId;
+use crate::topology::{Attempt, Change, Migration, MigrationChange, MigrationPhase, Topology};
+use crate::view::Verdict;
+
+/// The delay before another attempt, and before a proposal is repeated.
+const RETRY_MS: u64 = 1000;
+/// A migration fails if the primary of either shard does not serve for this long.
+const OUTAGE_MAX_MS: u64 = 60_000;
+
+/// Timers for the active migrations.
+#[derive(Debug, Default)]
+pub(super) struct SlotMigrations {
+    /// The phase in which this source last saw each migration, and when it may next propose a change to it.
+    next_proposal: BTreeMap<MigrationId, (MigrationPhase, u64)>,
+    /// On the Raft leader: since when each migration has lacked a primary.
+    outages: BTreeMap<MigrationId, u64>,
+}
+
+impl Failover {
+    pub(super) fn check_slot_migrations(&mut self, now: Now) {
+        let before = std::mem::take(&mut self.slot_migrations);
+        let Some(view) = self.log_view.as_ref().filter(|view| view.is_current) else {
+            return;
+        };
+        let (topology, is_leader) = (view.topology.clone(), view.leader == Some(self.myself));
+        for migration in topology.migrations().active() {
+            let (id, phase) = (migration.id, migration.phase);
+            if migration.source.primary == self.myself {
+                let mut due = match before.next_proposal.get(&id) {
+                    Some(&(known, due)) if known == phase => due,
+                    _ if phase == MigrationPhase::Pending => {
+                        now.ms + RETRY_MS * u64::from(migration.attempts)
+                    }
+                    _ => now.ms,
+                };
+                if now.ms >= due
+                    && let Some(change) = self.source_change(&topology, migration, now.ms)
+                {
+                    due = now.ms + RETRY_MS;
+                    self.propose_migration_change(change, now);
+                }
+                self.slot_migrations.next_proposal.insert(id, (phase, due));
+            }
+            let mut sides = [migration.source, migration.target].into_iter();
+            if is_leader && let Some(down) = sides.find(|side| !self.is_served(side.shard, now.ms))
+            {
+                let since = before.outages.get(&id).copied().unwrap_or(now.ms);
+                if now.ms < since + OUTAGE_MAX_MS {
+                    self.slot_migrations.outages.insert(id, since);
+                } else {
+                    let reason = format!(
+                        "{} has not served for {} s",
+                        topology.label(down.primary),
+                        OUTAGE_MAX_MS / 1000
+                    );
+                    self.propose_migration_change(MigrationChange::Fail { id, reason }, now);
+                }
+            }
+        }
+    }
+
+    /// Returns what this node, the source of `migration`, must propose.
+    fn source_change(
+        &self,
+        topology: &Topology,
+        migration: &Migration,
+        now: u64,
+    ) -> Option<MigrationChange> {
+        let incarnation = self.seq.incarnation;
+        if let Some(attempt) = migration.running_attempt() {
+            let has_restarted = migration.phase != MigrationPhase::Running { incarnation };
+            return has_restarted.then(|| MigrationChange::Interrupt {
+                attempt,
+                reason: "the source restarted".to_owned(),
+            });
+        }
+        // A source runs its migrations one at a time, in order.
+        let first = topology
+            .migrations()
+            .active()
+            .iter()
+            .find(|it| it.source == migration.source)?;
+        let may_start = first.id == migration.id
+            && self.authority.is_valid(now)
+            && self.detector.verdict(migration.target.primary) != Verdict::Failed;
+        let attempt = Attempt {
+            id: migration.id,
+            number: migration.attempts + 1,
+        };
+        may_start.then_some(MigrationChange::Start {
+            attempt,
+            source: self.myself,
+            incarnation,
+        })
+    }
+
+    fn propose_migration_change(&mut self, change: MigrationChange, now: Now) {
+        self.effects.push(Effect::Propose(Change::Migration {
+            change,
+            at_ms: now.unix_ms,
+        }));
+    }
+}

@@ -1,0 +1,183 @@
+//! Plans which nodes belong to each shard.
+
+use std::collections::BTreeSet;
+
+use super::spares::Overlap;
+use super::{Health, Node, Planner, ShardNodes};
+use crate::id::ShardId;
+use crate::topology::PlanStep;
+
+/// Limit on the nodes that one plan adds to shards, which limits the rate of full resyncs and the size of a log entry.
+const ATTACH_MAX: usize = 32;
+
+impl<'a> Planner<'a> {
+    /// Gives a spare to each shard that lacks a node, starting with the shards that have the fewest copies.
+    pub(super) fn fill_shards(&mut self, shards: &mut [ShardNodes<'a>]) {
+        let mut incomplete: Vec<_> = shards
+            .iter_mut()
+            .filter(|it| it.staying().len() < self.shard_size())
+            .collect();
+        incomplete.sort_by_key(|shard| {
+            (
+                !shard.holds_data,
+                shard.nodes.iter().filter(|it| !it.is_dead).count(),
+            )
+        });
+        for shard in incomplete {
+            let staying = shard.staying();
+            let Some((_, spare)) = self.spares.take(&staying, |_| true) else {
+                let (missing, primary) = (self.shard_size() - staying.len(), shard.primary().label);
+                self.block(format!(
+                    "the shard of {primary} needs {missing} more node(s), and there is no spare"
+                ));
+                continue;
+            };
+            // A primary serves one full resync at a time. Meanwhile the spare is not used for anything else.
+            let is_syncing = shard
+                .nodes
+                .iter()
+                .any(|node| node.facts.health == Health::Starting);
+            if shard.primary().is_ready() && !is_syncing {
+                self.attach(&spare, shard);
+            }
+        }
+    }
+
+    /// Forms new shards from the spares that are left.
+    pub(super) fn add_shards(&mut self, shards: &mut Vec<ShardNodes<'a>>) {
+        let missing = self.shard_count() - shards.len();
+        let (needed, available) = (missing * self.shard_size(), self.spares.len());
+        if available < needed {
+            // Waiting for all nodes gives the best choice of zones, and moves each slot only once.
+            return self.block(format!(
+                "{missing} more shard(s) need {needed} spare node(s), and there are {available}"
+            ));
+        }
+        for _ in 0..missing {
+            let Some((id, primary)) = self.spares.take(&[], |_| true) else {
+                return;
+            };
+            let shard = ShardNodes {
+                id,
+                holds_data: false,
+                nodes: vec![primary],
+            };
+            let mut nodes = shard.nodes.clone();
+            while nodes.len() < self.shard_size()
+                && let Some((_, replica)) = self.spares.take(&nodes, |_| true)
+            {
+                self.attach(&replica, &shard);
+                nodes.push(replica);
+            }
+            shards.push(shard);
+        }
+    }
+
+    /// Takes one step to remove a node that the shard no longer needs, or to spread it over more failure domains.
+    pub(super) fn improve_shard(&mut self, shard: &ShardNodes<'a>) {
+        let (primary, staying) = (shard.primary(), shard.staying());
+        if !primary.is_ready() {
+            return self.block(format!("the primary {} is not serving", primary.label));
+        }
+        let (ready, pending): (Vec<Node<'_>>, Vec<Node<'_>>) =
+            staying.iter().partition(|node| node.is_ready());
+        if ready.len() < self.shard_size() {
+            return pending.iter().for_each(|node| self.wait_for(node));
+        }
+        if primary.is_draining {
+            return self.promote_one(&ready, primary);
+        }
+        if let Some(unneeded) = shard
+            .nodes
+            .iter()
+            .find(|node| !node.stays())
+            .or(pending.first())
+        {
+            return self.release(unneeded);
+        }
+        let replicas = ready[1..].iter();
+        match replicas.max_by_key(|node| (Overlap::of(node, &ready), node.raft_id)) {
+            Some(worst) if ready.len() > self.shard_size() => self.release(worst),
+            Some(worst) => self.spread(shard, worst),
+            None => {}
+        }
+    }
+
+    fn wait_for(&mut self, node: &Node<'_>) {
+        let (label, grace_s) = (node.label, self.goal.grace_ms / 1000);
+        match node.facts.health {
+            Health::Down { .. } => self.block(format!(
+                "{label} is down, and is replaced unless it returns within {grace_s} s"
+            )),
+            Health::Starting | Health::Ready => self.describe(format!("wait for {label} to sync")),
+        }
+    }
+
+    fn promote_one(&mut self, replicas: &[Node<'_>], primary: &Node<'_>) {
+        match replicas.iter().find(|node| node.facts.is_promotable) {
+            Some(replica) => {
+                self.describe(format!(
+                    "switch over from {} to {}",
+                    primary.label, replica.label
+                ));
+                self.plan.promotions.push(replica.id);
+            }
+            None => self.block(format!(
+                "{} has no replica that may be promoted",
+                primary.label
+            )),
+        }
+    }
+
+    /// Adds a spare that is better placed than the replica `worst`, which then becomes surplus.
+    fn spread(&mut self, shard: &ShardNodes<'a>, worst: &Node<'_>) {
+        let nodes = &shard.nodes;
+        let zones: BTreeSet<_> = nodes.iter().map(|node| node.facts.zone).collect();
+        let hosts: BTreeSet<_> = nodes.iter().map(|node| node.host).collect();
+        let domain = if zones.len() < nodes.len().min(self.zones) {
+            "zone"
+        } else if hosts.len() < nodes.len().min(self.hosts) {
+            "host"
+        } else {
+            return;
+        };
+        let rest: Vec<Node<'_>> = nodes
+            .iter()
+            .copied()
+            .filter(|node| node.id != worst.id)
+            .collect();
+        match self.spares.take(&rest, |overlap| overlap < Overlap::of(worst, &rest)) {
+            Some((_, spare)) => self.attach(&spare, shard),
+            None => self.block(format!("{} shares its {domain} with another node of its shard, and there is no spare elsewhere", worst.label)),
+        }
+    }
+
+    fn attach(&mut self, spare: &Node<'_>, shard: &ShardNodes<'_>) {
+        let primary = shard.primary();
+        self.describe(format!(
+            "make {} a replica of {}",
+            spare.label, primary.label
+        ));
+        if self.plan.steps.len() < ATTACH_MAX {
+            self.plan.steps.push(PlanStep::Attach {
+                node: spare.id,
+                primary: primary.id,
+            });
+        }
+    }
+
+    /// Forgets a dead node, or makes a replica a spare.
+    pub(super) fn release(&mut self, node: &Node<'_>) {
+        if node.is_dead {
+            self.describe(format!("forget {}", node.label));
+            self.plan.removals.push(node.id);
+        } else {
+            self.describe(format!("remove {} from its shard", node.label));
+            let shard = ShardId::new(self.ids.id());
+            self.plan.steps.push(PlanStep::Detach {
+                node: node.id,
+                shard,
+            });
+        }
+    }
+}

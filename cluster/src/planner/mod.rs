@@ -1,0 +1,298 @@
+//! Computes the next steps toward the declared layout. It keeps no state: a new Raft leader derives the same plan from
+//! the topology and its own failure detector.
+//!
+//! 1. `members.rs` gives each shard its replicas, in different zones, and frees draining, dead and surplus ones. A
+//!    node leaves a shard only after its replacement has synced.
+//! 2. `spares.rs` chooses the nodes for that, and for new shards. A *spare* is a primary without slots or replicas.
+//! 3. `slots.rs` divides the slots evenly, and empties surplus shards.
+
+mod members;
+mod slots;
+mod spares;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use self::spares::Spares;
+use crate::id::{NodeId, ShardId};
+use crate::id_generator::IdGenerator;
+use crate::machine::SMALL_VOTER_SET;
+use crate::topology::{Goal, Kind, NodeLabel, PlanState, PlanStep, RaftId, Report, Topology};
+
+/// A report lists at most this many steps, and as many blockers.
+const LINES_MAX: usize = 16;
+/// How long a drained node must have been failed before it is forgotten.
+const DRAINED_GRACE_MS: u64 = 2000;
+
+/// A node's condition, as the Raft leader sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Health {
+    /// A primary that serves, or a replica that has the shard's data.
+    Ready,
+    /// Reachable, but loading, syncing or waiting for a lease.
+    Starting,
+    /// Unreachable; a quorum has agreed on that for this long.
+    Down { for_ms: u64 },
+}
+
+/// What the planner needs to know about a node beyond the topology.
+#[derive(Debug, Clone, Copy)]
+pub struct NodeFacts<'a> {
+    pub health: Health,
+    /// Nodes without an `availability-zone` share the empty one.
+    pub zone: &'a str,
+    pub is_voter: bool,
+    /// Whether `replica-priority` and `cluster-replica-no-failover` allow a promotion.
+    pub is_promotable: bool,
+}
+
+/// The steps that can be taken now. They are independent of each other.
+#[derive(Debug, Default)]
+pub struct Plan {
+    pub steps: Vec<PlanStep>,
+    /// Replicas that should take over from their primaries.
+    pub promotions: Vec<NodeId>,
+    /// Dead nodes whose data is not needed.
+    pub removals: Vec<NodeId>,
+    pub report: Report,
+}
+
+/// A data node.
+#[derive(Debug, Clone, Copy)]
+struct Node<'a> {
+    id: NodeId,
+    label: NodeLabel,
+    raft_id: RaftId,
+    host: Option<IpAddr>,
+    facts: NodeFacts<'a>,
+    is_draining: bool,
+    /// Whether it has been down for the grace period.
+    is_dead: bool,
+}
+
+impl Node<'_> {
+    fn is_ready(&self) -> bool {
+        self.facts.health == Health::Ready
+    }
+
+    /// Whether the node counts toward the size of its shard.
+    fn stays(&self) -> bool {
+        !self.is_draining && !self.is_dead
+    }
+}
+
+/// A shard with its nodes.
+#[derive(Debug, Clone)]
+struct ShardNodes<'a> {
+    id: ShardId,
+    holds_data: bool,
+    /// The primary, then the replicas.
+    nodes: Vec<Node<'a>>,
+}
+
+impl<'a> ShardNodes<'a> {
+    fn primary(&self) -> &Node<'a> {
+        &self.nodes[0]
+    }
+
+    fn staying(&self) -> Vec<Node<'a>> {
+        self.nodes.iter().copied().filter(Node::stays).collect()
+    }
+
+    /// Returns a sort key; the shards with the highest are removed first. Moving slots does not change the order.
+    fn removal_rank(&self) -> (bool, usize, Option<RaftId>) {
+        let draining = self.nodes.iter().filter(|node| node.is_draining).count();
+        (
+            !self.holds_data,
+            draining,
+            self.nodes.iter().map(|node| node.raft_id).min(),
+        )
+    }
+}
+
+/// One run of the planner.
+struct Planner<'a> {
+    topology: &'a Topology,
+    goal: &'a Goal,
+    unix_ms: u64,
+    ids: IdGenerator,
+    spares: Spares<'a>,
+    /// The number of zones, and of hosts, that have a node that stays.
+    zones: usize,
+    hosts: usize,
+    plan: Plan,
+}
+
+/// Returns the next steps toward `goal`. New IDs are derived from `unix_ms`.
+pub fn plan<'a>(
+    topology: &'a Topology,
+    goal: &'a Goal,
+    unix_ms: u64,
+    facts: impl Fn(NodeId) -> NodeFacts<'a>,
+) -> Plan {
+    let shards = collect_shards(topology, goal, facts);
+    let nodes: Vec<Node<'_>> = shards
+        .iter()
+        .flat_map(|shard| &shard.nodes)
+        .copied()
+        .collect();
+    let staying = || nodes.iter().filter(|node| node.stays());
+    let mut planner = Planner {
+        topology,
+        goal,
+        unix_ms,
+        ids: IdGenerator::new(unix_ms),
+        spares: Spares::default(),
+        zones: staying()
+            .map(|node| node.facts.zone)
+            .collect::<BTreeSet<_>>()
+            .len(),
+        hosts: staying()
+            .map(|node| node.host)
+            .collect::<BTreeSet<_>>()
+            .len(),
+        plan: Plan::default(),
+    };
+    let (mut kept, surplus) = planner.select_shards(shards);
+    planner.fill_shards(&mut kept);
+    planner.add_shards(&mut kept);
+    for shard in &kept {
+        planner.improve_shard(shard);
+    }
+    planner.balance_slots(&kept, &surplus);
+    planner.report_votes(&nodes);
+    planner.finish()
+}
+
+fn collect_shards<'a>(
+    topology: &Topology,
+    goal: &Goal,
+    facts: impl Fn(NodeId) -> NodeFacts<'a>,
+) -> Vec<ShardNodes<'a>> {
+    let mut shards: BTreeMap<ShardId, Vec<Node<'a>>> = BTreeMap::new();
+    for (&id, member) in topology
+        .members()
+        .iter()
+        .filter(|(_, it)| it.kind == Kind::Data)
+    {
+        let (facts, is_draining) = (facts(id), goal.draining.contains(&id));
+        let grace_ms = if is_draining {
+            DRAINED_GRACE_MS
+        } else {
+            goal.grace_ms
+        };
+        let nodes = shards.entry(member.shard).or_default();
+        let position = if topology.is_primary(id) {
+            0
+        } else {
+            nodes.len()
+        };
+        nodes.insert(
+            position,
+            Node {
+                id,
+                label: topology.label(id),
+                raft_id: member.raft_id,
+                host: member.address.ip,
+                facts,
+                is_draining,
+                is_dead: matches!(facts.health, Health::Down { for_ms } if for_ms > grace_ms),
+            },
+        );
+    }
+    let shards = shards.into_iter().map(|(id, nodes)| {
+        // A key-by-key import has keys before it has a slot.
+        let holds_data = topology.holds_data(id) || !topology.shards()[&id].importing.is_empty();
+        ShardNodes {
+            id,
+            holds_data,
+            nodes,
+        }
+    });
+    shards.collect()
+}
+
+impl<'a> Planner<'a> {
+    /// The number of nodes in a complete shard.
+    fn shard_size(&self) -> usize {
+        1 + usize::from(self.goal.layout.replicas)
+    }
+
+    fn shard_count(&self) -> usize {
+        self.goal.layout.primaries.into()
+    }
+
+    fn describe(&mut self, step: String) {
+        self.plan.report.steps.push(step);
+    }
+
+    fn block(&mut self, reason: String) {
+        self.plan.report.blockers.push(reason);
+    }
+
+    /// Returns the shards to keep and those to empty. The nodes of the remaining ones are, or become, spares.
+    fn select_shards(
+        &mut self,
+        mut shards: Vec<ShardNodes<'a>>,
+    ) -> (Vec<ShardNodes<'a>>, Vec<ShardNodes<'a>>) {
+        shards.sort_by_key(ShardNodes::removal_rank);
+        let (mut kept, mut surplus) = (Vec::new(), Vec::new());
+        for shard in shards {
+            let primary = *shard.primary();
+            let is_forming = shard.nodes.len() > 1 && primary.stays();
+            if kept.len() < self.shard_count() && (shard.holds_data || is_forming) {
+                kept.push(shard);
+            } else if shard.holds_data {
+                surplus.push(shard);
+            } else if shard.nodes.len() > 1 {
+                shard.nodes[1..]
+                    .iter()
+                    .for_each(|replica| self.release(replica));
+            } else if primary.is_dead {
+                self.release(&primary);
+            } else if primary.stays() && primary.is_ready() {
+                self.spares.add(shard.id, primary);
+            }
+        }
+        (kept, surplus)
+    }
+
+    /// Reports the votes that have yet to move off nodes that the operator is about to stop.
+    fn report_votes(&mut self, nodes: &[Node<'_>]) {
+        let topology = self.topology;
+        let needed = topology
+            .members()
+            .keys()
+            .filter(|&&node| !topology.is_dispensable(node))
+            .count();
+        for node in nodes
+            .iter()
+            .filter(|node| node.facts.is_voter && topology.is_dispensable(node.id))
+        {
+            if needed >= SMALL_VOTER_SET {
+                self.describe(format!(
+                    "move the Raft vote of {} to another node",
+                    node.label
+                ));
+            } else if node.is_draining {
+                self.block(format!("{} is one of the last Raft voters; add a witness, or forget it before you stop it", node.label));
+            }
+        }
+    }
+
+    fn finish(mut self) -> Plan {
+        let report = &mut self.plan.report;
+        report.state = match (report.steps.is_empty(), report.blockers.is_empty()) {
+            (false, _) => PlanState::Working,
+            (true, false) => PlanState::Blocked,
+            (true, true) => PlanState::Converged,
+        };
+        for lines in [&mut report.steps, &mut report.blockers] {
+            if lines.len() > LINES_MAX {
+                lines.truncate(LINES_MAX);
+                lines.push("and more".to_owned());
+            }
+        }
+        self.plan
+    }
+}

@@ -1,0 +1,164 @@
+//! Plans the migrations that divide the slots evenly among the shards that stay.
+
+use std::cmp::Reverse;
+
+use super::{Planner, ShardNodes};
+use crate::id::MigrationId;
+use crate::slot::{SLOTS, SlotSet};
+use crate::topology::{EmptyShardPolicy, MigrationPhase, MigrationRequest, PlanStep, slot_share};
+
+/// Slots per migration. It bounds the work that a failure repeats, and the memory that is held twice.
+const BATCH_SLOTS: usize = 1024;
+/// Migrations that run at once. A shard takes part in one at a time.
+const CONCURRENT_MAX: usize = 32;
+/// How long a shard receives no slots after a migration to it  has failed.
+const BACKOFF_MS: u64 = 30_000;
+
+/// A shard, and how many slots it must give or receive.
+type Imbalance<'s, 'a> = (&'s ShardNodes<'a>, usize);
+
+impl<'a> Planner<'a> {
+    pub(super) fn balance_slots(&mut self, kept: &[ShardNodes<'a>], surplus: &[ShardNodes<'a>]) {
+        let topology = self.topology;
+        for migration in topology.migrations().active() {
+            let (source, target) = (
+                topology.label(migration.source.primary),
+                topology.label(migration.target.primary),
+            );
+            self.describe(format!(
+                "move {} slot(s) from {source} to {target}",
+                migration.slots.len()
+            ));
+        }
+        if kept.is_empty() || kept.len() < self.shard_count() {
+            return;
+        }
+        match topology
+            .shards()
+            .values()
+            .map(|shard| shard.slots.len())
+            .sum()
+        {
+            0 => return self.assign_all(kept),
+            SLOTS => {}
+            assigned => {
+                return self.block(format!(
+                    "{} slot(s) have no owner; assign them with CLUSTER ADDSLOTS",
+                    SLOTS - assigned
+                ));
+            }
+        }
+        let (mut sources, mut targets) = self.imbalances(kept, surplus);
+        self.plan.report.slots_to_move = sources.iter().map(|&(_, excess)| excess as u32).sum();
+        if topology
+            .shards()
+            .values()
+            .any(|shard| !shard.migrating.is_empty() || !shard.importing.is_empty())
+        {
+            return self.block(
+                "a slot is being migrated key by key; finish that, or run redis-cli --cluster fix"
+                    .to_owned(),
+            );
+        }
+        for shard in surplus.iter().filter(|shard| !shard.primary().is_ready()) {
+            self.block(format!(
+                "the primary {} is not serving",
+                shard.primary().label
+            ));
+        }
+        if kept
+            .iter()
+            .chain(surplus)
+            .any(|shard| !shard.primary().is_ready())
+        {
+            return;
+        }
+        let active = topology.migrations().active();
+        let is_idle = |shard: &ShardNodes<'_>| !active.iter().any(|it| it.involves(shard.id));
+        sources.retain(|(shard, _)| is_idle(shard));
+        targets.retain(|(shard, _)| is_idle(shard) && self.can_receive(shard));
+        let pairs = sources.into_iter().zip(targets);
+        for ((source, excess), (target, deficit)) in
+            pairs.take(CONCURRENT_MAX.saturating_sub(active.len()))
+        {
+            self.migrate(source, target, excess.min(deficit).min(BATCH_SLOTS));
+        }
+    }
+
+    fn slots_of(&self, shard: &ShardNodes<'_>) -> &'a SlotSet {
+        &self.topology.shards()[&shard.id].slots
+    }
+
+    /// Returns the shards with too many slots and those with too few, the largest difference first.
+    fn imbalances<'s>(
+        &self,
+        kept: &'s [ShardNodes<'a>],
+        surplus: &'s [ShardNodes<'a>],
+    ) -> (Vec<Imbalance<'s, 'a>>, Vec<Imbalance<'s, 'a>>) {
+        let with_count = |shard| (shard, self.slots_of(shard).len());
+        let mut owners: Vec<_> = kept.iter().map(with_count).collect();
+        // The largest shards keep the remainder, so that a balanced cluster stays as it is.
+        owners.sort_by_key(|&(_, owned)| Reverse(owned));
+        let (mut sources, mut targets): (Vec<_>, Vec<_>) =
+            (surplus.iter().map(with_count).collect(), Vec::new());
+        for (rank, (shard, owned)) in owners.into_iter().enumerate() {
+            let quota = SLOTS / kept.len() + usize::from(rank < SLOTS % kept.len());
+            sources.push((shard, owned.saturating_sub(quota)));
+            targets.push((shard, quota.saturating_sub(owned)));
+        }
+        for shards in [&mut sources, &mut targets] {
+            shards.retain(|&(_, difference)| difference > 0);
+            shards.sort_by_key(|&(_, difference)| Reverse(difference));
+        }
+        (sources, targets)
+    }
+
+    /// Whether slots may move to `shard` now. Reports a recent failure that prevents it.
+    fn can_receive(&mut self, shard: &ShardNodes<'_>) -> bool {
+        let last = self
+            .topology
+            .migrations()
+            .all()
+            .find(|it| it.target.shard == shard.id);
+        let recent = last.filter(|it| self.unix_ms.abs_diff(it.updated_ms) < BACKOFF_MS);
+        if let Some(failed) = recent.filter(|it| it.phase == MigrationPhase::Failed) {
+            let reason = failed.last_error.as_deref().unwrap_or_default();
+            self.block(format!(
+                "the last migration to {} failed, and is repeated after {} s: {reason}",
+                shard.primary().label,
+                BACKOFF_MS / 1000
+            ));
+            return false;
+        }
+        // An existing shard may lack a node that only the removal of another shard frees.
+        let staying = shard.staying();
+        staying.iter().all(|node| node.is_ready())
+            && (shard.holds_data || staying.len() >= self.shard_size())
+    }
+
+    fn migrate(&mut self, source: &ShardNodes<'_>, target: &ShardNodes<'_>, count: usize) {
+        let (owned, target) = (self.slots_of(source), target.primary());
+        self.describe(format!(
+            "move {count} slot(s) from {} to {}",
+            source.primary().label,
+            target.label
+        ));
+        self.plan.steps.push(PlanStep::Migrate(MigrationRequest {
+            id: MigrationId::new(self.ids.id()),
+            slots: owned.iter().skip(owned.len() - count).collect(),
+            target: target.id,
+            emptied: EmptyShardPolicy::Keep,
+        }));
+    }
+
+    /// Divides the slots of a new cluster.
+    fn assign_all(&mut self, shards: &[ShardNodes<'_>]) {
+        self.describe(format!("assign the slots to {} shard(s)", shards.len()));
+        for (number, shard) in shards.iter().enumerate() {
+            self.plan.steps.push(PlanStep::Assign {
+                primary: shard.primary().id,
+                slots: slot_share(number, shards.len()),
+            });
+        }
+    }
+}

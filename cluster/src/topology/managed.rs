@@ -1,0 +1,43 @@
+//! The part of the topology that needs [`ClusterVersion::MANAGED`].
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Goal, Migrations, Settings, Topology};
+use crate::version::ClusterVersion;
+
+/// Has its default value, and is not serialized, until the cluster version is raised.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Managed {
+    version: ClusterVersion,
+    pub(super) migrations: Migrations,
+    pub(super) goal: Option<Goal>,
+    /// Counts the changes of `goal`.
+    pub(super) goal_revision: u64,
+    /// Shared between clones, because every change of the topology is published as a clone.
+    pub(super) settings: Arc<Settings>,
+}
+
+impl Topology {
+    /// Returns the version that every member must support.
+    pub fn version(&self) -> ClusterVersion {
+        self.managed.version
+    }
+
+    /// Records that the log has an entry of `version`.
+    pub(crate) fn raise_version(&mut self, version: ClusterVersion) {
+        self.managed.version = self.managed.version.max(version);
+    }
+
+    /// Stops moving and deleting keys until an operator has checked the cluster. Called when a takeover without a
+    /// quorum may have discarded committed entries.
+    pub(crate) fn suspend_management(&mut self) {
+        self.managed.migrations.abandon();
+        if let Some(goal) = &mut self.managed.goal {
+            goal.is_paused = true;
+            self.managed.goal_revision += 1;
+        }
+        self.settle_migrations();
+    }
+}

@@ -1,0 +1,34 @@
+//! The cluster version, which keeps Raft log entries from reaching a member that cannot decode them.
+//!
+//! Each node announces the highest version that it supports when a bus link opens. The Raft leader appends the first
+//! entry of a newer version only if every member supports it, and applying that entry raises the cluster's version. An
+//! upgrade alone writes no such entry, so it can be rolled back until a new feature is used.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A set of Raft log entries and bus messages. Each version includes the earlier ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ClusterVersion(pub u8);
+
+impl ClusterVersion {
+    /// Supported by every release.
+    pub const BASE: ClusterVersion = ClusterVersion(1);
+    /// Adds atomic slot migration, the declared layout and cluster-wide settings.
+    pub const MANAGED: ClusterVersion = ClusterVersion(2);
+    /// The highest version that this release supports.
+    pub const SUPPORTED: ClusterVersion = ClusterVersion::MANAGED;
+}
+
+impl Default for ClusterVersion {
+    fn default() -> Self {
+        ClusterVersion::BASE
+    }
+}
+
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}

@@ -1,0 +1,184 @@
+//! Handles what the bus reports: links that open and close, and frames from peers.
+
+use std::sync::atomic::Ordering;
+
+use almandine_cluster::bootstrap::{Event as BootstrapEvent, Greeting};
+use almandine_cluster::frame::{Body, Frame};
+use almandine_cluster::id::NodeId;
+use almandine_cluster::machine::Event;
+use almandine_cluster::switchover;
+use almandine_cluster::view::{Direction, Link};
+use almandine_engine::process::moment::now_ms;
+use tracing::{debug, info, warn};
+
+use super::ClusterDriver;
+use crate::actors::bus::messages::BusReport;
+use crate::actors::config::links::Connection;
+use crate::actors::failure_detector::messages::{
+    LinkChanged, PeerMessage, ProcessExited, ProcessReplaced,
+};
+use crate::actors::pubsub::messages::Published;
+
+impl ClusterDriver {
+    pub(in super::super) fn on_bus_report(&mut self, report: BusReport) {
+        match report {
+            BusReport::LinkUp {
+                peer,
+                address,
+                is_outbound,
+                local,
+                release,
+            } => {
+                let remote = address.ip();
+                self.link_up(
+                    NodeId::new(peer),
+                    Connection {
+                        remote,
+                        local,
+                        release,
+                    },
+                    is_outbound,
+                );
+            }
+            BusReport::LinkLost { peer } => {
+                let peer = NodeId::new(peer);
+                self.links.lost(peer);
+                self.publish_link(peer, None);
+                self.detector.do_send(LinkChanged {
+                    node: peer,
+                    is_up: false,
+                });
+                self.handle(Event::LinkLost { node: peer });
+            }
+            BusReport::ProcessExited { peer } => {
+                let node = NodeId::new(peer);
+                info!(node = %self.topology.label(node), "Peer process exited");
+                self.detector.do_send(ProcessExited { node });
+                self.handle(Event::ProcessExited { node });
+            }
+            BusReport::ProcessReplaced { peer } => {
+                let node = NodeId::new(peer);
+                self.detector.do_send(ProcessReplaced { node });
+            }
+            BusReport::Met {
+                peer,
+                cluster,
+                address,
+            } => {
+                let same_cluster = cluster == self.cluster.bytes();
+                self.record_reached(&address, NodeId::new(peer));
+                let invitation = self.invitation(&address);
+                self.links
+                    .met(NodeId::new(peer), same_cluster, &address, invitation);
+            }
+            BusReport::Unreachable {
+                address,
+                is_self,
+                reason,
+            } => {
+                debug!(address, reason, "Cannot reach a node to meet");
+                self.links.unreachable(&address);
+                if is_self {
+                    self.record_reached(&address, self.myself);
+                    self.on_reached_self(&address);
+                } else {
+                    self.seed_failures.record(&address, &reason);
+                }
+            }
+            BusReport::Received { peer, body, .. } => self.receive(NodeId::new(peer), &body),
+        }
+    }
+
+    fn link_up(&mut self, node: NodeId, connection: Connection, is_outbound: bool) {
+        self.links.up(node, connection);
+        self.publish_link(node, Some(is_outbound));
+        self.detector.do_send(LinkChanged { node, is_up: true });
+        let version = connection.release.version();
+        self.handle(Event::Version { node, version });
+        let source_ip = connection.remote;
+        self.handle(Event::LinkUp { node, source_ip });
+        self.announce(&[node]);
+    }
+
+    /// Publishes a link's state for the CLUSTER commands. `is_outbound` is `None` if the link has closed.
+    fn publish_link(&self, peer: NodeId, is_outbound: Option<bool>) {
+        let Some(cluster) = self.shared() else {
+            return;
+        };
+        let mut observations = cluster.observations();
+
+        observations.links.retain(|link| link.node != peer);
+        observations
+            .links
+            .extend(is_outbound.map(|is_outbound| Link {
+                direction: match is_outbound {
+                    true => Direction::To,
+                    false => Direction::From,
+                },
+                node: peer,
+                created_ms: u64::try_from(now_ms()).unwrap_or(0),
+                is_writing: false,
+                buffer_bytes: 0,
+                waiting_bytes: 0,
+            }));
+    }
+
+    fn receive(&mut self, peer: NodeId, bytes: &[u8]) {
+        match Frame::from_bytes(bytes) {
+            Ok(mut frame) if frame.from == peer => {
+                let observed_ip = self.links.address_of(peer);
+                self.count_message(&frame.body, false);
+                let identity = self.machine.identity();
+                let same_cluster =
+                    (frame.cluster, frame.generation) == (identity.cluster, identity.generation);
+                if let Body::Hello(hello) = &mut frame.body {
+                    hello.receiver_ip = hello
+                        .receiver_ip
+                        .map(|observed_ip| self.links.own_ip(peer, observed_ip));
+                    self.on_hello(peer, hello);
+                }
+                match frame.body {
+                    Body::Hello(_) | Body::Dataset { .. } | Body::Disband => {
+                        self.step_bootstrap(BootstrapEvent::Received(Box::new(Greeting {
+                            frame,
+                            source_ip: observed_ip,
+                        })));
+                    }
+                    Body::Zone(zone) => self.record_zone(peer, zone),
+                    Body::Moved(moved) => self.dial_moved(moved),
+                    Body::SentinelPort(port) => self.record_sentinel_port(peer, port),
+                    Body::SentinelFailover if same_cluster => {
+                        self.step_switchover(switchover::Event::Forwarded)
+                    }
+                    Body::Switchover { round, step } if same_cluster => {
+                        let from = peer;
+                        self.step_switchover(switchover::Event::Received { from, round, step });
+                    }
+                    Body::Failover(message) if same_cluster => {
+                        let from = frame.from;
+                        self.detector.do_send(PeerMessage { from, message });
+                    }
+                    Body::Publish(publish) if same_cluster => {
+                        // Only earlier releases publish over this link, which must not wait for a stalled command
+                        // thread.
+                        if let (Some(shard), Some(cluster)) = (&self.shard, self.shared())
+                            && shard.try_send(Published(vec![publish])).is_err()
+                        {
+                            cluster.relay.dropped.fetch_add(1, Ordering::Relaxed);
+                        }
+                    }
+                    _ => self.handle(Event::Received {
+                        frame,
+                        source_ip: observed_ip,
+                    }),
+                }
+            }
+            Ok(frame) => {
+                warn!(peer = %self.topology.label(peer), from = %frame.from.short(), "Dropping a frame whose sender ID does not match the link")
+            }
+            Err(reason) => {
+                warn!(peer = %self.topology.label(peer), reason, "Dropping a frame that cannot be decoded")
+            }
+        }
+    }
+}

@@ -5,7 +5,9 @@
 //! misses and update the access clock; `peek`, `kind` and `expire_at` do neither.
 
 mod databases;
+mod export;
 mod field_expiry;
+mod hidden;
 mod iteration;
 mod no_evict;
 mod prefetch;
@@ -29,6 +31,7 @@ use crate::tables::{Layout, Tables};
 use crate::{Kind, Table, Value, ValueRef, WrongType, rdb};
 
 pub use databases::Databases;
+pub use export::{KeyUse, SlotExport};
 pub use field_expiry::ExpiredFields;
 pub use iteration::Candidate;
 pub use stored::StoredKey;
@@ -58,6 +61,8 @@ pub struct Db {
     keeps_expired: bool,
     hits: u64,
     misses: u64,
+    /// See [`Db::flushes`].
+    flushes: u64,
     /// The generation bit of entries that the latest snapshot has saved or that are newer than it. All entries have it
     /// when no snapshot is running.
     generation: u32,
@@ -161,6 +166,7 @@ impl Db {
             keeps_expired: false,
             hits: 0,
             misses: 0,
+            flushes: 0,
             generation: 0,
             walk: None,
             expire_cursor: 0,

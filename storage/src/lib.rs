@@ -60,7 +60,7 @@ pub use array::Array;
 pub use blob::Blob;
 pub use db::{
     Candidate, Databases, Db, EncodeCursor, ExpiredFields, KeyDetails, KeyEncoder, KeyTransfer,
-    Removed, StoredKey, Ttl,
+    KeyUse, Removed, SlotExport, StoredKey, Ttl,
 };
 pub use hash::Hash;
 pub use intset::Intset;

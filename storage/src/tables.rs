@@ -76,6 +76,26 @@ impl<R: Record> Tables<R> {
         }
     }
 
+    /// Returns the number of records in hidden slots.
+    #[inline]
+    pub(crate) fn hidden_len(&self) -> usize {
+        match self {
+            Tables::Single(_) => 0,
+            Tables::BySlot(slots) => slots.hidden_len(),
+        }
+    }
+
+    pub(crate) fn is_hidden(&self, slot: u16) -> bool {
+        matches!(self, Tables::BySlot(slots) if slots.is_hidden(slot.into()))
+    }
+
+    /// Excludes slots from random picks, [`Tables::marked`] and [`Tables::drain_marked`].
+    pub(crate) fn set_hidden(&mut self, is_hidden: &dyn Fn(u16) -> bool) {
+        if let Tables::BySlot(slots) = self {
+            slots.set_hidden(is_hidden);
+        }
+    }
+
     /// Reserves capacity for `count` records. Does nothing for per-slot tables, whose sizes are unknown.
     pub(crate) fn reserve(&mut self, count: usize) {
         if let Tables::Single(table) = self {

@@ -30,18 +30,14 @@ const EXTENSIONS: &[(&str, &str)] = &[
         "cluster|quarantine",
         "other servers discard the unreplicated writes of a demoted primary",
     ),
+    ("cluster|layout", "other servers have no planner"),
+    ("cluster|mtasks", "a command of Garnet"),
+    ("cluster|slotstate", "a command of Garnet"),
     ("cluster|voters", "other servers have no Raft voters"),
 ];
 
 /// Subcommands that we do not have, and why.
-const UNSUPPORTED: &[(&str, &str)] = &[
-    ("cluster|flushslot", "slots move key by key"),
-    ("cluster|migrateslots", "slots move key by key"),
-    ("cluster|migration", "slots move key by key"),
-    ("cluster|getslotmigrations", "slots move key by key"),
-    ("cluster|cancelslotmigrations", "slots move key by key"),
-    ("cluster|syncslots", "slots move key by key"),
-];
+const UNSUPPORTED: &[(&str, &str)] = &[("cluster|syncslots", "slots move over the cluster bus")];
 
 fn ours() -> Vec<CommandInfo> {
     let node = TestNode::start();

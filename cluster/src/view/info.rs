@@ -125,8 +125,16 @@ impl View<'_> {
             info_fields.extend(counted.map(|(kind, count)| (name(&format!("{kind}_")), *count)));
             info_fields.push((name(""), counts.iter().map(|(_, count)| count).sum()));
         }
+        let migrations = self.topology.migrations().active().iter();
+        let own =
+            migrations.filter(|it| [it.source.primary, it.target.primary].contains(&self.myself));
         let dropped = traffic.links_dropped;
         info_fields.push(("total_cluster_links_buffer_limit_exceeded".into(), dropped));
+        info_fields.push((
+            "cluster_slot_migration_active_tasks".into(),
+            own.count() as u64,
+        ));
+        info_fields.push(("cluster_version".into(), self.topology.version().0.into()));
         info_fields
     }
 }

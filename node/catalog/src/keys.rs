@@ -345,6 +345,9 @@ fn sort(args: Args<'_>, visit: &mut impl FnMut(Key)) {
 fn migrate(args: Args<'_>, visit: &mut impl FnMut(Key)) -> Result<(), InvalidKeyArgs> {
     let mut i = 6;
     while i < args.len() {
+        if args.is(i, "slots") || args.is(i, "slotsrange") {
+            return Ok(());
+        }
         if args.is(i, "keys") {
             if !args.at(3).is_empty() || i + 1 >= args.len() {
                 return Err(InvalidKeyArgs);

@@ -23,6 +23,7 @@
 //! | `BusActor` | config | the cluster bus links | the process exits |
 //! | `BusLinkActor` | config | the connection to one peer | the bus reconnects |
 //! | `SentinelActor` | sentinel | the Sentinel port | the process exits |
+//! | `MigrationActor` | pubsub | the connections of atomic slot migrations | the process exits |
 //! | `PubSubActor` | pubsub | queues and connections for pub/sub between cluster nodes | the process exits |
 
 mod backoff;
@@ -36,6 +37,7 @@ pub mod handshake;
 pub mod http;
 pub mod listener;
 pub mod meta_store;
+pub mod migration;
 pub mod node;
 pub mod persistence;
 pub mod pubsub;

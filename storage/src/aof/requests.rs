@@ -117,9 +117,29 @@ impl RequestBuilder<'_> {
 impl RequestEncoder {
     /// Writes a SELECT for database `db`.
     pub fn select(db: usize, out: &mut Vec<u8>) {
-        header(out, b'*', 2);
-        bulk(out, b"SELECT");
-        bulk(out, itoa::Buffer::new().format(db).as_bytes());
+        Self::request(&[b"SELECT", itoa::Buffer::new().format(db).as_bytes()], out);
+    }
+
+    pub(crate) fn request(args: &[&[u8]], out: &mut Vec<u8>) {
+        header(out, b'*', args.len());
+        args.iter().for_each(|arg| bulk(out, arg));
+    }
+
+    /// Writes the requests that restore a key's TTL and its protection from eviction.
+    pub(crate) fn metadata(entry: StoredKey<'_>, out: &mut Vec<u8>) {
+        if let Some(ms) = entry.expire_at {
+            Self::request(
+                &[
+                    b"PEXPIREAT",
+                    entry.key,
+                    itoa::Buffer::new().format(ms).as_bytes(),
+                ],
+                out,
+            );
+        }
+        if entry.is_no_evict {
+            Self::request(&[b"BLESS", b"SET", entry.key, b"NO-EVICT"], out);
+        }
     }
 
     /// Continues encoding a collection until the budget runs out. Returns `true` when done.
@@ -189,16 +209,8 @@ impl KeyEncoder for RequestEncoder {
             ValueRef::String(text) => self.string(entry.key, text, at, budget, out),
             _ => self.collection(entry, at, budget, out),
         };
-        if let (true, Some(ms)) = (is_done, entry.expire_at) {
-            header(out, b'*', 3);
-            bulk(out, b"PEXPIREAT");
-            bulk(out, entry.key);
-            bulk(out, itoa::Buffer::new().format(ms).as_bytes());
-        }
-        if is_done && entry.is_no_evict {
-            header(out, b'*', 4);
-            let args: [&[u8]; 4] = [b"BLESS", b"SET", entry.key, b"NO-EVICT"];
-            args.iter().for_each(|arg| bulk(out, arg));
+        if is_done {
+            Self::metadata(entry, out);
         }
         is_done
     }

@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use super::Db;
 use crate::entry::Entry;
+use crate::tables::Tables;
 use crate::tree::Tree;
 use crate::{Hash, Kind, Value, ValueRef, rdb};
 
@@ -77,9 +78,10 @@ impl FieldExpiryIndex {
         }
     }
 
-    /// Returns the earliest record if it is due.
-    fn first_due(&self, now_ms: i64) -> Option<Record> {
-        let (_, slot) = self.order.first().filter(|(time, _)| *time <= now_ms)?;
+    /// Returns the earliest record outside the hidden slots, if it is due.
+    fn first_due(&self, now_ms: i64, tables: &Tables<Entry>) -> Option<Record> {
+        let mut due = self.order.iter().take_while(|(time, _)| *time <= now_ms);
+        let (_, slot) = due.find(|(_, slot)| !tables.is_hidden(*slot))?;
         self.slots.get(slot)?.get(0)
     }
 
@@ -218,13 +220,14 @@ impl Db {
     /// Removes up to about `limit` expired fields from the key that is due first. Returns their count, which is 0 if
     /// their TTLs were extended, or `None` if no key is due or a snapshot has yet to save it.
     pub fn expire_fields(&mut self, limit: usize) -> Option<usize> {
-        let record @ (time, hash) = self.field_expiry.first_due(self.now_ms)?;
+        let record @ (time, hash) = self.field_expiry.first_due(self.now_ms, &self.tables)?;
         let is_match = |entry: &Entry| {
             indexed_expiry(entry) == Some(time) && self.tables.hash(entry.key()) == hash
         };
         let key = self.tables.get_where(hash, is_match)?.key().to_vec();
         let taken = self.expire_fields_with(&key, |hash, out| hash.remove_expired(limit, out));
-        let is_blocked = taken == 0 && self.field_expiry.first_due(self.now_ms) == Some(record);
+        let is_blocked =
+            taken == 0 && self.field_expiry.first_due(self.now_ms, &self.tables) == Some(record);
         (!is_blocked).then_some(taken)
     }
 

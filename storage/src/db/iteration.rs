@@ -51,7 +51,7 @@ impl Db {
     pub fn scan(&mut self, cursor: u64, visit: &mut dyn FnMut(&[u8], ValueRef<'_>)) -> u64 {
         let now_ms = self.now_ms;
         self.tables.scan(cursor, &mut |entry| {
-            if !entry.is_expired(now_ms) {
+            if !entry.is_expired(now_ms) && !self.is_hidden(entry.key()) {
                 visit(entry.key(), entry.value());
             }
         })
@@ -62,7 +62,7 @@ impl Db {
         for entry in self
             .tables
             .records()
-            .filter(|entry| !entry.is_expired(self.now_ms))
+            .filter(|entry| !entry.is_expired(self.now_ms) && !self.is_hidden(entry.key()))
         {
             visit(entry.key(), entry.value());
         }
@@ -73,7 +73,7 @@ impl Db {
         for entry in self
             .tables
             .records()
-            .filter(|entry| !entry.is_expired(self.now_ms))
+            .filter(|entry| !entry.is_expired(self.now_ms) && !self.is_hidden(entry.key()))
         {
             visit(entry.key(), entry.value(), entry.expire_at());
         }
@@ -86,6 +86,7 @@ impl Db {
 
     /// Empties the database and returns its contents, which may be freed on another thread.
     pub fn take_all(&mut self) -> Removed {
+        self.flushes += 1;
         self.expire_cursor = 0;
         self.field_expiry = FieldExpiryIndex::default();
         self.no_evict_count = 0;
@@ -94,6 +95,11 @@ impl Db {
         let tables = mem::replace(&mut self.tables, tables);
         self.signal_flushed();
         self.release_tables(tables)
+    }
+
+    /// Returns how many times the database has been emptied or replaced.
+    pub fn flushes(&self) -> u64 {
+        self.flushes
     }
 
     /// Runs active expiry over the next `buckets` buckets. Returns the number of keys removed.
@@ -158,12 +164,12 @@ impl Db {
 
     /// Returns the number of keys in a slot, including expired ones not yet removed, or 0 without per-slot tables.
     pub fn count_in_slot(&self, slot: u16) -> usize {
-        self.tables.slot(slot).map_or(0, Table::len)
+        self.visible_slot(slot).map_or(0, Table::len)
     }
 
     /// Returns up to `count` of the keys counted by [`Db::count_in_slot`].
     pub fn keys_in_slot(&self, slot: u16, count: usize) -> Vec<Vec<u8>> {
-        let entries = self.tables.slot(slot).into_iter().flatten();
+        let entries = self.visible_slot(slot).into_iter().flatten();
         entries
             .take(count)
             .map(|entry| entry.key().to_vec())
@@ -177,7 +183,7 @@ impl Db {
         cursor: u64,
         visit: &mut dyn FnMut(&[u8], ValueRef<'_>),
     ) -> u64 {
-        let Some(table) = self.tables.slot(slot) else {
+        let Some(table) = self.visible_slot(slot) else {
             return 0;
         };
         table.scan(cursor, &mut |entry| {
@@ -185,6 +191,37 @@ impl Db {
                 visit(entry.key(), entry.value());
             }
         })
+    }
+
+    /// Removes about `limit` keys from a slot, hidden or not, and moves them to `removed`. Returns their names. `cursor` starts
+    /// at 0, and is 0 again once the slot is empty.
+    pub fn remove_from_slot(
+        &mut self,
+        slot: u16,
+        cursor: &mut u64,
+        limit: usize,
+        removed: &mut Removed,
+    ) -> Vec<Vec<u8>> {
+        let mut keys = Vec::new();
+        loop {
+            let table = self.tables.slot(slot);
+            *cursor = table.map_or(0, |table| {
+                table.scan(*cursor, &mut |entry| keys.push(entry.key().to_vec()))
+            });
+            if *cursor == 0 || keys.len() >= limit {
+                break;
+            }
+        }
+        for key in &keys {
+            let entry = self.tables.remove_hashed(self.tables.hash(key), key);
+            entry.iter().for_each(|entry| self.untrack_entry(entry));
+            self.signal_deleted(key);
+            match self.walk.is_some() {
+                true => self.release_entry(entry),
+                false => removed.entries.extend(entry),
+            }
+        }
+        keys
     }
 
     /// Empties a slot and returns its contents, which may be freed on another thread.

@@ -32,7 +32,8 @@ impl Db {
     /// Like [`Db::scan`], but visits only no-evict keys.
     pub fn scan_no_evict(&self, cursor: u64, visit: &mut dyn FnMut(&[u8])) -> u64 {
         self.tables.scan(cursor, &mut |entry| {
-            if entry.is_no_evict() && !entry.is_expired(self.now_ms) {
+            if entry.is_no_evict() && !entry.is_expired(self.now_ms) && !self.is_hidden(entry.key())
+            {
                 visit(entry.key());
             }
         })

@@ -10,6 +10,7 @@ impl Db {
         } else if self.generation != other.generation {
             other.set_all_generations(self.generation);
         }
+        other.tables.set_hidden(&|slot| self.tables.is_hidden(slot));
         self.tables = other.tables;
         self.field_expiry = other.field_expiry;
         self.no_evict_count = other.no_evict_count;

@@ -19,10 +19,18 @@ pub(crate) struct Slots<R: Record> {
     slot_of: SlotOf,
     /// The hash of the current request's key.
     cached_hash: CachedHash,
-    /// Record count per slot.
+    /// Record count per visible slot.
     records: PrefixSums,
-    /// Marked record count per slot.
+    /// Marked record count per visible slot.
     marks: PrefixSums,
+    /// The slots that random picks and [`Slots::drain_marked`] skip, if there are any.
+    hidden: Option<Hidden>,
+}
+
+/// Hidden slots and their record counts.
+struct Hidden {
+    slots: Box<[bool]>,
+    records: PrefixSums,
 }
 
 /// A key's hash, cached by the key's address and length. That memory must not change while it is cached.
@@ -77,16 +85,69 @@ impl<R: Record> Slots<R> {
             cached_hash: CachedHash::default(),
             records: PrefixSums::new(),
             marks: PrefixSums::new(),
+            hidden: None,
         }
     }
 
     pub(super) fn empty_like(&self) -> Self {
-        Slots::new(self.blank.empty_like(), self.slot_of)
+        let hidden = self.hidden.as_ref().map(|it| Hidden {
+            slots: it.slots.clone(),
+            records: PrefixSums::new(),
+        });
+        Slots {
+            hidden,
+            ..Slots::new(self.blank.empty_like(), self.slot_of)
+        }
     }
 
     #[inline]
     pub(super) fn len(&self) -> usize {
-        self.records.total()
+        self.records.total() + self.hidden_len()
+    }
+
+    #[inline]
+    pub(super) fn hidden_len(&self) -> usize {
+        self.hidden
+            .as_ref()
+            .map_or(0, |hidden| hidden.records.total())
+    }
+
+    pub(super) fn is_hidden(&self, slot: usize) -> bool {
+        self.hidden
+            .as_ref()
+            .is_some_and(|hidden| hidden.slots[slot])
+    }
+
+    pub(super) fn set_hidden(&mut self, is_hidden: &dyn Fn(u16) -> bool) {
+        let slots: Box<[bool]> = (0..SLOTS as u16).map(is_hidden).collect();
+        self.hidden = slots.contains(&true).then(|| Hidden {
+            slots,
+            records: PrefixSums::new(),
+        });
+        self.recount();
+    }
+
+    /// Adjusts a slot's counts of records and marks.
+    #[inline]
+    fn count(&mut self, slot: usize, records: isize, marks: isize) {
+        if let Some(hidden) = self.hidden.as_mut().filter(|hidden| hidden.slots[slot]) {
+            return hidden.records.add(slot, records);
+        }
+        if records != 0 {
+            self.records.add(slot, records);
+        }
+        if marks != 0 {
+            self.marks.add(slot, marks);
+        }
+    }
+
+    /// Returns the first slot from `slot` on that has records, hidden or not.
+    fn next_occupied(&self, slot: usize) -> Option<usize> {
+        let hidden = self
+            .hidden
+            .as_ref()
+            .and_then(|hidden| hidden.records.next(slot));
+        self.records.next(slot).into_iter().chain(hidden).min()
     }
 
     #[inline]
@@ -165,7 +226,7 @@ impl<R: Record> Slots<R> {
 
     pub(super) fn insert_new(&mut self, hash: u64, record: R) -> &mut R {
         let slot = slot_of_hash(hash);
-        self.records.add(slot, 1);
+        self.count(slot, 1, 0);
         let table = &mut self.headers[slot].0;
         let table = table.get_or_insert_with(|| self.blank.empty_like());
         table.insert_new(hash, record)
@@ -196,12 +257,7 @@ impl<R: Record> Slots<R> {
         if table.is_empty() {
             *header = None;
         }
-        if record_delta != 0 {
-            self.records.add(slot, record_delta);
-        }
-        if mark_delta != 0 {
-            self.marks.add(slot, mark_delta);
-        }
+        self.count(slot, record_delta, mark_delta);
         Some(result)
     }
 
@@ -258,7 +314,7 @@ impl<R: Record> Slots<R> {
     /// Decodes a scan cursor into the next non-empty slot and the cursor within it. Returns `None` at the end.
     fn position(&self, cursor: u64) -> Option<(usize, u64)> {
         let slot = cursor as usize % SLOTS;
-        let next = self.records.next(slot)?;
+        let next = self.next_occupied(slot)?;
         let within = if next == slot { cursor >> SLOT_BITS } else { 0 };
         Some((next, within))
     }
@@ -266,7 +322,7 @@ impl<R: Record> Slots<R> {
     /// Encodes a scan cursor, moving to the next non-empty slot if `within` is 0.
     fn cursor(&self, slot: usize, within: u64) -> u64 {
         match within {
-            0 => self.records.next(slot + 1).map_or(0, |slot| slot as u64),
+            0 => self.next_occupied(slot + 1).map_or(0, |slot| slot as u64),
             _ => within << SLOT_BITS | slot as u64,
         }
     }
@@ -297,32 +353,29 @@ impl<R: Record> Slots<R> {
 
     pub(super) fn take_slot(&mut self, slot: usize) -> Option<Table<R>> {
         let table = self.headers.get_mut(slot)?.0.take()?;
-        self.records.add(slot, -(table.len() as isize));
-        self.marks.add(slot, -(table.marked() as isize));
+        self.count(slot, -(table.len() as isize), -(table.marked() as isize));
         Some(table)
     }
 
     pub(super) fn merge_missing(&mut self, other: &mut Slots<R>) {
-        let mut next = other.records.next(0);
+        let mut next = other.next_occupied(0);
         while let Some(slot) = next {
             if self.headers[slot].0.is_none()
                 && let Some(table) = other.take_slot(slot)
             {
                 self.try_insert_slot(slot, table);
             }
-            next = other.records.next(slot + 1);
+            next = other.next_occupied(slot + 1);
         }
     }
 
     /// Inserts a slot's table, or returns it if the slot already has one.
     pub(super) fn try_insert_slot(&mut self, slot: usize, table: Table<R>) -> Option<Table<R>> {
-        let header = &mut self.headers[slot].0;
-        if header.is_some() {
+        if self.headers[slot].0.is_some() {
             return Some(table);
         }
-        self.records.add(slot, table.len() as isize);
-        self.marks.add(slot, table.marked() as isize);
-        *header = Some(table);
+        self.count(slot, table.len() as isize, table.marked() as isize);
+        self.headers[slot].0 = Some(table);
         None
     }
 
@@ -359,7 +412,14 @@ impl<R: Record> Slots<R> {
     fn recount(&mut self) {
         let (headers, blank) = (&self.headers, &self.blank);
         let table = |slot: usize| headers[slot].0.as_ref().unwrap_or(blank);
-        self.records.recount(|slot| table(slot).len());
-        self.marks.recount(|slot| table(slot).marked());
+        if let Some(Hidden { slots, records }) = &mut self.hidden {
+            records.recount(|slot| if slots[slot] { table(slot).len() } else { 0 });
+        }
+        let visible = |slot: usize| match &self.hidden {
+            Some(hidden) if hidden.slots[slot] => blank,
+            _ => table(slot),
+        };
+        self.records.recount(|slot| visible(slot).len());
+        self.marks.recount(|slot| visible(slot).marked());
     }
 }

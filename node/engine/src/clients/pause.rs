@@ -77,6 +77,11 @@ impl Pause {
     /// Ends the pause for `purpose` and wakes all waiting clients so that they retry.
     pub fn end(&self, purpose: Purpose) {
         self.change(|active| active[purpose as usize] = ActivePause::default());
+        self.wake();
+    }
+
+    /// Makes all waiting clients retry.
+    pub fn wake(&self) {
         self.ended.fetch_add(1, Ordering::AcqRel);
         lock(&self.waiting).values().for_each(Waker::wake_by_ref);
     }

@@ -65,6 +65,8 @@ pub struct Cluster {
 pub struct ClusterView {
     /// This node.
     pub myself: NodeId,
+    /// How many times this node has been started.
+    pub incarnation: u64,
     /// The committed topology.
     pub topology: Arc<Topology>,
     /// The slot routing table.
@@ -368,6 +370,7 @@ pub(crate) mod testing {
             routing,
             endpoint_type: EndpointType::Ip,
             is_current: true,
+            incarnation: 1,
             in_sync: BTreeSet::new(),
             in_sync_count: None,
             voters: Voters {

@@ -176,7 +176,7 @@ impl KeyspaceSize {
             return KeyspaceSize::default();
         }
         KeyspaceSize {
-            keys: db.len() as u64,
+            keys: db.visible_len() as u64,
             expires: db.expires() as u64,
             keys_with_field_ttls: db.keys_with_field_ttls() as u64,
             table_bytes: db.table_memory() as u64,

@@ -285,6 +285,19 @@ impl Changes {
         }
     }
 
+    /// Records that `keys` were removed from database 0 with their slot. No keyspace events are sent.
+    pub fn unlinked(&mut self, keys: &[Vec<u8>]) {
+        self.total += keys.len() as u64;
+        keys.iter().for_each(|key| self.touch(0, key));
+        if let Some(writes) = self.writes.as_mut().filter(|_| !keys.is_empty()) {
+            let command: Vec<&[u8]> = [b"UNLINK".as_slice()]
+                .into_iter()
+                .chain(keys.iter().map(Vec::as_slice))
+                .collect();
+            writes.append(0, command.into_iter());
+        }
+    }
+
     fn removed_fields(&mut self, db: usize, expired: &ExpiredFields) {
         let (key, count) = (expired.key.as_slice(), expired.fields.len() as u64);
         self.expired_fields += count;

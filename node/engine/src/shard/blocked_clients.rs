@@ -148,6 +148,13 @@ impl Shard {
         };
         let (id, request) = (waiter.command.id, waiter.command.request.clone());
         let mut session = waiter.session.clone();
+        if self.slot_transfers.is_running() && self.awaits_outcome(table::entry(id), request.args())
+        {
+            return self
+                .registries
+                .blocked
+                .set_retry(client, Some(self.now_ms + 1));
+        }
         if let Some(error) = self.consistency.error_for_blocked(table::entry(id)) {
             return self.fail_blocked(client, &error);
         }

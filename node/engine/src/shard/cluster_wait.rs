@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use almandine_catalog::{CommandId, OwnedRequest};
+use almandine_catalog::OwnedRequest;
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::topology::Applied;
 use almandine_protocol::Reply;
@@ -17,7 +17,7 @@ use super::Shard;
 use crate::clients::session::Session;
 use crate::cluster::change::ClusterChange;
 use crate::cluster::errors::refusal_error;
-use crate::commands::table;
+
 use crate::node::effects::{ClusterRequest, Effect, EffectSink};
 use crate::registries::wait::Wait;
 
@@ -73,7 +73,7 @@ struct ClusterWaiter {
 enum HeldReply {
     /// The result of the last change.
     Outcome,
-    /// The encoded reply of EXEC.
+    /// The reply that the handler or EXEC has encoded.
     Encoded(Vec<u8>),
 }
 
@@ -83,7 +83,7 @@ impl Shard {
     #[cold]
     pub(super) fn submit_cluster_changes(
         &mut self,
-        id: CommandId,
+
         session: &mut Session,
         out: &mut Vec<u8>,
         start: usize,
@@ -93,7 +93,8 @@ impl Shard {
             return None;
         }
         let reply = session.spliced.split_off(out, start);
-        let held = match table::entry(id).runs_transaction() {
+        // Only a status, such as that of BUMPEPOCH, can differ from what the draft predicted.
+        let held = match reply.first() != Some(&b'+') {
             true => HeldReply::Encoded(reply),
             false => HeldReply::Outcome,
         };

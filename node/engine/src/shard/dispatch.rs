@@ -173,7 +173,7 @@ impl Shard {
             }
         };
         if let Err(error) = self.admit((id, command), args, session) {
-            if self.should_await_role(&error) {
+            if self.should_await_role(&error) || self.awaits_import(&error, command, args) {
                 return Some(Stop::Paused);
             }
             self.last_command = Some(id);
@@ -284,6 +284,8 @@ impl Shard {
         let pause = &self.node.pause;
         pause.blocks(self.now_ms, || may_write(command, session))
             || std::mem::take(&mut self.eviction.delays_request)
+            || (self.slot_transfers.is_running()
+                && self.waits_for_migration(command, args, session))
             || (self.may_have_busy_keys() && self.must_wait_for_keys(command, args, session))
             || (self.cluster.is_cluster() && self.waits_for_relay(command, session))
     }
@@ -323,9 +325,7 @@ impl Shard {
             finish_compound(&mut call, is_transaction);
         }
         if !self.cluster.is_idle() {
-            wait = self
-                .submit_cluster_changes(id, session, out, start)
-                .or(wait);
+            wait = self.submit_cluster_changes(session, out, start).or(wait);
         }
         if wait.is_some() && !self.registries.migrations.is_empty() {
             self.watch_migration();

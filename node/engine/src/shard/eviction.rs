@@ -84,7 +84,7 @@ impl Shard {
     /// Returns the bytes above `maxmemory` if `more` were allocated. As in Redis, replication and AOF buffers do not
     /// count. Neither do client buffers above `maxmemory-clients`: they are freed by closing clients, not by evicting
     /// keys.
-    fn excess_with(&self, more: usize) -> usize {
+    pub(super) fn excess_with(&self, more: usize) -> usize {
         let limit = self.params.maxmemory as usize;
         if limit == 0 || !self.enforces_maxmemory() {
             return 0;

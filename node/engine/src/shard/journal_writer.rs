@@ -19,6 +19,8 @@ pub(super) struct JournalWriter {
     reselections: u64,
     /// Writes that were appended before the end of the current batch.
     early: Option<Journalled>,
+    /// During a slot export, a copy of what was appended since [`JournalWriter::take_recorded`].
+    recorded: Option<Vec<u8>>,
 }
 
 impl JournalWriter {
@@ -44,7 +46,7 @@ impl JournalWriter {
             return early;
         };
         let journalled = Journalled {
-            offset: journal.append(buffer.bytes()),
+            offset: self.append(journal, buffer.bytes()),
             is_awaited: buffer.has_client_writes(),
         };
         buffer.clear();
@@ -55,9 +57,33 @@ impl JournalWriter {
     /// before the script ends, so they need an offset to wait for.
     pub(super) fn flush_prefix(&mut self, journal: &Journal, changes: &mut Changes, length: usize) {
         if let Some(buffer) = changes.writes.as_mut().filter(|_| length > 0) {
-            self.await_offset(journal.append(&buffer.bytes()[..length]));
+            let offset = self.append(journal, &buffer.bytes()[..length]);
+            self.await_offset(offset);
             buffer.remove_prefix(length);
         }
+    }
+
+    #[inline]
+    fn append(&mut self, journal: &Journal, bytes: &[u8]) -> u64 {
+        if let Some(recorded) = &mut self.recorded {
+            recorded.extend_from_slice(bytes);
+        }
+        journal.append(bytes)
+    }
+
+    pub(super) fn start_recording(&mut self) {
+        self.recorded = Some(Vec::new());
+    }
+
+    pub(super) fn stop_recording(&mut self) {
+        self.recorded = None;
+    }
+
+    pub(super) fn take_recorded(&mut self) -> Vec<u8> {
+        self.recorded
+            .as_mut()
+            .map(std::mem::take)
+            .unwrap_or_default()
     }
 
     /// Makes the replies of this batch wait for `offset`.

@@ -518,7 +518,7 @@ impl Shard {
     }
 
     /// Sets the shard's time to 0 so that nothing expires, and disables notifications.
-    fn freeze_clock(&mut self) {
+    pub(super) fn freeze_clock(&mut self) {
         self.now_ms = now_ms();
         let access = self.access();
         self.now_ms = 0;

@@ -31,6 +31,7 @@
 //! | | `loader` | loading the AOF or RDB file |
 //! | | `replay` | running commands from the AOF or a primary |
 //! | replication | `replica_stream` | applying the primary's stream and full resyncs |
+//! | | `slot_transfer` | atomic slot migration |
 //! | | `role`, `role_state` | role changes, and the role during a batch |
 //! | | `role_notice` | signalling role changes to clients |
 //! | monitoring | `observers` | MONITOR and client tracking |
@@ -64,6 +65,7 @@ mod role;
 pub mod role_notice;
 mod role_state;
 mod routing;
+pub mod slot_transfer;
 pub mod snapshot;
 pub mod tick;
 mod timing;
@@ -113,6 +115,7 @@ pub struct Shard {
     expiry: expiry::Expiry,
     eviction: eviction::Eviction,
     snapshot: Option<snapshot::Snapshot>,
+    slot_transfers: slot_transfer::SlotTransfers,
 
     // Lent to command handlers through `Call`.
     pub(crate) changes: Changes,
@@ -180,6 +183,7 @@ impl Shard {
             eviction: eviction::Eviction::default(),
             stats: Stats::new(&params, table::index()),
             snapshot: None,
+            slot_transfers: slot_transfer::SlotTransfers::default(),
             cross_protocol: cross_protocol::CrossProtocolWarning::default(),
             params,
             node,
@@ -247,6 +251,9 @@ impl Shard {
         let journalled = self
             .writer
             .flush(&self.node.journal, self.changes.writes.as_mut());
+        if self.slot_transfers.is_running() {
+            self.forward_writes();
+        }
         if self.registries.blocked.acknowledgement_count() > 0 {
             let offset = journalled.map(|journalled| journalled.offset);
             self.set_awaited_offset(offset.unwrap_or_else(|| self.node.journal.offset()));

@@ -184,6 +184,7 @@ impl Shard {
             && self.registries.blocked.is_empty()
             && self.registries.migrations.is_empty()
             && self.snapshot.is_none()
+            && self.slot_transfers.is_idle()
             && self.cluster.has_no_pending_work()
             && self.cluster_waiters.is_empty()
             && !self.is_busy();

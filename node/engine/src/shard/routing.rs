@@ -284,12 +284,18 @@ impl Shard {
             // Only the first command thread cleans up, after reclaiming all slots. A group has nothing to clean up.
             return;
         }
+        if let Some(view) = self.cluster.slots.clone() {
+            self.refresh_slot_transfers(&view);
+        }
         if let (Some(before), Some(current)) = (before, &self.cluster.slots)
             && !Arc::ptr_eq(&before.topology, &current.topology)
+// If a takeover has undone a migration, its target has the only keys.
+&& before.topology.migrations().completed() <= current.topology.migrations().completed()
         {
             let mut lost = std::mem::take(&mut self.cluster.lost_slots);
             lost.union_with(before.routing.owned_slots());
             lost.subtract(current.routing.owned_slots());
+            lost.subtract(self.slot_transfers.hidden());
             // Keep the keys of an unassigned slot: this node may have the only copy.
             let is_owned = |slot: &Slot| current.routing.owner(*slot).is_some();
             self.cluster.lost_slots = lost.iter().filter(is_owned).collect();

@@ -219,6 +219,13 @@ impl Shard {
         }
     }
 
+    /// Whether [`Shard::postpone`] has deferred a client.
+    pub(super) fn has_postponed_clients(&self) -> bool {
+        self.snapshot
+            .as_ref()
+            .is_some_and(|it| !it.postponed.is_empty())
+    }
+
     /// Defers serving the clients blocked on `key` until the snapshot allows their writes.
     pub(super) fn postpone(&mut self, db: usize, key: &[u8]) {
         if let Some(snapshot) = &mut self.snapshot {

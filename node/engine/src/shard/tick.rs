@@ -28,6 +28,7 @@ impl Shard {
         if !self.cluster.lost_slots.is_empty() {
             self.purge_lost_slots();
         }
+        self.trim_copies();
         self.publish_has_keys();
         self.record_expired();
         self.notify_changes();
@@ -40,6 +41,7 @@ impl Shard {
     pub fn has_timed_work(&self) -> bool {
         self.is_busy()
             || !self.registries.blocked.is_empty()
+            || !self.slot_transfers.is_idle()
             || !self.cluster.lost_slots.is_empty()
             || (!self.role.is_replica() && self.dbs.iter().any(|db| db.has_ttls()))
     }

@@ -66,8 +66,11 @@ impl VictimPool {
         let policy = params.maxmemory_policy;
         while self.fill_pool(dbs, rng, params) {
             while let Some(Victim { db, key, .. }) = self.pool.pop() {
-                // Since it was sampled, the key may have lost its TTL or been protected by BLESS.
+                // Since it was sampled, the key may have lost its TTL, been protected by BLESS or moved to another shard.
                 let keys = &mut dbs[db];
+                if keys.is_hidden(&key) {
+                    continue;
+                }
                 let is_evictable = !policy.only_volatile() || keys.expire_at(&key) != Some(None);
                 if is_evictable && keys.is_no_evict(&key) != Some(true) {
                     return Some((db, key));

@@ -102,10 +102,11 @@ impl Shared {
         let settings = &self.settings;
         let purpose = match origin {
             Origin::Relay(_) => Purpose::Relay,
+            Origin::Slots(_) => Purpose::Slots,
             _ => Purpose::Control,
         };
         Ok(match origin {
-            Origin::Dial(target) | Origin::Relay(target) => {
+            Origin::Dial(target) | Origin::Relay(target) | Origin::Slots(target) => {
                 let (host, port) = target.host_and_port()?;
                 Connected {
                     stream: connect_from((host, port), |to| settings.source_for(to)).await?,

@@ -23,6 +23,7 @@ const MAGIC: [u8; 4] = *b"ALMB";
 /// Identifies a connection that only detects a process exit; see `watch.rs`.
 const WATCH_MAGIC: [u8; 4] = *b"ALMW";
 const RELAY_MAGIC: [u8; 4] = *b"ALMP";
+const SLOTS_MAGIC: [u8; 4] = *b"ALMS";
 const NONCE_LEN: usize = 32;
 /// The prefix of a nonce that contains a process ID.
 const PROCESS_MARKER: [u8; 8] = *b"process:";
@@ -47,6 +48,8 @@ pub(super) enum Purpose {
     Watch,
     /// Carries pub/sub messages from the dialler.
     Relay,
+    /// Carries the keys of a slot migration from the dialler.
+    Slots,
 }
 
 /// Builds a greeting with a fresh nonce.
@@ -62,6 +65,7 @@ pub(super) fn greeting(
         Purpose::Control => &MAGIC,
         Purpose::Watch => &WATCH_MAGIC,
         Purpose::Relay => &RELAY_MAGIC,
+        Purpose::Slots => &SLOTS_MAGIC,
     });
     rest[0] = VERSION;
     rest[1..].copy_from_slice(&node);
@@ -103,6 +107,7 @@ pub(super) fn parse_greeting(
         magic if magic == MAGIC => Purpose::Control,
         magic if magic == WATCH_MAGIC => Purpose::Watch,
         magic if magic == RELAY_MAGIC => Purpose::Relay,
+        magic if magic == SLOTS_MAGIC => Purpose::Slots,
         _ => return Err(LinkError::Rejected(DropReason::Greeting)),
     };
     if version != [VERSION] {

@@ -71,6 +71,8 @@ pub(super) enum Origin {
     Watch { peer: NodeId, addr: SocketAddr },
     /// An outbound connection from the pub/sub thread.
     Relay(Target),
+    /// An outbound connection of a slot migration.
+    Slots(Target),
     /// An inbound connection.
     Accepted(TcpStream),
 }
@@ -177,7 +179,7 @@ impl LinkTask {
             Ok(Err(error)) => return error,
             Err(_) => return LinkError::Rejected(DropReason::IdleTimeout),
         };
-        if stream.purpose == Purpose::Relay {
+        if matches!(stream.purpose, Purpose::Relay | Purpose::Slots) {
             return match Incoming::new(stream, self.shared) {
                 Ok(incoming) => {
                     self.bus.do_send(incoming);

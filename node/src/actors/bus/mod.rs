@@ -13,7 +13,7 @@
 //!     ├── access.rs         access control
 //!     ├── admission.rs      rejects duplicate node IDs
 //!     ├── auth_failures.rs  logs failed authentication
-//!     ├── relay.rs          connections for pub/sub
+//!     ├── relay.rs          connections for pub/sub and slot migration
 //!     └── watch.rs          distinguishes a process exit from a lost link
 //! ```
 //!
@@ -140,6 +140,8 @@ pub struct BusActor {
     auth_failures: AuthFailureLog,
     /// Takes the connections that carry pub/sub messages.
     relays: Option<Recipient<relay::Incoming>>,
+    /// Takes the connections of slot migrations.
+    migrations: Option<Recipient<relay::Incoming>>,
     next_link: u64,
     _exit_guard: ExitGuard,
 }
@@ -205,6 +207,7 @@ impl BusActor {
             duplicate_guard: DuplicateGuard::default(),
             auth_failures: AuthFailureLog::default(),
             relays: None,
+            migrations: None,
             next_link: 0,
             _exit_guard: exit_guard,
         }
@@ -238,12 +241,16 @@ impl BusActor {
         let link_id = self.next_link;
         self.next_link += 1;
         let remote = match &origin {
-            Origin::Dial(target) | Origin::Relay(target) => target.address.parse().ok(),
+            Origin::Dial(target) | Origin::Relay(target) | Origin::Slots(target) => {
+                target.address.parse().ok()
+            }
             Origin::Watch { addr, .. } => Some(*addr),
             Origin::Accepted(stream) => stream.peer_addr().ok(),
         };
         let (target, watch) = match &origin {
-            Origin::Dial(target) | Origin::Relay(target) => (Some(target.clone()), None),
+            Origin::Dial(target) | Origin::Relay(target) | Origin::Slots(target) => {
+                (Some(target.clone()), None)
+            }
             &Origin::Watch { peer, addr } => {
                 let addr = Some(addr);
                 (None, Some(Watch { peer, addr }))

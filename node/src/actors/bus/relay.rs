@@ -1,4 +1,4 @@
-//! Connections for pub/sub. They use the port, authentication and framing of the bus, but belong to the pub/sub thread.
+//! Connections for pub/sub and slot migration. They use the port, authentication and framing of the bus, but belong to the pub/sub thread.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::access::PeerAuth;
 use super::codec::{FrameDecoder, FrameEncoder, Kind, LinkError, NodeId};
 use super::connection::{AuthenticatedStream, FrameReader, FrameWriter};
+use super::greeting::Purpose;
 use super::link::{Authenticated, Origin};
 use super::messages::{DialOnce, Payload};
 use super::watch::Endpoints;
@@ -42,6 +43,7 @@ pub struct Writer {
 #[rtype(result = "()")]
 pub struct Incoming {
     identity: Authenticated,
+    purpose: Purpose,
     socket: (OwnedFd, Option<Box<Session>>),
     endpoints: Endpoints,
     decoder: FrameDecoder,
@@ -50,10 +52,15 @@ pub struct Incoming {
     shared: Arc<Shared>,
 }
 
-/// Registers the recipient of [`Incoming`] connections. Sent by `ConfigActor`.
+/// Registers the recipient of [`Incoming`] pub/sub connections. Sent by `ConfigActor`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct AcceptRelays(pub Recipient<Incoming>);
+
+/// Registers the recipient of [`Incoming`] slot migrations. Sent by `ConfigActor`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct AcceptMigrations(pub Recipient<Incoming>);
 
 /// Sends a frame to a node of an earlier release, over its only link. Replies false, and dials, if there is no such link.
 #[derive(Message)]
@@ -100,10 +107,31 @@ impl Dialer {
         &self,
         DialOnce { peer, address }: DialOnce,
     ) -> io::Result<Option<(Reader, Writer)>> {
-        let origin = Origin::Relay(Target {
+        self.connect(Origin::Relay(Target {
             address,
             peer: Some(peer),
-        });
+        }))
+        .await
+    }
+
+    /// Connects to the target of a slot migration.
+    ///
+    /// # Errors
+    /// Fails if the node is unreachable or cannot authenticate.
+    pub async fn dial_for_slots(
+        &self,
+        DialOnce { peer, address }: DialOnce,
+    ) -> io::Result<(Reader, Writer)> {
+        let halves = self
+            .connect(Origin::Slots(Target {
+                address,
+                peer: Some(peer),
+            }))
+            .await?;
+        halves.ok_or(io::ErrorKind::Unsupported.into())
+    }
+
+    async fn connect(&self, origin: Origin) -> io::Result<Option<(Reader, Writer)>> {
         match timeout(
             self.0.settings.handshake_timeout,
             self.0.establish(0, origin),
@@ -160,6 +188,7 @@ impl Incoming {
         } = stream.frame_reader;
         Ok(Incoming {
             identity: stream.identity,
+            purpose: stream.purpose,
             socket: socket.unsplit(stream.frame_writer.socket).detach()?,
             endpoints,
             decoder,
@@ -187,6 +216,7 @@ impl Incoming {
             encoder,
             buf,
             shared,
+            ..
         } = self;
         let (socket, write_half) = split(Stream::open(fd, false, session)?);
         let writer = FrameWriter {
@@ -223,6 +253,14 @@ impl Handler<AcceptRelays> for BusActor {
     }
 }
 
+impl Handler<AcceptMigrations> for BusActor {
+    type Result = ();
+
+    fn handle(&mut self, AcceptMigrations(recipient): AcceptMigrations, _: &mut Context<Self>) {
+        self.migrations = Some(recipient);
+    }
+}
+
 impl Handler<Incoming> for BusActor {
     type Result = ();
 
@@ -230,9 +268,14 @@ impl Handler<Incoming> for BusActor {
         let is_duplicate = self
             .links_to(incoming.peer())
             .any(|link| link.process != incoming.identity.process);
-        match &self.relays {
+        let recipient = if incoming.purpose == Purpose::Slots {
+            &self.migrations
+        } else {
+            &self.relays
+        };
+        match recipient {
             _ if is_duplicate => self.shared.counters.record_drop(DropReason::Duplicate),
-            Some(relays) => relays.do_send(incoming),
+            Some(recipient) => recipient.do_send(incoming),
             None => self.shared.counters.record_drop(DropReason::Kind),
         }
     }

@@ -61,6 +61,7 @@ pub(super) fn build(
         endpoint_type: preferred,
         voters,
         is_current: machine.is_current(),
+        incarnation: machine.identity().incarnation,
     }
 }
 

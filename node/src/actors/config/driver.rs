@@ -32,14 +32,15 @@ use almandine_cluster::id::{ClusterId, NodeId};
 use almandine_cluster::machine::{Effect, Event, Machine, TICK_MS, Voters};
 use almandine_cluster::record::Generation;
 use almandine_cluster::switchover::Switchover;
-use almandine_cluster::topology::Topology;
+use almandine_cluster::topology::{PlanState, Topology};
 use almandine_cluster::view::Direction;
 use almandine_engine::clients::pause::{PauseScope, Purpose};
-use almandine_engine::cluster::Cluster;
 use almandine_engine::cluster::change::ClusterChange;
+use almandine_engine::cluster::{Cluster, ClusterView};
 use almandine_engine::node::Node;
 use almandine_engine::node::effects::{ClusterRequest, Effect as EngineEffect};
 use almandine_engine::process::moment::now_ms;
+use tokio::sync::watch;
 use tracing::{error, info, warn};
 
 use self::config_export::ConfigExport;
@@ -98,6 +99,8 @@ pub(super) struct ClusterDriver {
     cluster: ClusterId,
     /// A shareable copy of the state machine's topology.
     topology: Arc<Topology>,
+    /// Notifies `MigrationActor` of each published view.
+    views: Option<watch::Sender<Arc<ClusterView>>>,
     bootstrap: Bootstrap,
     /// The seeds that the node waits for, as last logged; `None` if it does not wait.
     missing_seeds: Option<String>,
@@ -137,6 +140,7 @@ impl ClusterDriver {
             cluster: machine.identity().cluster,
             topology: Arc::new(machine.topology().clone()),
             links: Links::new(bus),
+            views: None,
             node,
             me,
             machine,
@@ -355,6 +359,38 @@ impl ClusterDriver {
         self.voter_status = Some(voter_status);
     }
 
+    /// Logs a new cluster version and, on the Raft leader, what is new in the planner's report.
+    fn log_plan(&self, previous: &Topology) {
+        if self.topology.version() > previous.version() {
+            info!(version = %self.topology.version(), "The cluster version was raised; earlier releases can no longer be members");
+        }
+        let (Some(goal), Some(before), true) = (
+            self.topology.goal(),
+            previous.goal(),
+            self.machine.is_leader(),
+        ) else {
+            return;
+        };
+        let (report, before) = (&goal.report, &before.report);
+        for step in report
+            .steps
+            .iter()
+            .filter(|it| !goal.is_paused && !before.steps.contains(it))
+        {
+            info!(step, "Changing the layout");
+        }
+        for reason in report
+            .blockers
+            .iter()
+            .filter(|it| !before.blockers.contains(it))
+        {
+            info!(reason, "A layout change is waiting");
+        }
+        if report.state == PlanState::Converged && before.state != report.state {
+            info!("The cluster has its declared layout");
+        }
+    }
+
     fn warn_of_lost_quorum(&mut self) {
         self.leaderless_ticks = match self.machine.leader() {
             Some(_) => 0,
@@ -391,6 +427,7 @@ impl ClusterDriver {
             &mut self.topology,
             Arc::new(self.machine.topology().clone()),
         );
+        self.log_plan(&previous);
         self.schedule_primary_notices(&previous);
         self.pause_during_promotion();
         self.publish();
@@ -410,6 +447,15 @@ impl ClusterDriver {
         }
     }
 
+    pub(super) fn watch_views(&mut self) -> Option<watch::Receiver<Arc<ClusterView>>> {
+        let view = self.shared()?.cluster_view();
+        Some(
+            self.views
+                .get_or_insert_with(|| watch::Sender::new(view))
+                .subscribe(),
+        )
+    }
+
     fn publish(&self) {
         let Some(cluster) = self.shared() else {
             return;
@@ -418,6 +464,9 @@ impl ClusterDriver {
         let cluster_view =
             cluster_view::build(&self.machine, topology, &params, &cluster.observations());
         cluster.publish(cluster_view);
+        if let Some(views) = &self.views {
+            views.send_replace(cluster.cluster_view());
+        }
         self.node.effects.emit(EngineEffect::GroupViewChanged);
     }
 }

@@ -53,7 +53,7 @@ use self::messages::{
 };
 use super::bus::access::{Access, is_local};
 use super::bus::messages::BusReport;
-use super::bus::relay::{AcceptRelays, Dialer};
+use super::bus::relay::{AcceptMigrations, AcceptRelays, Dialer};
 use super::bus::{BusActor, BusSettings};
 use super::exit_guard::{Child, ChildExited, ExitGuard};
 use super::failure_detector::messages::PrepareShutdown;
@@ -62,9 +62,11 @@ use super::handshake::Handshakes;
 use super::listener;
 use super::meta_store::MetaStoreActor;
 use super::meta_store::messages::Persisted;
+use super::migration::MigrationActor;
 use super::pubsub::messages::DeliverTo;
 use super::pubsub::{PubSubActor, PubSubAddress};
 use super::reply_gate::ReplyGates;
+use super::shard::ShardActor;
 use super::shard::messages::ClusterReply;
 use crate::actors::failure_detector::messages::DetectorReport;
 use crate::actors::shard::messages::WritesPaused;
@@ -83,6 +85,8 @@ pub struct ConfigActor {
     membership: Option<Membership>,
     driver: Option<ClusterDriver>,
     meta_store_arbiter: Option<Arbiter>,
+    /// In cluster mode, what `MigrationActor` needs once the data is loaded: its thread and the bus.
+    migration_setup: Option<(Arbiter, Dialer, Addr<BusActor>)>,
     /// Whether the cluster had members on other hosts at startup.
     has_remote_peers: bool,
     /// Seeds whose last DNS lookup failed.
@@ -111,6 +115,7 @@ impl ConfigActor {
             membership,
             driver: None,
             meta_store_arbiter: None,
+            migration_setup: None,
             has_remote_peers: false,
             unresolved_seeds: BTreeSet::new(),
             _exit_guard: ExitGuard::new(Child::Config, parent.clone()),
@@ -162,7 +167,9 @@ impl ConfigActor {
         );
         let (dialer, bus) = (bus.dialer(), bus.start());
         if self.node.mode().is_cluster() {
-            self.start_pubsub(dialer, &bus);
+            let arbiter = Arbiter::new();
+            self.start_pubsub(&arbiter, dialer.clone(), &bus);
+            self.migration_setup = Some((arbiter, dialer, bus.clone()));
         }
         let detector = self.detector.get_or_init(|| detector.start()).clone();
         let mut driver =
@@ -179,15 +186,30 @@ impl ConfigActor {
     }
 
     /// Starts pub/sub on a dedicated thread, so that client traffic cannot delay the control plane.
-    fn start_pubsub(&self, dialer: Dialer, bus: &Addr<BusActor>) {
+    fn start_pubsub(&self, arbiter: &Arbiter, dialer: Dialer, bus: &Addr<BusActor>) {
         let (node, control) = (self.node.clone(), bus.clone());
         let exit_guard = ExitGuard::new(Child::PubSub, self.parent.clone());
         let pubsub = self.pubsub.get_or_init(|| {
-            PubSubActor::start_in_arbiter(&Arbiter::new().handle(), move |_| {
+            PubSubActor::start_in_arbiter(&arbiter.handle(), move |_| {
                 PubSubActor::new(node, dialer, control, exit_guard)
             })
         });
         bus.do_send(AcceptRelays(pubsub.clone().recipient()));
+    }
+
+    fn start_migrations(&mut self, shard: Addr<ShardActor>) {
+        let views = self.driver.as_mut().and_then(ClusterDriver::watch_views);
+        let Some(((arbiter, dialer, bus), views)) = self.migration_setup.take().zip(views) else {
+            return;
+        };
+        let (node, exit_guard) = (
+            self.node.clone(),
+            ExitGuard::new(Child::Migration, self.parent.clone()),
+        );
+        let actor = MigrationActor::start_in_arbiter(&arbiter.handle(), move |_| {
+            MigrationActor::new(node, shard, dialer, views, exit_guard)
+        });
+        bus.do_send(AcceptMigrations(actor.recipient()));
     }
 
     fn bus_settings(&self, machine: &Machine) -> BusSettings {
@@ -306,6 +328,7 @@ impl Handler<ShardRecovered> for ConfigActor {
         if let Some(pubsub) = self.pubsub.get() {
             pubsub.do_send(DeliverTo(shard.clone().recipient()));
         }
+        self.start_migrations(shard.clone());
         self.with_driver(|driver| driver.attach_shard(shard));
         if was_waiting {
             self.resolve_seeds(ctx.address());

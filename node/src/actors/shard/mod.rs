@@ -1,7 +1,7 @@
 //! The actor that owns a keyspace shard.
 //!
 //! `NodeActor` starts `ShardActor` k on worker k. It owns a [`Shard`], which connections on the same thread borrow and
-//! other connections reach by message, and runs its periodic maintenance. It accepts the messages in `messages.rs`,
+//! other connections reach by message, and runs its periodic maintenance. It accepts the messages in `messages.rs` and `slot_transfer.rs`,
 //! `Evict` and `Published`. If it stops or panics, the process exits.
 //!
 //! The secondary shards own slots only while the first shard has distributed them (`slots.rs`).
@@ -13,6 +13,7 @@ pub mod messages;
 mod reload;
 mod replication;
 mod rewind;
+pub mod slot_transfer;
 mod slots;
 mod snapshots;
 

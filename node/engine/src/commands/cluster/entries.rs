@@ -2,21 +2,21 @@
 
 use almandine_catalog::{Acl, ArgNote, Deprecated, Flags, Group, Traits};
 
-use super::{client, members, quarantine, scan, show, slots, usage};
+use super::{client, layout, members, migration, quarantine, scan, show, slots, usage};
 use crate::commands::{Command, Handler, Run};
 
 /// Flags of the subcommands that change the cluster.
-const MUTATION: Flags = Flags::ADMIN
+pub(super) const MUTATION: Flags = Flags::ADMIN
     .union(Flags::NO_ASYNC_LOADING)
     .union(Flags::STALE);
 const QUERY: Flags = Flags::STALE;
 /// Tools also query nodes that are loading a dataset.
 const QUERY_LOADING: Flags = Flags::LOADING.union(Flags::STALE);
-const ADMIN: Flags = Flags::ADMIN.union(Flags::STALE);
+pub(super) const ADMIN: Flags = Flags::ADMIN.union(Flags::STALE);
 const ADMIN_LOADING: Flags = ADMIN.union(Flags::LOADING);
 
 /// Builds an entry with no keys and no explicit ACL categories.
-const fn entry(name: &'static str, arity: i32, flags: Flags, run: Handler) -> Command {
+pub(super) const fn entry(name: &'static str, arity: i32, flags: Flags, run: Handler) -> Command {
     Command {
         name,
         arity,
@@ -51,7 +51,7 @@ const fn since(since: &'static str, entry: Command) -> Command {
 
 const RANGES: &str = "range=(start-slot:integer end-slot:integer)...";
 
-/// CLUSTER, CLUSTERSCAN, ASKING, READONLY and READWRITE.
+/// CLUSTER, CLUSTERSCAN, TRIMSLOTS, ASKING, READONLY and READWRITE.
 pub static COMMANDS: &[Command] = &[
     Command {
         acl: Acl::CONNECTION,
@@ -72,6 +72,7 @@ pub static COMMANDS: &[Command] = &[
         )
     },
     scan::CLUSTERSCAN,
+    migration::TRIMSLOTS,
     Command {
         acl: Acl::CONNECTION,
         ..documented(
@@ -109,6 +110,14 @@ pub static COMMANDS: &[Command] = &[
 ];
 
 const SUBCOMMANDS: &[Command] = &[
+    layout::LAYOUT,
+    migration::CANCELSLOTMIGRATIONS,
+    migration::FLUSHSLOT,
+    migration::GETSLOTMIGRATIONS,
+    migration::MIGRATESLOTS,
+    migration::MIGRATION,
+    migration::MTASKS,
+    migration::SLOTSTATE,
     documented(
         "Assigns unassigned slots to the node's shard.",
         "O(N) with N slots",

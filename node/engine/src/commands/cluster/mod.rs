@@ -5,6 +5,8 @@
 //!   usage.rs       COUNTKEYSINSLOT, GETKEYSINSLOT, SLOT-STATS
 //!   scan.rs        CLUSTERSCAN
 //!   slots.rs       ADDSLOTS, DELSLOTS, SETSLOT, ...
+//!   migration/     MIGRATION, MIGRATESLOTS, FLUSHSLOT, TRIMSLOTS, ...
+//!   layout.rs      LAYOUT
 //!   members.rs     MEET, FORGET, REPLICATE, RESET, epochs
 //!   quarantine.rs  QUARANTINE
 //!   client.rs      READONLY, READWRITE, ASKING
@@ -16,7 +18,9 @@
 
 mod client;
 mod entries;
+mod layout;
 mod members;
+pub(super) mod migration;
 mod quarantine;
 mod scan;
 mod show;

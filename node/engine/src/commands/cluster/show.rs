@@ -236,6 +236,50 @@ const HELP: &[(&str, &[&str])] = &[
     ),
     ("INFO", &["Return information about the cluster."]),
     ("KEYSLOT <key>", &["Return the hash slot for <key>."]),
+    (
+        "LAYOUT SET [SHARDS <n>] [REPLICAS <n>] [GRACE <seconds>] [PAUSED]",
+        &["Declare the layout that the cluster converges on."],
+    ),
+    (
+        "LAYOUT (SHOW|PAUSE|RESUME|CANCEL)",
+        &["Show, pause, resume or cancel the plan for that layout."],
+    ),
+    (
+        "LAYOUT (DRAIN|UNDRAIN) <node-id> [<node-id> ...]",
+        &["Move all roles off nodes so that they can be stopped, or undo that."],
+    ),
+    (
+        "MIGRATION IMPORT <start slot> <end slot> [<start slot> <end slot> ...]",
+        &["Move slots to this node atomically."],
+    ),
+    (
+        "MIGRATION (STATUS|CANCEL) (ID <id>|ALL)",
+        &["Show or cancel slot migrations."],
+    ),
+    (
+        "MIGRATESLOTS SLOTSRANGE <start slot> <end slot> [...] NODE <node-id> [...]",
+        &["Move slots from this node atomically."],
+    ),
+    (
+        "GETSLOTMIGRATIONS",
+        &["List the slot migrations of this node's shard."],
+    ),
+    (
+        "CANCELSLOTMIGRATIONS",
+        &["Cancel the slot migrations from this node."],
+    ),
+    (
+        "MTASKS",
+        &["Return the number of active slot migrations from this node."],
+    ),
+    (
+        "SLOTSTATE <slot>",
+        &["Return the migration state and the owner of <slot>."],
+    ),
+    (
+        "FLUSHSLOT <slot> [ASYNC|SYNC]",
+        &["Delete all keys in <slot>."],
+    ),
     ("MYID", &["Return the node id."]),
     ("MYSHARDID", &["Return the node's shard id."]),
     (

@@ -11,11 +11,14 @@ use almandine_catalog::{
 use almandine_protocol::write_request;
 use almandine_storage::rdb;
 
+use crate::commands::cluster::migration::garnet;
 use crate::commands::{Call, Command, CommandResult, Run};
 use crate::node::effects::{Effect, Migrate};
 use crate::registries::migrations::Migration;
 use crate::registries::wait::Wait;
 
+const IN_TRANSACTION: CommandError =
+    CommandError::new("ERR MIGRATE is not possible inside a transaction");
 /// Used if the request's timeout is not positive.
 const DEFAULT_TIMEOUT_MS: u64 = 1000;
 
@@ -25,6 +28,8 @@ struct Options<'a> {
     copies: bool,
     replaces: bool,
     auth: Option<Vec<&'a [u8]>>,
+    /// The position of SLOTS or SLOTSRANGE.
+    slots_at: Option<usize>,
 }
 
 impl<'a> Options<'a> {
@@ -42,6 +47,9 @@ impl<'a> Options<'a> {
             } else if word.eq_ignore_ascii_case(b"auth2") && more > 1 {
                 options.auth = Some(vec![b"AUTH", args.at(i + 1), args.at(i + 2)]);
                 i += 2;
+            } else if args.is(i, "slots") || args.is(i, "slotsrange") {
+                options.slots_at = Some(i);
+                break;
             } else if word.eq_ignore_ascii_case(b"keys") {
                 if !args.at(3).is_empty() {
                     return Err(CommandError::new(
@@ -62,6 +70,17 @@ fn migrate(call: &mut Call<'_>) -> CommandResult {
     let options = Options::parse(call.args)?;
     let timeout = call.args.integer(5)?;
     let target_db = call.args.integer(4)?;
+    match options.slots_at {
+        Some(_) if !call.cluster.is_cluster() => return Err(CommandError::SYNTAX),
+        Some(_) if options.copies => {
+            return Err(CommandError::new(
+                "ERR COPY is not supported with SLOTS or SLOTSRANGE",
+            ));
+        }
+        Some(_) if call.in_exec => return Err(IN_TRANSACTION),
+        Some(keyword) => return garnet::migrate_slots(call, keyword),
+        None => {}
+    }
     let mut key_indexes = Vec::new();
     let _ = keys::for_each(call.command, call.args, |key| key_indexes.push(key.at));
     let (args, db) = (call.args, call.db);
@@ -71,9 +90,7 @@ fn migrate(call: &mut Call<'_>) -> CommandResult {
         return Ok(());
     }
     if call.in_exec {
-        return Err(CommandError::new(
-            "ERR MIGRATE is not possible inside a transaction",
-        ));
+        return Err(IN_TRANSACTION);
     }
     let (auth, select) = (options.auth.as_deref(), target_db.to_string());
     let mut requests = Vec::new();

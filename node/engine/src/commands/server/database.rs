@@ -33,7 +33,7 @@ impl Drop for DeferredReply {
 }
 
 fn dbsize(call: &mut Call<'_>) -> CommandResult {
-    call.reply.length(call.dbs[call.db].len());
+    call.reply.length(call.dbs[call.db].visible_len());
     Ok(())
 }
 

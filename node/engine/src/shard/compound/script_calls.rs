@@ -21,6 +21,8 @@ const NOT_ALLOWED: CommandError =
     CommandError::new("ERR This Redis command is not allowed from script");
 const READ_ONLY: CommandError =
     CommandError::new("ERR Write commands are not allowed from read-only scripts.");
+const NOT_LOCAL: CommandError =
+    CommandError::new("ERR Script attempted to access a non local key in a cluster node");
 const NO_MEMORY: CommandError =
     CommandError::new("OOM command not allowed when used memory > 'maxmemory'.");
 
@@ -160,6 +162,10 @@ impl Shard {
         }
         self.admit_slots(command, args, session)
             .map_err(script_routing_error)?;
+        // A script that has declared such a key has waited instead.
+        if self.slot_transfers.is_running() && self.awaits_outcome(command, args) {
+            return Err(NOT_LOCAL);
+        }
         // A script that has already written is not stopped halfway.
         if flags.contains(Flags::WRITE) && !rules.has_written {
             if let Some(reason) = self.node.write_error() {
@@ -227,6 +233,6 @@ fn script_routing_error(error: CommandError) -> CommandError {
         "CLUSTERDOWN" => {
             CommandError::new("ERR Script attempted to execute a command while the cluster is down")
         }
-        _ => CommandError::new("ERR Script attempted to access a non local key in a cluster node"),
+        _ => NOT_LOCAL,
     }
 }

@@ -1,0 +1,145 @@
+//! CLUSTER LAYOUT: declares the numbers of shards and replicas, and shows the planner's progress toward them.
+
+use std::ops::RangeInclusive;
+
+use almandine_catalog::index::wrong_subcommand_syntax;
+use almandine_catalog::{Args, CommandError};
+use almandine_cluster::id::NodeId;
+use almandine_cluster::topology::{Change, Goal, GoalChange, Layout, Role, Topology};
+
+use super::entries::{MUTATION, entry};
+use super::{myself, parse_node_id, propose, topology, unknown_node};
+use crate::commands::{Call, Command, CommandResult};
+
+pub(super) const LAYOUT: Command = Command {
+    since: "8.4.0",
+    summary: "Declares the numbers of shards and replicas, drains nodes, and shows or pauses the resulting plan.",
+    complexity: "O(N) with N nodes",
+    args: "subcommand=<SET set=([SHARDS shards:integer] [REPLICAS replicas:integer] [GRACE seconds:integer] [PAUSED])|SHOW|PAUSE|RESUME|CANCEL|\
+           DRAIN drained-id...|UNDRAIN restored-id...>",
+    tips: &["nondeterministic_output"],
+    ..entry("cluster|layout", -3, MUTATION, layout)
+};
+
+fn layout(call: &mut Call<'_>) -> CommandResult {
+    myself(call)?;
+    let args = call.args;
+    let nodes = || {
+        (3..args.len())
+            .map(|i| parse_node_id(args, i).ok_or_else(|| unknown_node(args, i)))
+            .collect::<Result<_, _>>()
+    };
+    let change = match args.len() {
+        3 if args.is(2, "show") => return show(call),
+        3 if args.is(2, "pause") => GoalChange::Pause,
+        3 if args.is(2, "resume") => GoalChange::Resume,
+        3 if args.is(2, "cancel") => GoalChange::Cancel,
+        4.. if args.is(2, "set") => parse_declaration(args, topology(call)?.goal())?,
+        4.. if args.is(2, "drain") => GoalChange::Drain(nodes()?),
+        4.. if args.is(2, "undrain") => GoalChange::Undrain(nodes()?),
+        _ => return Err(wrong_subcommand_syntax(args)),
+    };
+    let at_ms = call.now_ms.unsigned_abs();
+    propose(call, Change::Goal { change, at_ms })
+}
+
+/// Parses the options of SET. Those that are omitted keep their values from `current`.
+fn parse_declaration(args: Args<'_>, current: Option<&Goal>) -> Result<GoalChange, CommandError> {
+    let (mut primaries, mut replicas) = current
+        .map(|goal| (goal.layout.primaries, goal.layout.replicas))
+        .unzip();
+    let mut grace_ms = current.map_or(Goal::DEFAULT_GRACE_MS, |goal| goal.grace_ms);
+    let mut is_paused = current.is_some_and(|goal| goal.is_paused);
+    let mut positions = 3..args.len();
+    while let Some(i) = positions.next() {
+        let mut number = |name: &str, range: RangeInclusive<u16>| {
+            let number = args.integer(positions.next().ok_or(CommandError::SYNTAX)?)?;
+            u16::try_from(number)
+                .ok()
+                .filter(|number| range.contains(number))
+                .ok_or_else(|| {
+                    CommandError::text(format!(
+                        "ERR {name} must be between {} and {}",
+                        range.start(),
+                        range.end()
+                    ))
+                })
+        };
+        match args.at(i).to_ascii_lowercase().as_slice() {
+            b"shards" => primaries = Some(number("SHARDS", 1..=1024)?),
+            b"replicas" => replicas = Some(number("REPLICAS", 0..=100)?),
+            b"grace" => grace_ms = 1000 * u64::from(number("GRACE", 1..=u16::MAX)?),
+            b"paused" => is_paused = true,
+            _ => return Err(CommandError::SYNTAX),
+        }
+    }
+    let (primaries, replicas) = primaries.zip(replicas).ok_or(CommandError::new(
+        "ERR The first declaration needs both SHARDS and REPLICAS",
+    ))?;
+    Ok(GoalChange::Declare {
+        layout: Layout {
+            primaries,
+            replicas,
+        },
+        grace_ms,
+        is_paused,
+    })
+}
+
+fn show(call: &mut Call<'_>) -> CommandResult {
+    let topology = topology(call)?;
+    let voters = call
+        .cluster
+        .slots()
+        .map_or(&[][..], |view| &view.voters.voters);
+    let lines = topology.goal().map_or_else(
+        || vec!["state:none".to_owned()],
+        |goal| describe(topology, goal, voters),
+    );
+    call.reply
+        .verbatim(b"txt", (lines.join("\r\n") + "\r\n").as_bytes());
+    Ok(())
+}
+
+fn describe(topology: &Topology, goal: &Goal, voters: &[NodeId]) -> Vec<String> {
+    let report = &goal.report;
+    let mut lines = vec![
+        format!("state:{}", report.state.name()),
+        format!("paused:{}", u8::from(goal.is_paused)),
+        format!("shards:{}", goal.layout.primaries),
+        format!("replicas:{}", goal.layout.replicas),
+        format!("grace_seconds:{}", goal.grace_ms / 1000),
+        format!("slots_to_move:{}", report.slots_to_move),
+    ];
+    lines.extend(report.steps.iter().map(|step| format!("step:{step}")));
+    lines.extend(
+        report
+            .blockers
+            .iter()
+            .map(|reason| format!("blocked:{reason}")),
+    );
+    for (&node, member) in topology.members() {
+        let is_free = matches!(topology.role(node), Some(Role::Primary(shard)) if !topology.holds_data(shard) && topology.replicas(shard).next().is_none());
+        let label = match (
+            goal.draining.contains(&node),
+            is_free,
+            voters.contains(&node),
+        ) {
+            (true, true, false) => "drained",
+            (true, ..) => "draining",
+            (false, true, false) => "spare",
+            (false, true, true) => "voting_spare",
+            (false, false, _) => continue,
+        };
+        let ip = member
+            .address
+            .ip
+            .map(|ip| ip.to_string())
+            .unwrap_or_default();
+        lines.push(format!(
+            "{label}:{node} {ip}:{}",
+            member.address.port_for(false)
+        ));
+    }
+    lines
+}

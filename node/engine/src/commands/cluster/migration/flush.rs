@@ -1,0 +1,113 @@
+//! CLUSTER FLUSHSLOT and TRIMSLOTS, which delete all keys of slots.
+
+use almandine_catalog::databases::DatabaseSpec;
+use almandine_catalog::{Acl, CommandError, Flags, Group};
+use almandine_cluster::refusal::Refusal;
+use almandine_cluster::slot::SlotSet;
+use almandine_storage::Removed;
+
+use super::parse_ranges;
+use crate::cluster::errors::refusal_error;
+use crate::commands::cluster::entries::entry;
+use crate::commands::cluster::{myself, slot, topology};
+use crate::commands::{Call, Command, CommandResult};
+
+/// Keys per journalled UNLINK.
+const BATCH_KEYS: usize = 1024;
+
+pub(in crate::commands::cluster) const FLUSHSLOT: Command = Command {
+    acl: Acl::KEYSPACE,
+    databases: DatabaseSpec::All,
+    since: "9.0.0",
+    summary: "Deletes all keys of a slot.",
+    complexity: "O(N) with N keys",
+    args: "slot:integer [flush-type=<ASYNC|SYNC>]",
+    ..entry(
+        "cluster|flushslot",
+        -3,
+        Flags::ADMIN
+            .union(Flags::NO_ASYNC_LOADING)
+            .union(Flags::WRITE),
+        flushslot,
+    )
+};
+
+pub(in crate::commands::cluster) const TRIMSLOTS: Command = Command {
+    acl: Acl::DANGEROUS.union(Acl::KEYSPACE),
+    databases: DatabaseSpec::All,
+    group: Group::Server,
+    since: "8.4.0",
+    summary: "Deletes all keys of slots that this node does not serve.",
+    complexity: "O(N) with N keys",
+    args: "RANGES ranges=(numranges:integer slots=(start-slot:integer end-slot:integer)...)",
+    ..entry("trimslots", -5, Flags::WRITE, trimslots)
+};
+
+fn flushslot(call: &mut Call<'_>) -> CommandResult {
+    myself(call)?;
+    let (args, slot) = (call.args, slot(call.args, 2)?);
+    let is_lazy = match args.len() {
+        3 => call.params.lazyfree_lazy_user_flush,
+        4 if args.is(3, "async") || args.is(3, "sync") => args.is(3, "async"),
+        _ => return Err(CommandError::SYNTAX),
+    };
+    let (removed, count) = delete(call, &SlotSet::from_iter([slot]))?;
+    if is_lazy {
+        call.services.lazyfree().discard(removed, count);
+    }
+    Ok(())
+}
+
+fn trimslots(call: &mut Call<'_>) -> CommandResult {
+    myself(call)?;
+    if !call.args.is(1, "ranges") {
+        return Err(CommandError::new("ERR missing ranges argument"));
+    }
+    if call.args.integer(2)?.checked_mul(2) != i64::try_from(call.args.len() - 3).ok() {
+        return Err(CommandError::new("ERR invalid number of ranges"));
+    }
+    let slots = parse_ranges(call, 3)?;
+    // An AOF that Redis wrote may trim a slot that has come back since.
+    let view = call
+        .cluster
+        .slots()
+        .filter(|_| !call.services.persistence().is_loading());
+    if let Some(slot) = view.and_then(|view| slots.iter().find(|&slot| view.routing.owns(slot))) {
+        return Err(CommandError::text(format!(
+            "ERR the slot {slot} is served by this node"
+        )));
+    }
+    let (removed, count) = delete(call, &slots)?;
+    call.services.lazyfree().discard(removed, count);
+    Ok(())
+}
+
+/// Empties the slots and replies. Returns their keys and how many there were.
+fn delete(call: &mut Call<'_>, slots: &SlotSet) -> Result<(Removed, u64), CommandError> {
+    let (myself, active) = (myself(call)?, topology(call)?.migrations().active());
+    let imports = active
+        .iter()
+        .filter(|it| it.target.primary == myself && !call.services.persistence().is_loading());
+    if let Some(slot) = imports
+        .flat_map(|it| it.slots.iter())
+        .find(|&slot| slots.contains(slot))
+    {
+        return Err(refusal_error(Refusal::SlotInMigration(slot)));
+    }
+    let (mut removed, mut count) = (Removed::default(), 0);
+    for slot in slots.iter() {
+        let keys = call.dbs[0].remove_from_slot(slot.into(), &mut 0, usize::MAX, &mut removed);
+        count += keys.len() as u64;
+        for batch in keys.chunks(BATCH_KEYS) {
+            batch.iter().for_each(|key| call.changes.touch(0, key));
+            let command: Vec<&[u8]> = [b"UNLINK".as_slice()]
+                .into_iter()
+                .chain(batch.iter().map(Vec::as_slice))
+                .collect();
+            call.changes.journal(&command);
+        }
+    }
+    call.changes.dirty += count;
+    call.reply.ok();
+    Ok((removed, count))
+}

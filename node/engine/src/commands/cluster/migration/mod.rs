@@ -1,0 +1,63 @@
+//! The commands of Redis, Valkey and Garnet for moving whole slots. All of them create and show the same migrations in
+//! the Raft log.
+
+mod flush;
+pub(in crate::commands) mod garnet;
+mod redis;
+mod valkey;
+
+use std::ops::RangeInclusive;
+
+use almandine_catalog::CommandError;
+use almandine_cluster::id::{MigrationId, NodeId};
+use almandine_cluster::refusal::Refusal;
+use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_cluster::topology::{Change, EmptyShardPolicy, MigrationChange, MigrationRequest};
+
+pub(super) use self::flush::{FLUSHSLOT, TRIMSLOTS};
+pub(super) use self::garnet::{MTASKS, SLOTSTATE};
+pub(super) use self::redis::MIGRATION;
+pub(super) use self::valkey::{CANCELSLOTMIGRATIONS, GETSLOTMIGRATIONS, MIGRATESLOTS};
+use super::slot;
+use crate::cluster::errors::refusal_error;
+use crate::commands::Call;
+
+fn new_request(call: &mut Call<'_>, slots: SlotSet, target: NodeId) -> MigrationRequest {
+    let id = MigrationId::new(std::array::from_fn(|_| call.rng.bits() as u8));
+    MigrationRequest {
+        id,
+        slots,
+        target,
+        emptied: EmptyShardPolicy::Keep,
+    }
+}
+
+/// Proposes a change. The handler's reply is sent once it is committed.
+fn submit(call: &mut Call<'_>, change: MigrationChange) -> Result<(), Refusal> {
+    let at_ms = call.now_ms.unsigned_abs();
+    call.cluster
+        .propose(Change::Migration { change, at_ms })
+        .map(drop)
+}
+
+fn slots_in(range: &RangeInclusive<Slot>) -> impl Iterator<Item = Slot> {
+    (u16::from(*range.start())..=u16::from(*range.end()))
+        .filter_map(|slot| Slot::try_from(slot).ok())
+}
+
+/// Parses the pairs of slots from argument `first` on, with Redis's errors. Their number must be even.
+fn parse_ranges(call: &Call<'_>, first: usize) -> Result<SlotSet, CommandError> {
+    let mut slots = SlotSet::default();
+    for i in (first..call.args.len()).step_by(2) {
+        let (from, to) = (slot(call.args, i)?, slot(call.args, i + 1)?);
+        if from > to {
+            return Err(CommandError::text(format!(
+                "ERR start slot number {from} is greater than end slot number {to}"
+            )));
+        }
+        if let Some(repeated) = slots_in(&(from..=to)).find(|&slot| !slots.insert(slot)) {
+            return Err(refusal_error(Refusal::SlotRepeated(repeated)));
+        }
+    }
+    Ok(slots)
+}

@@ -1,0 +1,191 @@
+//! The source of a slot migration.
+
+use almandine_catalog::{Args, BeginSearch, keys};
+use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_cluster::topology::Attempt;
+use almandine_protocol::{Batch, Parser, write_request};
+use almandine_storage::{Db, KeyUse, SlotExport};
+
+use super::{TransferError, TransferStep};
+use crate::commands::table;
+use crate::process::buffers::{Account, Charge};
+use crate::replication::STREAM_LIMITS;
+use crate::shard::{Requests, Shard};
+
+/// Bytes of keys per step, which bounds how long a step delays clients.
+const STEP_BYTES: usize = 192 << 10;
+/// Writes to the moving slots wait while this many bytes of changes are unsent. Each round of catching up halves the
+/// limit, so that writers that are faster than the link cannot prolong the final pause.
+const BACKLOG_MAX: usize = 4 << 20;
+const BACKLOG_MIN: usize = 32 << 10;
+
+/// How far the source has come, in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ExportStage {
+    /// Keys and changes are being sent.
+    Copying,
+    /// Only changes remain, and the target has been too far behind in this many rounds.
+    CatchingUp(u32),
+    /// Writes to the slots wait.
+    Paused,
+    /// The transfer of ownership may be committed at any moment. In durable mode reads wait too, because the target
+    /// may accept writes before this node learns of it.
+    Committing,
+}
+
+/// Commands for the target.
+#[derive(Debug)]
+pub struct Chunk {
+    pub bytes: Vec<u8>,
+    /// Whether all keys have been produced.
+    pub is_complete: bool,
+}
+
+/// The state of the attempt that this node is sending.
+#[derive(Debug)]
+pub(super) struct Export {
+    pub(super) attempt: Attempt,
+    pub(super) slots: SlotSet,
+    pub(super) stage: ExportStage,
+    pub(super) keys: SlotExport,
+    /// Writes that the target has yet to receive.
+    backlog: Vec<u8>,
+    /// Exempts `backlog` from `maxmemory`.
+    charge: Charge,
+    /// [`Db::flushes`] when the attempt started.
+    flushes: u64,
+    has_missed_writes: bool,
+}
+
+impl Export {
+    pub(super) fn is_backlog_full(&self) -> bool {
+        let rounds = match self.stage {
+            ExportStage::CatchingUp(rounds) => rounds,
+            _ => 0,
+        };
+        self.backlog.len() > BACKLOG_MAX.unbounded_shr(rounds).max(BACKLOG_MIN)
+    }
+
+    /// Adds the relevant ones of the journalled `writes` to the backlog. Returns `None` if they cannot be decoded.
+    ///
+    /// MULTI and EXEC are dropped: no client sees the target's keys before it has them all.
+    fn forward(&mut self, db: &Db, mut writes: &[u8]) -> Option<()> {
+        let mut batch = Batch::default();
+        while !writes.is_empty() {
+            batch.clear();
+            Parser::default()
+                .parse(writes, &STREAM_LIMITS, &mut batch)
+                .ok()?;
+            let requests = Requests {
+                buffer: writes,
+                batch: &batch,
+            };
+            for args in (0..requests.len()).map(|i| requests.args(i)) {
+                if self.record(db, args)? {
+                    write_request(args.from(0), &mut self.backlog);
+                }
+            }
+            writes = &writes[batch.requests.last()?.end as usize..];
+        }
+        self.charge.set(self.backlog.capacity());
+        Some(())
+    }
+
+    /// Returns whether the target needs this write.
+    fn record(&mut self, db: &Db, args: Args<'_>) -> Option<bool> {
+        let command = table::entry(table::index().resolve_replayed(args).ok()?);
+        let mut names = Vec::new();
+        keys::for_each(command, args, |key| names.extend(args.get(key.at))).ok()?;
+        let Some(slot) = names
+            .first()
+            .map(|name| Slot::of(name))
+            .filter(|&slot| self.slots.contains(slot))
+        else {
+            return Some(false);
+        };
+        let key_use = if command
+            .keys
+            .iter()
+            .any(|spec| matches!(spec.begin, BeginSearch::Unknown))
+        {
+            KeyUse::ReadsSlot
+        } else if args.is(0, "hdel") || args.is(0, "srem") {
+            KeyUse::RemovesMembers
+        } else {
+            KeyUse::Named
+        };
+        Some(self.keys.record_write(db, slot.into(), &names, key_use))
+    }
+}
+
+impl Shard {
+    /// Enters `stage`, and returns the next commands for the target. The first call starts the export.
+    ///
+    /// # Errors
+    /// Fails if the attempt has ended or the target's copy can no longer become correct.
+    pub fn export_step(&mut self, attempt: Attempt, stage: ExportStage) -> TransferStep<Chunk> {
+        let slots = self.slots_of(attempt)?;
+        // These writes have been admitted, so a pause would not stop them.
+        let has_pending_writes =
+            !self.registries.migrations.is_empty() || self.has_postponed_clients();
+        if !self.may_transfer() || (stage == ExportStage::Paused && has_pending_writes) {
+            return Ok(None);
+        }
+        let db = &self.dbs[0];
+        let export = self.slot_transfers.export.get_or_insert_with(|| {
+            self.node.journal.enable();
+            self.writer
+                .start_batch(&self.node.journal, &mut self.changes);
+            self.writer.start_recording();
+            Export {
+                attempt,
+                keys: SlotExport::new(slots.iter().map(u16::from)),
+                slots,
+                stage,
+                backlog: Vec::new(),
+                charge: Charge::new(Account::Replication, 0),
+                flushes: db.flushes(),
+                has_missed_writes: false,
+            }
+        });
+        if export.attempt != attempt {
+            return Ok(None);
+        } else if export.flushes != db.flushes() {
+            return Err(TransferError::temporary("Data was flushed on the source"));
+        } else if export.has_missed_writes {
+            return Err(TransferError::temporary("a write could not be forwarded"));
+        }
+        let is_new_stage = std::mem::replace(&mut export.stage, stage) != stage;
+        let mut bytes = std::mem::take(&mut export.backlog);
+        export.charge.set(0);
+        if !export.keys.is_complete() {
+            // Keys get a share of the link however many changes there are.
+            let budget = (bytes.len() / 2).clamp(STEP_BYTES, BACKLOG_MAX / 2);
+            bytes.reserve(budget + budget / 4);
+            export.keys.advance(db, budget, &mut bytes);
+        }
+        // Libraries are sent early so that the target compiles them before the pause, and again in case one is new.
+        if is_new_stage && matches!(stage, ExportStage::CatchingUp(0) | ExportStage::Paused) {
+            for code in self.scripting.functions.codes() {
+                write_request(
+                    [b"FUNCTION".as_slice(), b"LOAD", code].into_iter(),
+                    &mut bytes,
+                );
+            }
+        }
+        Ok(Some(Chunk {
+            bytes,
+            is_complete: export.keys.is_complete(),
+        }))
+    }
+
+    /// Passes the writes that have just been journalled to the export, if there is one.
+    #[cold]
+    pub(in crate::shard) fn forward_writes(&mut self) {
+        if let Some(export) = &mut self.slot_transfers.export {
+            export.has_missed_writes |= export
+                .forward(&self.dbs[0], &self.writer.take_recorded())
+                .is_none();
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Decides which requests wait for a slot migration.
+
+use almandine_catalog::{Args, CommandError, Flags, conditions, keys};
+use almandine_cluster::slot::Slot;
+
+use super::ExportStage;
+use crate::clients::session::Session;
+use crate::commands::{Command, table};
+use crate::shard::Shard;
+
+impl Shard {
+    /// Whether a request must wait. For EXEC, any queued command decides.
+    #[cold]
+    pub(in crate::shard) fn waits_for_migration(
+        &self,
+        command: &Command,
+        args: Args<'_>,
+        session: &Session,
+    ) -> bool {
+        let waits =
+            |command, args| self.awaits_outcome(command, args) || self.is_throttled(command, args);
+        match session
+            .transaction
+            .as_ref()
+            .filter(|_| command.runs_transaction())
+        {
+            None => waits(command, args),
+            Some(transaction) => {
+                transaction
+                    .queued
+                    .iter()
+                    .any(|queued| waits(table::entry(queued.id), queued.request.args()))
+                    || conditions::keys(args).any(|(_, key)| self.is_undecided(Slot::of(key), true))
+            }
+        }
+    }
+
+    /// Whether a request that would be redirected should wait instead, because this node is about to own its slot. The
+    /// source may already redirect it here, and clients give up after a few redirects.
+    #[cold]
+    pub(in crate::shard) fn awaits_import(
+        &self,
+        error: &CommandError,
+        command: &Command,
+        args: Args<'_>,
+    ) -> bool {
+        self.slot_transfers.is_running
+            && error.code() == "MOVED"
+            && self.awaits_outcome(command, args)
+    }
+
+    /// Whether a command must not run before the Raft log says which shard owns its slot.
+    #[cold]
+    pub(in crate::shard) fn awaits_outcome(&self, command: &Command, args: Args<'_>) -> bool {
+        let (writes, transfers) = (may_write(command), &self.slot_transfers);
+        any_key(command, args, |key| {
+            self.is_undecided(Slot::of(key), writes)
+        })
+        .unwrap_or_else(|| {
+            // FLUSHALL, or a script without keys, may change any slot.
+            writes
+                && (!transfers.in_doubt.is_empty()
+                    || transfers
+                        .export
+                        .as_ref()
+                        .is_some_and(|export| export.stage >= ExportStage::Paused)
+                    || transfers.imports.values().any(|import| import.is_sealed))
+        })
+    }
+
+    fn is_undecided(&self, slot: Slot, writes: bool) -> bool {
+        let transfers = &self.slot_transfers;
+        let stage = transfers
+            .export
+            .as_ref()
+            .filter(|export| export.slots.contains(slot))
+            .map(|export| export.stage);
+        (writes && stage >= Some(ExportStage::Paused))
+            || (self.consistency.is_durable_primary && stage == Some(ExportStage::Committing))
+            || transfers.in_doubt.contains(slot)
+            || transfers
+                .imports
+                .values()
+                .any(|import| import.is_sealed && import.slots.contains(slot))
+    }
+
+    /// Whether a write would outrun the export, or make it send a large value again.
+    fn is_throttled(&self, command: &Command, args: Args<'_>) -> bool {
+        let Some(export) = self
+            .slot_transfers
+            .export
+            .as_ref()
+            .filter(|_| may_write(command))
+        else {
+            return false;
+        };
+        let is_forwarded =
+            |slot: Slot| export.slots.contains(slot) && export.keys.has_reached(slot.into());
+        any_key(command, args, |key| {
+            export.keys.should_delay(key, command.has_one_key())
+                || (export.is_backlog_full() && is_forwarded(Slot::of(key)))
+        })
+        .unwrap_or_else(|| export.is_backlog_full())
+    }
+}
+
+fn may_write(command: &Command) -> bool {
+    let flags = command.flags;
+    flags.contains(Flags::WRITE)
+        || (flags.contains(Flags::SCRIPT_RUNNER) && !flags.contains(Flags::READONLY))
+}
+
+/// Returns whether any key of the request satisfies `is_match`, or `None` if it has no keys.
+fn any_key(command: &Command, args: Args<'_>, is_match: impl Fn(&[u8]) -> bool) -> Option<bool> {
+    let mut found = None;
+    // If the keys cannot be extracted, the handler rejects the request.
+    let _ = keys::for_each(command, args, |key| {
+        *found.get_or_insert(false) |= args.get(key.at).is_some_and(&is_match)
+    });
+    found
+}

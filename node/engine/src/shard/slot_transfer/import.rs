@@ -1,0 +1,283 @@
+//! The target of a slot migration. Imported commands enter its journal, so they reach its replicas and its AOF.
+
+use std::time::Duration;
+
+use almandine_catalog::Args;
+use almandine_catalog::params::{Fsync, Policy};
+use almandine_cluster::id::NodeId;
+use almandine_cluster::slot::SlotSet;
+use almandine_cluster::topology::{Attempt, Confirmed};
+
+use tracing::warn;
+
+use super::trim::Trim;
+use super::{TransferError, TransferStep};
+use crate::clients::session::Session;
+use crate::journal::{ReplyStatus, WriteBarrier};
+use crate::node::effects::Effect;
+use crate::process::moment::Moment;
+use crate::replication::ReplicaState;
+use crate::scripting::functions::RestorePolicy;
+use crate::shard::eviction::EvictionProgress;
+use crate::shard::replay::ReplayError;
+use crate::shard::{Requests, Shard};
+
+/// The import waits while a replica or the AOF is this many bytes behind. Clients' writes queue behind those bytes.
+const LAG_MAX: u64 = 4 << 20;
+/// A replica that is silent for this long is not waited for. Replicas acknowledge at least once a second.
+const SILENCE_MAX_MS: i64 = 2000;
+/// Without eviction, an import leaves `maxmemory` divided by this free for the target's own clients.
+const HEADROOM_DIVISOR: usize = 20;
+const EVICTION_SLICE: Duration = Duration::from_micros(500);
+
+/// What the source asks the target to confirm.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Checkpoint {
+    /// The bulk of the keys is on the replicas and fsynced. The source is about to delete its copies.
+    Keys,
+    /// Everything is on the replicas, and as safe as an acknowledged write.
+    Final,
+}
+
+/// The state of an attempt that this node is receiving.
+#[derive(Debug)]
+pub(super) struct Import {
+    pub(super) slots: SlotSet,
+    /// Deletes what earlier attempts have left in the slots.
+    leftovers: Trim,
+    /// The journal position after the last imported command.
+    written: WriteBarrier,
+    /// The journal offset after the last key.
+    keys_end: Option<u64>,
+    bytes: u64,
+    /// The database's count of flushes when the attempt started.
+    flushes: u64,
+    /// Whether [`Checkpoint::Final`] was confirmed, so that this node may become the owner at any moment.
+    pub(super) is_sealed: bool,
+}
+
+impl Shard {
+    /// Empties the slots of `attempt`, which takes several steps if they have many keys.
+    ///
+    /// # Errors
+    /// Fails if the attempt has ended.
+    pub fn prepare_import(&mut self, attempt: Attempt) -> TransferStep<()> {
+        let slots = self.slots_of(attempt)?;
+        if !self.may_change_copies() || self.cluster.lacks_lease() {
+            return Ok(None);
+        }
+        let mut import = self
+            .slot_transfers
+            .imports
+            .remove(&attempt)
+            .unwrap_or_else(|| Import {
+                leftovers: Trim::new(&slots),
+                slots,
+                written: WriteBarrier {
+                    offset: 0,
+                    ack_epoch: self.ack_epoch(),
+                },
+                keys_end: None,
+                bytes: 0,
+                flushes: self.dbs[0].flushes(),
+                is_sealed: false,
+            });
+        self.trim_slice(&mut import.leftovers);
+        let is_ready = import.leftovers.is_done();
+        import.written.offset = self.replicate_now();
+        self.slot_transfers.imports.insert(attempt, import);
+        Ok(is_ready.then_some(()))
+    }
+
+    /// Returns the state of an attempt whose keys are intact.
+    fn import(&mut self, attempt: Attempt) -> Result<&mut Import, TransferError> {
+        let import = self
+            .slot_transfers
+            .imports
+            .get_mut(&attempt)
+            .ok_or_else(TransferError::ended)?;
+        if import.flushes != self.dbs[0].flushes() {
+            return Err(TransferError::temporary("Data was flushed on the target"));
+        }
+        match self.node.write_error() {
+            Some(error) => Err(TransferError::Permanent(format!(
+                "the target cannot write: {error}"
+            ))),
+            None => Ok(import),
+        }
+    }
+
+    /// Applies commands from the source.
+    ///
+    /// # Errors
+    /// Fails if the attempt has ended, memory has run out or a command is refused.
+    pub fn import_requests(
+        &mut self,
+        attempt: Attempt,
+        now: Moment,
+        requests: Requests<'_>,
+    ) -> TransferStep<()> {
+        let imported = self.import(attempt)?.bytes;
+        if !self.may_change_copies()
+            || self.is_import_ahead()
+            || !self.make_room(requests.buffer.len(), imported)?
+        {
+            return Ok(None);
+        }
+        // As on a replica, nothing expires and the commands are journalled unchanged.
+        self.record_expired();
+        let mut writes = self.changes.writes.take();
+        self.freeze_clock();
+        self.prefetcher.start(&self.dbs[0], requests, 0);
+        let (mut session, mut reply, mut unread) =
+            (Session::internal(), Vec::new(), requests.buffer);
+        let outcome = (0..requests.len()).try_for_each(|i| {
+            self.prefetcher.advance(&self.dbs[0], requests, i);
+            let (args, encoded) = (
+                requests.args(i),
+                unread.split_off(..requests.size(i)).unwrap_or_default(),
+            );
+            let has_changed = match args.is(0, "function") {
+                true => self.import_library(args),
+                false => self.replay(args, &mut session, &mut reply).map(|()| true)?,
+            };
+            writes
+                .iter_mut()
+                .filter(|_| has_changed)
+                .for_each(|writes| writes.append_raw(encoded));
+            Ok(())
+        });
+        self.changes.writes = writes;
+        self.set_now(now.ms);
+        outcome.map_err(|error: ReplayError| {
+            TransferError::Permanent(format!("on the target, {error}"))
+        })?;
+        let offset = self.replicate_now();
+        let import = self.import(attempt)?;
+        import.written.offset = offset;
+        import.bytes += requests.buffer.len() as u64;
+        Ok(Some(()))
+    }
+
+    /// Adds the library of a FUNCTION LOAD, unless the target has it or it conflicts with one of the target's. Returns whether it did.
+    fn import_library(&mut self, args: Args<'_>) -> bool {
+        let functions = &mut self.scripting.functions;
+        let Some(code) = args
+            .get(2)
+            .filter(|&code| !functions.codes().any(|own| own == code))
+        else {
+            return false;
+        };
+        let loaded = functions.restore(&[code.to_vec()], RestorePolicy::Append);
+        if let Err(error) = &loaded {
+            warn!(reason = %error.text_bytes().escape_ascii(), "A function library of the migration's source was not imported");
+        }
+        loaded.is_ok()
+    }
+
+    /// Journals the buffered writes, asks the replicas to acknowledge them, and returns the offset after them.
+    fn replicate_now(&mut self) -> u64 {
+        let journalled = self.flush_journal();
+        self.writer.carry_over(journalled);
+        self.node.effects.emit(Effect::RequestAcks);
+        self.node.journal.offset()
+    }
+
+    /// Returns the connected members that replicate from this node, with their offsets.
+    fn replica_offsets(&self) -> Vec<(NodeId, u64)> {
+        let links = self.node.replication.replicas();
+        let live = links.iter().filter(|it| {
+            it.state() == ReplicaState::Online && self.now_ms - it.last_io_ms() < SILENCE_MAX_MS
+        });
+        live.filter_map(|link| Some((link.node?, link.acknowledged())))
+            .collect()
+    }
+
+    fn is_import_ahead(&self) -> bool {
+        let journal = &self.node.journal;
+        journal.unwritten_len() as u64 > LAG_MAX
+            || self
+                .replica_offsets()
+                .iter()
+                .any(|&(_, offset)| offset + LAG_MAX < journal.offset())
+    }
+
+    /// Evicts keys if the policy allows it. Returns whether `bytes` more fit now.
+    fn make_room(&mut self, bytes: usize, imported: u64) -> Result<bool, TransferError> {
+        let limit = self.params.maxmemory;
+        let evicts = self.params.maxmemory_policy != Policy::NoEviction;
+        let needed = if evicts {
+            bytes
+        } else {
+            bytes + limit as usize / HEADROOM_DIVISOR
+        };
+        if self.excess_with(needed) == 0 {
+            return Ok(true);
+        }
+        // Hidden keys cannot be evicted, so a larger import would displace all of the target's own.
+        match (imported < limit / 2).then(|| self.evict_for(EVICTION_SLICE, needed)) {
+            Some(EvictionProgress::WithinLimit) => Ok(true),
+            Some(EvictionProgress::InProgress | EvictionProgress::Waiting) => Ok(false),
+            Some(EvictionProgress::Exhausted) | None => Err(TransferError::Permanent(format!(
+                "Ran out of memory (OOM) during slot import: the target's maxmemory is {limit} bytes"
+            ))),
+        }
+    }
+
+    /// Confirms `checkpoint` once it holds, and returns which replicas have the keys.
+    ///
+    /// # Errors
+    /// Fails if the attempt has ended, or if a durable shard cannot confirm writes.
+    pub fn confirm_import(
+        &mut self,
+        attempt: Attempt,
+        checkpoint: Checkpoint,
+    ) -> TransferStep<Confirmed> {
+        let import = self.import(attempt)?;
+        let (written, keys_end) = (
+            import.written,
+            *import.keys_end.get_or_insert(import.written.offset),
+        );
+        let offset = if checkpoint == Checkpoint::Keys {
+            keys_end
+        } else {
+            written.offset
+        };
+        let (journal, params, replicas) =
+            (&self.node.journal, &self.params, self.replica_offsets());
+        let status = journal.reply_status(params.durability(), WriteBarrier { offset, ..written });
+        if self.role.lacks_replicas() || status == ReplyStatus::Uncertain {
+            return Err(TransferError::temporary(
+                "the target has too few replicas to confirm writes",
+            ));
+        }
+        let is_synced =
+            !journal.has_aof() || params.appendfsync == Fsync::No || journal.is_synced(keys_end);
+        let is_safe = status == ReplyStatus::Safe
+            && is_synced
+            && replicas.iter().all(|&(_, reached)| reached >= offset);
+        let Some(view) = self
+            .cluster
+            .slots()
+            .filter(|_| is_safe && self.may_change_copies())
+        else {
+            return Ok(None);
+        };
+        let shard = view
+            .topology
+            .member(view.myself)
+            .ok_or_else(TransferError::ended)?
+            .shard;
+        let has_all = view.in_sync_count.is_some()
+            || view
+                .topology
+                .replicas(shard)
+                .all(|(node, _)| replicas.iter().any(|&(it, _)| it == node));
+        self.import(attempt)?.is_sealed |= checkpoint == Checkpoint::Final;
+        Ok(Some(if has_all {
+            Confirmed::AllReplicas
+        } else {
+            Confirmed::ConnectedReplicas
+        }))
+    }
+}

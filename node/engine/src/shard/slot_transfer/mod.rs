@@ -1,0 +1,152 @@
+//! The keyspace's part in atomic slot migrations. The Raft log decides when an attempt starts and ends (see
+//! [`almandine_cluster::topology::Migration`]), and `MigrationActor` carries the bytes.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `export` | the source: produces keys and changes, and pauses writes |
+//! | `import` | the target: applies them to hidden slots, and confirms that they are safe |
+//! | `holds` | the requests that wait meanwhile |
+//! | `trim` | both: deletes the copies that an attempt leaves behind |
+
+mod export;
+mod holds;
+mod import;
+#[cfg(test)]
+mod tests;
+mod trim;
+
+use std::collections::BTreeMap;
+
+use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_cluster::topology::{Attempt, MigrationPhase};
+
+use self::export::Export;
+pub use self::export::{Chunk, ExportStage};
+pub use self::import::Checkpoint;
+use self::import::Import;
+use self::trim::Trim;
+use super::Shard;
+use crate::cluster::ClusterView;
+
+/// Why an attempt cannot continue.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TransferError {
+    /// Another attempt may succeed.
+    Temporary(String),
+    /// Another attempt would fail in the same way.
+    Permanent(String),
+}
+
+impl TransferError {
+    fn temporary(reason: &str) -> TransferError {
+        TransferError::Temporary(reason.to_owned())
+    }
+
+    fn ended() -> TransferError {
+        TransferError::temporary("the attempt has ended")
+    }
+}
+
+/// The result of one step of a transfer. `None` means that the step must be repeated later.
+pub type TransferStep<T> = Result<Option<T>, TransferError>;
+
+/// The migrations that this node takes part in.
+#[derive(Debug, Default)]
+pub(super) struct SlotTransfers {
+    /// Whether an attempt from or to this node's shard is running.
+    is_running: bool,
+    export: Option<Export>,
+    imports: BTreeMap<Attempt, Import>,
+    /// The slots of an attempt that this node ran before it restarted. They may already belong to the target.
+    in_doubt: SlotSet,
+    hidden: SlotSet,
+    trim: Trim,
+}
+
+impl SlotTransfers {
+    #[inline]
+    pub(super) fn is_running(&self) -> bool {
+        self.is_running
+    }
+
+    /// Whether no slots are being moved or deleted.
+    pub(super) fn is_idle(&self) -> bool {
+        !self.is_running && self.trim.is_done()
+    }
+
+    pub(super) fn hidden(&self) -> &SlotSet {
+        &self.hidden
+    }
+}
+
+impl Shard {
+    /// Applies a new cluster view. This is the only place where a migration's pause ends.
+    pub(super) fn refresh_slot_transfers(&mut self, view: &ClusterView) {
+        let (migrations, transfers) = (view.topology.migrations(), &mut self.slot_transfers);
+        let own_shard = view.topology.member(view.myself).map(|member| member.shard);
+        transfers
+            .imports
+            .retain(|&attempt, _| migrations.running(attempt).is_some());
+        if transfers
+            .export
+            .take_if(|export| migrations.running(export.attempt).is_none())
+            .is_some()
+        {
+            self.writer.stop_recording();
+        }
+        let hidden = own_shard
+            .and_then(|shard| migrations.copied_slots(shard))
+            .cloned()
+            .unwrap_or_default();
+        let mut obsolete = hidden.clone();
+        (transfers.is_running, transfers.in_doubt) = (false, SlotSet::default());
+        for migration in migrations
+            .active()
+            .iter()
+            .filter(|it| own_shard.is_some_and(|shard| it.involves(shard)))
+        {
+            let MigrationPhase::Running { incarnation } = migration.phase else {
+                continue;
+            };
+            transfers.is_running = true;
+            obsolete.subtract(&migration.slots);
+            if migration.source.primary == view.myself && incarnation != view.incarnation {
+                transfers.in_doubt.union_with(&migration.slots);
+            }
+        }
+        if transfers.hidden != hidden {
+            let has_lost_keys = hidden
+                .iter()
+                .any(|slot| self.dbs[0].count_in_slot(slot.into()) > 0);
+            if has_lost_keys {
+                // Writes on the new owner would never invalidate what clients have cached from this node.
+                self.registries
+                    .tracking
+                    .flushed(&self.node.clients, &mut self.registries.outgoing);
+            }
+            self.dbs[0]
+                .hide_slots(&|slot| Slot::try_from(slot).is_ok_and(|slot| hidden.contains(slot)));
+            transfers.hidden = hidden;
+        }
+        self.schedule_trim(view, &obsolete);
+    }
+
+    /// Returns the slots of a running attempt.
+    fn slots_of(&self, attempt: Attempt) -> Result<SlotSet, TransferError> {
+        let migration = self
+            .cluster
+            .slots()
+            .and_then(|view| view.topology.migrations().running(attempt));
+        Ok(migration.ok_or_else(TransferError::ended)?.slots.clone())
+    }
+
+    /// Whether the keyspace is a primary's, and no script is halfway through changing it.
+    fn may_transfer(&self) -> bool {
+        self.has_valid_dataset() && !self.role.is_replica() && !self.is_busy()
+    }
+
+    /// Like [`Shard::may_transfer`], for steps that write. A switchover or a shutdown needs a fixed replication offset.
+    fn may_change_copies(&self) -> bool {
+        self.may_transfer() && !self.node.pause.suspends_expiry(self.now_ms)
+    }
+}

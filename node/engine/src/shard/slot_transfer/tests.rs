@@ -1,0 +1,298 @@
+//! Runs migrations between two keyspaces, without actors or sockets.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use almandine_catalog::params::Params;
+use almandine_cluster::id::MigrationId;
+use almandine_cluster::slot::Slot;
+use almandine_cluster::topology::{
+    Attempt, Change, Confirmed, EmptyShardPolicy, MigrationChange, MigrationRequest, Topology,
+};
+use almandine_cluster::view::State;
+use almandine_protocol::{Batch, Parser};
+use almandine_storage::Rng;
+
+use super::{Checkpoint, ExportStage};
+use crate::acl::Login;
+use crate::clients::session::Session;
+use crate::clients::testing::client;
+use crate::cluster::testing::{cluster_view, cluster_view_of, node, topology};
+use crate::commands::table;
+use crate::node::Node;
+use crate::process::moment::Moment;
+use crate::replication::STREAM_LIMITS;
+use crate::shard::{Requests, Shard, Stop};
+
+const ATTEMPT: Attempt = Attempt {
+    id: MigrationId::new([7; 20]),
+    number: 1,
+};
+const FINISH: MigrationChange = MigrationChange::Finish {
+    attempt: ATTEMPT,
+    confirmed: Confirmed::AllReplicas,
+    pause_ms: 0,
+};
+const SOURCE: usize = 0;
+const TARGET: usize = 1;
+
+/// Nodes 1 and 2, with a running migration of the slot of `{bar}`. The key `b` stays on node 1.
+struct Pair {
+    shards: [Shard; 2],
+    topology: Topology,
+    now_ms: i64,
+}
+
+fn parse(bytes: &[u8]) -> Batch {
+    let mut batch = Batch::default();
+    Parser::default()
+        .parse(bytes, &STREAM_LIMITS, &mut batch)
+        .expect("the requests are valid");
+    batch
+}
+
+impl Pair {
+    /// `incarnation` is the process of the source that has started the attempt; the present one is 1.
+    fn new(incarnation: u64) -> Pair {
+        let shards = [1, 2].map(|number| {
+            let mut params = Params::default();
+            let (debug, _) = Params::find(b"enable-debug-command").expect("the parameter exists");
+            debug
+                .set(&mut params, &[b"yes"])
+                .expect("the value is valid");
+            let node = Node::new(params, table::index(), 1).in_cluster(cluster_view(number), true);
+            node.cluster
+                .as_ref()
+                .expect("a cluster")
+                .set_lease(u64::MAX);
+            Shard::new(Arc::new(node), Rc::default(), number.into())
+        });
+        let mut pair = Pair {
+            shards,
+            topology: topology(),
+            now_ms: 4_000_000_000_000,
+        };
+        let slots = [Slot::of(b"bar")].into_iter().collect();
+        pair.commit(MigrationChange::Create(vec![MigrationRequest {
+            id: ATTEMPT.id,
+            slots,
+            target: node(2),
+            emptied: EmptyShardPolicy::Keep,
+        }]));
+        pair.commit(MigrationChange::Start {
+            attempt: ATTEMPT,
+            source: node(1),
+            incarnation,
+        });
+        assert_eq!(pair.shard(TARGET).prepare_import(ATTEMPT), Ok(Some(())));
+        pair
+    }
+
+    fn commit(&mut self, change: MigrationChange) {
+        self.topology
+            .apply(&Change::Migration { change, at_ms: 0 })
+            .expect("the change is valid");
+        for (shard, number) in self.shards.iter().zip(1..) {
+            shard
+                .node
+                .cluster
+                .as_ref()
+                .expect("a cluster")
+                .publish(cluster_view_of(number, self.topology.clone(), State::Ok));
+        }
+    }
+
+    fn shard(&mut self, side: usize) -> &mut Shard {
+        self.shards[side].start_batch(Moment::with_unix_ms(self.now_ms));
+        &mut self.shards[side]
+    }
+
+    /// Returns the reply to a request, or `None` if it waits.
+    fn run(&mut self, side: usize, line: &str) -> Option<String> {
+        let buffer = format!("{line}\r\n").into_bytes();
+        let requests = Requests {
+            buffer: &buffer,
+            batch: &parse(&buffer),
+        };
+        let (mut session, mut out) = (Session::new(client(1), Login::internal()), Vec::new());
+        let shard = self.shard(side);
+        shard.prefetch(requests, 0, &session);
+        let stop = shard
+            .run(Instant::now(), requests, 0, &mut session, &mut out)
+            .stop;
+        shard.flush_journal();
+        (stop != Stop::Paused).then(|| String::from_utf8_lossy(&out).trim().to_owned())
+    }
+
+    fn tick(&mut self) {
+        for side in [SOURCE, TARGET] {
+            self.shard(side).tick();
+            self.shards[side].flush_journal();
+        }
+    }
+
+    /// Moves one chunk, and returns whether all keys have been sent.
+    fn step(&mut self, stage: ExportStage) -> bool {
+        let chunk = self
+            .shard(SOURCE)
+            .export_step(ATTEMPT, stage)
+            .expect("the export works")
+            .expect("the source is ready");
+        let (mut buffer, now) = (&chunk.bytes[..], Moment::with_unix_ms(self.now_ms));
+        while !buffer.is_empty() {
+            let batch = &parse(buffer);
+            assert_eq!(
+                self.shard(TARGET)
+                    .import_requests(ATTEMPT, now, Requests { buffer, batch }),
+                Ok(Some(()))
+            );
+            buffer = &buffer[batch.requests[batch.requests.len() - 1].end as usize..];
+        }
+        chunk.is_complete
+    }
+
+    fn seal(&mut self) {
+        assert!(self.step(ExportStage::Paused));
+        assert!(matches!(
+            self.shard(TARGET)
+                .confirm_import(ATTEMPT, Checkpoint::Final),
+            Ok(Some(_))
+        ));
+    }
+}
+
+fn random_write(rng: &mut Rng) -> String {
+    let (a, b, pad) = (
+        rng.below(1500),
+        rng.below(1500),
+        "x".repeat(rng.below(4000)),
+    );
+    let (list, other, big) = (a % 40, b % 40, a % 2);
+    match rng.below(14) {
+        0 | 1 => format!("APPEND {{bar}}s{a} {b}{pad}"),
+        2 => format!("RENAME {{bar}}s{a} {{bar}}s{b}"),
+        3 => format!("COPY {{bar}}s{a} {{bar}}s{b} REPLACE"),
+        4 => format!("PEXPIRE {{bar}}s{a} {}", b % 20),
+        5 => format!("RPUSH {{bar}}l{list} {b}"),
+        6 => format!("LMOVE {{bar}}l{list} {{bar}}l{other} LEFT RIGHT"),
+        7 => {
+            format!("SORT {{bar}}l{list} ALPHA LIMIT 0 3 GET {{bar}}s* STORE {{bar}}sorted{other}")
+        }
+        8 => format!("HSET {{bar}}h{big} {b} {a}{pad}"),
+        9 => format!("HPEXPIRE {{bar}}h{big} {} FIELDS 1 {b}", a % 60),
+        10 => format!("APPEND {{bar}}text{big} {b}{pad}"),
+        11 => format!("LPUSH {{bar}}queue{big} {b}{pad}"),
+        12 => format!("XADD {{bar}}x{list} * field {b}"),
+        _ => format!(
+            "EVAL \"redis.call('incr', '{{bar}}n{a}') redis.call('rpop', '{{bar}}queue{}')\" 0",
+            b % 30
+        ),
+    }
+}
+
+#[test]
+fn the_target_ends_up_identical_under_random_writes() {
+    for seed in 0..6 {
+        eprintln!("seed {seed}");
+        let (mut pair, mut rng) = (Pair::new(1), Rng::new(seed));
+        for _ in 0..5000 {
+            pair.run(SOURCE, &random_write(&mut rng));
+        }
+        let mut steps = 0;
+        while !pair.step(ExportStage::Copying) {
+            steps += 1;
+            assert!(steps < 1000, "the export makes no progress");
+            for _ in 0..100 {
+                pair.run(SOURCE, &random_write(&mut rng));
+            }
+            // The slot's table shrinks, or grows, in the middle of the scan.
+            for key in (0..1500).filter(|key| steps == 3 && key % 8 != 0) {
+                pair.run(
+                    SOURCE,
+                    &[
+                        format!("DEL {{bar}}s{key} {{bar}}n{key}"),
+                        format!("INCR {{bar}}n{key}"),
+                    ][seed as usize % 2],
+                );
+            }
+            pair.now_ms += 2;
+            pair.tick();
+        }
+        assert!(steps > 10, "only {steps} steps overlapped with writes");
+        pair.seal();
+        let digest = pair.run(SOURCE, "DEBUG DIGEST").expect("reads do not wait");
+        assert!(
+            digest.starts_with('+') && !digest.starts_with("+00000000"),
+            "{digest}"
+        );
+        pair.commit(FINISH);
+        assert_eq!(pair.run(TARGET, "DEBUG DIGEST"), Some(digest));
+    }
+}
+
+#[test]
+fn only_writes_to_the_moving_slots_wait_and_only_a_log_entry_resumes_them() {
+    let mut pair = Pair::new(1);
+    pair.run(SOURCE, "SET bar 1");
+    pair.seal();
+    pair.now_ms += 3_600_000;
+    pair.tick();
+    for line in [
+        "INCR bar",
+        "FLUSHALL",
+        "EVAL \"return 1\" 1 bar",
+        "EVAL \"return 1\" 0",
+    ] {
+        assert_eq!(
+            (pair.run(SOURCE, line), pair.run(TARGET, line)),
+            (None, None),
+            "{line}"
+        );
+    }
+    assert_eq!(pair.run(SOURCE, "STRLEN bar").as_deref(), Some(":1"));
+    assert_eq!(pair.run(SOURCE, "INCR b").as_deref(), Some(":1"));
+    let undeclared = pair.run(SOURCE, "EVAL \"redis.call('incr', 'bar')\" 1 b");
+    assert!(undeclared.is_some_and(|reply| reply.contains("non local key")));
+
+    pair.commit(MigrationChange::Cancel(vec![ATTEMPT.id]));
+    assert_eq!(pair.run(SOURCE, "INCR bar").as_deref(), Some(":2"));
+    pair.tick();
+    assert_eq!(pair.shards[TARGET].key_count(), 0);
+}
+
+#[test]
+fn a_restarted_source_serves_nothing_until_its_attempt_has_ended() {
+    let mut pair = Pair::new(0);
+    assert_eq!(
+        (pair.run(SOURCE, "GET bar"), pair.run(SOURCE, "INCR bar")),
+        (None, None)
+    );
+    pair.commit(FINISH);
+    assert!(
+        pair.run(SOURCE, "INCR bar")
+            .is_some_and(|reply| reply.starts_with("-MOVED"))
+    );
+}
+
+#[test]
+fn imported_keys_expire_only_on_the_source() {
+    let mut pair = Pair::new(1);
+    for line in ["SET bar 1 PX 10", "HSETEX {bar}h PX 10 FIELDS 1 f 1"] {
+        pair.run(SOURCE, line);
+    }
+    assert!(pair.step(ExportStage::Copying));
+    for line in ["PERSIST bar", "HPERSIST {bar}h FIELDS 1 f"] {
+        pair.run(SOURCE, line);
+    }
+    pair.now_ms += 1000;
+    pair.tick();
+    for (line, reply) in [("DBSIZE", ":0"), ("KEYS *", "*0"), ("RANDOMKEY", "$-1")] {
+        assert_eq!(pair.run(TARGET, line).as_deref(), Some(reply));
+    }
+    pair.seal();
+    pair.commit(FINISH);
+    pair.tick();
+    assert_eq!(pair.run(TARGET, "EXISTS bar {bar}h").as_deref(), Some(":2"));
+    assert_eq!(pair.shards[SOURCE].key_count(), 0);
+}

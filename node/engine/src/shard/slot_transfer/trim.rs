@@ -1,0 +1,87 @@
+//! Deletes copies of keys that belong to another shard: on the source after a migration, and on the target after an
+//! attempt that did not finish. The Raft log names these slots, so the work continues after a restart or a failover.
+//!
+//! The deletions are journalled as UNLINK, which any replica or AOF reader understands. Clients are not notified,
+//! because the keys still exist on their owner.
+
+use std::time::Duration;
+
+use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_storage::Removed;
+
+use crate::cluster::ClusterView;
+use crate::shard::Shard;
+
+/// Keys per UNLINK.
+const BATCH_KEYS: usize = 128;
+/// How long one slice delays clients.
+const SLICE: Duration = Duration::from_millis(2);
+
+/// Slots that have yet to be emptied.
+#[derive(Debug, Default)]
+pub(super) struct Trim {
+    slots: Vec<Slot>,
+    /// The position in the last of `slots`, and the database's count of flushes for which it is valid.
+    cursor: u64,
+    flushes: u64,
+}
+
+impl Trim {
+    pub(super) fn new(slots: &SlotSet) -> Trim {
+        Trim {
+            slots: slots.iter().collect(),
+            ..Trim::default()
+        }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.slots.is_empty()
+    }
+}
+
+impl Shard {
+    /// Replaces the slots to empty with `obsolete`.
+    pub(super) fn schedule_trim(&mut self, view: &ClusterView, obsolete: &SlotSet) {
+        let previous = std::mem::take(&mut self.slot_transfers.trim);
+        // A restarted node may own slots that its outdated topology calls copies.
+        if !view.is_current || !view.topology.is_primary(view.myself) {
+            return;
+        }
+        self.slot_transfers.trim = Trim::new(obsolete);
+        // Copies must not come back to life in a slot that CLUSTER SETSLOT or ADDSLOTS has returned to this shard.
+        let is_back = |slot: &Slot| view.routing.owns(*slot) || view.routing.is_open(*slot);
+        let mut returned = Trim::new(&previous.slots.into_iter().filter(is_back).collect());
+        while self.is_serving() && !self.role.is_replica() && !returned.is_done() {
+            self.trim_slice(&mut returned);
+        }
+    }
+
+    /// Continues deleting obsolete copies. Called on every tick.
+    pub(in crate::shard) fn trim_copies(&mut self) {
+        if !self.slot_transfers.trim.is_done() && self.may_change_copies() {
+            let mut trim = std::mem::take(&mut self.slot_transfers.trim);
+            self.trim_slice(&mut trim);
+            self.slot_transfers.trim = trim;
+        }
+    }
+
+    pub(super) fn trim_slice(&mut self, trim: &mut Trim) {
+        let (deadline, db) = (self.stats.now() + SLICE, &mut self.dbs[0]);
+        if std::mem::replace(&mut trim.flushes, db.flushes()) != db.flushes() {
+            trim.cursor = 0;
+        }
+        let (mut removed, mut count) = (Removed::default(), 0);
+        while let Some(&slot) = trim.slots.last() {
+            let keys = db.remove_from_slot(slot.into(), &mut trim.cursor, BATCH_KEYS, &mut removed);
+            trim.slots.pop_if(|_| trim.cursor == 0);
+            self.changes.unlinked(&keys);
+            count += keys.len() as u64;
+            if !keys.is_empty() && self.stats.now() > deadline {
+                break;
+            }
+        }
+        if count > 0 {
+            self.node.lazyfree.discard(removed, count);
+        }
+    }
+}

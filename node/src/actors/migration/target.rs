@@ -1,0 +1,144 @@
+//! Receives the slots of one attempt.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use almandine_cluster::id::NodeId;
+use almandine_cluster::topology::Attempt;
+use almandine_engine::replication::STREAM_LIMITS;
+use almandine_engine::shard::slot_transfer::{Checkpoint, TransferError};
+use almandine_protocol::{Batch, Parser};
+use tokio::time::timeout;
+
+use super::Transfers;
+use super::wire::{Connection, Message, unexpected};
+use crate::actors::bus::relay::Incoming;
+use crate::actors::shard::slot_transfer::{ConfirmImport, Import, PrepareImport};
+
+/// How long a connection may take to name its attempt, and this node to see that attempt in the Raft log.
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(10);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The target's side of one attempt.
+struct Target<'a> {
+    transfers: &'a Transfers,
+    attempt: Attempt,
+    connection: Connection,
+    parser: Parser,
+    /// The start of a request that continues in the next message.
+    unparsed: Vec<u8>,
+}
+
+/// Why the target has stopped receiving.
+enum Stopped {
+    /// The source reports this. Its reason must not be displaced by the closed connection that follows from it.
+    Disconnected,
+    Failed(TransferError),
+}
+
+impl From<io::Error> for Stopped {
+    fn from(_: io::Error) -> Self {
+        Stopped::Disconnected
+    }
+}
+
+impl From<TransferError> for Stopped {
+    fn from(error: TransferError) -> Self {
+        Stopped::Failed(error)
+    }
+}
+
+fn malformed() -> Stopped {
+    TransferError::Temporary("the target received a malformed message".to_owned()).into()
+}
+
+/// Serves a connection if it comes from the source of a running attempt whose target is this node.
+pub(super) async fn accept(transfers: &Transfers, incoming: Incoming) -> io::Result<()> {
+    let (peer, mut connection) = (NodeId::new(incoming.peer()), Connection(incoming.open()?));
+    let Message::Begin(attempt) = timeout(BEGIN_TIMEOUT, connection.receive()).await?? else {
+        return Err(unexpected());
+    };
+    let mut views = transfers.views.clone();
+    let known = views.wait_for(|view| {
+        let migration = view.topology.migrations().running(attempt);
+        migration.is_some_and(|it| (it.source.primary, it.target.primary) == (peer, view.myself))
+    });
+    timeout(BEGIN_TIMEOUT, known)
+        .await?
+        .map_err(io::Error::other)?;
+    // The connection stays open until the attempt has ended, so that the source does not report it as the reason.
+    let mut target = Target {
+        transfers,
+        attempt,
+        connection,
+        parser: Parser::default(),
+        unparsed: Vec::new(),
+    };
+    let work = async {
+        match target.receive().await {
+            Err(Stopped::Failed(error)) => Err(error),
+            Err(Stopped::Disconnected) | Ok(()) => Ok(None),
+        }
+    };
+    transfers.run(attempt, work).await;
+    Ok(())
+}
+
+impl Target<'_> {
+    async fn receive(&mut self) -> Result<(), Stopped> {
+        let (transfers, attempt) = (self.transfers, self.attempt);
+        loop {
+            match timeout(KEEPALIVE_INTERVAL, transfers.step(PrepareImport(attempt))).await {
+                Ok(prepared) => break prepared?,
+                Err(_) => self.connection.send(Message::NotYet).await?,
+            }
+        }
+        self.connection.send(Message::Ready).await?;
+        loop {
+            match self.connection.receive().await? {
+                Message::Commands(bytes) => self.apply(bytes).await?,
+                Message::Confirm(Checkpoint::Keys) => {
+                    let confirmed = transfers
+                        .try_step(ConfirmImport(attempt, Checkpoint::Keys))
+                        .await?;
+                    self.connection
+                        .send(confirmed.map_or(Message::NotYet, Message::Confirmed))
+                        .await?;
+                }
+                Message::Confirm(Checkpoint::Final) if self.unparsed.is_empty() => {
+                    let confirmed = transfers
+                        .step(ConfirmImport(attempt, Checkpoint::Final))
+                        .await?;
+                    return Ok(self.connection.send(Message::Confirmed(confirmed)).await?);
+                }
+                _ => return Err(malformed()),
+            }
+        }
+    }
+
+    async fn apply(&mut self, bytes: Vec<u8>) -> Result<(), Stopped> {
+        match self.unparsed.is_empty() {
+            true => self.unparsed = bytes,
+            false => self.unparsed.extend_from_slice(&bytes),
+        }
+        // Positions in a batch are 32 bits wide.
+        u32::try_from(self.unparsed.len()).map_err(|_| {
+            TransferError::Permanent("a value needs a request of more than 4 GiB".to_owned())
+        })?;
+        loop {
+            let mut batch = Batch::default();
+            self.parser
+                .parse(&self.unparsed, &STREAM_LIMITS, &mut batch)
+                .map_err(|_| malformed())?;
+            let Some(last) = batch.requests.last() else {
+                return Ok(());
+            };
+            let rest = self.unparsed.split_off(last.end as usize);
+            let buffer = std::mem::replace(&mut self.unparsed, rest);
+            self.transfers
+                .step(Import(self.attempt, Arc::new((buffer, batch))))
+                .await?;
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! The messages of a slot transfer. Each is the body of one bus frame, and ends with a byte that gives its type.
+//!
+//! ```text
+//!   source                         target
+//!   Begin(attempt) ──────────────▶ empties the slots
+//!                  ◀────────────── NotYet, every second; then Ready
+//!   Commands ... ────────────────▶
+//!   Confirm(Keys) ───────────────▶ repeated, with more Commands, until the target keeps up
+//!                  ◀────────────── NotYet or Confirmed
+//!   pauses writes; Commands ─────▶
+//!   Confirm(Final) ──────────────▶
+//!   proposes Finish ◀───────────── Confirmed
+//! ```
+
+use std::io;
+
+use almandine_cluster::id::MigrationId;
+use almandine_cluster::topology::{Attempt, Confirmed};
+use almandine_engine::shard::slot_transfer::Checkpoint;
+
+use crate::actors::bus::relay::{Reader, Writer};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Message {
+    Begin(Attempt),
+    /// RESP requests. One may continue in the next message.
+    Commands(Vec<u8>),
+    Confirm(Checkpoint),
+    NotYet,
+    Ready,
+    Confirmed(Confirmed),
+}
+
+impl Message {
+    fn encode(self) -> Vec<u8> {
+        let (mut body, tag) = match self {
+            Message::Begin(Attempt { id, number }) => {
+                ([&id.bytes()[..], &number.to_be_bytes()].concat(), b'B')
+            }
+            Message::Commands(bytes) => (bytes, b'D'),
+            Message::Confirm(Checkpoint::Keys) => (Vec::new(), b'K'),
+            Message::Confirm(Checkpoint::Final) => (Vec::new(), b'F'),
+            Message::NotYet => (Vec::new(), b'N'),
+            Message::Ready => (Vec::new(), b'R'),
+            Message::Confirmed(Confirmed::AllReplicas) => (Vec::new(), b'A'),
+            Message::Confirmed(Confirmed::ConnectedReplicas) => (Vec::new(), b'C'),
+        };
+        body.push(tag);
+        body
+    }
+
+    fn decode(mut body: Vec<u8>) -> Option<Message> {
+        Some(match (body.pop()?, body.len()) {
+            (b'B', _) => {
+                let (id, number) = body.split_first_chunk()?;
+                Message::Begin(Attempt {
+                    id: MigrationId::new(*id),
+                    number: u32::from_be_bytes(number.try_into().ok()?),
+                })
+            }
+            (b'D', _) => Message::Commands(body),
+            (b'K', 0) => Message::Confirm(Checkpoint::Keys),
+            (b'F', 0) => Message::Confirm(Checkpoint::Final),
+            (b'N', 0) => Message::NotYet,
+            (b'R', 0) => Message::Ready,
+            (b'A', 0) => Message::Confirmed(Confirmed::AllReplicas),
+            (b'C', 0) => Message::Confirmed(Confirmed::ConnectedReplicas),
+            _ => return None,
+        })
+    }
+}
+
+/// The error for a message that is malformed or out of order.
+pub(super) fn unexpected() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "unexpected message")
+}
+
+/// An authenticated connection between the two primaries.
+pub(super) struct Connection(pub(super) (Reader, Writer));
+
+impl Connection {
+    pub(super) async fn send(&mut self, message: Message) -> io::Result<()> {
+        let Connection((_, writer)) = self;
+        writer.write(message.encode()).await
+    }
+
+    pub(super) async fn receive(&mut self) -> io::Result<Message> {
+        let (Connection((reader, _)), mut body) = (self, Vec::new());
+        reader.read(&mut body).await?;
+        Message::decode(body).ok_or_else(unexpected)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use almandine_storage::Rng;
+
+    use super::*;
+
+    #[test]
+    fn random_bodies_are_rejected_or_round_trip() {
+        let (seed, mut tags) = (39, BTreeSet::new());
+        let mut rng = Rng::new(seed);
+        for _ in 0..100_000 {
+            let body: Vec<u8> = (0..rng.below(28)).map(|_| rng.bits() as u8).collect();
+            if let Some(message) = Message::decode(body.clone()) {
+                assert_eq!(message.encode(), body, "seed {seed}");
+                tags.extend(body.last().copied());
+            }
+        }
+        assert_eq!(Vec::from_iter(tags), b"ABCDFKNR");
+    }
+}

@@ -1,0 +1,92 @@
+//! The messages by which `MigrationActor` reads and writes the keyspace. Each is one short step between clients' batches.
+
+use std::sync::Arc;
+
+use actix::{Context, Handler, Message};
+use almandine_cluster::topology::{Attempt, Confirmed};
+use almandine_engine::process::moment::Moment;
+use almandine_engine::shard::slot_transfer::{Checkpoint, Chunk, ExportStage, TransferStep};
+use almandine_engine::shard::{Requests, Shard};
+use almandine_protocol::Batch;
+
+use super::ShardActor;
+
+/// See [`Shard::export_step`].
+#[derive(Debug, Clone, Message)]
+#[rtype(result = "TransferStep<Chunk>")]
+pub struct Export(pub Attempt, pub ExportStage);
+
+/// See [`Shard::prepare_import`].
+#[derive(Debug, Clone, Message)]
+#[rtype(result = "TransferStep<()>")]
+pub struct PrepareImport(pub Attempt);
+
+/// See [`Shard::import_requests`].
+#[derive(Debug, Clone, Message)]
+#[rtype(result = "TransferStep<()>")]
+pub struct Import(pub Attempt, pub Arc<(Vec<u8>, Batch)>);
+
+/// See [`Shard::confirm_import`].
+#[derive(Debug, Clone, Message)]
+#[rtype(result = "TransferStep<Confirmed>")]
+pub struct ConfirmImport(pub Attempt, pub Checkpoint);
+
+impl ShardActor {
+    fn transfer_step<T>(
+        &self,
+        step: impl FnOnce(&mut Shard, Moment) -> TransferStep<T>,
+    ) -> TransferStep<T> {
+        let (result, _) = self.shard.with(|shard| {
+            if !shard.is_serving() {
+                return Ok(None);
+            }
+            let now = Moment::now();
+            shard.start_batch(now);
+            step(shard, now)
+        });
+        result
+    }
+}
+
+impl Handler<Export> for ShardActor {
+    type Result = TransferStep<Chunk>;
+
+    fn handle(&mut self, Export(attempt, stage): Export, _: &mut Context<Self>) -> Self::Result {
+        self.transfer_step(|shard, _| shard.export_step(attempt, stage))
+    }
+}
+
+impl Handler<PrepareImport> for ShardActor {
+    type Result = TransferStep<()>;
+
+    fn handle(
+        &mut self,
+        PrepareImport(attempt): PrepareImport,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
+        self.transfer_step(|shard, _| shard.prepare_import(attempt))
+    }
+}
+
+impl Handler<Import> for ShardActor {
+    type Result = TransferStep<()>;
+
+    fn handle(&mut self, Import(attempt, parsed): Import, _: &mut Context<Self>) -> Self::Result {
+        let (buffer, batch) = &*parsed;
+        self.transfer_step(|shard, now| {
+            shard.import_requests(attempt, now, Requests { buffer, batch })
+        })
+    }
+}
+
+impl Handler<ConfirmImport> for ShardActor {
+    type Result = TransferStep<Confirmed>;
+
+    fn handle(
+        &mut self,
+        ConfirmImport(attempt, checkpoint): ConfirmImport,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
+        self.transfer_step(|shard, _| shard.confirm_import(attempt, checkpoint))
+    }
+}

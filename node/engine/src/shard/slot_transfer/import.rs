@@ -7,6 +7,7 @@ use almandine_catalog::params::{Fsync, Policy};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::{Attempt, Confirmed};
+use almandine_cluster::view::Verdict;
 
 use tracing::warn;
 
@@ -24,7 +25,7 @@ use crate::shard::{Requests, Shard};
 
 /// The import waits while a replica or the AOF is this many bytes behind. Clients' writes queue behind those bytes.
 const LAG_MAX: u64 = 4 << 20;
-/// A replica that is silent for this long is not waited for. Replicas acknowledge at least once a second.
+/// A replica that is silent for this long does not slow the import down. Replicas acknowledge at least once a second.
 const SILENCE_MAX_MS: i64 = 2000;
 /// Without eviction, an import leaves `maxmemory` divided by this free for the target's own clients.
 const HEADROOM_DIVISOR: usize = 20;
@@ -243,8 +244,7 @@ impl Shard {
         } else {
             written.offset
         };
-        let (journal, params, replicas) =
-            (&self.node.journal, &self.params, self.replica_offsets());
+        let (journal, params) = (&self.node.journal, &self.params);
         let status = journal.reply_status(params.durability(), WriteBarrier { offset, ..written });
         if self.role.lacks_replicas() || status == ReplyStatus::Uncertain {
             return Err(TransferError::temporary(
@@ -253,31 +253,34 @@ impl Shard {
         }
         let is_synced =
             !journal.has_aof() || params.appendfsync == Fsync::No || journal.is_synced(keys_end);
-        let is_safe = status == ReplyStatus::Safe
-            && is_synced
-            && replicas.iter().all(|&(_, reached)| reached >= offset);
-        let Some(view) = self
-            .cluster
-            .slots()
-            .filter(|_| is_safe && self.may_change_copies())
-        else {
-            return Ok(None);
-        };
-        let shard = view
+        let is_safe = status == ReplyStatus::Safe && is_synced && self.may_change_copies();
+        let confirmed = self.replicas_at(offset).filter(|_| is_safe);
+        self.import(attempt)?.is_sealed |= checkpoint == Checkpoint::Final && confirmed.is_some();
+        Ok(confirmed)
+    }
+
+    /// Returns which replicas have reached `offset`, or `None` while a reachable one is behind. The source's
+    /// replicas are about to delete the keys, so even async mode waits.
+    fn replicas_at(&self, offset: u64) -> Option<Confirmed> {
+        let (view, reached) = (self.cluster.slots()?, self.replica_offsets());
+        let observations = self.node.cluster.as_ref()?.observations();
+        let mut confirmed = Confirmed::AllReplicas;
+        for (node, _) in view
             .topology
-            .member(view.myself)
-            .ok_or_else(TransferError::ended)?
-            .shard;
-        let has_all = view.in_sync_count.is_some()
-            || view
-                .topology
-                .replicas(shard)
-                .all(|(node, _)| replicas.iter().any(|&(it, _)| it == node));
-        self.import(attempt)?.is_sealed |= checkpoint == Checkpoint::Final;
-        Ok(Some(if has_all {
-            Confirmed::AllReplicas
-        } else {
-            Confirmed::ConnectedReplicas
-        }))
+            .replicas(view.topology.member(view.myself)?.shard)
+        {
+            if reached.iter().any(|&(it, at)| it == node && at >= offset) {
+                continue;
+            }
+            observations
+                .peers
+                .get(&node)
+                .filter(|peer| peer.verdict != Verdict::Reachable)?;
+            // In durable mode the in-sync set already keeps this replica from being promoted.
+            if view.in_sync_count.is_none() {
+                confirmed = Confirmed::ConnectedReplicas;
+            }
+        }
+        Some(confirmed)
     }
 }

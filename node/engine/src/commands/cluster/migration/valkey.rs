@@ -68,7 +68,8 @@ fn migrateslots(call: &mut Call<'_>) -> CommandResult {
 
 /// Parses `SLOTSRANGE first last...` at argument `i`, and advances `i`.
 fn parse_slotsrange(args: Args<'_>, i: &mut usize) -> Result<SlotSet, CommandError> {
-    if !args.is(*i, "slotsrange") {
+    // valkey-cli 9.1 sends the word with a trailing NUL.
+    if !args.is(*i, "slotsrange") && !args.is(*i, "slotsrange\0") {
         return Err(CommandError::SYNTAX);
     }
     *i += 1;

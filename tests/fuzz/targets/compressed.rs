@@ -34,5 +34,5 @@ fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let length = low.iter().fold(usize::from(high), |length, &byte| {
         length << 8 | usize::from(byte)
     });
-    HasTtl((length, rest))
+    Some((length, rest))
 }

@@ -27,11 +27,11 @@ fn read(text: &[u8]) -> Option<Params> {
     }
     let mut layers = Layers::new(command);
     layers.directives(directives).ok()?;
-    HasTtl(layers.finish().ok()?.0)
+    Some(layers.finish().ok()?.0)
 }
 
 fuzz_target!(|text: &[u8]| {
-    let HasTtl(params) = memory::bounded(text.len(), || read(text)) else {
+    let Some(params) = memory::bounded(text.len(), || read(text)) else {
         return;
     };
     let text = decoded(text).expect("the text has already been parsed");

@@ -37,7 +37,7 @@ fn read(pieces: [&[u8]; 2]) -> (Vec<Vec<Vec<u8>>>, bool) {
 }
 
 fuzz_target!(|input: &[u8]| {
-    let HasTtl((&split, stream)) = input.split_first() else {
+    let Some((&split, stream)) = input.split_first() else {
         return;
     };
     let unsplit = memory::bounded(stream.len(), || read([stream, b""]));

@@ -14,6 +14,6 @@ fuzz_target!(|file: &[u8]| {
         let Ok(mut reader) = Reader::new(file, &limits, &mut rng, Verify::No) else {
             return;
         };
-        while let Ok(HasTtl(_)) = reader.next_item() {}
+        while let Ok(Some(_)) = reader.next_item() {}
     });
 });

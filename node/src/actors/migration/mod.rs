@@ -31,6 +31,7 @@ use tracing::{debug, info, warn};
 use super::bus::relay::{Dialer, Incoming};
 use super::exit_guard::ExitGuard;
 use super::shard::ShardActor;
+use super::shard::slot_transfer::AbandonExport;
 
 /// The interval at which a step that cannot be taken yet is repeated.
 const POLL: Duration = Duration::from_micros(500);
@@ -93,20 +94,22 @@ impl Transfers {
             let running: BTreeSet<Attempt> =
                 running.filter_map(|it| it.running_attempt()).collect();
             for &attempt in running.difference(&started) {
-                let transfers = self.clone();
-                actix_rt::spawn(async move {
-                    transfers
-                        .run(attempt, async {
-                            source::send(&transfers, attempt).await.map(Some)
-                        })
-                        .await
-                });
+                actix_rt::spawn(self.clone().export(attempt));
             }
             started = running;
             if views.changed().await.is_err() {
                 return;
             }
         }
+    }
+
+    async fn export(self: Rc<Self>, attempt: Attempt) {
+        let work = async {
+            let sent = source::send(&self, attempt).await;
+            sent.map(Some)
+                .inspect_err(|_| self.shard.do_send(AbandonExport(attempt)))
+        };
+        self.run(attempt, work).await;
     }
 
     /// Runs one side of an attempt, and proposes its result, until the Raft log says that the attempt has ended.

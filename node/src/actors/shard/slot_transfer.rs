@@ -16,6 +16,11 @@ use super::ShardActor;
 #[rtype(result = "TransferStep<Chunk>")]
 pub struct Export(pub Attempt, pub ExportStage);
 
+/// See [`Shard::abandon_export`].
+#[derive(Debug, Clone, Message)]
+#[rtype(result = "()")]
+pub struct AbandonExport(pub Attempt);
+
 /// See [`Shard::prepare_import`].
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<()>")]
@@ -53,6 +58,14 @@ impl Handler<Export> for ShardActor {
 
     fn handle(&mut self, Export(attempt, stage): Export, _: &mut Context<Self>) -> Self::Result {
         self.transfer_step(|shard, _| shard.export_step(attempt, stage))
+    }
+}
+
+impl Handler<AbandonExport> for ShardActor {
+    type Result = ();
+
+    fn handle(&mut self, AbandonExport(attempt): AbandonExport, _: &mut Context<Self>) {
+        self.shard.with(|shard| shard.abandon_export(attempt));
     }
 }
 

@@ -69,7 +69,7 @@ pub(super) fn replicate(call: &mut Call<'_>) -> CommandResult {
     let primary = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
     let topology = topology(call)?;
     let is_other_primary = node != primary && topology.is_primary(primary);
-    if is_other_primary && topology.owns_keys(node) && !call.dbs[0].is_empty() {
+    if is_other_primary && topology.owns_keys(node) && call.dbs[0].visible_len() > 0 {
         return Err(CommandError::new(
             "ERR To set a master the node must be empty and without assigned slots.",
         ));
@@ -99,7 +99,7 @@ pub(super) fn reset(call: &mut Call<'_>) -> CommandResult {
         ));
     }
     let owns_keys = topology.owns_keys(node);
-    if owns_keys && call.dbs.iter().any(|db| !db.is_empty()) {
+    if owns_keys && call.dbs.iter().any(|db| db.visible_len() > 0) {
         return Err(CommandError::new(
             "ERR CLUSTER RESET can't be called with master nodes containing keys",
         ));

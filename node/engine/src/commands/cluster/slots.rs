@@ -74,7 +74,7 @@ fn parse_ranges(call: &Call<'_>) -> Result<Vec<Slot>, CommandError> {
 
 pub(super) fn flushslots(call: &mut Call<'_>) -> CommandResult {
     let node = myself(call)?;
-    if !call.dbs[0].is_empty() {
+    if call.dbs[0].visible_len() > 0 {
         let text = "ERR DB must be empty to perform CLUSTER FLUSHSLOTS.";
         return Err(CommandError::new(text));
     }

@@ -179,6 +179,18 @@ impl Shard {
         }))
     }
 
+    /// Stops forwarding and slowing writes for an attempt that has failed. Without a quorum, its end may not be committed for long.
+    pub fn abandon_export(&mut self, attempt: Attempt) {
+        if self
+            .slot_transfers
+            .export
+            .take_if(|it| it.attempt == attempt && it.stage < ExportStage::Paused)
+            .is_some()
+        {
+            self.writer.stop_recording();
+        }
+    }
+
     /// Passes the writes that have just been journalled to the export, if there is one.
     #[cold]
     pub(in crate::shard) fn forward_writes(&mut self) {

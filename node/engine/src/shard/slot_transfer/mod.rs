@@ -17,6 +17,7 @@ mod trim;
 
 use std::collections::BTreeMap;
 
+use almandine_cluster::id::{ClusterId, ShardId};
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{Attempt, MigrationPhase};
 
@@ -61,6 +62,8 @@ pub(super) struct SlotTransfers {
     in_doubt: SlotSet,
     hidden: SlotSet,
     trim: Trim,
+    /// The cluster and the shard for which `trim` was scheduled.
+    home: Option<(ClusterId, ShardId)>,
 }
 
 impl SlotTransfers {

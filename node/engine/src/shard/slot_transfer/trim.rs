@@ -44,15 +44,20 @@ impl Shard {
     pub(super) fn schedule_trim(&mut self, view: &ClusterView, obsolete: &SlotSet) {
         let previous = std::mem::take(&mut self.slot_transfers.trim);
         // A restarted node may own slots that its outdated topology calls copies.
-        if !view.is_current || !view.topology.is_primary(view.myself) {
-            return;
+        if view.is_current && view.topology.is_primary(view.myself) {
+            self.slot_transfers.trim = Trim::new(obsolete);
         }
-        self.slot_transfers.trim = Trim::new(obsolete);
-        // Copies must not come back to life in a slot that CLUSTER SETSLOT or ADDSLOTS has returned to this shard.
-        let is_back = |slot: &Slot| view.routing.owns(*slot) || view.routing.is_open(*slot);
-        let mut returned = Trim::new(&previous.slots.into_iter().filter(is_back).collect());
-        while self.is_serving() && !self.role.is_replica() && !returned.is_done() {
-            self.trim_slice(&mut returned);
+        let home = view
+            .topology
+            .member(view.myself)
+            .map(|member| (view.topology.cluster, member.shard));
+        let has_left = std::mem::replace(&mut self.slot_transfers.home, home) != home;
+        // Copies must not become visible when this node leaves its shard, or CLUSTER SETSLOT or ADDSLOTS returns a slot to it.
+        let is_exposed =
+            |slot: &Slot| has_left || view.routing.owns(*slot) || view.routing.is_open(*slot);
+        let mut exposed = Trim::new(&previous.slots.into_iter().filter(is_exposed).collect());
+        while self.is_serving() && !self.role.is_replica() && !exposed.is_done() {
+            self.trim_slice(&mut exposed);
         }
     }
 

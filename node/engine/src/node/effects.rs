@@ -79,6 +79,8 @@ pub enum PersistenceRequest {
     Reload { client: u64 },
     /// The parameters have changed.
     Reconfigure,
+    /// Start the periodic fsync of the AOF now.
+    Fsync,
 }
 
 /// The snapshot of a keyspace that FLUSHALL has just emptied.

@@ -15,7 +15,7 @@ use super::trim::Trim;
 use super::{TransferError, TransferStep};
 use crate::clients::session::Session;
 use crate::journal::{ReplyStatus, WriteBarrier};
-use crate::node::effects::Effect;
+use crate::node::effects::{Effect, PersistenceRequest};
 use crate::process::moment::Moment;
 use crate::replication::ReplicaState;
 use crate::scripting::functions::RestorePolicy;
@@ -253,6 +253,11 @@ impl Shard {
         }
         let is_synced =
             !journal.has_aof() || params.appendfsync == Fsync::No || journal.is_synced(keys_end);
+        if !is_synced {
+            self.node
+                .effects
+                .emit(Effect::Persistence(PersistenceRequest::Fsync));
+        }
         let is_safe = status == ReplyStatus::Safe && is_synced && self.may_change_copies();
         let confirmed = self.replicas_at(offset).filter(|_| is_safe);
         self.import(attempt)?.is_sealed |= checkpoint == Checkpoint::Final && confirmed.is_some();

@@ -14,6 +14,7 @@
 //!   cluster/         starts, kills, freezes and queries a cluster of real nodes
 //!   failovers/       failovers and handovers under load, checked for lost writes
 //!   maintenance/     restarts, adds and replaces nodes under load
+//!   scaling/         slot migrations, layout changes and upgrades under load
 //!   sentinel/        runs Sentinel clients while primaries are killed, replaced and frozen
 //!   crash_images/    the metadata store on a disk that loses unsynced writes
 //!   simulation/      cluster state machines with simulated clocks, disks and network
@@ -46,6 +47,7 @@ pub mod pressure;
 pub mod process;
 pub mod resp;
 pub mod resync_faults;
+pub mod scaling;
 pub mod scrapes;
 pub mod sentinel;
 pub mod simulation;

@@ -12,6 +12,7 @@ mod maintenance;
 mod pods;
 mod pressure;
 mod replacements;
+mod scaling;
 mod scrapes;
 mod sentinel;
 mod simulate;
@@ -42,6 +43,9 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         Some((tool, args)) if tool == "interrupt-resyncs" => interrupt_resyncs::run(args),
         Some((tool, args)) if tool == "maintenance" => maintenance::run(args),
         Some((tool, args)) if tool == "replacements" => replacements::run(args),
+        Some((tool, args)) if tool == "reshape" => scaling::run_reshape(args),
+        Some((tool, args)) if tool == "migration-faults" => scaling::run_faults(args),
+        Some((tool, args)) if tool == "upgrade" => scaling::run_upgrade(args),
         Some((tool, args)) if tool == "pods" => pods::run(args),
         Some((tool, args)) if tool == "pressure" => pressure::run(args),
         Some((tool, args)) if tool == "cluster-kills" => cluster_kills::run(args),
@@ -72,6 +76,7 @@ fn help() -> String {
         interrupt_resyncs::HELP,
         maintenance::HELP,
         replacements::HELP,
+        scaling::HELP,
         pods::HELP,
         pressure::HELP,
         cluster_kills::HELP,

@@ -61,8 +61,15 @@ impl Cluster {
         })
     }
 
+    /// Returns the topology that one node reports.
+    #[track_caller]
+    pub(crate) fn topology_of(&self, number: usize) -> Topology {
+        let report = topology::parse(&self.call_ok(number, "CLUSTER NODES"));
+        report.unwrap_or_else(|error| panic!("{error}")).topology
+    }
+
     /// Returns the topology that all running nodes report, or describes how they differ.
-    fn common_topology(&self) -> Result<Topology, String> {
+    pub(crate) fn common_topology(&self) -> Result<Topology, String> {
         let running = self.running();
         let reports: Vec<Report> = running
             .iter()

@@ -59,6 +59,10 @@ impl Links {
         self.clients.break_from(sources, fault);
     }
 
+    pub(super) fn bus(&self) -> &Proxy {
+        &self.bus
+    }
+
     pub(super) fn heal(&self) {
         self.clients.heal();
         self.bus.heal();

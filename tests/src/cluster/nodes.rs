@@ -10,8 +10,8 @@ use almandine_probe::free_port;
 use super::links::Links;
 use super::topology;
 use crate::process::{
-    Directory, LinkFault, Server, ServerBuilder, ServerProcess, StartError, assert_no_warnings,
-    unexpected_warnings,
+    Directory, LinkFault, Proxy, Server, ServerBuilder, ServerProcess, StartError,
+    assert_no_warnings, unexpected_warnings,
 };
 use crate::resp::{Client, Value, info_field};
 use crate::sys;
@@ -343,6 +343,11 @@ impl Cluster {
         if let Some(links) = &self.nodes[number].links {
             links.break_data_from(&sources, fault);
         }
+    }
+
+    /// Returns the proxy in front of a node's bus port, if the plan has [`Plan::links`].
+    pub(crate) fn bus_proxy(&self, number: usize) -> Option<&Proxy> {
+        self.nodes[number].links.as_ref().map(Links::bus)
     }
 
     /// Undoes [`Cluster::isolate`].

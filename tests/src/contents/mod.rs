@@ -21,7 +21,7 @@ pub use newer::{
     arrays, fill_newer, newer_samples, path_hashes, unsupported_vector_set, vector_sets,
 };
 pub use samples::{LIBRARY, samples};
-pub use server::{fill, read_contents};
+pub use server::{fill, read_contents, read_databases};
 pub use stream::{GroupContent, StreamContent};
 
 /// All keys of a server, by database and name.

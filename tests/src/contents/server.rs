@@ -103,8 +103,13 @@ fn commands(name: &[u8], content: &Content) -> Vec<Vec<Vec<u8>>> {
 /// # Panics
 /// On an unexpected reply.
 pub fn read_contents(client: &mut Client) -> Contents {
+    read_databases(client, 16)
+}
+
+/// Like [`read_contents`], for the first `count` databases. A cluster node has only one.
+pub fn read_databases(client: &mut Client, count: usize) -> Contents {
     let mut all = Contents::new();
-    for db in 0..16 {
+    for db in 0..count {
         ok(client, &[b"SELECT", db.to_string().as_bytes()]);
         for name in elements(ok(client, &["KEYS", "*"])) {
             let Some(content) = content(client, &name) else {

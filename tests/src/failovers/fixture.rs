@@ -129,7 +129,7 @@ impl Fixture {
         }
     }
 
-    fn first_slot(&self, shard: usize) -> usize {
+    pub(super) fn first_slot(&self, shard: usize) -> usize {
         shard * SLOTS / self.shards.len()
     }
 

@@ -39,6 +39,9 @@ struct Connection {
     far: TcpStream,
 }
 
+/// Decides whether to hold a connection, from the bytes just read and the total read in that direction.
+type HoldCondition = fn(&[u8], usize) -> bool;
+
 /// The active and scheduled faults.
 #[derive(Default)]
 struct Faults {
@@ -47,6 +50,9 @@ struct Faults {
     until_hold: Option<usize>,
     /// Bytes left before the proxy closes.
     until_close: Option<usize>,
+    /// The ID of the first connection that may be held individually, and the condition for that.
+    hold_condition: Option<(usize, HoldCondition)>,
+    is_condition_met: bool,
     /// Sources whose traffic is held.
     stalled: BTreeSet<IpAddr>,
     /// Sources whose connections are refused.
@@ -147,9 +153,15 @@ impl Proxy {
         self.shared.faults().until_hold = Some(bytes);
     }
 
+    /// Holds each future connection when it meets `condition`, until [`Proxy::release`].
+    pub fn hold_new_connections(&self, condition: HoldCondition) {
+        self.shared.faults().hold_condition = Some((self.connections(), condition));
+    }
+
     /// Returns whether forwarding is paused.
     pub fn is_holding(&self) -> bool {
-        self.shared.faults().is_held
+        let faults = self.shared.faults();
+        faults.is_held || faults.is_condition_met
     }
 
     /// Resumes forwarding.
@@ -204,6 +216,17 @@ impl Shared {
         // Ignore poisoning: the guard is dropped at once.
         let is_held = |faults: &mut Faults| faults.is_held || faults.stalled.contains(&source);
         drop(self.is_released.wait_while(faults, is_held));
+    }
+
+    /// Blocks while connection `number` meets the [`HoldCondition`].
+    fn wait_while_condition_met(&self, number: usize, bytes: &[u8], total: usize) {
+        drop(self.is_released.wait_while(self.faults(), |faults| {
+            let is_met = faults
+                .hold_condition
+                .is_some_and(|(first, condition)| number >= first && condition(bytes, total));
+            faults.is_condition_met |= is_met;
+            is_met
+        }));
     }
 
     /// Returns how many of `bytes` may be forwarded. Closes the proxy if that is fewer than all.
@@ -272,10 +295,12 @@ impl Shared {
 
     /// Copies bytes from the near side to the far side.
     fn forward(&self, mut direction: Connection) {
-        let mut bytes = vec![0; 64 << 10];
+        let (mut bytes, mut total) = (vec![0; 64 << 10], 0);
         while let Ok(count) = direction.near.read(&mut bytes)
             && count > 0
         {
+            total += count;
+            self.wait_while_condition_met(direction.number, &bytes[..count], total);
             self.wait_while_held(count, direction.source);
             let allowed = self.allowance(count);
             if direction.far.write_all(&bytes[..allowed]).is_err() || allowed < count {

@@ -50,7 +50,7 @@ impl Server {
         }
     }
 
-    fn program(&self) -> &Path {
+    pub(super) fn program(&self) -> &Path {
         match self {
             Server::Almandine => build::almandine(),
             Server::AlmandineAt(path) | Server::Reference(path) => path,

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::build;
-use super::server::find_in_path;
+use super::server::{Server, find_in_path};
 use super::spawn::spawn;
 use super::wait_for;
 
@@ -64,6 +64,14 @@ impl Tool {
         let program = report_if_missing(program, &format!("the program in {variable}"));
         let args = Vec::new();
         program.map(|program| Tool { program, args })
+    }
+
+    /// Returns the program `name` that is installed next to a peer, such as its redis-cli.
+    pub fn next_to(peer: &Server, name: &str) -> Tool {
+        Tool {
+            program: peer.program().with_file_name(name),
+            args: Vec::new(),
+        }
     }
 
     /// Returns an example binary of this package; see [`Tool::if_installed`]. `cargo test` builds examples unless a

@@ -14,6 +14,7 @@
 //!   redis_cli.rs           redis-cli --cluster ...
 //!   redis_migration.rs     in-place migration from a Redis cluster
 //!   redis_rs.rs            the redis crate
+//!   scaling/               atomic slot migration and the declared layout
 //!   scan.rs                CLUSTERSCAN
 //!   shards.rs              commands on nodes with several shards
 //!   shards_replication.rs  replication and restarts of nodes with several shards
@@ -33,6 +34,7 @@ mod quarantine;
 mod redis_cli;
 mod redis_migration;
 mod redis_rs;
+mod scaling;
 mod scan;
 mod shards;
 mod shards_replication;

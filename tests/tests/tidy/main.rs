@@ -268,6 +268,10 @@ const ALLOWED_SLEEPS: &[(&str, &str)] = &[
         "the benchmark starts at a scheduled time",
     ),
     (
+        "tests/src/scaling/mod.rs",
+        "paces writers and polls, and times faults",
+    ),
+    (
         "tests/src/bench/slow.rs",
         "the period after a slow command is measured too",
     ),

@@ -3,6 +3,8 @@
 //! Each starts from a healthy deployment, destroys at most one copy of a shard's data (which `min-insync 2` tolerates), and undoes
 //! its faults before the recovery is awaited: a shard without an eligible replica waits for the missing node.
 
+mod slots;
+
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -55,11 +57,15 @@ pub enum Action {
     LoseTail,
     /// A copy of a node's directory is started next to the node.
     Clone,
+    /// A slot moves atomically to another shard and back; its source or target may be killed or partitioned.
+    Migrate,
+    /// The declared layout loses a shard and regains it.
+    Layout,
 }
 
 impl Action {
     /// Every action, with its name on the command line.
-    const NAMES: [(Action, &'static str); 13] = [
+    const NAMES: [(Action, &'static str); 15] = [
         (Action::Kill, "kill"),
         (Action::Pause, "pause"),
         (Action::Partition, "partition"),
@@ -73,6 +79,8 @@ impl Action {
         (Action::AddReplica, "add-replica"),
         (Action::LoseTail, "lose-tail"),
         (Action::Clone, "clone"),
+        (Action::Migrate, "migrate"),
+        (Action::Layout, "layout"),
     ];
 
     /// Every action.
@@ -136,6 +144,8 @@ impl Operator<'_> {
             Action::AddReplica => self.add_replica(target)?,
             Action::LoseTail => self.lose_tail(target.primary)?,
             Action::Clone => self.run_copy(target.victim)?,
+            Action::Migrate => self.migrate(target)?,
+            Action::Layout => self.change_layout()?,
         }
         self.deployment.note("healed".to_owned());
         self.deployment.wait_until_recovered()?;

@@ -98,6 +98,11 @@ impl Workload {
         Stop(&self.is_stopped)
     }
 
+    /// Returns the hash tag of the keys that the clients of `shard` use.
+    pub(super) fn tag(&self, shard: usize) -> &str {
+        &self.shards[shard].tag
+    }
+
     pub(super) fn add_node(&self, shard: usize, number: usize, address: SocketAddr) {
         lock(&self.shards[shard].nodes).push((number, address));
     }

@@ -101,9 +101,15 @@ impl Deployment {
         &mut self.fixture.cluster
     }
 
-    /// Returns whether `action` stays within the limit on added replicas.
+    /// Returns whether `action` applies to this deployment.
     pub(super) fn allows(&self, action: Action) -> bool {
-        action != Action::AddReplica || self.joined < ADDED_MAX
+        match action {
+            Action::AddReplica => self.joined < ADDED_MAX,
+            Action::Migrate => self.shards > 1,
+            // The planner would move added replicas out of their shards.
+            Action::Layout => self.shards > 1 && self.joined == 0,
+            _ => true,
+        }
     }
 
     /// Where clients reach a node. They bypass the proxies, which only partition nodes from each other.

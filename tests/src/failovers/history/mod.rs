@@ -105,10 +105,10 @@ impl Run<'_> {
     }
 
     fn run_deployment(&mut self, progress: &mut impl FnMut(&str)) -> Result<(), String> {
-        if self.plan.actions.is_empty() {
-            return Err("no action is selected".to_owned());
-        }
         let mut deployment = Deployment::start(self.plan)?;
+        if !self.plan.actions.iter().any(|it| deployment.allows(*it)) {
+            return Err("no selected action applies to this deployment".to_owned());
+        }
         for _ in 0..ROUNDS_PER_DEPLOYMENT {
             let Some(action) = self.next_action(&deployment) else {
                 break;

@@ -1,0 +1,61 @@
+//! `reshape`, `migration-faults` and `upgrade`: changes to a cluster under load.
+
+use std::process::ExitCode;
+
+use almandine_tests::flags::Flags;
+use almandine_tests::scaling::{faults, reshape, upgrade};
+
+use super::Failure;
+use super::failovers::{ack_mode, now};
+
+pub(super) const HELP: &str = "\
+reshape [--megabytes 2048] [--ack-mode async|durable] [--clients redis-py,ioredis,go-redis,lettuce] [--node-arg ARG]...
+    Grows a 3+3 cluster to 5+5 and shrinks it to 2+2 with CLUSTER LAYOUT SET, while client libraries write. Fails if a
+    write is lost or duplicated, or a client sees an error. tests/README.md explains how to install the clients.
+migration-faults [--times 200] [--megabytes 16] [--seed N]
+    Kills or partitions the source, the target or the Raft leader during each migration of a durable 3+3 cluster.
+upgrade OLD_BINARY [--megabytes 64] [--ack-mode durable|async]
+    Upgrades a 3+3 cluster under load from a release without atomic migration, rolls it back, upgrades it again and
+    migrates slots. New features must be refused while releases are mixed.
+";
+
+fn log(line: &str) {
+    eprintln!("{line}");
+}
+
+pub(super) fn run_reshape(args: &[String]) -> Result<ExitCode, Failure> {
+    let mut flags = Flags::parse(args, &[])?;
+    let options = reshape::Options {
+        megabytes: flags.value("megabytes", 2048)?,
+        ack_mode: ack_mode(&mut flags, "async")?,
+        libraries: flags.list("clients", "redis-py,ioredis,go-redis,lettuce")?,
+        args: flags.all("node-arg"),
+    };
+    flags.finish()?;
+    reshape::run(&options, log);
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn run_faults(args: &[String]) -> Result<ExitCode, Failure> {
+    let mut flags = Flags::parse(args, &[])?;
+    let (times, megabytes) = (flags.value("times", 200)?, flags.value("megabytes", 16)?);
+    let seed = flags.value("seed", now())?;
+    flags.finish()?;
+    faults::run(times, megabytes, seed, log);
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn run_upgrade(args: &[String]) -> Result<ExitCode, Failure> {
+    let mut flags = Flags::parse(args, &[])?;
+    let (megabytes, ack_mode) = (
+        flags.value("megabytes", 64)?,
+        ack_mode(&mut flags, "durable")?,
+    );
+    let [path] = &flags.finish()?[..] else {
+        return Err("upgrade needs the path of the old binary".to_owned());
+    };
+    // Each node runs in its data directory.
+    let old_binary = std::fs::canonicalize(path).map_err(|error| format!("{path}: {error}"))?;
+    upgrade::run(&old_binary, megabytes, ack_mode, log);
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,72 @@
+//! Writers that use cluster client libraries with their default settings.
+//!
+//! Each program in `data/scaling` sends the writes that `ledger.rs` describes, and prints one line for each: the reply,
+//! or the error that the library has returned.
+
+use std::path::Path;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use super::ledger::{KEYS, Ledger, Outcome};
+use crate::process::{BackgroundProcess, Tool, report_if_missing};
+
+/// Environment variable with the path of the program built from `data/scaling/go_redis`.
+const GO_REDIS_VARIABLE: &str = "GO_REDIS_CLUSTER_WRITER";
+/// Environment variable with the directory that holds Lettuce and its dependencies.
+const LETTUCE_VARIABLE: &str = "LETTUCE_JARS";
+
+/// An installed client library.
+#[derive(Debug, Clone)]
+pub struct Library {
+    name: String,
+    program: Tool,
+}
+
+impl FromStr for Library {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Library, String> {
+        let file = |name: &str| {
+            [Path::new(env!("CARGO_MANIFEST_DIR"))
+                .join("data/scaling")
+                .join(name)]
+        };
+        let program = match name {
+            "redis-py" => Tool::python_with("redis.cluster").map(|it| it.args(file("redis_py.py"))),
+            "ioredis" => Tool::node_with("ioredis").map(|it| it.args(file("ioredis.js"))),
+            "go-redis" => Tool::from_variable(GO_REDIS_VARIABLE),
+            "lettuce" => java_with_lettuce().map(|it| it.args(file("lettuce/Writer.java"))),
+            _ => return Err(format!("unknown client library {name}")),
+        };
+        let program = program.ok_or_else(|| format!("{name} is not installed"))?;
+        Ok(Library {
+            name: name.to_owned(),
+            program,
+        })
+    }
+}
+
+fn java_with_lettuce() -> Option<Tool> {
+    let jars = report_if_missing(std::env::var(LETTUCE_VARIABLE).ok(), LETTUCE_VARIABLE)?;
+    // The optimising compiler would take CPU time from the nodes.
+    Some(Tool::if_installed("java")?.args(["-XX:TieredStopAtLevel=1", "-cp", &format!("{jars}/*")]))
+}
+
+impl Library {
+    /// Starts a writer that discovers the cluster through `port`.
+    pub(super) fn start(&self, port: u16) -> (Arc<Ledger>, BackgroundProcess) {
+        let ledger = Arc::new(Ledger::new(self.name.clone()));
+        let shared = ledger.clone();
+        let program =
+            self.program
+                .clone()
+                .args([self.name.clone(), port.to_string(), KEYS.to_string()]);
+        let process = program.start_with_output(move |line| {
+            shared.outcomes().push(match line.parse() {
+                Ok(length) => Outcome::Acknowledged { length },
+                Err(_) => Outcome::Unknown(line.to_owned()),
+            });
+        });
+        (ledger, process)
+    }
+}

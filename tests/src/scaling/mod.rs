@@ -1,0 +1,69 @@
+//! Atomic slot migrations, layout changes and upgrades of real clusters under load.
+//!
+//! ```text
+//!   reshape.rs    grows and shrinks a cluster under client libraries
+//!   faults.rs     kills and partitions nodes during migrations
+//!   upgrade.rs    a rolling upgrade and its rollback
+//!   shards.rs     starts shards, finds slot owners and waits for health
+//!   jobs.rs       starts and follows migrations and layout changes
+//!   holds.rs      holds a migration in its snapshot or its final pause
+//!   libraries.rs  writers that use client libraries
+//!   writers.rs    writers that retry only after MOVED
+//!   ledger.rs     checks the outcomes of writes against the stored data
+//!   dataset.rs    bulk data that can be verified
+//!   router.rs     a pipelining cluster client
+//! ```
+
+mod dataset;
+pub mod faults;
+mod holds;
+mod jobs;
+mod ledger;
+mod libraries;
+pub mod reshape;
+mod router;
+mod shards;
+pub mod upgrade;
+mod writers;
+
+use std::time::{Duration, Instant};
+
+pub use dataset::Dataset;
+pub use holds::Stage;
+pub use jobs::Job;
+pub use ledger::Tally;
+pub use libraries::Library;
+pub use router::Router;
+pub use writers::Writers;
+
+use crate::cluster::Cluster;
+
+/// Generous, because tests share the host.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// A poll connects to several nodes, so faster polling would take CPU time from them.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Sleeps between requests, between polls, or until a fault is due.
+fn pause(time: Duration) {
+    std::thread::sleep(time);
+}
+
+impl Cluster {
+    /// Repeats `attempt` until it succeeds.
+    ///
+    /// # Panics
+    /// On timeout, with the last error and the logs of all nodes.
+    #[track_caller]
+    fn retry<T>(&self, mut attempt: impl FnMut() -> Result<T, String>) -> T {
+        let started = Instant::now();
+        loop {
+            match attempt() {
+                Ok(value) => return value,
+                Err(error) if started.elapsed() > TIMEOUT => {
+                    panic!("after {TIMEOUT:?}: {error}\n{}", self.logs())
+                }
+                Err(_) => pause(POLL_INTERVAL),
+            }
+        }
+    }
+}

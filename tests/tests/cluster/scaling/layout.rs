@@ -1,0 +1,127 @@
+//! CLUSTER LAYOUT.
+
+use almandine_tests::cluster::Plan;
+use almandine_tests::scaling::{Dataset, Stage, Writers};
+
+use super::fixture::*;
+
+#[test]
+fn a_plan_can_be_shown_paused_resumed_and_cancelled() {
+    let mut cluster = two_shards(0, &[]);
+    assert!(cluster.layout("SHOW").contains("state:none"));
+    assert_errors(
+        &cluster,
+        SOURCE,
+        "CLUSTER LAYOUT",
+        &[
+            ("PAUSE", "No layout is declared"),
+            ("CANCEL", "No layout is declared"),
+            ("SET SHARDS 0 REPLICAS 1", "ERR"),
+            ("SET SHARDS 2 REPLICAS -1", "ERR"),
+            ("SET SHARDS 2 REPLICAS 1 GRACE", "ERR"),
+            ("DRAIN x", "ERR"),
+        ],
+    );
+    // The planner moves the highest slots of a shard first.
+    let datasets = ["{c}", "{a}"].map(|tag| Dataset::write(&cluster, tag, 2));
+    cluster.layout("SET SHARDS 3 REPLICAS 0");
+    cluster.wait_for_layout("blocked:1 more shard(s) need 1 spare node(s), and there are 0");
+    cluster.layout("PAUSE");
+    let spare = cluster.join(&[]);
+    let shown = cluster.wait_for_layout("step:move");
+    for line in [
+        "shards:3",
+        "slots_to_move:5461",
+        &format!("spare:{}", cluster.id(spare)),
+    ] {
+        assert!(shown.contains(line), "{shown}");
+    }
+    assert!(redis_jobs(&cluster, spare).is_empty());
+
+    cluster.hold_migration(spare, Stage::Snapshot, || cluster.layout("RESUME"));
+    cluster.layout("CANCEL");
+    assert!(cluster.layout("SHOW").contains("state:none"));
+    assert_eq!(
+        cluster
+            .wait_for_job(&redis_jobs(&cluster, spare)[0].text("id"))
+            .text("state"),
+        "canceled"
+    );
+    cluster.release_migration(spare);
+
+    cluster.layout("SET SHARDS 3 REPLICAS 0");
+    cluster.wait_for_shape(3, 0);
+    datasets.iter().for_each(|it| it.verify(&cluster));
+}
+
+#[test]
+fn a_drained_primary_is_replaced_first_and_forgotten_once_it_stops() {
+    let mut cluster = Plan::new()
+        .args(&["--ack-mode", "durable"])
+        .start_shards(1, 2);
+    let writers = Writers::start(&cluster, "key");
+    let primary = cluster.owner_of(SLOT);
+    let id = cluster.id(primary);
+    cluster.layout("SET SHARDS 1 REPLICAS 2");
+    cluster.layout(&format!("DRAIN {id}"));
+    assert!(
+        cluster
+            .wait_for_layout("there is no spare")
+            .contains(&format!("draining:{id}"))
+    );
+    cluster.layout(&format!("UNDRAIN {id}"));
+    cluster.wait_for_shape(1, 2);
+
+    cluster.layout(&format!("DRAIN {id}"));
+    cluster.join(&[]);
+    cluster.wait_for_layout(&format!("drained:{id}"));
+    writers.finish(&cluster);
+    cluster.stop(primary);
+    cluster.wait_for_topology("the drained node is forgotten", |it| {
+        !it.nodes.contains_key(&id)
+    });
+    cluster.wait_for_shape(1, 2);
+    cluster.wait_until_replicas_match();
+}
+
+#[test]
+fn a_spare_replaces_a_dead_node_only_after_the_grace_period() {
+    let mut cluster = Plan::new()
+        .args(&["--ack-mode", "durable"])
+        .start_shards(1, 2);
+    let dataset = Dataset::write(&cluster, "key", 1);
+    let spare = cluster.join(&[]);
+    cluster.layout("SET SHARDS 1 REPLICAS 2 GRACE 3600");
+    cluster.wait_for_shape(1, 2);
+    let primary = cluster.owner_of(SLOT);
+    let id = cluster.id(primary);
+    cluster.kill(primary);
+    let shown = cluster.wait_for_layout("is replaced unless it returns within 3600 s");
+    assert!(
+        shown.contains(&format!("spare:{}", cluster.id(spare))),
+        "{shown}"
+    );
+
+    cluster.layout("SET SHARDS 1 REPLICAS 2 GRACE 1");
+    cluster.wait_for_topology("the dead node is forgotten", |it| {
+        !it.nodes.contains_key(&id)
+    });
+    cluster.wait_for_shape(1, 2);
+    dataset.verify(&cluster);
+    cluster.wait_until_replicas_match();
+}
+
+#[test]
+fn a_new_cluster_gets_its_slots_and_replicas_in_different_zones() {
+    const ZONES: [&str; 4] = ["east", "east", "west", "west"];
+    let mut cluster = Plan::new().start(0);
+    for zone in ZONES {
+        cluster.add(&["--availability-zone", zone]);
+    }
+    (1..ZONES.len()).for_each(|number| cluster.meet(number, 0));
+    cluster.converged();
+    cluster.layout("SET SHARDS 2 REPLICAS 1");
+    for shard in cluster.shards_in(&cluster.wait_for_shape(2, 1)) {
+        assert_ne!(ZONES[shard[0]], ZONES[shard[1]]);
+    }
+}

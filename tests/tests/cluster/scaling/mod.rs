@@ -1,0 +1,19 @@
+//! Atomic slot migration and the declared layout. Issue numbers refer to the trackers of the named servers.
+//!
+//! ```text
+//!   commands.rs       the commands of Redis, Valkey and Garnet, and their errors
+//!   data.rs           what arrives on the target, and what stays hidden
+//!   fixture.rs        two shards, and migrations that are held partway
+//!   interruptions.rs  cancellation, failover, FLUSHALL and a full target
+//!   layout.rs         CLUSTER LAYOUT
+//!   tools.rs          redis-cli, valkey-cli, and short runs of `reshape` and `migration-faults`
+//!   traffic.rs        what clients see during a migration
+//! ```
+
+mod commands;
+mod data;
+mod fixture;
+mod interruptions;
+mod layout;
+mod tools;
+mod traffic;

@@ -1,0 +1,101 @@
+//! Resharding with redis-cli and valkey-cli, and short runs of the `reshape` and `migration-faults` tools.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use almandine_cluster::topology::AckMode;
+use almandine_tests::cluster::Plan;
+use almandine_tests::process::{Server, Tool};
+use almandine_tests::scaling::{Dataset, Writers, faults, reshape};
+
+use super::fixture::{SLOW_DETECTION, redis_jobs};
+
+/// Moves slots from two shards to the third with `reshard`, and back with `rebalance`.
+fn reshard_and_rebalance(cli: &Tool, flags: &str, is_atomic: bool) {
+    let cluster = Plan::new().args(&SLOW_DETECTION).start_shards(3, 0);
+    let dataset = Dataset::write(&cluster, "key", 2);
+    let writers = is_atomic.then(|| Writers::start(&cluster, "writer"));
+    let (address, target) = (cluster.host_port(0), cluster.id(2));
+    // Key by key, each slot takes several Raft entries.
+    let slots = if is_atomic { 2000 } else { 20 };
+    let steps = [
+        (
+            format!(
+                "reshard {address} --cluster-from all --cluster-to {target} --cluster-slots {slots} --cluster-yes"
+            ),
+            5462 + slots,
+        ),
+        (
+            format!("rebalance {address} --cluster-threshold 0.01"),
+            5462,
+        ),
+    ];
+    for (args, expected) in steps {
+        let jobs_before = redis_jobs(&cluster, 2).len();
+        let output = cli
+            .clone()
+            .args(format!("--cluster {args} {flags}").split_whitespace())
+            .run(b"")
+            .success();
+        let owned = cluster.converged().nodes[&target].slot_count();
+        assert!(
+            owned.abs_diff(expected) <= 1,
+            "{owned} slots after {args}\n{output}"
+        );
+        let jobs = redis_jobs(&cluster, 2);
+        assert_eq!(jobs.len() > jobs_before, is_atomic, "{args}: {jobs:?}");
+        assert!(
+            jobs.iter().all(|it| it.text("state") == "completed"),
+            "{jobs:?}"
+        );
+    }
+    if let Some(writers) = writers {
+        writers.finish_without_errors(&cluster);
+    }
+    dataset.verify(&cluster);
+}
+
+/// redis-cli 8.10 migrates atomically; 8.8 moves keys one by one.
+#[test]
+fn redis_cli_8_reshards_and_rebalances() {
+    if let Some(redis) = Server::newest_redis_if_installed() {
+        reshard_and_rebalance(
+            &Tool::next_to(&redis, "redis-cli"),
+            "",
+            Server::redis810().is_some(),
+        );
+    }
+}
+
+#[test]
+fn valkey_cli_reshards_and_rebalances_atomically() {
+    if let Some(valkey) = Server::valkey_if_installed() {
+        reshard_and_rebalance(
+            &Tool::next_to(&valkey, "valkey-cli"),
+            "--cluster-use-atomic-slot-migration",
+            true,
+        );
+    }
+}
+
+#[test]
+fn client_libraries_see_no_error_while_the_cluster_grows_and_shrinks() {
+    let options = reshape::Options {
+        megabytes: 4,
+        ack_mode: AckMode::Async,
+        // Parsing reports a missing library, and panics in CI.
+        libraries: ["redis-py", "ioredis", "go-redis"]
+            .iter()
+            .filter_map(|it| it.parse().ok())
+            .collect(),
+        args: SLOW_DETECTION.map(str::to_owned).to_vec(),
+    };
+    reshape::run(&options, |line| eprintln!("{line}"));
+}
+
+#[test]
+fn migrations_survive_faults_of_the_source_the_target_and_the_raft_leader() {
+    let seed = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |it| it.as_secs());
+    faults::run(3, 4, seed, |line| eprintln!("{line}"));
+}

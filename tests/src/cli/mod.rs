@@ -45,6 +45,7 @@ pub(crate) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         Some((tool, args)) if tool == "replacements" => replacements::run(args),
         Some((tool, args)) if tool == "reshape" => scaling::run_reshape(args),
         Some((tool, args)) if tool == "migration-faults" => scaling::run_faults(args),
+        Some((tool, args)) if tool == "migration-speed" => scaling::run_speed(args),
         Some((tool, args)) if tool == "upgrade" => scaling::run_upgrade(args),
         Some((tool, args)) if tool == "pods" => pods::run(args),
         Some((tool, args)) if tool == "pressure" => pressure::run(args),

@@ -1,9 +1,11 @@
-//! `reshape`, `migration-faults` and `upgrade`: changes to a cluster under load.
+//! `reshape`, `migration-faults`, `migration-speed` and `upgrade`: changes to a cluster under load.
 
+use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
 use almandine_tests::flags::Flags;
-use almandine_tests::scaling::{faults, reshape, upgrade};
+use almandine_tests::process::Server;
+use almandine_tests::scaling::{faults, reshape, speed, upgrade};
 
 use super::Failure;
 use super::failovers::{ack_mode, now};
@@ -14,6 +16,9 @@ reshape [--megabytes 2048] [--ack-mode async|durable] [--clients redis-py,ioredi
     write is lost or duplicated, or a client sees an error. tests/README.md explains how to install the clients.
 migration-faults [--times 200] [--megabytes 16] [--seed N]
     Kills or partitions the source, the target or the Raft leader during each migration of a durable 3+3 cluster.
+migration-speed [--peer PATH] [--megabytes 1024] [--value-bytes 512] [--replicas 0] [--aof] [--moves 4] [--pauses 100]
+    Times --moves migrations of all data between two primaries, then the longest write during each of --pauses
+    migrations of 16 slots. --peer repeats this with the Redis server (8.4 or later) at that absolute path.
 upgrade OLD_BINARY [--megabytes 64] [--ack-mode durable|async]
     Upgrades a 3+3 cluster under load from a release without atomic migration, rolls it back, upgrades it again and
     migrates slots. New features must be refused while releases are mixed.
@@ -57,5 +62,25 @@ pub(super) fn run_upgrade(args: &[String]) -> Result<ExitCode, Failure> {
     // Each node runs in its data directory.
     let old_binary = std::fs::canonicalize(path).map_err(|error| format!("{path}: {error}"))?;
     upgrade::run(&old_binary, megabytes, ack_mode, log);
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn run_speed(args: &[String]) -> Result<ExitCode, Failure> {
+    let mut flags = Flags::parse(args, &["aof"])?;
+    let options = speed::Options {
+        megabytes: flags.value("megabytes", 1024)?,
+        value_bytes: flags
+            .optional("value-bytes")?
+            .map_or(512, NonZeroUsize::get),
+        replicas: flags.value("replicas", 0)?,
+        has_aof: flags.switch("aof"),
+        moves: flags.value("moves", 4)?,
+        pauses: flags.value("pauses", 100)?,
+    };
+    let peer = flags.optional("peer")?.map(Server::Reference);
+    flags.finish()?;
+    for server in [Server::Almandine].into_iter().chain(peer) {
+        speed::run(server, &options, log);
+    }
     Ok(ExitCode::SUCCESS)
 }

@@ -63,6 +63,7 @@ pub struct Plan {
     has_links: bool,
     has_file_limits: bool,
     has_tls_ports: bool,
+    default_placement: bool,
 }
 
 impl Default for Plan {
@@ -80,6 +81,7 @@ impl Default for Plan {
             has_links: false,
             has_file_limits: false,
             has_tls_ports: false,
+            default_placement: false,
         }
     }
 }
@@ -124,6 +126,12 @@ impl Plan {
     /// Gives each node a TLS port. Pass the certificates with `args`.
     pub fn tls_ports(mut self) -> Plan {
         self.has_tls_ports = true;
+        self
+    }
+
+    /// See [`ServerBuilder::default_placement`].
+    pub fn default_placement(mut self) -> Plan {
+        self.default_placement = true;
         self
     }
 
@@ -203,6 +211,9 @@ impl Cluster {
             .args(self.plan.args.iter().map(String::as_str))
             .args(links.iter().flat_map(Links::args))
             .args(args.iter().copied());
+        if self.plan.default_placement {
+            builder = builder.default_placement();
+        }
         if self.plan.has_tls_ports {
             builder = builder.args(["--tls-port", &free_port()?.to_string()]);
         }

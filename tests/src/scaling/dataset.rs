@@ -7,28 +7,39 @@ use almandine_storage::Rng;
 use super::Router;
 use crate::cluster::Cluster;
 
-const VALUE_BYTES: usize = 1024;
-const BATCH_KEYS: usize = 1024;
+const BATCH_BYTES: usize = 512 << 10;
 
-/// Incompressible strings of 1 KiB.
+/// Incompressible strings of equal length.
 #[derive(Debug, Clone, Copy)]
 pub struct Dataset {
     prefix: &'static str,
+    value_bytes: usize,
     pub keys: usize,
 }
 
 impl Dataset {
-    /// Writes keys that start with `prefix`. They are in all slots, unless it has a hash tag.
+    /// Writes values of 1 KiB to keys that start with `prefix`. They are in all slots, unless it has a hash tag.
     #[track_caller]
     pub fn write(cluster: &Cluster, prefix: &'static str, megabytes: usize) -> Dataset {
+        Dataset::write_sized(cluster, prefix, megabytes, 1024)
+    }
+
+    #[track_caller]
+    pub(super) fn write_sized(
+        cluster: &Cluster,
+        prefix: &'static str,
+        megabytes: usize,
+        value_bytes: usize,
+    ) -> Dataset {
         let dataset = Dataset {
+            value_bytes,
             prefix,
-            keys: (megabytes << 20) / VALUE_BYTES,
+            keys: (megabytes << 20) / value_bytes,
         };
         let mut router = Router::new(cluster);
         for batch in dataset.batches() {
             let requests: Vec<_> = batch
-                .map(|it| vec![b"SET".to_vec(), dataset.key(it), value(it)])
+                .map(|it| vec![b"SET".to_vec(), dataset.key(it), value(it, value_bytes)])
                 .collect();
             router.retry(cluster, &requests);
         }
@@ -49,7 +60,7 @@ impl Dataset {
                 .collect();
             for (number, reply) in batch.zip(router.retry(cluster, &requests)) {
                 assert!(
-                    reply.bytes() == Some(&value(number)),
+                    reply.bytes() == Some(&value(number, self.value_bytes)),
                     "{}:{number} is {reply:?}\n{}",
                     self.prefix,
                     cluster.logs()
@@ -59,9 +70,10 @@ impl Dataset {
     }
 
     fn batches(self) -> impl Iterator<Item = Range<usize>> {
+        let size = BATCH_BYTES.div_ceil(self.value_bytes);
         (0..self.keys)
-            .step_by(BATCH_KEYS)
-            .map(move |first| first..self.keys.min(first + BATCH_KEYS))
+            .step_by(size)
+            .map(move |first| first..self.keys.min(first + size))
     }
 
     fn key(self, number: usize) -> Vec<u8> {
@@ -69,10 +81,11 @@ impl Dataset {
     }
 }
 
-fn value(number: usize) -> Vec<u8> {
-    let (mut rng, mut value) = (Rng::new(number as u64), Vec::with_capacity(VALUE_BYTES));
-    while value.len() < VALUE_BYTES {
+fn value(number: usize, value_bytes: usize) -> Vec<u8> {
+    let (mut rng, mut value) = (Rng::new(number as u64), Vec::with_capacity(value_bytes));
+    while value.len() < value_bytes {
         value.extend_from_slice(&rng.bits().to_le_bytes());
     }
+    value.truncate(value_bytes);
     value
 }

@@ -4,6 +4,7 @@
 //!   reshape.rs    grows and shrinks a cluster under client libraries
 //!   faults.rs     kills and partitions nodes during migrations
 //!   upgrade.rs    a rolling upgrade and its rollback
+//!   speed.rs      measures migrations and their write pauses
 //!   shards.rs     starts shards, finds slot owners and waits for health
 //!   jobs.rs       starts and follows migrations and layout changes
 //!   holds.rs      holds a migration in its snapshot or its final pause
@@ -23,6 +24,7 @@ mod libraries;
 pub mod reshape;
 mod router;
 mod shards;
+pub mod speed;
 pub mod upgrade;
 mod writers;
 

@@ -44,7 +44,8 @@ impl Router {
         let slot = |index: usize| Slot::of(requests[index][1].as_ref()).index();
         let mut replies = vec![Err(String::new()); requests.len()];
         let mut pending: Vec<usize> = (0..requests.len()).collect();
-        wait_until(self.timeout, || {
+        let timeout = self.timeout;
+        let mut attempt = || {
             self.seeds.rotate_left(1);
             let mut batches: BTreeMap<SocketAddr, Vec<usize>> = BTreeMap::new();
             for index in pending.drain(..) {
@@ -74,7 +75,11 @@ impl Router {
                 }
             }
             pending.is_empty()
-        });
+        };
+        // The first redirect is followed without a delay.
+        if !attempt() {
+            wait_until(timeout, attempt);
+        }
         replies
     }
 

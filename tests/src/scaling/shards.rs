@@ -20,10 +20,19 @@ impl Plan {
     /// ranges of slots in order.
     #[track_caller]
     pub fn start_shards(self, shards: usize, replicas: usize) -> Cluster {
+        let cluster = self.assign_shards(shards, replicas);
+        cluster.wait_until_healthy();
+        cluster.wait_until_ok();
+        cluster
+    }
+
+    /// Like [`Plan::start_shards`], without the health checks, which Redis does not support.
+    #[track_caller]
+    pub(super) fn assign_shards(self, shards: usize, replicas: usize) -> Cluster {
         let count = shards * (1 + replicas);
         let cluster = self.start(count);
         (1..count).for_each(|number| cluster.meet(number, 0));
-        cluster.wait_for_topology("all nodes have joined", |it| it.nodes.len() == count);
+        cluster.retry(|| cluster.common_topology());
         for shard in 0..shards {
             let (first, end) = (shard * SLOTS / shards, (shard + 1) * SLOTS / shards);
             cluster.call_ok(shard, &format!("CLUSTER ADDSLOTSRANGE {first} {}", end - 1));
@@ -34,8 +43,6 @@ impl Plan {
                 &format!("CLUSTER REPLICATE {}", cluster.id(replica % shards)),
             );
         }
-        cluster.wait_until_healthy();
-        cluster.wait_until_ok();
         cluster
     }
 }
@@ -46,7 +53,7 @@ impl Cluster {
     pub fn join(&mut self, args: &[&str]) -> usize {
         let seeds = self.seeds();
         let number = self.add(&[args, &["--cluster-seeds", &seeds]].concat());
-        self.converged();
+        self.retry(|| self.common_topology());
         number
     }
 
@@ -66,7 +73,7 @@ impl Cluster {
     /// If the slot has no owner.
     #[track_caller]
     pub fn owner_of(&self, slot: usize) -> usize {
-        let topology = self.converged();
+        let topology = self.retry(|| self.common_topology());
         let owner = topology
             .nodes
             .values()

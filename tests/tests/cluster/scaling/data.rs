@@ -92,10 +92,7 @@ fn all_types_ttls_and_functions_reach_the_target_its_replica_and_their_aofs() {
     cluster.allow_warning("The AOF ends with an incomplete command");
     (0..4).for_each(|number| cluster.kill(number));
     for number in 0..4 {
-        // A restarted voter grants no lease for one timeout.
-        cluster
-            .restart_with(number, &["--cluster-node-timeout", "2000"])
-            .expect("the node restarts");
+        cluster.restart(number).expect("the node restarts");
     }
     cluster.wait_until_healthy();
     assert_arrived(&cluster);

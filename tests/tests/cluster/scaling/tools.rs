@@ -36,9 +36,10 @@ fn reshard_and_rebalance(cli: &Tool, flags: &str, is_atomic: bool) {
             .args(format!("--cluster {args} {flags}").split_whitespace())
             .run(b"")
             .success();
+        // Both tools round the share of each source.
         let owned = cluster.converged().nodes[&target].slot_count();
         assert!(
-            owned.abs_diff(expected) <= 1,
+            owned.abs_diff(expected) <= 2,
             "{owned} slots after {args}\n{output}"
         );
         let jobs = redis_jobs(&cluster, 2);

@@ -23,6 +23,18 @@ pub(super) enum DataRole {
     Standby,
 }
 
+impl DataRole {
+    fn differs_only_in_epoch(&self, other: &DataRole) -> bool {
+        match (self, other) {
+            (DataRole::Primary { .. }, DataRole::Primary { .. }) => true,
+            (DataRole::Replica(old), DataRole::Replica(new)) => {
+                (&old.host, old.port) == (&new.host, new.port)
+            }
+            _ => false,
+        }
+    }
+}
+
 /// The server to replicate from, and the shard's epoch when it was assigned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SyncSource {
@@ -74,7 +86,11 @@ impl ClusterDriver {
         let role = self.desired_role();
         let ends_startup =
             self.is_starting && (role != DataRole::Standby || !self.is_sole_primary());
-        if self.role.as_ref() != Some(&role) {
+        // Receiving slots raises the epoch too, and a role change would abort a running script.
+        let is_unchanged = |known: &DataRole| {
+            *known == role || (self.node.mode().is_cluster() && known.differs_only_in_epoch(&role))
+        };
+        if !self.role.as_ref().is_some_and(is_unchanged) {
             self.change_role(&shard, role);
         }
         if ends_startup {

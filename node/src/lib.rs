@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use actix::{Actor, System};
-use almandine_catalog::{REDIS_VERSION, VERSION};
+use almandine_catalog::VERSION;
 use almandine_engine::node::Node;
 use almandine_tls::Credentials;
 use tracing::{error, info};
@@ -44,8 +44,9 @@ pub fn run<S: Future<Output = ()> + 'static>(
     signals: impl FnOnce() -> S,
 ) -> Result<ExitCode, String> {
     info!(
-        "Almandine {VERSION} is starting, PID: {}, Redis version={REDIS_VERSION}, mode={}, port={}",
+        "Almandine {VERSION} is starting, PID: {}, Redis version={}, mode={}, port={}",
         std::process::id(),
+        node.params().redis_version,
         if node.mode().is_in_group() {
             "replication-group"
         } else {

@@ -36,8 +36,8 @@ pub use renames::{CommandNames, Renames};
 
 /// The version of Almandine.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The Redis version reported to clients, which use it for feature detection.
-pub const REDIS_VERSION: &str = "7.4.0";
+/// The Redis version that Almandine implements, as recorded in RDB files. Clients see the `redis-version` parameter.
+pub const REDIS_VERSION: &str = "8.10.0";
 
 #[cfg(test)]
 mod testing {

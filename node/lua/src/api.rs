@@ -1,6 +1,7 @@
 //! The `redis` table (alias `server`): `redis.call` and related functions.
 
 use std::ffi::c_int;
+use std::io::{Cursor, Write};
 
 use almandine_protocol::{Version, number};
 use mlua_sys as ffi;
@@ -97,31 +98,30 @@ pub(crate) unsafe fn fill_for_loading(
 }
 
 unsafe fn fill_constants(state: State, server_info: ServerInfo) {
+    let [major, minor, patch] = server_info.redis_version;
+    // On the stack, because a Lua error does not run destructors.
+    let mut version = Cursor::new([0; "255.255.255".len()]);
+    write!(version, "{major}.{minor}.{patch}").expect("the buffer fits any version");
+    let version = &version.get_ref()[..version.position() as usize];
     // SAFETY: the target table is on top of the stack.
     unsafe {
         for (name, level) in LOG_LEVELS {
             set_number(state, name, f64::from(level as u8));
         }
         for (name, text) in [
-            (b"REDIS_VERSION".as_slice(), server_info.redis_version),
-            (b"SERVER_NAME", server_info.server_name),
-            (b"SERVER_VERSION", server_info.server_version),
+            (b"REDIS_VERSION".as_slice(), version),
+            (b"SERVER_NAME", server_info.server_name.as_bytes()),
+            (b"SERVER_VERSION", server_info.server_version.as_bytes()),
         ] {
-            raw::push(state, text.as_bytes());
+            raw::push(state, text);
             raw::set(state, -2, name);
         }
         set_number(
             state,
             b"REDIS_VERSION_NUM",
-            version_number(server_info.redis_version),
+            f64::from(u32::from_be_bytes([0, major, minor, patch])),
         );
     }
-}
-
-/// Packs a version with one byte per component: 7.4.0 is 0x070400.
-fn version_number(version: &str) -> f64 {
-    let parts = version.split('.').map(|part| part.parse().unwrap_or(0));
-    parts.fold(0.0, |number, part: u8| number * 256.0 + f64::from(part))
 }
 
 unsafe fn set_number(state: State, name: &[u8], n: f64) {

@@ -8,7 +8,7 @@ use almandine_protocol::Version;
 use mlua_sys as ffi;
 
 const SERVER_INFO: ServerInfo = ServerInfo {
-    redis_version: "7.4.0",
+    redis_version: [7, 4, 0],
     server_name: "almandine",
     server_version: "0.1.0",
 };

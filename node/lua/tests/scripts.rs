@@ -6,7 +6,7 @@ use almandine_lua::{Dialect, Invocation, LoadError, LuaVm, ServerInfo, Step};
 use almandine_protocol::{Reply, Version};
 
 const SERVER_INFO: ServerInfo = ServerInfo {
-    redis_version: "7.4.0",
+    redis_version: [7, 4, 0],
     server_name: "almandine",
     server_version: "0.1.0",
 };

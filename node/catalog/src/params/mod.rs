@@ -8,6 +8,7 @@
 //!   text.rs          file encodings and line endings      conf.rs           config file syntax
 //!   directives.rs    directives that are not parameters   password.rs       password hashes
 //!   layers.rs        default < file < environment < flag  rewrite.rs        CONFIG REWRITE
+//!   version.rs       the reported Redis version
 //! ```
 //!
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.
@@ -28,6 +29,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 pub mod text;
+mod version;
 
 use std::borrow::Cow;
 use std::fmt;
@@ -48,6 +50,7 @@ pub use crate::params::enums::{
 pub use crate::params::kind::{Bytes, MemoryOrPercent};
 pub use crate::params::password::{PasswordHash, sha256_hex};
 pub use crate::params::table::{Params, TABLE};
+pub use crate::params::version::RedisVersion;
 
 /// Offset from the client port to the default cluster bus port, as in Redis.
 pub const BUS_OFFSET: u16 = 10_000;

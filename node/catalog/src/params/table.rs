@@ -18,6 +18,7 @@ use crate::params::kind::{
 };
 use crate::params::node_timeout::{MillisOrAuto, NodeTimeout};
 use crate::params::password::Sha256Hex;
+use crate::params::version::{DottedVersion, RedisVersion};
 
 const I32: i64 = i32::MAX as i64;
 const U32: i64 = u32::MAX as i64;
@@ -32,6 +33,7 @@ const NO_PRIORITY: Support = Inert("client priorities are not supported");
 const NO_ARRAYS: Support = Inert("the array encoding is not configurable");
 const NO_TEMPLATES: Support = Inert("hash templates are not implemented");
 const NO_HOTKEYS: Support = Inert("hot key tracking is configured with HOTKEYS START");
+const CATCH_UP: Support = Inert("a slot migration pauses writes once the target has caught up");
 const NO_FORK: Support = Inert("snapshots never fork");
 
 parameters! {
@@ -90,6 +92,7 @@ parameters! {
         locale_collate: String = "", Text::LOCALE, Live, Works, "Locale for SORT ALPHA. Only byte order is supported: empty, `C` or `POSIX`.";
         ignore_warnings: String = "", Text::ANY, Live, Inert("the startup checks that it suppresses are not performed"), "Startup warnings to ignore instead of refusing to start.";
         availability_zone: String = "", Text::ANY, Live, Works, "Availability zone of this node. Raft voters are distributed across zones, then across hosts. Empty means unspecified.";
+        redis_version: RedisVersion = "8.10.0", DottedVersion, Startup, Works, "Redis version reported by INFO, HELLO and scripts. Clients and tools choose features by it; the available commands do not change.";
         extended_redis_compatibility: bool = "no", YesNo, Live, Inert("the node always identifies itself to clients as Redis"), "Identify the server to clients as Redis.";
         import_mode: bool = "no", YesNo, Live, Inert("import mode is not implemented, so keys expire and are evicted as usual"), "Suspend expiration and eviction while data is imported.";
         hash_seed: String = "", Text::ANY, Startup, Inert("the seed is chosen randomly at every start"), "Fixed seed for hash tables. Empty uses a random seed.";
@@ -308,10 +311,10 @@ parameters! {
         cluster_blacklist_ttl: u64 = "60", Int::unsigned(0, I64), Live, CLUSTER, "Seconds for which a node removed with CLUSTER FORGET cannot rejoin.";
         cluster_config_save_behavior: &'static str = "sync", Choice(&["sync", "best-effort"]), Live, CLUSTER, "Whether the cluster config file must be saved synchronously or on a best-effort basis.";
         cluster_manual_failover_timeout: u64 = "5000", Int::new(1, I32), Live, CLUSTER, "Timeout for CLUSTER FAILOVER in milliseconds.";
-        cluster_slot_migration_log_max_len: u64 = "1000", Int::new(0, I64), Live, CLUSTER, "Maximum number of finished atomic slot migrations to remember.";
-        slot_migration_max_failover_repl_bytes: i64 = "0", Int::new(-1, I64), Live, CLUSTER, "Maximum replication lag in bytes at which an atomic slot migration may transfer ownership. -1 means no limit.";
-        cluster_slot_migration_handoff_max_lag_bytes: u64 = "1048576", Int::memory(), Live, CLUSTER, "Maximum replication lag in bytes at which an atomic slot migration pauses writes for the handover.";
-        cluster_slot_migration_write_pause_timeout: u64 = "10000", Int::new(0, I64), Live, CLUSTER, "Maximum milliseconds for which an atomic slot migration may pause writes.";
+        cluster_slot_migration_log_max_len: u64 = "1000", Int::new(0, I64), Live, Inert("the last 128 slot migrations are remembered"), "Maximum number of finished atomic slot migrations to remember.";
+        slot_migration_max_failover_repl_bytes: i64 = "0", Int::new(-1, I64), Live, CATCH_UP, "Maximum replication lag in bytes at which an atomic slot migration may transfer ownership. -1 means no limit.";
+        cluster_slot_migration_handoff_max_lag_bytes: u64 = "1048576", Int::memory(), Live, CATCH_UP, "Maximum replication lag in bytes at which an atomic slot migration pauses writes for the handover.";
+        cluster_slot_migration_write_pause_timeout: u64 = "10000", Int::new(0, I64), Live, Inert("paused writes resume when the outcome of the slot migration is committed, never on a timer"), "Maximum milliseconds for which an atomic slot migration may pause writes.";
         cluster_replica_priority: u32 = "0", Int::new(0, I32), Live, CLUSTER, "Rank of this replica in an automatic cluster failover. Use `replica-priority` instead.";
         cluster_bus_port_protected_mode: bool = "no", YesNo, Startup, Inert("bus access is controlled by protected-mode and cluster-secret"), "Refuse to run the cluster bus without TLS.";
     }

@@ -135,7 +135,7 @@ fn write_hello(call: &mut Call<'_>) {
     call.reply.map(6 + usize::from(has_role));
     for (name, value) in [
         ("server", "redis"),
-        ("version", almandine_catalog::REDIS_VERSION),
+        ("version", &call.params.redis_version.to_string()),
     ] {
         call.reply.bulk(name.as_bytes());
         call.reply.bulk(value.as_bytes());

@@ -107,7 +107,7 @@ impl Fixture {
             version: Version::Resp2,
             waiting: None,
             compound: None,
-            scripting: Scripting::default(),
+            scripting: Scripting::new(Params::default().redis_version),
             session: Session::new(Arc::new(Client::new(identity, None)), Login::internal()),
             node,
             registries: ClientRegistries::default(),

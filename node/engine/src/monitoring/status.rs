@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use almandine_catalog::{REDIS_VERSION, VERSION};
+use almandine_catalog::VERSION;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::view::Verdict;
 use serde::Serialize;
@@ -41,7 +41,7 @@ struct Status {
 #[derive(Serialize)]
 struct Identity {
     version: &'static str,
-    redis_version: &'static str,
+    redis_version: String,
     mode: &'static str,
     /// Name of the replication group.
     group: Option<String>,
@@ -163,7 +163,7 @@ fn identity(node: &NodeReport) -> Identity {
     let server = &node.server;
     Identity {
         version: VERSION,
-        redis_version: REDIS_VERSION,
+        redis_version: server.redis_version.clone(),
         mode: server.mode,
         group: server.group.clone(),
         address: own.map_or_else(|| format!(":{}", server.port), health::address),

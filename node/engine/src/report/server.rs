@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use almandine_catalog::VERSION;
 use almandine_catalog::params::Params;
-use almandine_catalog::{REDIS_VERSION, VERSION};
 
 use super::Shared;
 use super::fields::{Fields, Value};
@@ -21,6 +21,8 @@ const MULTIPLEXING_API: &str = if cfg!(target_os = "linux") {
 /// INFO server.
 #[derive(Debug, Clone)]
 pub struct Server {
+    /// The `redis-version` parameter.
+    pub redis_version: String,
     /// `standalone` or `cluster`.
     pub mode: &'static str,
     /// Whether cluster mode is enabled.
@@ -52,6 +54,7 @@ impl Server {
         let Shared { node, params, .. } = shared;
         let time = SystemTime::now().duration_since(UNIX_EPOCH);
         Server {
+            redis_version: params.redis_version.to_string(),
             mode: node.mode().name(),
             is_cluster: node.mode().is_cluster(),
             group: params
@@ -75,7 +78,7 @@ impl Server {
 
     /// Writes the INFO fields.
     pub fn fields(&self, out: &mut dyn Fields) {
-        out.text("redis_version", REDIS_VERSION);
+        out.text("redis_version", &self.redis_version);
         out.text("almandine_version", VERSION);
         // These fields describe a Redis build, so they hold placeholders.
         out.text("redis_git_sha1", "00000000");

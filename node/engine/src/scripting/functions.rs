@@ -7,6 +7,7 @@ use almandine_lua::{Chunk, Dialect, LoadError, RegisteredFunction, is_valid_name
 use super::flags::{self, ScriptFlags};
 use super::vm::Lua;
 use almandine_catalog::CommandError;
+use almandine_catalog::params::RedisVersion;
 
 pub struct Functions {
     pub(super) lua: Lua,
@@ -56,10 +57,10 @@ struct LibrarySource<'a> {
 
 const BAD_NAME: &str = "ERR Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
 
-impl Default for Functions {
-    fn default() -> Self {
+impl Functions {
+    pub fn new(version: RedisVersion) -> Self {
         Functions {
-            lua: Lua::new(Dialect::Functions),
+            lua: Lua::new(Dialect::Functions, version),
             libraries: BTreeMap::new(),
             functions: HashMap::new(),
             generation: 0,

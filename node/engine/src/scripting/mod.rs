@@ -16,6 +16,7 @@ mod vm;
 use std::time::Instant;
 
 use almandine_catalog::CommandError;
+use almandine_catalog::params::RedisVersion;
 use almandine_lua::{Chunk, Dialect, Invocation};
 use almandine_protocol::Version;
 
@@ -25,7 +26,6 @@ use self::scripts::Scripts;
 pub use self::vm::Lua;
 use crate::clients::session::Queued;
 
-#[derive(Default)]
 pub struct Scripting {
     pub scripts: Scripts,
     pub functions: Functions,
@@ -88,6 +88,15 @@ pub struct BusyScript {
 }
 
 impl Scripting {
+    /// Creates the state without scripts or libraries. Scripts see `version` as the Redis version.
+    pub fn new(version: RedisVersion) -> Self {
+        Scripting {
+            scripts: Scripts::new(version),
+            functions: Functions::new(version),
+            running: None,
+        }
+    }
+
     /// Returns the Lua VM for `dialect`.
     pub fn lua(&mut self, dialect: Dialect) -> &mut Lua {
         match dialect {

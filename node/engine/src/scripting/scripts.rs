@@ -7,6 +7,7 @@ use sha1_smol::Sha1;
 use super::flags::{self, ScriptFlags};
 use super::vm::Lua;
 use almandine_catalog::CommandError;
+use almandine_catalog::params::RedisVersion;
 
 /// Maximum number of cached EVAL scripts, not counting those from SCRIPT LOAD.
 const EVICTABLE_MAX: usize = 500;
@@ -36,10 +37,10 @@ struct Script {
     last_used: u64,
 }
 
-impl Default for Scripts {
-    fn default() -> Self {
+impl Scripts {
+    pub fn new(version: RedisVersion) -> Self {
         Scripts {
-            lua: Lua::new(Dialect::Scripts),
+            lua: Lua::new(Dialect::Scripts, version),
             scripts: HashMap::default(),
             evictable: 0,
             evicted: 0,

@@ -2,29 +2,29 @@
 
 use almandine_lua::{Dialect, LuaVm, ServerInfo};
 
-use almandine_catalog::CommandError;
-use almandine_catalog::{REDIS_VERSION, VERSION};
+use almandine_catalog::params::RedisVersion;
+use almandine_catalog::{CommandError, VERSION};
 
 /// Memory limit of one VM in bytes.
 const MEMORY_MAX: u32 = 512 << 20;
 
-const SERVER_INFO: ServerInfo = ServerInfo {
-    redis_version: REDIS_VERSION,
-    server_name: "almandine",
-    server_version: VERSION,
-};
-
 pub struct Lua {
     dialect: Dialect,
+    server_info: ServerInfo,
     vm: Option<LuaVm>,
     /// Incremented for each new VM. Compiled chunks are valid only in their generation.
     generation: u64,
 }
 
 impl Lua {
-    pub fn new(dialect: Dialect) -> Self {
+    pub fn new(dialect: Dialect, version: RedisVersion) -> Self {
         Lua {
             dialect,
+            server_info: ServerInfo {
+                redis_version: version.0,
+                server_name: "almandine",
+                server_version: VERSION,
+            },
             vm: None,
             generation: 0,
         }
@@ -36,7 +36,7 @@ impl Lua {
     /// Fails if there is no memory for a new VM.
     pub fn get(&mut self) -> Result<&mut LuaVm, CommandError> {
         if self.vm.as_ref().is_none_or(LuaVm::is_dead) {
-            let vm = LuaVm::new(self.dialect, SERVER_INFO, MEMORY_MAX);
+            let vm = LuaVm::new(self.dialect, self.server_info, MEMORY_MAX);
             self.vm = Some(vm.map_err(|error| CommandError::text(format!("ERR {error}")))?);
             self.generation += 1;
         }

@@ -20,6 +20,7 @@ pub(super) fn port_params(data: &Params) -> Params {
         bind: data.bind.clone(),
         timeout: data.timeout,
         hz: data.hz,
+        redis_version: data.redis_version,
         maxclients: data.maxclients,
         protected_mode: data.protected_mode,
         client_output_buffer_limit: data.client_output_buffer_limit,

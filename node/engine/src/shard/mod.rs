@@ -168,7 +168,7 @@ impl Shard {
             cluster_waiters: cluster_wait::ClusterWaiters::default(),
             pending_wait: None,
             compound: None,
-            scripting: Scripting::default(),
+            scripting: Scripting::new(params.redis_version),
             suspended: None,
             role: RoleState::default(),
             partition: partition::Partition::default(),

@@ -43,8 +43,8 @@ pub struct Chunk(pub(crate) i32);
 /// The server name and versions exposed to scripts.
 #[derive(Debug, Clone, Copy)]
 pub struct ServerInfo {
-    /// `REDIS_VERSION`, as `major.minor.patch`.
-    pub redis_version: &'static str,
+    /// The major, minor and patch number of `REDIS_VERSION`.
+    pub redis_version: [u8; 3],
     /// `SERVER_NAME`
     pub server_name: &'static str,
     /// `SERVER_VERSION`

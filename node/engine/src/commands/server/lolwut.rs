@@ -21,7 +21,7 @@ fn lolwut(call: &mut Call<'_>) -> CommandResult {
     text.push_str(&format!(
         "\nAlmandine ver. {}, Redis ver. {}\n",
         almandine_catalog::VERSION,
-        almandine_catalog::REDIS_VERSION
+        call.params.redis_version
     ));
     call.reply.verbatim(b"txt", text.as_bytes());
     Ok(())

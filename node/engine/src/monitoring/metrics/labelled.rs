@@ -1,6 +1,5 @@
 //! The redis_exporter metrics that have labels or combine several INFO fields.
 
-use almandine_catalog::REDIS_VERSION;
 use almandine_catalog::params::Params;
 
 use super::exposition::{Exposition, Kind};
@@ -31,7 +30,7 @@ pub(super) fn write_node(node: &NodeReport, out: &mut Exposition) {
                 "master"
             },
         ),
-        ("redis_version", REDIS_VERSION),
+        ("redis_version", &server.redis_version),
         ("redis_build_id", "0"),
         ("redis_mode", server.mode),
         ("os", &process::system_name()),

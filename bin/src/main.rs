@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 use almandine_catalog::params::Params;
 use almandine_engine::acl;
-use almandine_engine::commands::table;
+use almandine_engine::commands::{settings, table};
 use almandine_engine::node::{Node, ProcessContext};
 use almandine_engine::process::memory::Counting;
 use almandine_engine::process::open_files;
@@ -88,7 +88,8 @@ fn run(config: StartupConfig) -> ExitCode {
     if let Err(error) = std::env::set_current_dir(&params.dir) {
         return fail(&format!("Can't chdir to '{}': {error}", params.dir));
     }
-    let (users, warning) = match acl::file::load_at_startup(&params, table::index(), &accounts) {
+    let (mut users, warning) = match acl::file::load_at_startup(&params, table::index(), &accounts)
+    {
         Ok(loaded) => loaded,
         Err(reason) => return fail(&reason),
     };
@@ -130,6 +131,10 @@ fn run(config: StartupConfig) -> ExitCode {
     };
     let seed = init_seeds();
     let result = Membership::open(&params, seed).and_then(|membership| {
+        if let Some(membership) = &membership {
+            settings::apply_at_startup(membership.settings(), &mut params, &mut users);
+            signal_log.set_level(params.loglevel);
+        }
         let node = build_node(params, seed, membership.as_ref());
         let node = Arc::new(node.with_process(context).with_users(users));
         serve(node, membership, signal_log, (&pid_file, daemon))

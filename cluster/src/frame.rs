@@ -13,7 +13,7 @@ use crate::failover;
 use crate::id::{ClusterId, NodeId};
 use crate::raft::state::{DecodeError, JoinRequest, Request, RequestSeq, decode, encode};
 use crate::record::{Generation, Joining};
-use crate::topology::{Address, RaftId, Topology};
+use crate::topology::{Address, RaftId, SettingsDigest, Topology};
 
 /// Version of the frame format.
 pub const VERSION: u8 = 1;
@@ -102,6 +102,8 @@ pub enum Body {
     /// The sender's `availability-zone`, which may be empty.
     Zone(String),
     Merge(Merge),
+    /// Sent only to members that support [`MANAGED`](crate::version::ClusterVersion::MANAGED).
+    SettingsDigest(SettingsDigest),
     /// The Raft leader refuses the proposal `seq`, because `node` may not support its cluster version.
     Unsupported {
         seq: RequestSeq,
@@ -193,6 +195,7 @@ impl Body {
             | Body::Dataset { .. }
             | Body::Disband
             | Body::Zone(_)
+            | Body::SettingsDigest(_)
             | Body::Merge(_) => "meet",
             Body::Join { .. } => "join",
             Body::Accepted { .. } => "accepted",
@@ -233,17 +236,17 @@ impl Frame {
 }
 
 /// Serializes `Vec<u8>` as a byte string instead of a sequence of integers.
-mod bytes {
+pub(crate) mod bytes {
     use std::fmt;
 
     use serde::de::Visitor;
     use serde::{Deserializer, Serializer};
 
-    pub(super) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(bytes)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
         struct Bytes;
 
         impl Visitor<'_> for Bytes {

@@ -179,6 +179,8 @@ pub enum Refusal {
     Incompatible(Obstacle),
     /// Two clusters have a slot or a shard in common, or one of them is migrating slots.
     MergeConflict,
+    /// A merge would discard the named cluster-wide setting.
+    MergeLosesSetting(String),
     /// CLUSTER MEET names a host that does not resolve; holds `host:port`.
     UnknownHost(String),
     /// The other node responded, but its admission was not committed.

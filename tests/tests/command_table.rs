@@ -33,6 +33,10 @@ const EXTENSIONS: &[(&str, &str)] = &[
     ("cluster|layout", "other servers have no planner"),
     ("cluster|mtasks", "a command of Garnet"),
     ("cluster|slotstate", "a command of Garnet"),
+    (
+        "cluster|settings",
+        "other servers have no cluster-wide settings",
+    ),
     ("cluster|voters", "other servers have no Raft voters"),
 ];
 

@@ -101,6 +101,14 @@ impl Machine {
         // Both sides must reach the same result, even if members or a few slots are added meanwhile.
         let weight =
             |topology: &Topology| (assigned_slots(topology).len() > SLOTS / 2, topology.cluster);
+        let (moving, staying) = match weight(ours) < weight(theirs) {
+            true => (ours, theirs),
+            false => (theirs, ours),
+        };
+        let lost = moving.settings().missing_from(staying.settings()).next();
+        if let Some(setting) = lost.map(ToString::to_string) {
+            return self.fail_meets(from, &Refusal::MergeLosesSetting(setting));
+        }
         let Some(member) = theirs
             .member(from)
             .filter(|_| weight(ours) < weight(theirs))

@@ -441,6 +441,7 @@ impl Machine {
             | Body::Disband
             | Body::Unsupported { .. }
             | Body::Zone(_)
+            | Body::SettingsDigest(_)
             | Body::JoinWithdrawn { .. }
             | Body::Publish(_) => {
                 self.dropped_frames += 1;

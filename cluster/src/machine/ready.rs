@@ -12,7 +12,7 @@ use crate::topology::Applied;
 pub(super) enum AfterWrite {
     Nothing,
     FinishReady(Box<ReadyBatch>),
-    /// Publish a membership change whose commit index is being persisted.
+    /// Publish a change of members or settings whose commit index is being persisted.
     PublishMembership(Box<Progress>),
     /// Install a new log.
     InstallLog(Box<NewLog>),
@@ -150,9 +150,9 @@ impl Machine {
             self.effects.push(Effect::Halt {
                 reason: reason.to_owned(),
             });
-        } else if progress.has_new_members {
+        } else if progress.has_new_members || progress.has_new_settings {
             // Persist the commit index first. A removed node leaves permanently, so with two voters the remaining one
-            // could not commit the removal again after a crash.
+            // could not commit the removal again after a crash. Settings must be in effect right after a restart.
             let commit = record::hard_state_write(self.engine.log().hard());
             self.persist(
                 vec![commit],

@@ -85,6 +85,8 @@ pub(crate) struct Progress {
     pub(crate) has_changed: bool,
     /// Whether the Raft membership has changed.
     pub(crate) has_new_members: bool,
+    /// Whether the cluster-wide settings have changed.
+    pub(crate) has_new_settings: bool,
     /// Whether a committed entry is unreadable by this release, so that this node cannot continue.
     pub(crate) has_unreadable_entry: bool,
 }
@@ -425,7 +427,10 @@ impl Engine {
                     progress.has_unreadable_entry = true;
                     return;
                 };
-                let result = self.node.mut_store().state_mut().apply_request(&request);
+                let state = self.node.mut_store().state_mut();
+                let revision = state.topology.settings().revision;
+                let result = state.apply_request(&request);
+                progress.has_new_settings |= state.topology.settings().revision != revision;
                 progress.results.extend(result);
                 progress.has_changed = true;
             }

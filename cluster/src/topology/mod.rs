@@ -34,7 +34,9 @@ pub use migration::{
     Attempt, Confirmed, Migration, MigrationChange, MigrationPhase, MigrationRequest,
     MigrationSide, Migrations,
 };
-pub use settings::{SettingKey, SettingKind, Settings, SettingsUpdate};
+pub use settings::{
+    Setting, SettingKey, SettingKind, SettingValue, Settings, SettingsDigest, SettingsUpdate,
+};
 pub use shard::{ExternalPrimary, Shard};
 pub use slots::{EmptyShardPolicy, SlotOperation};
 

@@ -1,41 +1,156 @@
 //! Users, function libraries and parameters that apply to every node. The Raft log stores them without interpreting them.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::Topology;
+use crate::frame::bytes;
 use crate::refusal::Refusal;
 
-/// Limit on all names and values together, in bytes. A Raft snapshot must fit in one bus frame.
+/// Limit on all settings together, in bytes. A Raft snapshot must fit in one bus frame.
 const BYTES_MAX: usize = 512 << 10;
+/// An upper bound on the encoded size of a setting without its name and value.
+const ENTRY_OVERHEAD: usize = 80;
 
-/// What a setting configures, in the order in which a node applies them.
+/// The kind of object that a setting configures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SettingKind {
+    /// An option of the cluster-wide settings themselves.
+    Option,
     Parameter,
     Role,
     User,
     Library,
 }
 
-/// The kind and name of a setting.
-pub type SettingKey = (SettingKind, Vec<u8>);
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SettingKey {
+    pub kind: SettingKind,
+    #[serde(with = "bytes")]
+    pub name: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SettingValue {
+    Defined(#[serde(with = "bytes")] Vec<u8>),
+    /// A tombstone, which overrides a definition in a node's files.
+    Deleted,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Setting {
+    /// The update that last wrote the value. Writing the same value again makes the nodes apply it again.
+    pub revision: u64,
+    pub value: SettingValue,
+}
 
 /// The cluster-wide settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     /// Counts the updates.
     pub revision: u64,
-    pub entries: BTreeMap<SettingKey, Vec<u8>>,
+    pub entries: BTreeMap<SettingKey, Setting>,
 }
 
-/// Sets or removes settings, provided that they are still at `expected_revision`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// An atomic change of the settings. `None` stands for a key that is not stored.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SettingsUpdate {
-    pub expected_revision: u64,
-    pub entries: Vec<(SettingKey, Option<Vec<u8>>)>,
+    /// The values that `entries` were computed from.
+    pub expected: BTreeMap<SettingKey, Option<SettingValue>>,
+    pub entries: BTreeMap<SettingKey, Option<SettingValue>>,
+}
+
+/// Hashes of the settings in effect on one node, whether they are cluster-wide or not. Never stored in the Raft log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingsDigest {
+    pub users: u64,
+    /// `None` on a node that serves no keys.
+    pub libraries: Option<u64>,
+    /// `None` on a witness.
+    pub parameters: Option<u64>,
+    /// Whether the node has failed to apply a cluster-wide setting.
+    pub has_unapplied: bool,
+}
+
+impl SettingKind {
+    pub fn name(self) -> &'static str {
+        match self {
+            SettingKind::Option => "option",
+            SettingKind::Parameter => "parameter",
+            SettingKind::Role => "role",
+            SettingKind::User => "user",
+            SettingKind::Library => "library",
+        }
+    }
+
+    pub fn key(self, name: &[u8]) -> SettingKey {
+        SettingKey {
+            kind: self,
+            name: name.to_vec(),
+        }
+    }
+}
+
+impl fmt::Display for SettingKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} '{}'", self.kind.name(), self.name.escape_ascii())
+    }
+}
+
+impl SettingValue {
+    /// Returns `None` for a tombstone.
+    pub fn definition(&self) -> Option<&[u8]> {
+        match self {
+            SettingValue::Defined(bytes) => Some(bytes),
+            SettingValue::Deleted => None,
+        }
+    }
+}
+
+/// Prints only the length, to keep password hashes out of logs.
+impl fmt::Debug for SettingValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SettingValue::Defined(bytes) => write!(f, "{} bytes", bytes.len()),
+            SettingValue::Deleted => f.write_str("deleted"),
+        }
+    }
+}
+
+impl Settings {
+    pub fn get(&self, key: &SettingKey) -> Option<&SettingValue> {
+        self.entries.get(key).map(|setting| &setting.value)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&SettingKey, &SettingValue)> {
+        self.entries
+            .iter()
+            .map(|(key, setting)| (key, &setting.value))
+    }
+
+    /// Returns the keys that `other` lacks or has a different value for.
+    pub fn missing_from(&self, other: &Settings) -> impl Iterator<Item = &SettingKey> {
+        self.iter()
+            .filter(|(key, value)| other.get(key) != Some(value))
+            .map(|(key, _)| key)
+    }
+
+    fn matches(&self, values: &BTreeMap<SettingKey, Option<SettingValue>>) -> bool {
+        values
+            .iter()
+            .all(|(key, value)| self.get(key) == value.as_ref())
+    }
+}
+
+fn size(key: &SettingKey, value: Option<&SettingValue>) -> usize {
+    ENTRY_OVERHEAD
+        + key.name.len()
+        + value
+            .and_then(SettingValue::definition)
+            .map_or(0, <[u8]>::len)
 }
 
 impl Topology {
@@ -45,23 +160,26 @@ impl Topology {
 
     pub(super) fn update_settings(&mut self, update: &SettingsUpdate) -> Result<(), Refusal> {
         let mut settings = Settings::clone(self.settings());
-        if settings.revision != update.expected_revision {
+        // Cluster clients send one command to all nodes at once, and every copy must succeed.
+        if !settings.matches(&update.expected) && !settings.matches(&update.entries) {
             return Err(Refusal::StaleSettings);
         }
-        for (key, value) in &update.entries {
+        settings.revision += 1;
+        let revision = settings.revision;
+        for (key, value) in update.entries.clone() {
             match value {
-                Some(value) => settings.entries.insert(key.clone(), value.clone()),
-                None => settings.entries.remove(key),
+                Some(value) => settings.entries.insert(key, Setting { revision, value }),
+                None => settings.entries.remove(&key),
             };
         }
-        let sizes = settings
-            .entries
+        let stored: usize = settings
             .iter()
-            .map(|((_, name), value)| name.len() + value.len());
-        if sizes.sum::<usize>() > BYTES_MAX {
+            .map(|(key, value)| size(key, Some(value)))
+            .sum();
+        let logged = update.expected.iter().chain(&update.entries);
+        if stored.max(logged.map(|(key, value)| size(key, value.as_ref())).sum()) > BYTES_MAX {
             return Err(Refusal::SettingsTooLarge(BYTES_MAX));
         }
-        settings.revision += 1;
         self.managed.settings = Arc::new(settings);
         Ok(())
     }

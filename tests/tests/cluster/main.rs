@@ -16,6 +16,7 @@
 //!   redis_rs.rs            the redis crate
 //!   scaling/               atomic slot migration and the declared layout
 //!   scan.rs                CLUSTERSCAN
+//!   settings.rs            cluster-wide users, libraries and parameters
 //!   shards.rs              commands on nodes with several shards
 //!   shards_replication.rs  replication and restarts of nodes with several shards
 //!   takeover.rs            concurrent takeovers after the quorum is lost
@@ -36,6 +37,7 @@ mod redis_migration;
 mod redis_rs;
 mod scaling;
 mod scan;
+mod settings;
 mod shards;
 mod shards_replication;
 mod takeover;

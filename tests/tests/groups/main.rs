@@ -10,6 +10,7 @@
 //!   resyncs.rs           restarts and failovers without a full resync; replicas that stay in sync
 //!   identity.rs          another process at a member's address, or with its node ID
 //!   seeded.rs            nodes that are started with cluster-seeds
+//!   settings.rs          users, libraries and parameters for all nodes
 //!   fixture.rs           shared setups and waits
 //! ```
 //! Kills under load are covered by `failovers.rs`.
@@ -23,4 +24,5 @@ mod promotion;
 mod restore;
 mod resyncs;
 mod seeded;
+mod settings;
 mod switchover;

@@ -8,7 +8,7 @@
 //!   text.rs          file encodings and line endings      conf.rs           config file syntax
 //!   directives.rs    directives that are not parameters   password.rs       password hashes
 //!   layers.rs        default < file < environment < flag  rewrite.rs        CONFIG REWRITE
-//!   version.rs       the reported Redis version
+//!   version.rs       the reported Redis version           sharing.rs        cluster-wide parameters
 //! ```
 //!
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.
@@ -25,6 +25,7 @@ pub mod node_timeout;
 mod password;
 pub mod rewrite;
 mod sentinel_port;
+mod sharing;
 mod table;
 #[cfg(test)]
 mod tests;

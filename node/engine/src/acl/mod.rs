@@ -6,6 +6,7 @@
 //!   request ── check.rs ───────┴──▶ allowed, or a Denial ──▶ log.rs        decisions.rs: per-command cache
 //!
 //!   login.rs    a connection's auth state         file.rs   users in ACL files and in the config file
+//!   shared.rs   cluster-wide users and roles
 //! ```
 //!
 //! Every path to a handler goes through `shard/admission.rs`, which calls this module. Requests of unrestricted users
@@ -24,6 +25,7 @@ mod login;
 mod role;
 mod rules;
 mod selector;
+mod shared;
 mod snapshot;
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use almandine_cluster::machine;
+use almandine_cluster::topology::{Change, SettingKey};
 
 #[derive(Debug, Clone)]
 pub enum ClusterChange {
@@ -30,6 +31,22 @@ pub enum ClusterChange {
     AbortFailover,
     /// CLUSTER SAVECONFIG. Committed state is already on disk, so this only rewrites the human-readable copy.
     Save,
+}
+
+impl ClusterChange {
+    /// Returns the cluster-wide settings that this change writes.
+    pub(crate) fn setting_keys(&self) -> Vec<SettingKey> {
+        let ClusterChange::Proposals(proposals) = self else {
+            return Vec::new();
+        };
+        let updates = proposals.iter().filter_map(|proposal| match proposal {
+            machine::Proposal::Change(Change::Settings(update)) => Some(update),
+            _ => None,
+        });
+        updates
+            .flat_map(|update| update.entries.keys().cloned())
+            .collect()
+    }
 }
 
 /// The mode of CLUSTER FAILOVER.

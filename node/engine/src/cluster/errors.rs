@@ -117,6 +117,7 @@ pub(crate) fn refusal_error(refusal: Refusal) -> CommandError {
         TooManyMeets => "TRYAGAIN Too many CLUSTER MEET handshakes are in progress".into(),
         Incompatible(obstacle) => format!("ERR The node is incompatible: {obstacle}"),
         MergeConflict => "ERR The two clusters cannot be merged: a slot is assigned in both, or is being migrated".into(),
+        MergeLosesSetting(setting) => format!("ERR The two clusters cannot be merged: the cluster-wide {setting} differs; set it in both or unset it"),
         UnknownHost(address) => format!("ERR Invalid node address specified: {address}"),
         JoinTimedOut => "CLUSTERDOWN The node was not admitted within 20 seconds: joining needs a quorum, and merging two clusters needs all their nodes up and upgraded".into(),
         BusUnreachable => "ERR The node is unreachable on its cluster bus port".into(),

@@ -12,6 +12,7 @@ pub mod bus_counters;
 pub mod change;
 pub mod errors;
 pub mod relay;
+pub mod settings;
 pub mod slot_distribution;
 mod state;
 
@@ -29,6 +30,7 @@ use arc_swap::ArcSwap;
 
 use self::bus_counters::BusCounters;
 use self::relay::Relay;
+use self::settings::SettingsStatus;
 pub use self::state::ClusterState;
 use crate::replication::Replication;
 
@@ -111,6 +113,7 @@ pub struct Observations {
     /// The Sentinel port of each peer.
     pub sentinel_ports: BTreeMap<NodeId, u16>,
     pub failovers: Failovers,
+    pub settings: SettingsStatus,
 }
 
 /// Failovers observed since this node started.
@@ -152,6 +155,12 @@ impl ClusterView {
             && self
                 .own_shard()
                 .is_some_and(|shard| shard.external_primary.is_some())
+    }
+
+    /// Returns whether this node's shard has slots, or imports some key by key.
+    pub fn serves_keys(&self) -> bool {
+        self.own_shard()
+            .is_some_and(|shard| !shard.slots.is_empty() || !shard.importing.is_empty())
     }
 
     /// The member that this node replicates from, if it is a replica.

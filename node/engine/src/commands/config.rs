@@ -1,12 +1,12 @@
 //! CONFIG: gets and sets parameters and rewrites the configuration file.
 
-use almandine_catalog::CommandError;
 use almandine_catalog::params::{Change, Param, Params, TABLE, rewrite as conf};
+use almandine_catalog::{Args, CommandError};
 use almandine_storage::glob::Glob;
 use almandine_tls::Credentials;
 
 use super::help::help;
-use super::{Call, CommandResult};
+use super::{Call, CommandResult, settings};
 use crate::acl::file;
 use crate::commands::table;
 use crate::process::open_files;
@@ -37,26 +37,53 @@ pub fn get(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Handles CONFIG SET atomically. Errors detected before values are parsed use the client's spelling of the name.
+/// A parameter, the name or alias that selected it, and its new value.
+pub(super) type Assignment<'a> = (&'static Param, &'static str, &'a [u8]);
+
+/// Handles CONFIG SET atomically.
 pub fn set(call: &mut Call<'_>) -> CommandResult {
-    if !call.args.len().is_multiple_of(2) {
+    let chosen = parse_assignments(call, call.args)?;
+    if settings::propagates(call)
+        && chosen
+            .iter()
+            .any(|(param, ..)| param.sharing_obstacle().is_none())
+    {
+        return settings::change(call, call.command.name, call.args);
+    }
+    assign(call, &chosen)?;
+    call.reply.ok();
+    Ok(())
+}
+
+/// Resolves the names in a CONFIG SET request. Errors use the client's spelling of the name.
+pub(super) fn parse_assignments<'a>(
+    call: &Call<'_>,
+    args: Args<'a>,
+) -> Result<Vec<Assignment<'a>>, CommandError> {
+    if !args.len().is_multiple_of(2) {
         return Err(CommandError::SYNTAX);
     }
-    let pairs = (2..call.args.len()).step_by(2);
+    let pairs = (2..args.len()).step_by(2);
     let mut chosen = Vec::new();
     for i in pairs {
-        let (param, name) =
-            Params::find(call.args.at(i)).ok_or_else(|| unknown(call.args.at(i)))?;
-        let spelling = String::from_utf8_lossy(call.args.at(i));
+        let (param, name) = Params::find(args.at(i)).ok_or_else(|| unknown(args.at(i)))?;
+        let spelling = String::from_utf8_lossy(args.at(i));
         check_settable(call, param, &spelling)?;
         if chosen.iter().any(|(_, other, _)| *other == name) {
             return Err(failed(&spelling, "duplicate parameter"));
         }
-        chosen.push((param, name, call.args.at(i + 1)));
+        chosen.push((param, name, args.at(i + 1)));
     }
-    let before = call.services.latest_params();
-    let mut after = (*before).clone();
-    for (param, name, value) in &chosen {
+    Ok(chosen)
+}
+
+/// Validates the new values, and returns the resulting configuration.
+pub(super) fn with_assignments(
+    before: &Params,
+    chosen: &[Assignment<'_>],
+) -> Result<Params, CommandError> {
+    let mut after = before.clone();
+    for (param, name, value) in chosen {
         let result = param.set(&mut after, &[value]);
         result.map_err(|error| failed(name, &error.to_string()))?;
     }
@@ -73,6 +100,13 @@ pub fn set(call: &mut Call<'_>) -> CommandResult {
             return Err(failed("maxclients", &reason));
         }
     }
+    Ok(after)
+}
+
+/// Changes the parameters of this node atomically.
+pub(super) fn assign(call: &Call<'_>, chosen: &[Assignment<'_>]) -> CommandResult {
+    let before = call.services.latest_params();
+    let after = with_assignments(&before, chosen)?;
     if after.ack_mode == "durable" && call.services.cluster().is_none() {
         return Err(failed(
             "ack-mode",
@@ -106,7 +140,6 @@ pub fn set(call: &mut Call<'_>) -> CommandResult {
         }
         call.services.publish_params(after, changed);
     }
-    call.reply.ok();
     Ok(())
 }
 

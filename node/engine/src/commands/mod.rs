@@ -25,6 +25,7 @@ pub mod element;
 mod fuzz;
 pub mod help;
 mod services;
+pub mod settings;
 pub mod table;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -21,6 +21,7 @@ pub mod persistence;
 pub mod progress;
 pub mod replication;
 pub mod server;
+pub mod settings;
 pub mod tls;
 
 use std::sync::Arc;
@@ -39,6 +40,7 @@ use self::persistence::Persistence;
 use self::progress::Progress;
 use self::replication::Replication;
 use self::server::Server;
+use self::settings::SharedSettings;
 use crate::cluster::{Cluster, ClusterView};
 use crate::node::Node;
 use crate::process::moment::now_ms;
@@ -111,6 +113,8 @@ pub struct NodeReport {
     pub bus: Option<Bus>,
     /// Cluster membership; `None` on a standalone node.
     pub members: Option<Members>,
+    /// `None` on a standalone node.
+    pub settings: Option<SharedSettings>,
     /// Why the node cannot serve.
     pub impairment: Option<Impairment>,
     /// Whether a command thread has stalled for so long that the node should be restarted.
@@ -162,6 +166,7 @@ impl NodeReport {
             cpu: CpuTime::of_process(),
             bus: Bus::collect(shared),
             members: Members::collect(shared),
+            settings: SharedSettings::collect(shared),
             impairment: node.reported_impairment(),
             is_stuck: node.is_stuck(),
             progress: Progress::collect(shared),

@@ -17,6 +17,8 @@ pub struct Functions {
     functions: HashMap<Vec<u8>, Function>,
     /// Generation of the Lua VM in which the libraries were loaded.
     generation: u64,
+    /// Increases whenever `libraries` changes.
+    version: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +66,7 @@ impl Functions {
             libraries: BTreeMap::new(),
             functions: HashMap::new(),
             generation: 0,
+            version: 0,
         }
     }
 }
@@ -157,6 +160,7 @@ impl Functions {
                 .insert(declared.name.to_ascii_lowercase(), function);
         }
         let code = code.to_vec();
+        self.version += 1;
         self.libraries
             .insert(name.clone(), Library { code, functions });
         Ok(name)
@@ -205,6 +209,7 @@ impl Functions {
 
     fn remove(&mut self, library: &[u8]) -> Option<Library> {
         let removed = self.libraries.remove(library)?;
+        self.version += 1;
         let functions = removed.functions.iter();
         let unregistered: Vec<_> = functions
             .filter_map(|name| self.functions.remove(&name.to_ascii_lowercase()))
@@ -227,6 +232,7 @@ impl Functions {
     /// Removes all libraries and returns their source code.
     pub fn take(&mut self) -> Vec<Vec<u8>> {
         self.functions = HashMap::new();
+        self.version += 1;
         let libraries = std::mem::take(&mut self.libraries);
         libraries
             .into_values()
@@ -274,6 +280,11 @@ impl Functions {
             self.reload_if_stale()?;
         }
         Ok(self.function(name))
+    }
+
+    /// Returns a counter that increases with every change of the libraries.
+    pub fn version(&self) -> u64 {
+        self.version
     }
 
     /// The libraries by name.

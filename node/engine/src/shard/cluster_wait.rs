@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use almandine_catalog::OwnedRequest;
 use almandine_cluster::refusal::Refusal;
-use almandine_cluster::topology::Applied;
+use almandine_cluster::topology::{Applied, SettingKey};
 use almandine_protocol::Reply;
 
 use super::Shard;
@@ -66,6 +66,8 @@ struct ClusterWaiter {
     remaining: VecDeque<ClusterChange>,
     /// See [`ClusterChange::Reset`].
     flush_keys: bool,
+    /// The cluster-wide settings that must be in effect before the reply.
+    settings: Vec<SettingKey>,
 }
 
 /// The reply to send once all changes have succeeded.
@@ -93,6 +95,10 @@ impl Shard {
             return None;
         }
         let reply = session.spliced.split_off(out, start);
+        let settings: Vec<_> = remaining
+            .iter()
+            .flat_map(ClusterChange::setting_keys)
+            .collect();
         // Only a status, such as that of BUMPEPOCH, can differ from what the draft predicted.
         let held = match reply.first() != Some(&b'+') {
             true => HeldReply::Encoded(reply),
@@ -105,6 +111,7 @@ impl Shard {
                 held,
                 remaining,
                 flush_keys: false,
+                settings,
             },
         );
         if !is_sent {
@@ -135,6 +142,9 @@ impl Shard {
         pending: ClusterWaiter,
         outcome: Result<Applied, Refusal>,
     ) {
+        let outcome = outcome
+            .map_err(refusal_error)
+            .and_then(|applied| self.confirm_settings(&pending.settings).map(|()| applied));
         let Some(waiter) = self.registries.blocked.get(pending.client) else {
             return;
         };
@@ -142,8 +152,7 @@ impl Shard {
         let mut reply = Reply::new(&mut out, waiter.session.version);
         let mut error_code = None;
         match (outcome, pending.held) {
-            (Err(refusal), _) => {
-                let error = refusal_error(refusal);
+            (Err(error), _) => {
                 reply.error(error.text_bytes());
                 error_code = Some(error.code().to_owned());
             }

@@ -23,6 +23,7 @@
 //! | | `busy_keys` | writes to keys that are being saved or migrated |
 //! | | `migrations` | completing MIGRATE |
 //! | maintenance | `tick` | periodic work |
+//! | | `settings` | applying the cluster-wide settings |
 //! | | `expiry` | active expiry |
 //! | | `eviction`, `victim_pool` | `maxmemory` |
 //! | | `client_eviction` | `maxmemory-clients` |
@@ -65,6 +66,7 @@ mod role;
 pub mod role_notice;
 mod role_state;
 mod routing;
+mod settings;
 pub mod slot_transfer;
 pub mod snapshot;
 pub mod tick;
@@ -132,6 +134,7 @@ pub struct Shard {
     /// The last command that was run or refused; `None` if it was unknown.
     last_command: Option<CommandId>,
     prefetcher: Prefetcher,
+    settings: settings::AppliedSettings,
     suspended: Option<Box<compound::SuspendedExecution>>,
     cluster_waiters: cluster_wait::ClusterWaiters,
     client_eviction: client_eviction::ClientEviction,
@@ -178,6 +181,7 @@ impl Shard {
             replica_stream: replica_stream::ReplicaStream::default(),
             last_command: None,
             prefetcher: Prefetcher::default(),
+            settings: settings::AppliedSettings::default(),
             consistency: consistency::Consistency::default(),
             expiry: expiry::Expiry::default(),
             eviction: eviction::Eviction::default(),
@@ -221,11 +225,19 @@ impl Shard {
                 .start_batch(&self.node.journal, &mut self.changes);
         }
         // Must follow the write buffer setup, so that deleting the keys of lost slots is journalled.
-        if !is_distributed && self.cluster.is_outdated(self.node.cluster.as_ref()) {
+        let has_new_view = !is_distributed && self.cluster.is_outdated(self.node.cluster.as_ref());
+        if has_new_view {
             self.refresh_cluster_view();
         }
         self.refresh_lease(now.at);
         self.refresh_consistency();
+        if has_new_view {
+            self.apply_settings();
+            // Cluster-wide parameters apply to this batch already.
+            if self.node.params_changed(&self.params) {
+                self.start_batch(now);
+            }
+        }
     }
 
     /// Stops buffering writes, because a replica's local writes are not replicated. First flushes those made as primary

@@ -17,6 +17,7 @@ impl Shard {
         if self.is_busy() {
             return self.resume_script(SCRIPT_SLICE);
         }
+        self.tick_settings();
         self.resume_searches();
         self.start_expiry_cycle();
         // Client and replica buffers can grow without any write.

@@ -19,6 +19,7 @@ mod failover;
 mod import_wait;
 mod notices;
 mod role;
+mod settings;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -32,7 +33,7 @@ use almandine_cluster::id::{ClusterId, NodeId};
 use almandine_cluster::machine::{Effect, Event, Machine, TICK_MS, Voters};
 use almandine_cluster::record::Generation;
 use almandine_cluster::switchover::Switchover;
-use almandine_cluster::topology::{PlanState, Topology};
+use almandine_cluster::topology::{PlanState, SettingsDigest, Topology};
 use almandine_cluster::view::Direction;
 use almandine_engine::clients::pause::{PauseScope, Purpose};
 use almandine_engine::cluster::change::ClusterChange;
@@ -112,6 +113,8 @@ pub(super) struct ClusterDriver {
     demotion: Option<Demotion>,
     import_wait: ImportWait,
     notices: Notices,
+    /// The digest of this node's settings, as last announced.
+    digest: Option<SettingsDigest>,
     last_tick: Instant,
 }
 
@@ -162,6 +165,7 @@ impl ClusterDriver {
             demotion: None,
             import_wait: ImportWait::default(),
             notices: Notices::default(),
+            digest: None,
             last_tick: Instant::now(),
         }
     }
@@ -204,6 +208,7 @@ impl ClusterDriver {
             self.tick_switchover();
             self.tick_demotion(due);
             self.tick_notices();
+            self.tick_digest();
             self.log_import_wait(due);
         }
     }
@@ -429,6 +434,7 @@ impl ClusterDriver {
         );
         self.log_plan(&previous);
         self.schedule_primary_notices(&previous);
+        self.warn_of_lost_settings(&previous);
         self.pause_during_promotion();
         self.publish();
         self.update_detector();

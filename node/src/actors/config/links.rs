@@ -7,6 +7,7 @@ use actix::Addr;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::Machine;
 use almandine_cluster::topology::{Address, Topology};
+use almandine_cluster::version::ClusterVersion;
 
 use crate::actors::bus::BusActor;
 use crate::actors::bus::messages::{DialOnce, Forget, KeepLink, Meet, Payload, Release};
@@ -75,6 +76,13 @@ impl Links {
         self.connections
             .get(&peer)
             .is_some_and(|it| it.release == Release::Earlier)
+    }
+
+    /// Whether `peer` is connected and can read the messages of `version`.
+    pub(super) fn supports(&self, peer: NodeId, version: ClusterVersion) -> bool {
+        self.connections
+            .get(&peer)
+            .is_some_and(|it| it.release.version() >= version)
     }
 
     /// Returns this node's address, given that `peer` sees it at `seen`.

@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use almandine_catalog::params::Params;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::{Effect, Event, Machine, NodeOptions};
-use almandine_cluster::topology::{Address, Kind, Layout};
+use almandine_cluster::topology::{Address, Kind, Layout, Settings};
 use almandine_engine::cluster::ClusterView;
 use almandine_storage::meta_store::{self, MetaStore};
 use tracing::info;
@@ -90,6 +90,11 @@ impl Membership {
     /// Returns whether this is the node's first start.
     pub fn is_new(&self) -> bool {
         self.machine.identity().incarnation == 1
+    }
+
+    /// Returns the cluster-wide settings that the node had when it stopped.
+    pub fn settings(&self) -> &Settings {
+        self.machine.topology().settings()
     }
 
     /// Returns the cluster view of the recovered state.

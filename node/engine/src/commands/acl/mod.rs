@@ -9,12 +9,14 @@ mod users;
 use almandine_catalog::CommandError;
 
 pub use self::entries::COMMANDS;
+pub(super) use self::roles::remove_roles;
+pub(super) use self::users::remove_users;
 use super::{Call, client};
 use crate::acl::{AclSnapshot, ChangeError, User};
 use crate::clients::Peer;
 
 /// Builds the error reply for a failed ACL SETUSER or ACL SETROLE.
-fn change_error(command: &str, error: ChangeError) -> CommandError {
+pub(super) fn change_error(command: &str, error: ChangeError) -> CommandError {
     match error {
         ChangeError::Name(reason) => CommandError::text(format!("ERR {reason}")),
         ChangeError::UnclosedSelector(word) => CommandError::quoting(
@@ -31,7 +33,7 @@ fn change_error(command: &str, error: ChangeError) -> CommandError {
 }
 
 /// Disconnects clients whose user was deleted or no longer permits their subscriptions or MONITOR.
-fn disconnect_unauthorized(call: &mut Call<'_>, acl: &AclSnapshot) {
+pub(super) fn disconnect_unauthorized(call: &mut Call<'_>, acl: &AclSnapshot) {
     for client in call.services.clients().all() {
         let profile = client.profile().clone();
         // The link to the primary is exempt from ACL checks.

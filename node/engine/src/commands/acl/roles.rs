@@ -1,13 +1,16 @@
 //! ACL subcommands for roles, which are sets of rules shared by several users.
 
-use almandine_catalog::CommandError;
+use almandine_catalog::{Args, CommandError};
 
 use super::users::{write_fields, write_selectors};
 use super::{change_error, disconnect_unauthorized};
-use crate::acl::Defaults;
-use crate::commands::{Call, CommandResult, table};
+use crate::acl::{AclSnapshot, Defaults};
+use crate::commands::{Call, CommandResult, settings, table};
 
 pub(super) fn setrole(call: &mut Call<'_>) -> CommandResult {
+    if settings::propagates(call) {
+        return settings::change(call, call.command.name, call.args);
+    }
     let (args, defaults) = (
         call.args,
         Defaults::from_params(call.params, table::index()),
@@ -24,22 +27,34 @@ pub(super) fn setrole(call: &mut Call<'_>) -> CommandResult {
 
 /// Deletes the roles atomically: on error, none is deleted.
 pub(super) fn delrole(call: &mut Call<'_>) -> CommandResult {
+    if settings::propagates(call) {
+        return settings::change(call, call.command.name, call.args);
+    }
     let (args, mut removed) = (call.args, 0);
-    call.services.accounts().change(|acl| {
-        for name in args.from(2) {
-            if acl.users_of(name).next().is_some() {
-                return Err(CommandError::quoting(
-                    "ERR Role '",
-                    name,
-                    "' is assigned to one or more users. Remove it from them first.",
-                ));
-            }
-            removed += usize::from(acl.remove_role(name));
-        }
-        Ok(())
-    })?;
+    call.services
+        .accounts()
+        .change(|acl| remove_roles(acl, args).map(|count| removed = count))?;
     call.reply.length(removed);
     Ok(())
+}
+
+/// Applies an ACL DELROLE request to `acl`, and returns the number of roles removed.
+pub(in crate::commands) fn remove_roles(
+    acl: &mut AclSnapshot,
+    args: Args<'_>,
+) -> Result<usize, CommandError> {
+    let mut removed = 0;
+    for name in args.from(2) {
+        if acl.users_of(name).next().is_some() {
+            return Err(CommandError::quoting(
+                "ERR Role '",
+                name,
+                "' is assigned to one or more users. Remove it from them first.",
+            ));
+        }
+        removed += usize::from(acl.remove_role(name));
+    }
+    Ok(removed)
 }
 
 pub(super) fn getrole(call: &mut Call<'_>) -> CommandResult {

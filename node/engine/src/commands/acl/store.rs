@@ -5,7 +5,7 @@ use almandine_catalog::index::wrong_subcommand_syntax;
 
 use super::disconnect_unauthorized;
 use crate::acl::file;
-use crate::commands::{Call, CommandResult, table};
+use crate::commands::{Call, CommandResult, settings, table};
 
 /// Default number of entries that ACL LOG returns.
 const DEFAULT_COUNT: usize = 10;
@@ -16,14 +16,15 @@ const NO_FILE: CommandError = CommandError::new(
      configuration.",
 );
 
-/// Replaces all users with those in the ACL file. Changes nothing if the file contains an error.
+/// Replaces all users with those in the ACL file and the cluster-wide ones. Changes nothing on an error.
 pub(super) fn load(call: &mut Call<'_>) -> CommandResult {
     if call.params.aclfile.is_empty() {
         return Err(NO_FILE);
     }
     // Read the file outside `change`, so that concurrent user lookups do not wait for the disk.
     let loaded = file::read(&call.services.latest_params(), table::index());
-    let loaded = loaded.map_err(|errors| CommandError::text(format!("ERR {errors}")))?;
+    let mut loaded = loaded.map_err(|errors| CommandError::text(format!("ERR {errors}")))?;
+    settings::overlay_acl_file(call, &mut loaded)?;
     let (_, after) = call.services.accounts().change(|acl| {
         acl.replace_with(loaded);
         Ok::<(), CommandError>(())

@@ -1,13 +1,16 @@
 //! ACL subcommands that create, modify, list and delete users.
 
-use almandine_catalog::CommandError;
+use almandine_catalog::{Args, CommandError};
 use almandine_protocol::Reply;
 
 use super::{change_error, disconnect_unauthorized};
-use crate::acl::{DEFAULT_USER, Defaults, RuleFormat, Selector};
-use crate::commands::{Call, CommandResult, table};
+use crate::acl::{AclSnapshot, DEFAULT_USER, Defaults, RuleFormat, Selector};
+use crate::commands::{Call, CommandResult, settings, table};
 
 pub(super) fn setuser(call: &mut Call<'_>) -> CommandResult {
+    if settings::propagates(call) {
+        return settings::change(call, call.command.name, call.args);
+    }
     let (args, defaults) = (
         call.args,
         Defaults::from_params(call.params, table::index()),
@@ -23,21 +26,30 @@ pub(super) fn setuser(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn deluser(call: &mut Call<'_>) -> CommandResult {
+    if settings::propagates(call) {
+        return settings::change(call, call.command.name, call.args);
+    }
     let (args, mut removed) = (call.args, 0);
-    let changed = call.services.accounts().change(|acl| {
-        if args.from(2).any(|name| name == DEFAULT_USER) {
-            return Err(CommandError::new(
-                "ERR The 'default' user cannot be removed",
-            ));
-        }
-        let names = args.from(2);
-        removed = names.filter(|name| acl.remove_user(name)).count();
-        Ok(())
-    });
-    let (_, after) = changed?;
+    let (_, after) = call
+        .services
+        .accounts()
+        .change(|acl| remove_users(acl, args).map(|count| removed = count))?;
     disconnect_unauthorized(call, &after);
     call.reply.length(removed);
     Ok(())
+}
+
+/// Applies an ACL DELUSER request to `acl`, and returns the number of users removed.
+pub(in crate::commands) fn remove_users(
+    acl: &mut AclSnapshot,
+    args: Args<'_>,
+) -> Result<usize, CommandError> {
+    if args.from(2).any(|name| name == DEFAULT_USER) {
+        return Err(CommandError::new(
+            "ERR The 'default' user cannot be removed",
+        ));
+    }
+    Ok(args.from(2).filter(|name| acl.remove_user(name)).count())
 }
 
 pub(super) fn getuser(call: &mut Call<'_>) -> CommandResult {

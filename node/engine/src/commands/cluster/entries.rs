@@ -3,7 +3,7 @@
 use almandine_catalog::{Acl, ArgNote, Deprecated, Flags, Group, Traits};
 
 use super::{client, layout, members, migration, quarantine, scan, show, slots, usage};
-use crate::commands::{Command, Handler, Run};
+use crate::commands::{Command, Handler, Run, settings};
 
 /// Flags of the subcommands that change the cluster.
 pub(super) const MUTATION: Flags = Flags::ADMIN
@@ -357,6 +357,7 @@ const SUBCOMMANDS: &[Command] = &[
         "slot:integer subcommand=<IMPORTING importing|MIGRATING migrating|NODE node|stable=STABLE>",
         entry("cluster|setslot", -4, MUTATION, slots::setslot),
     ),
+    settings::COMMAND,
     since(
         "7.0.0",
         documented(

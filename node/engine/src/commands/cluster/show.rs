@@ -379,6 +379,18 @@ const HELP: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "SETTINGS (CONFIG SET|ACL SETUSER|ACL DELUSER|ACL SETROLE|ACL DELROLE|FUNCTION LOAD|FUNCTION DELETE) <arg> ...",
+        &["Run the command for all current and future nodes."],
+    ),
+    (
+        "SETTINGS (LIST|DIFF|UNSET (PARAMETER|USER|ROLE|LIBRARY) <name> ...)",
+        &["List the cluster-wide settings, list the nodes that differ, or stop sharing settings."],
+    ),
+    (
+        "SETTINGS (PROPAGATE (YES|NO)|LOCAL <command> <arg> ...)",
+        &["Make plain CONFIG SET and ACL changes cluster-wide, or run one on this node only."],
+    ),
+    (
         "QUARANTINE (LIST|SHOW <file> [OFFSET <n>] [COUNT <n>]|DROP <file>)",
         &["List, show or delete files of writes that this node had but its new primary did not."],
     ),

@@ -1,7 +1,7 @@
 //! FUNCTION: manages the libraries of functions that FCALL runs.
 
 use almandine_catalog::index::wrong_subcommand_syntax;
-use almandine_catalog::{Acl, CommandError, Flags, Group, Traits};
+use almandine_catalog::{Acl, Args, CommandError, Flags, Group, Traits};
 use almandine_lua::Dialect;
 use almandine_storage::glob::Glob;
 use almandine_storage::rdb::{dump_functions, restore_functions};
@@ -73,23 +73,26 @@ fn kill(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn load(call: &mut Call<'_>) -> CommandResult {
-    let last = call.args.len() - 1;
+/// Returns the code in a FUNCTION LOAD request, and whether it has the REPLACE option.
+pub(in crate::commands) fn parse_load(args: Args<'_>) -> Result<(&[u8], bool), CommandError> {
+    let last = args.len() - 1;
     let mut replaces = false;
     for i in 2..last {
-        if !call.args.is(i, "replace") {
+        if !args.is(i, "replace") {
             return Err(CommandError::quoting(
                 "ERR Unknown option given: ",
-                call.args.at(i),
+                args.at(i),
                 "",
             ));
         }
         replaces = true;
     }
-    let name = call
-        .scripting
-        .functions
-        .load(call.args.at(last), replaces)?;
+    Ok((args.at(last), replaces))
+}
+
+fn load(call: &mut Call<'_>) -> CommandResult {
+    let (code, replaces) = parse_load(call.args)?;
+    let name = call.scripting.functions.load(code, replaces)?;
     mark_dirty(call);
     call.reply.bulk(&name);
     Ok(())

@@ -18,6 +18,7 @@ use crate::report::memory::Memory;
 use crate::report::persistence::Persistence;
 use crate::report::replication::Replication;
 use crate::report::server::{Server, cpu_fields};
+use crate::report::settings::SharedSettings;
 use crate::report::tls::Tls;
 use crate::stats::process::CpuTime;
 
@@ -85,6 +86,9 @@ fn cluster(source: &mut Source<'_>, out: &mut Text) {
     out.number("cluster_enabled", is_cluster.into());
     if let Some(bus) = Bus::collect(source.shared).filter(|_| is_cluster) {
         bus.fields(out);
+    }
+    if let Some(settings) = SharedSettings::collect(source.shared) {
+        settings.fields(out);
     }
 }
 

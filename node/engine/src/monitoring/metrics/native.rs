@@ -45,6 +45,22 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
         }
         reachable(members, out);
     }
+    if let Some(settings) = node.settings {
+        let help = "Nodes whose users, function libraries or parameters differ from this node's.";
+        out.single(
+            "almandine_settings_differing_nodes",
+            Kind::Gauge,
+            help,
+            settings.differing_nodes as f64,
+        );
+        let help = "Cluster-wide settings that this node has failed to apply.";
+        out.single(
+            "almandine_settings_unapplied",
+            Kind::Gauge,
+            help,
+            settings.unapplied as f64,
+        );
+    }
     if let Some(bus) = &node.bus {
         let name = "almandine_bus_dropped_total";
         let help = "Cluster bus frames and connections dropped, by reason.";

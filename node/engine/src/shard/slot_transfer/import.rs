@@ -172,6 +172,9 @@ impl Shard {
         let loaded = functions.restore(&[code.to_vec()], RestorePolicy::Append);
         if let Err(error) = &loaded {
             warn!(reason = %error.text_bytes().escape_ascii(), "A function library of the migration's source was not imported");
+        } else {
+            // The source may have sent the library just before its cluster-wide deletion.
+            self.settings.recheck_libraries();
         }
         loaded.is_ok()
     }

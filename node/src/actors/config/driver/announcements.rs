@@ -26,6 +26,7 @@ impl ClusterDriver {
             .collect();
         for &peer in peers {
             self.announce_sentinel_port(peer);
+            self.announce_digest(peer);
             self.send_to(peer, Body::Zone(zone.clone()));
         }
         self.record_zone(self.myself, zone);

@@ -43,6 +43,7 @@ impl ClusterDriver {
             BusReport::LinkLost { peer } => {
                 let peer = NodeId::new(peer);
                 self.links.lost(peer);
+                self.record_digest(peer, None);
                 self.publish_link(peer, None);
                 self.detector.do_send(LinkChanged {
                     node: peer,
@@ -145,6 +146,7 @@ impl ClusterDriver {
                         })));
                     }
                     Body::Zone(zone) => self.record_zone(peer, zone),
+                    Body::SettingsDigest(digest) => self.record_digest(peer, Some(digest)),
                     Body::Moved(moved) => self.dial_moved(moved),
                     Body::SentinelPort(port) => self.record_sentinel_port(peer, port),
                     Body::SentinelFailover if same_cluster => {

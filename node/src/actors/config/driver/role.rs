@@ -84,8 +84,9 @@ impl ClusterDriver {
             return;
         };
         let role = self.desired_role();
-        let ends_startup =
-            self.is_starting && (role != DataRole::Standby || !self.is_sole_primary());
+        let ends_startup = self.is_starting
+            && !self.may_have_stale_settings()
+            && (role != DataRole::Standby || !self.is_sole_primary());
         // Receiving slots raises the epoch too, and a role change would abort a running script.
         let is_unchanged = |known: &DataRole| {
             *known == role || (self.node.mode().is_cluster() && known.differs_only_in_epoch(&role))

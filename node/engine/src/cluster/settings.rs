@@ -1,0 +1,41 @@
+//! Compares the users, function libraries and parameters of this node with those of its peers.
+
+use std::collections::BTreeMap;
+
+use almandine_cluster::id::NodeId;
+use almandine_cluster::topology::{SettingKey, SettingsDigest};
+
+#[derive(Debug, Clone, Default)]
+pub struct SettingsStatus {
+    /// This node's digest, once it has loaded its data.
+    pub own: Option<SettingsDigest>,
+    /// The digests of the connected members.
+    pub peers: BTreeMap<NodeId, SettingsDigest>,
+    /// The cluster-wide settings that this node has failed to apply, with the reasons.
+    pub unapplied: BTreeMap<SettingKey, String>,
+}
+
+impl SettingsStatus {
+    /// Names the ways in which `node` differs from this node, or returns `None` if a digest is missing.
+    pub fn differences(&self, myself: NodeId, node: NodeId) -> Option<Vec<&'static str>> {
+        let own = self.own?;
+        let other = if node == myself {
+            own
+        } else {
+            *self.peers.get(&node)?
+        };
+        let differ = |a: Option<u64>, b: Option<u64>| a.zip(b).is_some_and(|(a, b)| a != b);
+        let checks = [
+            ("users", own.users != other.users),
+            ("libraries", differ(own.libraries, other.libraries)),
+            ("parameters", differ(own.parameters, other.parameters)),
+            ("unapplied", other.has_unapplied),
+        ];
+        Some(
+            checks
+                .into_iter()
+                .filter_map(|(name, differs)| differs.then_some(name))
+                .collect(),
+        )
+    }
+}

@@ -1,0 +1,88 @@
+//! Puts committed parameters, users and roles into effect on this node.
+
+use std::convert::Infallible;
+
+use almandine_catalog::CommandError;
+use almandine_catalog::params::Params;
+use almandine_cluster::topology::{SettingKey, SettingKind, SettingValue, Settings};
+
+use crate::acl::{AclSnapshot, Defaults};
+use crate::commands::acl::disconnect_unauthorized;
+use crate::commands::config::{self, Assignment};
+use crate::commands::{Call, CommandResult, table};
+
+/// Overrides the configured parameters and users before any actor reads them. The first shard applies all settings
+/// again, and reports those that fail.
+pub fn apply_at_startup(settings: &Settings, params: &mut Params, acl: &mut AclSnapshot) {
+    for (key, value) in settings.iter() {
+        if key.kind == SettingKind::Parameter
+            && let Ok(assignment) = assignment(key, value)
+            && let Ok(after) = config::with_assignments(params, &[assignment])
+        {
+            *params = after;
+        }
+    }
+    acl.overlay(
+        settings.iter(),
+        Defaults::from_params(params, table::index()),
+    );
+}
+
+fn assignment<'a>(
+    key: &SettingKey,
+    value: &'a SettingValue,
+) -> Result<Assignment<'a>, CommandError> {
+    match (Params::find(&key.name), value.definition()) {
+        (Some((param, name)), Some(value)) if param.sharing_obstacle().is_none() => {
+            Ok((param, name, value))
+        }
+        _ => Err(CommandError::new(
+            "ERR This release has no such cluster-wide parameter",
+        )),
+    }
+}
+
+pub(crate) fn apply_parameter(
+    call: &Call<'_>,
+    key: &SettingKey,
+    value: &SettingValue,
+) -> CommandResult {
+    config::assign(call, &[assignment(key, value)?])
+}
+
+/// Applies users and roles in one step. Returns those that failed, with the reasons.
+pub(crate) fn apply_accounts(
+    call: &mut Call<'_>,
+    settings: &[(&SettingKey, &SettingValue)],
+) -> Vec<(SettingKey, String)> {
+    let defaults = Defaults::from_params(call.params, table::index());
+    let mut failures = Vec::new();
+    let Ok((_, after)) = call.services.accounts().change(|acl| {
+        failures = acl.overlay(settings.iter().copied(), defaults);
+        Ok::<(), Infallible>(())
+    });
+    if failures.len() < settings.len() {
+        disconnect_unauthorized(call, &after);
+    }
+    failures
+}
+
+/// Overrides the users and roles that ACL LOAD has read with the cluster-wide ones.
+pub(in crate::commands) fn overlay_acl_file(
+    call: &Call<'_>,
+    loaded: &mut AclSnapshot,
+) -> CommandResult {
+    let Some(view) = call.cluster.cluster_view() else {
+        return Ok(());
+    };
+    let defaults = Defaults::from_params(call.params, table::index());
+    match loaded
+        .overlay(view.topology.settings().iter(), defaults)
+        .first()
+    {
+        Some((key, reason)) => Err(CommandError::text(format!(
+            "ERR The ACL file conflicts with the cluster-wide {key}: {reason}"
+        ))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,209 @@
+//! Runs a command on a copy of the node's state, writes its reply, and returns the result as an update of the settings.
+
+use almandine_catalog::params::Params;
+use almandine_catalog::{Args, CommandError};
+use almandine_cluster::topology::{
+    SettingKey, SettingKind, SettingValue, Settings, SettingsUpdate,
+};
+
+use super::rights;
+use crate::acl::{AclSnapshot, Defaults};
+use crate::commands::acl::{change_error, remove_roles, remove_users};
+use crate::commands::scripting::function::parse_load;
+use crate::commands::{Call, config, table};
+use crate::scripting::functions::Functions;
+
+type Draft = Result<SettingsUpdate, CommandError>;
+
+/// Builds an update that does not depend on the stored values.
+pub(super) fn unconditional(
+    entries: impl IntoIterator<Item = (SettingKey, Option<SettingValue>)>,
+) -> SettingsUpdate {
+    SettingsUpdate {
+        entries: entries.into_iter().collect(),
+        ..SettingsUpdate::default()
+    }
+}
+
+/// Deletes the objects that a request names, even those that only another node has.
+fn tombstones(kind: SettingKind, args: Args<'_>) -> SettingsUpdate {
+    unconditional(
+        args.from(2)
+            .map(|name| (kind.key(name), Some(SettingValue::Deleted))),
+    )
+}
+
+pub(super) fn set_parameters(call: &mut Call<'_>, args: Args<'_>, _: &Settings) -> Draft {
+    let chosen = config::parse_assignments(call, args)?;
+    for (param, name, _) in &chosen {
+        if let Some(reason) = param.sharing_obstacle() {
+            return Err(CommandError::text(format!(
+                "ERR '{name}' cannot be cluster-wide because {reason}; set it with a separate CONFIG SET"
+            )));
+        }
+    }
+    let after = config::with_assignments(&call.services.latest_params(), &chosen)?;
+    call.reply.ok();
+    Ok(unconditional(chosen.iter().map(|(param, ..)| {
+        (
+            SettingKind::Parameter.key(param.name.as_bytes()),
+            Some(SettingValue::Defined(param.source(&after))),
+        )
+    })))
+}
+
+/// Returns this node's users and roles, without its local changes to the cluster-wide ones.
+fn accounts(call: &Call<'_>, stored: &Settings) -> (AclSnapshot, Defaults) {
+    let defaults = Defaults::from_params(call.params, table::index());
+    let mut acl = AclSnapshot::clone(&call.services.accounts().acl());
+    // The shard reports failures. They must not block the command that repairs them.
+    acl.overlay(stored.iter(), defaults);
+    (acl, defaults)
+}
+
+/// Stores a user or role of `acl`, after checking that the nodes will read back the same rules.
+fn define(acl: &mut AclSnapshot, key: SettingKey, stored: &Settings, defaults: Defaults) -> Draft {
+    let value = acl.definition(&key).map(SettingValue::Defined);
+    let failures = acl.overlay(value.iter().map(|value| (&key, value)), defaults);
+    if !failures.is_empty() || acl.definition(&key).map(SettingValue::Defined) != value {
+        return Err(CommandError::text(format!(
+            "ERR The rules of {key} cannot be stored"
+        )));
+    }
+    Ok(SettingsUpdate {
+        expected: [(key.clone(), stored.get(&key).cloned())].into(),
+        entries: [(key, value)].into(),
+    })
+}
+
+pub(super) fn set_user(call: &mut Call<'_>, args: Args<'_>, stored: &Settings) -> Draft {
+    let (name, (mut acl, defaults)) = (args.at(2), accounts(call, stored));
+    acl.set_user(name, args.from(3), defaults)
+        .map_err(|error| change_error("SETUSER", error))?;
+    let mut update = define(&mut acl, SettingKind::User.key(name), stored, defaults)?;
+    for role in acl.user(name).iter().flat_map(|user| &user.roles) {
+        let role = SettingKind::Role.key(role);
+        let Some(value @ SettingValue::Defined(_)) = stored.get(&role) else {
+            return Err(CommandError::text(format!(
+                "ERR The {role} is not cluster-wide; run CLUSTER SETTINGS ACL SETROLE first"
+            )));
+        };
+        update.expected.insert(role, Some(value.clone()));
+    }
+    call.reply.ok();
+    Ok(update)
+}
+
+pub(super) fn set_role(call: &mut Call<'_>, args: Args<'_>, stored: &Settings) -> Draft {
+    let (name, (mut acl, defaults)) = (args.at(2), accounts(call, stored));
+    acl.set_role(name, args.from(3), defaults)
+        .map_err(|error| change_error("SETROLE", error))?;
+    call.reply.ok();
+    define(&mut acl, SettingKind::Role.key(name), stored, defaults)
+}
+
+pub(super) fn delete_users(call: &mut Call<'_>, args: Args<'_>, stored: &Settings) -> Draft {
+    let removed = remove_users(&mut accounts(call, stored).0, args)?;
+    call.reply.length(removed);
+    Ok(tombstones(SettingKind::User, args))
+}
+
+pub(super) fn delete_roles(call: &mut Call<'_>, args: Args<'_>, stored: &Settings) -> Draft {
+    let removed = remove_roles(&mut accounts(call, stored).0, args)?;
+    call.reply.length(removed);
+    Ok(tombstones(SettingKind::Role, args))
+}
+
+/// Refuses to change libraries on a node that would reply before it had the change.
+fn check_primary(call: &Call<'_>) -> Result<(), CommandError> {
+    if call.cluster.lacks_lease() {
+        return Err(CommandError::new(
+            "READONLY You can't write against a read only replica.",
+        ));
+    }
+    if call.cluster.slots().is_some_and(|view| !view.serves_keys()) {
+        return Err(CommandError::new(
+            "ERR Send this command to a primary that has slots",
+        ));
+    }
+    Ok(())
+}
+
+/// Loads the cluster-wide libraries and the other libraries of this node into a separate Lua VM.
+fn libraries(call: &Call<'_>, stored: &Settings) -> Functions {
+    let shared = stored
+        .iter()
+        .filter(|(key, _)| key.kind == SettingKind::Library);
+    let shared = shared.filter_map(|(_, value)| value.definition());
+    let local = call.scripting.functions.libraries().iter();
+    let local = local.filter(|(name, _)| stored.get(&SettingKind::Library.key(name)).is_none());
+    let mut functions = Functions::new(call.params.redis_version);
+    for code in shared.chain(local.map(|(_, library)| library.code.as_slice())) {
+        // The shard reports conflicts. They must not block the command that repairs them.
+        let _ = functions.load(code, false);
+    }
+    functions
+}
+
+pub(super) fn load_library(call: &mut Call<'_>, args: Args<'_>, stored: &Settings) -> Draft {
+    check_primary(call)?;
+    let (code, replaces) = parse_load(args)?;
+    let key = SettingKind::Library.key(&libraries(call, stored).load(code, replaces)?);
+    call.reply.bulk(&key.name);
+    let mut update = unconditional([(key.clone(), Some(SettingValue::Defined(code.to_vec())))]);
+    if !replaces {
+        update
+            .expected
+            .insert(key.clone(), stored.get(&key).cloned());
+    }
+    Ok(update)
+}
+
+pub(super) fn delete_library(call: &mut Call<'_>, args: Args<'_>, stored: &Settings) -> Draft {
+    check_primary(call)?;
+    let name = args.at(2);
+    let is_stored = stored.get(&SettingKind::Library.key(name)).is_some();
+    if !is_stored && !call.scripting.functions.libraries().contains_key(name) {
+        return Err(CommandError::new("ERR Library not found"));
+    }
+    call.reply.ok();
+    Ok(tombstones(SettingKind::Library, args))
+}
+
+/// CLUSTER SETTINGS UNSET, which removes entries and leaves the nodes as they are.
+pub(super) fn unset(call: &mut Call<'_>, stored: &Settings) -> Draft {
+    let (kind, commands): (_, &[&str]) = match call.args.at(3).to_ascii_lowercase().as_slice() {
+        b"parameter" => (SettingKind::Parameter, &["config|set"]),
+        b"user" => (SettingKind::User, &["acl|setuser", "acl|deluser"]),
+        b"role" => (SettingKind::Role, &["acl|setrole", "acl|delrole"]),
+        b"library" => (SettingKind::Library, &["function|load", "function|delete"]),
+        _ => return Err(CommandError::SYNTAX),
+    };
+    rights::require(call, commands)?;
+    let keys = call.args.from(4).map(|name| match Params::find(name) {
+        Some((param, _)) if kind == SettingKind::Parameter => kind.key(param.name.as_bytes()),
+        _ => kind.key(name),
+    });
+    let update = unconditional(keys.map(|key| (key, None)));
+    if kind == SettingKind::Role {
+        let (acl, _) = accounts(call, stored);
+        let is_shared = |user| stored.get(&SettingKind::User.key(user)).is_some();
+        if let Some(role) = update
+            .entries
+            .keys()
+            .find(|role| acl.users_of(&role.name).any(is_shared))
+        {
+            return Err(CommandError::text(format!(
+                "ERR The {role} is assigned to a cluster-wide user"
+            )));
+        }
+    }
+    call.reply.length(
+        update
+            .entries
+            .keys()
+            .filter_map(|key| stored.get(key))
+            .count(),
+    );
+    Ok(update)
+}

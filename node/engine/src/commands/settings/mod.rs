@@ -1,0 +1,150 @@
+//! CLUSTER SETTINGS: users, roles, function libraries and parameters that are stored in the Raft log.
+//!
+//! ```text
+//!   rights.rs   ACL checks for the nested command      drafts.rs   validates a command and computes its log entry
+//!   show.rs     LIST and DIFF                          apply.rs    puts committed users and parameters into effect
+//! ```
+//!
+//! A handler only proposes. `shard/settings.rs` applies the committed entry, in the same way on every node.
+
+mod apply;
+mod drafts;
+mod rights;
+mod show;
+
+use std::sync::Arc;
+
+use almandine_catalog::index::wrong_subcommand_syntax;
+use almandine_catalog::{Args, CommandError, Flags, Group, Secrets};
+use almandine_cluster::topology::{
+    Change, SettingKey, SettingKind, SettingValue, Settings, SettingsUpdate,
+};
+
+pub use self::apply::apply_at_startup;
+pub(super) use self::apply::overlay_acl_file;
+pub(crate) use self::apply::{apply_accounts, apply_parameter};
+use super::{Call, Command, CommandResult, Run};
+use crate::cluster::errors::refusal_error;
+
+const DISABLED: CommandError = CommandError::new("ERR This instance has cluster support disabled");
+const UNSUPPORTED: CommandError =
+    CommandError::new("ERR This command cannot be used with CLUSTER SETTINGS. Try CLUSTER HELP.");
+
+/// The commands that PROPAGATE makes cluster-wide.
+const PROPAGATED: [&str; 5] = [
+    "config|set",
+    "acl|setuser",
+    "acl|deluser",
+    "acl|setrole",
+    "acl|delrole",
+];
+
+pub(crate) const COMMAND: Command = Command {
+    name: "cluster|settings",
+    arity: -3,
+    flags: Flags::ADMIN
+        .union(Flags::NOSCRIPT)
+        .union(Flags::LOADING)
+        .union(Flags::STALE),
+    group: Group::Cluster,
+    since: "8.10.0",
+    summary: "Changes or shows the users, function libraries and parameters that apply to every node.",
+    complexity: "O(N) with N settings",
+    args: "subcommand [arg...]",
+    secrets: Secrets::AfterSubcommand,
+    run: Run::Node(settings),
+    ..Command::PLAIN
+};
+
+fn settings(call: &mut Call<'_>) -> CommandResult {
+    let (args, stored) = (call.args, stored(call)?);
+    match (args.at(2).to_ascii_lowercase().as_slice(), args.len()) {
+        (b"list", 3) => show::list(call, &stored),
+        (b"diff", 3) => show::diff(call),
+        (b"propagate", 4) => set_propagation(call),
+        (b"unset", 5..) => {
+            let update = drafts::unset(call, &stored)?;
+            propose(call, update)
+        }
+        (b"local", 4..) => run_locally(call),
+        (b"list" | b"diff" | b"propagate" | b"unset" | b"local", _) => {
+            Err(wrong_subcommand_syntax(args))
+        }
+        _ => {
+            let command = rights::admit(call, args.tail(2))?;
+            change(call, command.name, args.tail(2))
+        }
+    }
+}
+
+/// Returns the settings, including the uncommitted changes of the current transaction.
+fn stored(call: &Call<'_>) -> Result<Arc<Settings>, CommandError> {
+    Ok(call.cluster.topology().ok_or(DISABLED)?.settings().clone())
+}
+
+fn propagation_key() -> SettingKey {
+    SettingKind::Option.key(b"propagate")
+}
+
+/// Whether the running command must change all nodes. It must not when it is nested in CLUSTER SETTINGS LOCAL.
+pub(super) fn propagates(call: &Call<'_>) -> bool {
+    PROPAGATED.contains(&call.command.name)
+        && stored(call).is_ok_and(|stored| stored.get(&propagation_key()).is_some())
+}
+
+/// Runs the request `args` for all nodes. `command` is its name in the command table.
+pub(super) fn change(call: &mut Call<'_>, command: &str, args: Args<'_>) -> CommandResult {
+    let stored = stored(call)?;
+    let draft = match command {
+        "config|set" => drafts::set_parameters,
+        "acl|setuser" => drafts::set_user,
+        "acl|deluser" => drafts::delete_users,
+        "acl|setrole" => drafts::set_role,
+        "acl|delrole" => drafts::delete_roles,
+        "function|load" => drafts::load_library,
+        "function|delete" => drafts::delete_library,
+        _ => return Err(UNSUPPORTED),
+    };
+    let update = draft(call, args, &stored)?;
+    propose(call, update)
+}
+
+fn propose(call: &mut Call<'_>, update: SettingsUpdate) -> CommandResult {
+    // The result of a proposal reaches the command thread only once that has loaded its data.
+    if call.services.persistence().is_loading() {
+        return Err(CommandError::new(
+            "LOADING Redis is loading the dataset in memory",
+        ));
+    }
+    call.cluster
+        .propose(Change::Settings(update))
+        .map(drop)
+        .map_err(refusal_error)
+}
+
+fn set_propagation(call: &mut Call<'_>) -> CommandResult {
+    rights::require(call, &PROPAGATED)?;
+    let value = match call.args.at(3).to_ascii_lowercase().as_slice() {
+        b"yes" => Some(SettingValue::Defined(b"yes".to_vec())),
+        b"no" => None,
+        _ => return Err(CommandError::SYNTAX),
+    };
+    call.reply.ok();
+    propose(call, drafts::unconditional([(propagation_key(), value)]))
+}
+
+fn run_locally(call: &mut Call<'_>) -> CommandResult {
+    let outer = call.args;
+    let command = rights::admit(call, outer.tail(3))?;
+    match command.run {
+        Run::Node(run) | Run::Session(run) | Run::EveryShard(run)
+            if PROPAGATED.contains(&command.name) =>
+        {
+            call.args = outer.tail(3);
+            let result = run(call);
+            call.args = outer;
+            result
+        }
+        _ => Err(UNSUPPORTED),
+    }
+}

@@ -1,0 +1,56 @@
+//! Keeps CLUSTER SETTINGS from granting more than the per-node commands would.
+
+use almandine_catalog::{Args, CommandError, CommandId, OwnedRequest, index};
+
+use super::UNSUPPORTED;
+use crate::acl::{Context, Event, Request};
+use crate::commands::client::describe;
+use crate::commands::{Call, Command, CommandResult, table};
+
+/// Resolves a nested request, subject to `rename-command`, and checks that the client may run it.
+pub(super) fn admit(call: &Call<'_>, args: Args<'_>) -> Result<&'static Command, CommandError> {
+    let (id, command) = table::resolve_entry(args).map_err(|_| UNSUPPORTED)?;
+    index::check_arity(command, args.len())?;
+    check(call, id, args)?;
+    Ok(command)
+}
+
+/// Checks that the client may run all of these keyless subcommands.
+pub(super) fn require(call: &Call<'_>, names: &[&str]) -> CommandResult {
+    names.iter().try_for_each(|name| {
+        let id = table::index()
+            .find_canonical(name.as_bytes())
+            .ok_or(UNSUPPORTED)?;
+        let words: Vec<&[u8]> = name.split('|').map(str::as_bytes).collect();
+        check(call, id, OwnedRequest::new(words.into_iter()).args())
+    })
+}
+
+fn check(call: &Call<'_>, id: CommandId, args: Args<'_>) -> CommandResult {
+    let (user, client) = (call.session.login.user(), &call.session.client);
+    let request = Request {
+        id,
+        args,
+        db: call.db,
+        db_count: call.dbs.count(),
+    };
+    user.check(&request).map_err(|denial| {
+        let (command, bytes) = (table::entry(id), call.args.from(0).map(<[u8]>::len).sum());
+        let event = Event {
+            reason: Some(denial.reason),
+            context: if call.in_exec {
+                Context::Multi
+            } else {
+                Context::TopLevel
+            },
+            object: command.name.into(),
+            user: user.name.clone(),
+            client: describe(client, &client.profile(), call.now_ms, bytes),
+            at_ms: call.now_ms,
+        };
+        call.services
+            .accounts()
+            .record_denial(event, call.params.acllog_max_len);
+        user.denial_error(denial, command)
+    })
+}

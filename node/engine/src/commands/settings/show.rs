@@ -1,0 +1,58 @@
+//! CLUSTER SETTINGS LIST and DIFF.
+
+use almandine_cluster::topology::Settings;
+
+use super::{DISABLED, rights};
+use crate::commands::{Call, CommandResult};
+
+pub(super) fn list(call: &mut Call<'_>, stored: &Settings) -> CommandResult {
+    rights::require(call, &["config|get", "acl|list", "function|list"])?;
+    let cluster = call.services.cluster().ok_or(DISABLED)?;
+    let unapplied = cluster.observations().settings.unapplied.clone();
+    call.reply.array(stored.entries.len());
+    for (key, value) in stored.iter() {
+        let fields = [
+            ("kind", Some(key.kind.name().as_bytes())),
+            ("name", Some(key.name.as_slice())),
+            ("value", value.definition()),
+            ("error", unapplied.get(key).map(String::as_bytes)),
+        ];
+        call.reply.map(fields.len());
+        for (name, text) in fields {
+            call.reply.bulk(name.as_bytes());
+            match text {
+                Some(text) => call.reply.bulk(text),
+                None => call.reply.null(),
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn diff(call: &mut Call<'_>) -> CommandResult {
+    let view = call.cluster.cluster_view().ok_or(DISABLED)?;
+    let cluster = call.services.cluster().ok_or(DISABLED)?;
+    let status = cluster.observations().settings.clone();
+    let lines = view
+        .topology
+        .members()
+        .iter()
+        .filter_map(|(&node, member)| {
+            let names = status
+                .differences(view.myself, node)
+                .unwrap_or_else(|| vec!["unknown"]);
+            let ip = member
+                .address
+                .ip
+                .map(|ip| ip.to_string())
+                .unwrap_or_default();
+            let port = member.address.port_for(call.session.client.tls.is_some());
+            (!names.is_empty()).then(|| format!("{node} {ip}:{port} {}", names.join(",")))
+        });
+    let lines: Vec<String> = lines.collect();
+    call.reply.array(lines.len());
+    lines
+        .iter()
+        .for_each(|line| call.reply.bulk(line.as_bytes()));
+    Ok(())
+}

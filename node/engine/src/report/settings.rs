@@ -1,0 +1,36 @@
+//! The state of the cluster-wide settings, in INFO cluster.
+
+use super::Shared;
+use super::fields::Fields;
+
+#[derive(Debug, Clone, Copy)]
+pub struct SharedSettings {
+    /// Number of committed updates.
+    pub revision: u64,
+    /// Number of settings that this node has failed to apply.
+    pub unapplied: u64,
+    /// Number of nodes for which CLUSTER SETTINGS DIFF reports a difference.
+    pub differing_nodes: u64,
+}
+
+impl SharedSettings {
+    /// Collects the section, or returns `None` on a standalone node.
+    pub fn collect(shared: Shared<'_>) -> Option<SharedSettings> {
+        let view = shared.cluster_view?;
+        let status = &shared.node.cluster.as_ref()?.observations().settings;
+        let members = view.topology.members().keys();
+        let differences = members.filter_map(|&node| status.differences(view.myself, node));
+        Some(SharedSettings {
+            revision: view.topology.settings().revision,
+            unapplied: status.unapplied.len() as u64,
+            differing_nodes: differences.filter(|names| !names.is_empty()).count() as u64,
+        })
+    }
+
+    /// Writes the INFO fields.
+    pub fn fields(&self, out: &mut dyn Fields) {
+        out.number("settings_revision", self.revision);
+        out.number("settings_unapplied", self.unapplied);
+        out.number("settings_differing_nodes", self.differing_nodes);
+    }
+}

@@ -1,0 +1,208 @@
+//! Applies the cluster-wide settings on the first shard.
+//!
+//! An entry is applied once each time it is written, so a per-node command can override it afterwards. Function
+//! libraries are part of the dataset: the primary applies them as journalled writes, and again whenever it starts to
+//! serve keys.
+
+mod digest;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use almandine_catalog::{CommandError, OwnedRequest};
+use almandine_cluster::topology::{SettingKey, SettingKind, SettingValue, Settings};
+use tracing::warn;
+
+use self::digest::Digests;
+use super::Shard;
+use crate::clients::session::Session;
+use crate::commands::{CommandResult, settings};
+
+/// Interval at which failed settings are retried and the digest is refreshed.
+const CHECK_INTERVAL_MS: u64 = 250;
+
+type Entries<'a> = Vec<(&'a SettingKey, &'a SettingValue)>;
+
+#[derive(Default)]
+pub(super) struct AppliedSettings {
+    /// The settings whose parameters, users and roles were applied last.
+    node: Arc<Settings>,
+    /// The settings whose libraries were applied last; `None` if all must be applied again.
+    libraries: Option<Arc<Settings>>,
+    failures: BTreeMap<SettingKey, String>,
+    checked_ms: i64,
+    digests: Digests,
+}
+
+impl AppliedSettings {
+    /// Makes the node apply all cluster-wide libraries again.
+    pub(super) fn recheck_libraries(&mut self) {
+        self.libraries = None;
+    }
+}
+
+/// Returns the entries of `current` that were written after `applied`.
+fn written_since<'a>(current: &'a Arc<Settings>, applied: Option<&Arc<Settings>>) -> Entries<'a> {
+    if applied.is_some_and(|applied| Arc::ptr_eq(applied, current)) {
+        return Vec::new();
+    }
+    let is_new = |key| applied.and_then(|it| it.entries.get(key)) != current.entries.get(key);
+    current.iter().filter(|(key, _)| is_new(*key)).collect()
+}
+
+impl Shard {
+    fn committed_settings(&self) -> Option<Arc<Settings>> {
+        let view = self
+            .cluster
+            .cluster_view()
+            .filter(|_| self.partition.is_first())?;
+        Some(view.topology.settings().clone())
+    }
+
+    /// Whether this node is responsible for its shard's libraries. A primary without slots stays empty, so that it
+    /// has nothing to quarantine when it becomes a replica.
+    fn manages_libraries(&self) -> bool {
+        self.is_serving()
+            && !self.role.is_replica()
+            && self
+                .cluster
+                .cluster_view()
+                .is_some_and(|view| view.serves_keys())
+    }
+
+    fn may_write_libraries(&self) -> bool {
+        self.manages_libraries()
+            && !self.cluster.lacks_lease()
+            && !self.node.pause.suspends_expiry(self.now_ms)
+    }
+
+    /// Applies the entries that were committed since the last call, unless a script is suspended.
+    #[cold]
+    pub(super) fn apply_settings(&mut self) {
+        let Some(current) = self.committed_settings().filter(|_| !self.is_busy()) else {
+            return;
+        };
+        let applied = std::mem::replace(&mut self.settings.node, current.clone());
+        let mut due = written_since(&current, Some(&applied));
+        due.retain(|(key, _)| key.kind != SettingKind::Library);
+        let manages_libraries = self.manages_libraries();
+        if !manages_libraries {
+            self.settings.recheck_libraries();
+        } else if self.may_write_libraries() {
+            let applied = self.settings.libraries.replace(current.clone());
+            let written = written_since(&current, applied.as_ref()).into_iter();
+            due.extend(written.filter(|(key, _)| key.kind == SettingKind::Library));
+        }
+        self.settings.failures.retain(|key, _| {
+            current.get(key).is_some() && (manages_libraries || key.kind != SettingKind::Library)
+        });
+        self.apply_entries(due);
+    }
+
+    /// Applies deferred entries, retries failed ones, and publishes the node's status.
+    pub(super) fn tick_settings(&mut self) {
+        let Some(current) = self.committed_settings() else {
+            return;
+        };
+        self.apply_settings();
+        if self.now_ms.abs_diff(self.settings.checked_ms) < CHECK_INTERVAL_MS {
+            return;
+        }
+        self.settings.checked_ms = self.now_ms;
+        let failed = self.settings.failures.keys();
+        let failed =
+            failed.filter(|key| key.kind != SettingKind::Library || self.may_write_libraries());
+        let failed = failed.filter_map(|key| current.entries.get_key_value(key));
+        self.apply_entries(failed.map(|(key, setting)| (key, &setting.value)).collect());
+        let digest = self.settings_digest();
+        if let Some(cluster) = &self.node.cluster {
+            let status = &mut cluster.observations().settings;
+            status.own = Some(digest);
+            status.unapplied.clone_from(&self.settings.failures);
+        }
+    }
+
+    fn apply_entries(&mut self, mut entries: Entries<'_>) {
+        if entries.is_empty() {
+            return;
+        }
+        // Deleting a library frees the names of its functions.
+        entries.sort_by_key(|(_, value)| **value != SettingValue::Deleted);
+        let request = OwnedRequest::new([b"CLUSTER".as_slice(), b"SETTINGS"].into_iter());
+        let (mut session, mut out) = (Session::internal(), Vec::new());
+        let (mut accounts, mut failures) = (Vec::new(), BTreeMap::new());
+        for &(key, value) in &entries {
+            let result = match key.kind {
+                SettingKind::Option => continue,
+                SettingKind::User | SettingKind::Role => {
+                    accounts.push((key, value));
+                    continue;
+                }
+                SettingKind::Parameter => {
+                    let call =
+                        self.call(&settings::COMMAND, request.args(), &mut session, &mut out);
+                    settings::apply_parameter(&call, key, value)
+                }
+                SettingKind::Library => self.apply_library(&key.name, value.definition()),
+            };
+            if let Err(error) = result {
+                let reason = String::from_utf8_lossy(error.text_bytes());
+                failures.insert(key.clone(), reason.trim_start_matches("ERR ").to_owned());
+            }
+        }
+        if !accounts.is_empty() {
+            let mut call = self.call(&settings::COMMAND, request.args(), &mut session, &mut out);
+            failures.extend(settings::apply_accounts(&mut call, &accounts));
+        }
+        for (key, _) in entries {
+            let logged = self.settings.failures.remove(key);
+            if let Some(reason) = failures.get(key).filter(|&it| Some(it) != logged.as_ref()) {
+                warn!(setting = %key, reason, "Cannot apply a cluster-wide setting");
+            }
+        }
+        self.settings.failures.extend(failures);
+    }
+
+    fn apply_library(&mut self, name: &[u8], code: Option<&[u8]>) -> CommandResult {
+        let functions = &mut self.scripting.functions;
+        if functions.libraries().get(name).map(|it| it.code.as_slice()) == code {
+            return Ok(());
+        }
+        let words: &[&[u8]] = match code {
+            Some(code) => {
+                functions.load(code, true)?;
+                &[b"FUNCTION", b"LOAD", b"REPLACE", code]
+            }
+            None => {
+                functions.delete(name)?;
+                &[b"FUNCTION", b"DELETE", name]
+            }
+        };
+        self.changes.dirty += 1;
+        self.finish_command(0, OwnedRequest::new(words.iter().copied()).args());
+        Ok(())
+    }
+
+    /// Checks that the committed values of `keys` are in effect on this node.
+    pub(super) fn confirm_settings(&mut self, keys: &[SettingKey]) -> CommandResult {
+        let Some(current) = self.committed_settings() else {
+            return Ok(());
+        };
+        self.apply_settings();
+        for key in keys.iter().filter(|key| current.get(key).is_some()) {
+            let applied = match key.kind {
+                SettingKind::Library => self.settings.libraries.as_ref(),
+                _ => Some(&self.settings.node),
+            };
+            let reason = match self.settings.failures.get(key) {
+                Some(reason) => reason,
+                None if applied.is_some_and(|applied| Arc::ptr_eq(applied, &current)) => continue,
+                None => "a script is running, writes are paused, or the role has changed",
+            };
+            return Err(CommandError::text(format!(
+                "ERR The change is committed, but this node has not applied {key} yet: {reason}"
+            )));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,57 @@
+//! Exchanges digests of users, libraries and parameters with the connected members.
+
+use almandine_cluster::frame::Body;
+use almandine_cluster::id::NodeId;
+use almandine_cluster::topology::{SettingsDigest, Topology};
+use almandine_cluster::version::ClusterVersion;
+use tracing::warn;
+
+use super::ClusterDriver;
+
+impl ClusterDriver {
+    /// Announces this node's digest if it has changed.
+    pub(super) fn tick_digest(&mut self) {
+        let digest = self
+            .shared()
+            .and_then(|cluster| cluster.observations().settings.own);
+        if std::mem::replace(&mut self.digest, digest) != digest {
+            for peer in self.links.linked() {
+                self.announce_digest(peer);
+            }
+        }
+    }
+
+    pub(super) fn announce_digest(&mut self, peer: NodeId) {
+        if let Some(digest) = self.digest
+            && self.topology.member(peer).is_some()
+            && self.links.supports(peer, ClusterVersion::MANAGED)
+        {
+            self.send_to(peer, Body::SettingsDigest(digest));
+        }
+    }
+
+    /// Stores a peer's digest. `None` forgets it.
+    pub(super) fn record_digest(&self, peer: NodeId, digest: Option<SettingsDigest>) {
+        if let Some(cluster) = self.shared() {
+            let peers = &mut cluster.observations().settings.peers;
+            match digest {
+                Some(digest) => peers.insert(peer, digest),
+                None => peers.remove(&peer),
+            };
+        }
+    }
+
+    /// Whether the cluster-wide settings may have changed while this node was down.
+    pub(super) fn may_have_stale_settings(&self) -> bool {
+        self.topology.settings().revision > 0 && !self.machine.is_current()
+    }
+
+    /// Logs the settings that stopped being cluster-wide because this node joined another cluster or group.
+    pub(super) fn warn_of_lost_settings(&self, previous: &Topology) {
+        if previous.cluster != self.topology.cluster && self.topology.members().len() > 1 {
+            for setting in previous.settings().missing_from(self.topology.settings()) {
+                warn!(%setting, "Dropped a cluster-wide setting, because this node has joined another cluster or group");
+            }
+        }
+    }
+}

@@ -19,6 +19,7 @@
 //!   settings.rs            cluster-wide users, libraries and parameters
 //!   shards.rs              commands on nodes with several shards
 //!   shards_replication.rs  replication and restarts of nodes with several shards
+//!   slot_stats.rs          CPU and network metrics of CLUSTER SLOT-STATS
 //!   takeover.rs            concurrent takeovers after the quorum is lost
 //! ```
 
@@ -40,4 +41,5 @@ mod scan;
 mod settings;
 mod shards;
 mod shards_replication;
+mod slot_stats;
 mod takeover;

@@ -17,7 +17,7 @@ const KEYS: usize = 600;
 
 /// One node with all slots, and keys in many of them.
 #[track_caller]
-fn node_with_keys(args: &[&str]) -> Cluster {
+pub(crate) fn node_with_keys(args: &[&str]) -> Cluster {
     let cluster = Plan::new().args(&THREE_SHARDS).args(args).start(1);
     cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     cluster.wait_until_ok();

@@ -307,7 +307,7 @@ parameters! {
         cluster_announce_client_tls_port: u16 = "0", Int::new(0, 65535), Live, CLUSTER, "TLS port advertised to clients only. 0 means no override.";
         cluster_preferred_endpoint_type: &'static str = "ip", Choice(&["ip", "hostname", "unknown-endpoint"]), Live, Works, "Kind of node address used in redirects and CLUSTER SLOTS. `unknown-endpoint` makes clients reuse the host that they connected to.";
         cluster_compatibility_sample_ratio: u32 = "0", Int::new(0, 100), Live, CLUSTER, "Percentage of commands checked for compatibility with cluster mode. 0 disables the check.";
-        cluster_slot_stats_enabled: bool = "no", YesNo, Live, Refused("CLUSTER SLOT-STATS supports only key counts"), "Collect per-slot CPU and network statistics.";
+        cluster_slot_stats_enabled: bool = "no", YesNo, Live, Works, "Report the execution time and the request and reply bytes of each slot in CLUSTER SLOT-STATS, excluding replication traffic. Every command is then timed individually, which lowers throughput.";
         cluster_blacklist_ttl: u64 = "60", Int::unsigned(0, I64), Live, CLUSTER, "Seconds for which a node removed with CLUSTER FORGET cannot rejoin.";
         cluster_config_save_behavior: &'static str = "sync", Choice(&["sync", "best-effort"]), Live, CLUSTER, "Whether the cluster config file must be saved synchronously or on a best-effort basis.";
         cluster_manual_failover_timeout: u64 = "5000", Int::new(1, I32), Live, CLUSTER, "Timeout for CLUSTER FAILOVER in milliseconds.";

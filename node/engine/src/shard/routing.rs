@@ -303,6 +303,10 @@ impl Shard {
         self.purge_lost_slots();
         self.redirect_blocked();
         self.close_channels();
+        if let (Some(stats), Some(view)) = (&mut self.stats.slots, &self.cluster.slots) {
+            let shard = view.own_shard();
+            stats.retain(|slot| shard.is_some_and(|shard| shard.slots.contains(slot)));
+        }
     }
 
     /// Delivers a message that was published on another node to local subscribers.

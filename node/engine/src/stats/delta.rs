@@ -11,6 +11,7 @@ use super::errors::ErrorStats;
 use super::hot_keys::HotKeys;
 use super::latency::LatencyMonitor;
 use super::meter::Batches;
+use super::slots::SlotStats;
 use super::{Keyspace, Stats};
 
 #[derive(Debug)]
@@ -22,6 +23,7 @@ pub struct StatsDelta {
     keyspace: Keyspace,
     batches: Batches,
     hot_keys: Option<HotKeys>,
+    slots: Option<SlotStats>,
     changes: u64,
 }
 
@@ -52,6 +54,7 @@ impl Stats {
             keyspace: mem::take(&mut self.keyspace),
             batches: mem::take(&mut self.meter.batches),
             hot_keys: self.hot_keys.as_mut().map(|keys| keys.take()),
+            slots: self.slots.as_mut().map(mem::take),
             changes,
         }
     }
@@ -66,10 +69,14 @@ impl Stats {
             keyspace,
             batches,
             hot_keys,
+            slots,
             ..
         } = delta;
         if let Some((keys, more)) = self.hot_keys.as_mut().zip(hot_keys) {
             keys.merge(more);
+        }
+        if let Some((sum, more)) = self.slots.as_mut().zip(slots) {
+            sum.merge(more);
         }
         self.commands.merge(&commands);
         for (code, replies) in errors.iter() {

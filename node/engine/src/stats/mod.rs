@@ -6,7 +6,7 @@
 //!   commandlog.rs  slow commands, large requests and replies   latency.rs  latency spikes
 //!   rates.rs       per-second rates                            delta.rs    statistics from other shards
 //!   traffic.rs     per-thread network counters                 process.rs  process statistics from the OS
-//!   hot_keys.rs    HOTKEYS: top keys by CPU time and bytes
+//!   hot_keys.rs    HOTKEYS: top keys by CPU time and bytes     slots.rs    CLUSTER SLOT-STATS
 //! ```
 //!
 //! Each [`Stats`] is owned by one shard, so counting needs no atomics. Only [`traffic::Traffic`] is shared.
@@ -20,6 +20,7 @@ pub mod latency;
 pub mod meter;
 pub mod process;
 pub mod rates;
+pub mod slots;
 pub mod traffic;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,6 +37,7 @@ use self::hot_keys::HotKeys;
 use self::latency::LatencyMonitor;
 use self::meter::{Batches, Limits, Meter};
 use self::rates::{Rates, Readings};
+use self::slots::SlotStats;
 use self::traffic::Traffic;
 use crate::clients::Client;
 use crate::process::memory;
@@ -55,6 +57,8 @@ pub struct Stats {
     pub log: CommandLog,
     /// The running or most recent HOTKEYS session.
     pub hot_keys: Option<Box<HotKeys>>,
+    /// Present while `cluster-slot-stats-enabled` is set in cluster mode.
+    pub slots: Option<SlotStats>,
     /// LATENCY.
     pub latency: LatencyMonitor,
     pub rates: Rates,
@@ -142,6 +146,7 @@ impl Stats {
             errors: ErrorStats::default(),
             log: CommandLog::default(),
             hot_keys: None,
+            slots: None,
             latency: LatencyMonitor::default(),
             rates: Rates::default(),
             meter: Meter::new(index, now),
@@ -164,7 +169,10 @@ impl Stats {
         self.latency.threshold_ms = params.latency_monitor_threshold;
         self.log.configure(params);
         let mut limits = Limits::new(params);
-        // HOTKEYS needs every command timed individually.
+        let counts_slots = params.cluster_enabled && params.cluster_slot_stats_enabled;
+        self.slots = counts_slots.then(|| self.slots.take().unwrap_or_default());
+        // Slot statistics and HOTKEYS need every command timed individually.
+        limits.time_each_command |= counts_slots;
         limits.time_each_command |= self
             .hot_keys
             .as_ref()
@@ -227,6 +235,9 @@ impl Stats {
             && keys.is_running(executed.now_ms)
         {
             keys.count(command, &executed);
+        }
+        if let Some(slots) = &mut self.slots {
+            slots.count(command, &executed);
         }
         self.log.record(command, &executed);
     }
@@ -303,6 +314,9 @@ impl Stats {
     pub fn reset(&mut self, baseline: Baseline, dbs: &mut Databases) {
         self.collect_lookups(dbs);
         self.commands.reset();
+        if let Some(slots) = &mut self.slots {
+            *slots = SlotStats::default();
+        }
         self.errors = ErrorStats::default();
         self.rates = Rates::default();
         self.meter.batches = Batches::default();

@@ -37,9 +37,14 @@ pub(super) fn getkeysinslot(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn slot_stats(call: &mut Call<'_>) -> CommandResult {
     myself(call)?;
     let args = call.args;
+    let stats = call.stats.slots.as_ref();
+    let metrics: &[Metric] = match stats {
+        Some(_) => &Metric::ALL,
+        None => &Metric::ALWAYS,
+    };
     let usage = |slot: Slot| SlotUsage {
         keys: call.dbs[0].count_in_slot(slot.into()) as u64,
-        ..SlotUsage::default()
+        ..stats.map(|stats| stats.usage(slot)).unwrap_or_default()
     };
     let value = if args.len() == 5 && args.is(2, "slotsrange") {
         let (from, to) = (slot(args, 3)?, slot(args, 4)?);
@@ -48,17 +53,15 @@ pub(super) fn slot_stats(call: &mut Call<'_>) -> CommandResult {
                 "ERR Start slot number {from} is greater than end slot number {to}"
             )));
         }
-        with_view(call, |view, _| {
-            view.slot_range(from..=to, &Metric::ALWAYS, usage)
-        })?
+        with_view(call, |view, _| view.slot_range(from..=to, metrics, usage))?
     } else if args.is(2, "orderby") {
-        let by = Metric::ALWAYS.into_iter().find(|by| args.is(3, by.name()));
+        let by = metrics.iter().copied().find(|by| args.is(3, by.name()));
         let by = by.ok_or(CommandError::new(
             "ERR Unrecognized sort metric for ORDERBY.",
         ))?;
         let (order, limit) = ordering(call)?;
         with_view(call, |view, _| {
-            view.slots_by(by, order, limit, &Metric::ALWAYS, usage)
+            view.slots_by(by, order, limit, metrics, usage)
         })?
     } else {
         return Err(wrong_subcommand_syntax(args));

@@ -1,0 +1,51 @@
+//! The metrics that `cluster-slot-stats-enabled` adds to CLUSTER SLOT-STATS.
+
+use almandine_tests::cluster::Cluster;
+use almandine_tests::resp::Value;
+
+use crate::shards::{node_with_keys, wait_until_distributed};
+
+/// The slot of `foo`, which the last of three shards holds.
+const SLOT: u16 = 12182;
+
+/// Returns the metrics of [`SLOT`] that follow its key count.
+fn metrics(cluster: &Cluster) -> Vec<Value> {
+    let slots = cluster.call_ok(0, &format!("CLUSTER SLOT-STATS SLOTSRANGE {SLOT} {SLOT}"));
+    let fields = slots
+        .elements()
+        .unwrap()
+        .remove(0)
+        .elements()
+        .unwrap()
+        .remove(1)
+        .elements()
+        .unwrap();
+    fields.into_iter().skip(3).step_by(2).collect()
+}
+
+#[test]
+fn slot_metrics_cover_all_shards_and_are_reset() {
+    let cluster = node_with_keys(&[]);
+    assert_eq!(metrics(&cluster), []);
+    cluster.call_ok(0, "CONFIG SET cluster-slot-stats-enabled yes");
+    wait_until_distributed(&cluster, 0);
+    let mut client = cluster.client(0);
+    for line in ["GET foo"; 99]
+        .into_iter()
+        .chain(["MULTI", "GET foo", "EXEC"])
+    {
+        client.line(line).unwrap();
+    }
+    let counted = metrics(&cluster);
+    assert_ne!(counted[0], Value::Integer(0));
+    // Each request has 22 bytes, and each reply 5.
+    assert_eq!(counted[1..], [2200, 500].map(Value::Integer));
+    cluster.call_ok(0, "CLUSTER SLOT-STATS ORDERBY cpu-usec LIMIT 1");
+
+    cluster.call_ok(0, "CONFIG RESETSTAT");
+    assert_eq!(metrics(&cluster), [0; 3].map(Value::Integer));
+    cluster.call_ok(0, "GET foo");
+    cluster.call_ok(0, &format!("CLUSTER DELSLOTS {SLOT}"));
+    cluster.call_ok(0, &format!("CLUSTER ADDSLOTS {SLOT}"));
+    assert_eq!(metrics(&cluster), [0; 3].map(Value::Integer));
+}

@@ -118,7 +118,7 @@ impl Failover {
         }
         let is_survivor = self.is_survivor();
         self.verify_restart(is_survivor, now);
-        if self.has_taken_over() || self.has_best_partial_data(now) {
+        if self.has_taken_over() || self.awaits_unneeded_data() || self.has_best_partial_data(now) {
             self.accept_own_data();
         }
         let is_accepted = self.is_data_accepted();
@@ -176,6 +176,20 @@ impl Failover {
             .is_some_and(|state| state.is_survivor);
         let is_complete = self.data.is_some_and(|data| data.is_complete);
         self.is_in_every_quorum() && (was_survivor || (is_complete && self.may_serve_alone()))
+    }
+
+    /// Whether this restarted primary waits for the data of a shard that the planner has yet to fill. Such a shard does
+    /// not fail over, so the wait would not end.
+    fn awaits_unneeded_data(&self) -> bool {
+        let (Some(view), Some(state), Some(data)) =
+            (&self.log_view, &self.primary_state, self.data)
+        else {
+            return false;
+        };
+        !(data.is_complete && self.restart.is_verified)
+            && view.is_current
+            && view.topology.goal().is_some_and(|goal| !goal.is_paused)
+            && !view.topology.may_have_keys(state.shard)
     }
 
     /// Whether every member of the shard has incomplete data, and this primary has the most. If a replica has more, for example a

@@ -21,6 +21,8 @@ use crate::view::Verdict;
 pub const TIMEOUT_MS: u64 = 5000;
 /// How much longer than [`TIMEOUT_MS`] the primary stays paused, since a late proposal may still be committed.
 const PAUSE_MARGIN_MS: u64 = 1000;
+/// After a failed handover the planner waits this many times its duration, because each attempt pauses writes.
+const DRAIN_BACKOFF: u64 = 4;
 
 /// The initiator of a handover.
 #[derive(Debug, Clone, Copy)]
@@ -105,6 +107,8 @@ pub(super) struct Handovers {
     pause: Option<Pause>,
     /// Number of handovers started.
     rounds: u64,
+    /// When the planner may start another handover.
+    next_drain_at: u64,
 }
 
 impl Request {
@@ -156,10 +160,9 @@ impl Failover {
 
     /// Starts a handover, unless the request is outdated.
     pub(super) fn on_drain_request(&mut self, now: u64) {
-        let goal = self.log_view.as_ref().and_then(|view| view.topology.goal());
-        if goal
-            .zip(self.shard_and_primary())
-            .is_some_and(|(goal, (_, primary))| goal.draining.contains(&primary))
+        let primary = self.log_view.as_ref().zip(self.shard_and_primary());
+        if now >= self.handovers.next_drain_at
+            && primary.is_some_and(|(view, (_, primary))| view.topology.is_draining(primary))
         {
             self.request_handover(Requester::Planner, now);
         }
@@ -172,11 +175,21 @@ impl Failover {
             return;
         };
         let shard = view.topology.shards().get(&request.shard);
-        // A promotion would have changed the revision.
-        if let Some(shard) =
-            shard.filter(|it| it.revision == request.revision && it.epoch > request.epoch)
-        {
-            (request.epoch, request.is_proposed) = (shard.epoch, false);
+        let Some(shard) =
+            shard.filter(|it| it.primary == request.primary && it.epoch > request.epoch)
+        else {
+            return;
+        };
+        let expected = std::mem::replace(&mut request.epoch, shard.epoch);
+        request.is_proposed = false;
+        // At a new revision this replica may lack the imported keys. Cancelling lets the primary resume at once.
+        if shard.revision != request.revision {
+            let (shard, epoch) = (request.shard, shard.epoch);
+            self.finish_request(Err(Refusal::StaleEpoch {
+                shard,
+                epoch,
+                expected,
+            }));
         }
     }
 
@@ -298,6 +311,13 @@ impl Failover {
         let Some(request) = self.handovers.request.take() else {
             return;
         };
+        if outcome.is_err() {
+            let took = self
+                .ticked_at
+                .saturating_sub(request.started_at)
+                .min(TIMEOUT_MS);
+            self.handovers.next_drain_at = self.ticked_at + DRAIN_BACKOFF * took;
+        }
         if outcome.is_err() && !request.is_proposed {
             let round = request.round;
             let cancelled = HandoverMessage::Cancelled { round };

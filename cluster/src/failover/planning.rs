@@ -35,12 +35,16 @@ impl Planning {
         self.zones.insert(node, zone);
     }
 
+    fn stop(&mut self) {
+        self.leader_since = None;
+        self.roles.clear();
+    }
+
     /// Returns whether the planner should run now.
     fn prepare(&mut self, view: &LogView, myself: NodeId, now: u64) -> bool {
         let topology = &view.topology;
         if view.leader != Some(myself) || !view.is_current {
-            self.leader_since = None;
-            self.roles.clear();
+            self.stop();
             return false;
         }
         let roles = topology.members().keys().filter_map(|&node| {
@@ -72,7 +76,9 @@ impl Failover {
             return;
         };
         let topology = view.topology.clone();
-        let Some(goal) = topology.goal() else { return };
+        let Some(goal) = topology.goal() else {
+            return self.planning.stop();
+        };
         self.planning.next_run_at = now.ms + INTERVAL_MS;
         if !self.planning.prepare(view, self.myself, now.ms) {
             return;
@@ -132,12 +138,7 @@ impl Failover {
             .get(&node)
             .filter(|&&(_, since)| now >= since + SETTLE_MS);
         let is_ready = match settled {
-            Some(&(Role::Primary(shard), _)) if self.holds_data(shard) => {
-                self.is_served(shard, now)
-            }
-            Some((Role::Primary(_), _)) => self
-                .reported_data(node)
-                .is_some_and(|data| data.is_complete),
+            Some(&(Role::Primary(shard), _)) => self.is_served(shard, now),
             Some(&(Role::Replica(shard), _)) => {
                 self.is_healthy_replica(node)
                     && self.shard(shard).is_some_and(|it| it.may_promote(node))

@@ -282,7 +282,7 @@ impl Machine {
     ) {
         let is_higher = target_generation
             .is_some_and(|target_generation| target_generation > self.identity.generation);
-        let is_too_old = self.is_older_than(applicant.admission.node, self.topology().version());
+        let is_too_old = self.is_older_than(applicant.admission.node, self.engine.log_version());
         if self.identity.joining.is_some() || !self.has_log() || is_higher || is_too_old {
             return;
         }

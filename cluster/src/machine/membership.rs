@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Machine;
-use super::placement::{Candidate, Liveness, Placement, RaftRole, SMALL_VOTER_SET};
+use super::placement::{Candidate, Liveness, Placement, RaftRole};
 use super::proposals::Proposer;
 use crate::frame::Body;
 use crate::id::NodeId;
@@ -16,6 +16,8 @@ const ANNOUNCE_TICKS: u32 = 40;
 
 /// How long a voter must be unreachable before it is replaced (5 s).
 const DEAD_VOTER_TICKS: u32 = 200;
+/// Interval between attempts to move Raft leadership off a spare (5 s). No entry is appended during an attempt.
+const TRANSFER_TICKS: u32 = 200;
 
 /// Membership changes that the Raft leader has yet to propose. Their senders retry, so a new leader starts with none.
 #[derive(Debug, Default)]
@@ -24,9 +26,15 @@ pub(super) struct MembershipQueue {
     removals: Vec<Request>,
     /// Ticks since the leader last notified the members that do not replicate its log yet.
     announcement_age: u32,
+    /// Remaining ticks of [`TRANSFER_TICKS`].
+    transfer_delay: u32,
 }
 
 impl MembershipQueue {
+    pub(super) fn tick(&mut self) {
+        self.transfer_delay = self.transfer_delay.saturating_sub(1);
+    }
+
     pub(super) fn has_admissions(&self) -> bool {
         !self.admissions.is_empty()
     }
@@ -241,34 +249,32 @@ impl Machine {
     }
 
     fn balance_voters(&mut self) {
-        if let Some((id, change)) = self.placement().next_change() {
+        let placement = self.placement();
+        let commit = self.engine.log().commit();
+        let is_caught_up = |&id: &RaftId| {
+            self.engine
+                .progress_of(id)
+                .is_some_and(|(matched, is_active)| is_active && matched >= commit)
+        };
+        let successor = placement.better_leaders().find(is_caught_up);
+        if let Some(successor) = successor.filter(|_| self.membership.transfer_delay == 0) {
+            self.membership.transfer_delay = TRANSFER_TICKS;
+            self.engine.transfer_leader(successor);
+        } else if let Some((id, change)) = placement.next_change() {
             self.engine.propose_membership(id, &change);
-        } else if self.topology().is_dispensable(self.identity.node) && self.can_spare_votes() {
-            self.transfer_leadership();
         }
-    }
-
-    /// Whether enough nodes have a role in the declared layout that the rest need not vote. Operators stop those several at a time.
-    fn can_spare_votes(&self) -> bool {
-        let topology = self.topology();
-        let mut needed = topology
-            .members()
-            .keys()
-            .filter(|&&node| !topology.is_dispensable(node) && self.peers.silence(node).is_none());
-        topology.goal().is_some() && needed.nth(SMALL_VOTER_SET - 1).is_some()
     }
 
     fn placement(&self) -> Placement<'_> {
         let members = self.topology().members().iter();
-        let can_spare_votes = self.can_spare_votes();
+
         Placement::new(members.filter_map(|(&node, member)| {
             Some(Candidate {
                 member,
                 zone: self.peers.zone(node).unwrap_or_default(),
                 liveness: match self.liveness(node) {
-                    Liveness::Reachable
-                        if can_spare_votes && self.topology().is_dispensable(node) =>
-                    {
+                    Liveness::Reachable if self.topology().is_draining(node) => Liveness::Draining,
+                    Liveness::Reachable if self.topology().is_dispensable(node) => {
                         Liveness::Dispensable
                     }
                     liveness => liveness,

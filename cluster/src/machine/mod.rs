@@ -355,6 +355,7 @@ impl Machine {
 
     fn tick(&mut self) {
         self.peers.tick();
+        self.membership.tick();
         if !self.is_superseded() {
             if self.tick_rate.tick() {
                 self.engine.tick();

@@ -17,6 +17,8 @@ pub(super) enum Liveness {
     Reachable,
     /// Reachable, but without a role in the declared layout.
     Dispensable,
+    /// Reachable, but about to be stopped.
+    Draining,
     /// Unreachable for a short time; it may be restarting.
     Suspected,
     Dead,
@@ -90,15 +92,29 @@ impl<'a> Placement<'a> {
         // A live voter is demoted only after the promotion, so the fault tolerance never drops.
         match worst.liveness {
             Liveness::Reachable => self.better_placed_learner().map(promote),
-            Liveness::Dispensable => self.best_learner().map(promote),
+            Liveness::Dispensable | Liveness::Draining => {
+                self.best_learner_before(worst.liveness).map(promote)
+            }
             Liveness::Suspected | Liveness::Dead => None,
         }
     }
 
     /// Returns the learner to promote next.
     pub(super) fn best_learner(&self) -> Option<RaftId> {
-        self.eligible()
-            .min_by_key(|it| self.rank(it))
+        self.best_learner_before(Liveness::Suspected)
+    }
+
+    fn best_learner_before(&self, limit: Liveness) -> Option<RaftId> {
+        self.eligible(limit)
+            .min_by_key(|it| (it.liveness, self.rank(it)))
+            .map(Candidate::id)
+    }
+
+    /// Returns the followers that are less likely to be stopped than the leader, which cannot give up its own vote.
+    pub(super) fn better_leaders(&self) -> impl Iterator<Item = RaftId> {
+        let leader = self.voters.iter().find(|it| it.role == RaftRole::Leader);
+        self.followers()
+            .filter(move |it| leader.is_some_and(|leader| it.liveness < leader.liveness))
             .map(Candidate::id)
     }
 
@@ -108,10 +124,11 @@ impl<'a> Placement<'a> {
             .filter(|it| it.role == RaftRole::Follower)
     }
 
-    fn eligible(&self) -> impl Iterator<Item = &Candidate<'a>> {
+    /// Returns the learners that have caught up and whose liveness is better than `limit`.
+    fn eligible(&self, limit: Liveness) -> impl Iterator<Item = &Candidate<'a>> {
         self.learners
             .iter()
-            .filter(|it| (it.role, it.liveness) == (RaftRole::Eligible, Liveness::Reachable))
+            .filter(move |it| it.role == RaftRole::Eligible && it.liveness < limit)
     }
 
     /// Returns the target number of voters. Failures never reduce it below three, because different rules apply to two
@@ -178,7 +195,7 @@ impl<'a> Placement<'a> {
                     < self.colocated_voters(voter, voter.id())
             })
         };
-        self.eligible()
+        self.eligible(Liveness::Dispensable)
             .filter(improves)
             .min_by_key(|it| self.rank(it))
             .map(Candidate::id)

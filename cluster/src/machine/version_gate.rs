@@ -17,7 +17,7 @@ impl Machine {
     /// Whether the Raft leader may append `request`. If a member prevents it, the proposer is told which.
     pub(super) fn check_version(&mut self, request: &Request) -> bool {
         let (required, myself) = (request.proposal.version(), self.identity.node);
-        if required <= self.topology().version() {
+        if required <= self.topology().version() || required <= self.engine.log_version() {
             return true;
         }
         // A member that is down may return with any release.

@@ -1,6 +1,6 @@
 //! Plans which nodes belong to each shard.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::spares::Overlap;
 use super::{Health, Node, Planner, ShardNodes};
@@ -11,8 +11,10 @@ use crate::topology::PlanStep;
 const ATTACH_MAX: usize = 32;
 
 impl<'a> Planner<'a> {
-    /// Gives a spare to each shard that lacks a node, starting with the shards that have the fewest copies.
-    pub(super) fn fill_shards(&mut self, shards: &mut [ShardNodes<'a>]) {
+    /// Gives a spare to each shard that lacks a node, starting with the shards that have the fewest copies. Returns
+    /// how many more spares those shards will need.
+    pub(super) fn fill_shards(&mut self, shards: &mut [ShardNodes<'a>]) -> usize {
+        let mut reserved = 0;
         let mut incomplete: Vec<_> = shards
             .iter_mut()
             .filter(|it| it.staying().len() < self.shard_size())
@@ -27,48 +29,64 @@ impl<'a> Planner<'a> {
             let staying = shard.staying();
             let Some((_, spare)) = self.spares.take(&staying, |_| true) else {
                 let (missing, primary) = (self.shard_size() - staying.len(), shard.primary().label);
-                self.block(format!(
+                self.block_on_spares(format!(
                     "the shard of {primary} needs {missing} more node(s), and there is no spare"
                 ));
                 continue;
             };
+            reserved += self.shard_size() - staying.len() - 1;
             // A primary serves one full resync at a time. Meanwhile the spare is not used for anything else.
-            let is_syncing = shard
-                .nodes
+            let is_syncing = staying
                 .iter()
                 .any(|node| node.facts.health == Health::Starting);
             if shard.primary().is_ready() && !is_syncing {
                 self.attach(&spare, shard);
             }
         }
+        reserved
     }
 
     /// Forms new shards from the spares that are left.
-    pub(super) fn add_shards(&mut self, shards: &mut Vec<ShardNodes<'a>>) {
+    pub(super) fn add_shards(&mut self, shards: &mut Vec<ShardNodes<'a>>, reserved: usize) {
         let missing = self.shard_count() - shards.len();
-        let (needed, available) = (missing * self.shard_size(), self.spares.len());
+        let (needed, available) = (
+            missing * self.shard_size(),
+            self.spares.len().saturating_sub(reserved),
+        );
         if available < needed {
             // Waiting for all nodes gives the best choice of zones, and moves each slot only once.
-            return self.block(format!(
+            return self.block_on_spares(format!(
                 "{missing} more shard(s) need {needed} spare node(s), and there are {available}"
             ));
         }
+        let mut primaries: BTreeMap<&str, usize> = BTreeMap::new();
+        for shard in shards.iter() {
+            *primaries.entry(shard.primary().facts.zone).or_default() += 1;
+        }
         for _ in 0..missing {
-            let Some((id, primary)) = self.spares.take(&[], |_| true) else {
+            let (mut ids, mut nodes) = (Vec::new(), Vec::new());
+            while nodes.len() < self.shard_size()
+                && let Some((id, node)) = self.spares.take(&nodes, |_| true)
+            {
+                ids.push(id);
+                nodes.push(node);
+            }
+            // Spreading the primaries limits the failovers that the loss of a zone causes.
+            let Some(first) =
+                (0..nodes.len()).min_by_key(|&at| primaries.get(nodes[at].facts.zone))
+            else {
                 return;
             };
+            *primaries.entry(nodes[first].facts.zone).or_default() += 1;
             let shard = ShardNodes {
-                id,
+                id: ids[first],
                 holds_data: false,
-                nodes: vec![primary],
+                slots: 0,
+                nodes: vec![nodes.remove(first)],
             };
-            let mut nodes = shard.nodes.clone();
-            while nodes.len() < self.shard_size()
-                && let Some((_, replica)) = self.spares.take(&nodes, |_| true)
-            {
-                self.attach(&replica, &shard);
-                nodes.push(replica);
-            }
+            nodes
+                .iter()
+                .for_each(|replica| self.attach(replica, &shard));
             shards.push(shard);
         }
     }
@@ -87,19 +105,25 @@ impl<'a> Planner<'a> {
         if primary.is_draining {
             return self.promote_one(&ready, primary);
         }
-        if let Some(unneeded) = shard
-            .nodes
-            .iter()
-            .find(|node| !node.stays())
-            .or(pending.first())
-        {
+        if let Some(unneeded) = shard.nodes.iter().find(|node| !node.stays()) {
             return self.release(unneeded);
         }
-        let replicas = ready[1..].iter();
-        match replicas.max_by_key(|node| (Overlap::of(node, &ready), node.raft_id)) {
-            Some(worst) if ready.len() > self.shard_size() => self.release(worst),
-            Some(worst) => self.spread(shard, worst),
-            None => {}
+        // A syncing replica stays if it is better placed than one that is ready.
+        let worst = staying[1..].iter().max_by_key(|node| {
+            let is_down = matches!(node.facts.health, Health::Down { .. });
+            (
+                is_down,
+                Overlap::of(node, &staying),
+                !node.is_ready(),
+                node.raft_id,
+            )
+        });
+        match worst {
+            Some(worst) if !worst.is_ready() || ready.len() > self.shard_size() => {
+                self.release(worst)
+            }
+            Some(worst) if pending.is_empty() => self.spread(shard, worst),
+            _ => pending.iter().for_each(|node| self.wait_for(node)),
         }
     }
 
@@ -148,7 +172,7 @@ impl<'a> Planner<'a> {
             .collect();
         match self.spares.take(&rest, |overlap| overlap < Overlap::of(worst, &rest)) {
             Some((_, spare)) => self.attach(&spare, shard),
-            None => self.block(format!("{} shares its {domain} with another node of its shard, and there is no spare elsewhere", worst.label)),
+            None => self.block_on_spares(format!("{} shares its {domain} with another node of its shard, and there is no spare elsewhere", worst.label)),
         }
     }
 

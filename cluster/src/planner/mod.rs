@@ -17,6 +17,7 @@ use self::spares::Spares;
 use crate::id::{NodeId, ShardId};
 use crate::id_generator::IdGenerator;
 use crate::machine::SMALL_VOTER_SET;
+use crate::slot::SLOTS;
 use crate::topology::{Goal, Kind, NodeLabel, PlanState, PlanStep, RaftId, Report, Topology};
 
 /// A report lists at most this many steps, and as many blockers.
@@ -86,6 +87,7 @@ impl Node<'_> {
 struct ShardNodes<'a> {
     id: ShardId,
     holds_data: bool,
+    slots: usize,
     /// The primary, then the replicas.
     nodes: Vec<Node<'a>>,
 }
@@ -99,12 +101,14 @@ impl<'a> ShardNodes<'a> {
         self.nodes.iter().copied().filter(Node::stays).collect()
     }
 
-    /// Returns a sort key; the shards with the highest are removed first. Moving slots does not change the order.
-    fn removal_rank(&self) -> (bool, usize, Option<RaftId>) {
+    /// Returns a sort key; the shards with the highest are removed first. A shard that has begun to give away its
+    /// `even_share` of the slots stays the choice, even if the members of other shards change.
+    fn removal_rank(&self, even_share: usize) -> (bool, usize, usize, Option<RaftId>) {
         let draining = self.nodes.iter().filter(|node| node.is_draining).count();
         (
             !self.holds_data,
             draining,
+            even_share.saturating_sub(self.slots),
             self.nodes.iter().map(|node| node.raft_id).min(),
         )
     }
@@ -117,6 +121,8 @@ struct Planner<'a> {
     unix_ms: u64,
     ids: IdGenerator,
     spares: Spares<'a>,
+    /// Spares that cannot be used yet.
+    starting_spares: Vec<NodeLabel>,
     /// The number of zones, and of hosts, that have a node that stays.
     zones: usize,
     hosts: usize,
@@ -130,7 +136,7 @@ pub fn plan<'a>(
     unix_ms: u64,
     facts: impl Fn(NodeId) -> NodeFacts<'a>,
 ) -> Plan {
-    let shards = collect_shards(topology, goal, facts);
+    let shards = collect_shards(topology, goal, &facts);
     let nodes: Vec<Node<'_>> = shards
         .iter()
         .flat_map(|shard| &shard.nodes)
@@ -143,6 +149,7 @@ pub fn plan<'a>(
         unix_ms,
         ids: IdGenerator::new(unix_ms),
         spares: Spares::default(),
+        starting_spares: Vec::new(),
         zones: staying()
             .map(|node| node.facts.zone)
             .collect::<BTreeSet<_>>()
@@ -153,14 +160,22 @@ pub fn plan<'a>(
             .len(),
         plan: Plan::default(),
     };
+    let unowned = SLOTS - shards.iter().map(|shard| shard.slots).sum::<usize>();
+    if (1..SLOTS).contains(&unowned) {
+        // After CLUSTER DELSLOTS, a shard that looks unused may have the only keys of those slots.
+        planner.block(format!(
+            "{unowned} slot(s) have no owner; assign them with CLUSTER ADDSLOTS"
+        ));
+        return planner.finish();
+    }
     let (mut kept, surplus) = planner.select_shards(shards);
-    planner.fill_shards(&mut kept);
-    planner.add_shards(&mut kept);
+    let reserved = planner.fill_shards(&mut kept);
+    planner.add_shards(&mut kept, reserved);
     for shard in &kept {
         planner.improve_shard(shard);
     }
     planner.balance_slots(&kept, &surplus);
-    planner.report_votes(&nodes);
+    planner.report_votes(facts);
     planner.finish()
 }
 
@@ -201,11 +216,11 @@ fn collect_shards<'a>(
         );
     }
     let shards = shards.into_iter().map(|(id, nodes)| {
-        // A key-by-key import has keys before it has a slot.
-        let holds_data = topology.holds_data(id) || !topology.shards()[&id].importing.is_empty();
+        let holds_data = topology.may_have_keys(id);
         ShardNodes {
             id,
             holds_data,
+            slots: topology.shards()[&id].slots.len(),
             nodes,
         }
     });
@@ -230,12 +245,21 @@ impl<'a> Planner<'a> {
         self.plan.report.blockers.push(reason);
     }
 
+    /// Reports a lack of spares. The plan is not blocked while more of them are starting.
+    fn block_on_spares(&mut self, reason: String) {
+        for label in std::mem::take(&mut self.starting_spares) {
+            self.describe(format!("wait for the spare {label} to start"));
+        }
+        self.block(reason);
+    }
+
     /// Returns the shards to keep and those to empty. The nodes of the remaining ones are, or become, spares.
     fn select_shards(
         &mut self,
         mut shards: Vec<ShardNodes<'a>>,
     ) -> (Vec<ShardNodes<'a>>, Vec<ShardNodes<'a>>) {
-        shards.sort_by_key(ShardNodes::removal_rank);
+        let even_share = SLOTS / shards.iter().filter(|it| it.slots > 0).count().max(1);
+        shards.sort_by_key(|shard| shard.removal_rank(even_share));
         let (mut kept, mut surplus) = (Vec::new(), Vec::new());
         for shard in shards {
             let primary = *shard.primary();
@@ -252,30 +276,31 @@ impl<'a> Planner<'a> {
                 self.release(&primary);
             } else if primary.stays() && primary.is_ready() {
                 self.spares.add(shard.id, primary);
+            } else if primary.stays() && primary.facts.health == Health::Starting {
+                self.starting_spares.push(primary.label);
             }
         }
         (kept, surplus)
     }
 
     /// Reports the votes that have yet to move off nodes that the operator is about to stop.
-    fn report_votes(&mut self, nodes: &[Node<'_>]) {
+    fn report_votes(&mut self, facts: impl Fn(NodeId) -> NodeFacts<'a>) {
         let topology = self.topology;
-        let needed = topology
+        let unfitness = |node| (topology.is_dispensable(node), topology.is_draining(node));
+        let (voters, learners): (Vec<NodeId>, Vec<NodeId>) = topology
             .members()
             .keys()
-            .filter(|&&node| !topology.is_dispensable(node))
-            .count();
-        for node in nodes
-            .iter()
-            .filter(|node| node.facts.is_voter && topology.is_dispensable(node.id))
-        {
-            if needed >= SMALL_VOTER_SET {
-                self.describe(format!(
-                    "move the Raft vote of {} to another node",
-                    node.label
-                ));
-            } else if node.is_draining {
-                self.block(format!("{} is one of the last Raft voters; add a witness, or forget it before you stop it", node.label));
+            .partition(|&&node| facts(node).is_voter);
+        let running = learners
+            .into_iter()
+            .filter(|&node| !matches!(facts(node).health, Health::Down { .. }));
+        let best = running.map(unfitness).min();
+        for &node in voters.iter().filter(|&&node| topology.is_dispensable(node)) {
+            let label = topology.label(node);
+            if voters.len() > SMALL_VOTER_SET || best.is_some_and(|best| best < unfitness(node)) {
+                self.describe(format!("move the Raft vote of {label} to another node"));
+            } else if topology.is_draining(node) {
+                self.block(format!("{label} is one of the last Raft voters; add a witness, or forget it before you stop it"));
             }
         }
     }

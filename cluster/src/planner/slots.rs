@@ -4,14 +4,14 @@ use std::cmp::Reverse;
 
 use super::{Planner, ShardNodes};
 use crate::id::MigrationId;
-use crate::slot::{SLOTS, SlotSet};
+use crate::slot::SLOTS;
 use crate::topology::{EmptyShardPolicy, MigrationPhase, MigrationRequest, PlanStep, slot_share};
 
 /// Slots per migration. It bounds the work that a failure repeats, and the memory that is held twice.
 const BATCH_SLOTS: usize = 1024;
 /// Migrations that run at once. A shard takes part in one at a time.
 const CONCURRENT_MAX: usize = 32;
-/// How long a shard receives no slots after a migration to it  has failed.
+/// How long a shard receives no slots after a migration to it has failed.
 const BACKOFF_MS: u64 = 30_000;
 
 /// A shard, and how many slots it must give or receive.
@@ -33,20 +33,8 @@ impl<'a> Planner<'a> {
         if kept.is_empty() || kept.len() < self.shard_count() {
             return;
         }
-        match topology
-            .shards()
-            .values()
-            .map(|shard| shard.slots.len())
-            .sum()
-        {
-            0 => return self.assign_all(kept),
-            SLOTS => {}
-            assigned => {
-                return self.block(format!(
-                    "{} slot(s) have no owner; assign them with CLUSTER ADDSLOTS",
-                    SLOTS - assigned
-                ));
-            }
+        if kept.iter().chain(surplus).all(|shard| shard.slots == 0) {
+            return self.assign_all(kept);
         }
         let (mut sources, mut targets) = self.imbalances(kept, surplus);
         self.plan.report.slots_to_move = sources.iter().map(|&(_, excess)| excess as u32).sum();
@@ -85,17 +73,13 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn slots_of(&self, shard: &ShardNodes<'_>) -> &'a SlotSet {
-        &self.topology.shards()[&shard.id].slots
-    }
-
     /// Returns the shards with too many slots and those with too few, the largest difference first.
     fn imbalances<'s>(
         &self,
         kept: &'s [ShardNodes<'a>],
         surplus: &'s [ShardNodes<'a>],
     ) -> (Vec<Imbalance<'s, 'a>>, Vec<Imbalance<'s, 'a>>) {
-        let with_count = |shard| (shard, self.slots_of(shard).len());
+        let with_count = |shard: &'s ShardNodes<'a>| (shard, shard.slots);
         let mut owners: Vec<_> = kept.iter().map(with_count).collect();
         // The largest shards keep the remainder, so that a balanced cluster stays as it is.
         owners.sort_by_key(|&(_, owned)| Reverse(owned));
@@ -137,7 +121,7 @@ impl<'a> Planner<'a> {
     }
 
     fn migrate(&mut self, source: &ShardNodes<'_>, target: &ShardNodes<'_>, count: usize) {
-        let (owned, target) = (self.slots_of(source), target.primary());
+        let (owned, target) = (&self.topology.shards()[&source.id].slots, target.primary());
         self.describe(format!(
             "move {count} slot(s) from {} to {}",
             source.primary().label,
@@ -153,6 +137,9 @@ impl<'a> Planner<'a> {
 
     /// Divides the slots of a new cluster.
     fn assign_all(&mut self, shards: &[ShardNodes<'_>]) {
+        if !shards.iter().all(|shard| shard.primary().is_ready()) {
+            return;
+        }
         self.describe(format!("assign the slots to {} shard(s)", shards.len()));
         for (number, shard) in shards.iter().enumerate() {
             self.plan.steps.push(PlanStep::Assign {

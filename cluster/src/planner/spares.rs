@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use super::Node;
 use crate::id::ShardId;
@@ -25,17 +26,53 @@ impl Overlap {
     }
 }
 
-/// The spares that this plan has not used yet, each with its empty shard.
+/// Counts the spares in each zone, or on each host.
 #[derive(Debug, Default)]
-pub(super) struct Spares<'a>(Vec<(ShardId, Node<'a>)>);
+struct Supply<D> {
+    indexes: BTreeMap<D, usize>,
+    counts: Vec<usize>,
+}
+
+impl<D: Ord> Supply<D> {
+    /// Counts a spare, and returns the index of its domain in `counts`.
+    fn add(&mut self, domain: D) -> usize {
+        let index = *self.indexes.entry(domain).or_insert(self.counts.len());
+        self.counts.resize(self.indexes.len(), 0);
+        self.counts[index] += 1;
+        index
+    }
+}
+
+/// A spare with its empty shard and its [`Supply`] indexes.
+#[derive(Debug)]
+struct Spare<'a> {
+    shard: ShardId,
+    node: Node<'a>,
+    zone: usize,
+    host: usize,
+}
+
+/// The spares that this plan has not used yet.
+#[derive(Debug, Default)]
+pub(super) struct Spares<'a> {
+    unused: Vec<Spare<'a>>,
+    zones: Supply<&'a str>,
+    hosts: Supply<Option<IpAddr>>,
+}
 
 impl<'a> Spares<'a> {
     pub(super) fn add(&mut self, shard: ShardId, node: Node<'a>) {
-        self.0.push((shard, node));
+        let (zone, host) = (self.zones.add(node.facts.zone), self.hosts.add(node.host));
+        self.unused.push(Spare {
+            shard,
+            node,
+            zone,
+            host,
+        });
     }
 
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.unused.len()
     }
 
     /// Takes the spare that overlaps least with `shard`, if `accepts` its overlap. Among equals it takes from the zone
@@ -45,21 +82,19 @@ impl<'a> Spares<'a> {
         shard: &[Node<'_>],
         accepts: impl Fn(Overlap) -> bool,
     ) -> Option<(ShardId, Node<'a>)> {
-        let (mut in_zone, mut on_host) = (BTreeMap::new(), BTreeMap::new());
-        for (_, node) in &self.0 {
-            *in_zone.entry(node.facts.zone).or_insert(0) += 1;
-            *on_host.entry(node.host).or_insert(0) += 1;
-        }
-        let ranked = self.0.iter().enumerate().map(|(index, (_, node))| {
-            let supply = (in_zone[node.facts.zone], on_host[&node.host]);
+        let ranked = self.unused.iter().enumerate().map(|(index, spare)| {
+            let supply = (self.zones.counts[spare.zone], self.hosts.counts[spare.host]);
             (
-                Overlap::of(node, shard),
+                Overlap::of(&spare.node, shard),
                 Reverse(supply),
-                node.raft_id,
+                spare.node.raft_id,
                 index,
             )
         });
-        let (overlap, .., index) = ranked.min()?;
-        accepts(overlap).then(|| self.0.swap_remove(index))
+        let (.., index) = ranked.min().filter(|&(overlap, ..)| accepts(overlap))?;
+        let spare = self.unused.swap_remove(index);
+        self.zones.counts[spare.zone] -= 1;
+        self.hosts.counts[spare.host] -= 1;
+        Some((spare.shard, spare.node))
     }
 }

@@ -11,6 +11,7 @@ use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, is_off};
 use crate::topology::{Change, RaftId, Role};
+use crate::version::ClusterVersion;
 
 /// Why this log may lack committed entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +79,21 @@ impl Engine {
         // An unreadable entry stops the node when it is applied. Until then, use the voters before it.
         let _ = self.for_each_voter_set(|voters| pending = voters.iter().copied().collect());
         pending
+    }
+
+    /// Returns the version that a node needs to read the log, including the entries that are not applied yet.
+    pub(crate) fn log_version(&self) -> ClusterVersion {
+        let unstable = self.node.raft.raft_log.unstable_entries();
+        let versions = self
+            .log()
+            .tail()
+            .iter()
+            .chain(unstable)
+            .filter_map(|entry| match read(entry) {
+                Ok(TailEntry::Request(request)) => Some(request.proposal.version()),
+                _ => None,
+            });
+        versions.fold(self.state().topology.version(), Ord::max)
     }
 
     /// Returns the shard and candidate of each unapplied promotion. Any of them may be committed.

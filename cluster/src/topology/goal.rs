@@ -133,8 +133,14 @@ impl Topology {
                 || self
                     .role(node)
                     .and_then(Role::shard)
-                    .is_some_and(|shard| !self.holds_data(shard))
+                    .is_some_and(|shard| !self.may_have_keys(shard))
         })
+    }
+
+    /// Whether an operator has asked `node` to give up its role.
+    pub(crate) fn is_draining(&self, node: NodeId) -> bool {
+        self.goal()
+            .is_some_and(|goal| goal.draining.contains(&node))
     }
 
     pub(super) fn change_goal(&mut self, change: &GoalChange, at_ms: u64) -> Result<(), Refusal> {
@@ -208,7 +214,11 @@ impl Topology {
     fn take_step(&mut self, step: &PlanStep, at_ms: u64) -> Result<(), Refusal> {
         match step {
             PlanStep::Attach { node, primary } => {
-                self.require_primary(*node, "REPLICATE")?;
+                let own = self.require_primary(*node, "REPLICATE")?;
+                // An operator may have given the node a role since the plan was made.
+                if self.may_have_keys(own) || self.replicas(own).next().is_some() {
+                    return Err(Refusal::StalePlan);
+                }
                 self.replicate(*node, *primary)
             }
             PlanStep::Detach { node, shard } => self.detach(*node, *shard),
@@ -222,6 +232,14 @@ impl Topology {
         else {
             return Err(Refusal::StalePlan);
         };
+        let (in_sync, wanted) = (
+            &self.shards[&old].in_sync,
+            self.goal().map_or(0, |goal| goal.layout.replicas),
+        );
+        // The replacement may have left the in-sync set since the plan was made.
+        if self.holds_data(old) && in_sync.contains(&node) && in_sync.len() <= wanted.into() {
+            return Err(Refusal::StalePlan);
+        }
         self.shards
             .entry(old)
             .and_modify(|shard| shard.remove_from_in_sync(node));

@@ -258,6 +258,15 @@ impl Topology {
                 .any(|it| it.target.shard == id)
     }
 
+    /// Like [`Topology::holds_data`], but includes a key-by-key import, which has keys before it has a slot.
+    pub(crate) fn may_have_keys(&self, id: ShardId) -> bool {
+        self.holds_data(id)
+            || self
+                .shards
+                .get(&id)
+                .is_some_and(|shard| !shard.importing.is_empty())
+    }
+
     pub(super) fn change_migration(
         &mut self,
         change: &MigrationChange,
@@ -398,7 +407,8 @@ impl Topology {
             .migrations()
             .active
             .iter()
-            .any(|it| it.target.shard == source.shard);
+            .any(|it| it.target.shard == source.shard)
+            || !self.shards[&source.shard].importing.is_empty();
         // With a declared layout, the planner decides what becomes of an empty shard.
         let emptied = if is_importing || self.goal().is_some() {
             EmptyShardPolicy::Keep

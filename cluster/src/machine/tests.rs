@@ -7,6 +7,7 @@ mod generations;
 mod groups;
 mod layouts;
 mod proposals;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};

@@ -9,6 +9,8 @@
 mod members;
 mod slots;
 mod spares;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -9,6 +9,7 @@ pub(crate) mod plan;
 mod planned;
 mod process_exit;
 mod progress;
+mod reshaping;
 mod schedules;
 mod shutdown;
 mod world;

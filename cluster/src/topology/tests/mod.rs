@@ -1,6 +1,7 @@
 mod invariants;
 mod layouts;
 mod members;
+mod migrations;
 pub(crate) mod random;
 mod slots;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::id::MigrationId;
 
 /// A seeded RNG, so that failures are reproducible.
 pub(crate) struct Rng(pub(crate) u64);
@@ -129,6 +130,83 @@ impl Rng {
         }
     }
 
+    fn migration_request(&mut self) -> MigrationRequest {
+        MigrationRequest {
+            id: MigrationId::new([self.below(256) as u8; 20]),
+            slots: self.slots(),
+            target: self.node(),
+            emptied: self.empty_shard_policy(),
+        }
+    }
+
+    fn migration_change(&mut self, topology: &Topology) -> MigrationChange {
+        let active = topology.migrations().active();
+        let Some(migration) = active.get(self.below(active.len() as u64 + 1) as usize) else {
+            return MigrationChange::Create(
+                (0..=self.below(5) / 4)
+                    .map(|_| self.migration_request())
+                    .collect(),
+            );
+        };
+        let (id, reason) = (migration.id, "a reason".to_owned());
+        let attempt = Attempt {
+            id,
+            number: migration.attempts + self.below(2) as u32,
+        };
+        match self.below(16) {
+            0 => MigrationChange::Cancel(vec![id]),
+            1 => MigrationChange::Fail { id, reason },
+            2 => MigrationChange::Interrupt { attempt, reason },
+            3..=9 => MigrationChange::Start {
+                attempt,
+                source: migration.source.primary,
+                incarnation: 1,
+            },
+            kind => MigrationChange::Finish {
+                attempt,
+                confirmed: [Confirmed::AllReplicas, Confirmed::ConnectedReplicas]
+                    [kind as usize % 2],
+                pause_ms: 0,
+            },
+        }
+    }
+
+    fn goal_change(&mut self, topology: &Topology) -> GoalChange {
+        let node = self.node();
+        let step = match self.below(12) {
+            0 => {
+                return GoalChange::Declare {
+                    layout: Layout {
+                        primaries: 2,
+                        replicas: 1,
+                    },
+                    grace_ms: 0,
+                    is_paused: false,
+                };
+            }
+            1 => return GoalChange::Cancel,
+            2 => return GoalChange::Drain(vec![node]),
+            3 | 4 => PlanStep::Attach {
+                node,
+                primary: self.node(),
+            },
+            5..=8 => PlanStep::Detach {
+                node,
+                shard: self.shard(),
+            },
+            9 => PlanStep::Assign {
+                primary: node,
+                slots: self.slots(),
+            },
+            _ => PlanStep::Migrate(self.migration_request()),
+        };
+        GoalChange::Advance {
+            basis: topology.plan_basis(),
+            steps: vec![step; 1 + self.below(2) as usize],
+            report: Report::default(),
+        }
+    }
+
     /// Returns a `SetInSync` with some of a shard's replicas, and sometimes an arbitrary node.
     fn in_sync(&mut self, topology: &Topology) -> Change {
         let member_shard = topology.member(self.node()).map(|member| member.shard);
@@ -165,7 +243,7 @@ struct Tally {
 
 fn step(rng: &mut Rng, topology: &mut Topology, tally: &mut Tally) {
     let before = topology.clone();
-    match rng.below(10) {
+    match rng.below(20) {
         0 => {
             topology.admit(rng.shard(), rng.admission());
         }
@@ -177,6 +255,14 @@ fn step(rng: &mut Rng, topology: &mut Topology, tally: &mut Tally) {
         kind => {
             let change = match kind {
                 2..=5 => rng.member_change(topology),
+                10..=17 => Change::Migration {
+                    change: rng.migration_change(topology),
+                    at_ms: 0,
+                },
+                18.. => Change::Goal {
+                    change: rng.goal_change(topology),
+                    at_ms: 0,
+                },
                 _ => rng.slot_change(),
             };
             let result = topology.apply(&change);
@@ -195,16 +281,18 @@ fn step(rng: &mut Rng, topology: &mut Topology, tally: &mut Tally) {
 
 #[test]
 fn random_changes_preserve_invariants() {
-    let mut tally = Tally::default();
+    let (mut tally, mut migrations) = (Tally::default(), 0);
     for seed in 0..60 {
         let mut rng = Rng(seed);
         let mut topology = cluster(1 + (seed % 6) as u8);
-        for number in 0..500 {
+        for number in 0..1000 {
             step(&mut rng, &mut topology, &mut tally);
             let found = topology.check();
             assert_eq!(found, Ok(()), "seed {seed}, step {number}");
         }
+        migrations += topology.migrations().completed();
     }
+    assert!(migrations > 30, "{migrations} migrations completed");
     let Tally { applied, refused } = tally;
     assert!(
         applied > 5000 && refused > 5000,
@@ -232,11 +320,11 @@ fn changes_are_idempotent() {
     }
 }
 
-/// Returns the topology after 400 random steps.
+/// Returns the topology after 800 random steps.
 pub(crate) fn random_topology(seed: u64) -> Topology {
     let mut rng = Rng(seed);
     let mut topology = cluster(6);
-    for _ in 0..400 {
+    for _ in 0..800 {
         step(&mut rng, &mut topology, &mut Tally::default());
     }
     topology

@@ -1,0 +1,100 @@
+//! Handovers and restarts while slots move or a layout is declared.
+
+use super::super::*;
+use super::healthy_cluster;
+use super::plan::{node, shard};
+use super::world::World;
+use crate::id::MigrationId;
+use crate::topology::{
+    Attempt, Confirmed, EmptyShardPolicy, GoalChange, Layout, MigrationChange, MigrationRequest,
+};
+
+fn commit(world: &mut World, changes: impl IntoIterator<Item = Change>) {
+    let mut topology = Topology::clone(&world.topology());
+    for change in changes {
+        topology.apply(&change).expect("the change is valid");
+    }
+    world.log.push(Arc::new(topology));
+}
+
+/// Moves the slot of the second shard to the first.
+fn migrate(world: &mut World, confirmed: Confirmed) {
+    let (id, slots) = (
+        MigrationId::new([1; 20]),
+        world.topology().shards()[&shard(1)].slots.clone(),
+    );
+    let attempt = Attempt { id, number: 1 };
+    let changes = [
+        MigrationChange::Create(vec![MigrationRequest {
+            id,
+            slots,
+            target: node(0),
+            emptied: EmptyShardPolicy::Keep,
+        }]),
+        MigrationChange::Start {
+            attempt,
+            source: node(2),
+            incarnation: 1,
+        },
+        MigrationChange::Finish {
+            attempt,
+            confirmed,
+            pause_ms: 0,
+        },
+    ];
+    commit(
+        world,
+        changes.map(|change| Change::Migration { change, at_ms: 0 }),
+    );
+}
+
+#[test]
+fn migration_does_not_prolong_the_pause_of_a_handover() {
+    for (confirmed, primary) in [
+        (Confirmed::AllReplicas, 1),
+        (Confirmed::ConnectedReplicas, 0),
+    ] {
+        let mut world = healthy_cluster(&[2, 1], 0);
+        world.request_failover(1);
+        while world.hosts[1].failover.handovers.proposed().is_none() && world.now < 5000 {
+            world.run(world.now + 1);
+        }
+        migrate(&mut world, confirmed);
+        world.run_until(500, |world| {
+            world.hosts[0].paused.is_none() && world.hosts[1].outcome.is_some()
+        });
+        assert_eq!((world.primary(0), &world.violation), (primary, &None));
+    }
+}
+
+#[test]
+fn restarted_primary_waits_for_replicas_only_if_its_shard_has_keys() {
+    let mut world = healthy_cluster(&[2, 2], 0);
+    migrate(&mut world, Confirmed::AllReplicas);
+    let change = GoalChange::Declare {
+        layout: Layout {
+            primaries: 2,
+            replicas: 1,
+        },
+        grace_ms: 0,
+        is_paused: false,
+    };
+    commit(&mut world, [Change::Goal { change, at_ms: 0 }]);
+    for (number, accepts) in [(0, false), (2, true)] {
+        let (host, now) = (&world.hosts[number], Now::default());
+        let view = LogView {
+            topology: world.topology(),
+            ..host.failover.log_view.clone().unwrap()
+        };
+        let mut restarted = Failover::new(host.node, 2, world.settings(), now);
+        restarted.handle(now, Event::LogChanged(view));
+        let effects = restarted.handle(
+            now,
+            Event::DataChanged(DataState {
+                is_complete: false,
+                ..host.data
+            }),
+        );
+        assert_eq!(effects.contains(&Effect::AcceptData), accepts);
+    }
+}

@@ -1,5 +1,6 @@
 //! Stable identifiers of nodes, shards and clusters.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
@@ -15,7 +16,7 @@ pub struct NotAnId;
 macro_rules! ids {
     ($($(#[$doc:meta])* $name:ident)*) => {$(
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
         pub struct $name([u8; BYTES]);
 
         impl $name {
@@ -36,6 +37,20 @@ macro_rules! ids {
             /// Returns the first eight digits, for logs and the status page.
             pub fn short(self) -> String {
                 self.to_hex()[..8].to_owned()
+            }
+        }
+
+        impl Ord for $name {
+            #[inline]
+            fn cmp(&self, other: &$name) -> Ordering {
+                sort_key(self.0).cmp(&sort_key(other.0))
+            }
+        }
+
+        impl PartialOrd for $name {
+            #[inline]
+            fn partial_cmp(&self, other: &$name) -> Option<Ordering> {
+                Some(self.cmp(other))
             }
         }
 
@@ -71,6 +86,12 @@ ids! {
     MigrationId
     /// Identifies the nodes that share a Raft log. Every frame carries it.
     ClusterId
+}
+
+/// Orders IDs like their bytes, without a call to `memcmp` at each step of a map lookup.
+#[inline]
+fn sort_key([head @ .., a, b, c, d]: [u8; BYTES]) -> (u128, u32) {
+    (u128::from_be_bytes(head), u32::from_be_bytes([a, b, c, d]))
 }
 
 fn parse_hex(text: &str) -> Result<[u8; BYTES], NotAnId> {

@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use crc::{CRC_16_XMODEM, Crc, Table};
 use memchr::memchr;
@@ -92,91 +93,123 @@ fn hashed_part(key: &[u8]) -> &[u8] {
     tag().unwrap_or(key)
 }
 
-/// A set of slots: one bit each.
-#[derive(Clone, PartialEq, Eq)]
-pub struct SlotSet(Box<[u64; WORDS]>);
+type Words = [u64; WORDS];
 
-impl Default for SlotSet {
-    fn default() -> SlotSet {
-        SlotSet(Box::new([0; WORDS]))
-    }
+/// A set of slots: one bit each. Clones share the bits, because every change of the topology clones every shard.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct SlotSet {
+    len: usize,
+    /// `None` if the set is empty.
+    words: Option<Arc<Words>>,
 }
 
 impl SlotSet {
     /// Returns the set of all slots.
     pub fn full() -> SlotSet {
-        SlotSet(Box::new([u64::MAX; WORDS]))
+        SlotSet {
+            len: SLOTS,
+            words: Some(Arc::new([u64::MAX; WORDS])),
+        }
+    }
+
+    #[inline]
+    fn words(&self) -> &Words {
+        self.words.as_deref().unwrap_or(&[0; WORDS])
+    }
+
+    /// Replaces each word whose index is in `indexes`, given its index and value.
+    fn update(&mut self, indexes: RangeInclusive<usize>, new: impl Fn(usize, u64) -> u64) {
+        let words = Arc::make_mut(self.words.get_or_insert_with(|| Arc::new([0; WORDS])));
+        for at in indexes {
+            let (before, after) = (words[at], new(at, words[at]));
+            if before != after {
+                words[at] = after;
+                self.len = self.len + after.count_ones() as usize - before.count_ones() as usize;
+            }
+        }
+        if self.len == 0 {
+            self.words = None;
+        }
     }
 
     /// Adds a slot. Returns whether it was absent.
     pub fn insert(&mut self, slot: Slot) -> bool {
-        let word = &mut self.0[slot.index() / 64];
-        let before = *word;
-        *word |= 1 << (slot.index() % 64);
-        *word != before
+        let was_absent = !self.contains(slot);
+        if was_absent {
+            self.toggle(slot);
+        }
+        was_absent
+    }
+
+    fn toggle(&mut self, slot: Slot) {
+        let at = slot.index() / 64;
+        self.update(at..=at, |_, word| word ^ 1 << (slot.index() % 64));
     }
 
     /// Inserts the slots from `first` to `last`, a word at a time.
     fn insert_range(&mut self, first: Slot, last: Slot) {
         let (first, last) = (first.index(), last.index());
-        for at in first / 64..=last / 64 {
+        self.update(first / 64..=last / 64, |at, word| {
             let low = first.saturating_sub(at * 64);
             let high = (last - at * 64).min(63);
-            self.0[at] |= (u64::MAX << low) & (u64::MAX >> (63 - high));
-        }
+            word | (u64::MAX << low) & (u64::MAX >> (63 - high))
+        });
     }
 
     /// Removes a slot. Returns whether it was present.
     pub fn remove(&mut self, slot: Slot) -> bool {
-        let word = &mut self.0[slot.index() / 64];
-        let before = *word;
-        *word &= !(1 << (slot.index() % 64));
-        *word != before
+        let was_present = self.contains(slot);
+        if was_present {
+            self.toggle(slot);
+        }
+        was_present
     }
 
     #[inline]
     pub fn contains(&self, slot: Slot) -> bool {
-        self.0[slot.index() / 64] >> (slot.index() % 64) & 1 == 1
+        self.words()[slot.index() / 64] >> (slot.index() % 64) & 1 == 1
     }
 
     pub fn len(&self) -> usize {
-        self.0.iter().map(|word| word.count_ones() as usize).sum()
+        self.len
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.iter().all(|&word| word == 0)
+        self.len == 0
     }
 
     /// Whether no slot is in both.
     pub fn is_disjoint(&self, other: &SlotSet) -> bool {
-        let mut pairs = self.0.iter().zip(other.0.iter());
-        pairs.all(|(mine, theirs)| mine & theirs == 0)
+        let pairs = self.words().iter().zip(other.words());
+        self.is_empty()
+            || other.is_empty()
+            || pairs.fold(0, |common, (mine, theirs)| common | mine & theirs) == 0
     }
 
     /// Removes all slots in `other`.
     pub fn subtract(&mut self, other: &SlotSet) {
-        for (mine, theirs) in self.0.iter_mut().zip(other.0.iter()) {
-            *mine &= !theirs;
+        if !self.is_disjoint(other) {
+            self.update(0..=WORDS - 1, |at, word| word & !other.words()[at]);
         }
     }
 
     /// Adds all slots in `other`.
     pub fn union_with(&mut self, other: &SlotSet) {
-        for (mine, theirs) in self.0.iter_mut().zip(other.0.iter()) {
-            *mine |= theirs;
+        if !other.is_empty() {
+            self.update(0..=WORDS - 1, |at, word| word | other.words()[at]);
         }
     }
 
     /// Iterates in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Slot> {
-        let words = (0..).step_by(64).zip(self.0.iter());
+        let words = (0..).step_by(64).zip(self.words());
         words.flat_map(|(first, &word)| bits(word).map(move |bit| Slot(first + bit)))
     }
 
     /// Returns the canonical form of the set: maximal ranges in ascending order.
     pub fn ranges(&self) -> Vec<RangeInclusive<u16>> {
         let mut ranges: Vec<RangeInclusive<u16>> = Vec::new();
-        for (first, &word) in (0u16..).step_by(64).zip(self.0.iter()) {
+        for (first, &word) in (0u16..).step_by(64).zip(self.words()) {
             for (from, to) in runs(word) {
                 let (from, to) = (first + from, first + to);
                 match ranges.last_mut() {
@@ -219,9 +252,11 @@ impl FromIterator<Slot> for SlotSet {
 
 impl Extend<Slot> for SlotSet {
     fn extend<I: IntoIterator<Item = Slot>>(&mut self, slots: I) {
+        let mut added = [0; WORDS];
         for slot in slots {
-            self.insert(slot);
+            added[slot.index() / 64] |= 1 << (slot.index() % 64);
         }
+        self.update(0..=WORDS - 1, |at, word| word | added[at]);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Availability of a node's shard and quorum, for probes, INFO and the log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Failover, Impairment, Stage, Status};
 use crate::id::{NodeId, ShardId};
@@ -129,7 +129,13 @@ impl Failover {
         let Some(topology) = self.log_view.as_ref().map(|view| view.topology.clone()) else {
             return;
         };
-        for (&id, shard) in topology.shards() {
+        let observed: BTreeSet<ShardId> = self
+            .detector
+            .observed()
+            .filter_map(|node| self.shard_of_primary(node))
+            .collect();
+        for id in observed {
+            let shard = &topology.shards()[&id];
             let Some(reason) = self
                 .outage_reason(shard, now)
                 .filter(|_| !shard.slots.is_empty())

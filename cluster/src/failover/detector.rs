@@ -9,6 +9,8 @@
 //! `cluster-node-timeout`, or [`FLOOR_MS`] from the loss of its link. A node whose process is known to have exited is
 //! suspected immediately; see `process_exit.rs`.
 
+mod peer_selection;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{DataState, Failover, Now, PING_MS, Report, Settings, Timeout, VoterSets};
@@ -82,7 +84,8 @@ struct PeerState {
     last_pong: Option<(u64, Option<DataState>)>,
     /// When its replication link was last up; initially the start of monitoring.
     linked_at: u64,
-    suspects: BTreeSet<NodeId>,
+    /// The nodes that it suspects, sorted.
+    suspects: Vec<NodeId>,
     /// Since when it has been a primary without claiming its lease.
     idle_since: Option<u64>,
     /// The last incarnation in which it claimed the lease.
@@ -135,6 +138,15 @@ impl PeerState {
 #[derive(Debug, Default)]
 pub(super) struct Detector {
     peer_states: BTreeMap<NodeId, PeerState>,
+    /// Indexes into `peer_states`, so that a tick need not visit every member: the peers that are monitored, those that
+    /// report suspicions, and those whose verdict is not `Reachable`.
+    monitored: BTreeSet<NodeId>,
+    accusers: BTreeSet<NodeId>,
+    unreachable: BTreeSet<NodeId>,
+    /// The peers that this node suspects, unless `has_changed` is set.
+    suspected: Vec<NodeId>,
+    /// The voters that the verdicts are based on.
+    voters: VoterSets,
     /// Connected nodes, including those that are not members yet.
     links: BTreeSet<NodeId>,
     /// The members that are pinged only every [`SLOW_PING_MS`], and when that was last done.
@@ -147,36 +159,9 @@ pub(super) struct Detector {
 }
 
 impl Detector {
-    /// Sets the peers to track, each with whether this node pings it. A voter expects pings from all the rest.
-    fn update_peers(&mut self, peers: &BTreeMap<NodeId, bool>, is_voter: bool, now: u64) {
-        self.peer_states.retain(|node, _| peers.contains_key(node));
-        for (&node, &is_pinged) in peers {
-            let is_connected = self.links.contains(&node);
-            let peer = self.peer_states.entry(node).or_insert_with(|| {
-                let mut peer = PeerState {
-                    linked_at: now,
-                    ..PeerState::default()
-                };
-                peer.view.is_connected = is_connected;
-                peer
-            });
-            let is_monitored = is_pinged || is_voter;
-            if (is_pinged, is_monitored) != (peer.is_pinged, peer.is_monitored) {
-                // The expected kind of heartbeat has changed, so reset the statistics.
-                (peer.is_pinged, peer.is_monitored) = (is_pinged, is_monitored);
-                peer.last_seen_at = now;
-                peer.has_responded = false;
-                peer.gaps = HeartbeatIntervals::default();
-                // A dead node stays suspected when it loses its vote or its role.
-                if !is_monitored {
-                    self.has_changed |= std::mem::take(&mut peer.is_suspected);
-                }
-            }
-            if !is_pinged {
-                peer.view.ping_sent_ms = 0;
-            }
-        }
-        self.verdicts_dirty = true;
+    /// Returns the peers about which this node knows more than the topology does.
+    pub(super) fn observed(&self) -> impl Iterator<Item = NodeId> {
+        self.monitored.union(&self.unreachable).copied()
     }
 
     /// Returns the peer states to show to clients.
@@ -210,11 +195,15 @@ impl Detector {
     }
 
     pub(super) fn suspects(&self) -> Vec<NodeId> {
-        let peer_states = self
-            .peer_states
-            .iter()
-            .filter(|(_, peer)| peer.is_suspected);
-        peer_states.map(|(&node, _)| node).collect()
+        match self.has_changed {
+            true => self
+                .monitored
+                .iter()
+                .copied()
+                .filter(|&node| self.suspects_node(node))
+                .collect(),
+            false => self.suspected.clone(),
+        }
     }
 
     pub(super) fn verdict(&self, node: NodeId) -> Verdict {
@@ -225,8 +214,9 @@ impl Detector {
     /// The members that a majority of the voters suspects, and for how long.
     pub(super) fn failed(&self, now: u64) -> impl Iterator<Item = (NodeId, u64)> {
         let failed = self
-            .peer_states
+            .unreachable
             .iter()
+            .filter_map(|node| self.peer_states.get_key_value(node))
             .filter(|(_, peer)| peer.view.verdict == Verdict::Failed);
         failed.map(move |(&node, peer)| (node, now.saturating_sub(peer.verdict_at)))
     }
@@ -333,17 +323,21 @@ impl Detector {
         if is_full {
             self.slow_round_at = ms;
         }
-        let ping_targets = self
-            .peer_states
-            .iter_mut()
-            .filter(|(node, peer)| peer.is_pinged && (is_full || !self.slow.contains(node)));
-        let mark_sent = |(&node, peer): (&NodeId, &mut PeerState)| {
+        let due = self
+            .monitored
+            .iter()
+            .filter(|node| is_full || !self.slow.contains(node));
+        let mark_sent = |node: &NodeId| {
+            let peer = self
+                .peer_states
+                .get_mut(node)
+                .filter(|peer| peer.is_pinged)?;
             if peer.view.ping_sent_ms == 0 {
                 peer.view.ping_sent_ms = unix_ms;
             }
-            node
+            Some(*node)
         };
-        ping_targets.map(mark_sent).collect()
+        due.filter_map(mark_sent).collect()
     }
 
     /// Records a ping. Returns whether it carries the node's most recent report.
@@ -425,9 +419,10 @@ impl Detector {
                 peer.linked_at = now;
             }
         }
-        let is_same = peer.suspects.iter().eq(&report.suspects);
-        if !is_same {
-            peer.suspects = report.suspects.iter().copied().collect();
+        if peer.suspects != report.suspects {
+            peer.suspects.clone_from(&report.suspects);
+            peer.suspects.sort_unstable();
+            self.accusers.insert(node);
             self.verdicts_dirty = true;
         }
         peer.report = Some(report);
@@ -436,7 +431,10 @@ impl Detector {
 
     /// Suspects the peers that have timed out.
     pub(super) fn check_timeouts(&mut self, now: u64, settings: &Settings) {
-        for peer in self.peer_states.values_mut() {
+        for node in self.monitored.union(&self.accusers) {
+            let Some(peer) = self.peer_states.get_mut(node) else {
+                continue;
+            };
             let is_new = peer.is_monitored && !peer.is_suspected;
             if is_new && peer.is_timed_out(now, settings) {
                 peer.is_suspected = true;
@@ -452,36 +450,59 @@ impl Detector {
 
     /// Returns whether this node's suspicions have changed since the last call.
     pub(super) fn take_changed(&mut self) -> bool {
-        self.verdicts_dirty |= self.has_changed;
+        if self.has_changed {
+            (self.suspected, self.verdicts_dirty) = (self.suspects(), true);
+        }
         std::mem::take(&mut self.has_changed)
     }
 
     /// Recomputes the verdicts and returns those that changed.
-    fn verdicts(&mut self, myself: NodeId, voters: &VoterSets, at: u64) -> Vec<(NodeId, Verdict)> {
+    fn verdicts(&mut self, myself: NodeId, at: u64) -> Vec<(NodeId, Verdict)> {
         if !std::mem::take(&mut self.verdicts_dirty) {
             return Vec::new();
         }
+        self.accusers.retain(|node| {
+            self.peer_states
+                .get(node)
+                .is_some_and(|peer| !peer.suspects.is_empty())
+        });
+        let accusations: BTreeMap<NodeId, &Vec<NodeId>> = self
+            .accusers
+            .iter()
+            .map(|node| (*node, &self.peer_states[node].suspects))
+            .collect();
         let verdict = |node: NodeId, peer: &PeerState| {
             let is_suspected_by = |voter: NodeId| match voter == myself {
                 true => peer.is_suspected,
-                false => self
-                    .peer_states
+                false => accusations
                     .get(&voter)
-                    .is_some_and(|voter| voter.suspects.contains(&node)),
+                    .is_some_and(|suspects| suspects.binary_search(&node).is_ok()),
             };
-            match (voters.is_majority(is_suspected_by), peer.is_suspected) {
+            match (self.voters.is_majority(is_suspected_by), peer.is_suspected) {
                 (true, _) => Verdict::Failed,
                 (false, true) => Verdict::Suspected,
                 (false, false) => Verdict::Reachable,
             }
         };
-        let peer_states = self.peer_states.iter();
+        let accused = accusations
+            .values()
+            .copied()
+            .flatten()
+            .chain(&self.suspected);
+        let affected: BTreeSet<&NodeId> = accused.chain(&self.unreachable).collect();
+        let peer_states = affected
+            .into_iter()
+            .filter_map(|node| self.peer_states.get_key_value(node));
         let all = peer_states.map(|(&node, peer)| (node, peer.view.verdict, verdict(node, peer)));
         let changed: Vec<(NodeId, Verdict)> = all
             .filter(|(_, before, now)| before != now)
             .map(|(node, _, now)| (node, now))
             .collect();
         for &(node, verdict) in &changed {
+            match verdict {
+                Verdict::Reachable => self.unreachable.remove(&node),
+                Verdict::Suspected | Verdict::Failed => self.unreachable.insert(node),
+            };
             if let Some(peer) = self.peer_states.get_mut(&node) {
                 peer.view.verdict = verdict;
                 peer.verdict_at = at;
@@ -492,49 +513,6 @@ impl Detector {
 }
 
 impl Failover {
-    /// Selects the peers to ping: the voters, this node's shard and, on a voter, every primary that owns slots.
-    pub(super) fn update_peers(&mut self, now: Now) {
-        let Some(log_view) = &self.log_view else {
-            return;
-        };
-        let topology = &log_view.topology;
-        let is_voter = log_view.voter_sets.contains(self.myself);
-        let own_shard = topology.member(self.myself).map(|member| member.shard);
-        let is_pinged = |node: NodeId| {
-            let member = topology.member(node);
-            let shard = member.map(|member| member.shard);
-            let owns_slots =
-                topology.is_primary(node) && shard.is_some_and(|id| topology.holds_data(id));
-            log_view.voter_sets.contains(node) || shard == own_shard || (is_voter && owns_slots)
-        };
-        let peers = topology.members().keys().copied();
-        let peers: BTreeMap<NodeId, bool> = peers
-            .filter(|&node| node != self.myself && own_shard.is_some())
-            .map(|node| (node, is_pinged(node)))
-            .collect();
-        let drops_verdict = self.detector.peer_states.iter().any(|(node, peer)| {
-            !peers.contains_key(node) && peer.view.verdict != Verdict::Reachable
-        });
-        self.detector.update_peers(&peers, is_voter, now.ms);
-        if drops_verdict {
-            // A removed member that joins again must not still count as failed.
-            self.effects.push(super::Effect::Verdicts(Vec::new()));
-        }
-
-        let is_large = topology.is_large() && self.settings.node_timeout_ms >= LARGE_FLOOR_MS;
-        let needs_lease = self
-            .shard_of_primary(self.myself)
-            .is_some_and(|shard| self.holds_data(shard));
-        let is_slow = |node: &NodeId| {
-            is_large && !((needs_lease || is_voter) && log_view.voter_sets.contains(*node))
-        };
-        self.detector.slow = peers.into_keys().filter(is_slow).collect();
-        self.detector
-            .peer_states
-            .values_mut()
-            .for_each(|peer| peer.is_in_large_cluster = is_large);
-    }
-
     /// Returns whether a quorum is reachable, counting this node if it is a voter.
     pub fn reaches_quorum(&self) -> bool {
         let Some(log_view) = &self.log_view else {
@@ -546,12 +524,7 @@ impl Failover {
 
     /// Publishes changed verdicts. Returns whether there were any.
     pub(super) fn update_verdicts(&mut self) -> bool {
-        let Some(log_view) = &self.log_view else {
-            return false;
-        };
-        let changed = self
-            .detector
-            .verdicts(self.myself, &log_view.voter_sets, self.ticked_at);
+        let changed = self.detector.verdicts(self.myself, self.ticked_at);
         let is_different = !changed.is_empty();
         if is_different {
             self.log_verdicts(&changed);

@@ -2,7 +2,7 @@
 //!
 //! Grants are not persisted, so a restarted voter waits one grant period before it grants a lease.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Claim, Failover, GRANT_MS, LEASE_MS, Message, Pong, SeqNo, VoterSets};
 use crate::id::{NodeId, ShardId};
@@ -32,6 +32,8 @@ pub(super) struct Grants {
     settled_from: u64,
     voter_sets: VoterSets,
     grants: BTreeMap<ShardId, Grant>,
+    /// The shards that were granted to each node and that it has not released. Another node may hold them by now.
+    shards_of: BTreeMap<NodeId, BTreeSet<ShardId>>,
     /// The latest ungranted claim of each node, including this one.
     pending: BTreeMap<NodeId, PendingClaim>,
 }
@@ -43,6 +45,7 @@ impl Grants {
             settled_from: now + GRANT_MS,
             voter_sets: VoterSets::default(),
             grants: BTreeMap::new(),
+            shards_of: BTreeMap::new(),
             pending: BTreeMap::new(),
         }
     }
@@ -70,28 +73,46 @@ impl Grants {
         }
         let until = now + GRANT_MS;
         self.grants.insert(shard, Grant { holder, until });
+        self.shards_of.entry(holder).or_default().insert(shard);
         true
+    }
+
+    fn held_by(&self, holder: NodeId) -> impl Iterator<Item = &Grant> {
+        let shards = self.shards_of.get(&holder).into_iter().flatten();
+        shards
+            .filter_map(|shard| self.grants.get(shard))
+            .filter(move |grant| grant.holder == holder)
     }
 
     /// Returns whether all grants to `holder` have expired.
     pub(super) fn has_expired(&self, holder: NodeId, now: u64) -> bool {
-        let is_held = |grant: &Grant| grant.holder == holder && now < grant.until;
+        let is_held = |grant: &Grant| now < grant.until;
         let is_starting = now < self.startup_wait_until && !is_off(Rule::RestartsDelayGrants);
-        (!is_starting && !self.grants.values().any(is_held)) || is_off(Rule::FencesOutlastLeases)
+        (!is_starting && !self.held_by(holder).any(is_held)) || is_off(Rule::FencesOutlastLeases)
     }
 
     /// Returns when [`Grants::has_expired`] becomes true if nothing else changes.
     pub(super) fn expires_at(&self, holder: NodeId) -> Option<u64> {
-        let held = self.grants.values().filter(|grant| grant.holder == holder);
-        let until = held.map(|grant| grant.until).max()?;
+        let until = self.held_by(holder).map(|grant| grant.until).max()?;
         Some(until.max(self.startup_wait_until))
     }
 
     /// Drops the grants to `holder` for all shards except `kept`.
     pub(super) fn release(&mut self, holder: NodeId, kept: Option<ShardId>) {
-        self.grants
-            .retain(|&shard, grant| grant.holder != holder || Some(shard) == kept);
+        if let Some(shards) = self.shards_of.get_mut(&holder) {
+            for shard in shards.iter().filter(|&&shard| Some(shard) != kept) {
+                if self
+                    .grants
+                    .get(shard)
+                    .is_some_and(|grant| grant.holder == holder)
+                {
+                    self.grants.remove(shard);
+                }
+            }
+            shards.retain(|&shard| Some(shard) == kept);
+        }
         if kept.is_none() {
+            self.shards_of.remove(&holder);
             self.pending.remove(&holder);
         }
     }

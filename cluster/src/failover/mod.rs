@@ -37,6 +37,7 @@ mod decision;
 mod detector;
 mod grants;
 mod handover;
+mod heartbeats;
 mod in_sync;
 mod message;
 mod orphans;
@@ -95,6 +96,8 @@ const RETRY_MS: u64 = 100;
 pub const LEASE_MS: u64 = 500;
 /// How long a voter honours a grant, on its own clock. The extra 10% allows for clock drift.
 const GRANT_MS: u64 = LEASE_MS + LEASE_MS / 10;
+/// With more members, the checks that visit every shard wait for the next tick instead of following each message.
+const EAGER_MEMBERS_MAX: usize = 100;
 
 /// The current time: `ms` is monotonic and includes system suspend, `unix_ms` is the wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -347,6 +350,12 @@ impl Failover {
 
     /// Handles an event and returns its effects.
     pub fn handle(&mut self, now: Now, event: Event) -> Vec<Effect> {
+        let members = self
+            .log_view
+            .as_ref()
+            .map_or(0, |view| view.topology.members().len());
+        let checks_all_shards =
+            members <= EAGER_MEMBERS_MAX || !matches!(event, Event::Received { .. });
         match event {
             Event::Tick => self.tick(now),
             Event::LogChanged(log_view) => self.on_log_changed(log_view, now),
@@ -385,7 +394,7 @@ impl Failover {
             Event::CancelShutdown => self.cancel_shutdown(now.ms),
             Event::Paused { round, position } => self.on_paused(round, position),
         }
-        self.reconcile(now);
+        self.reconcile(now, checks_all_shards);
         std::mem::take(&mut self.effects)
     }
 
@@ -430,9 +439,11 @@ impl Failover {
     }
 
     /// Re-evaluates derived state; runs after every event.
-    fn reconcile(&mut self, now: Now) {
+    fn reconcile(&mut self, now: Now, checks_all_shards: bool) {
         let has_changed = self.detector.take_changed();
-        self.retry_pending_claims(now.ms);
+        if checks_all_shards {
+            self.retry_pending_claims(now.ms);
+        }
         self.update_in_sync(now.ms);
         let claim_changed = self.update_primary_state(now.ms);
         self.update_authority(now.ms);
@@ -450,10 +461,12 @@ impl Failover {
             self.update_authority(now.ms);
         }
         self.check_failover_completion(now.ms, now.unix_ms);
-        self.needs_failover_check |= self.update_verdicts();
-        self.check_fences(now.ms);
-        if std::mem::take(&mut self.needs_failover_check) {
-            self.check_failovers(now.ms);
+        if checks_all_shards {
+            self.needs_failover_check |= self.update_verdicts();
+            self.check_fences(now.ms);
+            if std::mem::take(&mut self.needs_failover_check) {
+                self.check_failovers(now.ms);
+            }
         }
         self.check_handovers(now.ms);
         self.check_shutdown(now.ms);
@@ -496,89 +509,6 @@ impl Failover {
         match self.role(node) {
             Some(Role::Primary(shard)) => Some(shard),
             _ => None,
-        }
-    }
-
-    /// Sends a round of pings.
-    fn ping(&mut self, round: Round, now: Now) {
-        if self.log_view.is_none() {
-            return;
-        }
-        self.seq.number += 1;
-        self.pinged_at = now.ms;
-        let claim = self.claim();
-        let claimed = claim.as_ref().map(|claim| claim.shard);
-        self.grants.release(self.myself, claimed);
-        self.record_round(now.ms);
-        if let Some(claim) = claim.clone()
-            && self.grant_or_queue(self.myself, self.seq, claim, now.ms)
-        {
-            self.record_grant(self.myself, self.seq.number);
-        }
-        let ping = Ping {
-            report: self.report(),
-            claim,
-        };
-        for to in self.detector.ping_targets(round, now) {
-            self.send_heartbeat(to, Message::Ping(ping.clone()));
-        }
-    }
-
-    fn report(&self) -> Report {
-        let suspects = match self.is_voter(self.myself) {
-            true => self.detector.suspects(),
-            false => Vec::new(),
-        };
-        Report {
-            seq: self.seq,
-            data: self.advertised_data(),
-            suspects,
-        }
-    }
-
-    fn receive(&mut self, from: NodeId, message: Message, now: Now) {
-        if from == self.myself {
-            return;
-        }
-        match message {
-            Message::Ping(ping) => self.on_ping(from, ping, now),
-            Message::Pong(pong) => self.on_pong(from, pong, now),
-            Message::Fence(fence) => self.on_fence(from, fence, now.ms),
-            Message::Fenced(fenced) => self.on_fenced(from, fenced, now.ms),
-            Message::Unfence(fence) => self.on_unfence(from, fence),
-            Message::Status(status) => self.monitor.record_status(from, status, now.ms),
-            Message::StepDown(request) => self.accept_step_down(from, request, now.ms),
-            Message::Handover(handover) => self.on_handover_message(from, handover, now.ms),
-        }
-    }
-
-    fn on_ping(&mut self, from: NodeId, ping: Ping, now: Now) {
-        if let Some(claim) = &ping.claim
-            && let Some(last_failover) = claim.last_failover.filter(|known| known.to == from)
-        {
-            self.record_failover(claim.shard, last_failover);
-        }
-        self.needs_failover_check |= self.has_active_failover();
-        let seq = ping.report.seq;
-        let is_latest = self.detector.record_ping(from, ping.report, now.ms);
-        let is_extended = is_latest && self.on_claim(from, seq, ping.claim, now.ms);
-        let pong = Pong {
-            ping_seq: seq,
-            is_extended,
-            report: self.report(),
-        };
-        self.send_heartbeat(from, Message::Pong(pong));
-    }
-
-    fn on_pong(&mut self, from: NodeId, pong: Pong, now: Now) {
-        if pong.ping_seq.incarnation != self.seq.incarnation || pong.ping_seq > self.seq {
-            return;
-        }
-        self.needs_failover_check |= self.has_active_failover();
-        let round = pong.ping_seq.number;
-        self.detector.record_pong(from, round, pong.report, now);
-        if pong.is_extended {
-            self.record_grant(from, round);
         }
     }
 }

@@ -42,6 +42,11 @@ impl Machine {
         }
     }
 
+    /// Returns the size of the state in a Raft snapshot, which must fit in one bus frame.
+    pub fn snapshot_bytes(&self) -> usize {
+        self.engine.state().to_bytes().len()
+    }
+
     /// Returns the current Raft term.
     pub fn term(&self) -> u64 {
         self.engine.term()

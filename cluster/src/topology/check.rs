@@ -34,7 +34,7 @@ impl Topology {
             return Err("there are no members, or the next Raft ID is out of range".to_owned());
         }
         let mut raft_ids = BTreeSet::new();
-        for (node, member) in &self.members {
+        for (node, member) in self.members() {
             let raft_id = member.raft_id;
             if raft_id == 0 || raft_id >= self.next_raft_id || !raft_ids.insert(raft_id) {
                 return Err(format!(

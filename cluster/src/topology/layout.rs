@@ -44,6 +44,9 @@ impl Topology {
 
     /// Applies the layout if there are enough nodes. The earliest members become primaries.
     pub(crate) fn apply_layout(&mut self) {
+        if self.layout.is_none() {
+            return;
+        }
         let members = self.members.iter();
         let data = members.filter(|(_, member)| member.kind == Kind::Data);
         let mut nodes: Vec<(RaftId, NodeId)> =

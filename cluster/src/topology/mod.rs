@@ -12,6 +12,7 @@ mod layout;
 mod managed;
 mod member;
 mod migration;
+mod roster;
 mod settings;
 mod shard;
 mod slots;
@@ -46,6 +47,7 @@ use crate::slot::Slot;
 use crate::switches::{Rule, is_off};
 use image::Image;
 use managed::Managed;
+use roster::Roster;
 
 /// The replicated cluster configuration. Deserialization validates it with [`Topology::check`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +58,7 @@ pub struct Topology {
     pub current_epoch: u64,
     /// Not reused within a [generation](crate::record::Generation): a node that lost its log gets a new one.
     next_raft_id: RaftId,
-    members: BTreeMap<NodeId, Member>,
+    members: Roster,
     shards: BTreeMap<ShardId, Shard>,
     /// Recently removed nodes, oldest first. Tools send CLUSTER FORGET to every node, and each must reply with success.
     departed: Vec<NodeId>,
@@ -100,7 +102,7 @@ impl Topology {
             cluster,
             current_epoch: 0,
             next_raft_id: 1,
-            members: BTreeMap::new(),
+            members: Roster::default(),
             shards: BTreeMap::new(),
             departed: Vec::new(),
             layout: None,
@@ -150,8 +152,7 @@ impl Topology {
     }
 
     pub fn member_by_raft_id(&self, raft_id: RaftId) -> Option<(NodeId, &Member)> {
-        let mut members = self.members.iter();
-        members.find_map(|(&node, member)| (member.raft_id == raft_id).then_some((node, member)))
+        self.members.with_raft_id(raft_id)
     }
 
     /// Returns the node's role, or `None` if it is not a member.
@@ -180,21 +181,21 @@ impl Topology {
     /// Returns the replicas of a shard, ordered by node ID.
     pub fn replicas(&self, shard: ShardId) -> impl Iterator<Item = (NodeId, &Member)> {
         let primary = self.shards.get(&shard).map(|shard| shard.primary);
-        let members = self.members.iter().map(|(&node, member)| (node, member));
-        members.filter(move |&(node, member)| {
-            member.kind == Kind::Data && member.shard == shard && primary != Some(node)
-        })
+        self.members
+            .in_shard(shard)
+            .filter(move |&(node, member)| member.kind == Kind::Data && primary != Some(node))
     }
 
     /// The other members that have the bus address of `node`.
     pub(crate) fn sharing_address(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
         let bus = |member: &Member| Some((member.address.ip?, member.address.bus_port));
         let own = self.member(node).and_then(bus);
-        let peers = self
-            .members
-            .iter()
-            .filter(move |(other, member)| **other != node && own.is_some() && bus(member) == own);
-        peers.map(|(&other, _)| other)
+        let members = own
+            .into_iter()
+            .flat_map(|(ip, port)| self.members.at_bus_address(ip, port));
+        members
+            .map(|(other, _)| other)
+            .filter(move |&other| other != node)
     }
 
     /// Whether the cluster is so large that heartbeats which no lease depends on are sent less often.
@@ -314,6 +315,9 @@ impl Topology {
 
     /// Removes a node unconditionally. A primary's shard passes to its first replica, or is removed if there is none.
     fn remove(&mut self, node: NodeId) {
+        if !self.members.contains_key(&node) {
+            return;
+        }
         if let Some(Role::Primary(shard)) = self.role(node) {
             let successor = self.replicas(shard).next().map(|(successor, _)| successor);
             match (successor, self.shards.get_mut(&shard)) {

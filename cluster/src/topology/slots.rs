@@ -225,7 +225,9 @@ impl Topology {
     ) -> Result<(), Refusal> {
         let own = self.require_primary(node, "MEET")?;
         let mut free = slots.clone();
-        free.subtract(&self.owned());
+        if !free.is_empty() {
+            free.subtract(&self.owned());
+        }
         // If this change was applied before, the shard's current epoch is newer.
         let wanted = match self.shards[&own].epoch {
             0 => epoch.min(EPOCH_MAX),

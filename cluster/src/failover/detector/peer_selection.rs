@@ -1,0 +1,120 @@
+//! Selects the peers that the failure detector tracks and pings.
+
+use std::collections::BTreeSet;
+
+use super::{Detector, HeartbeatIntervals, LARGE_FLOOR_MS, PeerState};
+use crate::failover::{Effect, Failover, Now};
+use crate::id::NodeId;
+
+impl Detector {
+    /// Sets the peers to track, which must be sorted. Returns whether an unreachable peer was removed.
+    fn set_peers(&mut self, peers: &[NodeId], now: u64) -> bool {
+        let (mut added, mut removed) = (Vec::new(), Vec::new());
+        let mut known = self.peer_states.keys().copied().peekable();
+        for &node in peers {
+            while let Some(gone) = known.next_if(|&other| other < node) {
+                removed.push(gone);
+            }
+            if known.next_if_eq(&node).is_none() {
+                added.push(node);
+            }
+        }
+        removed.extend(known);
+        self.verdicts_dirty |= !added.is_empty() || !removed.is_empty();
+        for node in added {
+            let mut peer = PeerState {
+                linked_at: now,
+                ..PeerState::default()
+            };
+            peer.view.is_connected = self.links.contains(&node);
+            self.peer_states.insert(node, peer);
+        }
+        let mut drops_verdict = false;
+        for node in removed {
+            self.peer_states.remove(&node);
+            self.suspected.retain(|&other| other != node);
+            drops_verdict |= self.unreachable.remove(&node);
+        }
+        drops_verdict
+    }
+
+    /// Sets the peers from which heartbeats are expected, and those of them that this node pings.
+    fn set_monitored(
+        &mut self,
+        monitored: BTreeSet<NodeId>,
+        pinged: &BTreeSet<NodeId>,
+        is_large: bool,
+        now: u64,
+    ) {
+        for node in self.monitored.union(&monitored) {
+            let Some(peer) = self.peer_states.get_mut(node) else {
+                continue;
+            };
+            let (is_pinged, is_monitored) = (pinged.contains(node), monitored.contains(node));
+            if (is_pinged, is_monitored) != (peer.is_pinged, peer.is_monitored) {
+                // The expected kind of heartbeat has changed, so reset the statistics.
+                (peer.is_pinged, peer.is_monitored) = (is_pinged, is_monitored);
+                peer.last_seen_at = now;
+                peer.has_responded = false;
+                peer.gaps = HeartbeatIntervals::default();
+                // A dead node stays suspected when it loses its vote or its role.
+                if !is_monitored {
+                    self.has_changed |= std::mem::take(&mut peer.is_suspected);
+                }
+            }
+            if !is_pinged {
+                peer.view.ping_sent_ms = 0;
+            }
+            peer.is_in_large_cluster = is_large;
+        }
+        self.monitored = monitored;
+    }
+}
+
+impl Failover {
+    /// Selects the peers to ping: the voters, this node's shard and, on a voter, every primary that owns slots. A voter
+    /// expects pings from all the rest.
+    pub(in crate::failover) fn update_peers(&mut self, now: Now) {
+        let Some(log_view) = &self.log_view else {
+            return;
+        };
+        let (topology, voters) = (&log_view.topology, &log_view.voter_sets);
+        let is_voter = voters.contains(self.myself);
+        let own_shard = topology.member(self.myself).map(|member| member.shard);
+        let mut peers: Vec<NodeId> = topology.members().keys().copied().collect();
+        peers.retain(|&node| node != self.myself && own_shard.is_some());
+        if self.detector.set_peers(&peers, now.ms) {
+            // A removed member that joins again must not still count as failed.
+            self.effects.push(Effect::Verdicts(Vec::new()));
+        }
+        let in_shard = topology
+            .members()
+            .iter()
+            .filter(|(_, member)| Some(member.shard) == own_shard);
+        let mut pinged: BTreeSet<NodeId> = voters
+            .all()
+            .chain(in_shard.map(|(&node, _)| node))
+            .collect();
+        let monitored = if is_voter {
+            let shards = topology
+                .shards()
+                .iter()
+                .filter(|&(&id, _)| topology.holds_data(id));
+            pinged.extend(shards.map(|(_, shard)| shard.primary));
+            peers.into_iter().collect()
+        } else {
+            pinged.clone()
+        };
+        let is_large = topology.is_large() && self.settings.node_timeout_ms >= LARGE_FLOOR_MS;
+        let needs_lease = self
+            .shard_of_primary(self.myself)
+            .is_some_and(|shard| self.holds_data(shard));
+        let detector = &mut self.detector;
+        detector.set_monitored(monitored, &pinged, is_large, now.ms);
+        pinged.retain(|&node| is_large && !((needs_lease || is_voter) && voters.contains(node)));
+        detector.slow = pinged;
+        if detector.voters != *voters {
+            (detector.voters, detector.verdicts_dirty) = (voters.clone(), true);
+        }
+    }
+}

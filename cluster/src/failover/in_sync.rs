@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Effect, Failover};
-use crate::id::{NodeId, ShardId};
+use crate::id::{ClusterId, NodeId, ShardId};
 use crate::switches::{Rule, is_off};
 use crate::topology::{AckMode, Change, InSync, Role, Shard, Topology};
 
@@ -55,6 +55,8 @@ pub(super) struct InSyncTracker {
     state: Option<ShardSyncState>,
     /// Whether this node's log has been confirmed as current since startup.
     has_been_current: bool,
+    /// The cluster in which this node was a primary at the last check.
+    cluster: Option<ClusterId>,
 }
 
 /// In-sync state of the shard for which this node is primary.
@@ -115,6 +117,7 @@ impl InSyncTracker {
             wanted: (ack_mode == AckMode::Durable).then_some(ack_mode),
             state: None,
             has_been_current: false,
+            cluster: None,
         }
     }
 
@@ -304,11 +307,21 @@ impl Failover {
         Some((shard, self.log_view.as_ref()?.topology.clone()))
     }
 
+    /// Returns whether this primary has left its cluster without its slots since the last call. A node that is replaced
+    /// and forgotten during a partition never sees its demotion: it becomes the primary of an empty shard with the same ID.
+    fn take_removal(&mut self, own: Option<&(ShardId, Arc<Topology>)>) -> bool {
+        let cluster = own.map(|(_, topology)| topology.cluster);
+        std::mem::replace(&mut self.in_sync_tracker.cluster, cluster) != cluster
+            && own.is_some_and(|(id, topology)| !topology.holds_data(*id))
+    }
+
     /// Makes replies wait for the committed in-sync set. Must run before other reactions to a log change.
     pub(super) fn update_in_sync(&mut self, now: u64) {
         let own = self.own_shard();
         let id = own.as_ref().map(|(id, _)| *id);
-        if id != self.in_sync_tracker.state.as_ref().map(|state| state.shard) {
+        if self.take_removal(own.as_ref())
+            || id != self.in_sync_tracker.state.as_ref().map(|state| state.shard)
+        {
             if !is_off(Rule::DemotionAbandonsWrites) {
                 self.effects.push(Effect::AbandonPendingWrites);
             }

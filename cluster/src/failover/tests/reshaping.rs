@@ -4,9 +4,10 @@ use super::super::*;
 use super::healthy_cluster;
 use super::plan::{node, shard};
 use super::world::World;
-use crate::id::MigrationId;
+use crate::id::{ClusterId, MigrationId};
 use crate::topology::{
-    Attempt, Confirmed, EmptyShardPolicy, GoalChange, Layout, MigrationChange, MigrationRequest,
+    Admission, Attempt, Confirmed, EmptyShardPolicy, GoalChange, Layout, MigrationChange,
+    MigrationRequest,
 };
 
 fn commit(world: &mut World, changes: impl IntoIterator<Item = Change>) {
@@ -97,4 +98,29 @@ fn restarted_primary_waits_for_replicas_only_if_its_shard_has_keys() {
         );
         assert_eq!(effects.contains(&Effect::AcceptData), accepts);
     }
+}
+
+#[test]
+fn forgotten_primary_abandons_its_pending_writes() {
+    let mut world = healthy_cluster(&[2], 1);
+    let (before, now) = (world.topology(), world.hosts[0].now(world.now));
+    let member = before.members()[&node(0)].clone();
+    let founder = Admission {
+        node: node(0),
+        join: member.join,
+        kind: member.kind,
+        address: member.address,
+    };
+    let topology =
+        Arc::new(before.after_soft_reset(ClusterId::new([1; 20]), shard(0), founder, false));
+    let failover = &mut world.hosts[0].failover;
+    let view = LogView {
+        topology,
+        ..failover.log_view.clone().unwrap()
+    };
+    assert!(
+        failover
+            .handle(now, Event::LogChanged(view))
+            .contains(&Effect::AbandonPendingWrites)
+    );
 }

@@ -91,7 +91,7 @@ pub enum Rule {
 
 /// Every [`Rule`].
 #[cfg(feature = "switches")]
-pub const RULES: [Rule; 38] = [
+pub const RULES: [Rule; 40] = [
     Rule::PersistThenSend,
     Rule::VotesArePersisted,
     Rule::TailsAreKept,
@@ -130,6 +130,8 @@ pub const RULES: [Rule; 38] = [
     Rule::ReadinessNeedsQuorum,
     Rule::PrimariesMoveFirst,
     Rule::ImpairedPrimariesStepDown,
+    Rule::MigrationsCheckAttempts,
+    Rule::FailoversEndAttempts,
 ];
 
 #[cfg(not(feature = "switches"))]

@@ -1,7 +1,7 @@
 //! Deterministic simulation of the cluster state machine. `almandine-tests simulate` runs more schedules.
 
 use almandine_cluster::switches::{RULES, Rule};
-use almandine_tests::simulation::{Summary, idle, run_many, run_seed};
+use almandine_tests::simulation::{Summary, grow_and_lose_zone, idle, run_many, run_seed};
 
 /// Fixed for reproducibility; the `simulate` tool explores new seeds.
 const SEEDS: std::ops::Range<u64> = 1000..3_000;
@@ -62,4 +62,16 @@ fn idle_traffic_per_node_stays_flat() {
     );
     // The Raft leader talks to every node, and the other nodes only to the leader.
     assert!(many.frames <= few.frames * 1.5, "{few:?} {many:?}");
+}
+
+/// The size is above the one from which voters batch their checks.
+#[test]
+fn grown_cluster_survives_the_loss_of_a_zone() {
+    let report = grow_and_lose_zone(105, 1).expect("the scenario passes with seed 1");
+    let [.., primary, replica] = report.at_rest;
+    assert!(primary.frames < 100 && replica.frames < 50, "{report}");
+    assert!(
+        report.failovers <= 13 && report.recovery_ms < 3_000,
+        "{report}"
+    );
 }

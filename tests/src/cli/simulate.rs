@@ -8,24 +8,33 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use almandine_cluster::switches::RULES;
 use almandine_tests::flags::Flags;
-use almandine_tests::simulation::{Summary, idle, run_many};
+use almandine_tests::simulation::{
+    RESHAPING_STRIDE, Summary, grow_and_lose_zone, idle, run_multiples,
+};
 
 use super::Failure;
 
 pub(super) const HELP: &str = "\
-simulate [--schedules 1000] [--seed N] [--nodes N] [--without RULE]
+simulate [--schedules 1000] [--seed N] [--nodes N] [--without RULE] [--reshaping] [--grow N]
     Runs simulated cluster schedules with consecutive seeds from --seed (default: derived from the current time). A
     violation prints the seed that reproduces it. --without disables one safety rule. --nodes instead measures the
-    idle bus traffic of one cluster of that size.
+    idle bus traffic of one cluster of that size. --reshaping runs only the seeds with slot migrations and the planner.
+    --grow instead grows a cluster to N nodes in three zones, measures its bus traffic and stops one zone.
 ";
 
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
-    let mut flags = Flags::parse(args, &[])?;
+    let mut flags = Flags::parse(args, &["reshaping"])?;
     let time = SystemTime::now().duration_since(UNIX_EPOCH);
     let seed: u64 = flags.value("seed", time.map_or(0, |time| time.as_secs() << 20))?;
     let schedules: u64 = flags.value("schedules", 1000)?;
     let nodes: usize = flags.value("nodes", 0)?;
     let without: String = flags.value("without", String::new())?;
+    let grow: usize = flags.value("grow", 0)?;
+    let stride = if flags.switch("reshaping") {
+        RESHAPING_STRIDE
+    } else {
+        1
+    };
     flags.finish()?;
     let disabled = RULES
         .into_iter()
@@ -34,6 +43,10 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         return Err(format!("unknown rule: expected one of {RULES:?}"));
     }
     eprintln!("seed {seed}");
+    if grow > 0 {
+        eprintln!("{}", grow_and_lose_zone(grow, seed)?);
+        return Ok(ExitCode::SUCCESS);
+    }
     if nodes > 0 {
         let idle = idle(nodes, seed)?;
         eprintln!(
@@ -46,13 +59,17 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
     let Summary {
         stats: seen,
         failures: broken,
-    } = run_many(seed..seed.saturating_add(schedules), disabled);
+    } = run_multiples(
+        stride,
+        seed..seed.saturating_add(schedules.saturating_mul(stride)),
+        disabled,
+    );
     for (seed, reason) in &broken {
         eprintln!("seed {seed}: {reason}");
     }
     let seconds = started.elapsed().as_secs_f64();
     eprintln!(
-        "{schedules} schedules in {seconds:.1} s, {} failed: {} events, {} frames, {} crashes, {} requests done, {} forced generations; {} failovers, {} writes acknowledged, {} lost; {} operator actions",
+        "{schedules} schedules in {seconds:.1} s, {} failed: {} events, {} frames, {} crashes, {} requests done, {} forced generations; {} failovers, {} writes acknowledged, {} lost; {} operator actions, {} migrations",
         broken.len(),
         seen.events,
         seen.frames,
@@ -62,7 +79,8 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         seen.failovers,
         seen.acknowledged,
         seen.lost,
-        seen.operations
+        seen.operations,
+        seen.migrations
     );
     Ok(if broken.is_empty() {
         ExitCode::SUCCESS

@@ -9,6 +9,9 @@ use std::rc::Rc;
 use almandine_cluster::dataset::{Contents, Divergence};
 use almandine_cluster::history::{History, Id};
 use almandine_cluster::id::{NodeId, ShardId};
+use almandine_cluster::topology::Attempt;
+
+use super::transfer::TransferPacket;
 
 /// Write numbers, ascending in the order in which the writes started.
 pub(super) type Log = Rc<Vec<u64>>;
@@ -28,6 +31,8 @@ pub(super) enum Packet {
     },
     /// A replica acknowledges an offset.
     Confirm { link: u64, offset: usize },
+    /// Part of a slot migration.
+    Transfer(Attempt, TransferPacket),
 }
 
 /// A replica of this node.

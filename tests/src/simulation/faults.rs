@@ -322,7 +322,11 @@ impl World {
                 self.notify_failover(other, failover::Event::LinkUp { node });
             }
         }
-        self.on_cluster_change(host)
+        self.on_cluster_change(host)?;
+        if self.service.keyspace.is_some() {
+            self.exchange_announcements(host);
+        }
+        Ok(())
     }
 
     /// Returns whether the host is the shard's primary or eligible for promotion in every node's view.

@@ -7,6 +7,7 @@ use almandine_cluster::id::{ClusterId, NodeId, ShardId};
 use almandine_cluster::machine::{Effect, Machine, Proposal};
 use almandine_cluster::record::Generation;
 use almandine_cluster::refusal::Refusal;
+use almandine_cluster::slot::SLOTS;
 use almandine_cluster::topology::{Applied, Change, RaftId, Topology};
 
 use super::promotions::PromotionChecker;
@@ -354,6 +355,15 @@ impl Invariants {
         applied: u64,
     ) -> Result<(), String> {
         topology.check()?;
+        // No schedule with migrations unassigns slots, and `check` has ruled out a second owner.
+        let owned: usize = topology
+            .shards()
+            .values()
+            .map(|shard| shard.slots.len())
+            .sum();
+        if owned < SLOTS && topology.migrations().all().next().is_some() {
+            return Err(format!("only {owned} slots have an owner"));
+        }
         self.check_uniqueness(generation, topology)?;
         self.promotions.check(generation, topology)?;
         let descends_from = |before| self.descends_from(generation, before);

@@ -7,6 +7,10 @@
 //!   operators.rs    a replication group whose nodes are restored, added, replaced, cloned and removed
 //!     group.rs        group bootstrap and group invariants
 //!   maintenance.rs  replacements, zone outages, impaired primaries and merges, with no operator to repair anything
+//!   reshaping.rs    slot migrations and the planner
+//!     transfer.rs     the data plane of a migration
+//!     keyspace.rs     keys keep their acknowledged writes when they move
+//!   scale.rs        a large cluster grows and loses a zone
 //!   world.rs        time, hosts, disks that lose unsynced writes, a network that drops, delays and duplicates
 //!   faults.rs       fault injection
 //!   invariants.rs   safety checks on the cluster state machine after every event
@@ -26,12 +30,16 @@ mod faults;
 mod group;
 mod inspection;
 mod invariants;
+mod keyspace;
 mod maintenance;
 mod operators;
 mod promotions;
 mod registers;
+mod reshaping;
 mod runtime;
+mod scale;
 mod service;
+mod transfer;
 mod world;
 
 use std::num::NonZero;
@@ -46,6 +54,7 @@ use almandine_cluster::switches::{self, Rule, Switches};
 use almandine_cluster::topology::{Change, Kind};
 use almandine_storage::Rng;
 
+pub use self::scale::{ScaleReport, Traffic, grow_and_lose_zone};
 use self::world::World;
 
 /// Counters from one or more schedules.
@@ -65,8 +74,10 @@ pub struct Stats {
     /// Acknowledged writes. `lost` counts those whose loss was permitted.
     pub acknowledged: u64,
     pub lost: u64,
-    /// Nodes that operators added, replaced, cloned or removed.
+    /// Nodes that operators added, replaced, cloned or removed, and their changes of the declared layout.
     pub operations: u64,
+    /// Completed slot migrations.
+    pub migrations: u64,
 }
 
 impl std::ops::AddAssign for Stats {
@@ -80,8 +91,12 @@ impl std::ops::AddAssign for Stats {
         self.acknowledged += other.acknowledged;
         self.lost += other.lost;
         self.operations += other.operations;
+        self.migrations += other.migrations;
     }
 }
+
+/// The seeds that are multiples of this run slot migrations and the planner.
+pub const RESHAPING_STRIDE: u64 = 23;
 
 /// How long faults are injected. The cluster must then converge within `CONVERGENCE_MS`.
 const FAULT_PHASE_MS: u64 = 12_000;
@@ -130,11 +145,19 @@ pub struct Summary {
 
 /// Runs a range of seeds on all CPUs, optionally with one safety rule disabled. A panic counts as a failure.
 pub fn run_many(seeds: Range<u64>, disabled: Option<Rule>) -> Summary {
-    let (next, end) = (AtomicU64::new(seeds.start), seeds.end);
+    run_multiples(1, seeds, disabled)
+}
+
+/// Like [`run_many`], for the seeds that are multiples of `stride`.
+pub fn run_multiples(stride: u64, seeds: Range<u64>, disabled: Option<Rule>) -> Summary {
+    let (next, end) = (
+        AtomicU64::new(seeds.start.next_multiple_of(stride)),
+        seeds.end,
+    );
     let work = || {
         let mut summary = Summary::default();
         loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
+            let seed = next.fetch_add(stride, Ordering::Relaxed);
             if seed >= end {
                 return summary;
             }
@@ -163,6 +186,9 @@ pub fn run_many(seeds: Range<u64>, disabled: Option<Rule>) -> Summary {
 
 fn run_schedule(seed: u64) -> Result<Stats, String> {
     let mut rng = Rng::new(seed);
+    if seed.is_multiple_of(RESHAPING_STRIDE) {
+        return reshaping::run(seed, rng).map(|world| world.stats());
+    }
     if seed.is_multiple_of(17) {
         return maintenance::run(seed, rng).map(|world| world.stats());
     }

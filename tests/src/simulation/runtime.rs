@@ -1,7 +1,7 @@
 //! The parts of a simulated node outside the cluster state machine: the failover state machine, its clock and the
 //! dataset.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use almandine_cluster::dataset::{Activity, Dataset, Lineage, Observation, Provenance};
@@ -12,10 +12,17 @@ use almandine_cluster::failover::{
 use almandine_cluster::history::Id;
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::machine::Machine;
-use almandine_cluster::topology::{AckMode, Role, Shard, Topology};
+use almandine_cluster::topology::{AckMode, Attempt, Role, Shard, Topology};
+use almandine_cluster::version::ClusterVersion;
 
 use super::data::Data;
 use super::group::GroupNode;
+use super::transfer::{Export, Import};
+
+/// Returns the wall clock at a simulated time.
+pub(super) fn unix_ms(true_ms: u64) -> u64 {
+    1_700_000_000_000 + true_ms
+}
 
 /// A monotonic clock with an offset and drift.
 #[derive(Debug, Clone, Copy)]
@@ -30,7 +37,7 @@ impl Clock {
         let drift = true_ms as i64 * self.drift_ppm / 1_000_000;
         Now {
             ms: (self.offset_ms + true_ms).saturating_add_signed(drift),
-            unix_ms: 1_700_000_000_000 + true_ms,
+            unix_ms: unix_ms(true_ms),
         }
     }
 }
@@ -66,6 +73,8 @@ pub(super) struct NodeRuntime {
     pub(super) is_busy: bool,
     /// An injected impairment that keeps the node from serving.
     pub(super) impairment: Option<Impairment>,
+    pub(super) export: Option<Export>,
+    pub(super) imports: BTreeMap<Attempt, Import>,
 }
 
 impl NodeRuntime {
@@ -91,6 +100,8 @@ impl NodeRuntime {
             inbox: VecDeque::new(),
             is_busy: false,
             impairment: None,
+            export: None,
+            imports: BTreeMap::new(),
         }
     }
 
@@ -137,9 +148,10 @@ impl NodeRuntime {
         let can_be_outvoted = can_be_outvoted.iter().all(|set| set.len() >= 3);
         let since = self.needs_lease_since.unwrap_or(true_ms);
         self.needs_lease_since = can_be_outvoted.then_some(since);
+        let before = self.primary_shard();
         self.log_view = Some(log_view.clone());
-        self.has_served &= self.primary_shard().is_some();
-        if self.primary_shard().is_none() {
+        if self.primary_shard().is_none() || self.primary_shard() != before {
+            self.has_served = false;
             self.data.replicas.clear();
         }
     }
@@ -186,7 +198,7 @@ impl NodeRuntime {
         }
     }
 
-    /// Returns the shard that the node may currently serve as primary, if that shard has slots.
+    /// Returns the shard that the node may currently serve as primary, if that shard has slots or may import some.
     pub(super) fn served_shard(&self, true_ms: u64) -> Option<ShardId> {
         let is_held = self.group.as_ref().is_some_and(GroupNode::is_held);
         let is_authorized = self.authority.is_valid(self.clock.now(true_ms).ms)
@@ -194,7 +206,8 @@ impl NodeRuntime {
             && !is_held;
         let primary_shard = self.primary_shard().filter(|_| is_authorized)?;
         let has_slots = !self.shard(primary_shard)?.slots.is_empty();
-        has_slots.then_some(primary_shard)
+        (has_slots || self.topology()?.version() >= ClusterVersion::MANAGED)
+            .then_some(primary_shard)
     }
 
     /// Returns whether the node has a complete copy of its shard's dataset.

@@ -19,6 +19,7 @@ use almandine_cluster::view::Verdict;
 use super::data::{Data, Log, Packet, ReplicaLink, Resync, Upstream};
 use super::durability::{Acked, DurabilityChecker, Server};
 use super::invariants::GenerationId;
+use super::keyspace::Keyspace;
 use super::runtime::{Clock, NodeRuntime};
 use super::world::{SimEvent, World};
 
@@ -32,6 +33,10 @@ const RETRY_MS: u64 = 100;
 pub(super) struct Service {
     pub(super) settings: Settings,
     pub(super) durability: DurabilityChecker,
+    /// Present if slots move. Reads are then checked by key instead of by shard.
+    pub(super) keyspace: Option<Keyspace>,
+    /// The number of zones that nodes announce if slots move.
+    pub(super) zones: usize,
     /// The arrival time of the last packet between two hosts, which keeps streams ordered.
     last_arrival: BTreeMap<(usize, usize), u64>,
     writes: u64,
@@ -259,8 +264,11 @@ impl World {
                 self.acknowledge(host);
             }
             Effect::Propose(change) => {
-                self.check_handover(host, &change)?;
-                self.check_eligible(host, &change)?;
+                // These checks assume that only clients extend a log, and that only promotions raise an epoch.
+                if self.service.keyspace.is_none() {
+                    self.check_handover(host, &change)?;
+                    self.check_eligible(host, &change)?;
+                }
                 self.record_proposal(host, &change);
                 let client = self.next_client();
                 let proposal = Proposal::Change(change);
@@ -345,6 +353,7 @@ impl World {
                 }));
             self.run_failover(host)?;
         }
+        self.advance_export(host);
         self.connect_upstream(host);
         self.stream(host);
         self.serve(host)
@@ -371,6 +380,9 @@ impl World {
         runtime.served_at = Some(now);
         runtime.start_serving(self.service.stream_id(), now);
         self.service.last_servers.insert(shard, (node, epoch));
+        if self.service.keyspace.is_some() {
+            return Ok(Some(shard));
+        }
         let durability = &mut self.service.durability;
         let with_context = |reason| format!("at {now} ms, host {host}: {reason}");
         let descends_from = |other| self.invariants.descends_from(generation, other);
@@ -389,7 +401,10 @@ impl World {
         else {
             return Ok(());
         };
-        if runtime.accepts_writes(shard, min_insync, now) && self.rng.below(3) > 0 {
+        if self.service.keyspace.is_some() {
+            self.use_keys(host, shard)
+                .map_err(|reason| format!("at {now} ms, host {host}: {reason}"))?;
+        } else if runtime.accepts_writes(shard, min_insync, now) && self.rng.below(3) > 0 {
             runtime.data.append(self.service.next_write());
         }
         self.acknowledge(host);
@@ -431,6 +446,7 @@ impl World {
         let acknowledged = runtime.data.acknowledge();
         let replicas = self.replicas_of(host);
         for write in acknowledged {
+            self.acknowledge_entry(host, write);
             let acked = Acked {
                 at: now,
                 by: host,

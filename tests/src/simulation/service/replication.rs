@@ -4,7 +4,7 @@ use super::*;
 
 /// Replication.
 impl World {
-    pub(super) fn send_packet(&mut self, from: usize, to: usize, packet: Packet) {
+    pub(in super::super) fn send_packet(&mut self, from: usize, to: usize, packet: Packet) {
         let is_isolated = |host: usize| {
             self.hosts[host]
                 .runtime
@@ -134,6 +134,9 @@ impl World {
                 self.stream(host);
             }
             Packet::Attach { .. } => {}
+            Packet::Transfer(attempt, packet) => {
+                self.receive_transfer((host, from), attempt, packet)
+            }
             Packet::Stream {
                 link,
                 log,

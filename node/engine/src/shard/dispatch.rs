@@ -17,7 +17,7 @@ use super::requests::{Progress, Requests, Stop};
 
 use super::{Shard, cross_protocol};
 use crate::clients::session::{Queued, ReplyMode, Session};
-use crate::commands::{Command, table};
+use crate::commands::{Command, settings, table};
 use crate::process::moment::Moment;
 use crate::registries::Delivery;
 use crate::scripting::Compound;
@@ -282,8 +282,9 @@ impl Shard {
 
     fn is_paused(&mut self, command: &Command, args: Args<'_>, session: &Session) -> bool {
         let pause = &self.node.pause;
-        pause.blocks(self.now_ms, || may_write(command, session))
-            || std::mem::take(&mut self.eviction.delays_request)
+        pause.blocks(self.now_ms, || {
+            may_write(command, session) || settings::changes_library(command, args)
+        }) || std::mem::take(&mut self.eviction.delays_request)
             || (self.slot_transfers.is_running()
                 && self.waits_for_migration(command, args, session))
             || (self.may_have_busy_keys() && self.must_wait_for_keys(command, args, session))

@@ -82,6 +82,11 @@ fn stored(call: &Call<'_>) -> Result<Arc<Settings>, CommandError> {
     Ok(call.cluster.topology().ok_or(DISABLED)?.settings().clone())
 }
 
+/// Whether the request is CLUSTER SETTINGS FUNCTION, which must wait while writes are paused.
+pub(crate) fn changes_library(command: &Command, args: Args<'_>) -> bool {
+    command.name == COMMAND.name && args.is(2, "function")
+}
+
 fn propagation_key() -> SettingKey {
     SettingKind::Option.key(b"propagate")
 }

@@ -23,7 +23,12 @@ fn load(cluster: &Cluster, node: usize, command: &str, library: &str) {
         format!("#!lua name={library}\nredis.register_function('one', function() return 1 end)");
     let words: Vec<&str> = command.split(' ').chain([code.as_str()]).collect();
     assert_eq!(
-        cluster.client(node).call(&words).unwrap().text().as_deref(),
+        cluster
+            .client(node)
+            .call(&words)
+            .expect("a reply")
+            .text()
+            .as_deref(),
         Some(library)
     );
 }
@@ -32,7 +37,10 @@ fn load(cluster: &Cluster, node: usize, command: &str, library: &str) {
 #[track_caller]
 fn wait_for_diff(cluster: &Cluster, expected: &[&str]) {
     cluster.wait(&format!("the differences {expected:?}"), |it| {
-        let lines = it.call_ok(0, "CLUSTER SETTINGS DIFF").elements().unwrap();
+        let lines = it
+            .call_ok(0, "CLUSTER SETTINGS DIFF")
+            .elements()
+            .expect("an array");
         let lines: Vec<String> = lines.iter().filter_map(Value::text).collect();
         lines
             .iter()

@@ -13,13 +13,13 @@ fn metrics(cluster: &Cluster) -> Vec<Value> {
     let slots = cluster.call_ok(0, &format!("CLUSTER SLOT-STATS SLOTSRANGE {SLOT} {SLOT}"));
     let fields = slots
         .elements()
-        .unwrap()
+        .expect("an array")
         .remove(0)
         .elements()
-        .unwrap()
+        .expect("an array")
         .remove(1)
         .elements()
-        .unwrap();
+        .expect("an array");
     fields.into_iter().skip(3).step_by(2).collect()
 }
 

@@ -94,11 +94,14 @@ fn hashed_part(key: &[u8]) -> &[u8] {
 }
 
 type Words = [u64; WORDS];
+const BLOCK_WORDS: usize = WORDS / 64;
 
 /// A set of slots: one bit each. Clones share the bits, because every change of the topology clones every shard.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct SlotSet {
     len: usize,
+    /// One bit for each block of [`BLOCK_WORDS`] words that has a slot.
+    blocks: u64,
     /// `None` if the set is empty.
     words: Option<Arc<Words>>,
 }
@@ -108,6 +111,7 @@ impl SlotSet {
     pub fn full() -> SlotSet {
         SlotSet {
             len: SLOTS,
+            blocks: u64::MAX,
             words: Some(Arc::new([u64::MAX; WORDS])),
         }
     }
@@ -125,6 +129,9 @@ impl SlotSet {
             if before != after {
                 words[at] = after;
                 self.len = self.len + after.count_ones() as usize - before.count_ones() as usize;
+                let block = at / BLOCK_WORDS;
+                let is_used = words.as_chunks::<BLOCK_WORDS>().0[block] != [0; BLOCK_WORDS];
+                self.blocks = self.blocks & !(1 << block) | u64::from(is_used) << block;
             }
         }
         if self.len == 0 {
@@ -180,10 +187,10 @@ impl SlotSet {
 
     /// Whether no slot is in both.
     pub fn is_disjoint(&self, other: &SlotSet) -> bool {
-        let pairs = self.words().iter().zip(other.words());
-        self.is_empty()
-            || other.is_empty()
-            || pairs.fold(0, |common, (mine, theirs)| common | mine & theirs) == 0
+        bits(self.blocks & other.blocks).all(|block| {
+            let first = usize::from(block) * BLOCK_WORDS;
+            (first..first + BLOCK_WORDS).all(|at| self.words()[at] & other.words()[at] == 0)
+        })
     }
 
     /// Removes all slots in `other`.

@@ -21,8 +21,8 @@ fn every_schedule_is_safe_and_converges() {
 const MAX_SCHEDULES: u64 = 10_000;
 const BATCH_SIZE: u64 = 50;
 /// Seeds known to exercise rarely needed rules. They only save time: the regular search follows them.
-const RARE_SEEDS: [u64; 11] = [
-    1161, 1166, 1229, 1263, 1436, 1674, 1834, 2205, 3373, 3397, 5190,
+const RARE_SEEDS: [u64; 13] = [
+    1161, 1166, 1229, 1263, 1436, 1674, 1834, 2205, 3373, 3397, 5190, 1311, 2254,
 ];
 
 /// Returns whether any schedule fails with `rule` disabled.

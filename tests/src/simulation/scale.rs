@@ -17,7 +17,7 @@ use super::runtime::unix_ms;
 const ZONES: usize = 3;
 const START_INTERVAL_MS: u64 = 10;
 const TIMEOUT_MS: u64 = 120_000;
-/// A multiple of the heartbeat intervals.
+/// How long traffic is measured; a multiple of the heartbeat intervals.
 const SAMPLE_MS: u64 = 1_500;
 /// Time for votes to move and replicas to reconnect.
 const REST_MS: u64 = 2_000;

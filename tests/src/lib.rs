@@ -12,7 +12,7 @@
 //!   pods/            emulates Kubernetes for our manifests, using network namespaces
 //!   pressure/        repeated disk-full and out-of-memory conditions
 //!   cluster/         starts, kills, freezes and queries a cluster of real nodes
-//!   failovers/       failovers and handovers under load, checked for lost writes
+//!   failovers/       planned and unplanned failovers under load, checked for lost writes
 //!   maintenance/     restarts, adds and replaces nodes under load
 //!   scaling/         slot migrations, layout changes and upgrades under load
 //!   sentinel/        runs Sentinel clients while primaries are killed, replaced and frozen

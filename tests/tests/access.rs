@@ -189,7 +189,7 @@ fn config_rewrite_keeps_users_over_a_restart_and_redis_reads_them() {
     }
 }
 
-/// Uses several shards, so that both connections and keys are distributed across threads.
+/// Uses several command threads, so that both connections and keys are distributed across threads.
 #[test]
 fn acl_change_applies_on_all_threads_before_reply() {
     let node = TestNode::start_with(&[

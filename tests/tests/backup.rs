@@ -158,7 +158,8 @@ fn aborted_backup_leaves_no_files() {
     );
 }
 
-/// Sends all commands in one write, so that later ones execute while the actors are still processing earlier ones.
+/// Sends all commands in one write, so that later ones execute while the background work of earlier ones is still
+/// running.
 #[track_caller]
 fn pipeline(client: &mut Client, lines: &[&str]) {
     let requests: Vec<Vec<_>> = lines.iter().map(|line| line.split(' ').collect()).collect();

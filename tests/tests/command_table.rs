@@ -19,7 +19,7 @@ const DEVIATIONS: &[(&str, &str)] = &[
 
 const VALKEY_92: &str = "added in Valkey 9.2, and the recording is from 9.1";
 
-/// Commands that are not in the recording, with their reasons.
+/// Commands that are not in `data/commands.jsonl`, the recording of Redis and Valkey, with their reasons.
 const EXTENSIONS: &[(&str, &str)] = &[
     ("acl|delrole", VALKEY_92),
     ("acl|digest", VALKEY_92),

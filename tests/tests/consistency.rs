@@ -1,4 +1,7 @@
 //! A durable primary shows neither unconfirmed nor stale data, in a cluster or in a replication group.
+//!
+//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. In durable mode
+//! a write is acknowledged only once all in-sync replicas have it. Until then it is unconfirmed.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -158,7 +161,7 @@ fn every_kind_of_read_waits_for_an_unconfirmed_write() {
         let _writer = shard.send("APPEND k er");
         shard.wait_until_executed("append");
         let mut requests = reads(mode);
-        // An administrative command refreshes the state of the batch.
+        // An administrative command later in the pipeline must not release the reply to the read.
         requests.push("GET k; CONFIG GET port".to_owned());
         let mut clients: Vec<Client> = requests.iter().map(|lines| shard.send(lines)).collect();
         wait_until(QUIET, || clients.iter_mut().all(Client::is_readable));

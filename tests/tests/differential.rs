@@ -95,8 +95,8 @@ fn replies_match_redis() {
     }
 }
 
-/// Compares a group primary with standalone Redis, and with standalone Almandine, where every command runs and no
-/// difference is allowed.
+/// Compares the primary of a three-node replication group with standalone Redis, and with standalone Almandine, where
+/// every command runs and no difference is allowed.
 #[test]
 fn group_primary_matches_standalone_server() {
     let redis = Server::redis_if_installed();

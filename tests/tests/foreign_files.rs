@@ -121,7 +121,7 @@ fn supported_values_load_unchanged() {
     }
 }
 
-/// Names and sizes of two hashes with field TTLs: one packed, one large.
+/// Names and sizes of two hashes with field TTLs: one listpack, one hash table.
 const TTL_HASHES: [(&str, usize); 2] = [("small", 5), ("large", 600)];
 
 fn fill_ttl_hashes(client: &mut Client) {

@@ -50,7 +50,7 @@ fn releases() -> Vec<PathBuf> {
     entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("data/golden/releases"))
 }
 
-/// Returns the captures of a scenario, in all releases that have it.
+/// Returns the saved data directories of a scenario, in all releases that have it.
 fn captures(scenario: &str) -> Vec<PathBuf> {
     let names = ["killed", "stopped"].map(|stop| format!("{scenario}-{stop}"));
     let releases = releases();

@@ -335,7 +335,8 @@ fn the_keys_of_all_shards_are_counted() {
             Exposition::read(&get(localhost(port), "/metrics", "").body).expect("valid metrics");
         metrics.series[r#"redis_db_keys{db="db0"}"#]
     };
-    // Slots are distributed across both shards soon after the first writes, and scraping does not reclaim them.
+    // Slots are distributed across both command threads soon after the first writes, and scraping does not move them
+    // back to the first.
     for (from, to) in [(0, 100), (100, 300)] {
         for n in from..to {
             let reply = client.line(&format!("SET k{n} v"));

@@ -43,7 +43,7 @@ fn nodes() -> [TestNode; 3] {
 #[test]
 fn long_values_round_trip() {
     for node in nodes() {
-        // Use several clients, so that some run on a different thread than the shard.
+        // Use several clients, so that some run outside the command thread.
         let mut clients: Vec<Client> = (0..4).map(|_| node.client()).collect();
         for (salt, size) in SIZES.into_iter().enumerate() {
             for client in &mut clients {

@@ -1,5 +1,5 @@
-//! The metadata store under simulated power loss, `kill -9` and a full disk. `almandine-tests crash-images` and
-//! `meta-store-kills` run more rounds.
+//! The metadata store (Raft log and cluster state) under simulated power loss, `kill -9` and a full disk.
+//! `almandine-tests crash-images` and `meta-store-kills` run more rounds.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,8 @@ fn time() -> u64 {
     time.map_or(0, |time| time.as_secs())
 }
 
-/// Checks simulated crash images. Returns `None` if system calls cannot be traced, which is an error in CI.
+/// Checks the disk contents that simulated power losses leave. Returns `None` if system calls cannot be traced, which
+/// is an error in CI.
 fn images(seed: u64, disk: DiskKind) -> Option<Report> {
     report_if_missing(
         can_record().then_some(()),
@@ -114,6 +115,7 @@ fn check_contents(store: &MetaStore, acknowledged: u64) -> u64 {
     count
 }
 
+/// The ballast is a file that reserves disk space and is deleted when the disk is full.
 #[test]
 fn full_disk_releases_ballast_and_loses_no_commit() {
     let dir = Directory::new();

@@ -84,7 +84,7 @@ fn golden_files_are_read() {
 /// A moment in the year 2096.
 const AT_MS: i64 = 4_000_000_000_000;
 
-/// Covers hashes with field TTLs, both packed and as hash tables.
+/// Covers hashes with field TTLs, both as listpacks and as hash tables.
 #[test]
 fn loads_golden_field_ttls() {
     check_field_ttls("almandine-12.rdb", "redis");
@@ -173,6 +173,7 @@ fn loads_golden_redis_8_types() {
     assert_eq!(page, Value::Array(vec![Value::bulk("0"), kept]));
 }
 
+/// A path hash is Valkey 9.2's type that maps paths to sets of fields and values.
 #[test]
 fn loads_golden_path_hashes() {
     let golden = golden_dir().join("almandine-81.rdb");

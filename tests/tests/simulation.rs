@@ -1,4 +1,7 @@
 //! Deterministic simulation of the cluster state machine. `almandine-tests simulate` runs more schedules.
+//!
+//! A schedule is one simulated run, determined by its seed. A rule is a safety check of the server that the simulator
+//! can disable.
 
 use almandine_cluster::switches::{RULES, Rule};
 use almandine_tests::simulation::{Summary, grow_and_lose_zone, idle, run_many, run_seed};

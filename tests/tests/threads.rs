@@ -10,7 +10,7 @@ use almandine_tests::sys::cpu_time;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 8;
-/// At one request per millisecond, this spans three of the listener's load samples.
+/// At one request per millisecond, this spans three of the node's periodic measurements of thread load.
 const REQUESTS: u64 = 300;
 
 /// Runs `test` against a node that uses io_uring, if available, and against one that uses epoll.

@@ -1,4 +1,5 @@
-//! Runs every transcript test in RESP2 and RESP3, against Almandine and the reference servers.
+//! Runs every transcript (a file of requests and expected replies) in RESP2 and RESP3, against Almandine and the
+//! reference servers.
 //!
 //! `TRANSCRIPTS=list/lpush` runs only files whose path contains that text. `UPDATE_EXPECT=1` first writes Almandine's
 //! replies into the files.
@@ -102,7 +103,7 @@ fn every_command_has_a_transcript() {
     );
 }
 
-/// A container has one file for all its subcommands or one for each.
+/// A container command such as CONFIG has one file for all its subcommands or one for each.
 fn missing_subcommands(container: &Command) -> Vec<String> {
     let names = container
         .subcommands()

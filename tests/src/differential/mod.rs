@@ -7,7 +7,7 @@
 //!   atoms.rs        argument kinds and the small keyspace
 //!   values.rs       non-key arguments
 //!   generate.rs     rules and RNG -> commands
-//!   mode.rs         whether Almandine is standalone or the primary of a group
+//!   mode.rs         whether Almandine is standalone or the primary of two replicas
 //!   side.rs         one server and its connections
 //!   runner.rs       runs batches on both servers; transactions, SPOP, scans
 //!   difference.rs   kinds of differences and their display

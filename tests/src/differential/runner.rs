@@ -1,4 +1,6 @@
 //! Runs commands on both servers and compares their replies, batch by batch.
+//!
+//! The peer is the Redis or Valkey server that Almandine is compared with.
 
 use super::compare;
 use super::difference::{Difference, Divergence, truncate};
@@ -353,7 +355,8 @@ impl Runner {
     }
 }
 
-/// Returns the length of the next batch: consecutive steps of one connection, or a single `alone` step.
+/// Returns the length of the next batch: consecutive steps of one connection, or a single step that must not be
+/// pipelined.
 fn batch_length(steps: &[Step], batch_size: usize) -> usize {
     if steps[0].alone {
         return 1;

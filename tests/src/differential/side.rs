@@ -28,7 +28,7 @@ pub(super) struct Side {
 struct Clients {
     /// One RESP2 and one RESP3 connection.
     senders: Vec<Client>,
-    /// Runs the `@listener` rules.
+    /// Runs the generated subscription commands.
     listener: Client,
     /// Receives all keyspace events.
     events: Client,

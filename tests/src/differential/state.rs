@@ -1,4 +1,6 @@
 //! Dumps and compares keyspaces.
+//!
+//! The peer is the Redis or Valkey server that Almandine is compared with.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +12,7 @@ use crate::process::Identity;
 use crate::resp::{Client, ClientError, Value};
 use crate::transcript::words::quote;
 
-/// The databases that the rules use.
+/// The databases that generated commands use.
 const DATABASES: [usize; 4] = [0, 1, 2, 15];
 /// Expiry times may differ because some are relative to the current time.
 const EXPIRY_TOLERANCE_MS: u64 = 60_000;

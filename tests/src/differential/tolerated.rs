@@ -614,7 +614,7 @@ fn is_malformed_xread(step: &Step, ours: &Value, theirs: &Value) -> bool {
         && !theirs.is_error()
 }
 
-/// Returns a map's field names, except those about producers.
+/// Returns a map's field names, except those about idempotent stream producers (XADD IDMP).
 fn non_producer_fields(reply: &Value) -> Vec<&Value> {
     const PRODUCERS: [&[u8]; 6] = [
         b"idmp-duration",

@@ -256,7 +256,7 @@ impl ArgGenerator {
         }
     }
 
-    /// Returns a member from a large pool, so that collections outgrow their packed encoding.
+    /// Returns a member from a large pool, so that collections outgrow the listpack encoding.
     pub(super) fn fresh_member(&mut self) -> Vec<u8> {
         let number = self.below(700);
         format!("m{number}").into_bytes()

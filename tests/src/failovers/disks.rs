@@ -1,4 +1,6 @@
 //! Temporarily full or slow disks, optionally combined with killing the primary.
+//!
+//! `progress.mark` starts measuring the time for which a shard acknowledges no write.
 
 use std::time::Instant;
 

@@ -1,4 +1,6 @@
-//! Kills, pauses, partitions and handovers. Each fault returns the nodes whose acknowledged writes may be lost.
+//! Kills, pauses, partitions and planned failovers. Each fault returns the nodes whose acknowledged writes may be lost.
+//!
+//! `progress.mark` starts measuring the time for which a shard acknowledges no write.
 
 use std::time::Instant;
 

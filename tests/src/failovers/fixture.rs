@@ -1,4 +1,7 @@
 //! The cluster for a failover scenario: setup, role queries and health checks.
+//!
+//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. In durable mode
+//! a write is acknowledged only once all in-sync replicas have it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -93,7 +96,7 @@ impl Fixture {
         };
         if layout.mode == ClusterMode::Cluster {
             fixture.wait("all nodes have joined", |fixture| {
-                // Witnesses do not count as known nodes.
+                // Witnesses (Raft voters without data) do not count as known nodes.
                 (0..count).all(|number| {
                     fixture.cluster_info(number, "cluster_known_nodes") == Some(count as u64)
                 })
@@ -121,7 +124,7 @@ impl Fixture {
         }
     }
 
-    /// Returns the commands for a handover and for a forced failover.
+    /// Returns the commands for a planned and for a forced failover.
     pub(super) fn promotion_commands(&self) -> [&'static str; 2] {
         match self.mode {
             ClusterMode::Cluster => ["CLUSTER FAILOVER", "CLUSTER FAILOVER FORCE"],
@@ -286,7 +289,7 @@ impl Fixture {
             .and_then(|reply| reply.text())
             .unwrap_or_default();
         let has = |field: &str| info.lines().any(|line| line == field);
-        // The failure detector answers ABORT, after the messages that it received earlier.
+        // The failure detector handles messages in order, so its reply to ABORT shows that it has seen the sync.
         has("master_link_status:up")
             && has(&format!("master_port:{}", self.address(primary).port()))
             && call("CLUSTER FAILOVER ABORT").is_some()

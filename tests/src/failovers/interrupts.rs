@@ -1,4 +1,6 @@
 //! Kills primaries during a full resync, a snapshot or an AOF rewrite.
+//!
+//! `progress.mark` starts measuring the time for which a shard acknowledges no write.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

@@ -1,4 +1,4 @@
-//! Runs every scenario in both ack modes and tabulates the lost writes.
+//! Runs every scenario with asynchronous and with synchronous (durable) replication, and tabulates the lost writes.
 
 use std::fmt::{self, Write};
 use std::time::Duration;

@@ -1,19 +1,19 @@
-//! Repeated failovers and handovers under load. The shard must recover and keep every replicated write.
+//! Repeated planned and unplanned failovers under load. The shard must recover and keep every replicated write.
 //!
 //! Writers follow redirections like cluster clients. Each sends 0, 1, 2, ... with RPUSH, SADD, XADD and a two-key
 //! script, and counts with INCR. A write with an unknown outcome is never retried, so a gap is a loss, a repeat is a
 //! duplicate, and a number in only one of the two keys is a partially applied script.
 //!
 //! Every second writer uses WAIT, and its confirmed writes must never be lost. The other writers may lose only the tail
-//! that the killed node acknowledged within [`LOST_SPAN_MAX`]. In durable mode no acknowledged write may be lost; a
-//! write that got UNCERTAIN may or may not be present. Readers query every node to check that no two nodes serve a
-//! shard at once.
+//! that the killed node acknowledged within [`LOST_SPAN_MAX`]. In durable mode (synchronous replication) no
+//! acknowledged write may be lost; a write that got the UNCERTAIN error may or may not be present. Readers query every
+//! node to check that no two nodes serve a shard at once.
 //!
 //! ```text
 //!   mod.rs         test settings
 //!   scenario.rs    the scenarios and the nodes that each needs
 //!   runner.rs      runs the rounds
-//!   faults.rs      kills, pauses, partitions and handovers
+//!   faults.rs      kills, pauses, partitions and planned failovers
 //!   interrupts.rs  kills during a full resync, a snapshot or an AOF rewrite
 //!   disks.rs       full and slow disks
 //!   readers.rs     detects two primaries in a shard

@@ -32,7 +32,8 @@ pub struct Report {
     pub errors_elsewhere: u64,
     /// Latency of CLUSTER FAILOVER.
     pub command: Durations,
-    /// Time from the kill to the first acknowledgement of a later write. For a handover, the longest time without one.
+    /// Time from the kill to the first acknowledgement of a later write. For a planned failover, the longest time
+    /// without one.
     pub gap: Durations,
     /// Time from restarting the victim until it replicates again.
     pub rejoin: Durations,

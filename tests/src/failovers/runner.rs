@@ -92,7 +92,7 @@ impl Runner<'_> {
         let keys: Vec<String> = (0..self.plan.shards)
             .map(|shard| format!("read:{{{}}}", self.fixture.tag(shard, 0)))
             .collect();
-        // A group's replicas also serve reads, so reads cannot detect two primaries.
+        // Outside cluster mode replicas also serve reads, so reads cannot detect two primaries.
         let read_targets = match self.plan.mode {
             ClusterMode::Cluster => self.fixture.all_members(),
             ClusterMode::Group => Vec::new(),

@@ -16,9 +16,9 @@ pub enum Scenario {
     Reverse,
     /// A primary is killed and replaced by automatic failover.
     Automatic,
-    /// Like `Automatic`, with two nodes and a witness.
+    /// Like `Automatic`, with two nodes and a witness (a Raft voter without data).
     Witness,
-    /// A handover with CLUSTER FAILOVER.
+    /// A planned failover with CLUSTER FAILOVER.
     Planned,
     /// A primary is frozen until a replica is promoted, then resumed.
     Frozen,

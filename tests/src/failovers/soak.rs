@@ -1,7 +1,8 @@
 //! A long run with a fault every few seconds. The cluster must recover, lose no acknowledged write and leak nothing.
 //!
-//! It uses three two-node shards and a witness in durable mode. Faults do not wait for recovery from the previous one.
-//! Periodically they pause, and the test checks cluster health, acknowledged writes, memory and file descriptors.
+//! It uses three two-node shards and a witness (a Raft voter without data), with synchronous replication. Faults do not
+//! wait for recovery from the previous one. Periodically they pause, and the test checks cluster health, acknowledged
+//! writes, memory and file descriptors.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! Replaces every node of a durable group or 3+3 cluster again and again under load, waiting only for `/readyz`.
+//! Replaces every node of a three-node replication group, or of a cluster of three primaries and three replicas, again
+//! and again under load, waiting only for `/readyz`.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
@@ -39,7 +40,7 @@ pub fn run(mode: ClusterMode, rounds: usize, seed: u64, log: fn(&str)) {
     };
     nodes.allow_warning("The AOF ends with an incomplete command");
     nodes.allow_warning("the server at the primary's address is not the primary");
-    // A primary may shut down without a handover. Recovery and lost writes are checked below.
+    // A primary may shut down without promoting a replica first. Recovery and lost writes are checked below.
     nodes.allow_warning("the shard is left without a primary");
     let (mut rng, count) = (Rng::new(seed), nodes.count());
     let addresses = Arc::new(Mutex::new(

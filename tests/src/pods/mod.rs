@@ -5,7 +5,7 @@
 //!   manifest.rs ──▶ stateful_set.rs   starts, stops and probes pods
 //!                     ├── network.rs  a new address for each pod instance
 //!                     └── dns.rs      resolves pod names
-//!   haproxy.rs      HAProxy in front of a group's primary
+//!   haproxy.rs      HAProxy in front of the current primary
 //!   scenario.rs     replaces pods one by one, then all at once, while writer.rs writes
 //! ```
 

@@ -1,4 +1,4 @@
-//! Network namespaces on one bridge: a hub for the test and its DNS server, and one for each pod instance.
+//! Network namespaces on one bridge: one (the hub) for the test and its DNS server, and one for each pod instance.
 
 use std::fs;
 use std::io;

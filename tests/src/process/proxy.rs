@@ -10,8 +10,8 @@ use std::thread;
 
 use crate::sys;
 
-/// Bytes buffered per connection while it is held. The kernel could otherwise buffer tens of megabytes, hiding the
-/// stall from the sender.
+/// Bytes buffered per connection while forwarding is paused. The kernel could otherwise buffer tens of megabytes,
+/// hiding the stall from the sender.
 const RECEIVE_BUFFER: i32 = 256 << 10;
 
 /// Forwards incoming connections to a target address. Stops on drop.
@@ -46,7 +46,7 @@ type HoldCondition = fn(&[u8], usize) -> bool;
 #[derive(Default)]
 struct Faults {
     is_held: bool,
-    /// Bytes left before traffic is held.
+    /// Bytes left before forwarding is paused.
     until_hold: Option<usize>,
     /// Bytes left before the proxy closes.
     until_close: Option<usize>,
@@ -206,7 +206,7 @@ impl Shared {
         self.faults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts `bytes` towards a scheduled hold, and blocks while traffic for `source` is held.
+    /// Counts `bytes` towards a scheduled pause, and blocks while forwarding for `source` is paused.
     fn wait_while_held(&self, bytes: usize, source: IpAddr) {
         let mut faults = self.faults();
         if let Some(left) = &mut faults.until_hold {
@@ -293,7 +293,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Copies bytes from the near side to the far side.
+    /// Copies bytes in one direction of a connection.
     fn forward(&self, mut direction: Connection) {
         let (mut bytes, mut total) = (vec![0; 64 << 10], 0);
         while let Ok(count) = direction.near.read(&mut bytes)

@@ -41,7 +41,7 @@ pub enum Server {
 }
 
 impl Server {
-    /// Classifies the binary at `path` as Almandine or a peer by its file name.
+    /// Classifies the binary at `path` as Almandine or a reference server by its file name.
     pub fn at(path: impl Into<PathBuf>) -> Server {
         let path = path.into();
         match path.file_name().and_then(OsStr::to_str) {
@@ -138,7 +138,7 @@ impl ServerBuilder {
         self
     }
 
-    /// Uses the production connection placement: on the shard's thread while it has capacity. By default, tests put
+    /// Uses the production connection placement: on the command thread while it has capacity. By default, tests put
     /// half of the connections on another thread to cover both request paths.
     pub fn default_placement(mut self) -> ServerBuilder {
         self.default_placement = true;
@@ -219,8 +219,8 @@ impl ServerBuilder {
             .stdin(Stdio::null())
             .stderr(log.try_clone()?)
             .stdout(log);
-        // The node also reads parameters from the environment, which tests must not depend on. Only the transport may
-        // be selected this way.
+        // The node also reads parameters from the environment, which tests must not depend on. Only io_uring or epoll
+        // may be selected this way.
         for (name, _) in std::env::vars_os() {
             let name_text = name.to_string_lossy();
             if name_text.starts_with("ALMANDINE_") && name_text != TRANSPORT_VARIABLE {

@@ -1,4 +1,4 @@
-//! Tests Sentinel client libraries while the primary is killed, is frozen or hands over.
+//! Tests Sentinel client libraries while the primary is killed, is frozen or is replaced by SENTINEL FAILOVER.
 //!
 //! ```text
 //!   fixture.rs   three Almandine nodes, or three Redis servers with three Sentinels

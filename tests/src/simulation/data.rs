@@ -1,7 +1,7 @@
 //! A model of a node's dataset: numbered writes, replication links and acknowledgements.
 //!
-//! Steps happen in the same order as in the real journal and replication code. Every write is on disk immediately,
-//! unless a power loss truncates the tail.
+//! Steps happen in the same order as in the real AOF and replication code. Every write is on disk immediately, unless a
+//! power loss truncates the tail.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -71,20 +71,22 @@ pub(super) struct PendingWrite {
     leadership: u64,
 }
 
-/// A node's dataset and replication state.
+/// A node's dataset and replication state. `history` lists its replication IDs and their offsets.
 pub(super) struct Data {
     pub(super) log: Log,
     pub(super) history: Rc<History>,
     pub(super) contents: Contents,
     /// Whether the node lost the tail of its AOF and has not synced since.
     pub(super) is_truncated: bool,
+    /// Writes that the primary lacked, saved before a resync discarded them.
     quarantine: BTreeSet<u64>,
     pub(super) replicas: BTreeMap<NodeId, ReplicaLink>,
     pub(super) upstream: Option<Upstream>,
+    /// The replicas that must have a write before it is acknowledged.
     awaited: BTreeSet<NodeId>,
     /// The offset that all awaited replicas have acknowledged, or `None` if none is awaited.
     confirmed: Option<usize>,
-    /// Incremented whenever pending writes are abandoned.
+    /// Incremented whenever pending writes are abandoned, so that they are never acknowledged.
     leadership: u64,
     waiting: VecDeque<PendingWrite>,
 }
@@ -230,7 +232,7 @@ impl Data {
     }
 
     /// Applies the primary's log and returns whether the link is up. A new link starts `resync` unless a partial resync
-    /// is possible; with `rewinds` it drops a diverged suffix instead.
+    /// is possible; a node that may undo writes drops a diverged suffix instead.
     pub(super) fn apply_stream(
         &mut self,
         (log, history): (&Log, &Rc<History>),

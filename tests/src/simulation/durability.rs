@@ -1,4 +1,7 @@
 //! Checks that acknowledged writes are visible to later reads, except where their loss is permitted.
+//!
+//! In durable mode a write is acknowledged only once all in-sync replicas have it. A generation is one Raft history; a
+//! failover forced without a quorum starts another.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +41,7 @@ pub(super) struct DurabilityChecker {
     forced: BTreeSet<ShardId>,
     /// The intervals in which each host or its links had a fault.
     faults: BTreeMap<usize, Vec<(u64, u64)>>,
-    /// Each shard's last server, and its read count.
+    /// Each shard's last serving primary, and its read count.
     servers: BTreeMap<ShardId, (Server, u64)>,
     pub(super) acknowledged: u64,
     pub(super) lost: u64,
@@ -95,8 +98,8 @@ impl DurabilityChecker {
                 .any(|&host| self.had_fault(host, acked.at))
     }
 
-    /// Checks a read from `server`, which holds `log`. `descends_from` tests whether its generation (Raft history)
-    /// contains everything committed in another.
+    /// Checks a read from `server`, which holds `log`. `descends_from` tests whether its generation contains everything
+    /// committed in another.
     pub(super) fn check(
         &mut self,
         shard: ShardId,

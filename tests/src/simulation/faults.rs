@@ -78,7 +78,7 @@ impl World {
             if let Some(SimEvent::Durable(_, _, number, mut writes, are_independent)) =
                 sequence.and_then(|sequence| self.pending.remove(&sequence))
             {
-                // Of independent writes, any one may be lost.
+                // If the batch need not be atomic, any one write may be lost.
                 let missing = number as usize % (writes.len() + 1);
                 if are_independent && missing < writes.len() {
                     writes.remove(missing);
@@ -302,7 +302,7 @@ impl World {
         }
     }
 
-    /// Restarts a host's runtime and notifies its peers.
+    /// Restarts a host's failover and replication state, and notifies its peers.
     pub(super) fn restart_runtime(&mut self, host: usize) -> Result<(), String> {
         self.service.partitioned_since.remove(&(host, host));
         let max_load_ms = match self.rng.below(4) {
@@ -346,7 +346,7 @@ impl World {
             let Some(runtime) = state.runtime.as_ref().filter(|_| state.machine.is_some()) else {
                 return false;
             };
-            // A node that is joining a group still reports on its initial shard, which has the same ID.
+            // A node that is joining a replication group still reports on its initial shard, which has the same ID.
             let mut syncs = self
                 .service
                 .synced

@@ -1,4 +1,8 @@
-//! Replication groups in the simulator: the product's [`Bootstrap`] and [`Duplicates`] on each host, and the invariants of a group.
+//! Replication groups in the simulator: the server's [`Bootstrap`] (joins a group) and [`Duplicates`] (detects cloned
+//! nodes) on each host, and the invariants of a group.
+//!
+//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. Seeds are the
+//! addresses that a node contacts to find its peers (`cluster-seeds`).
 
 use std::net::SocketAddr;
 
@@ -34,7 +38,7 @@ pub(super) struct GroupNode {
     bootstrap: Bootstrap,
     duplicates: Duplicates,
     awaits_seeds: bool,
-    /// Whether the last applied assignment made this node a primary.
+    /// Whether the last applied role is primary.
     is_primary: bool,
     dial_at: u64,
 }
@@ -63,7 +67,7 @@ impl GroupNode {
         self.awaits_seeds || !self.is_primary
     }
 
-    /// Applies the machine's current assignment.
+    /// Applies the role that the cluster state machine assigns to this node.
     pub(super) fn apply(&mut self, machine: &Machine) {
         self.is_primary = matches!(machine.assignment(), Assignment::Primary { .. });
         self.awaits_seeds = self.bootstrap.awaits_seeds(machine, None);

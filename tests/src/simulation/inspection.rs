@@ -7,7 +7,7 @@ use almandine_cluster::topology::{AckMode, Change, Role, Shard};
 
 use super::world::World;
 
-/// Time for a primary to obtain its first lease once there are enough voters to outvote it.
+/// Time for a primary to obtain its first lease once the other voters can form a quorum without it.
 const LEASE_GRACE_MS: u64 = 700;
 /// The lease duration on the slowest clock, plus a margin.
 const LEASE_MAX_MS: u64 = LEASE_MS + LEASE_MS / 32;
@@ -36,7 +36,7 @@ impl World {
         }
     }
 
-    /// Checks that a primary that can be outvoted has reached a quorum within the last lease period.
+    /// Checks that a primary that the other voters could replace has reached a quorum within the last lease period.
     pub(super) fn check_quorum_contact(&self, host: usize) -> Result<(), String> {
         let Some(runtime) = &self.hosts[host].runtime else {
             return Ok(());
@@ -68,7 +68,7 @@ impl World {
         }
     }
 
-    /// Checks that the target of a handover has all of the primary's writes.
+    /// Checks that the target of a planned failover has all of the primary's writes.
     pub(super) fn check_handover(&self, host: usize, change: &Change) -> Result<(), String> {
         let Change::Promote {
             shard,
@@ -160,7 +160,7 @@ impl World {
     }
 
     /// Returns whether no promotable node has the shard's data, so that only an operator can recover it. This happens
-    /// when files are lost after the in-sync set shrank, or on a node that was then forced.
+    /// when files are lost after the in-sync set shrank, or on a node that was then promoted by force.
     fn needs_operator(&self, id: ShardId, shard: &Shard) -> bool {
         let has_data = |node: NodeId| {
             let host = self.host_of(node);

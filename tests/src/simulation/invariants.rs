@@ -35,8 +35,9 @@ pub(super) struct Invariants {
     forced: BTreeMap<GenerationId, (GenerationId, u64)>,
     /// The primary of each shard with slots, by epoch.
     primaries: BTreeMap<(GenerationId, ShardId, u64), NodeId>,
-    /// The node and join that each Raft ID belongs to.
+    /// The node that each Raft ID belongs to, and the join request that admitted it.
     raft_ids: BTreeMap<(GenerationId, RaftId), (NodeId, u64)>,
+    /// Slots used as one-bit registers, to detect Raft entries that are lost or applied twice.
     registers: Registers,
     promotions: PromotionChecker,
     /// Clients that proposed a promotion for an outdated epoch, with the generation.
@@ -45,8 +46,8 @@ pub(super) struct Invariants {
     generations: BTreeMap<usize, GenerationId>,
     /// Hosts with a pending TAKEOVER, which may lose committed entries, and the waiting client.
     takeovers: BTreeMap<usize, u64>,
-    /// The index that a host must apply before it reports being current: the commit index when it started or joined the
-    /// generation.
+    /// The index that a host must apply before it reports having caught up: the commit index when it started or joined
+    /// the generation.
     required_index: BTreeMap<usize, (GenerationId, u64)>,
     violation: Option<String>,
 }
@@ -304,7 +305,7 @@ impl Invariants {
         self.takeovers.remove(&host);
     }
 
-    /// Checks that a node that reports being current has applied everything committed before it started.
+    /// Checks that a node that reports having caught up has applied everything committed before it started.
     fn check_caught_up(
         &mut self,
         host: usize,

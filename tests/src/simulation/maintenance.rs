@@ -1,4 +1,6 @@
 //! Maintenance and partial failures from which a deployment must recover without an operator.
+//!
+//! A schedule is one simulated run, determined by its seed. An impaired node is running but unable to serve.
 
 use almandine_cluster::failover::{Impairment, Settings, ShardSize, Timeout};
 use almandine_cluster::machine::{Event, Proposal};
@@ -193,7 +195,7 @@ fn impaired_primary(seed: u64, rng: &mut Rng) -> Result<World, String> {
     serve(&mut world, rng)?;
     let impairment = [Impairment::Stalled, Impairment::Disk, Impairment::Isolated][rng.below(3)];
     let first = primary(&world).ok_or("no primary")?;
-    // In the product too, writes stop before the loss of the replicas is noticed.
+    // In the real server too, writes stop before the loss of the replicas is noticed.
     impair(&mut world, first, Some(Impairment::Stalled));
     world.run_for(100)?;
     impair(&mut world, first, Some(impairment));

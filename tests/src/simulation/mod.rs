@@ -1,5 +1,5 @@
 //! Deterministic simulation of the cluster state machines, with simulated clocks, network and disks. Each seed always
-//! produces the same schedule.
+//! produces the same schedule (sequence of faults and events).
 //!
 //! ```text
 //!   mod.rs          membership schedules: hosts join, crash and move slots, then must converge
@@ -67,7 +67,7 @@ pub struct Stats {
     pub crashes: u64,
     /// Client requests that succeeded.
     pub done: u64,
-    /// Generations started by a forced failover.
+    /// New Raft histories started by a failover forced without a quorum.
     pub generations: u64,
     /// Completed failovers.
     pub failovers: u64,

@@ -1,5 +1,7 @@
 //! Uses a few slots as registers. Each has a client that alternately assigns and unassigns it through any host. An
 //! acknowledged state must hold until the next request; otherwise a Raft entry was lost or applied twice.
+//!
+//! A generation is one Raft history; a failover forced without a quorum starts another.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +12,7 @@ use almandine_cluster::topology::{Applied, Change, EmptyShardPolicy, Topology};
 
 use super::invariants::GenerationId;
 
-/// The first register slot. Schedules that use registers do not otherwise change these slots.
+/// The first register slot. Simulated runs that use registers do not otherwise change these slots.
 const FIRST: u16 = 16_000;
 const COUNT: u64 = 5;
 

@@ -48,12 +48,14 @@ pub(super) struct NodeRuntime {
     pub(super) clock: Clock,
     pub(super) failover: Option<(NodeId, Failover)>,
     pub(super) log_view: Option<LogView>,
+    /// Whether the node may serve as a primary.
     pub(super) authority: Authority,
     /// Whether the node has been allowed to serve since its promotion.
     pub(super) has_served: bool,
     data_state: Option<DataState>,
     dataset: Dataset,
-    /// A change of provenance (where the node's data came from) that the machine has yet to persist.
+    /// The shard and primary that the node's data now comes from, until the cluster state machine is told to persist
+    /// it.
     pub(super) lineage: Option<Lineage>,
     /// Present if the node belongs to a replication group.
     pub(super) group: Option<GroupNode>,
@@ -64,14 +66,16 @@ pub(super) struct NodeRuntime {
     pub(super) paused_until: Option<u64>,
     pub(super) lagging: BTreeSet<NodeId>,
     pub(super) unreachable: BTreeSet<NodeId>,
+    /// When the node last tried to connect to its primary.
     pub(super) attached_at: u64,
     /// Since when the other voters can form a quorum without this node, in simulator time.
     pub(super) needs_lease_since: Option<u64>,
     /// When the node last served a client as primary.
     pub(super) served_at: Option<u64>,
     pub(super) inbox: VecDeque<Event>,
+    /// Whether the effects of an event are being applied.
     pub(super) is_busy: bool,
-    /// An injected impairment that keeps the node from serving.
+    /// An injected fault that keeps the running node from serving.
     pub(super) impairment: Option<Impairment>,
     pub(super) export: Option<Export>,
     pub(super) imports: BTreeMap<Attempt, Import>,
@@ -142,7 +146,8 @@ impl NodeRuntime {
         self.inbox.push_back(Event::LogChanged(log_view));
     }
 
-    /// Applies a view to the rest of the node, at the moment that the failover state machine handles it.
+    /// Applies a view of the Raft log to the rest of the node, at the moment that the failover state machine handles
+    /// it.
     pub(super) fn apply_log_view(&mut self, log_view: &LogView, true_ms: u64) {
         let can_be_outvoted = [&log_view.voter_sets.voters, &log_view.voter_sets.pending];
         let can_be_outvoted = can_be_outvoted.iter().all(|set| set.len() >= 3);
@@ -183,7 +188,7 @@ impl NodeRuntime {
         }
     }
 
-    /// Returns whether the node has proposed its own promotion as part of a handover.
+    /// Returns whether the node has proposed its own promotion as part of a planned failover.
     pub(super) fn is_taking_over(&self) -> bool {
         let failover = self.failover.as_ref();
         failover.is_some_and(|(_, failover)| failover.handover_state() == "failover-in-progress")
@@ -218,7 +223,7 @@ impl NodeRuntime {
                 .is_some_and(|data_state| data_state.is_complete)
     }
 
-    /// Starts a new term of the stream if the node has just become able to act as a primary.
+    /// Starts a new replication ID if the node has just become able to act as a primary.
     pub(super) fn start_serving(&mut self, id: Id, true_ms: u64) {
         if !self.has_served && self.served_shard(true_ms).is_some() {
             self.has_served = true;
@@ -242,6 +247,7 @@ impl NodeRuntime {
         self.impairment == Some(Impairment::Isolated)
     }
 
+    /// Returns the health report that the failover state machine gets on every tick.
     pub(super) fn vitals(&self) -> Vitals {
         Vitals {
             impairment: self.impairment.filter(|_| !self.is_isolated()),

@@ -1,5 +1,8 @@
 //! The simulated data plane: applies the failover state machine's effects, replicates writes, runs clients and checks
 //! their reads.
+//!
+//! A host's runtime is its failover state machine, clock and dataset. A generation is one Raft history; a failover
+//! forced without a quorum starts another.
 
 mod replication;
 
@@ -144,7 +147,7 @@ impl World {
             let is_lost = runtime.data.is_truncated
                 && shard.primary == state.node_id
                 && shard.in_sync.is_empty();
-            // A group's shard ID follows from its name, so new nodes know it too.
+            // A replication group's shard ID follows from its name, so new nodes know it too.
             let is_joined = runtime.group.is_none() || machine.topology().members().len() > 1;
             if is_joined && (shard.ack_mode == AckMode::Async || is_lost) {
                 self.service.durability.downgrade(id);
@@ -308,7 +311,7 @@ impl World {
         Ok(())
     }
 
-    /// Forwards reachability changes to the cluster state machine, as `ConfigActor` does.
+    /// Forwards reachability changes to the cluster state machine, as the real node does.
     fn report_unreachable(&mut self, host: usize) -> Result<(), String> {
         let Some(runtime) = self.runtime(host) else {
             return Ok(());

@@ -1,4 +1,6 @@
 //! The simulator's event loop, hosts, disks and network. Faults are injected by `faults.rs`.
+//!
+//! A generation is one Raft history; a failover forced without a quorum starts another.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -30,7 +32,7 @@ pub(super) struct Host {
     /// Whether a disk write is in flight.
     pub(super) is_writing: bool,
     pub(super) frozen_until: u64,
-    /// Present in schedules in which nodes hold data.
+    /// Present in runs in which nodes hold data.
     pub(super) runtime: Option<Box<NodeRuntime>>,
 }
 
@@ -40,7 +42,7 @@ pub(super) enum SimEvent {
     Arrive(usize, Frame),
     /// A replication packet, with its receiver and sender as `(host, incarnation)`.
     Replication((usize, u64), (usize, u64), Packet),
-    /// A disk write completes: host, incarnation, batch number, writes, and whether they are independent.
+    /// A disk write completes: host, incarnation, batch number, writes, and whether a crash may keep only some of them.
     Durable(usize, u64, u64, Vec<Write>, bool),
     Start(usize),
     HealLinks(Vec<(usize, usize)>),
@@ -384,7 +386,7 @@ impl World {
         }
     }
 
-    /// Sends a register's next request through `host`.
+    /// Assigns or unassigns, through `host`, a slot that serves as a one-bit register for consistency checks.
     pub(super) fn use_register(&mut self, host: usize) {
         let client = self.next_client();
         let Some(machine) = &self.hosts[host].machine else {

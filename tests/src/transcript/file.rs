@@ -1,4 +1,4 @@
-//! Parses a transcript file into sections and steps.
+//! Parses a transcript file (requests and their expected replies) into sections and steps.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Updates a transcript with the server's actual replies.
+//! Updates a transcript (a file of requests and expected replies) with the server's actual replies.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Runs a transcript section against a server.
+//! Runs a section of a transcript (a file of requests and expected replies) against a server.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Runs many transcript files against one server.
+//! Runs many transcript files (requests and their expected replies) against one server.
 
 use std::fmt;
 use std::fs;

@@ -1,4 +1,6 @@
 //! When a primary is replaced, and when it is not.
+//!
+//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 use std::time::{Duration, Instant};
 

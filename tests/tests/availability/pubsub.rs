@@ -133,7 +133,7 @@ fn subscribers_miss_nothing_during_a_planned_switchover() {
         .start_seeded(2);
     let former = cluster.primary_after(None);
     let (group, primary) = group(group_plan(&[]), 3);
-    // A group disconnects the clients of its former primary.
+    // Outside cluster mode a demoted primary disconnects its clients.
     for (nodes, next, listening) in [
         (&cluster, 1 - former, former),
         (&group, (primary + 1) % 3, (primary + 2) % 3),

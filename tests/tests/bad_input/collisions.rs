@@ -3,7 +3,7 @@
 use almandine_tests::process::{Server, ServerBuilder, TestNode};
 use almandine_tests::resp::{Client, Value};
 
-/// Under foldhash's fixed shared seed, every key of 8 to 16 bytes that ends with this word has the hash 0.
+/// Under foldhash's fixed shared seed, every key of 8 to 16 bytes that ends with these 8 bytes has the hash 0.
 const SUFFIX: u64 = 0x3F84_D5B5_B547_0917;
 const KEYS: u64 = 2000;
 

@@ -15,7 +15,7 @@ const MAX_CLIENTS: usize = 10_000;
 /// File descriptors that the test process needs in addition to the client sockets.
 const OTHER_FILES: u64 = 1_000;
 const MANY_CLIENTS: &[&str] = &["--maxclients", "12000"];
-/// Bytes allowed per client in addition to its input: actor, session and client list entry.
+/// Bytes allowed per client in addition to its input: connection state and client list entry.
 const PER_CLIENT: u64 = 4 * 1024;
 /// Freed memory that the allocator may retain after the clients disconnect.
 const RETAINED_MAX: u64 = 16 * MB;

@@ -14,7 +14,8 @@ use crate::fixture::{TIMEOUT, replication, wait_for_links};
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 const SLACK: u32 = 2;
 
-/// Returns a node's IP address in the given incarnation. The harness always reaches it at 127.0.0.1.
+/// Returns a node's IP address in the given incarnation (1 for its first start, and so on). The harness always reaches
+/// it at 127.0.0.1.
 fn ip(number: usize, incarnation: u8) -> String {
     format!("127.0.{}.{}", incarnation + 1, number + 1)
 }

@@ -13,9 +13,9 @@ use almandine_tests::resp::{Value, info_field};
 use crate::fixture::{TIMEOUT, info, pair};
 
 const WRONG_SECRET: &str = "it uses a different cluster-secret";
-/// Bytes of a greeting: magic, version, node, nonce.
+/// Bytes of a greeting, the first message on a connection: magic, version, node, nonce.
 const GREETING: usize = 4 + 1 + 20 + 32;
-/// Bytes of a frame header after the length: version, kind, cluster, counter, tag.
+/// Bytes of a frame header after the length: version, kind, cluster, counter, authentication tag.
 const HEADER: usize = 1 + 1 + 20 + 8 + 32;
 
 /// Returns a numeric field of INFO cluster, or 0 if it is absent.

@@ -1,5 +1,5 @@
 //! When a demoted primary rejoins, writes that it acknowledged but never replicated are moved from its dataset to
-//! quarantine.
+//! quarantine: files that an operator can inspect.
 
 use almandine_tests::cluster::{Cluster, Plan, Topology};
 use almandine_tests::process::{Directory, Server, ServerBuilder, ServerProcess, wait_until};

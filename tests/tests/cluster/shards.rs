@@ -1,4 +1,4 @@
-//! A node with several shards behaves like a node with one.
+//! A node with several command threads (`--shards`), each owning some of its slots, behaves like a node with one.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -11,7 +11,8 @@ use almandine_tests::resp::{Client, Value, info_field};
 use crate::fixture::{TIMEOUT, error};
 
 const THREE_SHARDS: [&str; 4] = ["--shards", "3", "--threads", "3"];
-/// How long to send reads between INFO checks. INFO itself moves all slots back to the first shard for a while.
+/// How long to send reads between INFO checks. INFO itself moves all slots back to the first command thread for a
+/// while.
 const READ_TIME: Duration = Duration::from_millis(250);
 const KEYS: usize = 600;
 
@@ -35,7 +36,7 @@ pub(crate) fn info_number(cluster: &Cluster, node: usize, name: &str) -> u64 {
         .unwrap_or(0)
 }
 
-/// Waits until shards other than the first have executed requests, which shows that slots are distributed.
+/// Waits until command threads other than the first have executed requests, which shows that slots are distributed.
 #[track_caller]
 pub(crate) fn wait_until_distributed(cluster: &Cluster, node: usize) {
     let mut client = cluster.client(node);
@@ -49,7 +50,7 @@ pub(crate) fn wait_until_distributed(cluster: &Cluster, node: usize) {
         "slots were never distributed\n{}",
         cluster.logs()
     );
-    // The last INFO moved the slots back to the first shard.
+    // The last INFO moved the slots back to the first command thread.
     read_for_a_while(&mut client);
 }
 
@@ -158,7 +159,7 @@ fn every_call_is_counted_once() {
     assert!(info_number(&cluster, 0, "rdb_changes_since_last_save") >= 2 * KEYS as u64);
 }
 
-/// A node that sampled only its first shard would report a third of the hot keys.
+/// A node that sampled only its first command thread would report a third of the hot keys.
 #[test]
 fn hot_keys_of_all_shards_are_found() {
     const HOT: usize = 30;

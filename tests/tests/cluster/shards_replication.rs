@@ -1,4 +1,5 @@
-//! Replication, persistence and slot migration on nodes with several shards.
+//! Replication, persistence and slot migration on nodes with several command threads (`--shards`), across which a node
+//! distributes its slots.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -147,7 +148,7 @@ fn replica_with_different_shard_count_syncs_and_takes_over() {
     let counts = under_load(&mut cluster, |cluster| {
         cluster.call_ok(replica, &format!("CLUSTER REPLICATE {primary}"));
         wait_for_links(cluster, &[replica]);
-        // Exercise a replication stream written by concurrent shards.
+        // Exercise a replication stream written by concurrent command threads.
         wait_until_distributed(cluster, 0);
     });
     let mut digests = [Value::Null, Value::Null];
@@ -174,7 +175,7 @@ fn replica_with_different_shard_count_syncs_and_takes_over() {
     assert!(are_same, "{digests:?}\n{}", cluster.logs());
 }
 
-/// Migrates slots between nodes while both distribute them across shards.
+/// Migrates slots between nodes while both distribute them across command threads.
 #[test]
 fn slots_move_between_nodes_with_several_shards() {
     let cluster = Plan::new().args(&shard_args("3")).start(2);

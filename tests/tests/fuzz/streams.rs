@@ -21,6 +21,7 @@ const NOW_MS: i64 = 1_000_000_000_000;
 
 /// The parts of a replica that touch no socket.
 struct Replica {
+    /// The keyspace of one command thread.
     shard: Shard,
     node: Arc<Node>,
     unread: Vec<u8>,
@@ -75,7 +76,7 @@ impl Replica {
         self.shard.continue_stream(None, None);
     }
 
-    /// Returns the stream that would be forwarded to sub-replicas.
+    /// Returns the replication backlog: the stream that would be forwarded to sub-replicas.
     fn journal(&self) -> Vec<u8> {
         let (mut bytes, journal) = (Vec::new(), &self.node.journal);
         assert!(journal.read(journal.backlog().0, usize::MAX, &mut bytes));

@@ -1,5 +1,7 @@
 //! Migration into and out of a group: it replicates from an external server, takes over as primary, and hands the role
 //! back.
+//!
+//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

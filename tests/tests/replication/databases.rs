@@ -44,7 +44,7 @@ fn rewrite(server: &ServerProcess) {
     assert_eq!(field(&mut client, "aof_last_bgrewrite_status"), "ok");
 }
 
-/// Asserts that Almandine and each available peer load the AOF of `server` to the dataset of `expected`.
+/// Asserts that Almandine and each available Redis and Valkey load the AOF of `server` to the dataset of `expected`.
 #[track_caller]
 fn assert_file_holds(server: &ServerProcess, expected: &ServerProcess) {
     let expected = read_contents(&mut expected.client());

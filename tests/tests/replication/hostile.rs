@@ -122,7 +122,7 @@ fn streams() -> Vec<Case> {
     ]
 }
 
-/// Starts a fake primary that sends the current script to each connection and then closes it.
+/// Starts a fake primary that sends the bytes in the returned buffer to each connection and then closes it.
 fn fake_primary() -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let address = listener.local_addr().expect("a bound address");

@@ -1,4 +1,6 @@
 //! Persistence and replication of path hashes, between Almandine nodes only: no other server accepts them yet.
+//!
+//! A path hash is Valkey 9.2's type that maps paths to sets of fields and values.
 
 use almandine_tests::contents::{differences, fill, path_hashes, read_contents};
 use almandine_tests::process::{TestNode, wait_until};

@@ -10,7 +10,7 @@ use crate::fixture::{
     TIMEOUT, assert_same, field, info_number, replicate_from, syncs, wait_for_link,
 };
 
-/// Number of disconnects for the first peer, and for each further one.
+/// Number of disconnects for the first Redis or Valkey server, and for each further one.
 const DISCONNECTS: [i64; 2] = [20, 5];
 /// Stream bytes between two disconnects.
 const BYTES_PER_ROUND: i64 = 20_000;
@@ -70,7 +70,7 @@ fn replicate_with_disconnects(
     assert_eq!(partial, disconnects, "partial resyncs");
 }
 
-/// Returns a seed and a number of disconnects for each peer.
+/// Returns a seed and a number of disconnects for each of those servers.
 fn plans(seed: u64) -> impl Iterator<Item = (u64, i64)> {
     let [first, further] = DISCONNECTS;
     (seed..).zip(std::iter::once(first).chain(std::iter::repeat(further)))

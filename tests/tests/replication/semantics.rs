@@ -160,7 +160,7 @@ fn published_messages_reach_replicas() {
         [(); 2].map(|()| TestNode::start_with(&["--appendonly", "yes"]));
     primary.allow_lost_links();
     replica.allow_lost_links();
-    // Without replicas, messages are not written to the journal.
+    // Without replicas, messages are not written to the replication stream.
     primary.client().line("PUBLISH news absent").expect("0");
     assert_eq!(info_number(&mut primary.client(), "master_repl_offset"), 0);
     replicate_from(&replica, primary.address());
@@ -254,7 +254,7 @@ fn failed_replicated_command_closes_link() {
 fn reads_on_a_replica_see_the_write_just_before() {
     const READS: usize = 500;
     for appendonly in ["yes", "no"] {
-        // Keep the clients on the shard's thread, as in the default configuration.
+        // Keep the clients on the command thread, as in the default configuration.
         let args = ["--appendonly", appendonly, "--thread-busy-limit", "90"];
         let (mut primary, replica) = (TestNode::start_with(&args), TestNode::start_with(&args));
         primary.allow_lost_links();

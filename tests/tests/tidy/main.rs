@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A third-party crate, and the product files (or directories, ending in `/`) that may use it.
+/// A third-party crate, and the non-test files (or directories, ending in `/`) that may use it.
 struct Dependency {
     name: &'static str,
     allowed_in: &'static [&'static str],

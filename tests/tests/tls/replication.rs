@@ -9,7 +9,7 @@ use almandine_tests::process::{
 };
 use almandine_tests::resp::{Value, info_field};
 
-/// Starts a server with a TLS port and `tls-replication`. Returns `None` for a peer built without TLS.
+/// Starts a server with a TLS port and `tls-replication`. Returns `None` for a Redis or Valkey built without TLS.
 fn start(authority: &Authority, server: Server) -> Option<(ServerProcess, SocketAddr)> {
     let port = free_port().expect("a port");
     let args = authority.args("server").into_iter();

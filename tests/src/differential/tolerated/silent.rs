@@ -4,8 +4,8 @@ use super::{Identity, Step, Value, is_error_text};
 
 /// Returns whether the datasets may differ after both servers returned `reply`.
 pub(in crate::differential) fn may_diverge(peer: &Identity, step: &Step, reply: &Value) -> bool {
-    // Peers partially modify a corrupt HyperLogLog before they detect the corruption. Almandine leaves it unchanged, so
-    // that its replicas do not diverge.
+    // Redis and Valkey partially modify a corrupt HyperLogLog before they detect the corruption. Almandine leaves it
+    // unchanged, so that its replicas do not diverge.
     let is_corrupt = is_error_text(reply, "INVALIDOBJ Corrupted HLL object detected");
     let adds_to_corrupt = is_corrupt && step.name() == "PFADD" && step.request.len() > 3;
     adds_to_corrupt || (peer.family == "valkey" && adds_minus_zero_and_a_long_member(step))

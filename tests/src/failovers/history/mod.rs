@@ -10,7 +10,7 @@
 //!   actions.rs     faults and operator actions
 //!   clients.rs     the client threads
 //!   operation.rs   the requests, and what their replies show
-//!   checker.rs     runs Porcupine (tests/data/porcupine)
+//!   checker.rs     runs the Porcupine linearizability checker (tests/data/porcupine)
 //!   report.rs      counts and findings
 //! ```
 
@@ -58,8 +58,8 @@ pub struct Plan {
     pub actions: Vec<Action>,
 }
 
-/// Runs `plan` and passes a line for each round to `progress`. A durable run stops at its first anomaly; an async run, where
-/// anomalies are expected, counts them.
+/// Runs `plan` and passes a line for each round to `progress`. An anomaly is a history that is not linearizable. With
+/// `ack-mode durable` the first one stops the run; with asynchronous replication they are expected and counted.
 pub fn run(plan: &Plan, checker: &Checker, mut progress: impl FnMut(&str)) -> Report {
     let mut run = Run {
         plan,

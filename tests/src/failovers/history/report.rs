@@ -1,4 +1,6 @@
-//! The counts and findings of a history run.
+//! The counts and findings of a linearizability test.
+//!
+//! UNCERTAIN is the error for a write that was executed but may be lost.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! Command execution: the keyspace and its commands, blocked clients, the journal, the node's role and statistics.
+//! Command execution: the keyspace and its commands, blocked clients, the journal (the stream of writes), the node's
+//! role and statistics.
 //!
 //! ```text
 //!   requests ──▶ shard/ ──▶ commands/ ──▶ replies
@@ -16,6 +17,8 @@
 //!
 //! Architecture invariant: the engine has no socket, no thread and no actor. Its callers drive it, and it returns
 //! replies, messages for other connections, and [effects](node::effects::Effect).
+//!
+//! `shard/` holds the keyspace and request loop of one command thread.
 
 pub mod acl;
 pub mod clients;

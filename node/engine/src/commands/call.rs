@@ -27,21 +27,21 @@ pub struct Call<'a> {
     pub args: Args<'a>,
     /// The reply writer.
     pub reply: Reply<'a>,
-    /// All databases of the shard.
+    /// All databases of this command thread.
     pub dbs: &'a mut Databases,
     /// The session's database index at the start of the command.
     pub db: usize,
-    /// Records changes for the journal, WATCH and keyspace notifications.
+    /// Records changes for the AOF, replicas, WATCH and keyspace notifications.
     pub changes: &'a mut Changes,
     /// Size limits of the compact collection encodings.
     pub thresholds: &'a Thresholds,
-    /// Unix time in milliseconds, the same for the whole batch.
+    /// Unix time in milliseconds, the same for the whole batch of pipelined requests.
     pub now_ms: i64,
-    /// The shard's random number generator.
+    /// The command thread's random number generator.
     pub rng: &'a mut Rng,
     /// Set by [`Call::wait`].
     pub waiting: &'a mut Option<Wait>,
-    /// A script or transaction for the shard to run after the handler returns.
+    /// A script or transaction for the command thread to run after the handler returns.
     pub compound: &'a mut Option<Compound>,
     /// Whether EXEC or a script runs this command.
     pub in_exec: bool,
@@ -57,7 +57,7 @@ pub struct Call<'a> {
     pub registries: &'a mut ClientRegistries,
     /// The cluster view and the changes requested by this command.
     pub cluster: &'a mut ClusterState,
-    /// The shard's statistics.
+    /// The command thread's statistics.
     pub stats: &'a mut Stats,
 }
 

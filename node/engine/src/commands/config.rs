@@ -155,7 +155,7 @@ fn switch_files(call: &Call<'_>, after: &Params, changed: &[String]) -> CommandR
         ));
     }
     match first_of(&["dir", "dbfilename", "save", "appendonly"]) {
-        // A node without actors writes no files.
+        // A node embedded in a test or tool has no handler for background I/O, so it writes no files.
         Some(name) if call.services.effects().has_handler() => {
             let locked = call.services.file_locks().acquire_configured(after);
             locked.map_err(|error| failed(name, &error.to_string()))

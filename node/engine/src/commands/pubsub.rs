@@ -77,7 +77,7 @@ fn send(call: &mut Call<'_>, kind: Kind) -> CommandResult {
             });
         }
     } else if has_peers || call.services.replication().has_recent_replicas() {
-        // The replicas of a group's new primary may not have connected yet.
+        // The replicas of a newly promoted primary may not have connected yet.
         let words: Vec<&[u8]> = call.args.from(0).collect();
         call.changes.journal(&words);
     }
@@ -85,8 +85,8 @@ fn send(call: &mut Call<'_>, kind: Kind) -> CommandResult {
     Ok(())
 }
 
-/// Disconnects a client that published while this node was the group's primary, if the node is now a replica. Messages
-/// published on a replica reach only its local subscribers.
+/// Disconnects a client that published while this node was the primary of a replication group (Raft failover without
+/// cluster mode), if the node is now a replica. Messages published on a replica reach only its local subscribers.
 fn refuse_if_demoted(call: &mut Call<'_>) -> CommandResult {
     if !call.services.replication().is_replica() {
         call.session.has_published = call.session.id() != 0;

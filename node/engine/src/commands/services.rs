@@ -1,7 +1,7 @@
 //! The node-wide state that handlers may access.
 //!
 //! The `Node` is private to this module, so a handler cannot re-enable writes, mark the node as shutting down or wake
-//! the journal writer. It must submit an effect for an actor to carry out.
+//! the AOF writer. It must submit an effect, a request for a background task (an actor) to carry out.
 
 use std::sync::Arc;
 

@@ -9,7 +9,7 @@ use almandine_catalog::{Args, CommandError, CommandId, CommandIndex, Renames};
 
 use crate::commands::Command;
 
-/// The families, in the order in which COMMAND lists them.
+/// The commands of each module, in the order in which COMMAND lists them.
 pub static FAMILIES: &[&[Command]] = &[
     super::acl::COMMANDS,
     super::array::COMMANDS,

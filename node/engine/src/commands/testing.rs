@@ -40,7 +40,7 @@ pub(crate) struct Fixture {
     pub version: Version,
     /// Set if the last command blocked.
     pub waiting: Option<Wait>,
-    /// The script or transaction left by the last command for the shard to run.
+    /// The script or transaction left by the last command for the command thread to run.
     pub compound: Option<Compound>,
     pub scripting: Scripting,
     /// The client's session. Its database and protocol are synchronized with `db` and `version`.
@@ -123,7 +123,7 @@ impl Fixture {
     }
 
     /// Runs a command line and returns `dirty count | events | propagated commands`. The last part appears only if the
-    /// request was rewritten for the journal.
+    /// request was rewritten for the AOF and replicas.
     pub(crate) fn side_effects(&mut self, line: &str) -> String {
         // Exclude the overwrite events, which accompany many commands and are tested separately.
         let excluded = Class::OVERWRITTEN.union(Class::TYPE_CHANGED);

@@ -24,7 +24,7 @@ fn discard(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Hands the queued commands to the command thread, which runs them atomically and journals their writes as one
+/// Hands the queued commands to the command thread, which runs them atomically and propagates their writes as one
 /// transaction.
 fn exec(call: &mut Call<'_>) -> CommandResult {
     let is_valid = conditions::are_valid(call.args);

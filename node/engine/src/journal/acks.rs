@@ -3,6 +3,9 @@
 //! A reply waits for the offset after its batch, within the acknowledgement epoch in which the batch started. An epoch
 //! ends when the node stops being primary or has too few replicas. Writes still unconfirmed at that point are never
 //! confirmed, whatever arrives later.
+//!
+//! The journal is the stream of writes that feeds the AOF and the replicas. A durable primary is one with `ack-mode
+//! durable`. A write is confirmed once all required replicas have acknowledged it.
 
 use std::sync::atomic::Ordering;
 
@@ -116,7 +119,7 @@ impl Journal {
         self.confirmed.store(NO_ACKS_REQUIRED, Ordering::Release);
     }
 
-    /// Records that all required replicas have reached `offset`. Returns whether the watermark advanced.
+    /// Records that all required replicas have reached `offset`. Returns whether the confirmed offset advanced.
     pub fn confirm(&self, offset: u64) -> bool {
         self.confirmed.fetch_max(offset, Ordering::AcqRel) < offset
     }

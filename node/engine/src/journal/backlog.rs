@@ -19,7 +19,7 @@ pub struct Backlog {
     capacity: usize,
 }
 
-/// The floor when no reader needs anything.
+/// The `floor`, which is the lowest offset that a replica link still needs, when no link needs any.
 pub(super) const NO_FLOOR: u64 = u64::MAX;
 
 impl Backlog {

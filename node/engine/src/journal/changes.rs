@@ -1,4 +1,5 @@
-//! Changes made by a batch: writes for the journal, touched keys for WATCH, and keyspace notifications.
+//! Changes made by a batch of requests: writes for the journal (the stream that feeds the AOF and the replicas),
+//! touched keys for WATCH, and keyspace notifications.
 
 use std::mem;
 
@@ -53,7 +54,7 @@ pub struct Changes {
 #[derive(Debug, Default)]
 pub struct WriteBuffer {
     bytes: Vec<u8>,
-    /// The capacity of `bytes` at the end of the last batch.
+    /// Counts the capacity of `bytes`, as of the end of the last batch, as replication buffer memory.
     charge: Option<Charge>,
     db: Option<usize>,
     /// Inside EXEC: whether MULTI has been written.

@@ -1,4 +1,5 @@
-//! Serves the stream from the AOF to readers that have fallen out of the backlog, so that they hold no memory.
+//! Serves the replication stream from the AOF to readers (replica links) that have fallen out of the backlog, so that
+//! they hold no memory.
 
 use std::fs::File;
 use std::io;
@@ -105,6 +106,7 @@ impl Journal {
             let increment = match increment {
                 Some(known) => known.clone(),
                 None => Arc::new(Increment {
+                    // `spare::open` falls back on a reserved file descriptor if the process has run out.
                     file: spare::open(|| File::open(&segment.path))?,
                     segment,
                 }),

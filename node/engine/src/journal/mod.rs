@@ -1,7 +1,8 @@
-//! The journal: a single ordered stream of writes that feeds the AOF, the replicas and the reply gate.
+//! The journal: a single ordered stream of writes that feeds the AOF and the replicas. Replies to writes are held until
+//! its watermarks, the offsets that each stage has reached, have passed them.
 //!
 //! ```text
-//!   shards ──append──▶ offset ──▶ backlog     the most recent bytes, for replicas
+//!   writes ──append──▶ offset ──▶ backlog     the most recent bytes, for replicas
 //!                          └────▶ unwritten   bytes pending for the AOF, split where the file is rotated
 //!
 //!   AOF watermarks:                             offset ≥ written ≥ synced
@@ -39,7 +40,8 @@ use crate::process::buffers::Account;
 #[derive(Debug)]
 pub struct Journal {
     inner: Mutex<Inner>,
-    /// A copy of the history for the heartbeat thread, which must not block while a large write is appended.
+    /// A copy of the history (current and previous replication IDs) for the heartbeat thread, which must not block
+    /// while a large write is appended.
     published_history: Mutex<History>,
     files: files::Files,
     /// Whether writes are recorded at all: the AOF is enabled, or a replica has attached.
@@ -54,7 +56,7 @@ pub struct Journal {
     sent: AtomicU64,
     /// Offset acknowledged by all replicas that replies wait for, or `u64::MAX` if they wait for none.
     confirmed: AtomicU64,
-    /// See [`Journal::ack_epoch`].
+    /// Incremented when replies give up waiting for replicas, as on demotion; see [`Journal::ack_epoch`].
     ack_epoch: AtomicU64,
     /// Whether the AOF writer has a pending wakeup.
     writer_notified: AtomicBool,
@@ -392,8 +394,7 @@ impl Journal {
         }
     }
 
-    /// Starts a new term with replication ID `id` at the current offset. This node is the source of the stream from
-    /// here on.
+    /// Switches to replication ID `id` at the current offset. This node is the source of the stream from here on.
     pub fn start_term(&self, id: Id) {
         let mut inner = self.lock();
         let offset = inner.backlog.end();

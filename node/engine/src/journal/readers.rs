@@ -3,6 +3,8 @@
 //!
 //! A reader requests more bytes only after writing the previous ones to its socket, and the kernel delivers those even
 //! if the process is killed. Replies wait for this on all caught-up readers, which also keeps reads on replicas fresh.
+//!
+//! The journal is the stream of writes that feeds the AOF and the replicas.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{Ordering, fence};

@@ -46,7 +46,7 @@ enum EffectiveRole<'a> {
     Primary,
     /// A cluster primary that owns no slots.
     WithoutSlots,
-    /// A primary that may not accept writes.
+    /// A primary that may not accept writes, because it lacks the Raft voters' permission (a lease).
     Fenced {
         has_quorum: bool,
     },
@@ -55,6 +55,7 @@ enum EffectiveRole<'a> {
         upstream: &'a Upstream,
         lag: Option<u64>,
     },
+    /// A node that votes but holds no data.
     Witness,
     /// A new cluster node with no peers and no slots.
     Alone,
@@ -86,6 +87,7 @@ impl HealthCheck {
         if phase == Phase::ShuttingDown && self == HealthCheck::Ready {
             return fail("the node is shutting down");
         }
+        // An impaired node is running but unable to serve.
         if let Some(impairment) = report.impairment {
             return fail(impairment.describe());
         }
@@ -95,9 +97,11 @@ impl HealthCheck {
             .as_ref()
             .filter(|_| result.ok && self == HealthCheck::Ready)
         {
+            // The in-sync set is the replicas that have every acknowledged write.
             Some(members) if members.is_out_of_sync => {
                 fail("this replica is not in the in-sync set")
             }
+            // Since this node started, no other node could have been stopped safely.
             Some(members) if !members.availability.has_been_redundant => {
                 fail("stopping another node would not be safe yet; see CLUSTER VOTERS")
             }

@@ -31,6 +31,7 @@ struct Status {
     memory: Option<Memory>,
     keys: Option<Keys>,
     shards: Vec<Shard>,
+    /// Nodes that vote but hold no data.
     witnesses: Vec<MemberStatus>,
     /// `None` on a standalone node.
     failovers: Option<Vec<Failover>>,
@@ -43,7 +44,7 @@ struct Identity {
     version: &'static str,
     redis_version: String,
     mode: &'static str,
-    /// Name of the replication group.
+    /// Name of the replication group: a primary and its replicas that fail over through Raft, without cluster mode.
     group: Option<String>,
     /// Client address. The host part is empty if the node does not know it; the browser fills it in.
     address: String,
@@ -70,6 +71,7 @@ struct Memory {
     /// `maxmemory`, or `None` if unlimited.
     limit: Option<u64>,
     resident: u64,
+    /// Physical memory of the host.
     machine: u64,
 }
 
@@ -99,7 +101,7 @@ struct MemberStatus {
     state: &'static str,
     /// Replication lag in bytes; `None` if unknown or for the primary.
     lag: Option<u64>,
-    /// Whether the member is in the in-sync set.
+    /// Whether the member is in the in-sync set: the replicas that have every acknowledged write.
     is_awaited: bool,
 }
 
@@ -129,7 +131,8 @@ struct TimeSeries {
     memory: Vec<u64>,
 }
 
-/// Renders the JSON document. `shard` is the first command thread's latest report and its age, if there is one yet.
+/// Renders the JSON document. The third argument is the first command thread's latest report and its age, if there is
+/// one yet.
 pub fn render(
     phase: Phase,
     node: &NodeReport,

@@ -1,10 +1,11 @@
 //! Side effects that the engine requests, as plain data. The engine itself has no sockets, threads or actors.
 //!
 //! ```text
-//!   command, shard, journal ── Effect ──▶ EffectSink ──▶ the handler installed at startup (the actors)
+//!   command, keyspace, AOF ── Effect ──▶ EffectSink ──▶ the handler installed at startup (the actors)
 //! ```
 //!
-//! Effects are asynchronous: any result is delivered to the [`Shard`](crate::shard::Shard) later.
+//! Effects are asynchronous: any result is delivered to the [`Shard`](crate::shard::Shard), the keyspace of the command
+//! thread, later.
 
 use std::any::Any;
 use std::fmt;
@@ -18,10 +19,10 @@ use super::lazyfree::LazyfreeWorker;
 use crate::cluster::change::ClusterChange;
 use crate::cluster::relay::Reservation;
 
-/// Work for the actors.
+/// Work for the actors, the background tasks that do all I/O.
 #[derive(Debug)]
 pub enum Effect {
-    /// Write pending journal bytes to the AOF.
+    /// Write the buffered writes to the AOF.
     WriteJournal,
     /// Run a snapshot, AOF or backup operation.
     Persistence(PersistenceRequest),
@@ -45,7 +46,7 @@ pub enum Effect {
     RoleChanged,
     /// Request acknowledgements from the replicas for a waiting client.
     RequestAcks,
-    /// Start or abort a switchover in a replication group.
+    /// Start or abort a planned failover in a replication group (Raft failover without cluster mode).
     Switchover(SwitchoverRequest),
     /// FAILOVER is waiting for a replica to catch up: drive its progress and deadline.
     DriveFailover,
@@ -130,7 +131,7 @@ pub struct Migrate {
     pub keys: usize,
 }
 
-/// The ticket of a request that needs no reply.
+/// The ticket (request ID) of a request that needs no reply.
 pub const NO_TICKET: u64 = 0;
 
 /// A cluster change requested by a command.

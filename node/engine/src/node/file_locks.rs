@@ -141,6 +141,7 @@ fn try_lock(path: &Path) -> Result<File, TryLockError> {
 }
 
 fn open(path: &Path) -> io::Result<File> {
+    // `spare::open` falls back on a reserved file descriptor if the process has run out.
     match spare::open(|| File::options().append(true).create(true).open(path)) {
         // The lock file of another user can be locked through a read-only descriptor.
         Err(error) if error.kind() == ErrorKind::PermissionDenied && path.exists() => {

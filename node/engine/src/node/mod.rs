@@ -47,8 +47,9 @@ pub struct Node {
     pub pause: Arc<Pause>,
     /// Frees large values in the background.
     pub lazyfree: Lazyfree,
+    /// The stream of writes that feeds the AOF and the replicas.
     pub journal: Journal,
-    /// Sends effects to the actors.
+    /// Sends effects (requests for I/O) to the actors (background tasks).
     pub effects: EffectSink,
     /// Snapshot and AOF status.
     pub persistence: PersistenceStatus,

@@ -1,4 +1,6 @@
-//! Progress tracking for the command threads and the AOF, read by heartbeats and probes on other threads.
+//! Progress tracking for the command threads and the AOF, read by heartbeats and health checks on other threads.
+//!
+//! An impairment is a reason why a running node is unable to serve, such as a stalled thread or disk.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +13,7 @@ use crate::stats::process::ThreadClock;
 
 /// A command that keeps using the CPU is tolerated for this multiple of `cluster-stall-timeout`.
 const COMPUTING_FACTOR: u64 = 4;
-/// A thread counts as computing if it has used at least 1/N of a core. The bar is low because the host may be
+/// A thread counts as computing if it has used at least 1/N of a core. The threshold is low because the host may be
 /// overloaded.
 const COMPUTING_SHARE: u32 = 50;
 
@@ -47,7 +49,7 @@ impl Progress {
 }
 
 impl Node {
-    /// Records that `shard` is free to execute commands.
+    /// Records that the command thread with this index is free to execute commands.
     pub fn record_progress(&self, shard: usize) {
         let (progress, now) = (&self.progress, self.uptime_ms());
         if shard == 0 {
@@ -69,7 +71,7 @@ impl Node {
         }
     }
 
-    /// Records that a script occupies `shard`. Unlike a command, it may never end.
+    /// Records that a script occupies the command thread with this index. Unlike a command, it may never end.
     pub fn record_script(&self, shard: usize) {
         *self.progress.cpu(shard) = None;
     }
@@ -100,7 +102,8 @@ impl Node {
         }
     }
 
-    /// The impairment that probes and INFO show. Shorter ones are slow commands, which must not make a load balancer react.
+    /// The impairment that health checks and INFO show. Shorter ones are slow commands, which must not make a load
+    /// balancer react.
     pub fn reported_impairment(&self) -> Option<Impairment> {
         const REPORT_MS: u64 = 3000;
         let is_isolated = self
@@ -111,8 +114,8 @@ impl Node {
             .or(is_isolated.then_some(Impairment::Isolated))
     }
 
-    /// Whether a command thread of a member is stuck beyond `cluster-stall-timeout`. A standalone node has no replica to take over,
-    /// so a restart by a liveness probe could lose its data.
+    /// Whether a command thread of a cluster or replication group member is stuck beyond `cluster-stall-timeout`. A
+    /// standalone node has no replica to take over, so a restart by a liveness probe could lose its data.
     pub fn is_stuck(&self) -> bool {
         let timeout = self.params().cluster_stall_timeout;
         self.cluster.is_some()

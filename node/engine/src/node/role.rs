@@ -1,4 +1,6 @@
 //! Role changes: promotion, demotion and switchover. Triggered by REPLICAOF, FAILOVER and cluster decisions.
+//!
+//! A replication group is a primary and its replicas that fail over through Raft, without cluster mode.
 
 use almandine_catalog::params::Params;
 use almandine_cluster::machine;
@@ -22,8 +24,9 @@ const FLUSHALL: &[u8] = b"*1\r\n$8\r\nFLUSHALL\r\n";
 
 /// A request to change the node's role. Raft decisions, REPLICAOF and FAILOVER all take this form.
 ///
-/// `ConfigActor` sends it to the first command thread's mailbox. Commands already run on that command thread and apply
-/// it at once, because the next command of a transaction (typically CONFIG REWRITE) must see the new role.
+/// `ConfigActor`, which applies the Raft log, sends it to the first command thread's mailbox. Commands already run on
+/// that command thread and apply it at once, because the next command of a transaction (typically CONFIG REWRITE) must
+/// see the new role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RoleMessage {
     BecomePrimary,
@@ -67,7 +70,7 @@ impl RoleChange<'_> {
         self.publish_role(Some((host.to_owned(), port)));
     }
 
-    /// Promotes the node and starts a new term of the replication stream.
+    /// Promotes the node and switches to a new replication ID.
     fn promote(&mut self) {
         if !self.node.replication.promote() {
             return;
@@ -75,12 +78,13 @@ impl RoleChange<'_> {
         let (journal, id) = (&self.node.journal, Id::new(self.rng.bits()));
         let was_emptied = self.node.replication.set_emptied(false);
         match was_emptied && self.node.cluster.is_some() {
-            // Members that still have the keys must not find them in this history, or they would drop them without a quarantine.
+            // Forget the old replication IDs. Otherwise members that still have the keys would assume that this node
+            // has them too, and drop them without saving them to a file.
             true => journal.reset_id(id),
             false => journal.start_term(id),
         }
         if self.node.journal.is_enabled() {
-            // Later writes in this same batch must already be journalled.
+            // Later writes in this same batch must already be propagated.
             let writes = self.changes.writes.get_or_insert_default();
             if was_emptied {
                 writes.append_raw(FLUSHALL);

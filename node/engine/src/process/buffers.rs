@@ -1,4 +1,4 @@
-//! Memory held by network and journal buffers, which eviction treats differently from keys.
+//! Memory held by network and replication buffers, which eviction treats differently from keys.
 //!
 //! The owner of a buffer keeps a [`Charge`] next to it. The totals are process-wide, like [`memory::used`].
 

@@ -3,7 +3,8 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Maximum age of an anchor, which bounds the delay before a change of the system clock is noticed.
+/// Maximum age of an anchor (a cached reading of both clocks), which bounds the delay before a change of the system
+/// clock is noticed.
 const ANCHOR_MAX_AGE: Duration = Duration::from_millis(10);
 /// Maximum gap between the two clock reads of a valid anchor.
 const ANCHOR_MAX_SKEW: Duration = Duration::from_micros(100);

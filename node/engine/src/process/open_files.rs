@@ -14,7 +14,7 @@ use almandine_storage::disk::spare;
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
 
 /// Descriptors for everything but clients and worker threads: listeners, peer connections, other threads' event queues,
-/// data files and spares.
+/// data files and an emergency reserve.
 const RESERVED: u64 = 112;
 /// Descriptors for the event queues of one worker thread.
 const PER_THREAD: u64 = 8;
@@ -96,7 +96,8 @@ pub fn fit_maxclients(params: &mut Params) -> Result<Option<String>, String> {
             limit.files,
         ));
     }
-    // If fewer descriptors are available than the limit suggests, that is reported when the first client is rejected.
+    // Open the reserved file descriptors. If fewer descriptors are available than the limit suggests, that is reported
+    // when the first client is rejected.
     spare::refill();
     params.maxclients = limit.clients;
     Ok((limit.clients < wanted).then(|| {

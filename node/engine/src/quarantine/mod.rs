@@ -7,8 +7,8 @@
 //!   writer.rs     writes and fsyncs a file before any data is replaced
 //!   requests.rs   splits bytes into requests; SHOW
 //! ```
-//! Files are named `NODE-TERM-FROM-TO-TIME.resp` or `.rdb`. The fields are hex or decimal digits, so a client-supplied
-//! name cannot escape the directory.
+//! Files are named `NODE-REPLID-FROM-TO-TIME.resp` or `.rdb`. The fields are hex or decimal digits, so a
+//! client-supplied name cannot escape the directory.
 
 mod requests;
 mod writer;

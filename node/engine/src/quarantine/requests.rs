@@ -1,4 +1,6 @@
 //! Splits a chunked byte stream into requests.
+//!
+//! The quarantine is a directory of files with the writes that a resync would otherwise have discarded.
 
 use std::fs::File;
 use std::io::{self, Read};

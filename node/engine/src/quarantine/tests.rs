@@ -1,3 +1,6 @@
+//! Tests of the quarantine: files that preserve the end (suffix) of a node's replication stream if its primary lacks
+//! it.
+
 use std::io::ErrorKind;
 use std::slice::from_ref;
 

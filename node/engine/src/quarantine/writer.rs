@@ -1,4 +1,6 @@
 //! Writes quarantine files, which preserve the data that a resync would discard.
+//!
+//! A suffix is the end of this node's replication stream that its primary lacks.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

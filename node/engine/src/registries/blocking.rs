@@ -12,7 +12,7 @@ use crate::stats::{ExecutedCommand, Stats};
 
 type Key = (usize, Vec<u8>);
 
-/// The blocked clients of a shard.
+/// The blocked clients of a command thread.
 #[derive(Debug, Default)]
 pub struct Blocked {
     clients: HashMap<u64, Waiter>,

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-/// Running migrations by ticket.
+/// Running migrations by ticket, a sequential ID.
 #[derive(Debug, Default)]
 pub struct Migrations {
     running: HashMap<u64, Migration>,

@@ -1,4 +1,5 @@
-//! Cross-client state of a shard: what clients wait for, watch and subscribe to, and the messages queued for them.
+//! Cross-client state of a command thread: what clients wait for, watch and subscribe to, and the messages queued for
+//! them.
 
 pub mod blocking;
 pub mod migrations;

@@ -33,8 +33,8 @@ pub struct Delivery {
     /// Encoded in the client's RESP version.
     pub bytes: Payload,
     pub next: AfterDelivery,
-    /// Whether the bytes can reveal data. A durable primary holds such bytes until the preceding writes are
-    /// acknowledged.
+    /// Whether the bytes can reveal data. With `ack-mode durable`, a primary holds such bytes until the preceding
+    /// writes are acknowledged by its replicas.
     pub reveals_data: bool,
 }
 

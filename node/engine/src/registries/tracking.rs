@@ -22,7 +22,7 @@ use crate::clients::{Client, Clients};
 /// The invalidation channel for RESP2 clients.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
 
-/// The clients of a shard that track keys.
+/// The clients of a command thread that track keys.
 #[derive(Debug, Default)]
 pub struct Tracking {
     trackers: HashMap<u64, Tracker>,

@@ -83,7 +83,7 @@ pub struct Acknowledgements {
     pub on_disk: Option<bool>,
     /// Number of replicas required.
     pub replicas: usize,
-    /// The journal offset to wait for, or `None` for the end of the current batch.
+    /// The replication offset to wait for, or `None` for the end of the current batch.
     pub offset: Option<u64>,
 }
 

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 /// Database index and key.
 type Key = (usize, Vec<u8>);
 
-/// The watched keys of a shard.
+/// The watched keys of a command thread.
 #[derive(Debug, Default)]
 pub struct Watches {
     by_key: HashMap<Key, HashSet<u64>>,

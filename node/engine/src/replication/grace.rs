@@ -1,7 +1,8 @@
 //! Extra time for replicas after a slow or large write.
 //!
-//! A replica needs about as long for a command as the primary did. While a grace period lasts, neither `isr-timeout` nor
-//! `ack-timeout` runs.
+//! A replica needs about as long for a command as the primary did. While a grace period lasts, neither `isr-timeout`
+//! (after which a replica no longer counts as in sync) nor `ack-timeout` (after which a reply stops waiting for
+//! replicas) runs. A tick is a run of a command thread's periodic timer.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -18,7 +19,8 @@ const BYTES_PER_SECOND: u64 = 10 << 20;
 /// Bounds a period that further slow commands keep extending.
 const PERIOD_MAX: Duration = Duration::from_secs(60);
 
-/// The current grace period. Command threads write it on their ticks; the failure detector and the reply gates read it.
+/// The current grace period. Command threads write it on their ticks; the failure detector and the code that holds
+/// replies until writes are durable read it.
 #[derive(Debug, Default)]
 pub struct Grace(Mutex<State>);
 
@@ -31,7 +33,7 @@ struct State {
 
 #[derive(Debug, Clone, Copy)]
 struct Period {
-    /// The period ends early when this offset is confirmed.
+    /// The period ends early when the required replicas have acknowledged this offset.
     offset: u64,
     started: Instant,
     until: Instant,

@@ -4,7 +4,7 @@
 //! ```text
 //!   REPLICAOF ──▶ Replication ──role_changed──▶ ReplicationActor ── links
 //!                     ▲  │                                             │
-//!                     │  └─ is_replica, good replicas ──▶ shards       │
+//!                     │  └─ is_replica, good replicas ──▶ commands     │
 //!                     └───────────── progress ─────────────────────────┘
 //! ```
 //! Architecture invariant: no socket here. The role changes only on the command thread, so a batch never sees half a

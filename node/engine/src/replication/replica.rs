@@ -99,7 +99,7 @@ impl ReplicaState {
 }
 
 impl Replica {
-    /// Names the replica for the log: its address, and its short ID if it is a member.
+    /// Names the replica for the log: its address, and its short ID if it has announced a node ID.
     pub fn label(&self) -> String {
         let Replica { ip, port, .. } = self;
         match self.node {
@@ -134,7 +134,7 @@ impl Replica {
         self.is_detached.load(Ordering::Acquire)
     }
 
-    /// Stops sending new journal data on this link.
+    /// Stops sending new writes on this link.
     pub(crate) fn detach(&self) {
         self.is_detached.store(true, Ordering::Release);
     }

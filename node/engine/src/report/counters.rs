@@ -29,7 +29,7 @@ pub struct Counters {
     pub over_limit_ms: u64,
     /// Percentage of sampled keys with a TTL that have already expired.
     pub stale: f64,
-    /// Keys that are never evicted.
+    /// Keys that are never evicted (BLESS SET).
     pub blessed: u64,
     /// Connections closed for `maxmemory-clients`.
     pub evicted_clients: u64,
@@ -42,7 +42,7 @@ pub struct Counters {
     /// Error replies.
     pub errors: u64,
     pub denied: AclDenials,
-    /// Batches that the command threads have run.
+    /// Batches of pipelined requests that the command threads have run.
     pub batches: Batches,
     /// `None` on a node with one command thread.
     pub shards: Option<Shards>,

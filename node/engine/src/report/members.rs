@@ -23,7 +23,8 @@ pub struct Members {
     pub has_quorum: bool,
     /// The state of the quorum and of this node's shard.
     pub availability: Availability,
-    /// Whether this node is a replica in a durable shard and is not in the in-sync set.
+    /// Whether this node is a replica in a shard with `ack-mode durable` and is not in the in-sync set: the replicas
+    /// that have every acknowledged write.
     pub is_out_of_sync: bool,
     /// Whether `cluster_state` is `ok`.
     pub is_up: bool,

@@ -1,7 +1,7 @@
 //! Node state as plain data, in sections collected from the command threads and from shared state.
 //!
 //! ```text
-//!   Source  the first shard, borrowed ─▶ clients.rs  memory.rs  counters.rs  commands.rs  keyspace.rs ─┐
+//!   Source  first command thread only ─▶ clients.rs  memory.rs  counters.rs  commands.rs  keyspace.rs ─┐
 //!   Shared  readable on any thread ────▶ server.rs  persistence.rs  replication.rs  members.rs ... ────┤
 //!                                                                                                      ▼
 //!                                INFO, MEMORY ◀── fields.rs: names and values in the order of INFO ── a section
@@ -119,7 +119,7 @@ pub struct NodeReport {
     pub impairment: Option<Impairment>,
     /// Whether a command thread has stalled for so long that the node should be restarted.
     pub is_stuck: bool,
-    /// Journal watermarks.
+    /// The replication offsets that the AOF and the replicas have reached.
     pub progress: Progress,
     pub params: Arc<Params>,
 }

@@ -1,4 +1,5 @@
-//! The journal watermarks that replies to writes wait for.
+//! How far the AOF and the replicas have got in the journal, the stream of writes. Replies to writes wait for these
+//! offsets.
 
 use super::Shared;
 
@@ -20,7 +21,7 @@ pub struct Progress {
 impl Progress {
     pub fn collect(shared: Shared<'_>) -> Progress {
         let (node, journal) = (shared.node, &shared.node.journal);
-        // Read the watermarks first, so that none exceeds `appended`.
+        // Read the other offsets first, so that none exceeds `appended`.
         let (marks, confirmed, safe) = (
             journal.watermarks(),
             journal.confirmed(),

@@ -21,7 +21,7 @@ pub struct Replication {
     pub replicas: Vec<ReplicaInfo>,
     /// Number of replicas within `min-replicas-max-lag`, if `min-replicas-to-write` is in effect.
     pub good_replicas: Option<u64>,
-    /// `None` on a standalone node or a witness.
+    /// `None` on a standalone node or a witness (a voter without data).
     pub shard: Option<AckStatus>,
     /// The value of `master_failover_state`.
     pub failover_state: &'static str,
@@ -51,11 +51,12 @@ pub struct ReplicaInfo {
     pub offset: u64,
     /// Seconds since data was last received from the replica.
     pub lag_s: i64,
-    /// Whether the replica is in the in-sync set; `None` on a standalone node.
+    /// Whether the replica is known to have every acknowledged write; `None` on a standalone node.
     pub is_in_sync: Option<bool>,
 }
 
-/// Membership and health of a replication group.
+/// Membership and health of a replication group: a primary and its replicas that fail over through Raft, without
+/// cluster mode.
 #[derive(Debug, Clone)]
 pub struct Group {
     /// `replication-group`
@@ -66,7 +67,7 @@ pub struct Group {
     pub node: NodeId,
     /// The Raft leader.
     pub leader: Option<NodeId>,
-    /// The primary's epoch.
+    /// Increases with every change of primary.
     pub epoch: u64,
     /// Number of members.
     pub nodes: u64,
@@ -256,6 +257,7 @@ impl Group {
         let state = match cluster_view.topology.role(cluster_view.myself) {
             Some(Role::Witness) => "witness",
             _ if lacks_majority => "no-majority",
+            // Running but unable to serve.
             _ if node.reported_impairment().is_some() => "impaired",
             Some(Role::Replica(_)) if availability.lacks_primary => "no-primary",
             Some(Role::Primary(_))

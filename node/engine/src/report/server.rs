@@ -27,7 +27,7 @@ pub struct Server {
     pub mode: &'static str,
     /// Whether cluster mode is enabled.
     pub is_cluster: bool,
-    /// Name of the node's replication group, if any.
+    /// Name of the node's replication group (Raft failover without cluster mode), if any.
     pub group: Option<String>,
     /// Whether clients are served by io_uring.
     pub uses_io_uring: bool,

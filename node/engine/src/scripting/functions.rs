@@ -37,6 +37,7 @@ pub struct Function {
     pub flags: ScriptFlags,
     /// The flags as they were declared.
     pub flag_names: Vec<Vec<u8>>,
+    /// Handle of the compiled code in the Lua VM.
     pub chunk: Chunk,
 }
 

@@ -1,4 +1,4 @@
-//! A shard's scripts and functions, and the one that is running.
+//! A command thread's scripts and functions, and the one that is running.
 //!
 //! ```text
 //!   scripts.rs     the script cache of EVAL and SCRIPT LOAD, keyed by SHA1
@@ -49,6 +49,7 @@ pub struct Script {
     pub command: &'static str,
     /// Selects the Lua VM: scripts or functions.
     pub dialect: Dialect,
+    /// Handle of the compiled code in the Lua VM.
     pub chunk: Chunk,
     /// The name used in error messages.
     pub name: Vec<u8>,

@@ -30,6 +30,7 @@ pub struct Scripts {
 struct Script {
     source: Box<[u8]>,
     flags: ScriptFlags,
+    /// Handle of the compiled code in the Lua VM.
     chunk: Chunk,
     /// Generation of the Lua VM that compiled `chunk`.
     generation: u64,

@@ -50,7 +50,7 @@ impl Lua {
         self.vm.take()
     }
 
-    /// Returns the VM to its slot after the script's result has been read.
+    /// Puts the VM back after the script's result has been read.
     pub fn put(&mut self, mut vm: LuaVm) {
         vm.release_buffers();
         self.vm = Some(vm);

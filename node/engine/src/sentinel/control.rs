@@ -1,5 +1,7 @@
 //! SENTINEL subcommands that change state. Membership and failure detection are handled by the group itself, so
 //! Sentinel settings are accepted and ignored, and commands whose success would be misleading are rejected.
+//!
+//! The group is a primary and its replicas that fail over through Raft, without cluster mode.
 
 use almandine_catalog::CommandError;
 use almandine_storage::glob;
@@ -9,7 +11,7 @@ use super::group::{PortContext, parse_at_least};
 use crate::commands::{Call, CommandResult};
 use crate::node::effects::{Effect, SwitchoverRequest};
 
-/// Starts a switchover and replies immediately. Callers poll the primary's address until it changes.
+/// Starts a planned failover and replies immediately. Callers poll the primary's address until it changes.
 pub(super) fn failover(context: &PortContext<'_>, call: &mut Call<'_>) -> CommandResult {
     // COORDINATED is Valkey's lossless mode, which is the only mode here.
     if call.args.len() > 4 || (call.args.len() == 4 && !call.args.is(3, "coordinated")) {

@@ -1,4 +1,6 @@
 //! SENTINEL subcommands that query the group.
+//!
+//! The group is a primary and its replicas that fail over through Raft, without cluster mode.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,6 @@
 //! The replication group as Sentinel clients see it: a primary, its replicas and the other Sentinel ports.
+//!
+//! The group is a primary and its replicas that fail over through Raft, without cluster mode.
 
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::topology::{Kind, Member, Shard, Topology};
@@ -32,6 +34,7 @@ pub(super) struct Instance {
     /// connected to is reported.
     pub(super) host: String,
     pub(super) port: u16,
+    /// Whether the failure detector considers it reachable, suspected or failed.
     pub(super) verdict: Verdict,
     pub(super) is_connected: bool,
     /// Time of the last pong.

@@ -2,12 +2,14 @@
 //!
 //! ```text
 //!   requests ──▶ mod.rs ──▶ table.rs ─┬─▶ group.rs, control.rs, general.rs ──▶ replies, records.rs
-//!                                     └─▶ a shard without keys: AUTH, HELLO, CLIENT, PING, subscriptions
+//!                                     └─▶ an empty keyspace (`Shard`): AUTH, HELLO, CLIENT, PING, subscriptions
 //!   ClusterView ──▶ group_view.rs ── old and new ──▶ events.rs ──▶ subscribers
 //! ```
 //!
 //! The port acts as a separate server, with separate connections, password and counters. Its commands are not available
 //! on the data port.
+//!
+//! The group is a primary and its replicas that fail over through Raft, without cluster mode.
 
 mod auth;
 mod control;
@@ -44,8 +46,8 @@ use crate::shard::{Requests, Shard, Stop};
 
 /// Minimum number of voters at which the port is served only with a quorum.
 const QUORUM_MIN_VOTERS: usize = 3;
-/// Time after startup that a lone node waits for its seeds. Otherwise it would report itself as primary just before it
-/// becomes a replica.
+/// Time after startup that a lone node waits for the peers listed in `cluster-seeds`. Otherwise it would report itself
+/// as primary just before it becomes a replica.
 const SEED_WAIT_MS: u64 = 3000;
 
 /// The server behind a Sentinel port.

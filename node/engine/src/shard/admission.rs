@@ -9,6 +9,8 @@
 //! ACL rules are checked again for each command that EXEC or a script runs, and when a blocked command resumes; see
 //! `authorizer.rs`. EXEC is checked against the flags of all queued commands. Commands from a primary, the AOF or the
 //! node itself are not checked: they were admitted where they first ran.
+//!
+//! A `Shard` is the keyspace and state of one command thread.
 
 use almandine_catalog::{Args, CommandError, CommandId, Flags, Traits, index};
 
@@ -114,8 +116,9 @@ impl Shard {
         self.redirect_to_primary().map_or(Ok(()), Err)
     }
 
-    /// Closes the connection after rejecting a write, if the client still treats this demoted group member as the
-    /// primary. Some libraries, such as ioredis, look for the new primary only when their connection closes.
+    /// Closes the connection after rejecting a write, if the client still treats this demoted node, outside cluster
+    /// mode, as the primary. Some libraries, such as ioredis, look for the new primary only when their connection
+    /// closes.
     #[cold]
     fn close_if_demoted(&self, session: &mut Session) {
         let is_replaced = self.role.is_replica()

@@ -1,4 +1,6 @@
 //! Blocks clients, and serves them when their keys are ready or their timeout expires.
+//!
+//! A `Shard` is the keyspace and state of one command thread.
 
 use almandine_catalog::CommandError;
 use almandine_protocol::Reply;
@@ -44,8 +46,8 @@ impl Shard {
         self.node.replication.set_ack_waiters(count);
     }
 
-    /// Sets the target offset for clients that started waiting for acknowledgements before their writes were
-    /// journalled.
+    /// Sets the target offset for clients that started waiting for acknowledgements before their writes had a
+    /// replication offset.
     pub(super) fn set_awaited_offset(&mut self, offset: u64) {
         for client in self.registries.blocked.ack_waiters() {
             if let Some(waiter) = self.registries.blocked.get_mut(client)
@@ -148,6 +150,7 @@ impl Shard {
         };
         let (id, request) = (waiter.command.id, waiter.command.request.clone());
         let mut session = waiter.session.clone();
+        // Retry later if a slot migration is waiting for Raft to commit the new owner of the slot.
         if self.slot_transfers.is_running() && self.awaits_outcome(table::entry(id), request.args())
         {
             return self
@@ -207,7 +210,8 @@ impl Shard {
         self.unblock(client, out);
     }
 
-    /// Replies to a client whose flushed keys have been freed. Like the reply to any write, it waits for the journal.
+    /// Replies to a client whose flushed keys have been freed. Like the reply to any write, it waits until the write is
+    /// durable.
     pub fn finish_flush(&mut self, client: u64) {
         if self.node.journal.is_enabled() {
             self.writer.await_offset(self.node.journal.offset());

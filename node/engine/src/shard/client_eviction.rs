@@ -1,4 +1,6 @@
 //! Enforces `maxmemory-clients` by closing the connections that use the most memory.
+//!
+//! A `Shard` is the keyspace and state of one command thread.
 
 use super::Shard;
 use crate::clients::Peer;

@@ -5,6 +5,9 @@
 //!   end of the command or EXEC ── ClusterRequest ──▶ ConfigActor  the client blocks and its reply is held
 //!   result ──▶ the next request, the held reply, or an error
 //! ```
+//!
+//! A `Shard` is the keyspace and state of one command thread. The draft is a local copy of the topology with the
+//! uncommitted changes applied. `ConfigActor` proposes them to Raft.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,7 +27,7 @@ use crate::registries::wait::Wait;
 /// The clients that wait for a cluster change to commit.
 #[derive(Debug, Default)]
 pub(super) struct ClusterWaiters {
-    /// Keyed by the ticket of the request in flight.
+    /// Keyed by the ticket (sequential ID) of the request in flight.
     pending: BTreeMap<u64, ClusterWaiter>,
     last_ticket: u64,
 }
@@ -64,7 +67,7 @@ struct ClusterWaiter {
     held: HeldReply,
     /// The changes to send after the current one, in order.
     remaining: VecDeque<ClusterChange>,
-    /// See [`ClusterChange::Reset`].
+    /// Whether to delete all keys once the request succeeds; see [`ClusterChange::Reset`].
     flush_keys: bool,
     /// The cluster-wide settings that must be in effect before the reply.
     settings: Vec<SettingKey>,

@@ -1,8 +1,10 @@
 //! Runs compound commands: transactions, scripts and functions.
 //!
-//! A handler sets a [`Compound`], and the shard runs each of its commands through the normal handler. All their writes
-//! form one transaction in the journal. A slow script is suspended between time slices. Until it finishes, other
-//! clients get `-BUSY` and nothing else changes the data.
+//! A handler sets a [`Compound`], and the command thread runs each of its commands through the normal handler. All
+//! their writes form one transaction in the AOF and the replication stream. A slow script is suspended between time
+//! slices. Until it finishes, other clients get `-BUSY` and nothing else changes the data.
+//!
+//! A `Shard` is the keyspace and state of one command thread.
 
 mod script_calls;
 #[cfg(test)]
@@ -60,7 +62,8 @@ pub(super) struct SuspendedExecution {
     out: Vec<u8>,
     /// Unix time at the start, which stays fixed for the entire execution.
     now_ms: i64,
-    /// The acknowledgement epoch in which it started, on a durable primary.
+    /// With `ack-mode durable`, the acknowledgement epoch in which it started. An epoch ends when the node stops being
+    /// primary or has too few replicas.
     ack_epoch: Option<u64>,
 }
 
@@ -240,7 +243,8 @@ impl Shard {
         out: &mut Vec<u8>,
         deadline: Option<Instant>,
     ) -> bool {
-        // Set aside values spliced into earlier replies, so that they do not mix with the replies to the script.
+        // Set aside the large values that earlier replies reference without copying, so that they do not mix with the
+        // replies to the script.
         let spliced = std::mem::take(&mut session.spliced);
         let mut calls = 0_u32;
         let is_finished = loop {

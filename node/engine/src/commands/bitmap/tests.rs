@@ -1,5 +1,7 @@
-//! Tests of propagation and notifications for bitmap commands, and comparisons with a naive model. Transcript tests
-//! cover the replies.
+//! Tests of propagation and notifications for bitmap commands, and comparisons with a naive model. Tests against
+//! recorded sessions cover the replies.
+//!
+//! Side effects are written as `number of changes | keyspace events | commands propagated instead of the request`.
 
 use std::borrow::Cow;
 
@@ -41,7 +43,7 @@ fn side_effects_match_redis() {
     }
 }
 
-/// The journal must contain only commands that older servers understand.
+/// Replicas and the AOF must receive only commands that older servers understand.
 #[test]
 fn newer_operations_propagate_their_result() {
     let mut fixture = Fixture::new();

@@ -1,4 +1,7 @@
-//! CLUSTER LAYOUT: declares the numbers of shards and replicas, and shows the planner's progress toward them.
+//! CLUSTER LAYOUT: declares the numbers of shards and replicas, and shows the cluster's progress toward them.
+//!
+//! The declaration is stored as a `Goal`. A spare is an empty node that can replace one that has been down for GRACE
+//! seconds. Draining moves all roles off a node so that it can be stopped.
 
 use std::ops::RangeInclusive;
 

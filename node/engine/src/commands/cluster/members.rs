@@ -121,7 +121,7 @@ pub(super) fn failover(call: &mut Call<'_>) -> CommandResult {
         3 if args.is(2, "force") => Force::Force,
         3 if args.is(2, "takeover") => Force::Takeover,
         3 if args.is(2, "abort") => {
-            // Either side of a switchover may abort it.
+            // Both the primary and the replica may abort a manual failover.
             call.cluster.request(ClusterChange::AbortFailover);
             call.reply.ok();
             return Ok(());

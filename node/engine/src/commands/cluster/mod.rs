@@ -48,7 +48,8 @@ fn myself(call: &Call<'_>) -> Result<NodeId, CommandError> {
     Ok(cluster_view.myself)
 }
 
-/// Returns this node's ID, for the administrative subcommands that work in both a cluster and a replication group.
+/// Returns this node's ID, for the administrative subcommands that work in both a cluster and a replication group (a
+/// primary and its replicas that fail over through Raft, without cluster mode).
 fn member_id(call: &Call<'_>) -> Result<NodeId, CommandError> {
     Ok(call.cluster.cluster_view().ok_or(DISABLED)?.myself)
 }

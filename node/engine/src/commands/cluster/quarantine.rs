@@ -1,4 +1,5 @@
-//! CLUSTER QUARANTINE: lists, shows and deletes files of unreplicated writes.
+//! CLUSTER QUARANTINE: lists, shows and deletes the files in which a node saves writes that its new primary lacks,
+//! before a resync discards them.
 
 use std::io;
 

@@ -91,7 +91,8 @@ pub(super) fn links(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn info(call: &mut Call<'_>) -> CommandResult {
     let cluster_view = call.cluster.slots().ok_or(DISABLED)?;
-    // Clients and tools start sending requests once they see "ok", but a primary without a lease would reject them.
+    // Clients and tools start sending requests once they see "ok", but a primary without a lease (the Raft voters'
+    // time-limited permission to serve) would reject them.
     let is_primary = cluster_view.topology.is_primary(cluster_view.myself);
     let state = match is_primary && call.cluster.lacks_lease() {
         true => State::Fail,
@@ -121,7 +122,7 @@ pub(super) fn myid(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Replies with an empty string on a witness, which belongs to no shard.
+/// Replies with an empty string on a witness, a node that only votes and belongs to no shard.
 pub(super) fn myshardid(call: &mut Call<'_>) -> CommandResult {
     let shard = with_view(call, |view, _| view.my_shard())?;
     let name = shard.map_or_else(String::new, |shard| shard.to_hex());
@@ -396,7 +397,8 @@ const HELP: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Describes each member on one line. Operators of a replication group, which has no CLUSTER NODES, find node IDs here.
+/// Describes each member on one line. Operators of a replication group (Raft failover without cluster mode), which has
+/// no CLUSTER NODES, find node IDs here.
 fn members(view: &ClusterView, observations: &Observations) -> ReplyValue {
     let lines = view.topology.members().iter().map(|(node, member)| {
         let ip = member

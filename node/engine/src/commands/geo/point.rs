@@ -104,7 +104,7 @@ impl Point {
         text
     }
 
-    /// Returns the haversine distance to `other` in metres.
+    /// Returns the great-circle (haversine) distance to `other` in metres.
     pub(super) fn distance_to(self, other: Point) -> f64 {
         let half_east = ((other.longitude * DEGREE - self.longitude * DEGREE) / 2.0).sin();
         if half_east == 0.0 {

@@ -1,4 +1,7 @@
-//! Tests of behaviour that transcripts cannot cover: propagation, work limits and the bounding-box filter.
+//! Tests of behaviour that recorded requests and replies cannot show: propagation, work limits and the bounding-box
+//! filter.
+//!
+//! Side effects are written as `number of changes | keyspace events | commands propagated instead of the request`.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Command table entries for path hashes.
+//! Command table entries for path hashes, a Valkey type that maps paths (byte strings) to hashes.
 
 use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec};
 

@@ -51,7 +51,7 @@ fn wait_for_acks(
     replicas: i64,
     deadline_ms: Option<i64>,
 ) -> CommandResult {
-    // The current batch's writes have no journal offset yet.
+    // Earlier writes in this batch of pipelined requests have no replication offset yet.
     let has_pending_writes = call
         .changes
         .writes

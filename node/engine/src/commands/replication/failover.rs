@@ -1,4 +1,6 @@
-//! FAILOVER: a switchover from this primary to one of its replicas.
+//! FAILOVER: a switchover (planned failover) from this primary to one of its replicas.
+//!
+//! A replication group is a primary and its replicas that fail over through Raft, without cluster mode.
 
 use almandine_catalog::CommandError;
 

@@ -6,6 +6,9 @@
 //! | primary | `REPLICAOF NO ONE` | the group stops replicating from the external server |
 //! | primary | `FAILOVER` | a replica, which may be outside the group, is promoted |
 //! | replica | `REPLICAOF NO ONE` | that replica is promoted |
+//!
+//! A replication group is a primary and its replicas that fail over through Raft, without cluster mode. A switchover is
+//! a planned failover.
 
 use std::net::IpAddr;
 

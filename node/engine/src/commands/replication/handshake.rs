@@ -1,4 +1,6 @@
 //! The primary's side of the replication handshake: REPLCONF, PSYNC and SYNC.
+//!
+//! A node's history lists its replication IDs and the offsets at which they changed.
 
 use almandine_catalog::CommandError;
 use almandine_cluster::id::NodeId;
@@ -60,7 +62,8 @@ fn confirm_identity(call: &mut Call<'_>) -> CommandResult {
             false => CommandError::new("LOADING This node is recovering its cluster state"),
         });
     }
-    // The replica quarantines the writes missing from this history, so reply only if a sync can follow.
+    // The replica saves its writes that this history lacks to a file before discarding them, so reply only if a sync
+    // can follow.
     check_may_serve_replicas(call)?;
     let journal = call.services.journal();
     let history = journal.history().encode(journal.offset());

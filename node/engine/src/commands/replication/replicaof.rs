@@ -38,7 +38,8 @@ pub(super) fn replicaof(call: &mut Call<'_>) -> CommandResult {
         .upstream()
         .as_ref()
         .is_some_and(|upstream| upstream.is_at(&host, port) && upstream.failure.is_none());
-    // StackExchange.Redis accepts only a plain OK from the members of a group.
+    // StackExchange.Redis accepts only a plain OK from the members of a replication group (Raft failover without
+    // cluster mode).
     if is_same_primary
         && call
             .cluster

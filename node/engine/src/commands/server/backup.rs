@@ -77,7 +77,7 @@ fn cleanup(call: &mut Call<'_>) -> CommandResult {
 
 /// Locks the backup directory until the backup's files are removed.
 fn lock_directory(call: &Call<'_>) -> CommandResult {
-    // A node without actors writes no files.
+    // A node embedded in a test or tool has no handler for background I/O, so it writes no files.
     if !call.services.effects().has_handler() {
         return Ok(());
     }

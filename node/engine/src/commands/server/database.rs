@@ -99,7 +99,7 @@ fn flush(call: &mut Call<'_>, scope: Scope) -> CommandResult {
     call.registries
         .tracking
         .flushed(call.services.clients(), &mut call.registries.outgoing);
-    // Journalled even if there was nothing to remove: a replica may hold more than we do.
+    // Propagated even if there was nothing to remove: a replica may hold more than we do.
     call.changes.dirty += keys + 1;
     let effects = call.services.effects();
     let saves = scope == Scope::All && needs_snapshot(call);
@@ -142,7 +142,7 @@ fn save_empty_snapshot(call: &Call<'_>, reply: Option<Arc<DeferredReply>>) {
     let target_family = call.params.rdb_target_family();
     let version = target_family.version_for(call.dbs.rdb_version());
     let mut file = RdbBuilder::new(version, call.params.rdb_checksum());
-    // No replication offset: the flush is not in the journal before the batch ends.
+    // No replication offset: the flush is not in the replication stream before this batch of requests ends.
     file.aux("redis-ver", REDIS_VERSION);
     for code in call.scripting.functions.codes() {
         file.function(code);
@@ -155,7 +155,8 @@ fn save_empty_snapshot(call: &Call<'_>, reply: Option<Arc<DeferredReply>>) {
     };
     call.services.effects().emit(Effect::SaveFlushed(snapshot));
     if call.in_exec {
-        // A transaction or script cannot be suspended, so the shard waits, as Redis does. This returns when `sender` is dropped.
+        // A transaction or script cannot be suspended, so the command thread waits, as Redis does. This returns when
+        // `sender` is dropped.
         let _ = saved.recv();
     }
 }

@@ -1,4 +1,4 @@
-//! LOLWUT: draws a randomly shaded garnet and prints the version.
+//! LOLWUT: draws a randomly shaded gemstone (almandine is a kind of garnet) and prints the version.
 
 use almandine_catalog::{Flags, Group};
 use almandine_storage::Rng;
@@ -8,6 +8,7 @@ use crate::commands::{Call, Command, CommandResult, Run};
 /// Dimensions of the drawing, in characters.
 const ROWS: i64 = 13;
 const HALF_WIDTH: i64 = 18;
+/// The row at which the gem is widest.
 const CROWN_ROWS: i64 = 4;
 /// Characters used to shade the facets.
 const SHADES: &[u8] = b" .:-=+*#%@";

@@ -55,7 +55,7 @@ fn memory_malloc_stats(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Purges on the current thread, which is the shard's and therefore owns the keys' memory.
+/// Purges on the current thread, which is the command thread and therefore owns the keys' memory.
 fn memory_purge(call: &mut Call<'_>) -> CommandResult {
     (call.services.process().allocator.purge)();
     call.reply.ok();

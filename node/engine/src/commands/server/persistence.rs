@@ -101,7 +101,7 @@ fn bgrewriteaof(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn submit(call: &Call<'_>, request: PersistenceRequest) {
-    // The result can be ignored: clients are served only after the actors have started.
+    // The result can be ignored: clients are served only after the background tasks that write files have started.
     call.services.effects().emit(Effect::Persistence(request));
 }
 

@@ -26,7 +26,7 @@ fn shutdown(call: &mut Call<'_>) -> CommandResult {
         return Err(CommandError::SYNTAX);
     }
     if aborts {
-        // The shutdown counts as aborted once the effect has been submitted.
+        // The shutdown counts as aborted once the request has been submitted.
         if !call.services.is_shutting_down()
             || !call
                 .services

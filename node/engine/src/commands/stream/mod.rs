@@ -41,7 +41,7 @@ use super::Call;
 use crate::journal::Changes;
 use crate::process::moment;
 
-/// Returns whether the request comes from a primary or the AOF. It then has no clock, and its nondeterministic parts
+/// Returns whether the request comes from a primary or the AOF. Its `now_ms` is then 0, and its nondeterministic parts
 /// are already resolved.
 fn is_replayed(call: &Call<'_>) -> bool {
     call.now_ms == 0

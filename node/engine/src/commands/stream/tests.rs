@@ -1,4 +1,6 @@
-//! Tests of behaviour that transcripts cannot cover: propagation and timing.
+//! Tests of behaviour that recorded requests and replies cannot show: propagation and timing.
+//!
+//! Side effects are written as `number of changes | keyspace events | commands propagated instead of the request`.
 
 use super::super::testing::Fixture;
 
@@ -86,7 +88,7 @@ fn propagates_consumer_deliveries() {
     }
 }
 
-/// Replaying the journal without a clock must produce the same stream.
+/// Replaying the propagated commands, which run with `now_ms` 0, must produce the same stream.
 #[test]
 fn replay_reproduces_groups() {
     let mut fixture = Fixture::new();

@@ -1,4 +1,6 @@
-//! Tests of propagation and notifications for string commands. Transcript tests cover the replies.
+//! Tests of propagation and notifications for string commands. Tests against recorded sessions cover the replies.
+//!
+//! Side effects are written as `number of changes | keyspace events | commands propagated instead of the request`.
 
 use crate::commands::testing::Fixture;
 
@@ -84,7 +86,7 @@ fn side_effects_match_redis() {
     }
 }
 
-/// The journal must contain only commands that older servers understand.
+/// Replicas and the AOF must receive only commands that older servers understand.
 #[test]
 fn newer_commands_propagate_as_set_or_del() {
     let mut fixture = Fixture::new();

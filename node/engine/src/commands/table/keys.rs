@@ -8,7 +8,7 @@ use crate::commands::{Command, Run, table};
 
 const ACCESS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
 
-/// The keys of `line` as `name:flags name:flags`, or `unclear`.
+/// The keys of `line` as `name:flags name:flags`, or `unclear` if they cannot be extracted.
 fn keys_as(command: &Command, line: &str) -> String {
     let mut buffer = String::new();
     let mut spans = Vec::new();

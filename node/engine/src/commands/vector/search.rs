@@ -103,7 +103,7 @@ impl<'a> Options<'a> {
         let candidates = self.ef.max(self.count);
         match self.is_exact {
             true => set.search(vector, self.count, None),
-            // A few extra candidates improve recall at little cost.
+            // A few extra candidates miss fewer of the nearest elements, at little cost.
             false => set.search(vector, candidates.saturating_add(candidates / 4), Some(ef)),
         }
     }

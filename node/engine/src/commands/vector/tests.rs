@@ -1,3 +1,6 @@
+//! Tests of vector set commands. Side effects are written as `number of changes | keyspace events | commands propagated
+//! instead of the request`.
+
 use crate::commands::testing::Fixture;
 
 /// Adds `count` elements to the set `v`.

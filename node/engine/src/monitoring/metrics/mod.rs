@@ -19,7 +19,8 @@ use self::exposition::{Exposition, Kind};
 use crate::report::server::cpu_fields;
 use crate::report::{NodeReport, ShardReport};
 
-/// Renders all metrics. `shard` is the first command thread's latest report and its age, if there is one yet.
+/// Renders all metrics. The second argument is the first command thread's latest report and its age, if there is one
+/// yet.
 pub fn render(node: &NodeReport, shard: Option<(&ShardReport, Duration)>, style: Style) -> String {
     let mut out = Exposition::new(style);
     out.single("redis_up", Kind::Gauge, "Whether the node is up.", 1.0);

@@ -72,7 +72,8 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
     }
 }
 
-/// Writes the journal watermarks. The gaps between them show what replies are waiting for.
+/// Writes the replication offset that each stage of a write has reached. The gaps between them show what replies are
+/// waiting for.
 fn progress(progress: &Progress, out: &mut Exposition) {
     let name = "almandine_journal_offset_bytes";
     let help = "Journal offset reached by each stage.";

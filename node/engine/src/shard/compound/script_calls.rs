@@ -1,4 +1,6 @@
 //! Checks and runs the commands that a script calls.
+//!
+//! A `Shard` is the keyspace and state of one command thread.
 
 use almandine_catalog::{Args, CommandError, CommandId, Flags, index};
 use almandine_lua::LuaVm;
@@ -162,7 +164,8 @@ impl Shard {
         }
         self.admit_slots(command, args, session)
             .map_err(script_routing_error)?;
-        // A script that has declared such a key has waited instead.
+        // The key's slot is migrating and Raft has yet to commit its owner. Had the script declared the key, it would
+        // have waited before starting.
         if self.slot_transfers.is_running() && self.awaits_outcome(command, args) {
             return Err(NOT_LOCAL);
         }

@@ -12,7 +12,7 @@ use crate::commands::cluster::entries::entry;
 use crate::commands::cluster::{myself, slot, topology};
 use crate::commands::{Call, Command, CommandResult};
 
-/// Keys per journalled UNLINK.
+/// Keys per propagated UNLINK.
 const BATCH_KEYS: usize = 1024;
 
 pub(in crate::commands::cluster) const FLUSHSLOT: Command = Command {
@@ -67,7 +67,7 @@ fn trimslots(call: &mut Call<'_>) -> CommandResult {
         return Err(CommandError::new("ERR invalid number of ranges"));
     }
     let slots = parse_ranges(call, 3)?;
-    // An AOF that Redis wrote may trim a slot that has come back since.
+    // An AOF that Redis wrote may trim a slot that this node has since been assigned again.
     let view = call
         .cluster
         .slots()

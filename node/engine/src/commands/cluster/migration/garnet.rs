@@ -1,4 +1,5 @@
-//! MIGRATE with SLOTS or SLOTSRANGE, and the commands that show its progress, as in Garnet. They are sent to the source.
+//! MIGRATE with SLOTS or SLOTSRANGE, and the commands that show its progress, as in Garnet, Microsoft's
+//! Redis-compatible server. They are sent to the source node.
 
 use almandine_catalog::{CommandError, OwnedRequest};
 use almandine_cluster::id::NodeId;
@@ -49,7 +50,7 @@ pub(in crate::commands) fn migrate_slots(call: &mut Call<'_>, keyword: usize) ->
     submit(call, MigrationChange::Create(vec![request])).map_err(refusal_error)
 }
 
-/// The right to move keys with MIGRATE does not include the right to change the topology.
+/// Requires the ACL permission for CLUSTER MIGRATESLOTS, because that for MIGRATE does not cover topology changes.
 fn require_cluster_rights(call: &Call<'_>) -> CommandResult {
     let equivalent = OwnedRequest::new([b"cluster".as_slice(), b"migrateslots"].into_iter());
     let (args, login) = (equivalent.args(), &call.session.login);

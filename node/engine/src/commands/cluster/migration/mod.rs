@@ -1,5 +1,5 @@
-//! The commands of Redis, Valkey and Garnet for moving whole slots. All of them create and show the same migrations in
-//! the Raft log.
+//! The commands of Redis, Valkey and Microsoft's Garnet for moving whole slots. All of them create and show the same
+//! migrations in the Raft log.
 
 mod flush;
 pub(in crate::commands) mod garnet;

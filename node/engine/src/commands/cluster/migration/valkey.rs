@@ -1,4 +1,4 @@
-//! CLUSTER MIGRATESLOTS and its companions, as in Valkey 9. They are sent to the source.
+//! CLUSTER MIGRATESLOTS and related subcommands, as in Valkey 9. They are sent to the source.
 
 use std::ops::RangeInclusive;
 

@@ -15,7 +15,7 @@ use crate::acl::file;
 use crate::commands::{Call, CommandResult, table};
 use crate::journal::Id;
 
-/// Puts the shard's thread to sleep. As in Redis, a non-numeric duration counts as zero.
+/// Puts the command thread to sleep. As in Redis, a non-numeric duration counts as zero.
 pub(super) fn sleep(call: &mut Call<'_>) -> CommandResult {
     let seconds = number::parse_double(call.args.at(2)).unwrap_or(0.0);
     if let Ok(time) = Duration::try_from_secs_f64(seconds) {
@@ -132,7 +132,7 @@ pub(super) fn log(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Writes a command to the journal without executing it.
+/// Propagates a command to the AOF and replicas without executing it.
 pub(super) fn replicate(call: &mut Call<'_>) -> CommandResult {
     let command: Vec<&[u8]> = call.args.from(2).collect();
     call.changes.journal(&command);
@@ -146,7 +146,7 @@ pub(super) fn change_replication_id(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Creates test keys, skipping those that exist. Nothing is journalled.
+/// Creates test keys, skipping those that exist. Nothing is propagated.
 pub(super) fn populate(call: &mut Call<'_>) -> CommandResult {
     let positive = |i: usize| {
         let count = call.args.integer(i).ok();

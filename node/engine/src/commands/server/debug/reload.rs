@@ -1,4 +1,4 @@
-//! DEBUG RELOAD: saves the dataset to an RDB file and loads it again, blocking the shard throughout.
+//! DEBUG RELOAD: saves the dataset to an RDB file and loads it again, blocking the command thread throughout.
 
 use std::io::{self, BufWriter, Read, Seek};
 use std::path::Path;

@@ -56,7 +56,7 @@ pub(super) struct Verdict {
     pub(super) work: usize,
 }
 
-/// Shunting-yard state: the operator stack and the depth of the value stack so far.
+/// State of the conversion from infix to postfix form: the operator stack and the depth of the value stack so far.
 struct Compiler<'f> {
     filter: Filter<'f>,
     operators: Vec<Operator>,

@@ -10,7 +10,7 @@ pub struct Limits {
     pub arguments: usize,
     /// Maximum length in bytes of an inline request or header line, excluding its terminator.
     pub line: usize,
-    /// Maximum number of requests per batch.
+    /// Maximum number of requests parsed in one call (a batch).
     pub batch: usize,
     /// Whether the `UNAUTHENTICATED_*` limits also apply.
     pub is_unauthenticated: bool,

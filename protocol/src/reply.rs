@@ -1,7 +1,8 @@
 //! Reply encoding. All encoding differences between RESP2 and RESP3 are in this file.
 //!
-//! A [`Reply`] writes directly into a batch's output buffer, without building a tree. After an aggregate header, the
-//! caller must write exactly the declared number of elements. See the RESP specification on redis.io.
+//! A [`Reply`] writes directly into the output buffer of a batch of pipelined requests, without building a tree. After
+//! an aggregate header, the caller must write exactly the declared number of elements. See the RESP specification on
+//! redis.io.
 
 use crate::number::{self, Itoa};
 

@@ -1,6 +1,6 @@
 //! Measures the cost of one hash table per slot: `cargo bench -p almandine-storage --bench slots`.
 //!
-//! Reports nanoseconds per GET and SET of a random key, prefetched as a shard does within a pipeline. Results are
+//! Reports nanoseconds per GET and SET of a random key, prefetched as the server does within a pipeline. Results are
 //! medians of interleaved rounds.
 
 use std::io::{self, Write};
@@ -13,7 +13,7 @@ const KEYS: usize = 1_000_000;
 const REQUESTS: usize = 400_000;
 const ROUNDS: usize = 15;
 const VALUE: &[u8] = &[b'v'; 16];
-/// The shard's prefetch distances for buckets, entries and chained buckets.
+/// How many requests ahead the server prefetches buckets, entries and chained buckets.
 const PREFETCH_DISTANCES: [usize; 3] = [16, 8, 4];
 
 #[derive(Debug, Clone, Copy)]

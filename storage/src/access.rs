@@ -1,8 +1,8 @@
 //! Per-key access tracking for eviction, in 24 bits.
 //!
-//! LRU and LRM store Unix time in seconds modulo 2^24. LFU works as in Redis 4.0 and later: the upper 16 bits hold the
-//! minute of the last decrement, the lower 8 a logarithmic counter. The counter grows with probability `1 /
-//! ((counter - 5) * log_factor + 1)` and decays by one every `decay_minutes`.
+//! LRU and LRM (least recently modified) store Unix time in seconds modulo 2^24. LFU works as in Redis 4.0 and later:
+//! the upper 16 bits hold the minute of the last decrement, the lower 8 a logarithmic counter. The counter grows with
+//! probability `1 / ((counter - 5) * log_factor + 1)` and decays by one every `decay_minutes`.
 
 /// The LFU counter of a new key.
 const LFU_INITIAL: u32 = 5;
@@ -29,7 +29,7 @@ pub enum Access {
         log_factor: u32,
         /// `lfu-decay-time` in minutes; 0 disables decay.
         decay_minutes: u32,
-        /// A random number; one per batch is enough.
+        /// A random number; one per batch of commands is enough.
         random: u32,
     },
 }

@@ -1,8 +1,11 @@
 //! Logical databases and the operations on their keys.
 //!
-//! Lookups use the database's clock, set once per batch, and lazily remove expired keys. [`Db::drain_expired`] returns
-//! those keys for the journal and keyspace notifications. Read lookups (`get`, `string`, `list`, ...) count hits and
-//! misses and update the access clock; `peek`, `kind` and `expire_at` do neither.
+//! Lookups use the database's clock, set once per batch of commands, and lazily remove expired keys.
+//! [`Db::drain_expired`] returns those keys for the AOF, replication and keyspace notifications. Read lookups (`get`,
+//! `string`, `list`, ...) count hits and misses and update the access clock; `peek`, `kind` and `expire_at` do neither.
+//!
+//! The hash tables keep one mark bit per entry; an entry is "marked" if its key has a TTL. The "access clock" is a
+//! key's LRU or LFU field.
 
 mod databases;
 mod export;
@@ -63,9 +66,10 @@ pub struct Db {
     misses: u64,
     /// See [`Db::flushes`].
     flushes: u64,
-    /// The generation bit of entries that the latest snapshot has saved or that are newer than it. All entries have it
-    /// when no snapshot is running.
+    /// A bit that flips when a snapshot starts. An entry has this value if the latest snapshot has saved it or is
+    /// older than it. All entries have it when no snapshot is running.
     generation: u32,
+    /// The running snapshot, which walks the tables instead of forking.
     walk: Option<Box<Walk>>,
     /// Bucket at which active expiry resumes.
     expire_cursor: usize,
@@ -79,7 +83,9 @@ pub struct Db {
     /// Highest RDB version that any value has required since the database was last flushed, ignoring hash field TTLs.
     rdb_version: u32,
     expired_fields: Vec<ExpiredFields>,
+    /// Keys that blocked clients wait for.
     waiting: HashMap<Vec<u8>, Waiters>,
+    /// Keys whose blocked clients must be woken.
     ready: Vec<Vec<u8>>,
 }
 

@@ -1,4 +1,4 @@
-//! The keyspace of one shard: values, expiry and eviction.
+//! The keyspace of one command thread: values, expiry and eviction.
 //!
 //! ```text
 //!            Databases ──── Db 0..15 ──── table of entries (key, value, expiry, access clock),

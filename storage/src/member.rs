@@ -1,4 +1,4 @@
-//! A member of a large set: its bytes in one thin heap block.
+//! A member of a large set: its bytes in one heap block behind a thin pointer.
 //!
 //! ```text
 //! | length u8, below 255 | bytes |          | 255 | length u32 | bytes |

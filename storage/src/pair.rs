@@ -1,4 +1,5 @@
-//! A key and a value in one thin heap block: a hash field and its value, or a sorted set member and its score.
+//! A key and a value in one heap block behind a thin pointer: a hash field and its value, or a sorted set member and
+//! its score.
 //!
 //! ```text
 //! short   | key length u8 | value length u8 | key bytes | value bytes |

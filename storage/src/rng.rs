@@ -1,4 +1,4 @@
-//! A shard's random number generator. Code that needs randomness takes a `&mut Rng`, so runs are reproducible from a
+//! A seeded random number generator. Code that needs randomness takes a `&mut Rng`, so runs are reproducible from a
 //! seed.
 
 /// A small seeded generator (SplitMix64: Steele, Lea and Flood 2014). Not for secrets.

@@ -9,6 +9,9 @@
 //! ```
 //!
 //! Architecture invariant: the caller supplies the function that maps keys to slots; see [`Layout`].
+//!
+//! A record is "marked" if its key has a TTL. A "hidden" slot holds copies of keys that another shard owns, as during a
+//! slot import. The "tag" is the byte of a hash that buckets store to filter lookups.
 
 mod slots;
 mod sums;
@@ -42,7 +45,7 @@ pub(crate) enum Tables<R: Record> {
     BySlot(Box<Slots<R>>),
 }
 
-/// The tables of a slot range in transit between shards.
+/// The tables of a slot range in transit between command threads.
 #[derive(Debug)]
 pub(crate) struct SlotRangeTables<R: Record> {
     tables: Vec<(usize, Table<R>)>,

@@ -1,4 +1,4 @@
-//! Benchmarks Almandine against the reference servers: `cargo bench -p almandine-tests -- help`.
+//! Benchmarks Almandine against the reference servers (Redis and Valkey): `cargo bench -p almandine-tests -- help`.
 
 mod over_tls;
 

@@ -240,7 +240,7 @@ impl LongDouble {
         }
     }
 
-    /// Rounds `number * 2^exponent` to the nearest value. `is_inexact` is the sticky bit: the true value is slightly
+    /// Rounds `number * 2^exponent` to the nearest value. `is_inexact` means that the true value is slightly
     /// larger.
     fn nearest(
         negative: bool,
@@ -287,7 +287,7 @@ impl LongDouble {
         if numerator == BigUint::ZERO {
             return Ok(Self::ZERO);
         }
-        // Scale so that the quotient has guard bits beyond the mantissa, which is shorter for subnormals.
+        // Scale so that the quotient has two bits for rounding beyond the mantissa, which is shorter for subnormals.
         let excess = numerator.bits() as i64 - denominator.bits() as i64;
         let mut shift = MANTISSA_BITS as i64 + 2 - excess;
         shift = shift.min(exponent - EXPONENT_MIN + 2);

@@ -6,6 +6,9 @@
 //!   finish_rewrite  rename base -> add it to the manifest, mark old files as history -> delete them -> unlist them
 //! ```
 //! After a crash between any two steps, the manifest lists files that exist and contain all data.
+//!
+//! An "increment" is an incremental AOF file. Its "preamble" is a leading SELECT that is not part of the replication
+//! stream. "History" files are obsolete and await deletion.
 
 mod import;
 mod replace;
@@ -277,7 +280,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Opens the last increment for appending, creating the directory and the increment if needed. The caller must
-    /// already have truncated a torn tail.
+    /// already have truncated any partly written request at its end.
     ///
     /// `manifest` is the result of [`Log::find`]; `end` is the replication stream position after loading.
     pub fn open(

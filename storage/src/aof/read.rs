@@ -1,8 +1,8 @@
-//! Reads requests from an incremental AOF file and detects torn tails.
+//! Reads requests from an incremental AOF file and detects a torn tail (an incomplete last write).
 //!
-//! An increment is a sequence of RESP requests. Only the end of the last increment may be damaged: a crash or power
-//! loss can leave a partial request, a partial transaction or trailing zeros. Anything else is corruption. Before
-//! truncating a file, use [`contains_request`] to check that no complete request follows the damage.
+//! An incremental file ("increment") is a sequence of RESP requests. Only the end of the last increment may be damaged:
+//! a crash or power loss can leave a partial request, a partial transaction or trailing zeros. Anything else is
+//! corruption. Before truncating a file, use [`contains_request`] to check that no complete request follows the damage.
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read};
@@ -214,8 +214,8 @@ impl<R: Read> Source<R> {
     fn request(&mut self, unit: &mut Unit) -> Result<bool, Stop> {
         match self.first_byte()? {
             None => return Err(Stop::End),
-            // Zeros in an annotation are also a hole. It may extend into the next annotation and look like one long
-            // line.
+            // Zeros in an annotation are a hole: data that never reached the disk. It may extend into the next
+            // annotation and look like one long line.
             Some(b'#') => match self.line()?.contains(&0) {
                 true => return Err(Stop::Torn),
                 false => return Ok(false),

@@ -1,4 +1,5 @@
-//! The slices of an array. Most arrays have a single slice, which is stored inline.
+//! The slices of a sparse array, each covering 4096 consecutive indexes. Most arrays have a single slice, which is
+//! stored inline.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

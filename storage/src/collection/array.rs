@@ -64,7 +64,7 @@ impl Collection for Array {
     }
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
-        // `skip` is the state: 0 before the header, 1 before an element's index, 2 before its value.
+        // `step` is 0 before the header, 1 before an element's index, 2 before its value.
         if part_writer.at.skip == 0 {
             let next = self.next().unwrap_or(MAX_INDEX + 1);
             part_writer.length(u64::from(next > 0));

@@ -1,5 +1,7 @@
 //! Path hash serialization, compatible with Valkey 9.2 and later: each path, its field count, then its fields and
 //! values.
+//!
+//! A path hash is a Valkey data type: an ordered map from paths (byte strings) to hashes.
 
 use std::borrow::Cow;
 use std::ops::Bound::Included;

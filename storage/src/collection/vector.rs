@@ -4,7 +4,8 @@
 //! module, dimensions, count, quantization | links << 8, flags, [1: input dimensions, matrix], element ..., 0
 //! element    name, [2: attributes], vector, param count, params: id, levels, (count, capacity, id ...) ..., norm and range
 //! ```
-//! Each string and integer is preceded by its module opcode. All links are bidirectional.
+//! Each string and integer is preceded by its module opcode. Links are the edges of the HNSW (nearest neighbour) graph,
+//! and all are bidirectional.
 
 use std::borrow::Cow;
 
@@ -30,8 +31,8 @@ const ATTRIBUTES: u64 = 2;
 const LINKS_SHIFT: u32 = 8;
 /// The HNSW `M` used when the header does not specify one.
 const LINKS_DEFAULT: u64 = 16;
-/// Position of the format byte in the level word. Format 1 records each level's worst link; we write 0, so the loader
-/// computes it.
+/// Position of the format byte in the level word. Format 1 records each level's farthest neighbour; we write 0, so the
+/// loader computes it.
 const FORMAT_SHIFT: u32 = 24;
 const BYTE_MASK: u64 = 0xff;
 
@@ -68,7 +69,7 @@ impl Collection for VectorSet {
     }
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
-        // Unit 0 is the header, unit 1 the matrix, and the rest are the elements.
+        // Position 0 is the header, position 1 the matrix, and the rest are the elements.
         if part_writer.at.unit == 0 {
             self.write_header(part_writer);
             part_writer.at.unit = 1;
@@ -91,7 +92,7 @@ impl Collection for VectorSet {
         true
     }
 
-    /// Emits a single RESTORE, the only way to reproduce the vectors bit for bit, including reduced ones.
+    /// Emits a single RESTORE, the only way to reproduce the vectors bit for bit, including those projected by REDUCE.
     fn aof_request(&self, builder: &mut RequestBuilder<'_>, _: &mut EncodeCursor) -> bool {
         let mut payload = Vec::new();
         rdb::dump(ValueRef::VectorSet(self), Compression::Lzf, &mut payload);

@@ -1,4 +1,4 @@
-//! The numbered databases of a shard.
+//! The numbered databases of one command thread.
 
 use std::mem;
 
@@ -7,7 +7,7 @@ use crate::access::Access;
 use crate::rdb;
 use crate::tables::Layout;
 
-/// The numbered databases of a shard.
+/// The numbered databases of one command thread.
 #[derive(Debug)]
 pub struct Databases {
     dbs: Vec<Db>,
@@ -47,13 +47,13 @@ impl Databases {
         (self.now_ms, self.access) = (now_ms, access);
     }
 
-    /// Sets whether lookups update the access clock (CLIENT NO-TOUCH).
+    /// Sets whether lookups update a key's LRU or LFU field (CLIENT NO-TOUCH).
     pub fn set_touches(&mut self, touches: bool) {
         self.touches = touches;
     }
 
-    /// Returns whether a borrowed database may have events to drain. Has a fast path for the common case of one
-    /// borrowed database with none.
+    /// Returns whether a borrowed database may have expired or created keys to report. Has a fast path for the common
+    /// case of one borrowed database with none.
     #[inline]
     pub fn may_have_events(&mut self) -> bool {
         let db = self.borrowed.trailing_zeros() as usize;
@@ -78,7 +78,7 @@ impl Databases {
         }
     }
 
-    /// Replaces the contents with those of `dataset` and returns the old data. Waiters stay registered and are
+    /// Replaces the contents with those of `dataset` and returns the old data. Blocked clients stay registered and are
     /// signalled for keys that now exist. `dataset` must have the same layout, and any extra databases in it must be
     /// empty.
     pub fn replace_with(&mut self, dataset: Databases) -> Vec<Removed> {
@@ -122,8 +122,8 @@ impl Databases {
         self.dbs[db].clear_cached_hash();
     }
 
-    /// Swaps the contents of two databases. Waiters stay with their database index and are signalled for keys that now
-    /// exist.
+    /// Swaps the contents of two databases. Blocked clients stay with their database index and are signalled for keys
+    /// that now exist.
     pub fn swap(&mut self, a: usize, b: usize) {
         if a == b {
             return;

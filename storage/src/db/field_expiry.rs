@@ -78,7 +78,8 @@ impl FieldExpiryIndex {
         }
     }
 
-    /// Returns the earliest record outside the hidden slots, if it is due.
+    /// Returns the earliest record if it is due, ignoring slots that are hidden from clients because another shard owns
+    /// them.
     fn first_due(&self, now_ms: i64, tables: &Tables<Entry>) -> Option<Record> {
         let mut due = self.order.iter().take_while(|(time, _)| *time <= now_ms);
         let (_, slot) = due.find(|(_, slot)| !tables.is_hidden(*slot))?;
@@ -197,8 +198,8 @@ impl Db {
         }
     }
 
-    /// Removes any of `fields` that have expired, so that the journal records the expiry before later changes to them.
-    /// Call before commands that access individual fields.
+    /// Removes any of `fields` that have expired, so that the AOF and replicas get the expiry before later changes to
+    /// them. Call before commands that access individual fields.
     #[inline]
     pub fn expire_named_fields<'f>(&mut self, key: &[u8], fields: impl Iterator<Item = &'f [u8]>) {
         if self.may_expire_fields() {

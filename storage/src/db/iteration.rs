@@ -1,4 +1,7 @@
 //! Bulk key operations: scans, random sampling, active expiry and per-slot access.
+//!
+//! The hash tables keep one mark bit per entry; an entry is "marked" if its key has a TTL. A "hidden" slot holds copies
+//! of keys that another shard owns, as during a slot import; clients do not see them.
 
 use std::mem;
 

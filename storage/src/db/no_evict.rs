@@ -1,7 +1,7 @@
 //! Keys exempt from eviction (BLESS NO-EVICT). The flag is a bit in the entry and survives overwrites.
 //!
-//! Each database counts these keys. During loading, slots may be split across shards, and only the sum of all counts is
-//! correct.
+//! Each database counts these keys. During loading, slots may be split across command threads, and only the sum of all
+//! counts is correct.
 
 use super::Db;
 

@@ -19,7 +19,7 @@ impl Db {
         self.signal_all();
     }
 
-    /// Sets the generation of every entry, to exclude them from the running snapshot.
+    /// Sets every entry's generation bit. A running snapshot skips entries whose bit equals the database's.
     fn set_all_generations(&mut self, generation: u32) {
         let mut cursor = 0;
         loop {

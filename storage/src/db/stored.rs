@@ -36,7 +36,8 @@ impl Db {
         self.tables.reserve(count);
     }
 
-    /// Inserts a key from a snapshot without signalling waiters. Returns `false` and changes nothing if the key exists.
+    /// Inserts a key from a snapshot without waking blocked clients. Returns `false` and changes nothing if the key
+    /// exists.
     pub fn load(
         &mut self,
         key: &[u8],

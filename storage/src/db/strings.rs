@@ -42,7 +42,7 @@ impl Db {
             let initial = self.initial_meta();
             return self.add(hash, key, Entry::string(key, bytes, expire_at, initial));
         };
-        // Writes count as accesses, so the new value inherits the old one's access bits.
+        // Writes count as accesses, so the new value inherits the old one's LRU or LFU bits.
         let meta = touch(access, touches, entry.access()) | entry.no_evict_bit();
         let old = entry.expire_at();
         let new = match ttl {

@@ -1,4 +1,4 @@
-//! Moves the keys of a slot range between shards without copying them.
+//! Moves the keys of a slot range between command threads without copying them.
 
 use std::mem;
 use std::ops::Range;
@@ -8,10 +8,11 @@ use super::field_expiry::FieldExpiryIndex;
 use crate::entry::Entry;
 use crate::tables::SlotRangeTables;
 
-/// Keys in transit between shards.
+/// Keys in transit between command threads.
 #[derive(Debug)]
 pub struct KeyTransfer {
     range: SlotRangeTables<Entry>,
+    /// The value of the per-entry bit by which a snapshot distinguishes saved keys from unsaved ones.
     generation: u32,
     field_expiry: FieldExpiryIndex,
     no_evict_count: isize,

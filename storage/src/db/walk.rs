@@ -40,7 +40,7 @@ pub struct EncodeCursor {
     pub(crate) header_written: bool,
     /// The node, bucket or rank being written.
     pub(crate) unit: u64,
-    /// Strings of the current unit already written.
+    /// Progress within that node, bucket or rank, usually the number of strings written.
     pub(crate) skip: usize,
     /// Bytes of the current string already written.
     pub(crate) offset: usize,

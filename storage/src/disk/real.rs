@@ -1,4 +1,6 @@
 //! The [`Disk`] implementation for the real file system.
+//!
+//! Files are opened through `spare::open`, which falls back on reserved file descriptors if the process has run out.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Seek, SeekFrom, Write};

@@ -1,7 +1,7 @@
 //! The representation of a hash that has, or once had, field TTLs.
 //!
 //! Fields that had expired at the last lookup are hidden but stay until [`TtlHash::remove_expired`], because their
-//! removal must be written to the journal.
+//! removal must be propagated to the AOF and replicas.
 
 use super::triples::{self, Triples};
 use super::ttl_table::{self, TtlTable};

@@ -1,7 +1,7 @@
 //! A hash table of fields with optional TTLs, plus the earliest expiry of each bucket.
 //!
-//! A marked pair stores its expiry as an 8-byte little-endian prefix of its value. A plain table therefore converts in
-//! O(1).
+//! The table's per-record mark bit is set if the field has a TTL. Such a pair stores its expiry as an 8-byte
+//! little-endian prefix of its value. A plain table therefore converts in O(1).
 
 use std::borrow::Cow;
 

@@ -1,5 +1,6 @@
-//! Splits values into chunks. sled stores pages larger than a quarter segment in separate files that it never fsyncs. A
-//! page holds at most a few dozen keys, so small chunks keep every page below that size.
+//! Splits values into chunks. sled, the embedded database, stores pages larger than a quarter of a log segment in
+//! separate files that it never fsyncs. A page holds at most a few dozen keys, so small chunks keep every page below
+//! that size.
 //!
 //! A chunk's key is `[key length u16][key][chunk index u32]`, big endian, so the chunks of a value sort in order.
 
@@ -16,7 +17,7 @@ const CHUNK_SIZE: usize = 4096;
 /// A chunk's sled key and data.
 pub(super) type Chunk = (IVec, IVec);
 
-/// Each key's framed value and chunk count.
+/// Each key's framed value (prefixed with its length and checksum) and chunk count.
 pub(super) type FramedValues = BTreeMap<Vec<u8>, (Vec<u8>, u32)>;
 
 /// Adds to `batch` the writes that replace `key`'s `before` chunks with `framed`, or delete them for `None`. Returns

@@ -1,4 +1,4 @@
-//! Metadata store errors.
+//! Errors of the metadata store, which keeps a node's cluster state in the embedded database sled.
 
 use std::error::Error;
 use std::fmt;
@@ -13,7 +13,7 @@ pub enum MetaStoreError {
         /// The lock file.
         path: PathBuf,
     },
-    /// The disk is full and the ballast has already been released.
+    /// The disk is full and the space reserved for that case has already been released.
     Full { path: PathBuf, source: io::Error },
     /// An I/O or permission error.
     Disk {

@@ -1,10 +1,10 @@
 //! Metadata store files: atomic creation and replacement, locking and archiving.
 //!
-//! sled 0.34.7 is only safe with a short, append-only log. When it opens a used database, it overwrites data that the
-//! previous snapshot needs before the new snapshot's directory entry is fsynced. It also truncates segments on which
-//! the next segment's header depends. A crash at either point can leave a database that does not open. We therefore
-//! read the existing database from a copy and rebuild a fresh one from its contents, both at startup and whenever the
-//! log grows long.
+//! The embedded database, sled 0.34.7, is only safe with a short, append-only log. When it opens a used database, it
+//! overwrites data that the previous snapshot needs before the new snapshot's directory entry is fsynced. It also
+//! truncates segments on which the next segment's header depends. A crash at either point can leave a database that
+//! does not open. We therefore read the existing database from a copy and rebuild a fresh one from its contents, both
+//! at startup and whenever the log grows long.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};
@@ -26,7 +26,8 @@ const LOCK_POLLS: usize = 30_000;
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const FD_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Returns the chunks of the store at `dir`, or those of an empty store if there is none.
+/// Returns the chunks (pieces of values, as stored in sled) of the store at `dir`, or those of an empty store if there
+/// is none.
 pub(super) fn load_chunks(dir: &Path) -> Result<Vec<Chunk>, MetaStoreError> {
     match store_exists(dir)? {
         true => read(dir),
@@ -282,7 +283,8 @@ fn remove_partial_snapshots(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Creates the ballast if it is missing, unless the disk is full.
+/// Reserves disk space in a `.ballast` file, to be freed when the disk fills up. Creates the file if it is missing,
+/// unless the disk is full.
 pub(super) fn ensure_ballast(dir: &Path, bytes: u64) -> Result<(), MetaStoreError> {
     if bytes == 0 || has_ballast(dir, bytes) {
         return Ok(());
@@ -299,7 +301,7 @@ pub(super) fn has_ballast(dir: &Path, bytes: u64) -> bool {
     fs::metadata(with_suffix(dir, "ballast")).is_ok_and(|found| found.len() >= bytes)
 }
 
-/// Deletes the ballast. Returns whether it existed.
+/// Deletes the file that reserves disk space. Returns whether it existed.
 pub(super) fn drop_ballast(dir: &Path) -> Result<bool, MetaStoreError> {
     let path = with_suffix(dir, "ballast");
     match fs::remove_file(&path) {

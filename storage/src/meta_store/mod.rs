@@ -18,7 +18,7 @@
 //! - It overwrites data that it still needs, so we read from a copy and rebuild the database before its log grows
 //!   (`files.rs`).
 //! - It never fsyncs pages too large for a segment, so chunks are small.
-//! - Its errors are sticky, so the store is unusable after one.
+//! - After one error it fails every later operation, so the store becomes unusable.
 
 mod chunks;
 mod error;
@@ -86,7 +86,7 @@ impl MetaStore {
         MetaStore::open_with_ballast(dir, BALLAST)
     }
 
-    /// Like [`MetaStore::open`], with a ballast size other than [`BALLAST`].
+    /// Like [`MetaStore::open`], but reserves the given number of bytes of disk space.
     ///
     /// # Errors
     /// As for [`MetaStore::open`].
@@ -181,7 +181,7 @@ impl MetaStore {
         Ok(())
     }
 
-    /// Returns whether the ballast still exists. Without it, the next disk-full error is fatal.
+    /// Returns whether disk space is still reserved. Without it, the next disk-full error is fatal.
     pub fn has_ballast(&self) -> bool {
         self.ballast == 0 || files::has_ballast(&self.dir, self.ballast)
     }
@@ -223,7 +223,7 @@ impl MetaStore {
         self.store_mut()?.insert(singles, &dir)
     }
 
-    /// Deletes the ballast and reopens sled to clear its sticky error. Returns `false` if there was no ballast.
+    /// Frees the reserved disk space and reopens sled to clear its error. Returns `false` if none was reserved.
     fn release_ballast(&mut self) -> Result<bool, MetaStoreError> {
         self.store = None;
         if !files::drop_ballast(&self.dir)? {

@@ -23,7 +23,7 @@ pub(crate) struct Decoder<I> {
     pub(crate) rng: Rng,
     /// Determines the meaning of type bytes.
     pub(crate) version: Version,
-    /// Field name templates for compact hashes.
+    /// Lists of field names that several hashes share (the "compact hashes" of Redis 8.10).
     pub(crate) templates: Templates,
     /// The first string of a pair while the second is being read.
     pub(crate) first: Vec<u8>,

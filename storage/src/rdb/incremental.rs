@@ -1,4 +1,4 @@
-//! Incremental RDB encoding, so that a large value does not block the shard for long.
+//! Incremental RDB encoding, so that a large value does not block the command thread for long.
 
 use super::encoder::{Compression, Encoder};
 use super::{Usage, VERSION, field_ttl, length};
@@ -270,7 +270,7 @@ mod tests {
         out
     }
 
-    /// Builds a stream with groups that have large PELs, including released entries.
+    /// Builds a stream with groups that have large PELs, including entries released by XNACK.
     fn stream() -> Stream {
         let (mut stream, limits, count) = (Stream::default(), Thresholds::default(), 600);
         let id = |ms| Id { ms, seq: 0 };

@@ -103,7 +103,7 @@ impl Compressor {
         Some((before, pairs.take_while(|(a, b)| a == b).count()))
     }
 
-    /// Indexes the three bytes at `at` and returns the slot's previous position.
+    /// Indexes the three bytes at `at` and returns the previous position with the same hash.
     fn index_position(&mut self, input: &[u8], at: usize) -> u32 {
         let trigram = u32::from_le_bytes([input[at], input[at + 1], input[at + 2], 0]);
         let slot = trigram.wrapping_mul(0x9e37_79b1) >> (32 - SLOTS_LOG);

@@ -1,4 +1,6 @@
 //! Forward and reverse iteration over an ID range, skipping deleted entries.
+//!
+//! A stream stores its entries in "nodes", which are blocks of consecutive entries.
 
 use std::ops::RangeInclusive;
 

@@ -1,6 +1,9 @@
 //! Encodes a stream as AOF requests: entries, metadata, groups with their PELs, and producers.
 //!
 //! As in Redis, PEL records of deleted entries are lost, because no command can recreate them.
+//!
+//! A "producer" is a client name given to an idempotent XADD (IDMP); the stream remembers its recent idempotency IDs
+//! (IIDs).
 
 use super::node::Entries;
 use super::{ConsumerId, Group, Id, Pending, Producers, Stream};

@@ -12,6 +12,9 @@
 //! ```
 //! We write type 19, which Redis 7.0+ and every Valkey can load. Only streams with released entries or producer state
 //! use type 27, which needs Redis 8.8. Type 19 has no consumer active time, so it loads as the seen time.
+//!
+//! A "producer" is a client name given to an idempotent XADD (IDMP); the stream remembers its recent idempotency IDs
+//! (IIDs).
 
 use std::borrow::Cow;
 

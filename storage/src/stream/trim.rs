@@ -1,4 +1,6 @@
 //! Stream trimming (XTRIM).
+//!
+//! A stream stores its entries in "nodes", which are blocks of consecutive entries.
 
 use super::{Id, Stream};
 

@@ -1,4 +1,5 @@
-//! Per-record mark bits, whose meaning is defined by the table's owner.
+//! Per-record mark bits, whose meaning is defined by the table's owner. Databases and hashes mark the keys and fields
+//! that have a TTL.
 
 use std::ptr::NonNull;
 

@@ -1,4 +1,6 @@
 //! Random sampling of records.
+//!
+//! A mark is one bit per record that the table's owner sets; it flags keys or hash fields that have a TTL.
 
 use std::ptr::NonNull;
 

@@ -1,4 +1,6 @@
 //! Allocation and addressing of a table's bucket memory.
+//!
+//! The first buckets are in one allocation (the block), and later ones in fixed-size allocations (segments).
 
 use std::alloc::{self, Layout};
 use std::ptr::NonNull;

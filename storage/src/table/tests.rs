@@ -1,3 +1,6 @@
+//! Tests the hash table. A mark is one bit per record that the table's owner sets; it flags keys or hash fields that
+//! have a TTL.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::segments::{LARGE, SMALL_SEGMENTS};

@@ -1,4 +1,7 @@
 //! A table for each slot that has keys.
+//!
+//! A record is "marked" if its key has a TTL. A "hidden" slot holds copies of keys that another shard owns, as during a
+//! slot import. The "tag" is the byte of a hash that buckets store to filter lookups.
 
 use std::fmt;
 use std::ops::Range;

@@ -1,3 +1,6 @@
+//! Tests the single-table and per-slot layouts. A mark is one bit per record that the table's owner sets; it flags keys
+//! or hash fields that have a TTL.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;

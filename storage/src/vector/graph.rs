@@ -14,9 +14,9 @@ use crate::Rng;
 
 /// The highest level that a node can have.
 pub(super) const LEVEL_MAX: usize = 16;
-/// Caps the client's `M`; more links only slow searches down.
+/// Caps the client's `M` (links per node); more links only slow searches down.
 const LINKS_MAX: usize = 256;
-/// Caps the client's EF for insertion, for the same reason.
+/// Caps the client's EF (candidates considered per level) for insertion, for the same reason.
 const EFFORT_MAX: usize = 4096;
 /// The diversity check compares a candidate with at most this many chosen neighbours, in batches of `BATCH`.
 const DIVERSITY_CHECKS: usize = 64;

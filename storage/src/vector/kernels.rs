@@ -1,4 +1,4 @@
-//! SIMD distance kernels with runtime CPU dispatch.
+//! SIMD distance functions with runtime CPU dispatch.
 //!
 //! Each function compares one vector with a batch of rows, so dispatch happens once and later rows can be prefetched.
 

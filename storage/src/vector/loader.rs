@@ -1,4 +1,5 @@
-//! Builds a vector set from RDB data, in which links may refer to later elements.
+//! Builds a vector set from RDB data, in which links (edges of the layered nearest neighbour graph, HNSW) may refer to
+//! later elements.
 
 use std::collections::HashMap;
 

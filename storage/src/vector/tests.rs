@@ -26,7 +26,7 @@ fn nearest(set: &VectorSet, query: &[f32], limit: usize, effort: Option<usize>) 
         .collect()
 }
 
-/// Measures recall@10 of graph search against a linear scan.
+/// Returns the share of the ten true nearest neighbours, from a linear scan, that a graph search finds.
 fn recall(set: &VectorSet, rng: &mut Rng) -> f64 {
     const QUERIES: usize = 20;
     let found = (0..QUERIES).map(|_| {

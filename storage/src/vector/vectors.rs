@@ -183,7 +183,7 @@ impl Vectors {
     }
 }
 
-/// Converts each kernel result to a distance and appends it.
+/// Converts each dot product or Hamming distance to a distance and appends it.
 fn push_distances(
     indexes: &[u32],
     sums: &[f32],

@@ -1,4 +1,4 @@
-//! TLS overhead, compared with the reference servers that support TLS.
+//! TLS overhead, compared with the Redis and Valkey servers that support TLS.
 //!
 //! Measures server CPU time per request (under redis-benchmark), and the latency of a connected client while other
 //! clients perform handshakes.
@@ -16,7 +16,7 @@ use almandine_tests::sys;
 
 /// Each result is the median of this many interleaved rounds.
 const ROUNDS: usize = 5;
-/// Handshakes per second, across all dialler threads.
+/// Handshakes per second, across all connecting threads.
 const RATE: u32 = 1000;
 const DIALLERS: u32 = 4;
 /// How long latency is sampled.

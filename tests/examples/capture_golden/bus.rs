@@ -13,7 +13,8 @@ use almandine_cluster::frame::{Body, Frame};
 /// The `cluster-secret` of all nodes.
 pub(crate) const SECRET: &str = "golden";
 const NODES_MAX: usize = 3;
-/// Size of the greeting in bytes. `HEADER` is the size of the part of a frame between its length and its body.
+/// Size of the greeting that opens a connection, in bytes. `HEADER` is the size of the part of a frame between its
+/// length and its body.
 const GREETING: usize = 57;
 const HEADER: usize = 62;
 /// Number of frames kept for each direction of a connection.

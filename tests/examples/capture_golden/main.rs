@@ -1,4 +1,5 @@
-//! Captures the golden data directories and bus frames of a release. `tests/golden.rs` reads them.
+//! Captures the data directories and cluster bus frames of a release, as golden files that later versions must still
+//! read. `tests/golden.rs` reads them.
 //!
 //! ```text
 //!   cargo run -p almandine-tests --example capture_golden -- BINARY tests/data/golden/releases/NAME [SCENARIO...]
@@ -116,7 +117,7 @@ fn forced_failover(binary: &Path) -> Nodes {
     nodes
 }
 
-/// A replication group of three after a switchover.
+/// A replication group (a primary and two replicas, outside cluster mode) after a planned failover.
 fn group(binary: &Path) -> Nodes {
     let mut nodes = Nodes::start(binary, 3, "--appendonly yes --replication-group golden");
     nodes.write(0, "a", &[]);

@@ -229,7 +229,7 @@ impl Nodes {
     }
 }
 
-/// Copies a directory without the log, lock files and the ballast file that reserves disk space.
+/// Copies a directory without the log, lock files and the `.ballast` file, which only reserves disk space.
 fn copy_data(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a directory");
     for entry in fs::read_dir(from).expect("a directory") {
@@ -244,7 +244,8 @@ fn copy_data(from: &Path, to: &Path) {
     }
 }
 
-/// sled preallocates 512 KiB. A file that ends in so many zeros is stored without them, as `NAME.padded-to-LENGTH`.
+/// sled, the database for cluster metadata, preallocates 512 KiB. A file that ends in so many zeros is stored without
+/// them, as `NAME.padded-to-LENGTH`.
 fn copy_file(from: &Path, to: &Path) {
     const PADDING_MIN: usize = 4096;
     let bytes = fs::read(from).expect("a file");

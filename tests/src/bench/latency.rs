@@ -1,7 +1,7 @@
 //! Latency percentiles at a fixed request rate.
 //!
-//! Latency is measured from the scheduled send time, which avoids coordinated omission. Requests delayed by other
-//! processes are identified by `noise.rs`.
+//! Latency is measured from the scheduled send time, so a stall also counts against the requests that it postpones.
+//! Requests delayed by other processes are identified by `noise.rs`.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
@@ -187,7 +187,7 @@ impl Latencies {
     }
 
     /// Returns the median p99 of short windows in the first half of the run, when keys expire. More than 1% of CPU
-    /// steal dominates the overall p99 but leaves most windows unaffected.
+    /// time lost to the hypervisor dominates the overall p99 but leaves most windows unaffected.
     fn typical_p99(&self) -> u64 {
         let windows = self.in_order[..self.in_order.len() / 2].chunks_exact(WINDOW);
         let p99 = |window: &[u64]| *window.to_vec().select_nth_unstable(WINDOW * 99 / 100).1 as f64;

@@ -17,7 +17,8 @@ use crate::sys;
 const SAMPLE_INTERVAL: Duration = Duration::from_micros(250);
 /// The longest interruption that does not count as a disturbance.
 const TOLERANCE: Duration = Duration::from_micros(100);
-/// Upper bound for one system call of this thread. Needed because hypervisor steal does not show in CPU time.
+/// Upper bound for one system call of this thread. Needed because time taken by the hypervisor does not show in CPU
+/// time.
 const MAX_SYSCALL_TIME: Duration = Duration::from_micros(10);
 /// How long CPU samples are kept; longer than any run queue wait.
 const HISTORY: Duration = Duration::from_millis(50);

@@ -1,6 +1,8 @@
-//! SET on a primary with two replicas and an AOF on all three. Nothing is pinned: the four processes share the machine.
+//! SET on a primary with two replicas and an AOF on all three. The servers and the load generator are not pinned to
+//! CPUs.
 //!
-//! In durable mode a peer gets `WAIT 2 0` after each pipeline, which is its closest equivalent.
+//! In durable mode, a write is acknowledged only once the in-sync replicas have it. Redis and Valkey then get
+//! `WAIT 2 0` after each pipeline, which is their closest equivalent.
 
 use std::time::Duration;
 
@@ -22,6 +24,7 @@ const KEYS: usize = 100_000;
 const READS: usize = 2000;
 
 enum Servers {
+    /// Almandine nodes, which choose their own primary.
     Group(Cluster),
     /// The primary is first.
     Replicated(Vec<ServerProcess>),

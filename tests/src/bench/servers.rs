@@ -20,7 +20,7 @@ pub struct ServerSpec {
 }
 
 impl ServerSpec {
-    /// Returns Almandine and the reference servers installed on this host.
+    /// Returns Almandine and the Redis and Valkey servers installed on this host.
     pub fn installed() -> Vec<ServerSpec> {
         let peers = [
             ("redis-7.0", Server::redis()),

@@ -1,4 +1,6 @@
 //! Requests per second and CPU time per request.
+//!
+//! "Ours" is Almandine, and a "peer" is a Redis or Valkey server that it is compared with.
 
 use super::Failure;
 use super::case::{Case, DataEffect, Size};

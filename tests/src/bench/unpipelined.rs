@@ -1,5 +1,7 @@
 //! Wall-clock throughput and latency without pipelining. This catches a server that sleeps too long, which CPU time
 //! would not show.
+//!
+//! "Ours" is Almandine, and a "peer" is a Redis or Valkey server that it is compared with.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Latency and recall of vector set searches.
+//! Latency and recall (the share of the true nearest neighbours found) of vector set searches.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::resp::{Client, Value, encode_request};
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// Results per search.
 const COUNT: usize = 10;
-/// Number of basis vectors. Real embeddings have a lower intrinsic dimension than their length.
+/// Number of basis vectors. Real embeddings vary in far fewer directions than they have components.
 const BASIS_SIZE: usize = 32;
 
 /// Benchmark settings.

@@ -1,4 +1,4 @@
-//! `differential`: compares Almandine with a reference server on random commands.
+//! `differential`: compares Almandine with a Redis or Valkey server (the "peer") on random commands.
 
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};

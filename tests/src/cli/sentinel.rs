@@ -1,4 +1,6 @@
 //! `sentinel`: tests client libraries that discover the primary through Sentinel.
+//!
+//! In durable mode, a write is acknowledged only once the in-sync replicas have it.
 
 use std::process::ExitCode;
 

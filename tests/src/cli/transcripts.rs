@@ -1,4 +1,6 @@
 //! `transcripts`: runs transcript tests, or updates them with a server's replies.
+//!
+//! A transcript is a text file of commands and their expected replies.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

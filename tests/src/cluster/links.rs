@@ -55,6 +55,7 @@ impl Links {
         self.bus.break_from(sources, fault);
     }
 
+    /// Blocks traffic from `sources` to this node's client port, but not to its cluster bus.
     pub(super) fn break_data_from(&self, sources: &[IpAddr], fault: LinkFault) {
         self.clients.break_from(sources, fault);
     }

@@ -18,7 +18,7 @@ use crate::sys;
 
 /// Environment variable that selects another server binary, to validate a test against `redis-server`.
 const SERVER_VARIABLE: &str = "CLUSTER_SERVER";
-/// Environment variable with the default `--shards` of each node.
+/// Environment variable with the default number of command threads (`--shards`) of each node.
 const SHARDS_VARIABLE: &str = "CLUSTER_SHARDS";
 /// Another process may take a free port before the node does.
 const START_ATTEMPTS: u32 = 5;
@@ -41,7 +41,7 @@ pub enum ClusterMode {
     /// Shards with slots.
     #[default]
     Cluster,
-    /// A replication group.
+    /// A replication group: one primary and its replicas with automatic failover, outside cluster mode.
     Group,
 }
 
@@ -174,7 +174,8 @@ struct Node {
 }
 
 impl Cluster {
-    /// Starts another node and returns its index. It stays unconnected unless `args` give seeds.
+    /// Starts another node and returns its index. It stays unconnected unless `args` name nodes to join
+    /// (`cluster-seeds`).
     ///
     /// # Panics
     /// If it fails to start.
@@ -313,7 +314,7 @@ impl Cluster {
         status.code()
     }
 
-    /// Stops a node until [`Cluster::thaw`].
+    /// Suspends a node with SIGSTOP until [`Cluster::thaw`].
     #[track_caller]
     pub fn freeze(&mut self, number: usize) {
         self.node(number).freeze();

@@ -141,7 +141,8 @@ impl Recording {
         rng: &mut Rng,
         into: &Path,
     ) -> io::Result<u64> {
-        // A disk that was idle has written nearly everything, a busy one nearly nothing.
+        // How much unsynced data survives, from 0 (none) to 4 (all). A disk that was idle has written nearly
+        // everything, a busy one nearly nothing.
         let writeback = rng.below(5);
         let mut dropped = 0;
         self.write_node(0, crash_point, disk, writeback, rng, into, &mut dropped)?;

@@ -1,4 +1,4 @@
-//! The committing process and its expected states, both derived from the seed.
+//! A process that commits to a metadata store during crash tests. Its commits and expected states derive from a seed.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};

@@ -1,7 +1,7 @@
-//! Checks that Almandine and a reference server make the same ACL decisions, with the same messages.
+//! Checks that Almandine and a Redis or Valkey server (the "peer") make the same ACL decisions, with the same messages.
 //!
-//! Each user gets random rules. The test compares ACL GETUSER, ACL LIST, ACL DRYRUN of random commands, the replies
-//! when the user runs commands, and ACL LOG.
+//! Each user gets random ACL rules. A `Side` is one of the two servers with its connections. The test compares ACL
+//! GETUSER, ACL LIST, ACL DRYRUN of random commands, the replies when the user runs commands, and ACL LOG.
 
 use std::fmt;
 
@@ -329,7 +329,7 @@ impl Decisions {
 }
 
 impl Decisions {
-    /// Returns whether the peer has a known bug or different rules for this request.
+    /// Returns whether the peer has a known bug or different behaviour for this request.
     fn is_tolerated(&self, request: &[Vec<u8>]) -> bool {
         let user_index = request.iter().position(|word| word == NAME.as_bytes());
         let request = &request[user_index.map_or(0, |user_index| user_index + 1)..];

@@ -1,4 +1,4 @@
-//! Argument generators, which the lowercase words in the rules refer to.
+//! Generators of random command arguments ("atoms"). The command templates in `rules/*.rules` refer to them by name.
 //!
 //! The keyspace is small so that commands interact, and a key's name indicates its usual type. No time is near the
 //! present, so nothing expires during a comparison. No number causes unbounded allocation or looping.
@@ -421,7 +421,7 @@ impl ArgGenerator {
         let key = match self.percent(10) {
             true => self.odd_key(),
             false => {
-                // Exclude `Family::Lex`, whose keys are used only by dedicated rules.
+                // Exclude `Family::Lex`, whose keys are used only by dedicated templates.
                 let (family, ..) = FAMILIES[self.below(FAMILIES.len() - 1)];
                 self.family = family;
                 self.member_of(family)

@@ -1,4 +1,5 @@
-//! Decides whether two replies are equivalent.
+//! Decides whether Almandine's reply (`ours`) and that of Redis or Valkey (`theirs`) to one request (a `Step`) are
+//! equivalent.
 
 use super::generate::Step;
 use super::grammar::Check;

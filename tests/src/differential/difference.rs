@@ -1,4 +1,6 @@
 //! Differences between two servers, and their display.
+//!
+//! `ours` comes from Almandine and `theirs` from Redis or Valkey. A step is one request sent to both.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Normalizes keyspace events.
+//! Normalizes the keyspace events of the Redis or Valkey server (`peer`) that Almandine is compared with.
 
 use crate::process::Identity;
 use crate::resp::Value;

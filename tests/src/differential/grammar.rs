@@ -1,4 +1,5 @@
-//! The rule language, which describes command syntax.
+//! Parses `rules/*.rules`. Each line (a rule) is a template for random commands that are sent to both Almandine and a
+//! Redis or Valkey server (the "peer").
 //!
 //! ```text
 //!   line    [WEIGHT] [MARK ...] command [; command ...]       # a comment
@@ -20,7 +21,7 @@
 //! | `@any`, `@pairs` | the reply's elements, or pairs of elements, are unordered |
 //! | `@times` | a TTL or idle time, compared with a tolerance of one minute |
 //! | `@chance` | a random reply; only its shape is compared |
-//! | `@pop` | removes random elements; runs alone, and the datasets are realigned afterwards |
+//! | `@pop` | removes random elements; not pipelined, and the servers' data is made equal afterwards |
 //! | `@scan` | iterated to completion; the union is compared |
 //! | `@exchange` | DUMP: each server restores the other's payload |
 //! | `@hello` | HELLO: server-specific values are ignored |
@@ -46,7 +47,7 @@ pub(super) enum Check {
     Times,
     /// Type and number of elements.
     Random,
-    /// Like `Random`, and the datasets are realigned afterwards.
+    /// Like `Random`, and the two servers' data is made equal afterwards.
     Pop,
     /// The union over the whole iteration.
     Scan,
@@ -56,7 +57,7 @@ pub(super) enum Check {
     Hello,
 }
 
-/// One line of the rules.
+/// A command template with its weight and `@` marks.
 #[derive(Debug)]
 pub(super) struct Rule {
     pub(super) weight: usize,

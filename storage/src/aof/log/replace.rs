@@ -1,4 +1,7 @@
 //! AOF operations for replication: recording replication IDs, truncating, and replacing the dataset.
+//!
+//! An "increment" is an incremental AOF file. Its "preamble" is a leading SELECT that is not part of the replication
+//! stream. "History" files are obsolete and await deletion.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -58,7 +61,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Replaces the AOF with the snapshot at `base` and an empty increment at `start` in the stream identified by
-    /// `terms`. The old files become history.
+    /// the given replication IDs. The old files become history.
     ///
     /// `base` must be fsynced and on the same file system. A non-fatal error changes nothing, so the call can be
     /// retried.

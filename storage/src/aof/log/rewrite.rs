@@ -1,4 +1,7 @@
 //! AOF rewrite: replaces the accumulated files with a snapshot.
+//!
+//! An "increment" is an incremental AOF file. Its "preamble" is a leading SELECT that is not part of the replication
+//! stream. "History" files are obsolete and await deletion.
 
 use std::io;
 use std::sync::Arc;

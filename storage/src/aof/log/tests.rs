@@ -1,3 +1,5 @@
+//! Tests the AOF directory under power loss and disk errors. An "increment" is an incremental AOF file.
+
 use super::super::read::{RequestReader, Tail};
 use super::*;
 use crate::Rng;

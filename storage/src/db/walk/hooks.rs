@@ -1,4 +1,7 @@
 //! Hooks that preserve keys modified or removed during a snapshot.
+//!
+//! A snapshot walks the tables while commands run. An entry is unsaved while its generation bit differs from the
+//! database's.
 
 use super::super::{Db, Removed};
 use crate::Table;

@@ -16,6 +16,7 @@ const VOTE: u64 = 2;
 /// Persisted values that must never regress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct PersistedState {
+    /// Identifies the Raft history. A failover forced without a quorum starts a new one with a higher generation.
     generation: Generation,
     term: u64,
     vote: u64,

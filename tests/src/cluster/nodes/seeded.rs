@@ -1,4 +1,5 @@
-//! Deployments as an orchestrator runs them: every node has the same flags, lists all nodes as seeds, and is probed by HTTP.
+//! Deployments as an orchestrator runs them: every node has the same flags, lists all nodes as seeds (addresses to
+//! contact when joining), and is probed by HTTP.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;

@@ -16,7 +16,8 @@ use crate::logging::Log;
 /// Exit code after a SIGINT during shutdown.
 const INTERRUPTED: i32 = 130;
 
-/// Registers the signals and returns the future that handles them. Must be called on the control thread.
+/// Registers the signals and returns the future that handles them. Must be called on the node's control thread, within
+/// its actix runtime.
 ///
 /// # Errors
 /// Fails if a handler cannot be registered.

@@ -1,8 +1,8 @@
 //! Which dataset a node holds, and when it may be replaced.
 //!
 //! A replica may be promoted only if its data comes from the shard's current primary. The node therefore records its
-//! [`Provenance`] in the metadata store and reports it in heartbeats, as the term of its [`Position`]. The record names a
-//! replication ID, which ties it to the data files: a node that starts from other files does not inherit it.
+//! [`Provenance`] in the metadata store and reports it in heartbeats, as the epoch of its [`Position`]. The record
+//! names a replication ID, which ties it to the data files: a node that starts from other files does not inherit it.
 
 use serde::{Deserialize, Serialize};
 
@@ -58,7 +58,7 @@ pub enum Activity {
     Serving,
 }
 
-/// The data plane at one moment.
+/// The state of the node's keyspace and replication at one moment.
 #[derive(Debug, Clone, Copy)]
 pub struct Observation<'a> {
     pub contents: Contents,

@@ -1,7 +1,10 @@
 //! Messages on the cluster bus.
 //!
-//! Every frame carries a cluster ID and a [generation](crate::record::Generation). A frame from another cluster or
-//! generation may get a reply, but never affects the Raft log.
+//! Every frame carries a cluster ID and a [generation](crate::record::Generation), which increases when a failover
+//! forced without a quorum restarts the Raft log. A frame from another cluster or generation may get a reply, but never
+//! affects the Raft log.
+//!
+//! A *replication group* is a single shard that clients use like a standalone server.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -77,7 +80,7 @@ pub enum Body {
     Publish(Publish),
     /// Bus addresses of connected peers that differ from those in the topology. Earlier releases cannot read this.
     Moved(Vec<(NodeId, SocketAddr)>),
-    /// The sender's `nodes.conf` from the Redis cluster that is being adopted.
+    /// The sender's `nodes.conf` from the Redis cluster that is being converted to Almandine.
     #[serde(rename = "Legacy")]
     Adoption(Box<AdoptedConfig>),
     /// The sender's Sentinel port, sent only if it has one. Earlier releases cannot read this.
@@ -127,7 +130,8 @@ pub enum Merge {
     Left(ClusterId),
 }
 
-/// The three-way handshake before a switchover, which keeps a stalled replica from acting on a withdrawn offer.
+/// The three-way handshake before a switchover (the FAILOVER command), which keeps a stalled replica from acting on a
+/// withdrawn offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SwitchoverStep {
     /// The primary offers its role.

@@ -1,7 +1,7 @@
 //! Replication history: the current replication ID, and earlier IDs with the offsets at which they ended.
 //!
 //! Redis keeps one earlier ID (`replid2`, `second_repl_offset`). Keeping several lets a node find its divergence point
-//! after several failovers. The span of one ID is called a term.
+//! after several failovers.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::id_generator::IdGenerator;
 
-/// A replication ID: 40 hex digits, new for every term.
+/// A replication ID: 40 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Id([u8; 20]);
 
-/// The terms of a stream, oldest first.
+/// The replication IDs of a stream, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct History {
     id: Id,
@@ -22,7 +22,7 @@ pub struct History {
     earlier: Vec<(Id, u64)>,
 }
 
-/// Maximum number of earlier terms to keep.
+/// Maximum number of earlier IDs to keep.
 const EARLIER_MAX: usize = 32;
 
 impl Id {
@@ -98,7 +98,7 @@ impl History {
         if id == self.id {
             return;
         }
-        // Earlier terms cannot extend past the start of the new one.
+        // Earlier IDs cannot extend past the start of the new one.
         for (_, end) in &mut self.earlier {
             *end = (*end).min(offset);
         }
@@ -109,7 +109,7 @@ impl History {
         self.id = id;
     }
 
-    /// Formats all IDs with their end offsets for [`History::parse`]. The current term ends at `end`.
+    /// Formats all IDs with their end offsets for [`History::parse`]. The current ID ends at `end`.
     pub fn encode(&self, end: u64) -> String {
         let words = self.terms(end).map(|(id, end)| format!("{id}:{end}"));
         words.collect::<Vec<_>>().join(",")
@@ -118,7 +118,7 @@ impl History {
     /// Parses the output of [`History::encode`] into the history and its end offset.
     ///
     /// # Errors
-    /// The text is malformed, or lists more terms than a node keeps.
+    /// The text is malformed, or lists more IDs than a node keeps.
     pub fn parse(text: &str) -> Result<(History, u64), BadId> {
         let term = |word: &str| {
             let (id, end) = word.split_once(':').ok_or(BadId)?;
@@ -152,8 +152,8 @@ impl History {
         found.map(|(id, _)| id)
     }
 
-    /// Returns the ID under which the last byte before `end` was written. Later terms, such as one started by a
-    /// restart, are empty.
+    /// Returns the ID under which the last byte before `end` was written. Later IDs, such as one created by a restart,
+    /// cover no bytes.
     pub fn last_writer(&self, end: u64) -> Id {
         let found = self.terms(end).find(|&(_, ours)| ours >= end);
         found.map_or(self.id, |(id, _)| id)
@@ -250,10 +250,10 @@ mod tests {
         own.start_term(restarted, 100);
         assert_eq!(own.resumable_id(100, &primary), Some(first));
         assert_eq!(own.last_writer(100), first);
-        // It has written in its own term.
+        // It has written under its own ID.
         assert_eq!(own.resumable_id(101, &primary), None);
         assert_eq!(own.last_writer(101), restarted);
-        // It has more of the first term than the primary.
+        // It has more bytes under the first ID than the primary.
         assert_eq!(History::new(first).resumable_id(101, &primary), None);
     }
 }

@@ -15,7 +15,7 @@
 //!   planner/        the next steps toward the declared numbers of shards and replicas
 //!   version.rs      which log entries all members support
 //!   bootstrap/      when a new node joins its peers, and when a new group accepts its first write
-//!   dataset.rs      which data a node holds, and what it must quarantine before a resync
+//!   dataset.rs      which data a node holds, and what it must back up before a resync
 //!   history.rs      replication IDs
 //!   switchover.rs   FAILOVER in a replication group
 //!   duplicates.rs   two processes with one node ID
@@ -23,6 +23,8 @@
 //!
 //! Architecture invariant: `cluster` uses no clock, RNG, file, socket or actor. Events carry time and randomness as
 //! numbers, so the same events always produce the same effects.
+//!
+//! A *replication group* is a single shard that clients use like a standalone server.
 
 pub mod adoption;
 pub mod bootstrap;

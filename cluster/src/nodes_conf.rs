@@ -1,6 +1,7 @@
 //! `nodes.conf`, the cluster configuration file of Redis and Valkey.
 //!
-//! Almandine exports the same format for operators. A marker on the last line keeps an export from being adopted.
+//! Almandine exports the same format for operators. A marker on the last line keeps an export from being imported as if
+//! Redis had written it.
 //!
 //! ```text
 //!   <id> <ip>:<port>@<bus port>[,<hostname>][,<name>=<value>]... <flags> <primary> <ping> <pong> <epoch> <link> [<slots>]...

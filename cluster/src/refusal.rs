@@ -1,4 +1,8 @@
-//! Reasons why a cluster command fails. The engine maps each to an error reply.
+//! Reasons why a cluster command fails. The command layer maps each to an error reply.
+//!
+//! A *witness* is a member that votes but holds no data. The *in-sync set* holds the replicas that must confirm each
+//! write under `ack-mode durable`. A shard's *revision* counts the changes of its primary, acknowledgement mode and
+//! in-sync set. A *generation* is one history of the Raft log; a failover forced without a quorum starts a new one.
 
 use std::fmt;
 
@@ -26,7 +30,7 @@ pub enum Refusal {
     /// The other end of a migration is unknown or a witness.
     UnknownTarget(NodeId),
 
-    // Atomic migrations, the declared layout and cluster-wide settings
+    // Atomic migrations, CLUSTER LAYOUT and cluster-wide settings
     /// The slot is in an atomic migration.
     SlotInMigration(Slot),
     /// The slot is being migrated key by key.
@@ -39,9 +43,9 @@ pub enum Refusal {
     MigrationLimit { migrations: usize, ranges: usize },
     /// The entry refers to an attempt or a migration that has ended.
     AttemptEnded,
-    /// No layout is declared.
+    /// No target numbers of shards and replicas have been set with CLUSTER LAYOUT.
     NoLayout,
-    /// The topology has changed since the plan was computed.
+    /// The topology has changed since the next steps toward those numbers were computed.
     StalePlan,
     /// The cluster-wide settings have changed since the update was computed.
     StaleSettings,
@@ -115,7 +119,7 @@ pub enum Refusal {
     NotReplica,
     /// The replica's shard is not in its topology.
     UnknownPrimary,
-    /// The primary is unreachable or impaired.
+    /// The primary is unreachable, or running but unable to serve.
     PrimaryDown,
     /// This replica is not in the in-sync set.
     NotInSync,
@@ -161,7 +165,7 @@ pub enum Refusal {
     NotVoter,
     /// FORCE would lose acknowledged writes.
     ForcedNotInSync,
-    /// Nodes of an adopted Redis cluster are missing.
+    /// Some nodes listed in the imported Redis `nodes.conf` have not joined.
     AdoptionIncomplete,
     /// The forced promotion may still be committed.
     ForceUncommitted,

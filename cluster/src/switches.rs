@@ -1,6 +1,9 @@
 //! Mutation switches for the simulator. Each disables one safety rule, and the simulator must detect the result.
 //!
 //! Only the test crate enables the `switches` feature. Without it, every rule is on and the checks compile away.
+//!
+//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`. A *replication group* is
+//! a single shard that clients use like a standalone server.
 
 /// A safety rule that the simulator can disable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +70,7 @@ pub enum Rule {
     RestartsCompareOffsets,
     /// A node whose keys exist nowhere else does not join a group as a replica.
     JoinersHaveNoKeys,
-    /// A new group accepts no write before all of its seeds are members.
+    /// A new group accepts no write before all nodes in `cluster-seeds` are members.
     NewGroupsAwaitSeeds,
     /// Before a resync, a node saves to `quarantine/` any data that its primary's history does not contain.
     ReplacedDataIsKept,
@@ -77,9 +80,9 @@ pub enum Rule {
     DeadVotersAreReplaced,
     /// Voters are spread over zones and hosts.
     VotersAreSpread,
-    /// A node is not ready before the quorum can survive another failure.
+    /// A node does not pass its readiness check before the quorum can survive another failure.
     ReadinessNeedsQuorum,
-    /// In a merge, a replica joins the other cluster after its primary.
+    /// When two clusters merge, a replica joins the other cluster after its primary.
     PrimariesMoveFirst,
     /// A primary that cannot serve steps down.
     ImpairedPrimariesStepDown,

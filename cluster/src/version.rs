@@ -15,7 +15,7 @@ pub struct ClusterVersion(pub u8);
 impl ClusterVersion {
     /// Supported by every release.
     pub const BASE: ClusterVersion = ClusterVersion(1);
-    /// Adds atomic slot migration, the declared layout and cluster-wide settings.
+    /// Adds atomic slot migration, CLUSTER LAYOUT and cluster-wide settings.
     pub const MANAGED: ClusterVersion = ClusterVersion(2);
     /// The highest version that this release supports.
     pub const SUPPORTED: ClusterVersion = ClusterVersion::MANAGED;

@@ -1,4 +1,4 @@
-//! Command-line flags of `almandine dev`.
+//! Command-line flags of `almandine dev`, which runs local nodes for development.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

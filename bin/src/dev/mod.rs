@@ -1,4 +1,6 @@
 //! `almandine dev`: runs a local replication group or cluster for development until Ctrl-C.
+//!
+//! A *replication group* is a single shard that clients use like a standalone server.
 
 mod flags;
 

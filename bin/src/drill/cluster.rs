@@ -1,4 +1,6 @@
-//! Sets up and inspects a scenario's cluster through ordinary client commands.
+//! Sets up and inspects the cluster of a failover drill through ordinary client commands.
+//!
+//! A *witness* is a member that votes but holds no data.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Command-line flags of `almandine drill`.
+//! Command-line flags of `almandine drill`, which tests failover on a temporary cluster.
 
 use std::ffi::OsString;
 use std::hash::{BuildHasher, RandomState};
@@ -13,7 +13,7 @@ pub(super) struct Options {
     pub(super) scenarios: Vec<Scenario>,
     pub(super) rounds: usize,
     pub(super) writers: usize,
-    /// Replaces one of the two replicas with a witness in the automatic scenario.
+    /// Replaces one of the two replicas with a witness (a voter without data) in the automatic scenario.
     pub(super) has_witness: bool,
     pub(super) keep_dir: bool,
     /// Seeds the number of writes before each kill.

@@ -1,4 +1,6 @@
-//! Drill scenarios: kill primaries while clients write, then verify that confirmed writes survived.
+//! Drill scenarios: kill primaries while clients write, then verify that the writes confirmed by WAIT survived.
+//!
+//! A *witness* is a member that votes but holds no data.
 
 use std::path::Path;
 use std::thread;

@@ -1,4 +1,5 @@
-//! Forms one replication group or cluster from new nodes, without losing keys or creating a second one.
+//! Forms one replication group or cluster from new nodes, without losing keys or creating a second one. A group is a
+//! single shard that clients use like a standalone server. The *seeds* are the nodes listed in `cluster-seeds`.
 //!
 //! - **First write.** A new group accepts writes only when all of its seeds are members: an absent seed may hold the
 //!   data.
@@ -47,7 +48,7 @@ pub struct LocalData {
     pub position: Option<(History, u64)>,
 }
 
-/// A frame, and the address that it came from.
+/// A `Hello`, `Dataset` or `Disband` frame, and the address that it came from.
 #[derive(Debug, Clone)]
 pub struct Greeting {
     pub frame: Frame,

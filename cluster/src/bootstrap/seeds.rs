@@ -1,4 +1,4 @@
-//! Tracks which entries of `cluster-seeds` are known to be members.
+//! Tracks which entries of `cluster-seeds`, the addresses that a new node contacts to join, are known to be members.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,6 +1,7 @@
 //! Decides whether a node that the topology names as primary may serve.
 //!
-//! A *grant* is one voter's time-limited permission to serve. Grants from a quorum make up the primary's lease.
+//! A *grant* is one voter's time-limited permission to serve. Grants from a quorum make up the primary's lease, which
+//! it *claims* (requests) in each ping.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -7,10 +7,10 @@
 //!     └── reachable again: Unfence                             └── new round after 1.5 s, or 1 s after a proposal
 //! ```
 //!
-//! A voter replies once it suspects the primary itself and its last grant has expired. It then promises not to renew
-//! the lease for a while. The promise covers only the given epoch: if the same node is primary at a higher epoch, no
-//! proposal for the old one can succeed. A stale leader is harmless, because its proposal is not committed and promises
-//! expire.
+//! A voter replies once it suspects the primary itself and its last grant (renewal) of the lease has expired. It then
+//! promises not to renew the lease for a while. The promise covers only the given config epoch: if the same node is
+//! primary at a higher epoch, no proposal for the old one can succeed. A stale leader is harmless, because its proposal
+//! is not committed and promises expire.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -185,7 +185,7 @@ impl Failover {
             || self.is_not_serving(primary, now)
     }
 
-    /// Returns whether a running primary has not claimed its lease for too long, for example while loading its files.
+    /// Returns whether a running primary has not requested its lease for too long, for example while loading its files.
     fn is_not_serving(&self, primary: NodeId, now: u64) -> bool {
         let for_ms = self.settings.node_timeout_ms;
         match primary == self.myself {
@@ -283,7 +283,8 @@ impl Failover {
             return BTreeMap::new();
         };
         let shards = log_view.topology.shards().iter();
-        // A primary may be idle only because there was no Raft leader, so allow it one node timeout.
+        // A primary may have failed to request its lease only because there was no Raft leader, so allow it one node
+        // timeout.
         let leader_since = self.decisions.leader_since.unwrap_or(now);
         let is_past_grace = now >= leader_since + self.settings.node_timeout_ms;
         let is_due = |&(&id, shard): &(&ShardId, &Shard)| {

@@ -1,4 +1,5 @@
-//! The leases that a voter has granted.
+//! The leases that a voter has granted. A primary sends a *claim* (a lease request) with each ping, and may serve only
+//! while a quorum has granted it.
 //!
 //! Grants are not persisted, so a restarted voter waits one grant period before it grants a lease.
 
@@ -184,7 +185,7 @@ impl Failover {
         let epoch = self.shard(claim.shard).map_or(0, |shard| shard.epoch);
         let has_same_voters = voter_sets.pending.iter().eq(&claim.voters);
         // A committed promotion is in the log of at least one voter of every quorum. That voter must refuse, even if a
-        // restart erased its promise and it does not know yet that the entry is committed.
+        // restart erased its promise not to renew the lease and it does not know yet that the entry is committed.
         let may_be_demoted = log_view.pending_demotions.contains(&holder);
         // A suspected holder would not receive the grant anyway.
         let is_possible = voter_sets.contains(self.myself)

@@ -33,7 +33,7 @@ pub(super) enum Requester {
     ForcingClient(u64),
     /// The primary, which is shutting down.
     Primary { offer: SeqNo },
-    /// The planner, because the primary is draining.
+    /// The Raft leader, because the primary is draining: the operator has marked it for removal.
     Planner,
 }
 
@@ -204,7 +204,7 @@ impl Failover {
         let Some(own_shard) = log_view.topology.shards().get(&shard) else {
             return Err(Refusal::UnknownPrimary);
         };
-        // A requester that falls back to FORCE need not wait for the verdict.
+        // A requester that falls back to FORCE need not wait for the failure detector.
         let is_disconnected = matches!(requester, Requester::ForcingClient(_))
             && !self.detector.has_link(own_shard.primary);
         if is_disconnected || self.detector.verdict(own_shard.primary) != Verdict::Reachable {

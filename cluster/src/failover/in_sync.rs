@@ -1,4 +1,5 @@
-//! The primary's management of the in-sync set, and of the replicas whose acknowledgements its replies wait for.
+//! The primary's management of the in-sync set: under `ack-mode durable`, the replicas that have every acknowledged
+//! write and may be promoted. Also selects the replicas whose acknowledgements its replies wait for.
 //!
 //! ```text
 //!   replica keeps up ──▶ AwaitReplicas with it ──▶ it catches up ──▶ SetInSync with it ──▶ committed: promotable
@@ -16,6 +17,8 @@
 //! - A new primary inherits the in-sync set, and waits for its members until their removal is committed.
 //! - A restarted primary has forgotten its proposals. It waits for all replicas until its log is known to be current
 //!   and a new proposal has been committed, which invalidates the earlier ones.
+//!
+//! A shard's *revision* counts the changes of its primary, acknowledgement mode and in-sync set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -68,7 +71,7 @@ struct ShardSyncState {
     /// The committed in-sync set at the last check.
     in_sync: BTreeSet<NodeId>,
     /// The lagging members of the in-sync set, as last sent in [`Effect::Lagging`]. `applied_lagging` is the previous
-    /// value, which the data plane has applied by now.
+    /// value, which has taken effect by now.
     lagging: BTreeSet<NodeId>,
     applied_lagging: BTreeSet<NodeId>,
     /// Number of in-sync replicas that do not lag.
@@ -192,7 +195,7 @@ impl ShardSyncState {
         proposal.replicas.extend(&update.replicas);
     }
 
-    /// Updates the lag marks. Unreachable replicas count as making no progress.
+    /// Updates the offset that each replica must reach next. Unreachable replicas count as making no progress.
     fn record_progress(
         &mut self,
         progress: &ReplicationProgress,

@@ -1,4 +1,7 @@
 //! Heartbeats and other messages of the failover protocol.
+//!
+//! A *lease* is a quorum's time-limited permission for a primary to serve. An *impaired* node is running but unable to
+//! serve.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +20,7 @@ pub struct SeqNo {
 /// A node's position in its shard's replication stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Position {
-    /// The shard's epoch when the node last had the data of its primary; see [`crate::dataset`].
+    /// The shard's config epoch when the node last had the data of its primary; see [`crate::dataset`].
     pub term: u64,
     pub offset: u64,
 }

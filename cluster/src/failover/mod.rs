@@ -94,7 +94,8 @@ pub const PING_MS: u64 = 100;
 const RETRY_MS: u64 = 100;
 /// Lease duration on the primary's clock, counted from when it sent the ping that a quorum granted.
 pub const LEASE_MS: u64 = 500;
-/// How long a voter honours a grant, on its own clock. The extra 10% allows for clock drift.
+/// How long a voter treats a lease that it has granted as valid, on its own clock. The extra 10% allows for clock
+/// drift.
 const GRANT_MS: u64 = LEASE_MS + LEASE_MS / 10;
 /// With more members, the checks that visit every shard wait for the next tick instead of following each message.
 const EAGER_MEMBERS_MAX: usize = 100;
@@ -204,7 +205,8 @@ pub enum Effect {
     AbandonPendingWrites,
     /// From now on, acknowledge a write only when all of these replicas have it.
     AwaitReplicas(BTreeSet<NodeId>),
-    /// These members of the in-sync set lag and do not count toward `min-insync`.
+    /// These members of the in-sync set (the replicas that must confirm each write) lag and do not count toward
+    /// `min-insync`.
     Lagging(BTreeSet<NodeId>),
     /// Propose this change to the Raft log.
     Propose(Change),

@@ -1,4 +1,7 @@
-//! Runs [`crate::planner`] on the Raft leader, with the failure detector's view of the nodes.
+//! Runs [`crate::planner`] on the Raft leader, with the failure detector's view of the nodes. The planner moves the
+//! cluster toward the numbers of shards and replicas set with CLUSTER LAYOUT.
+//!
+//! A *draining* node is one that the operator has marked for removal.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +16,9 @@ const INTERVAL_MS: u64 = 200;
 /// How long a proposal may take before the planner runs again without its result.
 const RETRY_MS: u64 = 1000;
 /// How long a node must have had its role before its heartbeats are taken to describe that role. It also gives a new
-/// Raft leader time to hear from every node.
+/// Raft leader time to receive heartbeats from every node.
 const SETTLE_MS: u64 = 1000;
-/// Members that are forgotten per run. Each is a separate Raft membership change.
+/// Maximum number of members removed per run. Each is a separate Raft membership change.
 const REMOVALS_MAX: usize = 2;
 
 /// The inputs and the schedule of the planner.
@@ -26,7 +29,7 @@ pub(super) struct Planning {
     roles: BTreeMap<NodeId, (Role, u64)>,
     leader_since: Option<u64>,
     next_run_at: u64,
-    /// The basis of the last proposal, and its time.
+    /// The version of the topology that the last proposal was computed from, and the time of that proposal.
     proposed: Option<(PlanBasis, u64)>,
 }
 

@@ -1,4 +1,5 @@
-//! Fast failover when a process is known to have exited: neither the timeout nor the lease is waited for.
+//! Fast failover when a process is known to have exited: neither the timeout nor the lease is waited for. The lease is
+//! the primary's time-limited permission to serve, made up of *grants* from a quorum.
 //!
 //! ```text
 //!   its host closed the link and refuses a new one ──▶ ProcessExited ──▶ suspected at once; this voter's grant is dropped
@@ -9,8 +10,8 @@
 //!
 //! **If a whole quorum is wrong**, the primary is alive but gets no more grants, and stops within
 //! [`LEASE_MS`](super::LEASE_MS). Until then two nodes may serve. The old one may return stale reads and acknowledge
-//! writes that are later lost, though no more than a partitioned primary can lose anyway. Durable mode loses nothing,
-//! because replicas of the new primary acknowledge nothing to the old one.
+//! writes that are later lost, though no more than a partitioned primary can lose anyway. `ack-mode durable` loses
+//! nothing, because replicas of the new primary acknowledge nothing to the old one.
 
 use super::Failover;
 use crate::id::{NodeId, ShardId};

@@ -1,6 +1,9 @@
-//! The Raft leader gives the role of a dead member to a spare node, and removes members that have been replaced.
+//! The Raft leader gives the role of a dead member to a spare node (a primary without slots or replicas), and removes
+//! members that have been replaced.
 //!
 //! A member is removed only while its shard's primary serves without it, so its data is not needed.
+//!
+//! A *replication group* is a single shard that clients use like a standalone server.
 
 use super::{Effect, Failover, Stage};
 use crate::id::{NodeId, ShardId};
@@ -26,7 +29,8 @@ pub enum ShardSize {
 }
 
 impl Failover {
-    /// The size that this module maintains. CLUSTER LAYOUT overrides the parameters, and leaves that job to the planner.
+    /// The size that this module maintains. CLUSTER LAYOUT overrides the parameters, and leaves that job to
+    /// `crate::planner`.
     fn shard_size(&self) -> ShardSize {
         match self.log_view.as_ref().and_then(|view| view.topology.goal()) {
             Some(_) => ShardSize::Undeclared,

@@ -1,8 +1,10 @@
 //! A restarted node compares its offset with those of the other members of its shard before its data is trusted: its files can be
 //! shorter than what it acknowledged, for example after a power loss with `appendfsync everysec`.
 //!
-//! A primary claims no lease until then, and proposes the promotion of a replica that has more. In durable mode a replica is not
-//! eligible for promotion until then, or until it has synced again.
+//! A primary requests no lease (permission to serve) until then, and proposes the promotion of a replica that has more.
+//! In durable mode a replica is not eligible for promotion until then, or until it has synced again.
+//!
+//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`.
 
 use super::{DataState, Effect, Failover, Stage};
 use crate::id::{NodeId, ShardId};
@@ -21,7 +23,8 @@ pub(super) struct Restart {
 }
 
 impl Restart {
-    /// Creates the state. The first incarnation needs no comparison, because it has acknowledged nothing.
+    /// Creates the state. The first start (`incarnation` 1) needs no comparison, because the node has acknowledged
+    /// nothing.
     pub(super) fn new(incarnation: u64) -> Restart {
         Restart {
             is_verified: incarnation <= 1 || is_off(Rule::RestartsCompareOffsets),
@@ -112,7 +115,7 @@ impl Failover {
         }
     }
 
-    /// Proposes the promotion of a replica that has more data. This node holds no lease, so it needs no fence.
+    /// Proposes the promotion of a replica that has more data. This node holds no lease, so none has to expire first.
     pub(super) fn yield_to(&mut self, shard: ShardId, candidate: NodeId, now: u64) {
         let is_due = (self.restart.proposed_at).is_none_or(|at| now >= at + PROPOSAL_MS);
         let is_possible =

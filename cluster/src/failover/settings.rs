@@ -27,14 +27,17 @@ pub struct Settings {
     /// `cluster-node-timeout`: silence after which a node is suspected, however slow the network usually is.
     pub node_timeout_ms: u64,
     pub timeout: Timeout,
-    /// `cluster-stall-timeout`: how long a primary is impaired before it steps down.
+    /// `cluster-stall-timeout`: how long a primary may be running but unable to serve before it asks a replica to take
+    /// over.
     pub stall_timeout_ms: Option<u64>,
-    /// `cluster-dead-member-timeout`: how long a surplus member has failed before it is removed.
+    /// `cluster-dead-member-timeout`: how long a member must be down before it is removed, provided that its shard has
+    /// enough nodes without it.
     pub dead_member_timeout_ms: Option<u64>,
     pub shard_size: ShardSize,
     pub two_node_policy: TwoNodePolicy,
     pub ack_mode: AckMode,
-    /// `min-insync`: with fewer in-sync nodes, counting the primary, pending writes are not acknowledged.
+    /// `min-insync`: with fewer in-sync nodes (those that have every acknowledged write), counting the primary, pending
+    /// writes are not acknowledged.
     pub min_insync: usize,
     /// `isr-timeout`: how long an in-sync replica may lag.
     pub isr_timeout_ms: u64,

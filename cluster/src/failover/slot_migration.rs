@@ -1,5 +1,7 @@
-//! Starts the attempts of slot migrations, and ends those that no process can finish. The data plane sends the keys and
-//! proposes the result; see [`crate::topology::Migration`].
+//! Starts the attempts of slot migrations, and ends those that no process can finish. Sending the keys and proposing
+//! the result happen outside this crate; see [`crate::topology::Migration`].
+//!
+//! A node's *incarnation* counts its starts.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Replaces a primary that sends heartbeats but cannot serve clients.
+//! Replaces an *impaired* primary: one that sends heartbeats but cannot serve clients.
 //!
 //! The primary gives up its lease and asks a healthy, eligible replica to propose its own promotion. It does not propose that
 //! itself, because its Raft log may be on the disk that hangs. Without such a replica it keeps its role.
@@ -17,7 +17,7 @@ const GAP_MAX_MS: u64 = 200;
 const ATTEMPT_MS: u64 = 5000;
 /// Interval between proposals of the same promotion.
 const PROPOSAL_MS: u64 = 1000;
-/// In async mode, a replica whose stream stopped this long before the impairment began is too stale to promote.
+/// With `ack-mode async`, a replica whose stream stopped this long before the impairment began is too stale to promote.
 const STALE_MS: u64 = 5000;
 /// Each consecutive step-down multiplies the timeout by this, because clients may send the same blocking command to the
 /// next primary.
@@ -38,7 +38,7 @@ pub enum Impairment {
 }
 
 impl Impairment {
-    /// The explanation in logs and probes.
+    /// The explanation in logs and health checks.
     pub fn describe(self) -> &'static str {
         match self {
             Impairment::Stalled => "a command thread is blocked by a command, a script or the disk",
@@ -48,14 +48,14 @@ impl Impairment {
     }
 }
 
-/// The state of the data plane, observed on every tick.
+/// The health of the node's command threads, disk and replication, sampled on every tick.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vitals {
     /// An impairment that the node can detect locally.
     pub impairment: Option<Impairment>,
     /// Whether a replica is syncing or has recently acknowledged the stream.
     pub has_replica_contact: bool,
-    /// Changes with every write.
+    /// A counter that changes with every write.
     pub writes: u64,
 }
 
@@ -74,7 +74,7 @@ pub(super) struct Health {
     pub(super) impairment: Option<Impairment>,
     impaired_ms: u64,
     observed_at: u64,
-    /// [`Vitals::writes`] at the last contact with a replica.
+    /// The write counter at the last contact with a replica.
     writes_at_contact: Option<u64>,
     attempt: Option<Attempt>,
     retry_at: u64,

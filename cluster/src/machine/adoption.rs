@@ -3,7 +3,7 @@
 //! ```text
 //!   every node ── Adoption (its nodes.conf) ──▶ the nodes with the lowest IDs
 //!   once the lowest has every file, it creates the cluster that they describe
-//!   every node ── Adoption ──▶ the founder ── Hello ──▶ the node joins in its old role
+//!   every node ── Adoption ──▶ that node ── Hello ──▶ the node joins in its old role
 //! ```
 //!
 //! No node serves clients before that: a missing node may still be running Redis, and may have replaced a waiting
@@ -30,8 +30,8 @@ const RESEND_TICKS: u32 = 20;
 const PEER_TIMEOUT_TICKS: u32 = 80;
 /// Interval between checks of the received files (100 ms). Merging many files is slow.
 const CHECK_TICKS: u32 = 4;
-/// Number of nodes that receive the file. More than one, so that the founder is included even if the file lists
-/// forgotten nodes.
+/// Number of nodes that receive the file. More than one, so that the node that creates the cluster is included even if
+/// the file lists forgotten nodes.
 const FANOUT: usize = 8;
 
 /// An adoption in progress.

@@ -1,9 +1,12 @@
-//! The role that the topology gives this node's data plane.
+//! Derives this node's replication role from the topology.
+//!
+//! A *lease* is a quorum's time-limited permission for a primary to serve. A *replication group* is a single shard that
+//! clients use like a standalone server.
 
 use super::Machine;
 use crate::topology::{Address, ExternalPrimary, Role};
 
-/// The replication role that the data plane must take.
+/// The replication role that the node must take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Assignment {
     /// Serve as the primary once the lease is granted.
@@ -39,7 +42,8 @@ impl Machine {
                 },
             };
         }
-        // The node may be the primary by an entry that it has not applied yet, or by a takeover that it is about to repeat.
+        // The node may be the primary by an entry that it has not applied yet, or by a CLUSTER FAILOVER TAKEOVER that
+        // it is about to repeat.
         let is_settled = self.is_current() && self.undone_takeover().is_none();
         match topology.member(shard.primary).filter(|_| is_settled) {
             Some(primary) => Assignment::Replica {

@@ -1,4 +1,6 @@
 //! Leaving a cluster after CLUSTER FORGET or CLUSTER RESET. The node becomes a single-node cluster again.
+//!
+//! A *replication group* is a single shard that clients use like a standalone server.
 
 use super::proposals::Proposer;
 use super::{Machine, REQUEST_TIMEOUT_TICKS, admission, group};
@@ -192,7 +194,8 @@ impl Machine {
         if identity.group.is_some() && topology.owns_keys(identity.node) {
             topology.assign_all_slots(identity.node);
         }
-        // A layout is still set only if the old cluster never finished forming. It carries over.
+        // The intended cluster size (the layout) is still set only if the old cluster never finished forming. It
+        // carries over.
         topology.set_layout(self.topology().layout());
         let log = Engine::initial_log(1, State::new(topology));
         self.replace_log(identity, log, Vec::new(), client);

@@ -53,9 +53,9 @@ pub enum Event {
     AddressChanged(Address),
     /// This node has reached itself at [`Machine::unconfirmed_address`](super::Machine::unconfirmed_address).
     AddressConfirmed,
-    /// Whether this node has keys, which affects the join direction of a MEET.
+    /// Whether this node has keys, which affects which side of a MEET joins the other.
     HoldsKeys(bool),
-    /// Join the group of `via`, whose history contains all local data.
+    /// Join the replication group of `via`, whose replication history contains all local data.
     Join {
         via: NodeId,
         cluster: ClusterId,
@@ -64,7 +64,7 @@ pub enum Event {
     },
     /// The `availability-zone` of a node, possibly of this one.
     Zone { node: NodeId, zone: String },
-    /// The highest cluster version that `node` supports, valid until its link is lost.
+    /// The highest version of log entries and bus messages that `node` supports, valid until its link is lost.
     Version {
         node: NodeId,
         version: ClusterVersion,

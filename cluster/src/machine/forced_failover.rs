@@ -2,8 +2,8 @@
 //! with the reason.
 //!
 //! With a quorum, the promotion is a normal Raft proposal. Without one, the node may start a new
-//! [generation](crate::record::Generation) as its only voter. FORCE does so only if the local log cannot lack a
-//! committed entry; TAKEOVER does so regardless.
+//! [generation](crate::record::Generation): it restarts Raft from its own log, as the only voter. FORCE does so only if
+//! the local log cannot lack a committed entry; TAKEOVER does so regardless.
 
 use super::leader_contact::QUORUM_TIMEOUT_TICKS;
 use super::proposals::Proposer;
@@ -33,7 +33,7 @@ pub(super) struct ForcedFailover {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Stage {
-    /// Waiting for the local topology to be current.
+    /// Waiting for the local topology to catch up with the Raft commit index.
     Waiting,
     /// The promotion has been proposed. Holds the takeover to record if it succeeds.
     Proposed(Option<Takeover>),

@@ -1,4 +1,7 @@
 //! Membership changes on the Raft leader: removing members, admitting nodes and choosing voters, one change at a time.
+//!
+//! A node's *join number* counts its attempts to join, so that stale requests can be recognized. A *generation* is one
+//! history of the Raft log; a failover forced without a quorum starts a new one.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +72,8 @@ impl Machine {
         if !self.has_log() || !self.engine.may_change_members() || self.is_merging() {
             return;
         }
-        // A demotion that an earlier leader proposed can commit after this node's election, and voters ignore a learner's fences.
+        // A demotion that an earlier leader proposed can commit after this node's election, and voters ignore a
+        // learner's requests to stop renewing a failed primary's lease.
         if !self.engine.is_voter() {
             self.transfer_leadership();
             return;

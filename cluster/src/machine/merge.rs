@@ -1,8 +1,9 @@
 //! Merges two clusters of several nodes after CLUSTER MEET. The members of one move into the other, with their shards and slots.
 //!
 //! 1. The two nodes exchange topologies, and refuse if a slot is assigned in both.
-//! 2. The Raft leader of the cluster that moves persists that it is joining, and so does every member that it reaches. A joining
-//!    node proposes nothing, so once all have done so, the old cluster cannot promote the replica of a primary that has left.
+//! 2. The Raft leader of the cluster that moves persists that it is joining, and so does every member that it reaches.
+//!    A joining node is *frozen*: it proposes nothing, so once all have done so, the old cluster cannot promote the
+//!    replica of a primary that has left.
 //! 3. Each primary joins the other cluster, then its replicas do.
 //!
 //! Only the intent to join is persisted. A node that restarts learns the rest again from its peers.

@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `address` | this node's own address |
 //! | `adoption` | taking over a Redis cluster from its `nodes.conf` files |
-//! | `assignment` | the role of the data plane |
+//! | `assignment` | this node's replication role |
 //! | `departure` | leaving after CLUSTER FORGET or RESET |
 //! | `event` | the inputs and outputs |
 //! | `forced_failover` | CLUSTER FAILOVER FORCE and TAKEOVER |
@@ -32,6 +32,8 @@
 //! | `takeover` | repeating a takeover that another generation undid |
 //! | `tick_rate` | slowing the Raft clock on a slow disk |
 //! | `version_gate` | refusing entries that a member cannot decode |
+//!
+//! A *generation* is one history of the Raft log; a failover forced without a quorum starts a new one.
 
 mod address;
 mod adoption;
@@ -107,7 +109,8 @@ pub struct NodeOptions {
     pub address: Address,
     /// The name of the replication group, or `None` in cluster mode.
     pub group: Option<String>,
-    /// The layout to apply once enough nodes have joined, or `None` if CLUSTER commands set up the cluster.
+    /// The numbers of shards and replicas to set up once enough nodes have joined, or `None` if CLUSTER commands set up
+    /// the cluster.
     pub layout: Option<Layout>,
     /// RNG seed.
     pub seed: u64,

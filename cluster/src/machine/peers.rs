@@ -13,7 +13,7 @@ pub(super) struct Peers {
     silent: BTreeMap<NodeId, u32>,
     /// Announced zones. They are not in the log, which earlier releases must be able to read.
     zones: BTreeMap<NodeId, String>,
-    /// The highest cluster version that each connected peer supports.
+    /// The highest version of log entries and bus messages that each connected peer supports.
     versions: BTreeMap<NodeId, ClusterVersion>,
     /// Senders of Raft messages, for replies to nodes that the topology does not list yet.
     routes: BTreeMap<RaftId, NodeId>,

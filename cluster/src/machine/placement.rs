@@ -15,7 +15,7 @@ const LARGE_VOTER_SET: usize = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Liveness {
     Reachable,
-    /// Reachable, but without a role in the declared layout.
+    /// Reachable, but CLUSTER LAYOUT has no use for it, so an operator may stop it.
     Dispensable,
     /// Reachable, but about to be stopped.
     Draining,

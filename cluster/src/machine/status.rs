@@ -1,4 +1,7 @@
 //! Read-only views of the Raft and membership state.
+//!
+//! A *generation* is one history of the Raft log; a failover forced without a quorum starts a new one. A *replication
+//! group* is a single shard that clients use like a standalone server.
 
 use std::collections::BTreeSet;
 
@@ -129,7 +132,7 @@ impl Machine {
         let owns_keys =
             topology.owns_keys(self.identity.node) || (is_group && topology.members().len() > 1);
         let has_keys = holds_keys && owns_keys;
-        // An adopting node counts as a single node, so that it can join the founder.
+        // A node that starts from a Redis `nodes.conf` counts as a single node, so that it can join the new cluster.
         let members = match self.is_adopting() {
             true => 1,
             false => topology.members().len(),

@@ -1,4 +1,5 @@
-//! Tracks what the metadata store holds, and the one write that may be in flight.
+//! Tracks what the metadata store (the on-disk Raft log and node identity) holds, and the one write that may be in
+//! flight.
 
 use std::ops::Range;
 

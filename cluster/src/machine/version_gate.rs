@@ -1,4 +1,4 @@
-//! Keeps new log entries from old nodes, and old nodes from a log with new entries; see [`crate::version`].
+//! Ensures that every member runs a release that can decode all entries in the Raft log; see [`crate::version`].
 
 use super::Machine;
 use crate::frame::Body;
@@ -14,7 +14,7 @@ impl Machine {
             .is_some_and(|theirs| theirs < version)
     }
 
-    /// Whether the Raft leader may append `request`. If a member prevents it, the proposer is told which.
+    /// Whether the Raft leader may append `request`. If a member prevents it, the proposer receives that member's ID.
     pub(super) fn check_version(&mut self, request: &Request) -> bool {
         let (required, myself) = (request.proposal.version(), self.identity.node);
         if required <= self.topology().version() || required <= self.engine.log_version() {

@@ -1,4 +1,6 @@
 //! Plans which nodes belong to each shard.
+//!
+//! A *spare* is a primary without slots or replicas. A *draining* node is one that the operator has marked for removal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -153,7 +155,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Adds a spare that is better placed than the replica `worst`, which then becomes surplus.
+    /// Adds a spare that is better placed than the replica `worst`, which a later plan then removes from the shard.
     fn spread(&mut self, shard: &ShardNodes<'a>, worst: &Node<'_>) {
         let nodes = &shard.nodes;
         let zones: BTreeSet<_> = nodes.iter().map(|node| node.facts.zone).collect();

@@ -1,10 +1,12 @@
-//! Computes the next steps toward the declared layout. It keeps no state: a new Raft leader derives the same plan from
-//! the topology and its own failure detector.
+//! Computes the next steps toward the numbers of shards and replicas set with CLUSTER LAYOUT. It keeps no state: a new
+//! Raft leader derives the same plan from the topology and its own failure detector.
 //!
-//! 1. `members.rs` gives each shard its replicas, in different zones, and frees draining, dead and surplus ones. A
-//!    node leaves a shard only after its replacement has synced.
+//! 1. `members.rs` gives each shard its replicas, in different zones, and frees draining, dead and excess ones. A node
+//!    leaves a shard only after its replacement has synced.
 //! 2. `spares.rs` chooses the nodes for that, and for new shards. A *spare* is a primary without slots or replicas.
-//! 3. `slots.rs` divides the slots evenly, and empties surplus shards.
+//! 3. `slots.rs` divides the slots evenly, and empties the shards beyond the requested number.
+//!
+//! A *draining* node is one that the operator has marked for removal.
 
 mod members;
 mod slots;

@@ -1,4 +1,5 @@
-//! Plans the migrations that divide the slots evenly among the shards that stay.
+//! Plans the migrations that divide the slots evenly among the `kept` shards, and empty the `surplus` ones: those
+//! beyond the number set with CLUSTER LAYOUT.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,4 @@
-//! The pool of spare nodes, and the choice of one for a shard.
+//! The pool of spare nodes (primaries without slots or replicas), and the choice of one for a shard.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

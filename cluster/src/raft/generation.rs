@@ -1,5 +1,5 @@
-//! Starts a new [generation](crate::record::Generation) from one node's log after the quorum is lost, and inspects the
-//! unapplied tail of the log.
+//! Starts a new [generation](crate::record::Generation), a Raft history that replaces the old one, from one node's log
+//! after the quorum is lost, and inspects the unapplied tail of the log.
 
 use std::collections::BTreeSet;
 
@@ -172,8 +172,8 @@ impl Engine {
         state.is_ok_and(|(state, _)| matches!(state.topology.role(node), Some(Role::Replica(_))))
     }
 
-    /// Starts a generation in which `node` (this node, with its latest `join`) is the only voter and the primary of its
-    /// shard.
+    /// Starts a generation in which `node` (this node, whose latest join request has the number `join`) is the only
+    /// voter and the primary of its shard.
     ///
     /// The entire log is treated as committed, because the lost leader may have acknowledged any of it.
     pub(crate) fn new_generation(

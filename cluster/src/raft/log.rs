@@ -22,7 +22,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Creates a log whose entries follow `floor`, with `conf` and `state` as of index `applied`.
+    /// Creates a log whose entries follow the last compacted one, with `conf` and `state` as of index `applied`.
     pub(crate) fn new(
         hard: HardState,
         floor: (u64, u64),

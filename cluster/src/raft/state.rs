@@ -1,4 +1,8 @@
 //! The replicated state: the topology and the tables that deduplicate requests.
+//!
+//! A *generation* is one history of the Raft log; a failover forced without a quorum starts a new one. A node's
+//! *incarnation* counts its starts. A node's *join number* counts its attempts to join, so that stale requests can be
+//! recognized.
 
 use std::collections::BTreeMap;
 
@@ -249,7 +253,7 @@ impl State {
                 slots: applicant.slots.clone(),
                 epoch: applicant.epoch,
             };
-            // This fails for a witness, which has no slots.
+            // This fails for a witness (a voter without data), which has no slots.
             let _ = self.topology.apply(&claim);
             self.topology.apply_layout();
         }

@@ -1,4 +1,7 @@
 //! Topology changes, as stored in Raft log entries.
+//!
+//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`. A *witness* is a member
+//! that votes but holds no data. A *replication group* is a single shard that clients use like a standalone server.
 
 use std::fmt;
 
@@ -86,7 +89,7 @@ pub enum Change {
     },
     /// Creates or advances atomic slot migrations. `at_ms` is the proposer's Unix time.
     Migration { change: MigrationChange, at_ms: u64 },
-    /// Changes the declared layout, or takes steps toward it.
+    /// Changes the numbers of shards and replicas set with CLUSTER LAYOUT, or takes steps toward them.
     Goal { change: GoalChange, at_ms: u64 },
     /// Changes the cluster-wide settings.
     Settings(SettingsUpdate),

@@ -1,4 +1,7 @@
-//! The layout that the operator has declared with CLUSTER LAYOUT, and the steps that [`crate::planner`] takes toward it.
+//! The layout (numbers of shards and replicas) that the operator has declared with CLUSTER LAYOUT, and the steps that
+//! [`crate::planner`] takes toward it.
+//!
+//! A *spare* is a primary without slots or replicas.
 
 use std::collections::BTreeSet;
 

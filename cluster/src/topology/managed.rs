@@ -1,4 +1,5 @@
-//! The part of the topology that needs [`ClusterVersion::MANAGED`].
+//! The part of the topology that needs [`ClusterVersion::MANAGED`]: atomic slot migrations, the target set with CLUSTER
+//! LAYOUT (the *goal*) and cluster-wide settings.
 
 use std::sync::Arc;
 
@@ -30,8 +31,8 @@ impl Topology {
         self.managed.version = self.managed.version.max(version);
     }
 
-    /// Stops moving and deleting keys until an operator has checked the cluster. Called when a takeover without a
-    /// quorum may have discarded committed entries.
+    /// Stops moving and deleting keys until an operator has checked the cluster. Called when CLUSTER FAILOVER TAKEOVER
+    /// without a quorum may have discarded committed entries.
     pub(crate) fn suspend_management(&mut self) {
         self.managed.migrations.abandon();
         if let Some(goal) = &mut self.managed.goal {

@@ -51,7 +51,7 @@ pub struct Attempt {
 pub enum Confirmed {
     /// Every replica that may be promoted.
     AllReplicas,
-    /// Only the connected ones. In async mode the rest must sync again before they may be promoted.
+    /// Only the connected ones. With `ack-mode async` the rest must sync again before they may be promoted.
     ConnectedReplicas,
 }
 
@@ -60,7 +60,7 @@ pub enum Confirmed {
 pub enum MigrationChange {
     /// Creates all of these migrations, or none.
     Create(Vec<MigrationRequest>),
-    /// The process `incarnation` of the primary `source` begins to send the keys.
+    /// The primary `source` starts to send the keys. `incarnation`, its start count, identifies its process.
     Start {
         attempt: Attempt,
         source: NodeId,

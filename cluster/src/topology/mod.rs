@@ -1,5 +1,9 @@
 //! Membership, shards and slot ownership. The topology changes only by applying Raft log entries in order, so it is
 //! identical on all nodes at the same index.
+//!
+//! A *witness* is a member that votes but holds no data. The *in-sync set* holds the replicas that must confirm each
+//! write under `ack-mode durable`. A *generation* is one history of the Raft log; a failover forced without a quorum
+//! starts a new one.
 
 mod change;
 mod check;
@@ -62,7 +66,7 @@ pub struct Topology {
     shards: BTreeMap<ShardId, Shard>,
     /// Recently removed nodes, oldest first. Tools send CLUSTER FORGET to every node, and each must reply with success.
     departed: Vec<NodeId>,
-    /// The planned initial layout; cleared once any slot has an owner.
+    /// The intended numbers of shards and replicas of a new cluster; cleared once any slot has an owner.
     layout: Option<Layout>,
     managed: Managed,
 }

@@ -1,4 +1,6 @@
 //! One primary with its replicas and slots.
+//!
+//! A *replication group* is a single shard that clients use like a standalone server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +23,7 @@ pub struct Shard {
     /// Importing slots and their declared source shards.
     pub importing: BTreeMap<Slot, ShardId>,
     pub ack_mode: AckMode,
-    /// The replicas that have every acknowledged write. Excludes the primary; empty in async mode.
+    /// The replicas that have every acknowledged write. Excludes the primary; empty with `ack-mode async`.
     pub in_sync: BTreeSet<NodeId>,
     /// Incremented on every update of `primary`, `ack_mode` or `in_sync`.
     pub revision: u64,

@@ -115,7 +115,7 @@ impl Topology {
                 }
                 Ok(())
             }
-            // Replicas and witnesses own no slots.
+            // Replicas and witnesses (voters without data) own no slots.
             Some(Role::Replica(_) | Role::Witness) => Ok(()),
             None => Err(Refusal::UnknownNode(node)),
         }

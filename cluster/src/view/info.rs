@@ -49,7 +49,7 @@ impl Traffic {
     }
 }
 
-/// Slot counts by the verdict on their owners.
+/// Slot counts by whether their owners are reachable, suspected (PFAIL) or failed (FAIL).
 #[derive(Default)]
 struct SlotCounts {
     ok: usize,

@@ -24,7 +24,7 @@ pub struct Link {
 }
 
 impl View<'_> {
-    /// CLUSTER LINKS, in the given order and without links to witnesses.
+    /// CLUSTER LINKS, in the given order and without links to witnesses (voters without data).
     pub fn links(&self, links: impl IntoIterator<Item = Link>) -> ReplyValue {
         let is_shown = |link: &Link| {
             let member = self.topology.member(link.node);

@@ -9,7 +9,8 @@ use crate::refusal::Refusal;
 use crate::topology::{Kind, Member, Role};
 
 impl View<'_> {
-    /// CLUSTER NODES. Witnesses are omitted, except that a witness lists itself because tools need a `myself` line.
+    /// CLUSTER NODES. Witnesses (voters without data) are omitted, except that a witness lists itself because tools
+    /// need a `myself` line.
     pub fn nodes(&self) -> String {
         let mut text = String::new();
         for (&node, member) in self.topology.members() {

@@ -35,7 +35,7 @@ pub struct Routing {
 enum LocalRole {
     Primary(u16),
     Replica(u16),
-    /// Its shard has no slots, or it is a witness.
+    /// Its shard has no slots, or it is a witness (a voter without data).
     None,
 }
 

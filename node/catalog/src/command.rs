@@ -35,7 +35,7 @@ pub struct Command<H: 'static> {
     pub summary: &'static str,
     /// Time complexity, such as `O(1)`.
     pub complexity: &'static str,
-    /// The arguments in the synopsis language of `docs.rs`.
+    /// The arguments in the synopsis syntax that the `docs` module parses.
     pub args: &'static str,
     /// Internal flags that COMMAND INFO does not report.
     pub traits: Traits,
@@ -54,13 +54,13 @@ pub struct Command<H: 'static> {
 /// Where a command runs.
 #[derive(Debug, Clone, Copy)]
 pub enum Run<H: 'static> {
-    /// On the shard that owns its keys.
+    /// On the command thread that owns its keys.
     Shard(H),
     /// With the connection's session; needs no key.
     Session(H),
     /// With the node's shared state; needs no key.
     Node(H),
-    /// On every shard, with the replies merged. Equivalent to `Shard` if there is only one.
+    /// On every command thread, with the replies merged. Equivalent to `Shard` if there is only one.
     EveryShard(H),
     /// Dispatches to the subcommand named by the second argument.
     Container(&'static [Command<H>]),

@@ -1,4 +1,4 @@
-//! Fault injection and operator commands for the simulated cluster.
+//! Fault injection and operator commands for the simulated cluster. `freeze` and `thaw` model SIGSTOP and SIGCONT.
 
 use super::super::*;
 use super::plan::node;
@@ -146,7 +146,7 @@ impl World {
         );
     }
 
-    /// Starts the shutdown handover without stopping the host.
+    /// Starts the planned failover that precedes a shutdown, without stopping the host.
     pub(super) fn prepare_shutdown(&mut self, number: usize, timeout_ms: u64) {
         self.hosts[number].shutdown_outcome = None;
         self.deliver(number, Event::PrepareShutdown { timeout_ms });

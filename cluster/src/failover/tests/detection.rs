@@ -1,4 +1,6 @@
 //! Tests failure detection.
+//!
+//! A *verdict* is the failure detector's state for a node: reachable, suspected (PFAIL) or failed (FAIL).
 
 use super::super::*;
 use super::healthy_cluster;

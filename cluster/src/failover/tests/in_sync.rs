@@ -1,4 +1,6 @@
 //! Tests which replicas a primary waits for and which in-sync sets it proposes.
+//!
+//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`.
 
 mod lost_data;
 mod mode_changes;
@@ -16,7 +18,7 @@ struct Fixture {
     /// The replication offset of each node.
     offsets: [u64; 3],
     is_linked: [bool; 3],
-    /// The reply gate effects emitted so far, in order.
+    /// The effects so far on the reply gate, which holds replies until writes are durable.
     gate_effects: Vec<GateEffect>,
     proposed: Vec<Change>,
 }

@@ -1,4 +1,4 @@
-//! Tests primary leases.
+//! Tests primary leases: a primary *claims* (requests) a lease in each ping, and serves while a quorum grants it.
 
 use super::super::*;
 use super::plan::{node, shard};

@@ -1,4 +1,6 @@
 //! Models of Raft and replication, and the invariants that every promotion must satisfy.
+//!
+//! Voters *fence* a failed primary by promising not to renew its lease.
 
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use crate::id::ClusterId;
 use crate::slot::Slot;
 use crate::topology::{Address, Admission, Kind};
 
-/// The number of members of each shard, and the number of witnesses.
+/// The number of members of each shard, and the number of witnesses (voters without data).
 #[derive(Debug, Clone)]
 pub(crate) struct Plan {
     pub(crate) shards: Vec<usize>,

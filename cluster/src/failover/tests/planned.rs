@@ -1,4 +1,4 @@
-//! CLUSTER FAILOVER.
+//! Tests the handover (CLUSTER FAILOVER without FORCE): the primary pauses writes until the replica has caught up.
 
 use super::super::*;
 use super::healthy_cluster;

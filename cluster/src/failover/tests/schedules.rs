@@ -1,4 +1,6 @@
 //! Randomized fault schedules. Each ends by healing the cluster and killing a primary once more.
+//!
+//! Voters *fence* a failed primary by promising not to renew its lease.
 
 use super::plan::{Plan, shard};
 use super::world::*;
@@ -176,7 +178,7 @@ fn one_primary_per_shard_odd_seeds() {
     run_schedules_from(1);
 }
 
-/// Asserts that some schedule fails with the mutant.
+/// Asserts that some schedule fails when the safety rule `mutant` is disabled.
 fn assert_detected(mutant: Mutant) {
     let violation = (0..SEEDS).find_map(|seed| run_schedule(seed, Some(mutant)).err());
     assert!(violation.is_some(), "no schedule detects {mutant:?}");

@@ -1,4 +1,6 @@
-//! Tests the handover before shutdown.
+//! Tests the handover before shutdown: the primary offers its role to a replica, which runs a planned failover.
+//!
+//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Adoption of a Redis cluster from its `nodes.conf` files.
+//! Tests adoption, which rebuilds a Redis cluster's topology from its `nodes.conf` files.
 
 use super::*;
 use crate::adoption::tests::file;
@@ -117,7 +117,7 @@ fn survives_restarts_during_adoption() {
     }
     net.tick(10);
     net.adopt(2, &FOUR_NODES);
-    // The founder restarts right after creating the cluster, and another node restarts before it learns of it.
+    // Node 1 restarts right after creating the cluster, and another node restarts before it learns of it.
     net.down.extend([node(2), node(3)]);
     net.adopt(4, &FOUR_NODES);
     net.tick(30);

@@ -14,7 +14,7 @@ fn assert_commits(write_ticks: u32, nodes: u8) {
     }
     net.tick(80);
     net.write_ticks = write_ticks;
-    // The first writes calibrate the tick rate and may cause an election.
+    // The first writes let the node slow its Raft clock to match the disk, and may cause an election.
     for number in 1..=nodes {
         let _ = net.propose(number, bump(number));
     }

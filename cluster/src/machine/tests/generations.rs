@@ -1,4 +1,6 @@
 //! Forced failovers, and how nodes rejoin a newer generation: a Raft log restarted without a quorum.
+//!
+//! A node is *current* once it has caught up with the Raft commit index since it started.
 
 use super::*;
 use crate::failover::VoterSets;

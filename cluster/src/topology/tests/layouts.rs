@@ -1,4 +1,4 @@
-//! Tests the automatic layout of new clusters.
+//! Tests the automatic layout of new clusters: slots and replicas are assigned once enough nodes have joined.
 
 use super::*;
 

@@ -1,3 +1,8 @@
+//! Tests changes of membership, roles and epochs.
+//!
+//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`. A *witness* is a member
+//! that votes but holds no data.
+
 use super::*;
 
 fn replicate(replica: u8, primary: u8) -> Change {

@@ -60,8 +60,8 @@ fn fresh() -> Topology {
     Topology::single_node(CLUSTER, shard(A), founder)
 }
 
-/// Returns a topology in which A (with replica B) owns the lower half of the slots and C the upper half, plus a
-/// witness.
+/// Returns a topology in which A (with replica B) owns the lower half of the slots and C the upper half, plus a witness
+/// (a voter without data).
 fn three() -> Topology {
     let mut topology = Topology::single_node(CLUSTER, shard(A), admission(A, 0));
     let set = Change::SetConfigEpoch { node: A, epoch: 1 };

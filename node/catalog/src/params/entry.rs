@@ -11,7 +11,7 @@ pub struct Param {
     pub name: &'static str,
     /// Alternative names used by Redis and Valkey.
     pub aliases: &'static [&'static str],
-    /// Command-line aliases for compatibility with Garnet.
+    /// Command-line aliases for compatibility with Microsoft Garnet, another Redis-protocol server.
     pub flags: &'static [&'static str],
     /// The heading in `--help` and the manual.
     pub section: &'static str,
@@ -165,8 +165,8 @@ pub(super) const fn dashed<const N: usize>(field: &str) -> [u8; N] {
     name
 }
 
-/// Generates [`Params`] and `TABLE` from sections of lines of the form `field | "alias" ~ "flag": Type = "default",
-/// kind, change, effect, "doc";`.
+/// Generates [`Params`] and `TABLE` from sections of lines of the form
+/// `field | "alias" ~ "flag": Type = "default", kind, change, support, "doc";`.
 macro_rules! parameters {
     ($($section:literal {
         $($field:ident $(| $alias:literal)* $(~ $flag:literal)*: $type:ty = $default:literal, $kind:expr, $change:ident, $support:expr, $doc:literal;)*

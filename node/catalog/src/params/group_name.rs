@@ -1,4 +1,6 @@
 //! The `replication-group` parameter.
+//!
+//! A *replication group* is a single shard that clients use like a standalone server.
 
 use crate::params::kind::Kind;
 use crate::params::{ParamError, Params};

@@ -23,10 +23,10 @@ pub trait Kind {
     /// The value implied by a bare flag, or `None` if a value is required.
     const IMPLICIT_VALUE: Option<&'static str> = None;
 
-    /// Parses `words` into `slot`.
+    /// Parses `words` into the given value.
     ///
     /// # Errors
-    /// Returns Redis's message for an invalid value, leaving `slot` unspecified.
+    /// Returns Redis's message for an invalid value, leaving the output unspecified.
     fn read(&self, words: &[&[u8]], slot: &mut Self::Value) -> Result<(), ParamError>;
 
     /// Appends the value as CONFIG GET prints it.
@@ -62,7 +62,7 @@ pub struct YesNo;
 
 impl Kind for YesNo {
     type Value = bool;
-    /// A bare boolean flag means `yes`, as in Garnet.
+    /// A bare boolean flag means `yes`, as in Microsoft's Garnet server.
     const IMPLICIT_VALUE: Option<&'static str> = Some("yes");
 
     fn read(&self, words: &[&[u8]], slot: &mut bool) -> Result<(), ParamError> {

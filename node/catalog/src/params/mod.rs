@@ -60,7 +60,7 @@ pub const BUS_OFFSET: u16 = 10_000;
 static CPU_COUNT: LazyLock<usize> =
     LazyLock::new(|| available_parallelism().map_or(1, usize::from));
 
-/// Memory limits of the journal.
+/// Memory limits of the journal, the stream of writes that feeds the AOF and the replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JournalLimits {
     /// Backlog size in bytes (`repl-backlog-size`).
@@ -238,7 +238,7 @@ impl Params {
         }
     }
 
-    /// Returns the number of local shards in cluster mode.
+    /// Returns the number of command threads in cluster mode.
     pub fn shard_count(&self) -> usize {
         match self.shards {
             0 => self.worker_threads(),

@@ -1,4 +1,6 @@
 //! Validation of the Sentinel port parameters.
+//!
+//! A *replication group* is a single shard that clients use like a standalone server.
 
 use crate::params::{ParamError, Params};
 

@@ -11,8 +11,8 @@ use super::Reason;
 use super::log::{Event, Log};
 use super::snapshot::AclSnapshot;
 
-/// The current ACL. Threads check [`Accounts::version`] at the start of a batch and take the lock only if it has
-/// changed.
+/// The current ACL. Threads check [`Accounts::version`] at the start of a batch of requests and take the lock only if
+/// it has changed.
 #[derive(Debug)]
 pub struct Accounts {
     acl: Mutex<Arc<AclSnapshot>>,

@@ -1,6 +1,9 @@
 //! The client registry behind CLIENT LIST, CLIENT KILL and INFO clients.
 //!
-//! Each connection updates its entry with relaxed stores once per batch, so readers see values at most one batch old.
+//! Each connection updates its entry with relaxed stores once per batch of pipelined requests, so readers see values at
+//! most one batch old.
+//!
+//! The *journal* is the stream of writes that feeds the AOF and the replicas.
 
 pub mod pause;
 mod payload;

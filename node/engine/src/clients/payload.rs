@@ -1,4 +1,4 @@
-//! Bytes sent to a connection outside the replies of its current batch.
+//! Bytes sent to a connection outside the replies of its current batch of pipelined requests.
 
 use std::ops::Deref;
 use std::sync::Arc;

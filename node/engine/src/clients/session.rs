@@ -1,6 +1,7 @@
 //! Per-connection options and in-progress state.
 //!
-//! The session moves with the connection's batches, so the thread that executes a request has exclusive access to it.
+//! The session moves with the connection's batches of pipelined requests, so the thread that executes a request has
+//! exclusive access to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,10 +35,10 @@ pub struct Session {
     pub is_readonly: bool,
     /// CLIENT CAPA redirect: a replica may redirect the client to the primary.
     pub follows_redirects: bool,
-    /// The connection has run a command while this node was a durable primary or had no role yet, so its client may expect
-    /// linearizable reads.
+    /// The connection has run a command while this node was a primary with `ack-mode durable` or had no role yet, so
+    /// its client may expect linearizable reads.
     pub has_seen_primary: bool,
-    /// The client has sent a message to other nodes of the cluster or group.
+    /// The client has published a pub/sub message to other nodes.
     pub has_published: bool,
     /// ASKING: the next command may access a slot that is being imported.
     pub is_asking: bool,
@@ -49,7 +50,7 @@ pub struct Session {
     pub watched: usize,
     /// Total number of subscribed channels, patterns and shard channels.
     pub subscriptions: usize,
-    /// Whether the client's profile currently shows it inside MULTI.
+    /// Whether CLIENT LIST currently shows the client inside MULTI.
     pub shows_multi: bool,
     /// Close the connection after sending the reply.
     pub closing: bool,
@@ -57,7 +58,7 @@ pub struct Session {
     pub large_request: Option<LargeRequest>,
     /// Zero-copy values in the replies of the current batch.
     pub spliced: SplicedValues,
-    /// Journal offset after this connection's last write batch.
+    /// Replication offset after this connection's last write batch.
     pub last_write_offset: u64,
     /// HIMPORT PREPARE.
     pub field_sets: Option<Box<FieldSets>>,

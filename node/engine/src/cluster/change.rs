@@ -1,4 +1,6 @@
 //! Cluster changes that commands can request.
+//!
+//! A *replication group* is a single shard that clients use like a standalone server.
 
 use std::net::IpAddr;
 
@@ -52,7 +54,7 @@ impl ClusterChange {
 /// The mode of CLUSTER FAILOVER.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Force {
-    /// A switchover coordinated with the primary; no writes are lost.
+    /// A failover coordinated with the primary; no writes are lost.
     None,
     /// Like `None` if the primary is reachable, otherwise like `Force`. Used by REPLICAOF NO ONE in a replication
     /// group.

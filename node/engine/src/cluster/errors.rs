@@ -1,5 +1,8 @@
 //! Error replies for cluster redirections and rejected changes. The text matches Redis wherever Redis has the same
 //! error.
+//!
+//! A *witness* is a member that votes but holds no data. The *in-sync set* holds the replicas that must confirm each
+//! write under `ack-mode durable`. The *layout* is the intended number of shards and of replicas per shard.
 
 use almandine_catalog::CommandError;
 use almandine_cluster::refusal::Refusal;

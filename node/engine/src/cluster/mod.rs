@@ -6,7 +6,10 @@
 //!        └────────── ClusterRequest ──────────────┘   a requested change; the result returns to the command thread
 //! ```
 //!
-//! Views are immutable and replaced atomically. A batch uses one view from start to finish.
+//! Views are immutable and replaced atomically. A batch of requests uses one view from start to finish.
+//!
+//! A *lease* is a quorum's time-limited permission for a primary to serve. A *replication group* is a single shard that
+//! clients use like a standalone server.
 
 pub mod bus_counters;
 pub mod change;
@@ -79,7 +82,8 @@ pub struct ClusterView {
     pub voters: Voters,
     /// Whether a quorum has confirmed, since this node started, that its copy of the Raft log is up to date.
     pub is_current: bool,
-    /// The replicas in the shard's in-sync set, without those that this primary has found to lag.
+    /// The replicas in the shard's in-sync set (those that must confirm each write), without those that this primary
+    /// has found to lag.
     pub in_sync: BTreeSet<NodeId>,
     /// Number of nodes in this shard that have every acknowledged write, or `None` if writes do not wait for replicas.
     pub in_sync_count: Option<usize>,
@@ -98,11 +102,11 @@ pub struct Observations {
     pub lagging: BTreeSet<NodeId>,
     /// Whether a majority of the voters is reachable.
     pub has_quorum: bool,
-    /// The failure detector's status, for probes and INFO.
+    /// The failure detector's status, for health checks and INFO.
     pub availability: Availability,
     /// The availability zones that nodes have announced.
     pub zones: BTreeMap<NodeId, String>,
-    /// Redis's name for the state of a switchover involving this node; empty if not known yet.
+    /// Redis's name for the state of a switchover (planned failover) involving this node; empty if not known yet.
     pub switchover_state: &'static str,
     /// This primary of a replication group has received FAILOVER, and no replica has been promoted yet.
     pub is_switching: bool,
@@ -143,7 +147,7 @@ impl Observations {
 }
 
 impl ClusterView {
-    /// Returns this node's shard, or `None` for a witness.
+    /// Returns this node's shard, or `None` for a witness (a voter without data).
     pub fn own_shard(&self) -> Option<&Shard> {
         let shard = self.topology.member(self.myself)?.shard;
         self.topology.shards().get(&shard)

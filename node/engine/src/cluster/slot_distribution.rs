@@ -26,7 +26,7 @@ pub struct SlotDistribution {
     pending_stats: Mutex<Vec<StatsDelta>>,
     /// Sum of the last reported sizes of all command threads but the first.
     secondary_size: Mutex<KeyspaceSize>,
-    /// The active HOTKEYS plan and its start time.
+    /// The plan (the options of HOTKEYS START) of the active tracking, and its start time.
     hot_keys: Mutex<Option<(Plan, i64)>>,
     needs_rebalance: AtomicBool,
     /// Number of times that the slots were distributed.
@@ -54,7 +54,7 @@ impl SlotRanges {
         self.starts.partition_point(|start| *start <= slot)
     }
 
-    /// Returns the slots of `shard`.
+    /// Returns the slots of a command thread.
     pub fn range_of(&self, shard: usize) -> Range<u16> {
         let start_of = |index: usize| self.starts.get(index).copied();
         let start = shard.checked_sub(1).and_then(start_of).unwrap_or(0);

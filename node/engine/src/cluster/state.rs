@@ -1,4 +1,7 @@
 //! A command thread's cluster state: the view used for routing, and the changes requested by the current command.
+//!
+//! A *lease* is a quorum's time-limited permission for a primary to serve. A *replication group* is a single shard that
+//! clients use like a standalone server.
 
 use std::sync::Arc;
 
@@ -13,7 +16,7 @@ use crate::cluster::{Cluster, ClusterView};
 
 #[derive(Debug, Default)]
 pub struct ClusterState {
-    /// The view at the start of the batch, or `None` on a standalone node.
+    /// The view at the start of the current batch of requests, or `None` on a standalone node.
     cluster_view: Option<Arc<ClusterView>>,
     /// The view if slots are exposed to clients, or `None` if they see a single server.
     pub(crate) slots: Option<Arc<ClusterView>>,

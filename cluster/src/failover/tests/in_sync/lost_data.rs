@@ -1,4 +1,6 @@
 //! A primary that has restarted without its data.
+//!
+//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`.
 
 use super::*;
 

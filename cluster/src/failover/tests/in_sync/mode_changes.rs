@@ -1,4 +1,6 @@
 //! The replicas that a primary waits for across restarts and changes of `ack-mode`.
+//!
+//! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`.
 
 use super::*;
 
@@ -86,7 +88,7 @@ fn awaits_all_until_log_is_current() {
     assert_eq!(fixture.gate_effects.last(), Some(&await_all));
     fixture.run(500);
     assert_eq!(fixture.gate_effects.last(), Some(&await_all));
-    // Once it is current and its new proposal is committed, it trusts the in-sync set.
+    // Once its log is up to date and its new proposal is committed, it trusts the in-sync set.
     fixture.topology = latest;
     fixture.is_linked[2] = false;
     fixture.publish();

@@ -1,4 +1,6 @@
 //! Command table entries for arrays.
+//!
+//! `Run::Shard` runs a command on the command thread that owns its keys.
 
 use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec};
 

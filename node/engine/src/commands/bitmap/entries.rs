@@ -1,4 +1,6 @@
 //! Command table entries for bitmaps.
+//!
+//! `Run::Shard` runs a command on the command thread that owns its keys.
 
 use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{Acl, ArgNote, Flags, Group, KeyFlags, KeySpec};

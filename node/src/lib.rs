@@ -9,8 +9,9 @@
 //!  worker k              (ShardActor,) ConnectionActor ...   ── ExecuteBatches ──▶ ShardActor
 //! ```
 //!
-//! Actors move messages and bytes. Commands are implemented in the engine, which the actors call on the shard threads.
-//! `actors/node/effects.rs` routes the engine's effects to the actors that carry them out.
+//! Actors move messages and bytes. Commands are implemented in the engine, which the actors call on the command
+//! threads. `actors/node/effects.rs` routes the engine's effects (requests for I/O or background work) to the actors
+//! that carry them out.
 
 pub mod actors;
 

@@ -1,4 +1,5 @@
-//! Inspects a set of running nodes. The drill and the failover tests differ only in how they start and reach their nodes.
+//! Inspects a set of running nodes. The failover drill (a self-test that kills nodes under load) and the failover tests
+//! differ only in how they start and reach their nodes.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A test client and write checker for the failover drill and the integration tests.
+//! A test client and write checker for the failover drill (a self-test that kills nodes under load) and the integration
+//! tests.
 //!
 //! ```text
 //!   client.rs      blocking connection with pipelines, timeouts and push messages

@@ -21,7 +21,7 @@ struct ShardProgress {
     acknowledged: AtomicU64,
     /// Number of error replies and broken connections.
     errors: AtomicU64,
-    /// Start of the current measurement.
+    /// The mark: the time at which the current measurement started.
     mark: AtomicU64,
     /// Time of the first acknowledgement of a write sent after the mark.
     first: AtomicU64,
@@ -124,7 +124,7 @@ impl WriteProgress {
         self.shards[shard].errors.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Starts measuring the shard's write gap.
+    /// Sets the mark to now, and starts measuring the longest interval between acknowledgements.
     pub fn mark(&self, shard: usize) {
         let shard = &self.shards[shard];
         shard.mark.store(self.now(), Ordering::SeqCst);
@@ -157,7 +157,7 @@ impl WriteProgress {
 }
 
 impl PrimaryTracker {
-    /// See [`WriteProgress::record_served`].
+    /// Counts a primary change if node `by` served a request that was sent after another node first replied.
     fn observe(&mut self, by: SocketAddr, sent: u64, now: u64) {
         match self.current {
             Some((other, since)) if other == by || sent <= since => return,

@@ -1,4 +1,4 @@
-//! Condition polling for tests and the drill.
+//! Polls until a condition holds or a timeout expires.
 
 use std::time::{Duration, Instant};
 

@@ -2,7 +2,8 @@
 
 use actix::{Message, Recipient};
 
-/// Identifies a supervised actor.
+/// Identifies a supervised actor. `Shard` owns the keyspace of one command thread, and `ReplyGate` holds replies until
+/// writes are durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Child {
     Config,

@@ -14,7 +14,7 @@
 //! | `PersistenceActor`, its `SyncActor` | disk, sync | the AOF | the process exits |
 //! | `SnapshotFileActor` | snapshot | the snapshot file being written | the process exits |
 //! | `HandshakeActor` | handshakes (only with TLS) | connections during their TLS handshake | the process exits |
-//! | `ReplyGateActor` | worker k | replies that wait for a journal offset | the process exits |
+//! | `ReplyGateActor` | worker k | replies held until writes are durable | the process exits |
 //! | `ReplicationActor` | worker 0 | the replication links | the process exits |
 //! | `PrimaryLinkActor` | worker 0 | the connection to the primary | it is restarted |
 //! | `ReplicaLinkActor` | worker 0 | the connection to one replica | the replica reconnects |
@@ -25,6 +25,8 @@
 //! | `SentinelActor` | sentinel | the Sentinel port | the process exits |
 //! | `MigrationActor` | pubsub | the connections of atomic slot migrations | the process exits |
 //! | `PubSubActor` | pubsub | queues and connections for pub/sub between cluster nodes | the process exits |
+//!
+//! The lease is the Raft voters' time-limited permission to act as primary.
 
 mod backoff;
 pub mod bus;

@@ -1,8 +1,13 @@
 //! Keeps reads on a durable primary linearizable.
 //!
-//! Two rules do that. A request that can reveal the dataset runs only while no other node can be acknowledging writes, which the
-//! lease guarantees ([`ReadBarrier`]). And whatever it produces (its reply, the reply to a blocked client, pub/sub messages) is
-//! held until the journal is confirmed up to the state that it saw ([`Shard::take_observed`]).
+//! Two rules do that. A request that can reveal the dataset runs only while no other node can be acknowledging writes,
+//! which the primary's lease, a time-limited grant from the Raft voters, guarantees ([`ReadBarrier`]). And whatever it
+//! produces (its reply, the reply to a blocked client, pub/sub messages) is held until the journal is confirmed up to
+//! the state that it saw ([`Shard::take_observed`]).
+//!
+//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
+//! replicas. A replication group is a primary and its replicas with automatic failover, outside cluster mode. A durable
+//! shard (`ack-mode durable`) confirms a write only once its in-sync replicas have it.
 
 use almandine_catalog::{Args, CommandError, Flags, Traits};
 use almandine_cluster::view::{Down, Redirection};
@@ -49,7 +54,7 @@ pub(super) struct Consistency {
     pub(super) barrier: Option<ReadBarrier>,
     /// The journal may have a last write on record, to be cleared when the node stops being a durable primary.
     has_recorded_writes: bool,
-    /// The journal's acknowledgement epoch when the batch started.
+    /// The acknowledgement epoch when the batch started. It changes when the node gives up on its unconfirmed writes.
     ack_epoch: u64,
     /// Whether the output of the batch depends on the dataset.
     has_observed: bool,
@@ -72,8 +77,8 @@ impl Consistency {
         self.is_durable_primary && self.barrier.is_some()
     }
 
-    /// Returns the error that replaces the reply to a blocked `command`, if that reply could reveal writes that are no
-    /// longer awaited.
+    /// Returns the error that replaces the reply to a blocked `command`, if that reply could reveal unconfirmed writes
+    /// that the node has given up on.
     pub(super) fn error_for_blocked(&self, command: &Command) -> Option<CommandError> {
         let is_barred = self.barrier == Some(ReadBarrier::UnconfirmedWrites);
         (is_barred && accesses_data(command)).then_some(UNCONFIRMED)
@@ -175,7 +180,7 @@ impl Shard {
         }
     }
 
-    /// Refuses a request that would reveal data behind `barrier`.
+    /// Refuses a request that would reveal data while `barrier` forbids reads.
     ///
     /// # Errors
     /// The reply to the client. The request has not been executed.

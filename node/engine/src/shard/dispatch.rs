@@ -1,4 +1,7 @@
-//! The request loop: admits each request of a batch, runs or queues it, and propagates its changes.
+//! The request loop: checks each request of a batch, runs or queues it, and propagates its changes.
+//!
+//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
+//! replicas. A compound is a transaction or script. A run is a series of fast commands that are timed together.
 
 use std::time::Instant;
 
@@ -334,8 +337,8 @@ impl Shard {
         self.finish_command(db, args);
         if table::entry(id).flags.contains(Flags::ADMIN) {
             // Refresh the time and parameters: the command may have been slow, and new settings apply immediately, even
-            // to its own log entry. The earlier requests of the batch still belong to the acknowledgement epoch in
-            // which they ran.
+            // to its own log entry. The earlier requests of the batch keep the `ack_epoch` in which they ran, which
+            // shows whether their writes can still be confirmed.
             let ack_epoch = self.ack_epoch();
             self.start_batch(Moment::now());
             self.consistency.set_ack_epoch(ack_epoch);

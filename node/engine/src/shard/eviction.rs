@@ -7,6 +7,8 @@
 //!
 //! Evicted memory is not always freed immediately: the lazy-free thread may still hold it, and a snapshot retains keys
 //! that it has not saved. Eviction then pauses, and commands that would add to the excess wait for a limited time.
+//!
+//! A `Shard` is the keyspace of one command thread.
 
 use std::time::Duration;
 
@@ -26,7 +28,7 @@ const UNSAVED_SKIPS_MAX: usize = 16;
 const KEY_OVERHEAD_BYTES: usize = 256;
 /// `maxmemory` divided by this is the excess tolerated while memory is about to be freed.
 const TOLERANCE_DIVISOR: usize = 128;
-/// `maxmemory` divided by this is the excess tolerated when BLESS protects keys from eviction.
+/// `maxmemory` divided by this is the excess tolerated when the BLESS command protects keys from eviction.
 const BLESSED_DIVISOR: usize = 4;
 /// `maxmemory` divided by this is the excess at which background eviction starts.
 const BACKGROUND_DIVISOR: usize = 1024;
@@ -34,7 +36,7 @@ const BACKGROUND_DIVISOR: usize = 1024;
 const PER_REQUEST_MAX_BYTES: usize = 256 << 10;
 /// How long to wait for memory to be freed. If usage has not dropped by then, eviction stops waiting.
 const FREE_TIMEOUT_MS: i64 = 500;
-/// With a smaller buffer, a snapshot would stall between two parts.
+/// With a smaller buffer, a snapshot would stall between two chunks of output.
 const SNAPSHOT_BUFFER_MIN: usize = 256 << 10;
 /// Evicted values with more elements go to the lazy-free thread. The threshold is high because eviction pauses while
 /// that thread works.

@@ -1,4 +1,6 @@
 //! Appends the writes of a batch to the journal, and tracks the offset that its replies must wait for.
+//!
+//! The journal is the stream of writes that feeds the AOF and the replicas.
 
 use crate::journal::changes::WriteBuffer;
 use crate::journal::{Changes, Journal};
@@ -12,10 +14,11 @@ pub struct Journalled {
     pub is_awaited: bool,
 }
 
-/// One shard's side of the journal.
+/// Appends one command thread's writes to the journal.
 #[derive(Debug, Default)]
 pub(super) struct JournalWriter {
-    /// The value of [`Journal::reselections`] when this shard last checked.
+    /// The number of times that the stream needed a new SELECT ([`Journal::reselections`]) when this thread last
+    /// checked.
     reselections: u64,
     /// Writes that were appended before the end of the current batch.
     early: Option<Journalled>,

@@ -2,6 +2,9 @@
 //!
 //! No key expires while the AOF is replayed, because it records expirations as deletions. Expired keys in a standalone
 //! RDB file are skipped.
+//!
+//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
+//! replicas. A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 mod fingerprint;
 mod snapshot;
@@ -37,13 +40,13 @@ use crate::scripting::functions::RestorePolicy;
 /// Requests or transactions replayed between clock reads.
 const UNITS_PER_CLOCK_CHECK: usize = 64;
 
-/// Loads the AOF, or otherwise the RDB file, into a shard.
+/// Loads the AOF, or otherwise the RDB file, into the keyspace.
 #[derive(Debug)]
 pub struct Loader {
     /// `appendonly` when loading started.
     appendonly: bool,
     manifest: Option<Manifest>,
-    /// The files left to read. Only the last may have a torn tail.
+    /// The files left to read. Only the last may end in a partly written command (a torn tail).
     files: VecDeque<Segment>,
     current: Option<(PathBuf, Contents)>,
     session: Session,
@@ -517,7 +520,7 @@ impl Shard {
         }
     }
 
-    /// Sets the shard's time to 0 so that nothing expires, and disables notifications.
+    /// Sets the keyspace's clock to 0 so that nothing expires, and disables notifications.
     pub(super) fn freeze_clock(&mut self) {
         self.now_ms = now_ms();
         let access = self.access();

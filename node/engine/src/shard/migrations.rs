@@ -1,4 +1,6 @@
-//! The shard's side of MIGRATE: watches the keys during the transfer and deletes them afterwards.
+//! The command thread's side of MIGRATE: watches the keys during the transfer and deletes them afterwards.
+//!
+//! A `Shard` is the keyspace of one command thread.
 
 use almandine_catalog::OwnedRequest;
 use almandine_protocol::Reply;
@@ -6,7 +8,7 @@ use almandine_protocol::Reply;
 use super::Shard;
 use crate::clients::session::Session;
 
-/// Distinguishes a migration's ticket from client IDs, which count from 1, in the WATCH table.
+/// Distinguishes a migration's ID (its `ticket`) from client IDs, which count from 1, in the WATCH table.
 const MIGRATION_WATCHER_BIT: u64 = 1 << 63;
 
 /// The result of a MIGRATE transfer.

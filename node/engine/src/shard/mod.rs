@@ -1,5 +1,5 @@
-//! One shard's keyspace and the single-threaded state around it. It has no sockets or timers; the shard and connection
-//! actors call it.
+//! A `Shard`, the keyspace of one command thread, and the single-threaded state around it. It has no sockets or timers;
+//! `ShardActor` and the connection actors call it.
 //!
 //! ```text
 //!   run(batch) ──▶ dispatch ──▶ admission ──▶ executor ──▶ handler ──▶ journal_writer
@@ -12,7 +12,7 @@
 //! | | `prefetch` | prefetching the keys of upcoming requests |
 //! | | `executor` | calling a handler |
 //! | | `compound` | transactions and scripts |
-//! | | `partition` | distributing slots over several shards |
+//! | | `partition` | distributing slots over several command threads |
 //! | checks | `admission` | all checks before a command runs |
 //! | | `authorizer` | ACL checks |
 //! | | `routing` | cluster redirects, the lease, and lost slots |
@@ -38,6 +38,9 @@
 //! | monitoring | `observers` | MONITOR and client tracking |
 //! | | `timing` | command durations |
 //! | | `report` | metrics |
+//!
+//! The journal is the stream of writes that feeds the AOF and the replicas. The lease is the Raft voters' time-limited
+//! permission to act as primary.
 
 mod admission;
 mod authorizer;
@@ -145,7 +148,7 @@ pub struct Shard {
     replica_stream: replica_stream::ReplicaStream,
 }
 
-/// Whether the shard's dataset is available to clients.
+/// Whether the dataset is available to clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// Loading from disk; clients get `-LOADING`.
@@ -157,7 +160,7 @@ pub enum Phase {
 }
 
 impl Shard {
-    /// Creates a shard with an empty keyspace. `seed` seeds its RNG.
+    /// Creates an empty keyspace. `seed` seeds its RNG.
     pub fn new(node: Arc<Node>, pubsub: Rc<RefCell<Subscriptions>>, seed: u64) -> Self {
         let params = node.params();
         Shard {
@@ -194,11 +197,12 @@ impl Shard {
         }
     }
 
-    /// Starts a batch. The time and the parameters stay fixed until the next call.
+    /// Starts a batch of requests. The time and the parameters stay fixed until the next call.
     pub fn start_batch(&mut self, now: Moment) {
         self.consistency
             .set_ack_epoch(self.node.journal.ack_epoch());
-        // New parameters or a new cluster view must be applied to all slots at once; see `must_reclaim`.
+        // New parameters or a new cluster view must be applied to all slots at once, so they wait while the slots are
+        // distributed over several command threads.
         let is_distributed = self.is_distributed();
         if !is_distributed && self.node.params_changed(&self.params) {
             self.params = self.node.params();

@@ -1,10 +1,12 @@
-//! Distributes a node's slots over several shards, and determines which shard can run a request.
+//! Distributes a node's slots over several command threads, and determines which command thread can run a request.
 //!
-//! The first shard starts with all slots and owns the node-wide state: watches, blocked clients, tracking,
+//! The first command thread starts with all slots and owns the node-wide state: watches, blocked clients, tracking,
 //! subscriptions, the snapshot and the replication role. While none of that needs the entire keyspace, the slots are
-//! distributed and each shard runs the requests for its own range. A request that needs more than the keys of one slot
-//! and a plain session runs on the first shard, which reclaims all slots beforehand. Results therefore never need
-//! merging, and every command sees a consistent keyspace.
+//! distributed and each command thread runs the requests for its own range. A request that needs more than the keys of
+//! one slot and a plain session (no MULTI, WATCH, tracking or subscriptions) runs on the first command thread, which
+//! reclaims all slots beforehand. Results therefore never need merging, and every command sees a consistent keyspace.
+//!
+//! A `Shard` is the keyspace of one command thread.
 
 use std::ops::Range;
 
@@ -19,12 +21,12 @@ use crate::commands::{Command, Run, table};
 use crate::replication::Failover;
 use crate::stats::delta::StatsDelta;
 
-/// A shard's part of the node's keyspace.
+/// A command thread's part of the node's keyspace.
 #[derive(Debug)]
 pub(super) struct Partition {
     is_first: bool,
     slots: HeldSlots,
-    /// The key counts that a secondary shard last reported.
+    /// The key counts that a secondary thread last reported.
     reported_size: KeyspaceSize,
 }
 
@@ -39,7 +41,7 @@ impl Default for Partition {
 }
 
 impl Partition {
-    /// Whether this shard holds the node-wide state as well as keys.
+    /// Whether this thread holds the node-wide state as well as keys.
     #[inline]
     pub(super) fn is_first(&self) -> bool {
         self.is_first
@@ -51,24 +53,24 @@ impl Partition {
     }
 }
 
-/// The slots that a shard currently holds.
+/// The slots that a command thread currently holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum HeldSlots {
     All,
-    /// One range; other shards hold the rest.
+    /// One range; other command threads hold the rest.
     Range(Range<u16>),
-    /// No slots; the first shard holds them all.
+    /// No slots; the first command thread holds them all.
     None,
 }
 
-/// The state that a request needs, which determines the shard that runs it.
+/// The state that a request needs, which determines the command thread that runs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestScope {
     /// Only the keys of this slot and the client's session.
     Slot(Slot),
-    /// No keys, only the node-wide state of the first shard.
+    /// No keys, only the node-wide state of the first command thread.
     FirstShard,
-    /// All slots, on the first shard.
+    /// All slots, on the first command thread.
     AllSlots,
 }
 
@@ -124,7 +126,7 @@ fn common_slot(command: &Command, args: Args<'_>) -> Option<Slot> {
 }
 
 impl Shard {
-    /// Turns this shard into a secondary shard, which starts without slots.
+    /// Makes this the keyspace of a secondary command thread (any but the first), which starts without slots.
     #[must_use]
     pub fn into_secondary(self) -> Self {
         let partition = Partition {
@@ -135,13 +137,13 @@ impl Shard {
         Shard { partition, ..self }
     }
 
-    /// Whether this is the first shard and secondary shards hold some of the slots.
+    /// Whether this is the first command thread and secondary threads hold some of the slots.
     #[inline]
     pub fn is_distributed(&self) -> bool {
         self.partition.is_first && self.partition.slots != HeldSlots::All
     }
 
-    /// Whether this shard holds some but not all slots.
+    /// Whether this thread holds some but not all slots.
     #[inline]
     pub fn has_slot_range(&self) -> bool {
         matches!(self.partition.slots, HeldSlots::Range(_))
@@ -154,7 +156,7 @@ impl Shard {
             || self.node.params_changed(&self.params)
     }
 
-    /// Whether this shard, which does not hold all slots, is unable to run the request.
+    /// Whether this thread, which does not hold all slots, is unable to run the request.
     #[inline(never)]
     pub(super) fn needs_other_shard(&self, args: Args<'_>, session: &Session) -> bool {
         let HeldSlots::Range(slots) = &self.partition.slots else {
@@ -171,7 +173,7 @@ impl Shard {
         }
     }
 
-    /// Splits the slots into one range per shard, or returns `None` if they cannot be distributed now.
+    /// Splits the slots into one range per command thread, or returns `None` if they cannot be distributed now.
     pub fn plan_distribution(&self) -> Option<SlotRanges> {
         let (shards, replication) = (self.node.slot_distribution.shards(), &self.node.replication);
         let is_primary = self
@@ -203,17 +205,17 @@ impl Shard {
         }
     }
 
-    /// Removes the keys of `slots` for transfer to a secondary shard.
+    /// Removes the keys of `slots` for transfer to a secondary thread.
     pub fn export_slots(&mut self, slots: Range<u16>) -> Option<KeyTransfer> {
         self.dbs.take_slots(slots)
     }
 
-    /// Restricts this shard to `slots`.
+    /// Restricts this thread to `slots`.
     pub fn restrict_to_slots(&mut self, slots: Range<u16>) {
         self.partition.slots = HeldSlots::Range(slots);
     }
 
-    /// Installs a slot range and its keys, received from the first shard.
+    /// Installs a slot range and its keys, received from the first command thread.
     pub fn import_slots(&mut self, transfer: KeyTransfer, slots: Range<u16>) {
         self.dbs.put_slots(transfer);
         self.partition.slots = HeldSlots::Range(slots);
@@ -221,7 +223,7 @@ impl Shard {
         self.stats.sync_hot_keys(hot_keys, &self.params);
     }
 
-    /// Gives up this shard's range and returns its keys for transfer to the first shard.
+    /// Gives up this thread's range and returns its keys for transfer to the first command thread.
     pub fn release_slots(&mut self) -> Option<KeyTransfer> {
         match std::mem::replace(&mut self.partition.slots, HeldSlots::None) {
             HeldSlots::Range(slots) => self.dbs.take_slots(slots),
@@ -229,17 +231,17 @@ impl Shard {
         }
     }
 
-    /// Reinstalls the keys that a secondary shard has released.
+    /// Reinstalls the keys that a secondary thread has released.
     pub fn reclaim_slots(&mut self, transfer: KeyTransfer) {
         self.dbs.put_slots(transfer);
     }
 
-    /// Records that this shard holds all slots again.
+    /// Records that this thread holds all slots again.
     pub fn finish_reclaim(&mut self) {
         self.partition.slots = HeldSlots::All;
     }
 
-    /// Runs the periodic work of a secondary shard. Returns false if its range has no keys left.
+    /// Runs the periodic work of a secondary thread. Returns false if its range has no keys left.
     pub fn tick_secondary(&mut self) -> bool {
         if !self.has_slot_range() {
             return true;
@@ -250,7 +252,7 @@ impl Shard {
         self.dbs.iter().any(|db| !db.is_empty())
     }
 
-    /// Takes the statistics accumulated since the last call, if any. Also publishes the size of this shard's keyspace.
+    /// Takes the statistics accumulated since the last call, if any. Also publishes the size of this thread's keyspace.
     pub fn take_stats_delta(&mut self) -> Option<StatsDelta> {
         let size = self.dbs.iter().map(KeyspaceSize::of);
         let size = size.fold(KeyspaceSize::default(), |sum, size| sum + size);
@@ -263,7 +265,7 @@ impl Shard {
         (!delta.is_empty()).then_some(delta)
     }
 
-    /// Merges the statistics that secondary shards have reported.
+    /// Merges the statistics that secondary threads have reported.
     pub fn merge_secondary_stats(&mut self) {
         for delta in self.node.slot_distribution.take_stats() {
             self.changes.total += delta.changes();

@@ -1,7 +1,9 @@
-//! Runs commands from the replication stream, the AOF or the node itself, without the admission checks for clients.
+//! Runs commands from the replication stream, the AOF or the node itself, without the checks that apply to clients.
 //!
 //! A replayed command has already changed the data where it first ran. If it fails here, the datasets have diverged, so
 //! the caller must not apply any later command.
+//!
+//! A `Shard` is the keyspace of one command thread.
 
 use std::fmt;
 use std::sync::atomic::Ordering;

@@ -3,6 +3,9 @@
 //!
 //! No key expires while the stream is applied; the primary sends the deletions. A transaction is applied only when it
 //! is complete. Until then it does not advance the offset, so it is sent again if the link breaks.
+//!
+//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
+//! replicas. A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 use std::mem;
 
@@ -193,7 +196,7 @@ impl Shard {
         self.node.wake_journal_consumers();
     }
 
-    /// Rewinds the stream to `offset`. A new term starts there, so no replication ID covers the undone bytes.
+    /// Rewinds the stream to `offset`. A new replication ID starts there, so no ID covers the undone bytes.
     pub fn rewind_stream(&mut self, offset: u64) {
         let mut history = self.node.journal.history();
         history.start_term(Id::new(self.rng.bits()), offset);
@@ -286,7 +289,7 @@ impl Shard {
         self.is_serving() && !self.node.replication.is_emptied()
     }
 
-    /// Aborts the full resync for which the shard was emptied, if any. Called when the primary changes.
+    /// Aborts the full resync for which the keyspace was emptied, if any. Called when the primary changes.
     pub(super) fn abort_pending_full_sync(&mut self) {
         if self.phase == Phase::Emptied {
             self.abort_full_sync();

@@ -1,10 +1,13 @@
-//! Collects the shard's metrics outside of a command.
+//! Collects the command thread's metrics outside of a command.
+//!
+//! A `Shard` is the keyspace of one command thread.
 
 use super::Shard;
 use crate::report::{Detail, ShardReport, Shared, Source};
 
 impl Shard {
-    /// Returns the metrics that only the first shard's thread can read. Those of secondary shards are up to 100 ms old.
+    /// Returns the metrics that only the first command thread can read. Those of secondary command threads are up to
+    /// 100 ms old.
     pub fn report(&mut self, detail: Detail) -> ShardReport {
         let mut source = Source {
             shared: Shared::new(&self.node, &self.params, self.cluster.cluster_view()),

@@ -33,7 +33,7 @@ pub enum Stop {
     Closing,
     /// The buffered replies must be sent before the batch continues.
     OutputFull,
-    /// The next request must run on another shard.
+    /// The next request must run on another command thread.
     OtherShard,
 }
 

@@ -1,10 +1,13 @@
 //! The node's replication role as of the start of a batch, and the limits on writes that follow from it.
+//!
+//! The lease is the Raft voters' time-limited permission to act as primary. A replication group is a primary and its
+//! replicas with automatic failover, outside cluster mode.
 
 use almandine_catalog::params::Params;
 
 use crate::replication::{Replication, RoleStatus};
 
-/// A copy of the shared replication state, so that admitting a request reads no atomics.
+/// A copy of the shared replication state, so that checking a request reads no atomics.
 #[derive(Debug, Default)]
 pub(super) struct RoleState {
     status: RoleStatus,
@@ -52,7 +55,7 @@ impl RoleState {
         self.lacks_replicas
     }
 
-    /// Whether writes need the slow path of admission, which may refuse them.
+    /// Whether writes need the slower checks, which may refuse them.
     #[inline]
     pub(super) fn limits_writes(&self) -> bool {
         self.limits_writes

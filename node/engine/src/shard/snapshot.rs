@@ -1,8 +1,11 @@
 //! Takes a point-in-time snapshot in time slices between batches, while writes continue.
 //!
-//! The databases are walked in order. Entries that a write forces out of another database are interleaved, after a
-//! database selector. A large value is written in parts with nothing in between. Databases that are flushed or swapped
-//! meanwhile appear as they were when the snapshot started.
+//! The databases are walked in order. Entries of another database that must be saved early, before a write changes
+//! them, are interleaved, after a database selector. A large value is written in parts with nothing in between.
+//! Databases that are flushed or swapped meanwhile appear as they were when the snapshot started.
+//!
+//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
+//! replicas.
 
 mod output;
 
@@ -33,8 +36,8 @@ pub enum Purpose {
     File,
     /// The base file of the AOF, which is rotated when the snapshot starts.
     Base(BaseFormat),
-    /// A full resync of a replica that reads this RDB family. The journal retains the subsequent stream for the given
-    /// reader ID.
+    /// A full resync of a replica that reads this RDB dialect (Redis or Valkey). The journal retains the subsequent
+    /// stream for the given reader ID.
     Replica(Family, u64),
 }
 

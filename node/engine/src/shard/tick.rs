@@ -1,4 +1,8 @@
-//! The shard's periodic work: timeouts, suspended scripts and searches, active expiry, client eviction and statistics.
+//! The command thread's periodic work: timeouts, suspended scripts and searches, active expiry, client eviction and
+//! statistics.
+//!
+//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
+//! replicas. A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 use std::time::Duration;
 
@@ -49,7 +53,7 @@ impl Shard {
 
     /// Publishes whether the node has keys, which determines whether it may join a cluster or group.
     pub fn publish_has_keys(&self) {
-        // Slots are distributed over shards only if there are keys.
+        // Slots are distributed over command threads only if there are keys.
         if let Some(cluster) = &self.node.cluster
             && !self.is_distributed()
         {

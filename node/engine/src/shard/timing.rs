@@ -1,5 +1,7 @@
 //! Times commands for `stats/`. Consecutive fast commands form a *run* that shares one measurement; all other commands
 //! are timed individually.
+//!
+//! A `Shard` is the keyspace of one command thread.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use crate::registries::blocking::BlockedCommand;
 use crate::registries::wait::Wait;
 use crate::stats::{ExecutedCommand, Stats};
 
-/// Records the duration and size of commands in a shard's statistics.
+/// Records the duration and size of commands in a command thread's statistics.
 pub(super) struct CommandTimer<'a> {
     stats: &'a mut Stats,
     now_ms: i64,

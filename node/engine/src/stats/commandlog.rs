@@ -130,7 +130,7 @@ impl CommandLog {
         logs.map(|log| std::mem::take(&mut log.entries))
     }
 
-    /// Adds entries from another shard, assigning new IDs.
+    /// Adds entries from another command thread, assigning new IDs.
     pub fn merge(&mut self, entries: [VecDeque<Entry>; 3]) {
         for (log, entries) in self.logs.iter_mut().zip(entries) {
             entries.into_iter().rev().for_each(|entry| log.add(entry));

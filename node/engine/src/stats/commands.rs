@@ -110,7 +110,7 @@ impl CommandStats {
         std::mem::replace(self, fresh)
     }
 
-    /// Adds the statistics of another shard.
+    /// Adds the statistics of another command thread.
     pub fn merge(&mut self, other: &CommandStats) {
         self.calls += other.calls;
         for (row, other) in self.rows.iter_mut().zip(&other.rows) {

@@ -1,4 +1,4 @@
-//! Statistics that the other shards of a node pass to the first shard for merging.
+//! Statistics that the other command threads of a node pass to the first command thread for merging.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -59,7 +59,7 @@ impl Stats {
         }
     }
 
-    /// Adds the statistics of another shard.
+    /// Adds the statistics of another command thread.
     pub fn merge(&mut self, delta: StatsDelta) {
         let StatsDelta {
             commands,

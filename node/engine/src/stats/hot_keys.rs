@@ -28,7 +28,7 @@ pub struct Plan {
     pub ratio: u64,
 }
 
-/// A HOTKEYS session. On a multi-shard node each shard counts separately and the first merges the results.
+/// A HOTKEYS session. With several command threads, each counts separately and the first merges the results.
 #[derive(Debug, Default)]
 pub struct HotKeys {
     pub plan: Plan,
@@ -61,7 +61,7 @@ impl HotKeys {
         }
     }
 
-    /// Creates another shard's counters for a session that the first shard started at `started_ms`.
+    /// Creates another command thread's counters for a session that the first command thread started at `started_ms`.
     pub fn for_secondary_shard(plan: Plan, started_ms: i64) -> Self {
         HotKeys {
             plan,
@@ -76,7 +76,7 @@ impl HotKeys {
         std::mem::replace(self, fresh)
     }
 
-    /// Adds the counts of another shard.
+    /// Adds the counts of another command thread.
     pub fn merge(&mut self, other: HotKeys) {
         self.micros = self.micros.saturating_add(other.micros);
         self.bytes = self.bytes.saturating_add(other.bytes);

@@ -75,7 +75,7 @@ impl LatencyMonitor {
         std::mem::replace(self, fresh)
     }
 
-    /// Adds the samples of another shard.
+    /// Adds the samples of another command thread.
     pub fn merge(&mut self, other: &LatencyMonitor) {
         for (event, series) in other.events() {
             for Sample { time_s, took_ms } in series.samples() {

@@ -16,7 +16,7 @@ use super::commands::CommandStats;
 /// Commands with a request or reply larger than this many bytes are timed individually.
 const LARGE: usize = 16 * 1024;
 
-/// Times the commands of a shard.
+/// Times the commands of a command thread.
 #[derive(Debug)]
 pub struct Meter {
     index: &'static CommandIndex,
@@ -49,7 +49,7 @@ struct Cell {
     is_quick: bool,
 }
 
-/// The number and duration of the batches that a shard has run.
+/// The number and duration of the batches that a command thread has run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Batches {
     pub count: u64,

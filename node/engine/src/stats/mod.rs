@@ -4,12 +4,12 @@
 //!   meter.rs       command timing without a clock read per command
 //!   commands.rs    per-command calls, time and failures        errors.rs   error replies by code
 //!   commandlog.rs  slow commands, large requests and replies   latency.rs  latency spikes
-//!   rates.rs       per-second rates                            delta.rs    statistics from other shards
+//!   rates.rs       per-second rates                            delta.rs    statistics from other command threads
 //!   traffic.rs     per-thread network counters                 process.rs  process statistics from the OS
 //!   hot_keys.rs    HOTKEYS: top keys by CPU time and bytes     slots.rs    CLUSTER SLOT-STATS
 //! ```
 //!
-//! Each [`Stats`] is owned by one shard, so counting needs no atomics. Only [`traffic::Traffic`] is shared.
+//! Each [`Stats`] is owned by one command thread, so counting needs no atomics. Only [`traffic::Traffic`] is shared.
 
 pub mod commandlog;
 pub mod commands;
@@ -45,7 +45,7 @@ use crate::process::memory;
 /// Sampling interval for rates and peak memory.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The statistics of one shard.
+/// The statistics of one command thread.
 pub struct Stats {
     /// The command table.
     pub index: &'static CommandIndex,
@@ -67,7 +67,7 @@ pub struct Stats {
     pub keyspace: Keyspace,
     /// Connections closed for `maxmemory-clients`.
     pub evicted_clients: u64,
-    /// Batches run by shards other than the first.
+    /// Batches run by command threads other than the first.
     pub secondary_batches: u64,
     /// Peak memory in bytes, and its time in Unix milliseconds.
     pub peak: (usize, i64),
@@ -105,7 +105,7 @@ pub struct Keyspace {
     pub over_limit_since_ms: Option<i64>,
 }
 
-/// See [`Stats::baseline`].
+/// The values of other threads' counters at the last CONFIG RESETSTAT.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Baseline {
     pub traffic: traffic::Totals,
@@ -180,7 +180,8 @@ impl Stats {
         self.meter.configure(limits);
     }
 
-    /// Mirrors the first shard's HOTKEYS session on another shard, or stops tracking if there is none.
+    /// Mirrors the first command thread's HOTKEYS session on another command thread, or stops tracking if there is
+    /// none.
     pub fn sync_hot_keys(&mut self, hot_keys: Option<HotKeys>, params: &Params) {
         if self.hot_keys.is_some() || hot_keys.is_some() {
             self.hot_keys = hot_keys.map(Box::new);
@@ -242,8 +243,8 @@ impl Stats {
         self.log.record(command, &executed);
     }
 
-    /// Records the open run of commands from `client`. If their mean duration is slow, returns it; the caller must then
-    /// pass each request to [`Stats::log_slow`].
+    /// Records the open run: the consecutive fast commands from `client` that were timed together. If their mean
+    /// duration is slow, returns it; the caller must then pass each request to [`Stats::log_slow`].
     pub fn close_run(&mut self, client: &Client) -> Option<Duration> {
         if self.meter.is_empty() {
             return None;
@@ -268,7 +269,7 @@ impl Stats {
         }
     }
 
-    /// Samples rates and memory if the interval has passed. Called on the shard's tick.
+    /// Samples rates and memory if the interval has passed. Called on the command thread's tick.
     pub fn tick(&mut self, traffic: &Traffic, now_ms: i64) {
         let now = self.now();
         let elapsed = now.saturating_duration_since(self.sampled);

@@ -9,8 +9,8 @@ pub struct Traffic {
     cells: Box<[ThreadCounters]>,
     /// Accepted and rejected connections, counted by the listener.
     pub listeners: ConnectionCounters,
-    /// Commands executed since the last reset, as last published by the first shard for threads that must not wait for
-    /// it.
+    /// Commands executed since the last reset, as last published by the first command thread for threads that must not
+    /// wait for it.
     pub commands: AtomicU64,
 }
 
@@ -27,7 +27,7 @@ pub struct ThreadCounters {
     output_limit: AtomicU64,
 }
 
-/// See [`Traffic::listeners`].
+/// Counts accepted and refused connections.
 #[derive(Debug, Default)]
 pub struct ConnectionCounters {
     accepted: AtomicU64,

@@ -1,4 +1,7 @@
 //! The libraries that Redis bundles, and restricted replacements for standard Lua functions.
+//!
+//! The exchange (`Exchange`) is the state that the server shares with the running script. An upvalue is a value that a
+//! Lua closure captures.
 
 mod bit;
 pub(crate) mod cjson;

@@ -2,6 +2,8 @@
 //!
 //! Lua raises errors with `longjmp`, which skips Rust destructors. No function in this crate may own a value that needs
 //! dropping across a call that can raise. The VM owns all buffers instead.
+//!
+//! An upvalue is a value that a Lua closure captures.
 
 use std::ffi::{CStr, c_int};
 

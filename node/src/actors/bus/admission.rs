@@ -1,5 +1,7 @@
 //! Turns authenticated connections into links, unless they come from a second process with a member's node ID. [`Duplicates`]
 //! decides; this module closes links and dials.
+//!
+//! A peer's registered address is the one in the cluster topology.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -117,7 +119,7 @@ impl Handler<Authenticated> for BusActor {
     type Result = bool;
 
     fn handle(&mut self, identity: Authenticated, ctx: &mut Context<Self>) -> bool {
-        // The secret may have changed during the greeting.
+        // The secret may have changed during the handshake.
         if !self.shared.access().admits(&identity.auth) || !self.admits_process(&identity, ctx) {
             return false;
         }

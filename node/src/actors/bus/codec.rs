@@ -36,7 +36,7 @@ const HEADER_LEN: usize = TAG_OFFSET + TAG_LEN;
 /// The frame type, which determines the nodes that accept it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A keepalive, accepted by any node. It may have a body, which releases that do not expect one ignore.
+    /// A keepalive, accepted by any node. It may have a body, which older releases ignore.
     Keepalive,
     /// Accepted only by members of the same cluster.
     Member,

@@ -1,4 +1,7 @@
 //! Sets up an authenticated connection to another node, and reads and writes its frames.
+//!
+//! Each side first sends a greeting with its node ID and a nonce. A `Relay` connection carries pub/sub messages, a
+//! `Slots` connection a slot migration, and a `Watch` connection stays idle to detect the exit of the peer's process.
 
 use std::io;
 use std::net::SocketAddr;

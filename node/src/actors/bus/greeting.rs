@@ -88,7 +88,7 @@ pub(super) fn parse_process_id(greeting: &[u8; GREETING_LEN]) -> Option<ProcessI
     rest.first_chunk().copied().map(ProcessId)
 }
 
-/// Returns the highest cluster version that the sender supports.
+/// Returns the highest cluster protocol version that the sender supports.
 pub(super) fn parse_cluster_version(greeting: &[u8; GREETING_LEN]) -> ClusterVersion {
     let start = GREETING_LEN - NONCE_LEN + PROCESS_MARKER.len() + size_of::<ProcessId>();
     match greeting[start..].strip_prefix(&VERSION_MARKER) {

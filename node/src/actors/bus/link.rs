@@ -2,7 +2,7 @@
 //!
 //! `BusActor` starts a `BusLinkActor` for each connection that it dials or accepts. The actor owns the socket and the
 //! send queue, accepts `SendFrame` and `Close`, and delivers received frames directly to the owner of the bus. When it
-//! stops, `BusActor` is notified and redials if the peer is still wanted.
+//! stops, `BusActor` is notified and redials if it still needs a link to the peer.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -128,7 +128,7 @@ pub enum BusReport {
     LinkLost { peer: NodeId },
     /// The peer's process has definitely exited. Sent after [`BusReport::LinkLost`] and before any new link.
     ProcessExited { peer: NodeId },
-    /// The peer is now a different process, because the previous one was not at the registered address.
+    /// The peer is now a different process, because the previous one was not at the address in the cluster topology.
     ProcessReplaced { peer: NodeId },
     /// [`Meet`] has failed.
     Unreachable {
@@ -140,12 +140,12 @@ pub enum BusReport {
     },
 }
 
-/// Which release a peer runs, as its greeting shows.
+/// Which release a peer runs, as its greeting (its first handshake message) shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Release {
     /// Commit `24e64f3` or older, whose greeting has no process ID.
     Earlier,
-    /// A release whose greeting includes a process ID, with the highest cluster version that it supports.
+    /// A release whose greeting includes a process ID, with the highest cluster protocol version that it supports.
     Current(ClusterVersion),
 }
 

@@ -68,8 +68,8 @@ const MAILBOX: usize = 4096;
 const UNAUTHENTICATED_MAX: usize = 128;
 /// Delay after a failed accept (out of file descriptors), to avoid a busy loop.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
-/// After this many consecutive attempts without a greeting, the address is assumed to belong to another service. That
-/// service may log every attempt, so retries slow down.
+/// After this many consecutive attempts without a greeting (the first handshake message), the address is assumed to
+/// belong to another service. That service may log every attempt, so retries slow down.
 const GREETING_FAILURES_MAX: u32 = 10;
 const SLOW_RETRY: Duration = Duration::from_secs(5);
 

@@ -1,4 +1,6 @@
 //! Connections for pub/sub and slot migration. They use the port, authentication and framing of the bus, but belong to the pub/sub thread.
+//!
+//! A relay is a connection that carries pub/sub messages.
 
 use std::io;
 use std::os::fd::OwnedFd;

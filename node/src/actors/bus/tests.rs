@@ -252,7 +252,7 @@ fn reconnects_after_node_id_change() {
         a.bus.do_send(SetNodeId(C));
         a.expect_lost(B).await;
         b.expect_lost(A).await;
-        // The wanted peers survive the ID change.
+        // The peers requested with `KeepLink` are still dialled after the ID change.
         a.expect_up(B).await;
         b.expect_up(C).await;
     });

@@ -8,6 +8,9 @@
 //!                                           Changed ──▶ view, links, BecomePrimary / FollowPrimary
 //!                                           Reply ──▶ ClusterReply
 //! ```
+//!
+//! A `ShardActor` owns the keyspace of one command thread. The lease is the Raft voters' time-limited permission to act
+//! as primary.
 
 mod announcements;
 mod bootstrap;
@@ -118,7 +121,7 @@ pub(super) struct ClusterDriver {
     last_tick: Instant,
 }
 
-/// The Raft leader and voters, as last logged.
+/// The Raft leader and voters, as last logged. `generation` changes when a failover is forced without a quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct VoterStatus {
     generation: Generation,
@@ -364,7 +367,8 @@ impl ClusterDriver {
         self.voter_status = Some(voter_status);
     }
 
-    /// Logs a new cluster version and, on the Raft leader, what is new in the planner's report.
+    /// Logs a new cluster protocol version and, on the Raft leader, what is new in the plan for reaching the declared
+    /// numbers of primaries and replicas.
     fn log_plan(&self, previous: &Topology) {
         if self.topology.version() > previous.version() {
             info!(version = %self.topology.version(), "The cluster version was raised; earlier releases can no longer be members");

@@ -1,4 +1,4 @@
-//! Chooses the peers that this node keeps bus links to, and holds the messages of pending meets.
+//! Chooses the peers that this node keeps bus links to, and holds the messages of pending MEET attempts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -14,7 +14,7 @@ use crate::actors::bus::messages::{DialOnce, Forget, KeepLink, Meet, Payload, Re
 
 /// Ticks after the last message before an on-demand link is closed (30 s).
 const IDLE_TICKS: u32 = 1200;
-/// Maximum number of concurrent meet attempts.
+/// Maximum number of concurrent MEET attempts.
 const PENDING_MEETS_MAX: usize = 1024;
 
 /// The first connection to a peer.
@@ -37,7 +37,7 @@ impl Connection {
     }
 }
 
-/// The driver's view of the bus links.
+/// The open, requested and pending bus links.
 pub(super) struct Links {
     bus: Addr<BusActor>,
     /// The connected peers.
@@ -222,7 +222,8 @@ impl Links {
         }
     }
 
-    /// Handles a node that was reached at `address`. A seed outside this cluster is sent `invitation`.
+    /// Handles a node that was reached at `address`. A seed outside this cluster is sent `invitation`, a request to
+    /// join it.
     pub(super) fn met(
         &mut self,
         peer: NodeId,

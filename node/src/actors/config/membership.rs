@@ -1,4 +1,7 @@
 //! Cluster startup: opens the metadata store, recovers the state machine and binds the bus sockets.
+//!
+//! A replication group is a primary and its replicas with automatic failover, outside cluster mode. A witness is a node
+//! that votes in Raft but stores no keys.
 
 use std::collections::VecDeque;
 use std::io;
@@ -106,8 +109,9 @@ impl Membership {
 
 /// Persists the state machine's initial writes synchronously and returns the remaining effects.
 ///
-/// A recovered state machine exposes its last snapshot, in which the founder may be the only member, and applies the
-/// rest of the log only once these writes are durable. That must happen before the topology is read.
+/// A recovered state machine exposes its last snapshot, in which the node that created the cluster may be the only
+/// member, and applies the rest of the log only once these writes are durable. That must happen before the topology is
+/// read.
 fn replay(
     machine: &mut Machine,
     effects: Vec<Effect>,
@@ -126,7 +130,7 @@ fn replay(
     Ok(remaining)
 }
 
-/// Creates the state machine for an empty metadata store, by importing `nodes.conf` or founding a single-node cluster.
+/// Creates the state machine for an empty metadata store, by importing `nodes.conf` or creating a single-node cluster.
 fn initialize(params: &Params, seed: u64) -> Result<(Machine, Vec<Effect>), String> {
     let options = NodeOptions {
         node: new_node_id().map_err(|error| format!("cannot generate a node ID: {error}"))?,

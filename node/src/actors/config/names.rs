@@ -49,7 +49,7 @@ impl ConfigActor {
         }));
     }
 
-    /// Turns CLUSTER MEET with a name into one with an address. The driver refuses a request whose name does not resolve.
+    /// Turns CLUSTER MEET with a name into one with an address. The request fails if the name does not resolve.
     pub(super) fn meet_host(
         &self,
         host: String,

@@ -1,4 +1,5 @@
-//! Tracks pending cluster commands. Each proposal gets a request ID, which the state machine returns with the result.
+//! Tracks pending cluster commands. Each proposal gets a request ID, which the state machine returns with the result,
+//! in fields named `client`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -41,7 +42,7 @@ pub(super) struct PendingRequests {
 
 #[derive(Debug)]
 struct Pending {
-    /// The blocked client's ticket, or `None` for an internal request.
+    /// The ID by which the command thread finds the blocked client, or `None` for an internal request.
     ticket: Option<u64>,
     rest: VecDeque<Proposal>,
 }

@@ -1,4 +1,7 @@
 //! The message handlers of `ConnectionActor`.
+//!
+//! `shards` are the handles to the command threads. A write barrier is the replication offset that must be durable
+//! before output is sent.
 
 use std::mem;
 use std::sync::atomic::Ordering;

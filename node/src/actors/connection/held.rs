@@ -1,4 +1,6 @@
 //! Replies that are held until the writes they depend on are persisted or replicated.
+//!
+//! A write barrier is the replication offset that must be durable before output is sent.
 
 use std::collections::VecDeque;
 
@@ -26,7 +28,7 @@ struct Batch {
     durability: AofDurability,
     /// `None` if the batch waits only for earlier batches.
     barrier: Option<WriteBarrier>,
-    /// When the batch was held, on the reply gate's clock.
+    /// When the batch was held, in ticks of the per-thread clock that times out held replies.
     since: u64,
 }
 
@@ -94,7 +96,8 @@ impl HeldReplies {
         first.is_some_and(|batch| batch.status(journal) != ReplyStatus::Pending)
     }
 
-    /// Returns whether the first batch belongs to an earlier acknowledgement epoch, and so can never be confirmed.
+    /// Returns whether the first batch can never be confirmed, because the node has since given up on its unconfirmed
+    /// writes (which changes `ack_epoch`).
     pub(super) fn is_abandoned(&self, journal: &Journal) -> bool {
         let barrier = self.batches.front().and_then(|batch| batch.barrier);
         barrier.is_some_and(|barrier| barrier.ack_epoch != journal.ack_epoch())

@@ -11,7 +11,7 @@ use almandine_tls::Session;
 
 use super::workers::ConnectionPermit;
 
-/// Output for the client: a pub/sub message or the reply to a blocked command. Sent by shards.
+/// Output for the client: a pub/sub message or the reply to a blocked command. Sent by command threads.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Deliver {
@@ -19,7 +19,7 @@ pub struct Deliver {
     pub bytes: Payload,
     /// The action to take after delivery.
     pub next: AfterDelivery,
-    /// The journal position that must be confirmed before the bytes are sent.
+    /// The replication offset that must be durable before the bytes are sent.
     pub barrier: Option<WriteBarrier>,
     /// Counts `bytes` as a client buffer while the message is in the mailbox.
     _charge: Charge,

@@ -1,11 +1,11 @@
-//! A client connection: reads requests, runs them on a shard and writes the replies.
+//! A client connection: reads requests, runs them on a command thread and writes the replies.
 //!
 //! `ListenerActor` starts a `ConnectionActor` for each client on a worker thread. The actor owns the socket and the
 //! session, and accepts `Deliver`, `BatchReply`, `Kill` and `Move`. When it stops, the client is disconnected, unless
 //! the socket has passed to another actor.
 //!
-//! A shard on the same thread is borrowed directly, bypassing its mailbox. A shard on another thread receives the
-//! entire batch and the session in one message, so commands run in the same order either way.
+//! A `Shard`, the keyspace of one command thread, is borrowed directly if it is on the same thread. One on another
+//! thread receives the entire batch and the session in one message, so commands run in the same order either way.
 //!
 //! ```text
 //!   Reading ──batch on another thread──▶ InFlight ──BatchReply──▶ Reading
@@ -81,7 +81,7 @@ const MAILBOX: usize = 1024;
 /// State shared by the connections of all threads. `NodeActor` sets each field once.
 #[derive(Default)]
 pub struct Shared {
-    /// State shared with the shards.
+    /// State shared with the command threads.
     pub shards: Arc<shard::Shared>,
     /// The worker threads, by index.
     pub workers: OnceLock<Vec<workers::Worker>>,
@@ -94,7 +94,7 @@ pub struct ConnectionActor {
     node: Arc<Node>,
     shared: Arc<Shared>,
     shards: Shards,
-    /// The shard that has the batch while the state is `InFlight`.
+    /// The command thread that has the batch while the state is `InFlight`.
     remote_shard: usize,
     client: Arc<Client>,
     /// `None` while the state is `InFlight`, because the session travels with the batch.
@@ -422,8 +422,8 @@ impl ConnectionActor {
         consumed_bytes(&scratch.batch, done)
     }
 
-    /// Returns the index of the shard for request `i`. A request that a shard has refused goes to shard 0, which is
-    /// authoritative.
+    /// Returns the index of the command thread for request `i`. A request that a command thread has refused goes to the
+    /// first one, which can run any request.
     #[inline]
     fn shard_for(&self, requests: Requests<'_>, i: usize, is_refused: bool) -> usize {
         match &self.session {
@@ -432,8 +432,7 @@ impl ConnectionActor {
         }
     }
 
-    /// Sends the batch and the session to a shard on another thread. The requests before index `first` have already
-    /// run.
+    /// Sends the batch and the session to another command thread. The requests before index `first` have already run.
     fn send_remote(
         &mut self,
         bytes: &[u8],

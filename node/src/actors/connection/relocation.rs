@@ -9,6 +9,8 @@
 //! those that arrive after the move.
 //!
 //! [`Client`]: almandine_engine::clients::Client
+//!
+//! `shards` are the handles to the command threads.
 
 use std::io;
 use std::os::fd::AsRawFd;

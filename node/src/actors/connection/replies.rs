@@ -1,4 +1,7 @@
 //! The reply path: holds replies until their writes are confirmed, sends them, and enforces output buffer limits.
+//!
+//! A write barrier is the replication offset that must be durable before output is sent. A replication group is a
+//! primary and its replicas with automatic failover, outside cluster mode.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -52,8 +55,9 @@ impl ConnectionActor {
         }
     }
 
-    /// Returns whether the Raft log names this node as the primary of a durable shard. Such a node also abandons writes
-    /// when too few replicas remain in sync, but its clients have no other primary to reconnect to.
+    /// Returns whether the Raft log names this node as the primary of a shard with `ack-mode durable`. Such a node also
+    /// gives up on unconfirmed writes when too few replicas remain in sync, but its clients have no other primary to
+    /// reconnect to.
     fn is_durable_primary(&self) -> bool {
         let view = self.node.cluster.as_ref().map(Cluster::cluster_view);
         view.is_some_and(|view| {

@@ -202,8 +202,8 @@ impl Socket {
         }
     }
 
-    /// Queues a large value and the bytes around it for this turn's io_uring submission. Queues everything, or nothing
-    /// and returns `false`.
+    /// Queues a large value and the bytes around it for the next io_uring submission. Queues everything, or nothing and
+    /// returns `false`.
     pub(super) fn try_batch(&mut self, before: &[u8], value: &SharedBytes, after: &[u8]) -> bool {
         match &self.backend {
             Backend::Ring(socket) => socket.try_batch(before, value, after),

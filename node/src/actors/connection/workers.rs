@@ -14,7 +14,7 @@ thread_local! {
     static SHARDS: RefCell<Option<Shards>> = const { RefCell::new(None) };
 }
 
-/// Sets the shard handles for this thread's connections.
+/// Sets the handles through which this thread's connections reach each `Shard`, the keyspace of one command thread.
 pub fn set_shards(handles: Shards) {
     SHARDS.with(|shards| *shards.borrow_mut() = Some(handles));
 }
@@ -32,9 +32,9 @@ struct State {
     clock: OnceLock<ThreadClock>,
     /// CPU time spent in idle busy polling.
     polling_ns: AtomicU64,
-    /// See [`Worker::busy`].
+    /// Recent CPU utilization in percent.
     busy: AtomicU32,
-    /// See [`Worker::is_enabled`].
+    /// Whether the worker may be assigned connections.
     is_enabled: AtomicBool,
 }
 
@@ -64,7 +64,7 @@ impl Worker {
         worker
     }
 
-    /// Returns the worker's index. Shard k runs on worker k.
+    /// Returns the worker's index. Command thread k is worker k.
     pub fn index(&self) -> usize {
         self.0.index
     }

@@ -1,4 +1,6 @@
 //! Builds the settings and health observations for the failover state machine.
+//!
+//! An impairment is the reason that a running node is unable to serve. `isr` stands for in-sync replicas.
 
 use almandine_catalog::params::Params;
 use almandine_catalog::params::node_timeout::NodeTimeout;

@@ -1,4 +1,6 @@
 //! Messages to and from `FailureDetectorActor`.
+//!
+//! The lease is the Raft voters' time-limited permission to act as primary.
 
 use actix::{Message, Recipient};
 use almandine_cluster::dataset::{Lineage, Provenance};
@@ -58,8 +60,8 @@ pub struct ProcessReplaced {
 #[rtype(result = "()")]
 pub struct DataChanged;
 
-/// A client requests a lossless handover from the primary to this replica. Sent by `ConfigActor`; the reply is
-/// [`DetectorReport::HandoverDone`].
+/// A client requests a handover: a planned failover to this replica that loses no writes. Sent by `ConfigActor`; the
+/// reply is [`DetectorReport::HandoverDone`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct RequestHandover {

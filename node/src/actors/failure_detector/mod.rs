@@ -11,6 +11,10 @@
 //!                                                                          └── lease ──▶ Cluster, read by the command threads
 //!   NodeActor ── PrepareShutdown ──▶ ConfigActor ──▶ Failover ── ShutdownReady ──▶ NodeActor
 //! ```
+//!
+//! The journal is the stream of writes that feeds the AOF and the replicas. The reply gates (`gates`) hold replies
+//! until writes are durable. The lease is the Raft voters' time-limited permission to act as primary. A replication
+//! group is a primary and its replicas with automatic failover, outside cluster mode. A handover is a planned failover.
 
 mod inputs;
 mod log;
@@ -191,7 +195,8 @@ impl FailureDetectorActor {
         }
     }
 
-    /// Publishes the lease to the command threads immediately, and notifies `ConfigActor` when it is gained or lost.
+    /// Publishes the lease (`authority`) to the command threads immediately, and notifies `ConfigActor` when it is
+    /// gained or lost.
     fn publish_lease(&mut self, authority: Authority) {
         if let Some(cluster) = &self.node.cluster {
             cluster.set_lease(match authority {

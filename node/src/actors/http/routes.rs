@@ -141,7 +141,7 @@ async fn render(context: &HttpContext, request: &Request, endpoint: Endpoint) ->
     Response::text(Status::OK, style.content_type(), text)
 }
 
-/// The last `/metrics` body, reused until there is a new shard report.
+/// The last `/metrics` body, reused until there is a new report from the command thread.
 pub(super) struct Rendered {
     report: Arc<ShardReport>,
     style: Style,

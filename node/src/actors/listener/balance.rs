@@ -1,8 +1,9 @@
 //! Balances connections across workers.
 //!
-//! The shard runs on worker 0, whose connections reach it without a message, so all connections stay there while it has
-//! capacity. An overloaded worker offloads some to a later one and takes them back when they fit again. Offloading
-//! requires enough idle CPU for another busy thread; otherwise the messages between threads cost more than they gain.
+//! Commands run on worker 0, whose connections reach the keyspace without a message, so all connections stay there
+//! while it has capacity. An overloaded worker offloads some to a later one and takes them back when they fit again.
+//! Offloading requires enough idle CPU for another busy thread; otherwise the messages between threads cost more than
+//! they gain.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

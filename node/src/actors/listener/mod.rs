@@ -241,8 +241,8 @@ impl Acceptor {
         }
     }
 
-    /// Handles a failed accept. When out of file descriptors, releases a spare one so that the client can be sent an
-    /// error.
+    /// Handles a failed accept. When out of file descriptors, closes one that was reserved for this case so that the
+    /// client can be sent an error.
     async fn on_accept_error(&self, error: &io::Error) {
         if is_out_of_files(error) && spare::release_one() {
             return;
@@ -303,7 +303,7 @@ impl Acceptor {
     }
 
     fn is_full(&self, params: &Params) -> bool {
-        // Count permits, because a worker may not have registered its newest connections yet.
+        // Use the workers' counts, because the newest connections may not be in the client list yet.
         let connections: usize = self.workers.iter().map(Worker::connections).sum();
         connections >= params.maxclients || !spare::refill()
     }
@@ -313,7 +313,7 @@ impl Acceptor {
         // The client may have disconnected already.
         let _ = stream.write_all(reason.as_bytes());
         drop(stream);
-        // Replace the spare descriptor if this connection used one.
+        // Reserve a file descriptor again if one was released for this connection.
         spare::refill();
     }
 
@@ -348,7 +348,7 @@ struct WorkerSlot {
 }
 
 impl WorkerSlot {
-    /// Starts the connection's actor on the worker. See [`Client::tls`] for `tls`.
+    /// Starts the connection's actor on the worker. For a TLS client, `tls` holds the user names from its certificate.
     fn start(
         self,
         tls: Option<Vec<String>>,

@@ -5,6 +5,8 @@
 //! accepts `Incoming` and watches the cluster view. If it stops, the process exits.
 //!
 //! The bus authenticates the peer, so a migration needs no ACL user.
+//!
+//! A `ShardActor` owns the keyspace of one command thread.
 
 mod source;
 mod target;
@@ -164,7 +166,7 @@ impl Transfers {
             }));
     }
 
-    /// Asks the command thread to take a step, once.
+    /// Runs one step of a transfer on the command thread, without retrying.
     async fn try_step<T: Send + 'static, M>(&self, message: M) -> TransferStep<T>
     where
         M: Message<Result = TransferStep<T>> + Send + 'static,

@@ -1,4 +1,4 @@
-//! Sends the slots of one attempt.
+//! The source of a slot migration: sends the keys for one attempt at the migration.
 
 use std::io;
 use std::net::SocketAddr;
@@ -53,7 +53,7 @@ async fn within<T>(
         .map_err(link_error)
 }
 
-/// Transfers the keys, and returns the entry that transfers their ownership.
+/// Transfers the keys, and returns the Raft log entry that transfers their ownership.
 pub(super) async fn send(
     transfers: &Transfers,
     attempt: Attempt,
@@ -138,7 +138,8 @@ impl Source<'_> {
         Ok(chunk.is_complete)
     }
 
-    /// Sends changes until the keys are safe on the target and so few changes remain that the pause will be short.
+    /// Sends changes until the keys are replicated and fsynced on the target and so few changes remain that the pause
+    /// will be short.
     async fn catch_up(&mut self) -> Result<(), TransferError> {
         let (deadline, mut slow_rounds) = (Instant::now() + CONFIRM_TIMEOUT, 0);
         while slow_rounds < ROUNDS_MAX {

@@ -1,4 +1,4 @@
-//! Receives the slots of one attempt.
+//! The target of a slot migration: receives the keys for one attempt at the migration.
 
 use std::io;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ struct Target<'a> {
 
 /// Why the target has stopped receiving.
 enum Stopped {
-    /// The source reports this. Its reason must not be displaced by the closed connection that follows from it.
+    /// The connection closed. The target reports no error, which could overwrite the cause that the source reports.
     Disconnected,
     Failed(TransferError),
 }

@@ -1,4 +1,6 @@
-//! Routes the engine's effects to actors, from any thread.
+//! Routes the engine's effects (requests for I/O or background work) to actors, from any thread.
+//!
+//! A `ShardActor` owns the keyspace of one command thread.
 
 use std::sync::OnceLock;
 use std::thread;
@@ -32,7 +34,7 @@ pub(super) struct Addresses {
     changed: ParametersChanged,
     pub(super) pubsub: PubSubAddress,
     pub(super) persistence: OnceLock<Addr<PersistenceActor>>,
-    /// The first shard, once it has loaded its data.
+    /// The first command thread, once it has loaded its data.
     pub(super) shard: OnceLock<Addr<ShardActor>>,
     pub(super) handshakes: OnceLock<Handshakes>,
     pub(super) replication: OnceLock<Addr<ReplicationActor>>,

@@ -4,6 +4,9 @@
 //! them in order and coordinates the shutdown. It accepts `ShutdownRequest`, `Recovered`, `ShutdownReady`,
 //! `FinalSaveDone` and `ChildExited`. It restarts the listener and the HTTP server; if any other top-level actor exits,
 //! it stops the actor system and the process exits.
+//!
+//! A `ShardActor` owns the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and
+//! the replicas. The reply gates (`gates`) hold replies until writes are durable.
 
 mod effects;
 pub mod messages;
@@ -57,14 +60,14 @@ pub struct NodeActor {
     sockets: Option<Sockets>,
     http: http::Sockets,
     http_thread: Option<ArbiterHandle>,
-    /// The thread of the first shard, where replication runs too.
+    /// The first command thread, where replication runs too.
     shard_thread: Option<ArbiterHandle>,
     membership: Option<Membership>,
     seed: u64,
     transport: Transport,
     config: Option<Addr<ConfigActor>>,
 
-    /// Indexed by shard number. Holding the addresses keeps the actors alive.
+    /// Indexed by command thread. Holding the addresses keeps the actors alive.
     shards: Vec<Addr<ShardActor>>,
     gates: Vec<ReplyGate>,
     persistence: Option<Addr<PersistenceActor>>,
@@ -76,7 +79,7 @@ pub struct NodeActor {
     shutdown_requests: Vec<ShutdownParams>,
     /// Incremented when a shutdown starts or is cancelled, so that stale replies are ignored.
     shutdown_attempt: u64,
-    /// The deadline for the handover and for replicas to catch up.
+    /// The deadline for handing over the primary role and for replicas to catch up.
     shutdown_deadline: Option<Instant>,
     /// The timer that polls replication during a shutdown.
     shutdown_timer: Option<SpawnHandle>,
@@ -147,8 +150,8 @@ impl NodeActor {
         self.arbiters.push(arbiter);
     }
 
-    /// Starts the workers. Shard k, if there is one, runs on worker k, and shard 0 holds the subscriptions. Every
-    /// worker can reach every shard.
+    /// Starts the workers. The first ones are also command threads, and worker 0 holds the subscriptions. Every worker
+    /// can reach every command thread.
     fn start_workers(&mut self, me: &Addr<Self>) {
         let count = self.node.params().worker_threads();
         let arbiters: Vec<Arbiter> = (0..count).map(|_| Arbiter::new()).collect();
@@ -170,7 +173,7 @@ impl NodeActor {
         self.shards = shards;
     }
 
-    /// Starts the shards on the first workers. Returns `None` if a thread has stopped.
+    /// Starts a `ShardActor` on each command thread. Returns `None` if a thread has stopped.
     fn start_shards(
         &mut self,
         arbiters: &[Arbiter],
@@ -198,7 +201,7 @@ impl NodeActor {
             let (sender, receiver) = std::sync::mpsc::channel();
             let (node, shared) = (self.node.clone(), self.connections.shards.clone());
             let parent = me.clone();
-            // Each shard gets a different seed.
+            // Each command thread gets a different seed.
             let seed = seed.wrapping_add(index as u64);
             arbiter.spawn_fn(move || {
                 let exit_guard = ExitGuard::new(Child::Shard, parent.clone().recipient());
@@ -228,8 +231,9 @@ impl NodeActor {
         self.arbiters.push(arbiter);
     }
 
-    /// Returns the replication history to continue from the loaded files. A primary starts a new term, because replicas
-    /// may have received more of the last one than the files hold. A replica keeps its history for a partial resync.
+    /// Returns the replication history to continue from the loaded files. A primary switches to a new replication ID,
+    /// because replicas may have received more of the stream than the files hold. A replica keeps its history for a
+    /// partial resync.
     fn history_after(&self, loaded: &loader::Recovered) -> History {
         let fresh = self.node.journal.history().id();
         let known = loaded
@@ -391,7 +395,7 @@ fn register<A: Clone>(at: &OnceLock<A>, actor: &A) {
     let _ = at.set(actor.clone());
 }
 
-/// Restores the replication history from a manifest's terms, if they are complete.
+/// Restores the replication history from a manifest's replication IDs, if they are complete.
 fn history_from_terms(terms: &[Term]) -> Option<History> {
     let (last, earlier) = terms.split_last()?;
     let earlier = earlier

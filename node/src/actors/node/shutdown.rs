@@ -5,6 +5,9 @@
 //!   request ──▶ hand over ──▶ catch up ──▶ save ──▶ stop
 //!                 └────────────┴── bounded by shutdown-timeout; skipped with NOW or FORCE
 //! ```
+//!
+//! `shards` are the handles to the command threads. The journal is the stream of writes that feeds the AOF and the
+//! replicas.
 
 use std::time::{Duration, Instant};
 
@@ -66,8 +69,8 @@ impl NodeActor {
         (in_sync, replication.replicas().len())
     }
 
-    /// Waits for the primary to remove this replica from the in-sync set. The replica keeps acknowledging until then,
-    /// so that no write stalls.
+    /// Waits for the primary to remove this replica from the in-sync set, the replicas that must acknowledge each
+    /// write. The replica keeps acknowledging until then, so that no write stalls.
     fn leave_in_sync(&mut self, ctx: &mut Context<Self>) {
         if !self.is_removable_from_in_sync() {
             return self.catch_up(ctx);

@@ -1,5 +1,7 @@
 //! Reports the node's lifecycle stage to the service manager. The report is repeated during loading and shutdown, so
 //! that a long stage does not look like a hang.
+//!
+//! `shards` are the handles to the command threads.
 
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use almandine_engine::node::Stage;
@@ -19,13 +21,13 @@ impl NodeActor {
         });
     }
 
-    /// Reports readiness once the shard has handled `Serve`.
+    /// Reports readiness once the command thread has started serving requests.
     pub(super) fn report_when_ready(&self, ctx: &mut Context<Self>) {
         let Some(shard) = self.shards.first() else {
             return;
         };
         let served = shard.send(Drain).into_actor(self);
-        // If the shard has stopped, the process is exiting anyway.
+        // If the command thread has stopped, the process is exiting anyway.
         ctx.spawn(served.map(|_, me, _| {
             let kinds = me.sockets.as_ref().map(Sockets::kinds);
             for kind in kinds.into_iter().flatten() {

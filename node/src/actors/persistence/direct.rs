@@ -1,8 +1,10 @@
-//! Lets the shard's thread append small batches to the AOF itself.
+//! Lets the command thread append small batches to the AOF itself.
 //!
 //! A write to the page cache takes a few microseconds. A round trip to the disk thread takes ten times as long, which
 //! halves the throughput of a single client. Anything that is likely to block stays on the disk thread: fsyncs, appends
 //! during an fsync or a snapshot, large appends, and all appends for a while after a slow one.
+//!
+//! The journal is the stream of writes that feeds the AOF and the replicas.
 
 use std::sync::{Mutex, Weak};
 use std::time::{Duration, Instant};
@@ -17,7 +19,7 @@ const DIRECT_MAX: u64 = 32 << 10;
 const SLOW: Duration = Duration::from_millis(5);
 const BACK_OFF: Duration = Duration::from_secs(1);
 
-/// A handle for appending to the AOF from a shard's thread.
+/// A handle for appending to the AOF from a command thread.
 #[derive(Debug, Clone)]
 pub struct DirectWriter(pub(super) Weak<Mutex<Persistence>>);
 

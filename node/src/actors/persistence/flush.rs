@@ -1,7 +1,8 @@
 //! The effect of FLUSHALL on the snapshot file. As in Redis, it cancels a running BGSAVE, and with save points it replaces the file
 //! with an empty snapshot, so that a crash cannot bring the keys back.
 //!
-//! The shard encodes that snapshot itself. It therefore does not queue behind an AOF rewrite or the full resync of a slow replica.
+//! The command thread encodes that snapshot itself. It therefore does not queue behind an AOF rewrite or the full
+//! resync of a slow replica.
 
 use std::time::Instant;
 

@@ -1,4 +1,6 @@
 //! Messages to and from `PersistenceActor`.
+//!
+//! The journal is the stream of writes that feeds the AOF and the replicas.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,7 +21,7 @@ pub struct WritePending;
 #[rtype(result = "()")]
 pub struct Execute(pub PersistenceRequest);
 
-/// FLUSHALL has run with save points set: replace the snapshot file. Sent by the shard.
+/// FLUSHALL has run with save points set: replace the snapshot file. Sent by the command thread.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct SaveFlushed(pub EmptySnapshot);
@@ -94,7 +96,7 @@ pub struct Replace {
     pub start: StartPosition,
 }
 
-/// Like [`Suspend`], but only if the files can be rewound to `offset`; replies whether they can. Sent by
+/// Like [`Suspend`], but only if the files can be truncated to `offset`; replies whether they can. Sent by
 /// `PrimaryLinkActor`, which follows with [`Truncate`] or [`Resume`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "bool")]

@@ -1,11 +1,11 @@
 //! AOF writes, snapshots, AOF rewrites and backups.
 //!
 //! `NodeActor` starts `PersistenceActor` on a dedicated thread that may block on the disk. It owns the AOF, schedules
-//! snapshots and rewrites, and notifies the reply gates as the journal is written and fsynced. It accepts the messages
-//! in `messages.rs`. If it stops, the process exits.
+//! snapshots and rewrites, and notifies the reply gates, which hold replies until writes are durable, as the journal is
+//! written and fsynced. It accepts the messages in `messages.rs`. If it stops, the process exits.
 //!
 //! ```text
-//!   shards ──WritePending──▶ PersistenceActor ──write(2)──▶ incremental AOF
+//!   writes ──WritePending──▶ PersistenceActor ──write(2)──▶ incremental AOF
 //!                              │  ▲
 //!                    Advanced  │  └──Synced── SyncActor ──fdatasync(2), once a second
 //!                              ▼
@@ -17,7 +17,10 @@
 //! ```
 //!
 //! Writes use group commit: everything appended during one write goes into the next, so batches grow with the load.
-//! While the actor is idle, shards write small batches themselves (`direct.rs`).
+//! While the actor is idle, command threads write small batches themselves (`direct.rs`).
+//!
+//! A `ShardActor` owns the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and
+//! the replicas.
 
 mod backlog;
 mod backup;
@@ -176,7 +179,7 @@ impl PersistenceActor {
         })
     }
 
-    /// Returns a handle with which shard threads append directly.
+    /// Returns a handle with which command threads append directly.
     pub fn direct_writer(&self) -> DirectWriter {
         DirectWriter(Arc::downgrade(&self.state))
     }
@@ -372,7 +375,7 @@ impl Actor for PersistenceActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(MAILBOX);
-        // On a CPU shared with a shard, not preempting it lets each write cover many clients instead of one.
+        // On a CPU shared with a command thread, not preempting it lets each write cover many clients instead of one.
         process::disable_wakeup_preemption();
         let me = &mut *self.state();
         let reply_to = ctx.address().recipient();

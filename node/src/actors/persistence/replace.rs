@@ -1,4 +1,6 @@
 //! The AOF's part in replication: records replication IDs in the manifest, and replaces the files after a full resync.
+//!
+//! The journal is the stream of writes that feeds the AOF and the replicas.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
@@ -88,7 +90,7 @@ pub(super) fn restore_backlog(node: &Node, aof: &Log<RealDisk>) -> io::Result<()
     Ok(())
 }
 
-/// Converts the replication history to manifest terms.
+/// Converts the replication history to the manifest's list of replication IDs and end offsets.
 fn terms(history: &History) -> Vec<Term> {
     let earlier = history.earlier().iter().map(|(id, end)| Term {
         id: id.to_string(),

@@ -1,10 +1,13 @@
 //! AOF rewrites. A snapshot becomes the new base, and concurrent writes go to a new incremental file.
 //!
 //! ```text
-//!   request ──▶ the shard marks the snapshot's offset in the journal ──▶ the writer rotates to a new incremental file there
+//!   request ──▶ the snapshot's offset is marked in the journal ──▶ a new incremental file starts there
 //!                    │
 //!                    └──▶ snapshot in a temporary file ──▶ when complete, it becomes the base and old files are removed
 //! ```
+//!
+//! The journal is the stream of writes that feeds the AOF and the replicas. The reply gates (`gates`) hold replies
+//! until writes are durable.
 
 use std::io;
 use std::path::{Path, PathBuf};

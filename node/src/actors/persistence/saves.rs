@@ -1,4 +1,6 @@
 //! Schedules snapshots and handles their results.
+//!
+//! `self.shard` is the actor of the first command thread.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -86,7 +88,7 @@ impl Persistence {
             )
         };
         let params = self.node.params();
-        // Automatic snapshots wait for the dataset, because the shard would refuse them.
+        // Automatic snapshots wait for the dataset, because the command thread would refuse them.
         let has_data = !self.node.lacks_dataset();
         let is_rewrite_due = has_data && (self.needs_aof() || self.has_grown());
         if !backup_needs_aof && (is_rewrite_scheduled || is_rewrite_due) {

@@ -1,5 +1,5 @@
-//! Sends pub/sub messages to a node that runs commit `24e64f3` or older, which accepts them only on its control link.
-//! They are rate-limited so that they do not delay heartbeats.
+//! Sends pub/sub messages to a node that runs commit `24e64f3` or older, which accepts them only on the cluster bus
+//! link that carries heartbeats. They are rate-limited so that they do not delay heartbeats.
 
 use std::io;
 use std::time::{Duration, Instant};

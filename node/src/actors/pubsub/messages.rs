@@ -4,7 +4,8 @@ use actix::{Message, Recipient};
 use almandine_cluster::frame::Publish;
 use almandine_engine::cluster::relay::Reservation;
 
-/// Clients of this node have published these messages. Sent by command threads.
+/// Clients of this node have published these messages. The `Reservation` counts them toward the queue limit. Sent by
+/// command threads.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Broadcast(pub Vec<Publish>, pub Reservation);

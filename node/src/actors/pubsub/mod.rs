@@ -4,8 +4,8 @@
 //! sends to, and the connections of the nodes that send to it. It accepts `Broadcast`, `DeliverTo` and `Incoming`. If
 //! it stops, the process exits.
 //!
-//! A slow node slows publishers down, because queued messages hold a reservation that command threads check. Only
-//! messages for a node that is dead or stalled are dropped.
+//! A slow node slows publishers down, because queued messages count toward a size limit (through a `Reservation`) at
+//! which publishers wait. Only messages for a node that is dead or stalled are dropped.
 
 mod earlier_release;
 pub mod messages;

@@ -38,7 +38,8 @@ struct State {
     outage: Option<u64>,
 }
 
-/// Encoded messages, shared by the queues of all nodes.
+/// Encoded messages, shared by the queues of all nodes. The reservation counts them toward the limit at which
+/// publishers wait.
 struct Batch {
     records: Rc<Vec<u8>>,
     count: u64,

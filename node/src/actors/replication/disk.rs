@@ -1,4 +1,4 @@
-//! Keeps the disk I/O of the links off the command thread.
+//! Keeps the disk I/O of replication off the command thread.
 
 use std::io;
 

@@ -1,4 +1,6 @@
 //! Pub/sub messages for other nodes, held until the writes before them are confirmed.
+//!
+//! A write barrier is the replication offset that must be durable before output is sent.
 
 use std::collections::VecDeque;
 

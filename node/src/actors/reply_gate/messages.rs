@@ -1,8 +1,8 @@
-//! Messages that `ReplyGateActor` accepts.
+//! Messages for `ReplyGateActor`, which holds replies until writes are durable.
 
 use actix::Message;
 
-/// A journal watermark has advanced, or the durability requirement has changed. Sent by
+/// The written, fsynced or replicated offset has advanced, or the durability requirement has changed. Sent by
 /// [`ReplyGates::notify`](super::ReplyGates::notify).
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]

@@ -1,4 +1,6 @@
 //! Accepts clients of the Sentinel port. On a node with `tls-port`, the first byte shows whether a client uses TLS.
+//!
+//! A client is refused if the file descriptors that are reserved for disk I/O (`spare`) cannot be replenished.
 
 use std::cell::RefCell;
 use std::io;
@@ -24,7 +26,7 @@ use crate::actors::stream::{Stream, TLS_HANDSHAKE};
 
 /// Delay after a failed accept (out of file descriptors), to avoid a busy loop.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
-/// A TLS client speaks first, so a client that is silent for this long uses plain text.
+/// A TLS client sends first, so a client that is silent for this long uses plain text.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Connections that may wait for their first byte or their handshake.
 const PENDING_MAX: usize = 1024;

@@ -42,7 +42,7 @@ impl Inbox {
 pub(super) struct InboxSender(pub(super) std::sync::Arc<Inbox>);
 
 impl Mailbox for InboxSender {
-    /// Sentinel clients never block or write, so there is no next action or barrier to honour.
+    /// Sentinel clients never block or write, so there is no client to resume and no write to wait for.
     fn deliver(&self, bytes: Payload, _: AfterDelivery, _: Option<WriteBarrier>) {
         self.0.pending().bytes.extend_from_slice(&bytes);
         self.0.arrived.notify_one();

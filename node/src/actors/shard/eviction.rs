@@ -4,6 +4,8 @@
 //!   ConnectionActor ── needs memory for a large argument ──▶ Reservations ──▶ evict in slices ──▶ Reservation: reading resumes
 //!   Shard ── memory exceeds the limit ───────────────────────────┘
 //! ```
+//!
+//! A `ShardActor` owns the keyspace of one command thread.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,7 +35,7 @@ pub struct Reservations {
     waiting: Mutex<VecDeque<Waiter>>,
     /// Bytes that are reserved but not yet allocated.
     reserved: Arc<AtomicUsize>,
-    /// The first shard. Set once startup is complete.
+    /// The first command thread. Set once startup is complete.
     pub evictor: OnceLock<Recipient<Evict>>,
 }
 
@@ -51,7 +53,8 @@ pub struct Reservation {
     reserved: Arc<AtomicUsize>,
 }
 
-/// Starts eviction because memory exceeds the limit or a connection needs some. Sent by shards and connections.
+/// Starts eviction because memory exceeds the limit or a connection needs some. Sent by command threads and
+/// connections.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Evict;

@@ -1,11 +1,13 @@
 //! Continues an expiry cycle between requests, after a tick has started it.
+//!
+//! A `LocalShard` is the keyspace of the current command thread.
 
 use almandine_engine::process::moment::Moment;
 
 use super::handle::LocalShard;
 
 impl LocalShard {
-    /// Runs one slice at each turn of the event loop, if the cycle needs more.
+    /// Runs one time slice in each iteration of the event loop, if the cycle needs more.
     pub(super) fn continue_expiry(&self) {
         if !self.0.shard.borrow().is_expiring() || self.0.is_expiring.replace(true) {
             return;

@@ -1,4 +1,9 @@
 //! Handles through which connections reach `Shard`s: directly on the command thread, and by message from other threads.
+//!
+//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
+//! replicas. A write barrier is the replication offset that must be durable before output is sent. The first `Shard`
+//! may distribute hash slots to the other (secondary) ones, and reclaims them for requests that need the entire
+//! keyspace.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -40,7 +45,7 @@ pub(super) struct Local {
     pub(super) shared: Arc<Shared>,
     /// Whether a journal flush is scheduled.
     is_flush_scheduled: Cell<bool>,
-    /// Whether the `Shard` was borrowed since its last tick; `used` ends an idle pause.
+    /// Whether the `Shard` was borrowed since its last tick; notifying `used` wakes the tick timer of an idle thread.
     pub(super) was_used: Cell<bool>,
     pub(super) used: Notify,
     /// Whether the background eviction task is running.
@@ -66,7 +71,7 @@ pub struct ShardLink {
 struct Barriers {
     /// The batch's own writes.
     written: Option<WriteBarrier>,
-    /// In a durable shard, all writes that the batch may have seen.
+    /// With `ack-mode durable`, all writes that the batch may have seen.
     observed: Option<WriteBarrier>,
 }
 
@@ -180,7 +185,7 @@ impl LocalShard {
         LOCAL.with_borrow(|local| local.as_ref().map(|(_, shard)| shard.clone()))
     }
 
-    /// Wraps ``Shard`` for shared use on the current thread.
+    /// Wraps `shard` for shared use on the current thread.
     pub fn new(node: Arc<Node>, shared: Arc<Shared>, shard: Shard) -> Self {
         LocalShard(Rc::new(Local {
             shard: RefCell::new(shard),
@@ -315,7 +320,7 @@ impl Local {
         self.collect_writes().await;
         self.is_flush_scheduled.set(false);
         if self.node.journal.awaits_replicas() {
-            // The links run first, so that the replicas work while the AOF is written.
+            // The replica links run first, so that the replicas work while the AOF is written.
             self.node.journal.wake_readers();
             actix_rt::spawn(async move { self.write() });
         } else {
@@ -402,7 +407,8 @@ impl ShardLink {
     }
 }
 
-/// Passes deliveries to their connections, which hold them until `barriers` are confirmed.
+/// Passes pub/sub messages and replies for blocked clients to their connections, which hold them until `barriers` are
+/// confirmed.
 fn send(deliveries: Vec<Delivery>, barriers: Barriers) {
     for Delivery {
         client,

@@ -1,4 +1,7 @@
 //! Messages to and from `ShardActor`.
+//!
+//! The journal is the stream of writes that feeds the AOF and the replicas. A replication group is a primary and its
+//! replicas with automatic failover, outside cluster mode.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -247,13 +250,14 @@ pub struct ContinueStream {
     pub history: Option<History>,
 }
 
-/// Rewinds the stream to `offset`. Sent by `PrimaryLinkActor` while persistence is suspended.
+/// Undoes the end of the replication stream, after `offset`, which the primary never received. Sent by
+/// `PrimaryLinkActor` while persistence is suspended.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), FollowError>")]
 pub struct Rewind {
     /// The node's count of role changes when the link was created.
     pub role_epoch: u64,
-    /// Proof that the rest of the stream is in quarantine.
+    /// Proof that the rest of the stream has been saved in the `quarantine/` directory.
     pub preserved: Preserved,
     /// The last offset in common with the primary's history.
     pub offset: u64,

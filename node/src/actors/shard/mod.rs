@@ -1,10 +1,12 @@
-//! The actor that owns a keyspace shard.
+//! The actor that owns a `Shard`, the keyspace of one command thread.
 //!
 //! `NodeActor` starts `ShardActor` k on worker k. It owns a [`Shard`], which connections on the same thread borrow and
 //! other connections reach by message, and runs its periodic maintenance. It accepts the messages in `messages.rs` and `slot_transfer.rs`,
 //! `Evict` and `Published`. If it stops or panics, the process exits.
 //!
-//! The secondary shards own slots only while the first shard has distributed them (`slots.rs`).
+//! The secondary command threads own slots only while the first command thread has distributed them (`slots.rs`).
+//!
+//! The journal is the stream of writes that feeds the AOF and the replicas.
 
 pub mod eviction;
 mod expiry;
@@ -49,7 +51,7 @@ const LOAD_SLICE: Duration = Duration::from_millis(20);
 /// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 4096;
 
-/// State shared by all shards and accessible from any thread.
+/// State shared by all command threads and accessible from any thread.
 #[derive(Default)]
 pub struct Shared {
     /// Reserves memory under `maxmemory` for large requests.
@@ -60,17 +62,17 @@ pub struct Shared {
     pub is_served: OnceLock<()>,
 }
 
-/// Runs one shard.
+/// Runs one command thread.
 pub struct ShardActor {
     node: Arc<Node>,
     shard: LocalShard,
     /// Set while data is being loaded.
     loader: Option<Loader>,
     snapshots: Snapshots,
-    /// Set while the AOF is reloaded after a rewind.
+    /// Set while the AOF is reloaded after a rewind, which truncates writes that the primary never received.
     rewinding: Option<rewind::Rewinding>,
     last_tick: Tick,
-    /// 0 for the first shard.
+    /// 0 for the first command thread.
     index: usize,
     /// Notified when loading completes.
     root: Recipient<Recovered>,
@@ -78,7 +80,7 @@ pub struct ShardActor {
 }
 
 impl ShardActor {
-    /// Creates the first shard, with an empty keyspace.
+    /// Creates the actor of the first command thread, with an empty keyspace.
     pub fn new(
         node: Arc<Node>,
         shared: Arc<Shared>,
@@ -88,7 +90,7 @@ impl ShardActor {
         exit_guard: ExitGuard,
     ) -> Self {
         let mut shard = Shard::new(node.clone(), Rc::default(), seed);
-        // Clients wait until all actors are running, because a command may send an effect to any of them.
+        // Clients wait until all actors are running, because a command may send a message to any of them.
         shard.start_loading();
         node.persistence
             .set_loading(loader::has_files(&node.params()));
@@ -105,7 +107,7 @@ impl ShardActor {
         }
     }
 
-    /// Creates a secondary shard, which runs requests for the slots that it is assigned.
+    /// Creates the actor of a secondary command thread, which runs requests for the slots that it is assigned.
     pub fn new_secondary(
         index: usize,
         node: Arc<Node>,
@@ -133,7 +135,8 @@ impl ShardActor {
         self.shard.clone()
     }
 
-    /// Records the shard's progress, and extends the replicas' grace period if a slow or large write delayed this tick.
+    /// Records the command thread's progress, and gives replicas more time to acknowledge if a slow or large write
+    /// delayed this tick.
     fn record_tick(&mut self) {
         let (grace, journal) = (&self.node.replication.grace, &self.node.journal);
         let tick = Tick::now(journal);
@@ -148,7 +151,7 @@ impl ShardActor {
         }
     }
 
-    /// Runs the first shard's housekeeping and schedules the next turn.
+    /// Runs the first command thread's housekeeping and schedules the next tick.
     fn tick(&mut self, ctx: &mut Context<Self>) {
         let local = self.shard.0.clone();
         let was_used = local.was_used.replace(true);
@@ -359,7 +362,7 @@ impl Handler<Report> for ShardActor {
 impl Handler<Drain> for ShardActor {
     type Result = ();
 
-    /// Reclaiming the slots ensures that no other shard is still running a command.
+    /// Reclaiming the slots ensures that no other command thread is still running a command.
     fn handle(&mut self, _: Drain, _: &mut Context<Self>) {
         self.shard.reclaim_slots();
     }

@@ -1,4 +1,6 @@
-//! DEBUG LOADAOF: reloads the AOF while the shard is blocked.
+//! DEBUG LOADAOF: reloads the AOF while the command thread is blocked.
+//!
+//! A `ShardActor` owns the keyspace of one command thread.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -18,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const FAILED: &[u8] = b"-ERR Error trying to load the AOF files, check server logs.\r\n";
 
 impl ShardActor {
-    /// Blocks the shard's thread, so that nothing more is appended, until the AOF has caught up. Returns `false` on
+    /// Blocks the command thread, so that nothing more is appended, until the AOF has caught up. Returns `false` on
     /// timeout or without an AOF.
     fn wait_for_writer(&self) -> bool {
         self.node.wake_journal_consumers();

@@ -1,5 +1,7 @@
-//! The shard's handlers for replication and role changes. Requests from the link to the primary are rejected after a
-//! role change. The check runs on the shard's thread, so that it is atomic with the operation.
+//! The command thread's handlers for replication and role changes. Requests from the link to the primary are rejected
+//! after a role change. The check runs on the command thread, so that it is atomic with the operation.
+//!
+//! A `ShardActor` owns the keyspace of one command thread.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
-//! The shard's part of a rewind: it drops its keys and reloads them from the truncated AOF.
+//! A rewind undoes writes that the primary never received. The command thread drops its keys and reloads them from the
+//! truncated AOF.
+//!
+//! A `ShardActor` owns the keyspace of one command thread.
 
 use actix::{Context, Handler};
 use almandine_engine::node::role::RoleMessage;
@@ -11,7 +14,7 @@ use super::messages::{FollowError, Rewind, Undone};
 /// A reload in progress.
 #[derive(Debug)]
 pub(super) struct Rewinding {
-    /// Whether the data was complete before.
+    /// Whether the node had every write that it had acknowledged before the rewind.
     was_complete: bool,
     /// Whether a promotion is deferred until the reload ends. A later role change cancels it.
     pub(super) defers_promotion: bool,

@@ -1,4 +1,6 @@
 //! The messages by which `MigrationActor` reads and writes the keyspace. Each is one short step between clients' batches.
+//!
+//! A `ShardActor` owns the keyspace of one command thread.
 
 use std::sync::Arc;
 
@@ -11,7 +13,7 @@ use almandine_protocol::Batch;
 
 use super::ShardActor;
 
-/// See [`Shard::export_step`].
+/// Returns the next commands for the target of a slot migration ([`Shard::export_step`]).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<Chunk>")]
 pub struct Export(pub Attempt, pub ExportStage);
@@ -26,12 +28,12 @@ pub struct AbandonExport(pub Attempt);
 #[rtype(result = "TransferStep<()>")]
 pub struct PrepareImport(pub Attempt);
 
-/// See [`Shard::import_requests`].
+/// Applies commands from the source ([`Shard::import_requests`]).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<()>")]
 pub struct Import(pub Attempt, pub Arc<(Vec<u8>, Batch)>);
 
-/// See [`Shard::confirm_import`].
+/// Checks that the imported keys are durable ([`Shard::confirm_import`]).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<Confirmed>")]
 pub struct ConfirmImport(pub Attempt, pub Checkpoint);

@@ -1,12 +1,16 @@
-//! Distributes slots from the first shard to the secondary shards, and reclaims them.
+//! Distributes slots from the first command thread to the other (secondary) ones, and reclaims them.
 //!
 //! ```text
 //!   distribute   first ── AssignSlots ──▶ each secondary; then the new routing is published
 //!   reclaim      the routing is withdrawn; first ── ReturnSlots ──▶ each secondary ── keys ──▶ first, which blocks meanwhile
 //! ```
 //!
-//! Secondary shards never block, so the first shard waits only for work that they have already received. Their writes
-//! are in the journal by the time their keys return, so the first shard then sees a consistent state.
+//! Secondary threads never block, so the first command thread waits only for work that they have already received.
+//! Their writes are in the journal by the time their keys return, so the first command thread then sees a consistent
+//! state.
+//!
+//! A `ShardActor` owns the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and
+//! the replicas.
 
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -19,19 +23,19 @@ use super::handle::{AbortOnPanic, LocalShard};
 use super::messages::{AssignSlots, ReturnSlots};
 use super::{ShardActor, TICK};
 
-/// How long the slots stay on the first shard after a reclaim, so that frequent cross-slot commands do not pay for it
-/// each time.
+/// How long the slots stay on the first command thread after a reclaim, so that frequent cross-slot commands do not pay
+/// for it each time.
 const REDISTRIBUTE_DELAY: Duration = Duration::from_millis(100);
-/// Ticks between a secondary shard's statistics reports.
+/// Ticks between a secondary thread's statistics reports.
 const STATS_TICKS: u32 = 10;
 
 impl LocalShard {
-    /// Registers the secondary shards, in index order, with the first shard.
+    /// Registers the secondary threads, in index order, with the first command thread.
     pub fn set_secondaries(&self, secondaries: Vec<Addr<ShardActor>>) {
         *self.0.secondaries.borrow_mut() = secondaries;
     }
 
-    /// Reclaims all slots. Returns `false` if they are not distributed or this is not the first shard.
+    /// Reclaims all slots. Returns `false` if they are not distributed or this is not the first command thread.
     pub(super) fn reclaim_slots(&self) -> bool {
         if !self.0.shard.borrow().is_distributed() {
             return false;
@@ -43,7 +47,7 @@ impl LocalShard {
         for secondary in secondaries.iter() {
             secondary.do_send(ReturnSlots { to: to.clone() });
         }
-        // Drop this sender, so that the channel closes even if a shard has stopped.
+        // Drop this sender, so that the channel closes even if a command thread has stopped.
         drop(to);
         let returned: Vec<_> = returned.iter().flatten().collect();
         if returned.len() < secondaries.len() {
@@ -61,7 +65,7 @@ impl LocalShard {
         true
     }
 
-    /// Distributes the slots, unless an operation needs all of them on one shard.
+    /// Distributes the slots, unless an operation needs all of them on one command thread.
     fn distribute_slots(&self) {
         let secondaries = self.0.secondaries.borrow();
         if secondaries.is_empty() || self.0.reclaimed_at.get().elapsed() < REDISTRIBUTE_DELAY {
@@ -79,14 +83,14 @@ impl LocalShard {
             }
         }
         shard.restrict_to_slots(ranges.range_of(0));
-        // Publish the routing last, so that requests reach each shard after its `AssignSlots`.
+        // Publish the routing last, so that requests reach each command thread after its `AssignSlots`.
         self.0.node.slot_distribution.distribute(ranges);
         std::mem::forget(guard);
     }
 }
 
 impl ShardActor {
-    /// Runs the first shard's periodic maintenance on its current slots.
+    /// Runs the first command thread's periodic maintenance on its current slots.
     pub(super) fn maintain(&self) {
         let (is_empty, _) = self.shard.with_owned_slots(|shard| {
             if shard.is_serving() {
@@ -102,7 +106,7 @@ impl ShardActor {
         }
     }
 
-    /// Starts the periodic maintenance of a secondary shard.
+    /// Starts the periodic maintenance of a secondary thread.
     pub(super) fn start_secondary_ticks(ctx: &mut Context<Self>) {
         let mut ticks = 0;
         ctx.run_interval(TICK, move |me, _| {

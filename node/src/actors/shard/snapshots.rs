@@ -1,4 +1,4 @@
-//! Queues and paces the shard's snapshots.
+//! Queues and paces the command thread's snapshots.
 //!
 //! ```text
 //!   TakeSnapshot ──▶ waiting ──▶ running: Started, Bytes, Bytes, ... Ended ──▶ receiver
@@ -8,6 +8,8 @@
 //!
 //! The keyspace is walked in slices, one per event loop iteration. The walk pauses while too many bytes are
 //! unacknowledged.
+//!
+//! A `ShardActor` owns the keyspace of one command thread.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -68,10 +70,10 @@ struct Running {
     walk_rate: WalkRate,
 }
 
-/// Paces the walk: at full speed on an idle shard, and with sleeps under load.
+/// Paces the walk: at full speed on an idle command thread, and with sleeps under load.
 #[derive(Debug, Default)]
 struct WalkRate {
-    /// The shard's batch count after the last slice.
+    /// The command thread's batch count after the last slice.
     batches: u64,
     /// Slices since the last sleep.
     slices: u32,
@@ -82,8 +84,8 @@ struct WalkRate {
 }
 
 impl WalkRate {
-    /// Records a slice. `batches` is the shard's total batch count, and `is_awaited` is whether clients are blocked by
-    /// the snapshot.
+    /// Records a slice. `batches` is the command thread's total batch count, and `is_awaited` is whether clients are
+    /// blocked by the snapshot.
     fn record(&mut self, batches: u64, is_awaited: bool) {
         let before = std::mem::replace(&mut self.batches, batches);
         self.saw_clients |= batches != before;

@@ -1,4 +1,6 @@
 //! Loads RDB data, from a standalone file or from the start of the AOF.
+//!
+//! A `Shard` is the keyspace of one command thread.
 
 use std::fs::File;
 use std::io::{BufReader, Cursor, Read};

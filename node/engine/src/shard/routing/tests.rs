@@ -27,7 +27,7 @@ const REMOTE_KEY: &str = "foo";
 const LOCAL_KEY: &str = "bar";
 const NOW_MS: i64 = 1_000_000_000_000;
 
-/// The engine shard of one cluster node, with three clients.
+/// A `Shard`, the keyspace of one cluster node's command thread, with three clients.
 struct Fixture {
     shard: Shard,
     sessions: Vec<Session>,
@@ -461,7 +461,8 @@ fn changes_continue_after_client_disconnects() {
     assert_eq!(fixture.deliveries(), []);
 }
 
-/// A rejected or no-op change must not leave a draft that hides later topology changes.
+/// A rejected or no-op change must not leave a draft (an uncommitted copy of the topology) that hides later topology
+/// changes.
 #[test]
 fn empty_draft_is_discarded() {
     let mut fixture = Fixture::new(1);

@@ -1,4 +1,7 @@
 //! The source of a slot migration.
+//!
+//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
+//! replicas.
 
 use almandine_catalog::{Args, BeginSearch, keys};
 use almandine_cluster::slot::{Slot, SlotSet};
@@ -19,7 +22,7 @@ const STEP_BYTES: usize = 192 << 10;
 const BACKLOG_MAX: usize = 4 << 20;
 const BACKLOG_MIN: usize = 32 << 10;
 
-/// How far the source has come, in order.
+/// The stages of an export, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ExportStage {
     /// Keys and changes are being sent.
@@ -125,7 +128,7 @@ impl Shard {
     /// Fails if the attempt has ended or the target's copy can no longer become correct.
     pub fn export_step(&mut self, attempt: Attempt, stage: ExportStage) -> TransferStep<Chunk> {
         let slots = self.slots_of(attempt)?;
-        // These writes have been admitted, so a pause would not stop them.
+        // These writes have already passed the pause check, so a pause would not stop them.
         let has_pending_writes =
             !self.registries.migrations.is_empty() || self.has_postponed_clients();
         if !self.may_transfer() || (stage == ExportStage::Paused && has_pending_writes) {

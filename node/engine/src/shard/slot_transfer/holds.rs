@@ -1,4 +1,7 @@
 //! Decides which requests wait for a slot migration.
+//!
+//! A `Shard` is the keyspace of one command thread. `in_doubt` slots were being exported when this node restarted, so
+//! they may already belong to the target.
 
 use almandine_catalog::{Args, CommandError, Flags, conditions, keys};
 use almandine_cluster::slot::Slot;
@@ -49,7 +52,7 @@ impl Shard {
             && self.awaits_outcome(command, args)
     }
 
-    /// Whether a command must not run before the Raft log says which shard owns its slot.
+    /// Whether a command must not run before the Raft log determines which shard owns its slot.
     #[cold]
     pub(in crate::shard) fn awaits_outcome(&self, command: &Command, args: Args<'_>) -> bool {
         let (writes, transfers) = (may_write(command), &self.slot_transfers);

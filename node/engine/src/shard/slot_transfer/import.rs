@@ -1,4 +1,7 @@
 //! The target of a slot migration. Imported commands enter its journal, so they reach its replicas and its AOF.
+//!
+//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
+//! replicas.
 
 use std::time::Duration;
 
@@ -218,7 +221,7 @@ impl Shard {
         if self.excess_with(needed) == 0 {
             return Ok(true);
         }
-        // Hidden keys cannot be evicted, so a larger import would displace all of the target's own.
+        // Keys that are being imported cannot be evicted, so a larger import would displace all of the target's own.
         match (imported < limit / 2).then(|| self.evict_for(EVICTION_SLICE, needed)) {
             Some(EvictionProgress::WithinLimit) => Ok(true),
             Some(EvictionProgress::InProgress | EvictionProgress::Waiting) => Ok(false),

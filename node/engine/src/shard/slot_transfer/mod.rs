@@ -4,9 +4,12 @@
 //! | module | contents |
 //! |---|---|
 //! | `export` | the source: produces keys and changes, and pauses writes |
-//! | `import` | the target: applies them to hidden slots, and confirms that they are safe |
+//! | `import` | the target: applies them to hidden slots, and confirms that they are durable |
 //! | `holds` | the requests that wait meanwhile |
 //! | `trim` | both: deletes the copies that an attempt leaves behind |
+//!
+//! A `Shard` is the keyspace of one command thread. Hidden slots hold copies of keys that this shard does not own.
+//! Clients cannot see those keys.
 
 mod export;
 mod holds;
@@ -148,7 +151,8 @@ impl Shard {
         self.has_valid_dataset() && !self.role.is_replica() && !self.is_busy()
     }
 
-    /// Like [`Shard::may_transfer`], for steps that write. A switchover or a shutdown needs a fixed replication offset.
+    /// Like [`Shard::may_transfer`], for steps that write. A planned failover or a shutdown needs a fixed replication
+    /// offset.
     fn may_change_copies(&self) -> bool {
         self.may_transfer() && !self.node.pause.suspends_expiry(self.now_ms)
     }

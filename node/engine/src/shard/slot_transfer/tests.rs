@@ -1,4 +1,6 @@
 //! Runs migrations between two keyspaces, without actors or sockets.
+//!
+//! A `Shard` is the keyspace of one command thread.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -53,7 +55,7 @@ fn parse(bytes: &[u8]) -> Batch {
 }
 
 impl Pair {
-    /// `incarnation` is the process of the source that has started the attempt; the present one is 1.
+    /// `incarnation` is the source's start count when it started the attempt; its current start count is 1.
     fn new(incarnation: u64) -> Pair {
         let shards = [1, 2].map(|number| {
             let mut params = Params::default();

@@ -3,6 +3,9 @@
 //!
 //! The deletions are journalled as UNLINK, which any replica or AOF reader understands. Clients are not notified,
 //! because the keys still exist on their owner.
+//!
+//! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
+//! replicas.
 
 use std::time::Duration;
 
@@ -14,7 +17,7 @@ use crate::shard::Shard;
 
 /// Keys per UNLINK.
 const BATCH_KEYS: usize = 128;
-/// How long one slice delays clients.
+/// How long one time slice delays clients.
 const SLICE: Duration = Duration::from_millis(2);
 
 /// Slots that have yet to be emptied.

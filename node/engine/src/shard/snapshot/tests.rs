@@ -21,7 +21,7 @@ use crate::shard::{Requests, Stop};
 /// The DEBUG DIGEST of a dataset, and the database, name and expiry time of each key.
 type DatasetDigest = (String, Vec<(usize, Vec<u8>, Option<i64>)>);
 
-/// A shard with two clients.
+/// A `Shard`, the keyspace of one command thread, with two clients.
 struct Fixture {
     shard: Shard,
     sessions: Vec<Session>,
@@ -122,7 +122,7 @@ impl Fixture {
     }
 }
 
-/// Loads an RDB file into a new shard.
+/// Loads an RDB file into a new keyspace.
 fn load(file: &[u8], now_ms: i64) -> Fixture {
     let mut fixture = Fixture::new(TableLayout::Single, 77);
     fixture.now_ms = now_ms;

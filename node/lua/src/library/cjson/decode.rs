@@ -1,4 +1,6 @@
 //! `cjson.decode`
+//!
+//! Lua raises errors with `longjmp`, which skips Rust destructors.
 
 use std::ffi::c_int;
 

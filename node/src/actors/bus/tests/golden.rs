@@ -1,4 +1,5 @@
-//! Greetings, keys and frames match the connections that releases have recorded in `tests/data/golden/releases`.
+//! Handshake messages (greetings), keys and frames match the connections that releases have recorded in
+//! `tests/data/golden/releases`.
 
 use std::fs;
 use std::path::Path;

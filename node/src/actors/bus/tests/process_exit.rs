@@ -29,7 +29,7 @@ impl Process {
         Process { listener, link }
     }
 
-    /// Accepts the watch connection.
+    /// Accepts the watch connection, an idle connection with which the bus detects a process exit.
     async fn accept_watch(&self) -> TcpStream {
         let (stream, _) = self.listener.accept().await.unwrap();
         let mut peer = FakePeer::greet(stream, B, Side::Listener).await;

@@ -1,5 +1,9 @@
 //! Relays reachability, failover proposals and client requests between the cluster state machine and the failure
 //! detector.
+//!
+//! `self.shard` is the actor of the first command thread. The lease is the Raft voters' time-limited permission to act
+//! as primary. A handover is a planned failover. A verdict is the failure detector's assessment of a peer: reachable,
+//! suspected or failed.
 
 use std::collections::BTreeSet;
 
@@ -70,7 +74,8 @@ impl ClusterDriver {
         });
     }
 
-    /// Forwards `AcceptData` only on a primary: the failure detector may not know yet that the node has been demoted.
+    /// Forwards `AcceptData`, which marks the dataset as complete, only on a primary: the failure detector may not know
+    /// yet that the node has been demoted.
     fn accept_data(&self) {
         if let Some(shard) = self
             .shard

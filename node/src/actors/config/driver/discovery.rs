@@ -4,6 +4,8 @@
 //! - If one node has moved, it dials its peers. They report the address they see, which is then committed.
 //! - If all nodes have moved, they dial `cluster-seeds`. Each node gossips the new addresses of the peers it has
 //!   reached.
+//!
+//! A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -41,8 +43,8 @@ impl ClusterDriver {
             || awaits.is_some_and(|nodes| !nodes.is_empty())
     }
 
-    /// Returns whether a group member should send a meet to this address. If no connected member is there, the node
-    /// there may be new or belong to a group that formed separately.
+    /// Returns whether a group member should send a MEET message to this address. If no connected member is there, the
+    /// node there may be new or belong to a group that formed separately.
     fn should_meet(&self, ip: IpAddr, bus_port: u16) -> bool {
         let matches_address =
             |address: &Address| address.bus_port == bus_port && address.ip == Some(ip);
@@ -71,8 +73,8 @@ impl ClusterDriver {
         }
     }
 
-    /// Returns an invitation for a seed, if the cluster forms automatically. A seed that has lost its disk may know no
-    /// other address and would otherwise start a second cluster.
+    /// Returns a message that invites a seed to join this cluster, if the cluster forms automatically. A seed that has
+    /// lost its disk may know no other address and would otherwise start a second cluster.
     pub(super) fn invitation(&self, seed: &str) -> Option<Payload> {
         let seed: SocketAddr = seed.parse().ok()?;
         (self.node.params().cluster_primaries > 0)

@@ -1,7 +1,9 @@
-//! Carries out FAILOVER in a replication group, and disconnects the clients of a demoted primary.
+//! Carries out FAILOVER (a switchover) in a replication group, and disconnects the clients of a demoted primary.
 //!
 //! Clients that are unaware of the group stay connected to their node, whatever errors it returns. Their connections
 //! are closed once the new primary accepts writes, so that they find it when they reconnect.
+//!
+//! A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 use almandine_cluster::failover::Now;
 use almandine_cluster::id::NodeId;

@@ -1,4 +1,7 @@
 //! Sends the command thread the replication role that the Raft log assigns to this node.
+//!
+//! A `ShardActor` owns the keyspace of one command thread. The lease is the Raft voters' time-limited permission to act
+//! as primary. A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 use actix::Addr;
 use almandine_cluster::machine::Assignment;
@@ -10,7 +13,7 @@ use super::ClusterDriver;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{ChangeRole, EndStartup};
 
-/// The role of the data plane.
+/// The node's replication role, as opposed to its Raft role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum DataRole {
     Primary {

@@ -1,5 +1,7 @@
 //! The task that drives the ring. It is woken by the eventfd and by connections with operations to submit. It runs
 //! after those connections, so that all their operations are submitted in one system call.
+//!
+//! A turn is one round of submitting operations and handling completions.
 
 use std::io;
 use std::os::fd::OwnedFd;

@@ -71,13 +71,13 @@ struct State {
     queues: Queues,
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
-    /// The slots that have operations to submit.
+    /// The connections that have operations to submit.
     dirty: Vec<u32>,
     /// Whether the receive buffers have run out.
     is_starved: bool,
     spare: Vec<Vec<u8>>,
     done: Vec<Completion>,
-    /// The slots that have received data in this turn.
+    /// The connections that have received data in this turn.
     received_slots: Vec<u32>,
     /// Wakes the driver.
     driver: Option<Waker>,
@@ -102,7 +102,7 @@ impl PollState {
     }
 }
 
-/// The ring's state for one connection.
+/// The ring's state for one connection: a slot in its connection table, unrelated to hash slots.
 struct Slot {
     fd: OwnedFd,
     /// Wakes the connection.

@@ -29,13 +29,14 @@ const IGNORED: u64 = u64::MAX;
 /// How long `drop` waits for pending operations to be cancelled.
 const CANCEL_TIMEOUT_NS: u32 = 100_000_000;
 
-/// The queues of one ring. A connection is identified by its slot index and has at most one send in flight.
+/// The queues of one ring. A connection is identified by its index in the connection table and has at most one send in
+/// flight.
 pub(super) struct Queues {
     uring: IoUring,
     buffers: Rc<Buffers>,
     /// The eventfd that signals completions.
     eventfd: OwnedFd,
-    /// The buffers of in-flight sends, by slot index. They must not be touched before their completion.
+    /// The buffers of in-flight sends, by connection index. They must not be touched before their completion.
     sending: Vec<Option<Sending>>,
     /// Entries that did not fit in the submission queue.
     backlog: VecDeque<squeue::Entry>,
@@ -122,7 +123,7 @@ impl Kind {
         Kind::Writable,
     ];
 
-    /// Returns the user data for an operation of this kind on slot `index`.
+    /// Returns the user data for an operation of this kind on connection `index`.
     fn user_data(self, index: u32) -> u64 {
         (u64::from(index) << KIND_BITS) | self as u64
     }
@@ -417,7 +418,7 @@ impl Queues {
 
 impl Drop for Queues {
     fn drop(&mut self) {
-        // Send the replies of the last turn, on a best-effort basis.
+        // Send the replies of the last event loop iteration, on a best-effort basis.
         let _ = self.enter();
         let mut done = Vec::new();
         self.reap(&mut done);

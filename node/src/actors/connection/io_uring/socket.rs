@@ -1,4 +1,5 @@
-//! A connection's handle to its slot in the ring.
+//! A connection's handle to its entry (slot) in the io_uring connection table. Operations are submitted together once
+//! per event loop iteration (a turn).
 
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::os::fd::{AsFd, OwnedFd};

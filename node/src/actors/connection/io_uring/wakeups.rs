@@ -5,8 +5,9 @@
 //!   control thread ──one byte per second──▶ the worker's ring ──▶ time that the worker has slept since the send
 //! ```
 //!
-//! Time that the worker spent running or waiting for a CPU is excluded. After a late byte, a control message that
-//! bypasses the ring is timed too. If that is also late, the host is slow and the ring is not at fault.
+//! Time that the worker spent running or waiting for a CPU is excluded. After a late byte, a message that bypasses the
+//! ring (the control message) is timed for comparison. If that is also late, the host is slow and the ring is not at
+//! fault.
 
 use std::future::poll_fn;
 use std::io::{self, Write};

@@ -1,4 +1,7 @@
 //! The replica's side of the replication handshake.
+//!
+//! The journal is the stream of writes that feeds the AOF and the replicas. A replication group is a primary and its
+//! replicas with automatic failover, outside cluster mode.
 
 use std::sync::Arc;
 
@@ -26,7 +29,8 @@ pub(super) enum PsyncReply {
     FullResync(Id, u64),
 }
 
-/// Authenticates and describes this replica. Returns the primary's history and offset if it is a member that reports them.
+/// Authenticates and describes this replica. Returns the primary's replication IDs (its history) and offset if it is a
+/// cluster or group member that reports them.
 pub(super) async fn perform(
     connection: &mut Connection,
     node: &Arc<Node>,
@@ -129,8 +133,8 @@ pub(super) fn refusal(command: &str, line: &str) -> LinkError {
     }
 }
 
-/// The replication ID to send with PSYNC. A node starts a new term when it restarts as a primary, which no other node knows, so an
-/// earlier ID is used if nothing was written since.
+/// The replication ID to send with PSYNC. A node that restarts as a primary gets a new ID that no other node knows, so
+/// an earlier ID is used if nothing was written since.
 pub(super) fn resumable_id(node: &Node, primary: Option<&History>) -> Id {
     let (own, offset) = (node.journal.history(), node.journal.offset());
     match primary {

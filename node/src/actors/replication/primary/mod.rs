@@ -1,14 +1,17 @@
 //! A replica's link to its primary.
 //!
 //! `ReplicationActor` starts a `PrimaryLinkActor` whenever the primary changes. It owns the connection, applies the
-//! stream to the shard, acknowledges offsets and reconnects after errors. It accepts `Stop` and `AnnounceShutdown`. It
-//! stops and closes the connection when the role changes, and is restarted after a panic.
+//! stream to the keyspace, acknowledges offsets and reconnects after errors. It accepts `Stop` and `AnnounceShutdown`.
+//! It stops and closes the connection when the role changes, and is restarted after a panic.
 //!
 //! ```text
 //!   connect ──▶ handshake.rs ─▶ quarantine.rs ▶ PSYNC ──+CONTINUE──▶ stream.rs
 //!      ▲                         rewind.rs        └──+FULLRESYNC──▶ full_sync.rs ──▶ stream.rs
 //!      └───────────────────────────── any error ─────────────────────────────────────────┘
 //! ```
+//!
+//! A `ShardActor` owns the keyspace of one command thread. Before a resync, writes that the primary lacks are saved to
+//! a file (quarantined) and, if possible, undone by truncating and reloading the AOF (a rewind).
 
 mod connection;
 mod full_sync;
@@ -75,7 +78,7 @@ pub(super) struct Link {
     node: Arc<Node>,
     detector: DetectorAddress,
     shard: Addr<ShardActor>,
-    /// The same shard, which applies the stream without a message.
+    /// Direct access to the same keyspace, to apply the stream without a message.
     local: LocalShard,
     /// Wakes the link to send an acknowledgement.
     ack_requested: Rc<Notify>,

@@ -1,6 +1,10 @@
 //! Saves the data that only this node has in `quarantine/`, before a resync replaces it.
 //!
-//! This is the last line of defence: it relies on the two replication histories alone, not on why the node became a replica.
+//! The decision depends only on the two replication histories (replication IDs with their end offsets), not on why the
+//! node became a replica.
+//!
+//! A `ShardActor` owns the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and
+//! the replicas. A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
 use std::io;
 use std::sync::Arc;
@@ -100,7 +104,8 @@ async fn on_thread<T: Send + 'static>(
     }
 }
 
-/// Saves the commands of the suffix. Returns false if neither the backlog nor the AOF has them any more.
+/// Saves the commands of `suffix`, the end of the stream that the primary lacks. Returns false if neither the backlog
+/// nor the AOF has them any more.
 fn save_commands(
     node: &Arc<Node>,
     suffix: Suffix,

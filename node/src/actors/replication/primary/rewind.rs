@@ -1,7 +1,8 @@
 //! Undoes the end of the stream that the primary never received, so that a partial resync can follow.
 //!
-//! The writes are saved in `quarantine/` by now. The AOF is truncated at the common offset and the command thread loads
-//! it again. A crash at any step leaves a prefix of the old stream on disk.
+//! The writes have already been copied to the `quarantine/` directory, as `Preserved` proves. The AOF is truncated at
+//! the common offset and the command thread loads it again. A crash at any step leaves a prefix of the old stream on
+//! disk.
 
 use almandine_engine::journal::Journal;
 use tracing::info;

@@ -3,6 +3,8 @@
 //! The socket paces the snapshot until that would block writers; from then on the parts are spilled to disk. Later
 //! writes are buffered as described in `lag.rs`. They are sent once the replica has acknowledged the snapshot, because
 //! bytes directly after the EOF marker would hide it.
+//!
+//! A `ShardActor` owns the keyspace of one command thread.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,7 +30,7 @@ use crate::actors::shard::messages::{
 
 /// How often a waiting replica is sent a newline.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// Bytes that are read from the spool at a time.
+/// Bytes that are read from the spool, the on-disk queue of unsent parts, at a time.
 const READ_SIZE: usize = 1 << 20;
 
 /// Passes snapshot parts from the actor to its task. The command thread bounds the bytes in flight.

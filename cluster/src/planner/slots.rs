@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use super::{Planner, ShardNodes};
 use crate::id::MigrationId;
 use crate::slot::SLOTS;
-use crate::topology::{EmptyShardPolicy, MigrationPhase, MigrationRequest, PlanStep, slot_share};
+use crate::topology::{MigrationPhase, MigrationRequest, PlanStep, slot_share};
 
 /// Slots per migration. It bounds the work that a failure repeats, and the memory that is held twice.
 const BATCH_SLOTS: usize = 1024;
@@ -132,7 +132,6 @@ impl<'a> Planner<'a> {
             id: MigrationId::new(self.ids.id()),
             slots: owned.iter().skip(owned.len() - count).collect(),
             target: target.id,
-            emptied: EmptyShardPolicy::Keep,
         }));
     }
 

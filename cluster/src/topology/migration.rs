@@ -35,8 +35,6 @@ pub struct MigrationRequest {
     pub id: MigrationId,
     pub slots: SlotSet,
     pub target: NodeId,
-    /// What happens to the source if these are its last slots.
-    pub emptied: EmptyShardPolicy,
 }
 
 /// One attempt at a migration. Attempts are numbered from 1.
@@ -111,7 +109,6 @@ pub struct Migration {
     pub slots: SlotSet,
     pub source: MigrationSide,
     pub target: MigrationSide,
-    emptied: EmptyShardPolicy,
     pub phase: MigrationPhase,
     /// The number of attempts that have started.
     pub attempts: u32,
@@ -326,7 +323,6 @@ impl Topology {
             id,
             ref slots,
             target,
-            emptied,
         } = *request;
         if self.migrations().all().any(|it| it.id == id) {
             return Ok(());
@@ -357,7 +353,6 @@ impl Topology {
             slots: slots.clone(),
             source,
             target,
-            emptied,
             phase: MigrationPhase::Pending,
             attempts: 0,
             last_error: None,
@@ -399,23 +394,16 @@ impl Topology {
             slots,
             source,
             target,
-            emptied,
             ..
         } = migration.ok_or(Refusal::AttemptEnded)?.clone();
         let next_epoch = self.next_epoch()?;
-        let is_importing = self
-            .migrations()
-            .active
-            .iter()
-            .any(|it| it.target.shard == source.shard)
-            || !self.shards[&source.shard].importing.is_empty();
-        // With a declared layout, the planner decides what becomes of an empty shard.
-        let emptied = if is_importing || self.goal().is_some() {
-            EmptyShardPolicy::Keep
-        } else {
-            emptied
-        };
-        self.assign_slots(source.primary, &slots, target.primary, emptied)?;
+        // An emptied source still has its copies, which it would quarantine if it became a replica now.
+        self.assign_slots(
+            source.primary,
+            &slots,
+            target.primary,
+            EmptyShardPolicy::Keep,
+        )?;
         self.managed.migrations.mark_copied(source.shard, &slots);
         if confirmed == Confirmed::ConnectedReplicas
             && let Some(shard) = self.shards.get_mut(&target.shard)

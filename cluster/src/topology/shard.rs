@@ -25,7 +25,7 @@ pub struct Shard {
     pub ack_mode: AckMode,
     /// The replicas that have every acknowledged write. Excludes the primary; empty with `ack-mode async`.
     pub in_sync: BTreeSet<NodeId>,
-    /// Incremented on every update of `primary`, `ack_mode` or `in_sync`.
+    /// Incremented on every update of `primary`, `ack_mode` or `in_sync`, and when a replica has missed an import.
     pub revision: u64,
     /// Set in the single-node cluster of a removed replica, whose keys are only a copy of another shard's. Cleared when
     /// the shard gets a slot.

@@ -7,8 +7,7 @@ use almandine_cluster::failover::{self, Settings};
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::machine::{Event, Proposal};
 use almandine_cluster::topology::{
-    AckMode, Change, EmptyShardPolicy, GoalChange, Kind, Layout, MigrationChange, MigrationRequest,
-    Topology,
+    AckMode, Change, GoalChange, Kind, Layout, MigrationChange, MigrationRequest, Topology,
 };
 use almandine_cluster::version::ClusterVersion;
 use almandine_storage::Rng;
@@ -185,7 +184,6 @@ fn migrate(world: &mut World, rng: &mut Rng) {
             id: MigrationId::new(node_id(number as usize).bytes()),
             slots: [slot].into_iter().collect(),
             target: targets[rng.below(targets.len())].primary,
-            emptied: [EmptyShardPolicy::Keep, EmptyShardPolicy::Replicate][rng.below(2)],
         }])
     };
     world.propose_migration(host, change);

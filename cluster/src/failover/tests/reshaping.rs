@@ -6,8 +6,7 @@ use super::plan::{node, shard};
 use super::world::World;
 use crate::id::{ClusterId, MigrationId};
 use crate::topology::{
-    Admission, Attempt, Confirmed, EmptyShardPolicy, GoalChange, Layout, MigrationChange,
-    MigrationRequest,
+    Admission, Attempt, Confirmed, GoalChange, Layout, MigrationChange, MigrationRequest,
 };
 
 fn commit(world: &mut World, changes: impl IntoIterator<Item = Change>) {
@@ -30,7 +29,6 @@ fn migrate(world: &mut World, confirmed: Confirmed) {
             id,
             slots,
             target: node(0),
-            emptied: EmptyShardPolicy::Keep,
         }]),
         MigrationChange::Start {
             attempt,

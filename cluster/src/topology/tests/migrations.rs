@@ -14,7 +14,6 @@ fn request(id: u8, range: (u16, u16)) -> MigrationRequest {
         id: MigrationId::new([id; 20]),
         slots: slots(&[range]),
         target: node(2),
-        emptied: EmptyShardPolicy::Replicate,
     }
 }
 
@@ -147,22 +146,10 @@ fn moving_slot_is_refused_to_other_migrations() {
 }
 
 #[test]
-fn emptied_source_becomes_a_replica_unless_it_imports() {
-    for imports in [false, true] {
-        let mut topology = running(99);
-        if imports {
-            apply_ok(
-                &mut topology,
-                Change::MarkImporting {
-                    node: node(1),
-                    slot: slot(200),
-                    from: node(2),
-                },
-            );
-        }
-        apply_ok(&mut topology, finish(1, Confirmed::AllReplicas));
-        assert_eq!(topology.is_primary(node(1)), imports);
-    }
+fn emptied_source_stays_a_primary() {
+    let mut topology = running(99);
+    apply_ok(&mut topology, finish(1, Confirmed::AllReplicas));
+    assert!(topology.is_primary(node(1)) && !topology.holds_data(shard(1)));
 }
 
 #[test]

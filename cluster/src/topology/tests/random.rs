@@ -135,7 +135,6 @@ impl Rng {
             id: MigrationId::new([self.below(256) as u8; 20]),
             slots: self.slots(),
             target: self.node(),
-            emptied: self.empty_shard_policy(),
         }
     }
 

@@ -47,9 +47,7 @@ enum EffectiveRole<'a> {
     /// A cluster primary that owns no slots.
     WithoutSlots,
     /// A primary that may not accept writes, because it lacks the Raft voters' permission (a lease).
-    Fenced {
-        has_quorum: bool,
-    },
+    Fenced { has_quorum: bool },
     /// A replica, with its lag in bytes if known.
     Replica {
         upstream: &'a Upstream,

@@ -10,7 +10,7 @@ use almandine_catalog::params::Params;
 use almandine_cluster::id::MigrationId;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::topology::{
-    Attempt, Change, Confirmed, EmptyShardPolicy, MigrationChange, MigrationRequest, Topology,
+    Attempt, Change, Confirmed, MigrationChange, MigrationRequest, Topology,
 };
 use almandine_cluster::view::State;
 use almandine_protocol::{Batch, Parser};
@@ -80,7 +80,6 @@ impl Pair {
             id: ATTEMPT.id,
             slots,
             target: node(2),
-            emptied: EmptyShardPolicy::Keep,
         }]));
         pair.commit(MigrationChange::Start {
             attempt: ATTEMPT,

@@ -12,7 +12,7 @@ use almandine_catalog::CommandError;
 use almandine_cluster::id::{MigrationId, NodeId};
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::slot::{Slot, SlotSet};
-use almandine_cluster::topology::{Change, EmptyShardPolicy, MigrationChange, MigrationRequest};
+use almandine_cluster::topology::{Change, MigrationChange, MigrationRequest};
 
 pub(super) use self::flush::{FLUSHSLOT, TRIMSLOTS};
 pub(super) use self::garnet::{MTASKS, SLOTSTATE};
@@ -24,12 +24,7 @@ use crate::commands::Call;
 
 fn new_request(call: &mut Call<'_>, slots: SlotSet, target: NodeId) -> MigrationRequest {
     let id = MigrationId::new(std::array::from_fn(|_| call.rng.bits() as u8));
-    MigrationRequest {
-        id,
-        slots,
-        target,
-        emptied: EmptyShardPolicy::Keep,
-    }
+    MigrationRequest { id, slots, target }
 }
 
 /// Proposes a change. The handler's reply is sent once it is committed.

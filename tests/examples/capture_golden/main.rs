@@ -19,12 +19,13 @@ use self::nodes::{Nodes, Stop};
 /// Brings nodes of the given binary into the state that is captured.
 type Scenario = fn(&Path) -> Nodes;
 
-const SCENARIOS: [(&str, Scenario); 5] = [
+const SCENARIOS: [(&str, Scenario); 6] = [
     ("standalone", standalone),
     ("cluster", cluster),
     ("failover", failover),
     ("forced-failover", forced_failover),
     ("group", group),
+    ("managed", managed),
 ];
 
 fn main() -> ExitCode {
@@ -82,6 +83,30 @@ fn cluster(binary: &Path) -> Nodes {
     nodes.run(0, "PUBLISH channel message");
     // Slot 11298.
     nodes.write(0, "d", &[2]);
+    nodes
+}
+
+/// Cluster version 2: a cluster-wide parameter and user, a completed migration, and a paused layout.
+fn managed(binary: &Path) -> Nodes {
+    let mut nodes = Nodes::start(binary, 3, "--appendonly yes --cluster-enabled yes");
+    nodes.run(0, "CLUSTER ADDSLOTSRANGE 0 16383");
+    nodes.meet(1);
+    nodes.meet(2);
+    nodes.replicate(2, 1);
+    nodes.write(0, "a", &[]);
+    nodes.write(0, "b", &[]);
+    nodes.run(1, "CLUSTER SETTINGS CONFIG SET maxmemory 1gb");
+    nodes.run(
+        1,
+        "CLUSTER SETTINGS ACL SETUSER golden on >golden ~* +@read",
+    );
+    nodes.run(1, "CLUSTER MIGRATION IMPORT 0 8191");
+    nodes.wait_for_move("b", 0, &[1, 2]);
+    nodes.run(0, "CLUSTER LAYOUT SET SHARDS 2 REPLICAS 1 PAUSED");
+    nodes.wait_for(0, "CLUSTER LAYOUT SHOW", "state:blocked");
+    nodes.expect("CONFIG GET maxmemory = maxmemory 1073741824");
+    nodes.expect("AUTH golden golden = OK");
+    nodes.expect("CLUSTER LAYOUT PAUSE = OK");
     nodes
 }
 

@@ -38,6 +38,8 @@ pub(crate) enum Stop {
 pub(crate) struct Nodes {
     args: &'static str,
     nodes: Vec<Node>,
+    /// Further commands, with the replies that every node must give.
+    expected: Vec<&'static str>,
 }
 
 struct Node {
@@ -76,7 +78,11 @@ impl Nodes {
             }
         };
         let nodes = (0..count).map(start).collect();
-        Nodes { args, nodes }
+        Nodes {
+            args,
+            nodes,
+            expected: Vec::new(),
+        }
     }
 
     /// Runs a command, retrying while it returns an error.
@@ -133,6 +139,18 @@ impl Nodes {
         let keys = i64::try_from(node.tags.len() * DATA.len()).ok();
         let count = || node.process.client().line("DBSIZE").ok()?.integer();
         assert!(wait_until(TIMEOUT, || count() == keys), "keys are missing");
+    }
+
+    /// Waits until the data of a hash tag has moved to other nodes.
+    pub(crate) fn wait_for_move(&mut self, tag: &'static str, from: usize, to: &[usize]) {
+        self.nodes[from].tags.retain(|it| *it != tag);
+        to.iter()
+            .for_each(|&number| self.wait_for_data(number, tag));
+    }
+
+    /// Records a `COMMAND = REPLY` that holds on every node.
+    pub(crate) fn expect(&mut self, line: &'static str) {
+        self.expected.push(line);
     }
 
     pub(crate) fn kill(&mut self, number: usize) {
@@ -219,6 +237,9 @@ impl Nodes {
                 "node {} {primary}\nread DBSIZE = {keys}",
                 self.id(number)
             );
+            for line in &self.expected {
+                let _ = writeln!(text, "read {line}");
+            }
             for tag in &node.tags {
                 for (_, read, reply) in DATA {
                     let _ = writeln!(text, "read {} = {reply}", read.replace('#', tag));

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::failover::{DataState, Position};
 use crate::history::{History, Id};
 use crate::id::{ClusterId, NodeId, ShardId};
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{Shard, Topology};
 
 /// Where a node's data comes from.
@@ -118,7 +118,7 @@ impl Dataset {
             position,
             is_linked: observed.activity == Activity::Replicating,
             is_complete: observed.contents == Contents::Complete
-                && (is_valid || is_off(Rule::ReplicasSyncFirst)),
+                && (is_valid || test_disables(Rule::ReplicasSyncFirst)),
             priority: if is_assigned { observed.priority } else { 0 },
         };
         (state, changed)
@@ -132,8 +132,8 @@ impl Dataset {
         shard: &Shard,
         observed: Observation<'_>,
     ) -> (Position, bool) {
-        let at = |term| Position {
-            term,
+        let at = |epoch| Position {
+            epoch,
             offset: observed.offset,
         };
         let is_primary = shard.primary == myself;
@@ -172,7 +172,7 @@ impl Divergence {
     /// shares with it.
     pub fn of(offset: u64, common: Option<u64>) -> Divergence {
         match common {
-            _ if is_off(Rule::ReplacedDataIsKept) => Divergence::None,
+            _ if test_disables(Rule::ReplacedDataIsKept) => Divergence::None,
             Some(common) if common >= offset => Divergence::None,
             Some(from) => Divergence::Suffix { from },
             None => Divergence::Dataset,
@@ -229,13 +229,13 @@ mod tests {
         topology.apply(&bump).expect("the epoch bump is valid");
         let epoch = topology.shards()[&shard(0)].epoch;
         let state = report(&mut dataset, &topology, Activity::Idle, 1);
-        assert_eq!(state.position.term, epoch);
+        assert_eq!(state.position.epoch, epoch);
         for candidate in [node(2), node(0)] {
             let epoch = topology.shards()[&shard(0)].epoch;
             let promotion = Change::forced(shard(0), epoch, candidate, false);
             topology.apply(&promotion).expect("the promotion is valid");
             let state = report(&mut dataset, &topology, Activity::Idle, 1);
-            assert!(state.position.term < topology.shards()[&shard(0)].epoch);
+            assert!(state.position.epoch < topology.shards()[&shard(0)].epoch);
         }
     }
 

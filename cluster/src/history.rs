@@ -94,7 +94,7 @@ impl History {
     }
 
     /// Switches to a new ID at `offset`.
-    pub fn start_term(&mut self, id: Id, offset: u64) {
+    pub fn switch_id(&mut self, id: Id, offset: u64) {
         if id == self.id {
             return;
         }
@@ -111,7 +111,7 @@ impl History {
 
     /// Formats all IDs with their end offsets for [`History::parse`]. The current ID ends at `end`.
     pub fn encode(&self, end: u64) -> String {
-        let words = self.terms(end).map(|(id, end)| format!("{id}:{end}"));
+        let words = self.id_spans(end).map(|(id, end)| format!("{id}:{end}"));
         words.collect::<Vec<_>>().join(",")
     }
 
@@ -120,13 +120,13 @@ impl History {
     /// # Errors
     /// The text is malformed, or lists more IDs than a node keeps.
     pub fn parse(text: &str) -> Result<(History, u64), BadId> {
-        let term = |word: &str| {
+        let parse_span = |word: &str| {
             let (id, end) = word.split_once(':').ok_or(BadId)?;
             Ok((id.parse::<Id>()?, end.parse::<u64>().map_err(|_| BadId)?))
         };
         let mut words = text.split(',');
-        let terms = words.by_ref().take(EARLIER_MAX + 1).map(term);
-        let mut earlier = terms.collect::<Result<Vec<_>, BadId>>()?;
+        let id_spans = words.by_ref().take(EARLIER_MAX + 1).map(parse_span);
+        let mut earlier = id_spans.collect::<Result<Vec<_>, BadId>>()?;
         let (id, end) = earlier
             .pop()
             .filter(|_| words.next().is_none())
@@ -137,8 +137,8 @@ impl History {
     /// The last offset that this stream, which ends at `end`, shares with `other`, which ends at `other_end`. Returns `None` if
     /// they have no ID in common.
     pub fn common_offset(&self, end: u64, other: &History, other_end: u64) -> Option<u64> {
-        let shared = other.terms(other_end).filter_map(|(id, theirs)| {
-            let (_, ours) = self.terms(end).rfind(|(own, _)| *own == id)?;
+        let shared = other.id_spans(other_end).filter_map(|(id, theirs)| {
+            let (_, ours) = self.id_spans(end).rfind(|(own, _)| *own == id)?;
             Some(ours.min(theirs))
         });
         shared.max()
@@ -147,25 +147,25 @@ impl History {
     /// Returns the newest ID under which this stream, which ends at `end`, can partially resync from a primary with
     /// history `other`.
     pub fn resumable_id(&self, end: u64, other: &History) -> Option<Id> {
-        let mut terms = self.terms(end).rev();
-        let found = terms.find(|&(id, ours)| ours >= end && other.has_prefix(id, end));
+        let mut id_spans = self.id_spans(end).rev();
+        let found = id_spans.find(|&(id, ours)| ours >= end && other.has_prefix(id, end));
         found.map(|(id, _)| id)
     }
 
     /// Returns the ID under which the last byte before `end` was written. Later IDs, such as one created by a restart,
     /// cover no bytes.
-    pub fn last_writer(&self, end: u64) -> Id {
-        let found = self.terms(end).find(|&(_, ours)| ours >= end);
+    pub fn id_of_last_write(&self, end: u64) -> Id {
+        let found = self.id_spans(end).find(|&(_, ours)| ours >= end);
         found.map_or(self.id, |(id, _)| id)
     }
 
     /// Whether the stream has, or once had, this ID.
     pub fn has(&self, id: Id) -> bool {
-        self.terms(0).any(|(own, _)| own == id)
+        self.id_spans(0).any(|(own, _)| own == id)
     }
 
     /// Every ID with the offset at which it ended, oldest first; the present one ends at `end`.
-    pub fn terms(&self, end: u64) -> impl DoubleEndedIterator<Item = (Id, u64)> {
+    pub fn id_spans(&self, end: u64) -> impl DoubleEndedIterator<Item = (Id, u64)> {
         self.earlier.iter().copied().chain([(self.id, end)])
     }
 
@@ -193,10 +193,10 @@ mod tests {
     }
 
     #[test]
-    fn every_earlier_term_counts_up_to_its_end() {
+    fn every_earlier_id_counts_up_to_its_end() {
         let mut history = History::new(Id::new(1));
-        history.start_term(Id::new(2), 100);
-        history.start_term(Id::new(3), 250);
+        history.switch_id(Id::new(2), 100);
+        history.switch_id(Id::new(3), 250);
         assert_eq!(history.previous(), Some((Id::new(2), 250)));
         assert!(history.has_prefix(Id::new(1), 100));
         assert!(!history.has_prefix(Id::new(1), 101));
@@ -211,8 +211,8 @@ mod tests {
         let mut promoted = History::new(Id::new(1));
         let mut demoted = promoted.clone();
         // The old primary continued alone up to 900, then restarted with a new ID.
-        promoted.start_term(Id::new(2), 800);
-        demoted.start_term(Id::new(3), 900);
+        promoted.switch_id(Id::new(2), 800);
+        demoted.switch_id(Id::new(3), 900);
         assert_eq!(promoted.common_offset(1500, &demoted, 950), Some(800));
         assert_eq!(demoted.common_offset(950, &promoted, 1500), Some(800));
         assert_eq!(promoted.common_offset(1500, &promoted, 1000), Some(1000));
@@ -232,10 +232,10 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_terms_is_bounded() {
+    fn the_number_of_ids_is_bounded() {
         let mut history = History::new(Id::new(0));
         for n in 1..100 {
-            history.start_term(Id::new(n), n);
+            history.switch_id(Id::new(n), n);
         }
         assert_eq!(history.earlier().len(), EARLIER_MAX);
         assert!(!history.has_prefix(Id::new(1), 1));
@@ -246,13 +246,13 @@ mod tests {
     fn a_restarted_node_resumes_under_an_id_that_the_primary_knows() {
         let [first, second, restarted] = [1, 2, 3].map(Id::new);
         let (mut primary, mut own) = (History::new(first), History::new(first));
-        primary.start_term(second, 100);
-        own.start_term(restarted, 100);
+        primary.switch_id(second, 100);
+        own.switch_id(restarted, 100);
         assert_eq!(own.resumable_id(100, &primary), Some(first));
-        assert_eq!(own.last_writer(100), first);
+        assert_eq!(own.id_of_last_write(100), first);
         // It has written under its own ID.
         assert_eq!(own.resumable_id(101, &primary), None);
-        assert_eq!(own.last_writer(101), restarted);
+        assert_eq!(own.id_of_last_write(101), restarted);
         // It has more bytes under the first ID than the primary.
         assert_eq!(History::new(first).resumable_id(101, &primary), None);
     }

@@ -18,7 +18,7 @@ use crate::dataset::Provenance;
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::raft::state::{State, decode, encode};
 use crate::raft::{Log, LogChanges};
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{Address, Kind, RaftId};
 
 /// A key and its new value. `None` deletes the key.
@@ -93,7 +93,7 @@ pub(crate) struct Takeover {
 #[derive(Serialize, Deserialize)]
 struct StoredSnapshot {
     applied: u64,
-    floor: (u64, u64),
+    last_compacted: (u64, u64),
     voters: Vec<RaftId>,
     learners: Vec<RaftId>,
     state: State,
@@ -145,7 +145,7 @@ pub(crate) fn read_local_state(records: &Records) -> Result<LocalState, Damaged>
 pub(crate) fn snapshot_write(log: &Log) -> Write {
     let snapshot = StoredSnapshot {
         applied: log.applied(),
-        floor: log.floor(),
+        last_compacted: log.last_compacted(),
         voters: log.conf().voters.clone(),
         learners: log.conf().learners.clone(),
         state: log.state().clone(),
@@ -155,7 +155,7 @@ pub(crate) fn snapshot_write(log: &Log) -> Write {
 
 pub(crate) fn hard_state_write(hard: &HardState) -> Write {
     let mut hard = hard.clone();
-    if is_off(Rule::VotesArePersisted) {
+    if test_disables(Rule::VotesArePersisted) {
         hard.vote = 0;
     }
     (HARD_STATE.to_vec(), Some(protobuf(&hard)))
@@ -170,7 +170,7 @@ pub(crate) fn log_writes(
     let mut writes = Vec::new();
     if changes.is_restored {
         writes.extend(delete_entries(persisted.clone()));
-        *persisted = log.floor().0 + 1..log.floor().0 + 1;
+        *persisted = log.last_compacted().0 + 1..log.last_compacted().0 + 1;
         writes.push(snapshot_write(log));
     }
     if let Some(first) = changes.entries.first() {
@@ -210,7 +210,7 @@ pub(crate) fn read(records: &Records) -> Result<(Identity, Log, std::ops::Range<
     let snapshot: StoredSnapshot = decode(find(SNAPSHOT)?).map_err(|error| Damaged(error.0))?;
     let hard = HardState::parse_from_bytes(find(HARD_STATE)?);
     let mut hard = hard.map_err(|error| Damaged(error.to_string()))?;
-    let first = snapshot.floor.0 + 1;
+    let first = snapshot.last_compacted.0 + 1;
     let mut entries = Vec::new();
     for value in records
         .range(key(first)..=key(u64::MAX))
@@ -228,7 +228,7 @@ pub(crate) fn read(records: &Records) -> Result<(Identity, Log, std::ops::Range<
     let end = first + entries.len() as u64;
     // The stored commit index may lag, but every applied entry was committed.
     hard.commit = hard.commit.max(snapshot.applied);
-    if snapshot.applied < snapshot.floor.0 || hard.commit >= end {
+    if snapshot.applied < snapshot.last_compacted.0 || hard.commit >= end {
         return Err(Damaged(format!(
             "the commit index is {}, but the log ends at {}",
             hard.commit,
@@ -242,7 +242,7 @@ pub(crate) fn read(records: &Records) -> Result<(Identity, Log, std::ops::Range<
     };
     let log = Log::new(
         hard,
-        snapshot.floor,
+        snapshot.last_compacted,
         entries,
         snapshot.applied,
         conf,

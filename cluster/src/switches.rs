@@ -141,7 +141,7 @@ pub const RULES: [Rule; 40] = [
 mod state {
     use super::Rule;
 
-    pub(crate) const fn is_off(_: Rule) -> bool {
+    pub(crate) const fn test_disables(_: Rule) -> bool {
         false
     }
 
@@ -173,7 +173,7 @@ mod state {
         SWITCHES.set(switches);
     }
 
-    pub(crate) fn is_off(rule: Rule) -> bool {
+    pub(crate) fn test_disables(rule: Rule) -> bool {
         SWITCHES.get().off == Some(rule)
     }
 
@@ -184,4 +184,4 @@ mod state {
 
 #[cfg(feature = "switches")]
 pub use self::state::{Switches, set};
-pub(crate) use self::state::{is_off, log_max};
+pub(crate) use self::state::{log_max, test_disables};

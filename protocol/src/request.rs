@@ -147,7 +147,7 @@ struct PartialRequest {
     layout: BufferLayout,
 }
 
-/// The arrangement of a partial request in the buffer; see [`Parser::put_first`].
+/// The arrangement of a partial request in the buffer; see [`Parser::expect_argument_at_front`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum BufferLayout {
     /// Wire order.
@@ -215,7 +215,7 @@ impl Parser {
 
     /// Declares that the partial argument is complete and will be at the front of the next buffer, so that it can be
     /// stored without a copy: `argument \r\n | earlier part of the request | later part`.
-    pub fn put_first(&mut self) {
+    pub fn expect_argument_at_front(&mut self) {
         debug_assert!(self.partial.bulk.is_some() && self.partial.layout == BufferLayout::Wire);
         self.partial.layout = BufferLayout::ReorderPending;
     }

@@ -441,7 +441,7 @@ fn put_first_preserves_argument_order() {
         for second_split in end..=rest.len() {
             let mut connection = Connection::new(Limits::default());
             connection.feed(&input[..split]);
-            connection.parser.put_first();
+            connection.parser.expect_argument_at_front();
             connection.buffer = [&rest[at..end], &rest[..at]].concat();
             connection.feed(&rest[end..second_split]);
             connection.feed(&rest[second_split..]);
@@ -456,7 +456,7 @@ fn put_first_preserves_argument_order() {
     assert!(reordered > 100);
     let mut connection = Connection::new(Limits::default());
     connection.feed(b"*2\r\n$4\r\nECHO\r\n$3\r\nab");
-    connection.parser.put_first();
+    connection.parser.expect_argument_at_front();
     connection.buffer = b"abcd\n*2\r\n$4\r\nECHO\r\n$3\r\n".to_vec();
     connection.feed(b"");
     assert_eq!(connection.output.error, Some(ProtocolError::InvalidCrlf));

@@ -26,7 +26,7 @@ use std::mem;
 
 use self::field_expiry::FieldExpiryIndex;
 use self::waiters::Waiters;
-use self::walk::Walk;
+use self::walk::SnapshotWalk;
 use crate::access::Access;
 use crate::collection::with_collections;
 use crate::entry::Entry;
@@ -70,7 +70,7 @@ pub struct Db {
     /// older than it. All entries have it when no snapshot is running.
     generation: u32,
     /// The running snapshot, which walks the tables instead of forking.
-    walk: Option<Box<Walk>>,
+    walk: Option<Box<SnapshotWalk>>,
     /// Bucket at which active expiry resumes.
     expire_cursor: usize,
     expired: Vec<Vec<u8>>,
@@ -314,7 +314,7 @@ impl Db {
         let had_ttl = entry.expire_at().is_some();
         let meta = touch(access, touches, entry.access()) | entry.no_evict_bit();
         *entry = Entry::new(key, value, expire_at, meta | generation);
-        self.update_ttl_mark(hash, key, had_ttl, expire_at.is_some());
+        self.update_ttl_flag(hash, key, had_ttl, expire_at.is_some());
         self.signal_ready(key);
     }
 
@@ -379,7 +379,7 @@ impl Db {
         };
         let had_ttl = entry.expire_at().is_some();
         entry.set_expire_at(expire_at);
-        self.update_ttl_mark(hash, key, had_ttl, expire_at.is_some());
+        self.update_ttl_flag(hash, key, had_ttl, expire_at.is_some());
         true
     }
 
@@ -492,12 +492,12 @@ impl Db {
     fn add(&mut self, hash: u64, key: &[u8], entry: Entry) {
         let has_ttl = entry.expire_at().is_some();
         self.tables.insert_new(hash, entry);
-        self.update_ttl_mark(hash, key, false, has_ttl);
+        self.update_ttl_flag(hash, key, false, has_ttl);
         self.signal_created(key);
     }
 
     #[inline]
-    fn update_ttl_mark(&mut self, hash: u64, key: &[u8], had_ttl: bool, has_ttl: bool) {
+    fn update_ttl_flag(&mut self, hash: u64, key: &[u8], had_ttl: bool, has_ttl: bool) {
         if had_ttl != has_ttl {
             self.tables.mark(hash, key, has_ttl);
         }

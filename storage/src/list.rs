@@ -13,7 +13,7 @@ use crate::{StrRef, Thresholds};
 /// Target size of a quicklist node in bytes.
 const NODE_BYTES: usize = 1024;
 /// Size cap in bytes for a listpack whose configured limit is an element count.
-const SAFETY_BYTES: usize = 8192;
+const LISTPACK_BYTES_MAX: usize = 8192;
 
 /// A list value, two words wide.
 #[derive(Debug, Clone)]
@@ -465,7 +465,7 @@ impl SizeLimit {
                 elements: usize::MAX,
             },
             size => SizeLimit {
-                bytes: SAFETY_BYTES,
+                bytes: LISTPACK_BYTES_MAX,
                 elements: (size as usize).max(1),
             },
         }

@@ -59,7 +59,7 @@ fn run(args: &[String]) -> Result<(), Failure> {
     let mut flags = Flags::parse(args, &[])?;
     let mode = flags.positional("throughput");
     let named = flags.all("server");
-    let contenders = match named.is_empty() {
+    let specs = match named.is_empty() {
         true => ServerSpec::installed(),
         false => named
             .iter()
@@ -73,7 +73,7 @@ fn run(args: &[String]) -> Result<(), Failure> {
     if cfg!(debug_assertions) {
         eprintln!("this is a debug build: use cargo bench for meaningful results");
     }
-    let text = run_benchmark(&mode, flags, contenders, pinning)?;
+    let text = run_benchmark(&mode, flags, specs, pinning)?;
     std::io::stdout()
         .write_all(text.as_bytes())
         .map_err(|error| error.to_string())
@@ -83,11 +83,11 @@ fn run(args: &[String]) -> Result<(), Failure> {
 fn run_benchmark(
     mode: &str,
     mut flags: Flags,
-    contenders: Vec<ServerSpec>,
+    specs: Vec<ServerSpec>,
     pinning: Pinning,
 ) -> Result<String, Failure> {
     let progress = |message: &str| eprintln!("{message}");
-    let start = || ServerSet::start(&contenders, pinning);
+    let start = || ServerSet::start(&specs, pinning);
     let text = match mode {
         "throughput" => {
             let plan = throughput_plan(&mut flags)?;
@@ -97,16 +97,16 @@ fn run_benchmark(
         "unpipelined" => {
             let plan = unpipelined_plan(&mut flags)?;
             flags.finish()?;
-            let configured = contenders
+            let configured = specs
                 .into_iter()
-                .map(|contender| contender.with_transport(plan.transport));
+                .map(|spec| spec.with_transport(plan.transport));
             ServerSet::start(&configured.collect::<Vec<_>>(), pinning)
                 .and_then(|servers| unpipelined::run(&servers, &plan, progress))
         }
         "memory" => {
             let keys = flags.value("keys", 1_000_000)?;
             flags.finish()?;
-            memory::run(&contenders, pinning, keys, progress)
+            memory::run(&specs, pinning, keys, progress)
         }
         "latency" => {
             let plan = latency_plan(&mut flags)?;
@@ -124,18 +124,18 @@ fn run_benchmark(
         "files" => {
             let plan = latency_plan(&mut flags)?;
             flags.finish()?;
-            files::run(&contenders, pinning, &plan, progress)
+            files::run(&specs, pinning, &plan, progress)
         }
         "full-resync" => {
             let keys = flags.value("keys", 1_000_000)?;
             let value_bytes = flags.value("value-bytes", 1_000)?;
             flags.finish()?;
-            files::full_resync(&contenders, pinning, keys, value_bytes, progress)
+            files::full_resync(&specs, pinning, keys, value_bytes, progress)
         }
         "replicated" => {
             let (rounds, seconds) = (flags.value("rounds", 3)?, flags.value("seconds", 1.0)?);
             flags.finish()?;
-            replicated::run(&contenders, rounds, Duration::from_secs_f64(seconds))
+            replicated::run(&specs, rounds, Duration::from_secs_f64(seconds))
         }
         "vectors" => {
             let plan = vectors_plan(&mut flags)?;

@@ -30,7 +30,7 @@ pub static CLASSIC: Groups = &[X25519, SECP256R1, SECP384R1];
 pub static POST_QUANTUM: Groups = &[X25519MLKEM768, X25519, SECP256R1, SECP384R1];
 
 /// A self-signed CA that writes its certificates to a temporary directory.
-pub struct Authority {
+pub struct CertificateAuthority {
     dir: Directory,
     issuer: Issuer<'static, KeyPair>,
 }
@@ -44,22 +44,22 @@ fn certificate_params(name: &str) -> CertificateParams {
     params
 }
 
-impl Default for Authority {
+impl Default for CertificateAuthority {
     fn default() -> Self {
-        Authority::new()
+        CertificateAuthority::new()
     }
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Creates a CA (`ca.crt`) and issues the `server` and `client` certificates.
-    pub fn new() -> Authority {
+    pub fn new() -> CertificateAuthority {
         let (dir, key) = (Directory::new(), new_key());
         let mut params = certificate_params("the authority of a test");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let certificate = params.self_signed(&key).expect("sign the CA certificate");
         fs::write(dir.path("ca.crt"), certificate.pem()).expect("write the CA certificate");
         let issuer = Issuer::new(params, key);
-        let authority = Authority { dir, issuer };
+        let authority = CertificateAuthority { dir, issuer };
         authority.issue("server");
         authority.issue("client");
         authority

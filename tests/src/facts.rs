@@ -109,7 +109,7 @@ pub fn read() -> Vec<CommandInfo> {
 ///
 /// # Panics
 /// If the file is not in the format of [`to_jsonl`].
-pub fn announced() -> Vec<CommandInfo> {
+pub fn read_documented() -> Vec<CommandInfo> {
     read_from(&path().with_file_name("announced.jsonl"))
 }
 

@@ -80,14 +80,14 @@ fn diverges_consumer_groups(request: &[Vec<u8>]) -> bool {
 /// or LREM's minimum count. A newer replica would reject it and diverge.
 fn has_unportable_number(request: &[Vec<u8>]) -> bool {
     let is = |name: &[u8]| request[0].eq_ignore_ascii_case(name);
-    let is_odd = |word: &Vec<u8>| {
+    let is_unportable = |word: &Vec<u8>| {
         let number = word.strip_prefix(b"(").unwrap_or(word);
         let digits = number.strip_prefix(b"-").unwrap_or(number);
         digits.starts_with(b"0x") || number.first().is_some_and(u8::is_ascii_whitespace)
     };
     let least = i64::MIN.to_string();
     is(b"sort")
-        || request.iter().any(is_odd)
+        || request.iter().any(is_unportable)
         || (is(b"lrem") && request.iter().any(|word| word == least.as_bytes()))
 }
 

@@ -14,7 +14,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// Makes the child die with the thread that spawns it, and pins it to `cpu` if given.
-pub fn tie_child(command: &mut Command, cpu: Option<usize>) {
+pub fn kill_with_parent(command: &mut Command, cpu: Option<usize>) {
     // SAFETY: the closure runs between fork and exec and makes only async-signal-safe calls on plain values.
     unsafe {
         command.pre_exec(move || {
@@ -124,22 +124,22 @@ pub fn change_open_files(pid: u32, files: u64) -> io::Result<()> {
 }
 
 /// Mounts a tmpfs of `bytes` on `dir`. Requires root.
-pub fn mount_memory(dir: &std::path::Path, bytes: u64) -> io::Result<()> {
+pub fn mount_tmpfs(dir: &std::path::Path, bytes: u64) -> io::Result<()> {
     mount(dir, bytes, 0)
 }
 
-/// Calls [`mount_memory`] and returns whether it succeeded.
+/// Calls [`mount_tmpfs`] and returns whether it succeeded.
 ///
 /// # Panics
 /// If it fails and `CI` is set.
-pub fn mount_memory_if_permitted(dir: &std::path::Path, bytes: u64) -> bool {
+pub fn mount_tmpfs_if_permitted(dir: &std::path::Path, bytes: u64) -> bool {
     let mounted =
-        mount_memory(dir, bytes).inspect_err(|error| eprintln!("cannot mount a tmpfs: {error}"));
+        mount_tmpfs(dir, bytes).inspect_err(|error| eprintln!("cannot mount a tmpfs: {error}"));
     crate::process::report_if_missing(mounted.ok(), "permission to mount a tmpfs (root)").is_some()
 }
 
-/// Resizes a tmpfs from [`mount_memory`]. Fails if `bytes` is less than the space in use.
-pub fn resize_memory(dir: &std::path::Path, bytes: u64) -> io::Result<()> {
+/// Resizes a tmpfs from [`mount_tmpfs`]. Fails if `bytes` is less than the space in use.
+pub fn resize_tmpfs(dir: &std::path::Path, bytes: u64) -> io::Result<()> {
     mount(dir, bytes, libc::MS_REMOUNT)
 }
 
@@ -159,7 +159,7 @@ fn mount(dir: &std::path::Path, bytes: u64, flags: libc::c_ulong) -> io::Result<
     .map(drop)
 }
 
-/// Undoes [`mount_memory`], even if files are still open.
+/// Undoes [`mount_tmpfs`], even if files are still open.
 pub fn unmount(dir: &std::path::Path) -> io::Result<()> {
     let target = path(dir)?;
     // SAFETY: the string is NUL-terminated and lives until the call returns.

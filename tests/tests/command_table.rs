@@ -55,7 +55,7 @@ fn ours() -> Vec<CommandInfo> {
 
 #[test]
 fn commands_are_described_as_by_redis_or_valkey() {
-    let theirs = [facts::read(), facts::announced()].concat();
+    let theirs = [facts::read(), facts::read_documented()].concat();
     let mut failures = Vec::new();
     let mut deviating = BTreeSet::new();
     for ours in ours() {

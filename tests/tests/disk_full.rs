@@ -348,15 +348,15 @@ impl Drop for Mounted {
 fn recovers_from_full_disk() {
     for policy in ["always", "everysec"] {
         let dir = Directory::new();
-        if !sys::mount_memory_if_permitted(&dir.path(""), 2 * DISK_SIZE) {
+        if !sys::mount_tmpfs_if_permitted(&dir.path(""), 2 * DISK_SIZE) {
             return;
         }
         let _mounted = Mounted(dir.path(""));
-        let ballast = dir.path("ballast");
-        fs::write(&ballast, vec![0; DISK_SIZE as usize]).expect("enough free space");
+        let filler_file = dir.path("ballast");
+        fs::write(&filler_file, vec![0; DISK_SIZE as usize]).expect("enough free space");
         let reason = "No space left on device";
         fill_and_recover(&dir, policy, None, reason, |_| {
-            fs::remove_file(&ballast).expect("the ballast is there");
+            fs::remove_file(&filler_file).expect("the ballast is there");
         });
     }
 }

@@ -53,7 +53,7 @@ fn run_scenario(
 
 #[test]
 fn two_nodes_take_over_from_each_other_by_force() {
-    run_async(Scenario::Reverse, 1, 4);
+    run_async(Scenario::ForcedFailover, 1, 4);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn nothing_acknowledged_is_lost_when_a_durable_primary_is_killed() {
 
 #[test]
 fn nothing_acknowledged_is_lost_when_two_durable_nodes_take_over_from_each_other() {
-    run_cluster(AckMode::Durable, Scenario::Reverse, 1, 3);
+    run_cluster(AckMode::Durable, Scenario::ForcedFailover, 1, 3);
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn a_planned_failover_of_a_group_loses_nothing() {
 
 #[test]
 fn two_node_group_supports_forced_failover() {
-    run_group(AckMode::Durable, Scenario::Reverse, 3);
+    run_group(AckMode::Durable, Scenario::ForcedFailover, 3);
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn a_primary_that_is_killed_while_it_saves_is_replaced() {
 
 #[test]
 fn two_primaries_that_die_one_after_the_other_return_together() {
-    run_both_modes(Scenario::Double, 2);
+    run_both_modes(Scenario::TwoPrimariesKilled, 2);
 }
 
 #[test]

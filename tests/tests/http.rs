@@ -322,7 +322,7 @@ fn supports_pipelined_requests() {
 }
 
 #[test]
-fn the_keys_of_all_shards_are_counted() {
+fn the_keys_of_all_command_threads_are_counted() {
     let port = free_port().expect("a free port");
     let mut cluster = Plan::new().start(0);
     let args = ["--shards", "2", "--threads", "2", "--http-port"];

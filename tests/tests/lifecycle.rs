@@ -5,7 +5,7 @@ use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use almandine_probe::free_port;
-use almandine_tests::authority::Authority;
+use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::process::{Server, ServerBuilder, StartError, TestNode, wait_until};
 use almandine_tests::resp::{Client, ClientError, Value};
 use almandine_tests::sys;
@@ -73,7 +73,10 @@ fn logs_startup_and_shutdown() {
 #[test]
 fn runs_under_systemd_syscall_filter() {
     let start = ServerBuilder::new(Server::Almandine).args(["--appendonly", "yes"]);
-    let (authority, port) = (Authority::new(), free_port().expect("a port is free"));
+    let (authority, port) = (
+        CertificateAuthority::new(),
+        free_port().expect("a port is free"),
+    );
     let start = start
         .args(authority.args("server"))
         .args(["--tls-port", &port.to_string()]);

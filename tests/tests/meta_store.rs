@@ -119,17 +119,20 @@ fn check_contents(store: &MetaStore, acknowledged: u64) -> u64 {
 #[test]
 fn full_disk_releases_ballast_and_loses_no_commit() {
     let dir = Directory::new();
-    if !sys::mount_memory_if_permitted(&dir.path(""), 12 << 20) {
+    if !sys::mount_tmpfs_if_permitted(&dir.path(""), 12 << 20) {
         return;
     }
     let _mounted = Mounted(dir.path(""));
     let path = dir.path("cluster.db");
-    let open = || MetaStore::open_with_ballast(&path, 4 << 20);
+    let open = || MetaStore::open_with_reserved_space(&path, 4 << 20);
     let mut store = open().expect("enough free space");
-    assert!(store.has_ballast());
+    assert!(store.has_reserved_space());
     let (acknowledged, error) = fill(&mut store, 0);
     assert!(matches!(error, MetaStoreError::Full { .. }), "{error}");
-    assert!(!store.has_ballast(), "the ballast must be released first");
+    assert!(
+        !store.has_reserved_space(),
+        "the ballast must be released first"
+    );
     let after = store.commit(&[(b"x".to_vec(), None)]);
     assert!(
         matches!(after, Err(MetaStoreError::Poisoned { .. })),
@@ -144,8 +147,8 @@ fn full_disk_releases_ballast_and_loses_no_commit() {
     }
     let copy = Directory::new();
     copy_all(&path, &copy.path("cluster.db"));
-    let mut store =
-        MetaStore::open_with_ballast(&copy.path("cluster.db"), 0).expect("enough free space");
+    let mut store = MetaStore::open_with_reserved_space(&copy.path("cluster.db"), 0)
+        .expect("enough free space");
     let count = check_contents(&store, acknowledged);
     store
         .commit(&[(count.to_be_bytes().to_vec(), Some(value(count)))])

@@ -177,12 +177,12 @@ fn busy_polling_does_not_count_as_load() {
         let sleeps_in_a_run = |client: &mut Client, poll_us| {
             let setting = ["CONFIG", "SET", "busy-poll-us", poll_us];
             client.call(&setting).expect("a reply");
-            let before = node.sleeps();
+            let before = node.context_switches();
             for _ in 0..REQUESTS {
                 client.line("PING").expect("a reply");
                 std::thread::sleep(Duration::from_millis(1));
             }
-            node.sleeps() - before
+            node.context_switches() - before
         };
         let sleeps = || sleeps_in_a_run(&mut client, "0") > REQUESTS * 3 / 4;
         assert!(wait_until(TIMEOUT, sleeps));

@@ -25,7 +25,7 @@ use crate::history::History;
 use crate::id::{ClusterId, NodeId};
 use crate::machine::{self, Machine};
 use crate::refusal::Obstacle;
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 
 /// Ticks for which an empty node collects greetings before it joins another empty node (200 ms).
 const COLLECT_TICKS: u32 = 8;
@@ -133,7 +133,7 @@ impl Bootstrap {
         if identity.group.is_none() || is_formed {
             return false;
         }
-        if is_off(Rule::NewGroupsAwaitSeeds) {
+        if test_disables(Rule::NewGroupsAwaitSeeds) {
             return topology.members().len() <= self.seeds.count() / 2;
         }
         let is_listening = self.seeds.count() == 1 && self.age < SINGLE_SEED_LISTEN_TICKS;
@@ -397,7 +397,7 @@ fn forward(Greeting { frame, source_ip }: Greeting) -> Effect {
 /// Returns the `HoldsKeys` event that precedes every forwarded greeting, so that the state machine never uses a stale
 /// flag.
 fn holds_keys_event(data: &LocalData) -> Effect {
-    let holds_keys = data.holds_keys && !is_off(Rule::JoinersHaveNoKeys);
+    let holds_keys = data.holds_keys && !test_disables(Rule::JoinersHaveNoKeys);
     Effect::Forward(machine::Event::HoldsKeys(holds_keys))
 }
 

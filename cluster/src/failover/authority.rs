@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::{Claim, DataState, Effect, Failover, LEASE_MS, Stage, TwoNodePolicy};
 use crate::id::{NodeId, ShardId};
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 
 /// Number of recent ping rounds for which grants are still accepted.
 const ROUNDS_MAX: usize = 64;
@@ -81,7 +81,7 @@ pub(super) struct PrimaryState {
     /// Whether its data was accepted as the best available, even if incomplete.
     is_accepted: bool,
     /// Whether it continues alone after losing the other of two voters.
-    is_survivor: bool,
+    serves_alone: bool,
     /// End of the implicit lease that it gets when voters are added and it stops being part of every quorum.
     implicit_lease_until: u64,
     /// The reason why it does not claim its lease, if any.
@@ -100,7 +100,7 @@ impl PrimaryState {
             granted: BTreeMap::new(),
             has_served: false,
             is_accepted: false,
-            is_survivor: false,
+            serves_alone: false,
             implicit_lease_until: 0,
             blocked_by: Some(Reason::Outdated),
             has_warned: false,
@@ -117,20 +117,20 @@ impl Failover {
             self.primary_state =
                 own_shard.map(|shard| PrimaryState::new(shard, self.seq.number, now));
         }
-        let is_survivor = self.is_survivor();
-        self.verify_restart(is_survivor, now);
+        let serves_alone = self.serves_alone();
+        self.verify_restart(serves_alone, now);
         if self.has_taken_over() || self.awaits_unneeded_data() || self.has_best_partial_data(now) {
             self.accept_own_data();
         }
         let is_accepted = self.is_data_accepted();
         let blocked_by = match (&self.log_view, self.data) {
-            (Some(log_view), _) if !log_view.is_current && !is_survivor => Some(Reason::Outdated),
+            (Some(log_view), _) if !log_view.is_current && !serves_alone => Some(Reason::Outdated),
             (_, None) => Some(Reason::Recovering),
             _ if self.health.is_stepping_down() => Some(Reason::Impaired),
             (_, Some(data))
                 if !data.is_complete
                     && !is_accepted
-                    && !is_off(Rule::PrimariesHaveCompleteData) =>
+                    && !test_disables(Rule::PrimariesHaveCompleteData) =>
             {
                 Some(Reason::Incomplete)
             }
@@ -142,7 +142,7 @@ impl Failover {
         let Some(state) = &mut self.primary_state else {
             return before.is_some();
         };
-        state.is_survivor = is_survivor;
+        state.serves_alone = serves_alone;
         let previous = std::mem::replace(&mut state.blocked_by, blocked_by);
         self.warn_if_waiting(now);
         own_shard != before || previous.is_some() != blocked_by.is_some()
@@ -170,13 +170,13 @@ impl Failover {
     }
 
     /// Returns whether this node may serve without confirming that its topology is current.
-    fn is_survivor(&self) -> bool {
-        let was_survivor = self
+    fn serves_alone(&self) -> bool {
+        let served_alone = self
             .primary_state
             .as_ref()
-            .is_some_and(|state| state.is_survivor);
+            .is_some_and(|state| state.serves_alone);
         let is_complete = self.data.is_some_and(|data| data.is_complete);
-        self.is_in_every_quorum() && (was_survivor || (is_complete && self.may_serve_alone()))
+        self.is_in_every_quorum() && (served_alone || (is_complete && self.may_serve_alone()))
     }
 
     /// Whether this restarted primary waits for the data of a shard that the planner has yet to fill. Such a shard does
@@ -331,10 +331,10 @@ impl Failover {
     }
 
     /// Returns whether this node has been primary for `for_ms` and is unable to claim its lease.
-    pub(super) fn is_idle(&self, now: u64, for_ms: u64) -> bool {
-        let is_idle =
+    pub(super) fn is_unable_to_claim(&self, now: u64, for_ms: u64) -> bool {
+        let is_unable_to_claim =
             |state: &PrimaryState| state.blocked_by.is_some() && now >= state.started_at + for_ms;
-        self.primary_state.as_ref().is_some_and(is_idle)
+        self.primary_state.as_ref().is_some_and(is_unable_to_claim)
     }
 
     /// Returns the interval between ping rounds.
@@ -359,7 +359,7 @@ impl Failover {
         if self.is_in_every_quorum() {
             // The entry is in this node's log, so the other voter may already have committed it.
             if log_view.pending_demotions.contains(&self.myself)
-                && !is_off(Rule::PendingDemotionStopsPrimary)
+                && !test_disables(Rule::PendingDemotionStopsPrimary)
             {
                 return Authority::Denied(Reason::Unconfirmed);
             }
@@ -372,11 +372,11 @@ impl Failover {
             };
         }
         let granted_at = |voter: NodeId| state.granted.get(&voter).copied();
-        let until = match is_off(Rule::LeasesNeedMajorities) {
+        let until = match test_disables(Rule::LeasesNeedMajorities) {
             true => log_view.voter_sets.all().filter_map(granted_at).max(),
             false => log_view.voter_sets.quorum_time(granted_at),
         };
-        let until = match (until, is_off(Rule::LeasesExpire)) {
+        let until = match (until, test_disables(Rule::LeasesExpire)) {
             (Some(_), true) => u64::MAX,
             (until, _) => until.map_or(0, |sent_at| sent_at + LEASE_MS),
         };

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Failover, Impairment, Stage, Status};
 use crate::id::{NodeId, ShardId};
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Shard};
 use crate::view::Verdict;
 
@@ -59,7 +59,7 @@ impl Failover {
             spare_voters: self.spare_voters(),
             has_been_redundant: self.monitor.has_been_redundant
                 || is_small
-                || is_off(Rule::ReadinessNeedsQuorum),
+                || test_disables(Rule::ReadinessNeedsQuorum),
             lacks_primary: self
                 .shard_and_primary()
                 .is_some_and(|(shard, _)| !self.is_served(shard, now)),
@@ -155,7 +155,7 @@ impl Failover {
     fn outage_reason(&self, shard: &Shard, now: u64) -> Option<&'static str> {
         let primary = shard.primary;
         let is_waiting = || {
-            self.detector.is_idle(primary, now, WARN_MS)
+            self.detector.is_not_claiming(primary, now, WARN_MS)
                 && self.fresh_report(primary, now).is_some()
         };
         Some(match (self.detector.verdict(primary), shard.ack_mode) {

@@ -15,9 +15,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::restart::has_synced;
-use super::{DataState, Effect, Failover, GRANT_MS, Message, RETRY_MS, SeqNo, Stage};
+use super::{DataState, Effect, Failover, Message, RETRY_MS, SeqNo, Stage, VOTER_LEASE_MS};
 use crate::id::{NodeId, ShardId};
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Change, Shard};
 use crate::view::Verdict;
 
@@ -189,8 +189,8 @@ impl Failover {
     fn is_not_serving(&self, primary: NodeId, now: u64) -> bool {
         let for_ms = self.settings.node_timeout_ms;
         match primary == self.myself {
-            true => self.is_idle(now, for_ms),
-            false => self.detector.is_idle(primary, now, for_ms),
+            true => self.is_unable_to_claim(now, for_ms),
+            false => self.detector.is_not_claiming(primary, now, for_ms),
         }
     }
 
@@ -317,7 +317,7 @@ impl Failover {
             log_view
                 .voter_sets
                 .is_majority(|voter| failover.fenced.contains(&voter))
-                || (is_off(Rule::FencesNeedMajorities) && !failover.fenced.is_empty())
+                || (test_disables(Rule::FencesNeedMajorities) && !failover.fenced.is_empty())
         });
         if failover.proposed_at.is_some() || !is_fenced {
             return;
@@ -333,8 +333,8 @@ impl Failover {
         let last_seen_at = self
             .last_seen_at(shard, shard_state.primary)
             .min(started_at);
-        let is_draining = has_failed && self.is_draining(shard, last_seen_at, now);
-        if !self.grants.is_settled(now) || is_draining {
+        let is_in_flight = has_failed && self.is_stream_in_flight(shard, last_seen_at, now);
+        if !self.grants.is_settled(now) || is_in_flight {
             return;
         }
         if let Some(candidate) = self.candidate(shard, shard_state.primary, now) {
@@ -343,7 +343,7 @@ impl Failover {
                 .is_some_and(|data| data.is_complete);
             assert!(
                 shard_state.may_promote(candidate)
-                    && (is_complete || is_off(Rule::PrimariesHaveCompleteData)),
+                    && (is_complete || test_disables(Rule::PrimariesHaveCompleteData)),
                 "only a replica with a complete dataset of the shard is promoted"
             );
             let expected_epoch = shard_state.epoch;
@@ -462,14 +462,14 @@ impl Failover {
             let disconnected_ms = last_seen_at.saturating_sub(linked_at);
             let is_recent = has_synced(shard, node, data)
                 && (disconnected_ms <= validity || shard.ack_mode == AckMode::Durable);
-            let is_complete = data.is_complete || is_off(Rule::PrimariesHaveCompleteData);
+            let is_complete = data.is_complete || test_disables(Rule::PrimariesHaveCompleteData);
             let is_usable = is_complete && data.is_promotable() && shard.may_promote(node);
             (is_usable && (is_recent || is_last_resort)).then_some((node, data))
         });
         // Each in-sync replica holds a prefix of the acknowledged writes, whichever primary it last replicated from.
         let rank = |data: &DataState| match shard.ack_mode {
             AckMode::Durable => (0, data.position.offset),
-            AckMode::Async => (data.position.term, data.position.offset),
+            AckMode::Async => (data.position.epoch, data.position.offset),
         };
         let (node, data) = eligible.min_by_key(|(node, data)| {
             let is_impaired = self.status_of(*node, now).impairment.is_some();
@@ -497,4 +497,4 @@ impl Failover {
 }
 
 // A promise must outlast its round, and a round must outlast a grant.
-const _: () = assert!(ROUND_MS * 11 < PROMISE_MS * 10 && GRANT_MS < ROUND_MS);
+const _: () = assert!(ROUND_MS * 11 < PROMISE_MS * 10 && VOTER_LEASE_MS < ROUND_MS);

@@ -90,7 +90,7 @@ struct PeerState {
     /// The nodes that it suspects, sorted.
     suspects: Vec<NodeId>,
     /// Since when it has been a primary without claiming its lease.
-    idle_since: Option<u64>,
+    no_claim_since: Option<u64>,
     /// The last incarnation in which it claimed the lease.
     claimed: Option<u64>,
     /// When the verdict last changed.
@@ -228,7 +228,7 @@ impl Detector {
     pub(super) fn claims_lease(&self, node: NodeId) -> bool {
         self.peer_states
             .get(&node)
-            .is_some_and(|peer| peer.claimed.is_some() && peer.idle_since.is_none())
+            .is_some_and(|peer| peer.claimed.is_some() && peer.no_claim_since.is_none())
     }
 
     /// Returns whether the node has sent a report within `within_ms`.
@@ -361,8 +361,8 @@ impl Detector {
                 true => peer.report.as_ref().map(|report| report.seq.incarnation),
                 false => peer.claimed.filter(|_| is_primary),
             };
-            peer.idle_since = match is_primary && !claims {
-                true => peer.idle_since.or(Some(now)),
+            peer.no_claim_since = match is_primary && !claims {
+                true => peer.no_claim_since.or(Some(now)),
                 false => None,
             };
         }
@@ -370,16 +370,16 @@ impl Detector {
 
     /// Returns whether the node is a primary that has not claimed its lease for `for_ms`. There is no delay if it has
     /// restarted since its last claim: a replica with the data in memory need not wait for it to load its files.
-    pub(super) fn is_idle(&self, node: NodeId, now: u64, for_ms: u64) -> bool {
-        let is_idle = |peer: &PeerState| {
+    pub(super) fn is_not_claiming(&self, node: NodeId, now: u64, for_ms: u64) -> bool {
+        let is_not_claiming = |peer: &PeerState| {
             let incarnation = peer.report.as_ref().map(|report| report.seq.incarnation);
             let has_restarted = peer
                 .claimed
                 .is_some_and(|before| Some(before) < incarnation);
-            let since = peer.idle_since;
+            let since = peer.no_claim_since;
             since.is_some_and(|since| has_restarted || now >= since + for_ms)
         };
-        self.peer_states.get(&node).is_some_and(is_idle)
+        self.peer_states.get(&node).is_some_and(is_not_claiming)
     }
 
     /// Records the reply to ping round `round`.

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Claim, Failover, GRANT_MS, LEASE_MS, Message, Pong, SeqNo, VoterSets};
+use super::{Claim, Failover, LEASE_MS, Message, Pong, SeqNo, VOTER_LEASE_MS, VoterSets};
 use crate::id::{NodeId, ShardId};
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::Role;
 
 #[derive(Debug, Clone, Copy)]
@@ -42,8 +42,8 @@ pub(super) struct Grants {
 impl Grants {
     pub(super) fn new(now: u64) -> Grants {
         Grants {
-            startup_wait_until: now + GRANT_MS,
-            settled_from: now + GRANT_MS,
+            startup_wait_until: now + VOTER_LEASE_MS,
+            settled_from: now + VOTER_LEASE_MS,
             voter_sets: VoterSets::default(),
             grants: BTreeMap::new(),
             shards_of: BTreeMap::new(),
@@ -54,7 +54,7 @@ impl Grants {
     pub(super) fn update_voters(&mut self, voter_sets: &VoterSets, now: u64) {
         if self.voter_sets != *voter_sets {
             self.voter_sets = voter_sets.clone();
-            self.settled_from = now + GRANT_MS;
+            self.settled_from = now + VOTER_LEASE_MS;
         }
     }
 
@@ -66,13 +66,14 @@ impl Grants {
     /// Extends the lease of `holder` unless another node may hold it. Returns whether it was extended.
     pub(super) fn extend(&mut self, shard: ShardId, holder: NodeId, now: u64) -> bool {
         let is_taken = |grant: &Grant| {
-            grant.holder != holder && now < grant.until && !is_off(Rule::LeasesAreExclusive)
+            grant.holder != holder && now < grant.until && !test_disables(Rule::LeasesAreExclusive)
         };
-        let is_starting = now < self.startup_wait_until && !is_off(Rule::RestartsDelayGrants);
+        let is_starting =
+            now < self.startup_wait_until && !test_disables(Rule::RestartsDelayGrants);
         if is_starting || self.grants.get(&shard).is_some_and(is_taken) {
             return false;
         }
-        let until = now + GRANT_MS;
+        let until = now + VOTER_LEASE_MS;
         self.grants.insert(shard, Grant { holder, until });
         self.shards_of.entry(holder).or_default().insert(shard);
         true
@@ -88,8 +89,10 @@ impl Grants {
     /// Returns whether all grants to `holder` have expired.
     pub(super) fn has_expired(&self, holder: NodeId, now: u64) -> bool {
         let is_held = |grant: &Grant| now < grant.until;
-        let is_starting = now < self.startup_wait_until && !is_off(Rule::RestartsDelayGrants);
-        (!is_starting && !self.held_by(holder).any(is_held)) || is_off(Rule::FencesOutlastLeases)
+        let is_starting =
+            now < self.startup_wait_until && !test_disables(Rule::RestartsDelayGrants);
+        (!is_starting && !self.held_by(holder).any(is_held))
+            || test_disables(Rule::FencesOutlastLeases)
     }
 
     /// Returns when [`Grants::has_expired`] becomes true if nothing else changes.

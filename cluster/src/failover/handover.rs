@@ -13,7 +13,7 @@
 use super::{Cause, Effect, Failover, Message, Position, RETRY_MS, SeqNo, Stage};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{Change, Role};
 use crate::view::Verdict;
 
@@ -262,16 +262,16 @@ impl Failover {
         let Some(request) = &mut self.handovers.request else {
             return;
         };
-        if data.is_none() && !is_off(Rule::HandoversCatchUp) {
+        if data.is_none() && !test_disables(Rule::HandoversCatchUp) {
             // The primary may have restarted and resumed writes, so request its position again.
             request.target = None;
         }
         let has_caught_up = |target: Position| {
-            let is_own = |term| (request.first_epoch..=request.epoch).contains(&term);
+            let is_own = |epoch| (request.first_epoch..=request.epoch).contains(&epoch);
             let is_same_stream =
-                |term| term == target.term || (is_own(term) && is_own(target.term));
-            let has_all = |at: Position| is_same_stream(at.term) && at.offset >= target.offset;
-            data.is_some_and(|data| has_all(data.position)) || is_off(Rule::HandoversCatchUp)
+                |epoch| epoch == target.epoch || (is_own(epoch) && is_own(target.epoch));
+            let has_all = |at: Position| is_same_stream(at.epoch) && at.offset >= target.offset;
+            data.is_some_and(|data| has_all(data.position)) || test_disables(Rule::HandoversCatchUp)
         };
         if request.target.is_some_and(has_caught_up) && !request.is_proposed {
             request.is_proposed = true;

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use super::{Effect, Failover};
 use crate::id::{ClusterId, NodeId, ShardId};
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Change, InSync, Role, Shard, Topology};
 
 /// Maximum lag in bytes at which a replica may start to join the in-sync set, since writes then wait for it.
@@ -76,7 +76,7 @@ struct ShardSyncState {
     applied_lagging: BTreeSet<NodeId>,
     /// Number of in-sync replicas that do not lag.
     healthy: usize,
-    marks: BTreeMap<NodeId, Mark>,
+    lag_samples: BTreeMap<NodeId, LagSample>,
     joining: Option<Joining>,
     proposed: Option<Proposed>,
     /// The shard revision for which a proposal from before the restart may still be in flight.
@@ -87,7 +87,7 @@ struct ShardSyncState {
 
 /// The primary's offset at time `at`. A replica lags if it does not reach it within `isr-timeout`.
 #[derive(Debug, Clone, Copy)]
-struct Mark {
+struct LagSample {
     offset: u64,
     at: u64,
 }
@@ -139,7 +139,7 @@ impl ShardSyncState {
             lagging: BTreeSet::new(),
             applied_lagging: BTreeSet::new(),
             healthy: 0,
-            marks: BTreeMap::new(),
+            lag_samples: BTreeMap::new(),
             joining: None,
             proposed: None,
             restart_revision: None,
@@ -209,19 +209,20 @@ impl ShardSyncState {
             false => 0,
         };
         let in_sync = &self.in_sync;
-        self.marks.retain(|replica, _| in_sync.contains(replica));
+        self.lag_samples
+            .retain(|replica, _| in_sync.contains(replica));
         for &replica in in_sync {
             let acked = progress.replicas.get(&replica).copied();
-            let reached = Mark {
+            let reached = LagSample {
                 offset: progress.offset,
                 at: now,
             };
-            let mark = self.marks.entry(replica).or_insert(reached);
-            mark.at = (mark.at + stall_ms).min(now);
-            if is_reachable(replica) && acked.is_some_and(|acked| acked >= mark.offset) {
-                *mark = reached;
+            let sample = self.lag_samples.entry(replica).or_insert(reached);
+            sample.at = (sample.at + stall_ms).min(now);
+            if is_reachable(replica) && acked.is_some_and(|acked| acked >= sample.offset) {
+                *sample = reached;
             } else if progress.is_isr_timeout_extended && is_reachable(replica) && acked.is_some() {
-                mark.at = now;
+                sample.at = now;
             }
         }
     }
@@ -229,8 +230,8 @@ impl ShardSyncState {
     /// Returns the in-sync set without the replicas that have lagged for longer than `isr-timeout`.
     fn without_laggards(&self, isr_timeout_ms: u64, now: u64) -> BTreeSet<NodeId> {
         let lags = |replica: &NodeId| {
-            let mark = self.marks.get(replica);
-            mark.is_some_and(|mark| now > mark.at + isr_timeout_ms)
+            let sample = self.lag_samples.get(replica);
+            sample.is_some_and(|sample| now > sample.at + isr_timeout_ms)
         };
         let in_sync = self.in_sync.iter();
         in_sync.filter(|replica| !lags(replica)).copied().collect()
@@ -325,7 +326,7 @@ impl Failover {
         if self.take_removal(own.as_ref())
             || id != self.in_sync_tracker.state.as_ref().map(|state| state.shard)
         {
-            if !is_off(Rule::DemotionAbandonsWrites) {
+            if !test_disables(Rule::DemotionAbandonsWrites) {
                 self.effects.push(Effect::AbandonPendingWrites);
             }
             let before = std::mem::replace(
@@ -339,8 +340,8 @@ impl Failover {
                 self.effects.push(Effect::AwaitReplicas(BTreeSet::new()));
             }
         }
-        let is_starting =
-            !self.in_sync_tracker.has_been_current && !is_off(Rule::RestartsAwaitAllReplicas);
+        let is_starting = !self.in_sync_tracker.has_been_current
+            && !test_disables(Rule::RestartsAwaitAllReplicas);
         let log_view = self.log_view.as_ref();
         self.in_sync_tracker.has_been_current |=
             log_view.is_some_and(|log_view| log_view.is_current);

@@ -21,7 +21,7 @@ pub struct SeqNo {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Position {
     /// The shard's config epoch when the node last had the data of its primary; see [`crate::dataset`].
-    pub term: u64,
+    pub epoch: u64,
     pub offset: u64,
 }
 

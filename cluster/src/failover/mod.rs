@@ -71,7 +71,7 @@ use self::slot_migration::SlotMigrations;
 use self::step_down::Health;
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{Change, Role, Shard, Topology};
 use crate::view::{Peer, Verdict};
 
@@ -85,7 +85,7 @@ pub use progress::{Cause, FailoverRecord, Stage, Step};
 pub use replacement::ShardSize;
 pub use settings::{Settings, Timeout, TwoNodePolicy};
 pub use shutdown::ShutdownOutcome;
-pub use step_down::{Impairment, StepDown, Vitals};
+pub use step_down::{HealthSample, Impairment, StepDown};
 pub use voter_sets::VoterSets;
 
 /// Interval between pings to a peer.
@@ -96,7 +96,7 @@ const RETRY_MS: u64 = 100;
 pub const LEASE_MS: u64 = 500;
 /// How long a voter treats a lease that it has granted as valid, on its own clock. The extra 10% allows for clock
 /// drift.
-const GRANT_MS: u64 = LEASE_MS + LEASE_MS / 10;
+const VOTER_LEASE_MS: u64 = LEASE_MS + LEASE_MS / 10;
 /// With more members, the checks that visit every shard wait for the next tick instead of following each message.
 const EAGER_MEMBERS_MAX: usize = 100;
 
@@ -154,7 +154,7 @@ pub enum Event {
     /// A primary's replication progress. Sampled on every tick, after all earlier effects have been applied.
     ReplicationProgress(ReplicationProgress),
     /// The node's health indicators, sampled on every tick.
-    Observed(Vitals),
+    Observed(HealthSample),
     Configure(Settings),
     /// The `availability-zone` of a node, possibly of this one.
     Zone(NodeId, String),
@@ -366,7 +366,7 @@ impl Failover {
             Event::LinkLost { node } => {
                 self.detector.link_lost(node, now.ms);
                 self.forget_pause_position(node);
-                if is_off(Rule::LostLinksProveNothing) {
+                if test_disables(Rule::LostLinksProveNothing) {
                     self.on_process_exited(node);
                 }
             }
@@ -374,7 +374,7 @@ impl Failover {
             Event::ProcessReplaced { node } => self.detector.forget_reports(node),
             Event::DataChanged(data) => self.on_data_changed(data, now),
             Event::ReplicationProgress(progress) => self.on_replication_progress(&progress, now.ms),
-            Event::Observed(vitals) => self.observe(vitals, now.ms),
+            Event::Observed(sample) => self.observe(sample, now.ms),
             Event::Configure(settings) => {
                 let before = std::mem::replace(&mut self.settings, settings);
                 self.on_ack_mode_changed(before.ack_mode);

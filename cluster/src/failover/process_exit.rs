@@ -29,7 +29,7 @@ impl Failover {
 
     /// Returns whether a replica may still be receiving the stream of a failed primary. The primary's kernel sends
     /// buffered data after the process exits, so an offset is final only once the link has closed.
-    pub(super) fn is_draining(&self, shard: ShardId, last_seen_at: u64, now: u64) -> bool {
+    pub(super) fn is_stream_in_flight(&self, shard: ShardId, last_seen_at: u64, now: u64) -> bool {
         let Some(log_view) = &self.log_view else {
             return false;
         };

@@ -159,11 +159,11 @@ impl Failover {
             .is_some_and(|timeout| failed_ms >= timeout);
         is_expendable
             && (self.replacement_at_address(topology, node, now).is_some()
-                || (is_overdue && self.is_surplus(topology, node)))
+                || (is_overdue && self.is_full_size_without(topology, node)))
     }
 
     /// Whether the deployment has its intended size without `node`.
-    fn is_surplus(&self, topology: &Topology, node: NodeId) -> bool {
+    fn is_full_size_without(&self, topology: &Topology, node: NodeId) -> bool {
         let working = |shard| {
             topology
                 .replicas(shard)

@@ -8,7 +8,7 @@
 
 use super::{DataState, Effect, Failover, Stage};
 use crate::id::{NodeId, ShardId};
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Change, Shard};
 
 /// Interval between proposals of the same promotion.
@@ -27,7 +27,7 @@ impl Restart {
     /// nothing.
     pub(super) fn new(incarnation: u64) -> Restart {
         Restart {
-            is_verified: incarnation <= 1 || is_off(Rule::RestartsCompareOffsets),
+            is_verified: incarnation <= 1 || test_disables(Rule::RestartsCompareOffsets),
             proposed_at: None,
         }
     }
@@ -42,9 +42,9 @@ enum Comparison {
 
 impl Failover {
     /// Compares offsets if this node has restarted with all of its files.
-    pub(super) fn verify_restart(&mut self, is_survivor: bool, now: u64) {
+    pub(super) fn verify_restart(&mut self, serves_alone: bool, now: u64) {
         let is_current = self.log_view.as_ref().is_some_and(|view| view.is_current);
-        if self.restart.is_verified || !(is_current || is_survivor) {
+        if self.restart.is_verified || !(is_current || serves_alone) {
             return;
         }
         let data = self.data.filter(|data| data.is_complete);
@@ -141,6 +141,8 @@ impl Failover {
 pub(super) fn has_synced(shard: &Shard, replica: NodeId, data: DataState) -> bool {
     match shard.ack_mode {
         AckMode::Durable => shard.in_sync.contains(&replica),
-        AckMode::Async => data.position.term == shard.epoch || is_off(Rule::SyncsMatchPrimary),
+        AckMode::Async => {
+            data.position.epoch == shard.epoch || test_disables(Rule::SyncsMatchPrimary)
+        }
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::restart::has_synced;
 use super::{Effect, Failover, Message, RETRY_MS, Stage};
 use crate::id::NodeId;
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{AckMode, Change};
 
 /// A longer gap between two observations means that the whole process was paused, which is not an impairment.
@@ -22,7 +22,7 @@ const STALE_MS: u64 = 5000;
 /// Each consecutive step-down multiplies the timeout by this, because clients may send the same blocking command to the
 /// next primary.
 const BACKOFF: u64 = 4;
-const STRIKES_MAX: u32 = 3;
+const BACKOFF_EXPONENT_MAX: u32 = 3;
 /// The timeout is back to normal this long after the last step-down.
 const BACKOFF_MS: u64 = 600_000;
 
@@ -50,7 +50,7 @@ impl Impairment {
 
 /// The health of the node's command threads, disk and replication, sampled on every tick.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Vitals {
+pub struct HealthSample {
     /// An impairment that the node can detect locally.
     pub impairment: Option<Impairment>,
     /// Whether a replica is syncing or has recently acknowledged the stream.
@@ -65,7 +65,7 @@ pub struct StepDown {
     epoch: u64,
     impairment: Impairment,
     /// Step-downs of this shard in a row, including this one.
-    strikes: u32,
+    step_downs: u32,
 }
 
 /// This node's impairment, and its attempts to step down.
@@ -102,26 +102,28 @@ impl Health {
         self.impaired_ms = impairment.map_or(0, |_| self.impaired_ms + gap.min(GAP_MAX_MS));
     }
 
-    fn strikes(&self, now: u64) -> u32 {
+    fn step_downs(&self, now: u64) -> u32 {
         let recent = self.accepted.filter(|&(_, at)| now < at + BACKOFF_MS);
-        recent.map_or(0, |(request, _)| request.strikes.min(STRIKES_MAX))
+        recent.map_or(0, |(request, _)| {
+            request.step_downs.min(BACKOFF_EXPONENT_MAX)
+        })
     }
 }
 
 impl Failover {
-    pub(super) fn observe(&mut self, vitals: Vitals, now: u64) {
+    pub(super) fn observe(&mut self, sample: HealthSample, now: u64) {
         if self.primary_state.is_none() {
             (self.health.attempt, self.health.writes_at_contact) = (None, None);
-        } else if vitals.has_replica_contact {
-            self.health.writes_at_contact = Some(vitals.writes);
+        } else if sample.has_replica_contact {
+            self.health.writes_at_contact = Some(sample.writes);
         }
         // A primary that still acknowledges writes is serving, and a failover would lose them.
         let is_idle =
-            self.health.writes_at_contact == Some(vitals.writes) || self.lacks_min_insync();
+            self.health.writes_at_contact == Some(sample.writes) || self.lacks_min_insync();
         let is_isolated =
-            !vitals.has_replica_contact && is_idle && self.healthy_successor(now).is_some();
+            !sample.has_replica_contact && is_idle && self.healthy_successor(now).is_some();
         self.health.record(
-            vitals
+            sample
                 .impairment
                 .or(is_isolated.then_some(Impairment::Isolated)),
             now,
@@ -139,17 +141,17 @@ impl Failover {
     }
 
     fn start_step_down(&mut self, now: u64) -> Option<Attempt> {
-        let (impairment, strikes) = (self.health.impairment?, self.health.strikes(now));
+        let (impairment, step_downs) = (self.health.impairment?, self.health.step_downs(now));
         let timeout = self
             .settings
             .stall_timeout_ms?
             .max(self.settings.node_timeout_ms);
-        let timeout = timeout.saturating_mul(BACKOFF.pow(strikes));
+        let timeout = timeout.saturating_mul(BACKOFF.pow(step_downs));
         let is_due = self.health.impaired_ms >= timeout && now >= self.health.retry_at;
         if !is_due
             || !self.can_claim_lease()
             || !self.reaches_quorum()
-            || is_off(Rule::ImpairedPrimariesStepDown)
+            || test_disables(Rule::ImpairedPrimariesStepDown)
         {
             return None;
         }
@@ -160,7 +162,7 @@ impl Failover {
         let request = StepDown {
             epoch: self.shard(shard)?.epoch,
             impairment,
-            strikes: strikes + 1,
+            step_downs: step_downs + 1,
         };
         self.log_step(Stage::SteppingDown, shard, successor, impairment.describe());
         let until = now + ATTEMPT_MS;

@@ -11,7 +11,7 @@ use super::proposals::Proposer;
 use crate::frame::Body;
 use crate::id::NodeId;
 use crate::raft::state::{JoinRequest, Membership, Proposal, Request};
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{Change, Member, RaftId};
 
 /// Interval between notifications to members that do not replicate the log yet (1 s).
@@ -166,7 +166,7 @@ impl Machine {
                 false
             }
             _ => {
-                let raft_id = match known.filter(|_| is_off(Rule::RaftIdsAreFresh)) {
+                let raft_id = match known.filter(|_| test_disables(Rule::RaftIdsAreFresh)) {
                     Some((_, old)) => old,
                     None => self.topology().next_raft_id(),
                 };
@@ -296,11 +296,12 @@ impl Machine {
         else {
             return Liveness::Reachable;
         };
-        let is_displaced = self
+        let is_address_reused = self
             .topology()
             .sharing_address(node)
             .any(|other| self.peers.silence(other).is_none());
-        match (silence >= DEAD_VOTER_TICKS || is_displaced) && !is_off(Rule::DeadVotersAreReplaced)
+        match (silence >= DEAD_VOTER_TICKS || is_address_reused)
+            && !test_disables(Rule::DeadVotersAreReplaced)
         {
             true => Liveness::Dead,
             false => Liveness::Suspected,

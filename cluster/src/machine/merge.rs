@@ -16,7 +16,7 @@ use crate::id::{ClusterId, NodeId};
 use crate::record::{self, Joining};
 use crate::refusal::Refusal;
 use crate::slot::{SLOTS, SlotSet};
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{Role, Topology};
 
 /// The progress of the other members of a moving cluster.
@@ -174,7 +174,7 @@ impl Machine {
             topology,
         ) = (&self.merge, self.topology());
         if let Some(Role::Replica(shard)) = topology.role(myself)
-            && !is_off(Rule::PrimariesMoveFirst)
+            && !test_disables(Rule::PrimariesMoveFirst)
         {
             // The first member of a shard to arrive becomes its primary.
             let primary = *arrived.get(&topology.shards().get(&shard)?.primary)?;

@@ -92,7 +92,7 @@ pub use crate::raft::state::{JoinRequest, Proposal, Request, RequestSeq};
 use crate::raft::{Engine, InvalidMessage};
 use crate::record::{self, Damaged, Generation, Identity, LocalState, Records};
 use crate::refusal::Refusal;
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{Address, Admission, Applied, Kind, Layout, Topology};
 
 /// Duration of one [`Event::Tick`] in milliseconds.
@@ -402,8 +402,8 @@ impl Machine {
         if is_same_cluster {
             self.compare_generations(frame.from, frame.generation, &frame.body);
         }
-        let is_same_generation =
-            frame.generation == self.identity.generation || is_off(Rule::GenerationsAreIsolated);
+        let is_same_generation = frame.generation == self.identity.generation
+            || test_disables(Rule::GenerationsAreIsolated);
         let is_ours = is_same_cluster && is_same_generation && !self.is_superseded();
         match frame.body {
             Body::Hello(hello) => self.on_hello(frame.from, frame.cluster, hello, source_ip),

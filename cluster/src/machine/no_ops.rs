@@ -9,7 +9,7 @@ use super::proposals::Proposer;
 use super::{Machine, REQUEST_TIMEOUT_TICKS};
 use crate::raft::state::Proposal;
 use crate::refusal::Refusal;
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{Applied, Change};
 
 /// Maximum number of pending confirmations. Further changes go through the log.
@@ -35,7 +35,7 @@ impl Machine {
         if !may_confirm || self.no_ops.len() >= PENDING_MAX || !self.topology().is_no_op(change) {
             return false;
         }
-        if is_off(Rule::NoOpsAreConfirmed) {
+        if test_disables(Rule::NoOpsAreConfirmed) {
             self.reply(client, Ok(Applied::Done));
             return true;
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use crate::raft::state::Membership;
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{Kind, Member, RaftId};
 
 /// The usual numbers of voters. An even number survives no more failures than the odd one below it.
@@ -147,7 +147,7 @@ impl<'a> Placement<'a> {
 
     /// Counts the voters that share the zone and the host of `member`, excluding the voter `without`.
     fn colocated_voters(&self, member: &Candidate<'_>, without: RaftId) -> (usize, usize) {
-        if is_off(Rule::VotersAreSpread) {
+        if test_disables(Rule::VotersAreSpread) {
             return (0, 0);
         }
         let other_voters = self

@@ -4,7 +4,7 @@
 
 use super::Machine;
 use crate::raft::state::{decode, encode};
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::RaftId;
 
 /// Interval between ReadIndex requests (150 ms).
@@ -90,7 +90,7 @@ impl Machine {
         let applied = self.engine.log().applied();
         let commit_index = self.read_index.commit_index;
         let is_reached = commit_index.is_some_and(|commit_index| applied >= commit_index)
-            || (is_off(Rule::FreshnessNeedsReadIndex) && self.has_log());
+            || (test_disables(Rule::FreshnessNeedsReadIndex) && self.has_log());
         if !self.read_index.is_current && (is_reached || self.engine.commits_alone()) {
             self.read_index.is_current = true;
             self.effects.push(super::Effect::Changed);

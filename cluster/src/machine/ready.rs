@@ -4,7 +4,7 @@ use super::{Effect, Machine};
 use crate::frame::Body;
 use crate::raft::{Engine, Log, Message, Progress, ReadyBatch, RequestResult};
 use crate::record::{self, Identity, Write};
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::Applied;
 
 /// The work to resume when the write in flight is durable.
@@ -48,7 +48,7 @@ impl Machine {
                 let (writes, are_independent) = self.store.ready_writes(&batch, self.engine.log());
                 match writes.is_empty() {
                     true => self.finish_ready(batch),
-                    false if is_off(Rule::PersistThenSend) => {
+                    false if test_disables(Rule::PersistThenSend) => {
                         self.persist(writes, AfterWrite::Nothing);
                         self.store.finish_write();
                         self.finish_ready(batch);
@@ -207,7 +207,7 @@ impl Machine {
                     results,
                     client,
                 };
-                if is_off(Rule::LogsAreDurable) {
+                if test_disables(Rule::LogsAreDurable) {
                     self.install_log(new_log);
                     return self.persist(writes, AfterWrite::Nothing);
                 }

@@ -88,7 +88,7 @@ impl StoreState {
 
     /// Records that `log`, which has no entries yet, has replaced the stored log.
     pub(super) fn reset_entries(&mut self, log: &Log) {
-        let first = log.floor().0 + 1;
+        let first = log.last_compacted().0 + 1;
         self.entries = first..first;
     }
 

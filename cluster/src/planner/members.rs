@@ -97,7 +97,7 @@ impl<'a> Planner<'a> {
     pub(super) fn improve_shard(&mut self, shard: &ShardNodes<'a>) {
         let (primary, staying) = (shard.primary(), shard.staying());
         if !primary.is_ready() {
-            return self.block(format!("the primary {} is not serving", primary.label));
+            return self.report_blocker(format!("the primary {} is not serving", primary.label));
         }
         let (ready, pending): (Vec<Node<'_>>, Vec<Node<'_>>) =
             staying.iter().partition(|node| node.is_ready());
@@ -132,23 +132,25 @@ impl<'a> Planner<'a> {
     fn wait_for(&mut self, node: &Node<'_>) {
         let (label, grace_s) = (node.label, self.goal.grace_ms / 1000);
         match node.facts.health {
-            Health::Down { .. } => self.block(format!(
+            Health::Down { .. } => self.report_blocker(format!(
                 "{label} is down, and is replaced unless it returns within {grace_s} s"
             )),
-            Health::Starting | Health::Ready => self.describe(format!("wait for {label} to sync")),
+            Health::Starting | Health::Ready => {
+                self.report_step(format!("wait for {label} to sync"))
+            }
         }
     }
 
     fn promote_one(&mut self, replicas: &[Node<'_>], primary: &Node<'_>) {
         match replicas.iter().find(|node| node.facts.is_promotable) {
             Some(replica) => {
-                self.describe(format!(
+                self.report_step(format!(
                     "switch over from {} to {}",
                     primary.label, replica.label
                 ));
                 self.plan.promotions.push(replica.id);
             }
-            None => self.block(format!(
+            None => self.report_blocker(format!(
                 "{} has no replica that may be promoted",
                 primary.label
             )),
@@ -180,7 +182,7 @@ impl<'a> Planner<'a> {
 
     fn attach(&mut self, spare: &Node<'_>, shard: &ShardNodes<'_>) {
         let primary = shard.primary();
-        self.describe(format!(
+        self.report_step(format!(
             "make {} a replica of {}",
             spare.label, primary.label
         ));
@@ -195,10 +197,10 @@ impl<'a> Planner<'a> {
     /// Forgets a dead node, or makes a replica a spare.
     pub(super) fn release(&mut self, node: &Node<'_>) {
         if node.is_dead {
-            self.describe(format!("forget {}", node.label));
+            self.report_step(format!("forget {}", node.label));
             self.plan.removals.push(node.id);
         } else {
-            self.describe(format!("remove {} from its shard", node.label));
+            self.report_step(format!("remove {} from its shard", node.label));
             let shard = ShardId::new(self.ids.id());
             self.plan.steps.push(PlanStep::Detach {
                 node: node.id,

@@ -167,7 +167,7 @@ pub fn plan<'a>(
     let unowned = SLOTS - shards.iter().map(|shard| shard.slots).sum::<usize>();
     if (1..SLOTS).contains(&unowned) {
         // After CLUSTER DELSLOTS, a shard that looks unused may have the only keys of those slots.
-        planner.block(format!(
+        planner.report_blocker(format!(
             "{unowned} slot(s) have no owner; assign them with CLUSTER ADDSLOTS"
         ));
         return planner.finish();
@@ -241,20 +241,20 @@ impl<'a> Planner<'a> {
         self.goal.layout.primaries.into()
     }
 
-    fn describe(&mut self, step: String) {
+    fn report_step(&mut self, step: String) {
         self.plan.report.steps.push(step);
     }
 
-    fn block(&mut self, reason: String) {
+    fn report_blocker(&mut self, reason: String) {
         self.plan.report.blockers.push(reason);
     }
 
     /// Reports a lack of spares. The plan is not blocked while more of them are starting.
     fn block_on_spares(&mut self, reason: String) {
         for label in std::mem::take(&mut self.starting_spares) {
-            self.describe(format!("wait for the spare {label} to start"));
+            self.report_step(format!("wait for the spare {label} to start"));
         }
-        self.block(reason);
+        self.report_blocker(reason);
     }
 
     /// Returns the shards to keep and those to empty. The nodes of the remaining ones are, or become, spares.
@@ -302,9 +302,9 @@ impl<'a> Planner<'a> {
         for &node in voters.iter().filter(|&&node| topology.is_dispensable(node)) {
             let label = topology.label(node);
             if voters.len() > SMALL_VOTER_SET || best.is_some_and(|best| best < unfitness(node)) {
-                self.describe(format!("move the Raft vote of {label} to another node"));
+                self.report_step(format!("move the Raft vote of {label} to another node"));
             } else if topology.is_draining(node) {
-                self.block(format!("{label} is one of the last Raft voters; add a witness, or forget it before you stop it"));
+                self.report_blocker(format!("{label} is one of the last Raft voters; add a witness, or forget it before you stop it"));
             }
         }
     }

@@ -26,7 +26,7 @@ impl<'a> Planner<'a> {
                 topology.label(migration.source.primary),
                 topology.label(migration.target.primary),
             );
-            self.describe(format!(
+            self.report_step(format!(
                 "move {} slot(s) from {source} to {target}",
                 migration.slots.len()
             ));
@@ -44,13 +44,13 @@ impl<'a> Planner<'a> {
             .values()
             .any(|shard| !shard.migrating.is_empty() || !shard.importing.is_empty())
         {
-            return self.block(
+            return self.report_blocker(
                 "a slot is being migrated key by key; finish that, or run redis-cli --cluster fix"
                     .to_owned(),
             );
         }
         for shard in surplus.iter().filter(|shard| !shard.primary().is_ready()) {
-            self.block(format!(
+            self.report_blocker(format!(
                 "the primary {} is not serving",
                 shard.primary().label
             ));
@@ -108,7 +108,7 @@ impl<'a> Planner<'a> {
         let recent = last.filter(|it| self.unix_ms.abs_diff(it.updated_ms) < BACKOFF_MS);
         if let Some(failed) = recent.filter(|it| it.phase == MigrationPhase::Failed) {
             let reason = failed.last_error.as_deref().unwrap_or_default();
-            self.block(format!(
+            self.report_blocker(format!(
                 "the last migration to {} failed, and is repeated after {} s: {reason}",
                 shard.primary().label,
                 BACKOFF_MS / 1000
@@ -123,7 +123,7 @@ impl<'a> Planner<'a> {
 
     fn migrate(&mut self, source: &ShardNodes<'_>, target: &ShardNodes<'_>, count: usize) {
         let (owned, target) = (&self.topology.shards()[&source.id].slots, target.primary());
-        self.describe(format!(
+        self.report_step(format!(
             "move {count} slot(s) from {} to {}",
             source.primary().label,
             target.label
@@ -140,7 +140,7 @@ impl<'a> Planner<'a> {
         if !shards.iter().all(|shard| shard.primary().is_ready()) {
             return;
         }
-        self.describe(format!("assign the slots to {} shard(s)", shards.len()));
+        self.report_step(format!("assign the slots to {} shard(s)", shards.len()));
         for (number, shard) in shards.iter().enumerate() {
             self.plan.steps.push(PlanStep::Assign {
                 primary: shard.primary().id,

@@ -9,7 +9,7 @@ use super::state::{Membership, Proposal, Request, RequestResult, State, decode};
 use super::{Engine, Log, read_membership};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{Change, RaftId, Role};
 use crate::version::ClusterVersion;
 
@@ -127,7 +127,7 @@ impl Engine {
     /// With at most two voters, each stores every committed entry, even if it does not know yet that it is committed.
     /// Unapplied membership changes are taken into account.
     pub(crate) fn possible_gap(&self) -> Result<Option<LogGap>, Refusal> {
-        if is_off(Rule::ForceLosesNothing) {
+        if test_disables(Rule::ForceLosesNothing) {
             return Ok(None);
         }
         let (mut max_voters, mut is_voter) = (0, true);
@@ -183,7 +183,7 @@ impl Engine {
         is_takeover: bool,
     ) -> Result<NewGeneration, Refusal> {
         let log = self.log();
-        let (mut state, results) = match is_off(Rule::TailsAreKept) {
+        let (mut state, results) = match test_disables(Rule::TailsAreKept) {
             true => (log.state().clone(), Vec::new()),
             false => self.state_at_log_end()?,
         };

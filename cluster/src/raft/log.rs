@@ -4,14 +4,14 @@ use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::state::State;
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 
 /// Raft storage: the hard state, the entries and the applied state.
 #[derive(Debug)]
 pub(crate) struct Log {
     pub(super) hard: HardState,
     /// Index and term of the last compacted entry.
-    floor: (u64, u64),
+    last_compacted: (u64, u64),
     entries: Vec<Entry>,
     /// Total size of the entries.
     bytes: usize,
@@ -25,7 +25,7 @@ impl Log {
     /// Creates a log whose entries follow the last compacted one, with `conf` and `state` as of index `applied`.
     pub(crate) fn new(
         hard: HardState,
-        floor: (u64, u64),
+        last_compacted: (u64, u64),
         entries: Vec<Entry>,
         applied: u64,
         conf: ConfState,
@@ -33,7 +33,7 @@ impl Log {
     ) -> Log {
         Log {
             hard,
-            floor,
+            last_compacted,
             bytes: entries.iter().map(entry_size).sum(),
             entries,
             applied,
@@ -66,12 +66,12 @@ impl Log {
         self.hard.commit
     }
 
-    pub(crate) fn floor(&self) -> (u64, u64) {
-        self.floor
+    pub(crate) fn last_compacted(&self) -> (u64, u64) {
+        self.last_compacted
     }
 
     pub(super) fn last(&self) -> u64 {
-        self.floor.0 + self.entries.len() as u64
+        self.last_compacted.0 + self.entries.len() as u64
     }
 
     pub(super) fn len(&self) -> usize {
@@ -98,7 +98,7 @@ impl Log {
     /// Replaces the log with a snapshot.
     pub(super) fn restore(&mut self, snapshot: &Snapshot, state: State) {
         let metadata = snapshot.get_metadata();
-        self.floor = (metadata.index, metadata.term);
+        self.last_compacted = (metadata.index, metadata.term);
         self.entries.clear();
         self.bytes = 0;
         self.applied = metadata.index;
@@ -122,26 +122,28 @@ impl Log {
     /// Drops applied entries, keeping at most the last `keep` entries and `keep_bytes` bytes. Returns the removed
     /// indexes.
     pub(super) fn compact(&mut self, keep: u64, keep_bytes: usize) -> std::ops::Range<u64> {
-        let first = self.floor.0 + 1;
-        let mut floor = match is_off(Rule::CompactionKeepsUnapplied) {
+        let first = self.last_compacted.0 + 1;
+        let mut last_compacted = match test_disables(Rule::CompactionKeepsUnapplied) {
             true => self.last(),
             false => self.applied,
         };
-        let end = floor;
+        let end = last_compacted;
         let mut bytes = 0;
-        while floor > self.floor.0 && end - floor < keep {
-            bytes += self.entry(floor).map_or(0, entry_size);
+        while last_compacted > self.last_compacted.0 && end - last_compacted < keep {
+            bytes += self.entry(last_compacted).map_or(0, entry_size);
             if bytes > keep_bytes {
                 break;
             }
-            floor -= 1;
+            last_compacted -= 1;
         }
-        if let Some(term) = self.term_of(floor) {
-            let removed = self.entries.drain(..(floor - self.floor.0) as usize);
+        if let Some(term) = self.term_of(last_compacted) {
+            let removed = self
+                .entries
+                .drain(..(last_compacted - self.last_compacted.0) as usize);
             self.bytes -= removed.map(|entry| entry_size(&entry)).sum::<usize>();
-            self.floor = (floor, term);
+            self.last_compacted = (last_compacted, term);
         }
-        first..self.floor.0 + 1
+        first..self.last_compacted.0 + 1
     }
 
     fn entry(&self, index: u64) -> Option<&Entry> {
@@ -149,13 +151,13 @@ impl Log {
     }
 
     fn position(&self, index: u64) -> Option<usize> {
-        let position = index.checked_sub(self.floor.0 + 1)?;
+        let position = index.checked_sub(self.last_compacted.0 + 1)?;
         usize::try_from(position).ok()
     }
 
     pub(super) fn term_of(&self, index: u64) -> Option<u64> {
-        if index == self.floor.0 {
-            return Some(self.floor.1);
+        if index == self.last_compacted.0 {
+            return Some(self.last_compacted.1);
         }
         self.entry(index).map(|entry| entry.term)
     }
@@ -187,14 +189,14 @@ impl Storage for Log {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        if index < self.floor.0 {
+        if index < self.last_compacted.0 {
             return Err(StorageError::Compacted.into());
         }
         Ok(self.term_of(index).ok_or(StorageError::Unavailable)?)
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.floor.0 + 1)
+        Ok(self.last_compacted.0 + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::slot::SlotSet;
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::topology::{Admission, Applied, Change, ForgetAction, RaftId, Role, Topology};
 use crate::version::ClusterVersion;
 
@@ -161,7 +161,7 @@ impl State {
     /// Returns whether this request, or a later one from the same node, has been applied or refused.
     pub(crate) fn has_processed(&self, origin: NodeId, seq: RequestSeq) -> bool {
         let last = self.last.get(&origin);
-        last.is_some_and(|&last| seq <= last) && !is_off(Rule::RequestsApplyOnce)
+        last.is_some_and(|&last| seq <= last) && !test_disables(Rule::RequestsApplyOnce)
     }
 
     fn is_new(&mut self, request: &Request) -> bool {
@@ -190,7 +190,8 @@ impl State {
     ) -> (bool, Option<RequestResult>) {
         match membership {
             Membership::Admit(JoinRequest { admission, .. })
-                if (self.topology.next_raft_id() != id && !is_off(Rule::RaftIdsAreFresh))
+                if (self.topology.next_raft_id() != id
+                    && !test_disables(Rule::RaftIdsAreFresh))
                     || self.has_joined(admission.node, admission.join) =>
             {
                 (false, None)

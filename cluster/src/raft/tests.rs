@@ -86,7 +86,7 @@ fn compacts_by_entry_count() {
     let log = engine.log();
     assert!(log.len() <= COMPACT_ABOVE + COMPACT_ABOVE / 4 + 1);
     assert_eq!(log.applied(), log.last());
-    assert!(log.floor().0 > 1 && log.term_of(log.floor().0).is_some());
+    assert!(log.last_compacted().0 > 1 && log.term_of(log.last_compacted().0).is_some());
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn compacts_by_size() {
         assert!(engine.log().bytes() <= COMPACT_ABOVE_BYTES);
     }
     let log = engine.log();
-    assert!(highest > COMPACT_ABOVE_BYTES && log.floor().0 > 1);
+    assert!(highest > COMPACT_ABOVE_BYTES && log.last_compacted().0 > 1);
     assert_eq!(log.applied(), log.last());
-    assert!(log.term_of(log.floor().0).is_some());
+    assert!(log.term_of(log.last_compacted().0).is_some());
 }

@@ -14,7 +14,7 @@ use super::{
 use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::slot::{Slot, SlotSet};
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 use crate::version::ClusterVersion;
 
 /// A change to the topology. It is validated when it is applied, because the proposer's view may be stale. Applying the
@@ -197,7 +197,7 @@ impl Topology {
             } => self.set_external_primary(*node, external_primary.as_ref()),
         }?;
         self.discard_obsolete_layout();
-        self.settle_migrations();
+        self.reconcile_migrations();
         Ok(Applied::Done)
     }
 
@@ -288,7 +288,7 @@ impl Topology {
         }
         let state = &self.shards[&shard];
         let &Shard { epoch, primary, .. } = state;
-        if epoch != expected && !is_off(Rule::PromotionsCheckEpochs) {
+        if epoch != expected && !test_disables(Rule::PromotionsCheckEpochs) {
             return Err(Refusal::StaleEpoch {
                 shard,
                 epoch,
@@ -298,14 +298,14 @@ impl Topology {
         if primary == candidate {
             return Ok(());
         }
-        if !is_eligible(state, candidate) && !is_off(Rule::SuccessorsAreInSync) {
+        if !is_eligible(state, candidate) && !test_disables(Rule::SuccessorsAreInSync) {
             return Err(Refusal::CandidateNotInSync(candidate, shard));
         }
         let next = self.next_epoch()?;
         if let Some(shard) = self.shards.get_mut(&shard) {
             shard.promote(candidate);
         }
-        if !is_off(Rule::PromotionsRaiseEpochs) {
+        if !test_disables(Rule::PromotionsRaiseEpochs) {
             self.set_epoch(shard, next);
         }
         Ok(())

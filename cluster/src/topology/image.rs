@@ -9,7 +9,7 @@ use crate::id::{ClusterId, NodeId, ShardId};
 
 /// The fields of a [`Topology`], not checked yet.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Image {
+pub(super) struct SerializedTopology {
     cluster: ClusterId,
     current_epoch: u64,
     next_raft_id: RaftId,
@@ -24,10 +24,10 @@ pub(super) struct Image {
     managed: Option<Managed>,
 }
 
-impl From<Topology> for Image {
-    fn from(topology: Topology) -> Image {
+impl From<Topology> for SerializedTopology {
+    fn from(topology: Topology) -> SerializedTopology {
         let managed = Some(topology.managed).filter(|it| *it != Managed::default());
-        Image {
+        SerializedTopology {
             cluster: topology.cluster,
             current_epoch: topology.current_epoch,
             next_raft_id: topology.next_raft_id,
@@ -40,10 +40,10 @@ impl From<Topology> for Image {
     }
 }
 
-impl TryFrom<Image> for Topology {
+impl TryFrom<SerializedTopology> for Topology {
     type Error = String;
 
-    fn try_from(image: Image) -> Result<Topology, String> {
+    fn try_from(image: SerializedTopology) -> Result<Topology, String> {
         let topology = Topology {
             cluster: image.cluster,
             current_epoch: image.current_epoch,

@@ -39,6 +39,6 @@ impl Topology {
             goal.is_paused = true;
             self.managed.goal_revision += 1;
         }
-        self.settle_migrations();
+        self.reconcile_migrations();
     }
 }

@@ -18,7 +18,7 @@ use super::{EmptyShardPolicy, Topology};
 use crate::id::{MigrationId, NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::slot::SlotSet;
-use crate::switches::{Rule, is_off};
+use crate::switches::{Rule, test_disables};
 
 /// A migration fails after this many attempts.
 const ATTEMPTS_MAX: u32 = 10;
@@ -382,7 +382,7 @@ impl Topology {
         attempt: Attempt,
         confirmed: Confirmed,
     ) -> Result<(), Refusal> {
-        let migration = match is_off(Rule::MigrationsCheckAttempts) {
+        let migration = match test_disables(Rule::MigrationsCheckAttempts) {
             true => self
                 .migrations()
                 .active
@@ -416,7 +416,7 @@ impl Topology {
     }
 
     /// Ends the attempts that the last change has invalidated, and moves ended migrations to the history.
-    pub(super) fn settle_migrations(&mut self) {
+    pub(super) fn reconcile_migrations(&mut self) {
         let (
             Migrations {
                 active,
@@ -437,7 +437,7 @@ impl Topology {
             let mut lost = migration.slots.clone();
             lost.subtract(&source.slots);
             let is_running =
-                migration.running_attempt().is_some() && !is_off(Rule::FailoversEndAttempts);
+                migration.running_attempt().is_some() && !test_disables(Rule::FailoversEndAttempts);
             if !lost.is_empty() {
                 migration.fail("the source no longer owns the slots");
             } else if is_running && source.primary != migration.source.primary {

@@ -48,14 +48,14 @@ pub use slots::{EmptyShardPolicy, SlotOperation};
 use crate::id::{ClusterId, NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::slot::Slot;
-use crate::switches::{Rule, is_off};
-use image::Image;
+use crate::switches::{Rule, test_disables};
+use image::SerializedTopology;
 use managed::Managed;
 use roster::Roster;
 
 /// The replicated cluster configuration. Deserialization validates it with [`Topology::check`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Image", into = "Image")]
+#[serde(try_from = "SerializedTopology", into = "SerializedTopology")]
 pub struct Topology {
     pub cluster: ClusterId,
     /// The highest epoch that was ever given to a shard.
@@ -232,7 +232,7 @@ impl Topology {
     pub fn admit(&mut self, shard: ShardId, admission: Admission) -> RaftId {
         let node = admission.node;
         let old = self.members.get(&node).map(|known| known.raft_id);
-        let raft_id = match old.filter(|_| is_off(Rule::RaftIdsAreFresh)) {
+        let raft_id = match old.filter(|_| test_disables(Rule::RaftIdsAreFresh)) {
             Some(old) => old,
             None => self.next_raft_id,
         };
@@ -343,7 +343,7 @@ impl Topology {
         if let Some(goal) = &mut self.managed.goal {
             goal.draining.remove(&node);
         }
-        self.settle_migrations();
+        self.reconcile_migrations();
     }
 
     /// Removes a shard that has no members left.

@@ -200,7 +200,7 @@ impl Routing {
     }
 
     /// Returns whether the slot is migrating or importing, so that routing depends on which keys exist locally.
-    pub fn is_open(&self, slot: Slot) -> bool {
+    pub fn is_migrating_or_importing(&self, slot: Slot) -> bool {
         self.migrating.contains_key(&slot) || self.importing.contains(slot)
     }
 

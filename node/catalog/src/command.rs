@@ -55,13 +55,13 @@ pub struct Command<H: 'static> {
 #[derive(Debug, Clone, Copy)]
 pub enum Run<H: 'static> {
     /// On the command thread that owns its keys.
-    Shard(H),
+    Keyspace(H),
     /// With the connection's session; needs no key.
     Session(H),
     /// With the node's shared state; needs no key.
     Node(H),
     /// On every command thread, with the replies merged. Equivalent to `Shard` if there is only one.
-    EveryShard(H),
+    EveryKeyspace(H),
     /// Dispatches to the subcommand named by the second argument.
     Container(&'static [Command<H>]),
     /// Like `Container`, with a handler (run as `Node`) for calls without a subcommand. Used by COMMAND.
@@ -72,8 +72,8 @@ pub enum Run<H: 'static> {
 pub type Description = Command<()>;
 
 impl<H: Copy> Command<H> {
-    /// Default field values, for use as `..Command::PLAIN`.
-    pub const PLAIN: Self = Command {
+    /// Default field values, for use as `..Command::DEFAULTS`.
+    pub const DEFAULTS: Self = Command {
         name: "",
         arity: 0,
         flags: Flags::empty(),
@@ -168,7 +168,7 @@ impl<H: Copy> Command<H> {
     pub fn subcommands(&self) -> &'static [Command<H>] {
         match self.run {
             Run::Container(subcommands) | Run::ContainerOr(_, subcommands) => subcommands,
-            Run::Shard(_) | Run::Session(_) | Run::Node(_) | Run::EveryShard(_) => &[],
+            Run::Keyspace(_) | Run::Session(_) | Run::Node(_) | Run::EveryKeyspace(_) => &[],
         }
     }
 
@@ -176,10 +176,10 @@ impl<H: Copy> Command<H> {
     pub fn handler(&self) -> Option<H> {
         match self.run {
             Run::Container(_) => None,
-            Run::Shard(handler)
+            Run::Keyspace(handler)
             | Run::Session(handler)
             | Run::Node(handler)
-            | Run::EveryShard(handler)
+            | Run::EveryKeyspace(handler)
             | Run::ContainerOr(handler, _) => Some(handler),
         }
     }
@@ -219,7 +219,7 @@ bitflags::bitflags! {
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct Traits: u16 {
         /// Accesses no keys and leaves no state that later commands must check.
-        const LIGHT = 1 << 0;
+        const NO_KEYSPACE_ACCESS = 1 << 0;
         /// Has keys, but also does work other than accessing them.
         const HAS_NON_KEY_EFFECTS = 1 << 1;
         /// Runs immediately inside MULTI instead of being queued.
@@ -241,7 +241,7 @@ bitflags::bitflags! {
         /// Restricted by `enable-debug-command`.
         const PROTECTED = 1 << 10;
         /// Does not reset the CLIENT CACHING flag.
-        const KEEPS_CACHING = 1 << 11;
+        const KEEPS_CLIENT_CACHING = 1 << 11;
         /// Routed by the slot of its first argument, which is a cursor rather than a key.
         const ROUTED_BY_CURSOR = 1 << 12;
         /// Its reply depends on keys or functions, although Redis gives it neither the READONLY nor the WRITE flag.

@@ -84,8 +84,8 @@ mod tests {
         let command = Command::<()> {
             databases,
             flags,
-            run: Run::Shard(()),
-            ..Command::PLAIN
+            run: Run::Keyspace(()),
+            ..Command::DEFAULTS
         };
         let (mut buffer, mut spans) = (Vec::new(), Vec::new());
         for word in line.split(' ') {

@@ -254,12 +254,12 @@ impl LongDouble {
         // Normalize, which leaves at least 64 bits to round off.
         let shift = number.leading_zeros();
         let (number, mut exponent) = (number << shift, exponent - i64::from(shift));
-        let surplus = i64::from(u64::BITS).max(EXPONENT_MIN - exponent);
-        exponent += surplus;
-        let surplus = u32::try_from(surplus).unwrap_or(u32::MAX);
-        let mut mantissa = number.checked_shr(surplus).unwrap_or(0);
-        let rest = number - mantissa.checked_shl(surplus).unwrap_or(0);
-        let half = 1_u128.checked_shl(surplus - 1).unwrap_or(u128::MAX);
+        let dropped_bits = i64::from(u64::BITS).max(EXPONENT_MIN - exponent);
+        exponent += dropped_bits;
+        let dropped_bits = u32::try_from(dropped_bits).unwrap_or(u32::MAX);
+        let mut mantissa = number.checked_shr(dropped_bits).unwrap_or(0);
+        let rest = number - mantissa.checked_shl(dropped_bits).unwrap_or(0);
+        let half = 1_u128.checked_shl(dropped_bits - 1).unwrap_or(u128::MAX);
         if rest > half || (rest == half && (is_inexact || mantissa % 2 == 1)) {
             mantissa += 1;
         }
@@ -298,16 +298,16 @@ impl LongDouble {
         };
         let quotient = &scaled / &divisor;
         let is_inexact = &quotient * &divisor != scaled;
-        let (mut exponent, surplus) = (
+        let (mut exponent, dropped_bits) = (
             exponent - shift,
             (quotient.bits() as i64 - MANTISSA_BITS as i64).max(0),
         );
-        let surplus = surplus.max(EXPONENT_MIN - exponent).max(0) as u64;
-        exponent += surplus as i64;
-        let mut mantissa = &quotient >> surplus;
-        if surplus > 0 {
-            let rest = &quotient - (&mantissa << surplus);
-            let half = BigUint::from(1_u8) << (surplus - 1);
+        let dropped_bits = dropped_bits.max(EXPONENT_MIN - exponent).max(0) as u64;
+        exponent += dropped_bits as i64;
+        let mut mantissa = &quotient >> dropped_bits;
+        if dropped_bits > 0 {
+            let rest = &quotient - (&mantissa << dropped_bits);
+            let half = BigUint::from(1_u8) << (dropped_bits - 1);
             let is_odd = mantissa.bit(0);
             if rest > half || (rest == half && (is_inexact || is_odd)) {
                 mantissa += 1_u8;
@@ -442,8 +442,8 @@ pub(super) fn parse_hex_double(body: &[u8]) -> Option<f64> {
     if number == BigUint::ZERO {
         return Some(0.0);
     }
-    let surplus = number.bits() as i64 - i64::from(f64::MANTISSA_DIGITS);
-    let lowest = exponent.saturating_add(surplus).max(-1074);
+    let dropped_bits = number.bits() as i64 - i64::from(f64::MANTISSA_DIGITS);
+    let lowest = exponent.saturating_add(dropped_bits).max(-1074);
     let shift = lowest - exponent;
     let mantissa = match u64::try_from(shift) {
         Ok(shift) => shr_rounded(number.clone(), shift),

@@ -32,7 +32,7 @@ pub struct Log<D: Disk> {
     /// Size of the current increment in bytes.
     length: u64,
     /// Total size of the base and all earlier increments in bytes.
-    sealed_size: u64,
+    closed_files_size: u64,
     /// Whether the current increment needs an fsync.
     is_dirty: bool,
 }
@@ -310,15 +310,15 @@ impl<D: Disk> Log<D> {
         let file = disk.append(&path);
         let file = file.map_err(|error| LogError::Io("open", path, error))?;
         let length = aof_dir.length(last)?;
-        let sealed_size = manifest.base.iter().chain(before);
-        let sealed_size = sealed_size.map(|segment| aof_dir.length(segment));
-        let sealed_size = sealed_size.sum::<Result<u64, _>>()?;
+        let closed_files_size = manifest.base.iter().chain(before);
+        let closed_files_size = closed_files_size.map(|segment| aof_dir.length(segment));
+        let closed_files_size = closed_files_size.sum::<Result<u64, _>>()?;
         let mut log = Log {
             aof_dir,
             manifest,
             file: Arc::new(file),
             length,
-            sealed_size,
+            closed_files_size,
             is_dirty: false,
         };
         log.remove_history()?;
@@ -369,7 +369,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the total size of the base and the increments in bytes.
     pub fn size(&self) -> u64 {
-        self.sealed_size + self.length
+        self.closed_files_size + self.length
     }
 
     /// Returns the file name prefix (`appendfilename`).
@@ -424,7 +424,7 @@ impl<D: Disk> Log<D> {
             manifest,
             file: Arc::new(file),
             length,
-            sealed_size: 0,
+            closed_files_size: 0,
             is_dirty: false,
         };
         let rewrite = log.rewrite(first_increment, format);

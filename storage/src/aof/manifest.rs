@@ -43,12 +43,12 @@ pub struct Manifest {
     /// Obsolete files awaiting deletion.
     pub history: Vec<Segment>,
     /// Replication IDs, oldest first; empty if unknown.
-    pub terms: Vec<Term>,
+    pub id_spans: Vec<IdSpan>,
 }
 
 /// A replication ID and the offset up to which it applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Term {
+pub struct IdSpan {
     pub id: String,
     /// The offset at which the next ID took over; `None` for the current ID.
     pub end: Option<u64>,
@@ -82,7 +82,7 @@ impl Manifest {
         for (number, line) in text.lines().enumerate() {
             let at = at(number + 1);
             if line.starts_with('#') {
-                manifest.terms.extend(Term::parse(line));
+                manifest.id_spans.extend(IdSpan::parse(line));
                 continue;
             }
             manifest
@@ -102,8 +102,8 @@ impl Manifest {
             .iter()
             .chain(&self.history)
             .chain(&self.increments);
-        let terms = self.terms.iter().map(Term::to_text);
-        all.map(Segment::to_text).chain(terms).collect()
+        let id_spans = self.id_spans.iter().map(IdSpan::to_text);
+        all.map(Segment::to_text).chain(id_spans).collect()
     }
 
     /// Returns the sequence number for the next base or increment.
@@ -142,9 +142,9 @@ impl Manifest {
     }
 }
 
-impl Term {
+impl IdSpan {
     /// Parses a `# stream` comment. Returns `None` for any other comment.
-    fn parse(line: &str) -> Option<Term> {
+    fn parse(line: &str) -> Option<IdSpan> {
         let mut words = line.split(' ');
         if (words.next(), words.next()) != (Some("#"), Some("stream")) {
             return None;
@@ -157,7 +157,7 @@ impl Term {
             (Some("until"), Some(offset)) => Some(offset.parse().ok()?),
             _ => return None,
         };
-        Some(Term { id, end })
+        Some(IdSpan { id, end })
     }
 
     fn to_text(&self) -> String {
@@ -306,8 +306,11 @@ mod tests {
                     # stream aa until 5\n\
                     # stream bb\n";
         let manifest = Manifest::parse(text.as_bytes()).expect("a manifest");
-        let term = |id: &str, end| Term { id: id.into(), end };
-        assert_eq!(manifest.terms, [term("aa", Some(5)), term("bb", None)]);
+        let id_span = |id: &str, end| IdSpan { id: id.into(), end };
+        assert_eq!(
+            manifest.id_spans,
+            [id_span("aa", Some(5)), id_span("bb", None)]
+        );
         assert_eq!(manifest.to_text(), text);
         for other in [
             "# streams aa",
@@ -316,7 +319,7 @@ mod tests {
             "# stream a until x",
             "# stream \r",
         ] {
-            assert_eq!(Term::parse(other), None, "{other}");
+            assert_eq!(IdSpan::parse(other), None, "{other}");
         }
     }
 

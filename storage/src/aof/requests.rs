@@ -77,8 +77,8 @@ impl RequestBuilder<'_> {
     ) -> bool {
         let limit = self.encoder.ends.len() + ELEMENTS_PER_REQUEST;
         while self.encoder.ends.len() < limit {
-            at.unit = bucket(at.unit, self);
-            if at.unit == 0 {
+            at.position = bucket(at.position, self);
+            if at.position == 0 {
                 return true;
             }
         }

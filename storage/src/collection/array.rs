@@ -65,38 +65,38 @@ impl Collection for Array {
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
         // `step` is 0 before the header, 1 before an element's index, 2 before its value.
-        if part_writer.at.skip == 0 {
+        if part_writer.at.step == 0 {
             let next = self.next().unwrap_or(MAX_INDEX + 1);
             part_writer.length(u64::from(next > 0));
             if let Some(last_index) = next.checked_sub(1) {
                 part_writer.length(last_index);
             }
-            part_writer.at.skip = 1;
+            part_writer.at.step = 1;
         }
-        for (index, text) in self.range(part_writer.at.unit..=MAX_INDEX) {
-            if part_writer.at.skip == 1 {
+        for (index, text) in self.range(part_writer.at.position..=MAX_INDEX) {
+            if part_writer.at.step == 1 {
                 if part_writer.is_out_of_budget() {
                     return false;
                 }
                 part_writer.length(index);
                 part_writer.length(TEXT);
-                part_writer.at.skip = 2;
+                part_writer.at.step = 2;
             }
             if !part_writer.text(StrRef::Bytes(text)) {
                 return false;
             }
-            (part_writer.at.unit, part_writer.at.skip) = (index + 1, 1);
+            (part_writer.at.position, part_writer.at.step) = (index + 1, 1);
         }
         true
     }
 
     fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
         builder.begin(&[b"ARMSET"]);
-        let mut rest = self.range(at.unit..=MAX_INDEX);
+        let mut rest = self.range(at.position..=MAX_INDEX);
         for (index, text) in rest.by_ref().take(ELEMENTS_PER_REQUEST) {
             builder.add_display(index);
             builder.add(StrRef::Bytes(text));
-            at.unit = index + 1;
+            at.position = index + 1;
         }
         let is_done = rest.next().is_none();
         let next = self.next().unwrap_or(MAX_INDEX + 1);

@@ -104,7 +104,7 @@ impl Collection for Hash {
     }
 
     fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
-        let start = at.unit;
+        let start = at.position;
         builder.begin(&[b"HMSET"]);
         let is_done = builder.buckets(at, |cursor, builder| {
             self.scan_all(cursor, &mut |(field, value, _)| {
@@ -113,7 +113,12 @@ impl Collection for Hash {
             })
         });
         if self.min_expiry().is_some() {
-            add_expiry_requests(self, builder, start..at.unit, [b"HPEXPIREAT", b"FIELDS"]);
+            add_expiry_requests(
+                self,
+                builder,
+                start..at.position,
+                [b"HPEXPIREAT", b"FIELDS"],
+            );
         }
         is_done
     }
@@ -199,7 +204,7 @@ impl<I: Input> Decoder<I> {
 
     /// Reads a field and its value.
     pub(crate) fn read_pair(&mut self, builder: &mut HashBuilder) -> Result<(), DecodeError> {
-        self.read_first()?;
+        self.read_first_of_pair()?;
         let field = std::mem::take(&mut self.first);
         let added = builder.add(&field, self.text()?);
         self.first = field;

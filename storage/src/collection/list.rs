@@ -64,7 +64,7 @@ impl Collection for List {
     }
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
-        let first = usize::try_from(part_writer.at.unit).unwrap_or(usize::MAX);
+        let first = usize::try_from(part_writer.at.position).unwrap_or(usize::MAX);
         for pack in self.nodes().skip(first) {
             if part_writer.is_out_of_budget() {
                 return false;
@@ -79,19 +79,19 @@ impl Collection for List {
             if !part_writer.text(StrRef::Bytes(bytes)) {
                 return false;
             }
-            part_writer.at.unit += 1;
+            part_writer.at.position += 1;
         }
         true
     }
 
     fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
         builder.begin(&[b"RPUSH"]);
-        let first = usize::try_from(at.unit).unwrap_or(usize::MAX);
+        let first = usize::try_from(at.position).unwrap_or(usize::MAX);
         for element in self.iter_from(first).take(ELEMENTS_PER_REQUEST) {
             builder.add(element);
         }
-        at.unit += ELEMENTS_PER_REQUEST as u64;
-        at.unit >= self.len() as u64
+        at.position += ELEMENTS_PER_REQUEST as u64;
+        at.position >= self.len() as u64
     }
 }
 

@@ -81,7 +81,7 @@ impl Collection for PathHash {
             return true;
         };
         // The field count precedes the fields, so count them first.
-        let (mut end, mut count) = (at.unit, 0);
+        let (mut end, mut count) = (at.position, 0);
         loop {
             end = fields.scan(end, &mut |_, _| count += 1);
             if end == 0 || count >= ELEMENTS_PER_REQUEST {
@@ -93,7 +93,7 @@ impl Collection for PathHash {
             builder.add(StrRef::Bytes(path));
             builder.add(StrRef::Bytes(b"FIELDS"));
             builder.add_display(count);
-            let mut cursor = at.unit;
+            let mut cursor = at.position;
             loop {
                 cursor = fields.scan(cursor, &mut |field, value| {
                     builder.add(field);
@@ -104,7 +104,7 @@ impl Collection for PathHash {
                 }
             }
         }
-        at.unit = end;
+        at.position = end;
         if end != 0 {
             at.path = path.to_vec();
             return false;

@@ -95,7 +95,7 @@ impl Collection for Set {
     }
 
     fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
-        let start = at.unit;
+        let start = at.position;
         builder.begin(&[b"SADD"]);
         let is_done = builder.buckets(at, |cursor, builder| {
             self.scan_all(cursor, &mut |member, _| builder.add(member))
@@ -104,7 +104,7 @@ impl Collection for Set {
             add_expiry_requests(
                 members,
                 builder,
-                start..at.unit,
+                start..at.position,
                 [b"SPEXPIREAT", b"MEMBERS"],
             );
         }
@@ -150,7 +150,7 @@ impl<I: Input> Decoder<I> {
 
     /// Reads one member into `set`; `count` is a size hint.
     pub(crate) fn add_member(&mut self, set: &mut Set, count: u64) -> Result<(), DecodeError> {
-        self.read_first()?;
+        self.read_first_of_pair()?;
         if set.is_empty() {
             let count = usize::try_from(count).unwrap_or(usize::MAX);
             set.prepare_insert(&self.first, count, &self.limits, &mut self.rng);

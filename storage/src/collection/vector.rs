@@ -70,23 +70,23 @@ impl Collection for VectorSet {
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
         // Position 0 is the header, position 1 the matrix, and the rest are the elements.
-        if part_writer.at.unit == 0 {
+        if part_writer.at.position == 0 {
             self.write_header(part_writer);
-            part_writer.at.unit = 1;
+            part_writer.at.position = 1;
         }
-        if part_writer.at.unit == 1 {
+        if part_writer.at.position == 1 {
             if !self.write_matrix(part_writer) {
                 return false;
             }
-            part_writer.at.unit = 2;
+            part_writer.at.position = 2;
         }
-        while part_writer.at.unit - 2 < self.len() as u64 {
-            let id = (part_writer.at.unit - 2) as u32;
+        while part_writer.at.position - 2 < self.len() as u64 {
+            let id = (part_writer.at.position - 2) as u32;
             if !self.write_strings(part_writer, id) {
                 return false;
             }
             self.write_links(part_writer, id);
-            (part_writer.at.unit, part_writer.at.skip) = (part_writer.at.unit + 1, 0);
+            (part_writer.at.position, part_writer.at.step) = (part_writer.at.position + 1, 0);
         }
         part_writer.length(module_opcode::END);
         true
@@ -160,20 +160,20 @@ impl VectorSet {
     fn write_strings(&self, part_writer: &mut PartWriter<'_>, id: u32) -> bool {
         let (name, attributes) = self.name_and_attributes(id);
         // Each takes two steps: the opcode, then the string.
-        while part_writer.at.skip < 6 {
-            let is_omitted = part_writer.at.skip / 2 == 1 && self.with_attributes() == 0;
+        while part_writer.at.step < 6 {
+            let is_omitted = part_writer.at.step / 2 == 1 && self.with_attributes() == 0;
             if is_omitted {
-                part_writer.at.skip += 2;
+                part_writer.at.step += 2;
                 continue;
             }
-            if part_writer.at.skip.is_multiple_of(2) {
+            if part_writer.at.step.is_multiple_of(2) {
                 if part_writer.is_out_of_budget() {
                     return false;
                 }
                 part_writer.length(module_opcode::TEXT);
-                part_writer.at.skip += 1;
+                part_writer.at.step += 1;
             }
-            let is_written = match part_writer.at.skip / 2 {
+            let is_written = match part_writer.at.step / 2 {
                 0 => part_writer.text(StrRef::Bytes(name)),
                 1 => part_writer.text(StrRef::Bytes(attributes.unwrap_or_default())),
                 _ => part_writer.text(StrRef::Bytes(&self.raw_of(id).0)),
@@ -181,7 +181,7 @@ impl VectorSet {
             if !is_written {
                 return false;
             }
-            part_writer.at.skip += 1;
+            part_writer.at.step += 1;
         }
         true
     }

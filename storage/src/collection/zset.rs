@@ -61,7 +61,7 @@ impl Collection for Zset {
 
     /// Writes members in descending order, which Redis loads faster.
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
-        let done = usize::try_from(part_writer.at.unit).unwrap_or(usize::MAX);
+        let done = usize::try_from(part_writer.at.position).unwrap_or(usize::MAX);
         let Some(next) = self.len().saturating_sub(1).checked_sub(done) else {
             return true;
         };
@@ -70,20 +70,20 @@ impl Collection for Zset {
                 return false;
             }
             part_writer.raw(&score.to_le_bytes());
-            part_writer.at.unit += 1;
+            part_writer.at.position += 1;
         }
         true
     }
 
     fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
         builder.begin(&[b"ZADD"]);
-        let first = usize::try_from(at.unit).unwrap_or(usize::MAX);
+        let first = usize::try_from(at.position).unwrap_or(usize::MAX);
         for (member, score) in self.iter_from(first).take(ELEMENTS_PER_REQUEST) {
             builder.add(StrRef::Bytes(format_score(score).as_bytes()));
             builder.add(member);
         }
-        at.unit += ELEMENTS_PER_REQUEST as u64;
-        at.unit >= self.len() as u64
+        at.position += ELEMENTS_PER_REQUEST as u64;
+        at.position >= self.len() as u64
     }
 }
 
@@ -135,7 +135,7 @@ impl<I: Input> Decoder<I> {
     ) -> Result<Value, DecodeError> {
         let mut builder = ZsetBuilder::new(&mut self.rng);
         for _ in 0..self.count()? {
-            self.read_first()?;
+            self.read_first_of_pair()?;
             let score = score(self)?;
             if score.is_nan() {
                 return Err(DecodeError::Corrupt("score is not a number"));

@@ -16,7 +16,7 @@ pub struct Databases {
     touches: bool,
     keeps_expired: bool,
     tracks_created: bool,
-    /// Bitmap of the databases borrowed mutably since [`Databases::take_borrowed`]. Bit 63 covers all databases from 63
+    /// Bitmap of the databases borrowed mutably since [`Databases::take_accessed`]. Bit 63 covers all databases from 63
     /// up.
     borrowed: u64,
 }
@@ -91,7 +91,7 @@ impl Databases {
 
     /// Returns the indexes of the databases borrowed mutably since the last call.
     #[inline]
-    pub fn take_borrowed(&mut self) -> impl Iterator<Item = usize> + use<> {
+    pub fn take_accessed(&mut self) -> impl Iterator<Item = usize> + use<> {
         let (mut borrowed, count, mut next) = (mem::take(&mut self.borrowed), self.dbs.len(), 0);
         std::iter::from_fn(move || {
             if borrowed == 0 {
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn tracks_borrowed_databases() {
         let mut dbs = Databases::new(66, Layout::Single, 1);
-        let borrowed = |dbs: &mut Databases| dbs.take_borrowed().collect::<Vec<_>>();
+        let borrowed = |dbs: &mut Databases| dbs.take_accessed().collect::<Vec<_>>();
         assert_eq!(borrowed(&mut dbs), []);
         for db in [7, 0, 62] {
             dbs[db].set_string(b"k", b"v", Ttl::Clear);

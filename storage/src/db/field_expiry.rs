@@ -275,7 +275,7 @@ impl Db {
             self.reindex(key);
             return 0;
         }
-        if self.must_wait(key) {
+        if self.write_must_wait_for_snapshot(key) {
             return 0;
         }
         let mut fields = Vec::new();

@@ -55,7 +55,7 @@ impl Db {
             entry.set_expire_at(new);
         } else {
             *entry = Entry::string(key, bytes, new, meta | generation);
-            self.update_ttl_mark(hash, key, old.is_some(), new.is_some());
+            self.update_ttl_flag(hash, key, old.is_some(), new.is_some());
         }
         self.signal_ready(key);
     }

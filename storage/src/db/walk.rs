@@ -7,7 +7,7 @@
 //! output.
 //!
 //! A large value is saved incrementally, with commands running in between. Writes to it wait until it is fully saved
-//! ([`Db::must_wait`]). If it is deleted or the database is flushed, the walk takes ownership of it.
+//! ([`Db::write_must_wait_for_snapshot`]). If it is deleted or the database is flushed, the walk takes ownership of it.
 
 mod hooks;
 
@@ -39,9 +39,9 @@ pub struct EncodeCursor {
     /// Whether everything before the value has been written.
     pub(crate) header_written: bool,
     /// The node, bucket or rank being written.
-    pub(crate) unit: u64,
+    pub(crate) position: u64,
     /// Progress within that node, bucket or rank, usually the number of strings written.
-    pub(crate) skip: usize,
+    pub(crate) step: usize,
     /// Bytes of the current string already written.
     pub(crate) offset: usize,
     /// The current string, if it is a listpack built only for serialization.
@@ -61,7 +61,7 @@ const WRITER_BUDGET: usize = 512 << 10;
 
 /// The state of a running snapshot of one database.
 #[derive(Debug)]
-pub(super) struct Walk {
+pub(super) struct SnapshotWalk {
     encoder: Box<dyn KeyEncoder>,
     pass: Pass,
     cursor: u64,
@@ -133,9 +133,9 @@ impl WalkContext {
     }
 }
 
-impl Walk {
+impl SnapshotWalk {
     fn new(encoder: Box<dyn KeyEncoder>, db_index: usize, limit: usize, pass: Pass) -> Self {
-        Walk {
+        SnapshotWalk {
             encoder,
             pass,
             cursor: 0,
@@ -401,7 +401,7 @@ impl Db {
             true => Pass::Done,
             false => Pass::Database,
         };
-        let walk = Walk::new(encoder, db_index, limit, pass);
+        let walk = SnapshotWalk::new(encoder, db_index, limit, pass);
         self.walk = Some(Box::new(walk));
     }
 
@@ -469,7 +469,7 @@ impl Db {
 
     /// Returns whether a write to `key` must wait until the snapshot has saved it. Call before running a command; a
     /// write that skips this check saves the key synchronously, however long that takes.
-    pub fn must_wait(&mut self, key: &[u8]) -> bool {
+    pub fn write_must_wait_for_snapshot(&mut self, key: &[u8]) -> bool {
         let context = self.context();
         let Some(walk) = &mut self.walk else {
             return false;

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Size of the reserve: more than an AOF rewrite, a snapshot and a metadata store compaction need at once.
-pub const SPARE: usize = 16;
+pub const RESERVED_FDS: usize = 16;
 
 /// EMFILE and ENFILE on Linux, the BSDs and macOS.
 const OUT_OF_FILES: [i32; 2] = [24, 23];
@@ -28,21 +28,21 @@ pub fn is_out_of_files(error: &io::Error) -> bool {
 pub fn open<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     loop {
         match open() {
-            Err(error) if is_out_of_files(&error) && release_one() => {}
+            Err(error) if is_out_of_files(&error) && release_reserved_fd() => {}
             opened => return opened,
         }
     }
 }
 
 /// Closes one spare descriptor. Returns `false` if none is left.
-pub fn release_one() -> bool {
+pub fn release_reserved_fd() -> bool {
     reserve().pop().is_some()
 }
 
 /// Refills the reserve. Returns `false` if descriptors ran out, in which case none may be given to a client.
-pub fn refill() -> bool {
+pub fn refill_reserved_fds() -> bool {
     let mut reserve = reserve();
-    while reserve.len() < SPARE {
+    while reserve.len() < RESERVED_FDS {
         match File::open("/dev/null") {
             Ok(file) => reserve.push(file),
             // Without `/dev/null`, run without a reserve.
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn open_falls_back_to_spare_descriptors() {
-        assert!(refill());
+        assert!(refill_reserved_fds());
         let calls = Cell::new(0);
         let open_needing = |descriptors: usize| {
             calls.set(0);
@@ -77,12 +77,12 @@ mod tests {
             })
         };
         assert!(open_needing(3).is_ok());
-        assert_eq!(reserve().len(), SPARE - 3);
-        let error = open_needing(SPARE).expect_err("reserve is exhausted");
+        assert_eq!(reserve().len(), RESERVED_FDS - 3);
+        let error = open_needing(RESERVED_FDS).expect_err("reserve is exhausted");
         assert!(is_out_of_files(&error) && reserve().is_empty());
-        assert!(refill());
-        assert_eq!(reserve().len(), SPARE);
+        assert!(refill_reserved_fds());
+        assert_eq!(reserve().len(), RESERVED_FDS);
         let error = open(|| File::open("/nowhere")).expect_err("file does not exist");
-        assert!(!is_out_of_files(&error) && reserve().len() == SPARE);
+        assert!(!is_out_of_files(&error) && reserve().len() == RESERVED_FDS);
     }
 }

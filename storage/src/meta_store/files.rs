@@ -257,7 +257,7 @@ fn retry_on_emfile<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
     loop {
         match attempt() {
             Err(error) if is_out_of_files(&error) => {
-                if !spare::release_one() {
+                if !spare::release_reserved_fd() {
                     thread::sleep(FD_RETRY_INTERVAL);
                 }
             }
@@ -285,24 +285,24 @@ fn remove_partial_snapshots(dir: &Path) -> io::Result<()> {
 
 /// Reserves disk space in a `.ballast` file, to be freed when the disk fills up. Creates the file if it is missing,
 /// unless the disk is full.
-pub(super) fn ensure_ballast(dir: &Path, bytes: u64) -> Result<(), MetaStoreError> {
-    if bytes == 0 || has_ballast(dir, bytes) {
+pub(super) fn ensure_reserved_space(dir: &Path, bytes: u64) -> Result<(), MetaStoreError> {
+    if bytes == 0 || has_reserved_space(dir, bytes) {
         return Ok(());
     }
     let path = with_suffix(dir, "ballast");
     match fill(&path, bytes) {
         // Remove the partial file.
-        Err(error) if error.kind() == ErrorKind::StorageFull => drop_ballast(dir).map(drop),
+        Err(error) if error.kind() == ErrorKind::StorageFull => free_reserved_space(dir).map(drop),
         filled => filled.map_err(|error| MetaStoreError::from_io("fill", &path, error)),
     }
 }
 
-pub(super) fn has_ballast(dir: &Path, bytes: u64) -> bool {
+pub(super) fn has_reserved_space(dir: &Path, bytes: u64) -> bool {
     fs::metadata(with_suffix(dir, "ballast")).is_ok_and(|found| found.len() >= bytes)
 }
 
 /// Deletes the file that reserves disk space. Returns whether it existed.
-pub(super) fn drop_ballast(dir: &Path) -> Result<bool, MetaStoreError> {
+pub(super) fn free_reserved_space(dir: &Path) -> Result<bool, MetaStoreError> {
     let path = with_suffix(dir, "ballast");
     match fs::remove_file(&path) {
         Ok(()) => Ok(true),

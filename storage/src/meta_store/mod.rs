@@ -42,7 +42,7 @@ use self::frame::{deframe, frame};
 use crate::disk::spare;
 
 /// Bytes of disk space reserved to survive one disk-full error.
-pub const BALLAST: u64 = 8 << 20;
+pub const RESERVED_DISK_BYTES: u64 = 8 << 20;
 
 /// Log bytes after which the database is rebuilt: two sled segments, so sled never truncates one.
 const COMPACT_AFTER: usize = 1 << 20;
@@ -62,7 +62,7 @@ pub struct MetaStore {
     store: Option<SledStore>,
     /// Number of chunks stored for each key.
     chunk_counts: BTreeMap<Vec<u8>, u32>,
-    ballast: u64,
+    reserved_bytes: u64,
     /// Held until the store is dropped.
     _lock: files::Lock,
 }
@@ -83,27 +83,30 @@ impl MetaStore {
     /// # Errors
     /// Another process holds the lock, I/O fails, or the data is corrupt. No repair is attempted.
     pub fn open(dir: &Path) -> Result<MetaStore, MetaStoreError> {
-        MetaStore::open_with_ballast(dir, BALLAST)
+        MetaStore::open_with_reserved_space(dir, RESERVED_DISK_BYTES)
     }
 
     /// Like [`MetaStore::open`], but reserves the given number of bytes of disk space.
     ///
     /// # Errors
     /// As for [`MetaStore::open`].
-    pub fn open_with_ballast(dir: &Path, ballast: u64) -> Result<MetaStore, MetaStoreError> {
+    pub fn open_with_reserved_space(
+        dir: &Path,
+        reserved_bytes: u64,
+    ) -> Result<MetaStore, MetaStoreError> {
         let lock = files::lock(dir)?;
         let opened = match open_store(dir) {
             // sled needs free space even to read.
-            Err(MetaStoreError::Full { .. }) if files::drop_ballast(dir)? => open_store(dir),
+            Err(MetaStoreError::Full { .. }) if files::free_reserved_space(dir)? => open_store(dir),
             opened => opened,
         };
         let (store, chunk_counts) = opened?;
-        files::ensure_ballast(dir, ballast)?;
+        files::ensure_reserved_space(dir, reserved_bytes)?;
         Ok(MetaStore {
             dir: dir.to_owned(),
             store: Some(store),
             chunk_counts,
-            ballast,
+            reserved_bytes,
             _lock: lock,
         })
     }
@@ -148,7 +151,7 @@ impl MetaStore {
         write: impl Fn(&mut MetaStore) -> Result<(), MetaStoreError>,
     ) -> Result<(), MetaStoreError> {
         let result = match write(self) {
-            Err(MetaStoreError::Full { .. }) if self.release_ballast()? => write(self),
+            Err(MetaStoreError::Full { .. }) if self.release_reserved_space()? => write(self),
             result => result,
         };
         let result = result.and_then(|()| self.compact());
@@ -163,7 +166,7 @@ impl MetaStore {
         if self.store()?.written < COMPACT_AFTER {
             return Ok(());
         }
-        if !spare::refill() {
+        if !spare::refill_reserved_fds() {
             // Out of file descriptors. Retry after another `COMPACT_AFTER` bytes.
             self.store_mut()?.written = 0;
             return Ok(());
@@ -182,8 +185,8 @@ impl MetaStore {
     }
 
     /// Returns whether disk space is still reserved. Without it, the next disk-full error is fatal.
-    pub fn has_ballast(&self) -> bool {
-        self.ballast == 0 || files::has_ballast(&self.dir, self.ballast)
+    pub fn has_reserved_space(&self) -> bool {
+        self.reserved_bytes == 0 || files::has_reserved_space(&self.dir, self.reserved_bytes)
     }
 
     fn write(&mut self, changes: &[Change]) -> Result<(), MetaStoreError> {
@@ -224,9 +227,9 @@ impl MetaStore {
     }
 
     /// Frees the reserved disk space and reopens sled to clear its error. Returns `false` if none was reserved.
-    fn release_ballast(&mut self) -> Result<bool, MetaStoreError> {
+    fn release_reserved_space(&mut self) -> Result<bool, MetaStoreError> {
         self.store = None;
-        if !files::drop_ballast(&self.dir)? {
+        if !files::free_reserved_space(&self.dir)? {
             return Ok(false);
         }
         let (store, chunk_counts) = open_store(&self.dir)?;

@@ -26,7 +26,7 @@ impl TempDir {
     }
 
     fn open(&self) -> Result<MetaStore, MetaStoreError> {
-        MetaStore::open_with_ballast(&self.dir(), 1 << 16)
+        MetaStore::open_with_reserved_space(&self.dir(), 1 << 16)
     }
 }
 

@@ -92,7 +92,7 @@ impl<I: Input> Decoder<I> {
     }
 
     /// Reads a string into [`Decoder::first`].
-    pub(crate) fn read_first(&mut self) -> Result<(), DecodeError> {
+    pub(crate) fn read_first_of_pair(&mut self) -> Result<(), DecodeError> {
         let mut first = std::mem::take(&mut self.first);
         first.clear();
         let read = self.text().map(|text| first.extend_from_slice(text));

@@ -170,14 +170,14 @@ impl<'a> PartWriter<'a> {
     ) -> bool {
         loop {
             let (mut index, mut is_paused) = (0, false);
-            let next = bucket(self.at.unit, &mut |expiry, text| {
+            let next = bucket(self.at.position, &mut |expiry, text| {
                 is_paused |= !self.next_text(expiry, text, index, is_paused);
                 index += 1;
             });
             if is_paused {
                 return false;
             }
-            (self.at.unit, self.at.skip) = (next, 0);
+            (self.at.position, self.at.step) = (next, 0);
             if next == 0 {
                 return true;
             }
@@ -193,10 +193,10 @@ impl<'a> PartWriter<'a> {
         index: usize,
         is_paused: bool,
     ) -> bool {
-        if index < self.at.skip {
+        if index < self.at.step {
             return true;
         }
-        if is_paused || index > self.at.skip || self.is_out_of_budget() {
+        if is_paused || index > self.at.step || self.is_out_of_budget() {
             return false;
         }
         // Part of the string is always written next, so the expiry is never repeated.
@@ -209,7 +209,7 @@ impl<'a> PartWriter<'a> {
         if let Some(EncodedExpiry::After(ms)) = expiry {
             self.raw(&ms.to_le_bytes());
         }
-        self.at.skip += 1;
+        self.at.step += 1;
         true
     }
 }

@@ -15,7 +15,7 @@ const COPY_MAX: usize = 264;
 const COPY_LONG: usize = 9;
 /// Maximum match distance in bytes.
 const WINDOW: usize = 1 << 13;
-const SLOTS_LOG: u32 = 13;
+const HASH_BITS: u32 = 13;
 /// Maximum expansion ratio: three input bytes yield at most one longest match.
 const EXPANSION_MAX: usize = COPY_MAX / 3;
 
@@ -31,7 +31,7 @@ pub(super) struct Compressor {
 impl Default for Compressor {
     fn default() -> Self {
         Compressor {
-            seen: vec![0; 1 << SLOTS_LOG].into(),
+            seen: vec![0; 1 << HASH_BITS].into(),
             base: 1,
         }
     }
@@ -106,7 +106,7 @@ impl Compressor {
     /// Indexes the three bytes at `at` and returns the previous position with the same hash.
     fn index_position(&mut self, input: &[u8], at: usize) -> u32 {
         let trigram = u32::from_le_bytes([input[at], input[at + 1], input[at + 2], 0]);
-        let slot = trigram.wrapping_mul(0x9e37_79b1) >> (32 - SLOTS_LOG);
+        let slot = trigram.wrapping_mul(0x9e37_79b1) >> (32 - HASH_BITS);
         std::mem::replace(&mut self.seen[slot as usize], self.base + at as u32)
     }
 }

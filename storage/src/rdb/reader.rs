@@ -271,7 +271,7 @@ impl<R: Read> Reader<R> {
 
     fn aux(&mut self) -> Result<Record, DecodeError> {
         self.read_key()?;
-        self.decoder.read_first()?;
+        self.decoder.read_first_of_pair()?;
         let server = match self.key.as_slice() {
             b"redis-ver" => "Redis",
             b"valkey-ver" => "Valkey",

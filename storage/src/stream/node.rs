@@ -25,7 +25,7 @@ const SAME_NAMES: u8 = 2;
 const LIVE_COUNT: usize = 0;
 const DELETED_COUNT: usize = 4;
 /// Holds the size of the equivalent listpack's elements, excluding its two counts.
-const REDIS_BYTES: usize = 8;
+const LISTPACK_BYTES: usize = 8;
 const NAMES: usize = 12;
 
 /// A block of entries, at least one of which is live.
@@ -75,10 +75,10 @@ impl Node {
         let (mut block, count) = (vec![0; NAMES], fields.len());
         varint::write(&mut block, count as u64);
         let names = fields.map(|(name, _)| write_string(&mut block, string(name)));
-        let redis_bytes = listpack::head_size(count) + names.sum::<usize>();
+        let listpack_bytes = listpack::head_size(count) + names.sum::<usize>();
         let block = Blob::from_slice(&block);
         let mut node = Node { id, block };
-        node.block.set_count(REDIS_BYTES, redis_bytes);
+        node.block.set_count(LISTPACK_BYTES, listpack_bytes);
         node
     }
 
@@ -96,19 +96,21 @@ impl Node {
         let flags = if same { SAME_NAMES } else { 0 };
         let mut entry = Vec::with_capacity(bytes + (2 * count + 5) * varint::MAX / 2);
         write_header(&mut entry, self.id, (flags, id, count));
-        let mut redis_bytes = listpack::framing_size(self.id, (flags, id, count));
+        let mut listpack_bytes = listpack::framing_size(self.id, (flags, id, count));
         for (name, value) in fields {
             if !same {
-                redis_bytes += write_string(&mut entry, string(name));
+                listpack_bytes += write_string(&mut entry, string(name));
             }
-            redis_bytes += write_string(&mut entry, string(value));
+            listpack_bytes += write_string(&mut entry, string(value));
         }
         write_trailer(&mut entry, 0);
         let end = self.block.len();
         self.block.splice(end..end, &entry);
         self.block.set_count(LIVE_COUNT, self.live() + 1);
-        self.block
-            .set_count(REDIS_BYTES, self.block.count(REDIS_BYTES) + redis_bytes);
+        self.block.set_count(
+            LISTPACK_BYTES,
+            self.block.count(LISTPACK_BYTES) + listpack_bytes,
+        );
     }
 
     /// Marks the live entries at `offsets` as deleted. Returns whether any live entry remains.

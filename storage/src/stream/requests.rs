@@ -26,12 +26,12 @@ impl Stream {
         at: &mut EncodeCursor,
     ) -> bool {
         let nodes = self.node_count() as u64;
-        if at.unit < nodes {
+        if at.position < nodes {
             self.add_entries(builder, at);
             return false;
         }
         let groups = self.groups().len() as u64;
-        match at.unit - nodes {
+        match at.position - nodes {
             METADATA => self.add_metadata(builder),
             step if step - GROUPS < groups => {
                 let index = usize::try_from(step - GROUPS).unwrap_or(usize::MAX);
@@ -45,12 +45,12 @@ impl Stream {
             }
             _ => return self.add_producers(builder, at),
         }
-        at.unit += 1;
-        at.unit - nodes - GROUPS >= groups && self.producers().is_none()
+        at.position += 1;
+        at.position - nodes - GROUPS >= groups && self.producers().is_none()
     }
 
     fn add_entries(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) {
-        let index = usize::try_from(at.unit).unwrap_or(usize::MAX);
+        let index = usize::try_from(at.position).unwrap_or(usize::MAX);
         let Some(node) = self.0.nodes.get(index) else {
             return;
         };
@@ -71,7 +71,7 @@ impl Stream {
         }
         at.offset = entries.front();
         if entries.next().is_none() {
-            (at.unit, at.offset) = (at.unit + 1, 0);
+            (at.position, at.offset) = (at.position + 1, 0);
         }
     }
 
@@ -97,7 +97,7 @@ impl Stream {
             return true;
         };
         let default = Producers::default();
-        if at.skip == 0
+        if at.step == 0
             && (producers.duration_s, producers.max_size) != (default.duration_s, default.max_size)
         {
             builder.begin(&[b"XCFGSET"]);
@@ -106,7 +106,7 @@ impl Stream {
             builder.add(StrRef::Bytes(b"IDMP-MAXSIZE"));
             builder.add_display(producers.max_size);
         }
-        for (producer, iids) in producers.iter().skip(at.skip).take(PRODUCER_BATCH) {
+        for (producer, iids) in producers.iter().skip(at.step).take(PRODUCER_BATCH) {
             // XIDMPRECORD requires the entry to exist.
             for (iid, id) in iids.iter().filter(|(_, id)| self.get(*id).is_some()) {
                 builder.begin(&[b"XIDMPRECORD"]);
@@ -115,8 +115,8 @@ impl Stream {
                 builder.add_display(id);
             }
         }
-        at.skip += PRODUCER_BATCH;
-        at.skip >= producers.iter().len()
+        at.step += PRODUCER_BATCH;
+        at.step >= producers.iter().len()
     }
 }
 
@@ -128,7 +128,7 @@ fn add_group(
     at: &mut EncodeCursor,
 ) -> bool {
     let name = StrRef::Bytes(name);
-    if at.skip == 0 {
+    if at.step == 0 {
         builder.begin(&[b"XGROUP", b"CREATE"]);
         builder.add(name);
         builder.add_display(group.last_id);
@@ -137,19 +137,19 @@ fn add_group(
             Some(read) => builder.add_display(read),
             None => builder.add(StrRef::Int(-1)),
         }
-        at.skip = 1;
+        at.step = 1;
     }
     for consumer in group
         .consumers()
-        .skip(at.skip - 1)
+        .skip(at.step - 1)
         .take(ELEMENTS_PER_REQUEST)
     {
         builder.begin(&[b"XGROUP", b"CREATECONSUMER"]);
         builder.add(name);
         builder.add(StrRef::Bytes(&consumer.name));
-        at.skip += 1;
+        at.step += 1;
     }
-    if at.skip <= group.consumer_count() {
+    if at.step <= group.consumer_count() {
         return false;
     }
     let first = at.after.map_or(Id::MIN, |id| id.next().unwrap_or(Id::MAX));
@@ -163,7 +163,7 @@ fn add_group(
         }
         at.after = Some(id);
     }
-    (at.skip, at.after) = (0, None);
+    (at.step, at.after) = (0, None);
     true
 }
 

@@ -86,19 +86,19 @@ impl Collection for Stream {
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
         let (rdb_type, nodes) = (self.rdb_type(), self.node_count() as u64);
-        if part_writer.at.unit < nodes && !self.write_nodes(part_writer) {
+        if part_writer.at.position < nodes && !self.write_nodes(part_writer) {
             return false;
         }
-        if part_writer.at.unit == nodes {
+        if part_writer.at.position == nodes {
             self.write_metadata(rdb_type, part_writer);
-            part_writer.at.unit += 1;
+            part_writer.at.position += 1;
         }
-        let group = usize::try_from(part_writer.at.unit - nodes - 1).unwrap_or(usize::MAX);
+        let group = usize::try_from(part_writer.at.position - nodes - 1).unwrap_or(usize::MAX);
         for (name, group) in self.groups().skip(group) {
             if !write_group(name, group, rdb_type, part_writer) {
                 return false;
             }
-            part_writer.at.unit += 1;
+            part_writer.at.position += 1;
         }
         if rdb_type >= WITH_PRODUCERS {
             self.write_producers(part_writer);
@@ -113,18 +113,18 @@ impl Collection for Stream {
 
 impl Stream {
     fn write_nodes(&self, part_writer: &mut PartWriter<'_>) -> bool {
-        let first = usize::try_from(part_writer.at.unit).unwrap_or(usize::MAX);
+        let first = usize::try_from(part_writer.at.position).unwrap_or(usize::MAX);
         for node in self.0.nodes.range(first..) {
-            if part_writer.at.skip == 0 {
+            if part_writer.at.step == 0 {
                 if !part_writer.text(StrRef::Bytes(&node.id.to_bytes())) {
                     return false;
                 }
-                part_writer.at.skip = 1;
+                part_writer.at.step = 1;
             }
             if !part_writer.listpack(|| node.to_listpack()) {
                 return false;
             }
-            (part_writer.at.unit, part_writer.at.skip) = (part_writer.at.unit + 1, 0);
+            (part_writer.at.position, part_writer.at.step) = (part_writer.at.position + 1, 0);
         }
         true
     }
@@ -160,14 +160,14 @@ impl Stream {
 
 /// Continues writing a group: header, PEL, consumers, released entries. Returns `true` when done.
 fn write_group(name: &[u8], group: &Group, rdb_type: u8, part_writer: &mut PartWriter<'_>) -> bool {
-    if part_writer.at.skip == 0 {
+    if part_writer.at.step == 0 {
         if !part_writer.text(StrRef::Bytes(name)) {
             return false;
         }
         write_id(group.last_id, part_writer);
         part_writer.length(group.entries_read.unwrap_or(UNKNOWN));
         part_writer.length(group.pending_count() as u64);
-        part_writer.at.skip = 1;
+        part_writer.at.step = 1;
     }
     let resume_id = |part_writer: &PartWriter<'_>| {
         part_writer
@@ -175,7 +175,7 @@ fn write_group(name: &[u8], group: &Group, rdb_type: u8, part_writer: &mut PartW
             .after
             .map_or(Id::MIN, |id| id.next().unwrap_or(Id::MAX))
     };
-    if part_writer.at.skip == 1 {
+    if part_writer.at.step == 1 {
         for (id, pending) in group.pending_in(resume_id(part_writer)..=Id::MAX, None) {
             if part_writer.is_out_of_budget() {
                 return false;
@@ -186,15 +186,15 @@ fn write_group(name: &[u8], group: &Group, rdb_type: u8, part_writer: &mut PartW
             part_writer.at.after = Some(id);
         }
         part_writer.length(group.consumer_count() as u64);
-        (part_writer.at.skip, part_writer.at.after) = (2, None);
+        (part_writer.at.step, part_writer.at.after) = (2, None);
     }
     // Each consumer takes two steps: its header, then its pending IDs.
     for (index, (id, consumer)) in group
         .consumers_with_ids()
         .enumerate()
-        .skip((part_writer.at.skip - 2) / 2)
+        .skip((part_writer.at.step - 2) / 2)
     {
-        if part_writer.at.skip == 2 + 2 * index {
+        if part_writer.at.step == 2 + 2 * index {
             if !part_writer.text(StrRef::Bytes(&consumer.name)) {
                 return false;
             }
@@ -203,7 +203,7 @@ fn write_group(name: &[u8], group: &Group, rdb_type: u8, part_writer: &mut PartW
                 part_writer.raw(&consumer.active_ms.unwrap_or(-1).to_le_bytes());
             }
             part_writer.length(consumer.pending_count() as u64);
-            part_writer.at.skip += 1;
+            part_writer.at.step += 1;
         }
         for (id, _) in group.pending_in(resume_id(part_writer)..=Id::MAX, Some(id)) {
             if part_writer.is_out_of_budget() {
@@ -212,7 +212,7 @@ fn write_group(name: &[u8], group: &Group, rdb_type: u8, part_writer: &mut PartW
             part_writer.raw(&id.to_bytes());
             part_writer.at.after = Some(id);
         }
-        (part_writer.at.skip, part_writer.at.after) = (part_writer.at.skip + 1, None);
+        (part_writer.at.step, part_writer.at.after) = (part_writer.at.step + 1, None);
     }
     if rdb_type >= WITH_RELEASED {
         part_writer.length(group.released_count() as u64);
@@ -220,7 +220,7 @@ fn write_group(name: &[u8], group: &Group, rdb_type: u8, part_writer: &mut PartW
             .released()
             .for_each(|id| part_writer.raw(&id.to_bytes()));
     }
-    part_writer.at.skip = 0;
+    part_writer.at.step = 0;
     true
 }
 

@@ -9,7 +9,7 @@ use std::thread::{self, scope};
 use std::time::{Duration, Instant};
 
 use almandine_probe::free_port;
-use almandine_tests::authority::{Authority, CLASSIC, Groups, POST_QUANTUM};
+use almandine_tests::authority::{CLASSIC, CertificateAuthority, Groups, POST_QUANTUM};
 use almandine_tests::bench::Pinning;
 use almandine_tests::process::{Server, ServerBuilder, ServerProcess, Tool};
 use almandine_tests::sys;
@@ -18,7 +18,7 @@ use almandine_tests::sys;
 const ROUNDS: usize = 5;
 /// Handshakes per second, across all connecting threads.
 const RATE: u32 = 1000;
-const DIALLERS: u32 = 4;
+const HANDSHAKE_THREADS: u32 = 4;
 /// How long latency is sampled.
 const SAMPLE_TIME: Duration = Duration::from_secs(2);
 const PING_INTERVAL: Duration = Duration::from_micros(500);
@@ -29,7 +29,7 @@ struct TlsServer {
     tls: SocketAddr,
 }
 
-fn start(authority: &Authority, cpu: Option<usize>) -> Vec<TlsServer> {
+fn start(authority: &CertificateAuthority, cpu: Option<usize>) -> Vec<TlsServer> {
     let start = |server: Server| {
         let port = free_port().ok()?;
         let start = ServerBuilder::new(server.clone())
@@ -69,7 +69,7 @@ fn cpu_cost(server: &TlsServer, load: &Tool, test: &str, pipeline: &str, request
 
 /// Returns one client's p99 latency while other clients attempt `rate` handshakes per second, and the rate achieved.
 fn ping_latency(
-    authority: &Authority,
+    authority: &CertificateAuthority,
     server: &TlsServer,
     rate: u32,
     groups: Groups,
@@ -78,7 +78,7 @@ fn ping_latency(
     let mut client = authority.client(server.tls, Some("client"));
     client.ping();
     let latencies = scope(|scope| {
-        for _ in 0..if rate > 0 { DIALLERS } else { 0 } {
+        for _ in 0..if rate > 0 { HANDSHAKE_THREADS } else { 0 } {
             scope.spawn(|| {
                 // These threads simulate remote hosts, so their side of a handshake must not delay the measured client.
                 sys::run_when_idle().expect("a thread can lower its own priority");
@@ -87,7 +87,7 @@ fn ping_latency(
                     let mut client = authority.client_with(groups, server.tls, Some("client"));
                     client.ping();
                     done.fetch_add(1, Ordering::Relaxed);
-                    next += Duration::from_secs(1) * DIALLERS / rate;
+                    next += Duration::from_secs(1) * HANDSHAKE_THREADS / rate;
                     thread::park_timeout(next.saturating_duration_since(Instant::now()));
                 }
             });
@@ -128,7 +128,7 @@ fn medians<C, T: PartialOrd>(
 /// Runs the benchmark and returns its report. `pinning` applies only to the CPU time measurements.
 pub(crate) fn run(pinning: Pinning) -> String {
     let mut text = String::new();
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let scenarios = [
         (0, CLASSIC, ""),
         (RATE, CLASSIC, "classic "),

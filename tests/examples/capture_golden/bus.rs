@@ -31,7 +31,7 @@ pub(crate) fn port(number: usize) -> usize {
 }
 
 /// Returns the bus port that a node announces.
-pub(crate) fn tap_port(number: usize) -> usize {
+pub(crate) fn proxy_port(number: usize) -> usize {
     18401 + number
 }
 
@@ -39,7 +39,7 @@ impl Recorder {
     pub(crate) fn start() -> Recorder {
         let connections = Arc::<Mutex<Vec<_>>>::default();
         for number in 0..NODES_MAX {
-            let tap = TcpListener::bind(format!("127.0.0.1:{}", tap_port(number)));
+            let tap = TcpListener::bind(format!("127.0.0.1:{}", proxy_port(number)));
             let (tap, connections) = (tap.expect("a free port"), connections.clone());
             thread::spawn(move || {
                 for dialler in tap.incoming().flatten() {

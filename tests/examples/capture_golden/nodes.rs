@@ -56,7 +56,7 @@ pub(crate) fn port(number: usize) -> usize {
 
 /// Returns the `cluster-seeds` entry for a node.
 pub(crate) fn seed(number: usize) -> String {
-    format!("127.0.0.1:{}@{}", port(number), bus::tap_port(number))
+    format!("127.0.0.1:{}@{}", port(number), bus::proxy_port(number))
 }
 
 impl Nodes {
@@ -70,7 +70,7 @@ impl Nodes {
                 .args(["--cluster-secret", SECRET])
                 .args(["--cluster-port", &bus::port(number).to_string()])
                 .args(["--cluster-announce-bus-port"])
-                .args([bus::tap_port(number).to_string()]);
+                .args([bus::proxy_port(number).to_string()]);
             Node {
                 process: start.run().unwrap_or_else(|error| panic!("{error}")),
                 dir,
@@ -111,7 +111,7 @@ impl Nodes {
 
     /// Adds a node to the cluster of node 0.
     pub(crate) fn meet(&self, number: usize) {
-        let (port, bus_port) = (port(0), bus::tap_port(0));
+        let (port, bus_port) = (port(0), bus::proxy_port(0));
         self.run(number, &format!("CLUSTER MEET 127.0.0.1 {port} {bus_port}"));
         self.wait_for(number, "CLUSTER NODES", &self.id(0));
     }

@@ -7,18 +7,18 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use crate::process::{LinkFault, Proxy};
 
 /// The proxies in front of one node.
-pub(super) struct Links {
+pub(super) struct NodeProxies {
     source: IpAddr,
     clients: Proxy,
     bus: Proxy,
 }
 
-impl Links {
+impl NodeProxies {
     /// Creates proxies for node `number`, which listens on the given ports.
-    pub(super) fn to(number: usize, port: u16, bus_port: u16) -> io::Result<Links> {
+    pub(super) fn to(number: usize, port: u16, bus_port: u16) -> io::Result<NodeProxies> {
         let last = u8::try_from(number + 1).map_err(io::Error::other)?;
         let proxy = |port| Proxy::to(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-        Ok(Links {
+        Ok(NodeProxies {
             source: IpAddr::from([127, 0, 1, last]),
             clients: proxy(port),
             bus: proxy(bus_port),
@@ -56,7 +56,7 @@ impl Links {
     }
 
     /// Blocks traffic from `sources` to this node's client port, but not to its cluster bus.
-    pub(super) fn break_data_from(&self, sources: &[IpAddr], fault: LinkFault) {
+    pub(super) fn block_client_port_from(&self, sources: &[IpAddr], fault: LinkFault) {
         self.clients.break_from(sources, fault);
     }
 

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use almandine_probe::free_port;
 
-use super::links::Links;
+use super::links::NodeProxies;
 use super::topology;
 use crate::process::{
     Directory, LinkFault, Proxy, Server, ServerBuilder, ServerProcess, StartError,
@@ -19,7 +19,7 @@ use crate::sys;
 /// Environment variable that selects another server binary, to validate a test against `redis-server`.
 const SERVER_VARIABLE: &str = "CLUSTER_SERVER";
 /// Environment variable with the default number of command threads (`--shards`) of each node.
-const SHARDS_VARIABLE: &str = "CLUSTER_SHARDS";
+const COMMAND_THREADS_VARIABLE: &str = "CLUSTER_SHARDS";
 /// Another process may take a free port before the node does.
 const START_ATTEMPTS: u32 = 5;
 /// Warnings that are normal when peers stop or restart, or when tests share a slow disk.
@@ -60,7 +60,7 @@ pub struct Plan {
     mode: ClusterMode,
     server: Server,
     args: Vec<String>,
-    has_links: bool,
+    has_proxies: bool,
     has_file_limits: bool,
     has_tls_ports: bool,
     default_placement: bool,
@@ -69,7 +69,7 @@ pub struct Plan {
 impl Default for Plan {
     fn default() -> Self {
         let server = std::env::var_os(SERVER_VARIABLE);
-        let shards = std::env::var(SHARDS_VARIABLE).ok();
+        let shards = std::env::var(COMMAND_THREADS_VARIABLE).ok();
         let shard_args = |shards: String| {
             let args = ["--shards", shards.as_str(), "--threads", shards.as_str()];
             args.map(str::to_owned).to_vec()
@@ -78,7 +78,7 @@ impl Default for Plan {
             mode: ClusterMode::default(),
             server: server.map_or(Server::Almandine, Server::at),
             args: shards.map(shard_args).unwrap_or_default(),
-            has_links: false,
+            has_proxies: false,
             has_file_limits: false,
             has_tls_ports: false,
             default_placement: false,
@@ -113,7 +113,7 @@ impl Plan {
 
     /// Puts proxies between the nodes, as [`Cluster::isolate`] requires.
     pub fn links(mut self) -> Plan {
-        self.has_links = true;
+        self.has_proxies = true;
         self
     }
 
@@ -168,7 +168,7 @@ struct Node {
     bus_port: u16,
     http_port: u16,
     /// Present if the plan enables proxies.
-    links: Option<Links>,
+    links: Option<NodeProxies>,
     process: Option<ServerProcess>,
     is_frozen: bool,
 }
@@ -200,8 +200,8 @@ impl Cluster {
         // CONFIG REWRITE needs a config file.
         let config_file = dir.path("server.conf");
         std::fs::write(&config_file, "")?;
-        let links = self.plan.has_links;
-        let links = links.then(|| Links::to(self.nodes.len(), port, bus_port));
+        let links = self.plan.has_proxies;
+        let links = links.then(|| NodeProxies::to(self.nodes.len(), port, bus_port));
         let links = links.transpose()?;
         let mut builder = ServerBuilder::new(self.plan.server.clone())
             .config_file(config_file)
@@ -210,7 +210,7 @@ impl Cluster {
             .args(self.plan.mode.args().iter().copied())
             .args(["--cluster-port", &bus_port.to_string()])
             .args(self.plan.args.iter().map(String::as_str))
-            .args(links.iter().flat_map(Links::args))
+            .args(links.iter().flat_map(NodeProxies::args))
             .args(args.iter().copied());
         if self.plan.default_placement {
             builder = builder.default_placement();
@@ -265,7 +265,7 @@ impl Cluster {
     /// Returns the client address that a node announces.
     pub fn address(&self, number: usize) -> SocketAddr {
         let node = &self.nodes[number];
-        let port = node.links.as_ref().map_or(node.port, Links::port);
+        let port = node.links.as_ref().map_or(node.port, NodeProxies::port);
         SocketAddr::from(([127, 0, 0, 1], port))
     }
 
@@ -350,16 +350,16 @@ impl Cluster {
             .nodes
             .iter()
             .flat_map(|it| &it.links)
-            .map(Links::source)
+            .map(NodeProxies::source)
             .collect();
         if let Some(links) = &self.nodes[number].links {
-            links.break_data_from(&sources, fault);
+            links.block_client_port_from(&sources, fault);
         }
     }
 
     /// Returns the proxy in front of a node's bus port, if the plan has [`Plan::links`].
     pub(crate) fn bus_proxy(&self, number: usize) -> Option<&Proxy> {
-        self.nodes[number].links.as_ref().map(Links::bus)
+        self.nodes[number].links.as_ref().map(NodeProxies::bus)
     }
 
     /// Undoes [`Cluster::isolate`].
@@ -519,7 +519,10 @@ impl Cluster {
     /// Returns the client port and the bus port that a node announces.
     fn announced_ports(&self, number: usize) -> (u16, u16) {
         let node = &self.nodes[number];
-        let bus_port = node.links.as_ref().map_or(node.bus_port, Links::bus_port);
+        let bus_port = node
+            .links
+            .as_ref()
+            .map_or(node.bus_port, NodeProxies::bus_port);
         (self.address(number).port(), bus_port)
     }
 

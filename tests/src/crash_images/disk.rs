@@ -21,15 +21,15 @@ const STANDARD_OUTPUT: u64 = 1;
 #[derive(Debug)]
 pub(super) struct Recording {
     /// The first is the root.
-    nodes: Vec<Node>,
-    marks: Vec<Mark>,
+    nodes: Vec<Inode>,
+    marks: Vec<CommitMarker>,
     /// The index one past the last trace line.
     end: usize,
 }
 
 /// A file or a directory.
 #[derive(Debug, Default)]
-struct Node {
+struct Inode {
     is_dir: bool,
     operations: Vec<Operation>,
     syncs: Vec<Sync>,
@@ -62,14 +62,14 @@ struct Sync {
 
 /// A `begin N` or `done N` line printed by the writer.
 #[derive(Debug)]
-struct Mark {
+struct CommitMarker {
     line: usize,
-    kind: MarkKind,
+    kind: MarkerKind,
     number: u64,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum MarkKind {
+enum MarkerKind {
     Begin,
     Done,
 }
@@ -88,9 +88,9 @@ impl Recording {
     pub(super) fn of(calls: &[Call], root: &Path) -> Result<Recording, String> {
         let mut reader = Reader {
             root: root.to_owned(),
-            nodes: vec![Node {
+            nodes: vec![Inode {
                 is_dir: true,
-                ..Node::default()
+                ..Inode::default()
             }],
             marks: Vec::new(),
             offsets: BTreeMap::new(),
@@ -101,7 +101,7 @@ impl Recording {
         let done = reader
             .marks
             .iter()
-            .filter(|mark| mark.kind == MarkKind::Done);
+            .filter(|mark| mark.kind == MarkerKind::Done);
         if done.count() == 0 {
             return Err("the recording holds no commit".to_owned());
         }
@@ -119,7 +119,7 @@ impl Recording {
 
     /// Returns the last commits acknowledged and started before `crash_point`.
     pub(super) fn commit_bounds(&self, crash_point: usize) -> CommitBounds {
-        let last = |kind: MarkKind| {
+        let last = |kind: MarkerKind| {
             let marks = self.marks.iter().take_while(|mark| mark.line < crash_point);
             marks
                 .filter(|mark| mark.kind == kind)
@@ -128,8 +128,8 @@ impl Recording {
                 .unwrap_or(0)
         };
         CommitBounds {
-            acknowledged: last(MarkKind::Done),
-            started: last(MarkKind::Begin),
+            acknowledged: last(MarkerKind::Done),
+            started: last(MarkerKind::Begin),
         }
     }
 
@@ -193,7 +193,7 @@ impl Recording {
     }
 }
 
-impl Node {
+impl Inode {
     /// Splits the operations before `crash_point` into durable and volatile ones.
     fn split(&self, crash_point: usize, disk: DiskKind) -> (Vec<&Operation>, Vec<&Operation>) {
         let counts = |sync: &&Sync| disk == DiskKind::Reliable || !sync.is_data_only;
@@ -288,8 +288,8 @@ fn write(bytes: &mut Vec<u8>, change: &Change) {
 /// Replays the trace, tracking which inode each path refers to.
 struct Reader {
     root: PathBuf,
-    nodes: Vec<Node>,
-    marks: Vec<Mark>,
+    nodes: Vec<Inode>,
+    marks: Vec<CommitMarker>,
     /// The write offset of each file descriptor.
     offsets: BTreeMap<u64, usize>,
 }
@@ -351,11 +351,11 @@ impl Reader {
     fn mark(&mut self, call: &Call, marker: &str) -> Result<(), String> {
         let (word, number) = marker.trim_end().split_once(' ').ok_or(marker)?;
         let marker = match word {
-            "begin" => MarkKind::Begin,
-            "done" => MarkKind::Done,
+            "begin" => MarkerKind::Begin,
+            "done" => MarkerKind::Done,
             _ => return Ok(()),
         };
-        self.marks.push(Mark {
+        self.marks.push(CommitMarker {
             line: call.start_line,
             kind: marker,
             number: number.parse().map_err(|_| number)?,
@@ -382,9 +382,9 @@ impl Reader {
             return self.missing(path);
         };
         let node = self.nodes.len();
-        self.nodes.push(Node {
+        self.nodes.push(Inode {
             is_dir,
-            ..Node::default()
+            ..Inode::default()
         });
         self.nodes[dir].entries.insert(name.clone(), node);
         self.record(call, dir, Change::Link(name, node));

@@ -190,7 +190,7 @@ fn open_image(
         "crash point {crash_point}, commit {} acknowledged",
         bounds.acknowledged
     );
-    let mut store = MetaStore::open_with_ballast(&dir, 0)
+    let mut store = MetaStore::open_with_reserved_space(&dir, 0)
         .map_err(|error| format!("{at}: {}", describe(&error)))?;
     let found = store
         .load()

@@ -13,7 +13,7 @@ pub(super) const WRITER: &str = "meta-store-writer";
 const NUMBER: &[u8] = b"number";
 /// Average number of commits between reopenings of the store.
 const REOPEN_INTERVAL: usize = 25;
-const BALLAST: u64 = 1 << 14;
+const RESERVED_DISK_BYTES: u64 = 1 << 14;
 
 /// The contents of a metadata store.
 pub(super) type State = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -53,7 +53,8 @@ pub fn write(dir: &Path, seed: u64, last: u64) -> Result<(), String> {
 }
 
 fn open(dir: &Path) -> Result<MetaStore, String> {
-    MetaStore::open_with_ballast(dir, BALLAST).map_err(|error| super::describe(&error))
+    MetaStore::open_with_reserved_space(dir, RESERVED_DISK_BYTES)
+        .map_err(|error| super::describe(&error))
 }
 
 fn print_marker(marker: &str, number: u64) -> Result<(), String> {

@@ -277,7 +277,7 @@ impl User {
         let replies = both(sides, |side| side.control().pipeline(&dry_runs))?;
         let is_old = decisions.peer.version < (7, 2);
         let extract = if is_old {
-            denial
+            dry_run_denial
         } else {
             |reply: &Value| Some(reply.clone())
         };
@@ -289,7 +289,7 @@ impl User {
             client.call(&["RESET"])?;
             replies
         })?;
-        decisions.compare_replies(&run, &replies, refusal, &mut report);
+        decisions.compare_replies(&run, &replies, permission_error, &mut report);
         let logs = both(sides, take_log)?;
         if logs[0] != logs[1]
             && !is_old
@@ -379,12 +379,12 @@ fn both<T>(
 }
 
 /// Returns an ACL DRYRUN reply if it is a denial.
-fn denial(reply: &Value) -> Option<Value> {
+fn dry_run_denial(reply: &Value) -> Option<Value> {
     matches!(reply, Value::Bulk(_)).then(|| reply.clone())
 }
 
 /// Returns the reply if it is a permission error. Scripts and SORT use their own messages.
-fn refusal(reply: &Value) -> Option<Value> {
+fn permission_error(reply: &Value) -> Option<Value> {
     let Value::Error(text) = reply else {
         return None;
     };

@@ -18,7 +18,9 @@ pub(super) fn same(step: &Step, ours: &Value, theirs: &Value) -> bool {
         Check::AnyOrder => sorted(ours, 1) == sorted(theirs, 1),
         Check::Pairs => sorted(ours, 2) == sorted(theirs, 2),
         Check::Times => near(step, ours, theirs),
-        Check::Random | Check::Pop | Check::Scan | Check::Exchange => shape(ours) == shape(theirs),
+        Check::Random | Check::Pop | Check::Scan | Check::CrossRestore => {
+            shape(ours) == shape(theirs)
+        }
         Check::Hello => keys(ours).is_some() && keys(ours) == keys(theirs),
     }
 }
@@ -122,7 +124,7 @@ mod tests {
             client: 0,
             request: vec![name.into()],
             check,
-            alone: false,
+            is_unpipelined: false,
         }
     }
 

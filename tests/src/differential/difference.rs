@@ -6,7 +6,7 @@ use std::fmt;
 
 use super::generate::Step;
 use crate::resp::{Protocol, Value};
-use crate::transcript::Shape;
+use crate::transcript::ReplyText;
 use crate::transcript::words::join;
 
 /// A difference and the number of steps that led to it.
@@ -139,7 +139,7 @@ impl fmt::Display for Difference {
 }
 
 fn lines(value: &Value) -> Vec<String> {
-    let lines = Shape::of(value, Protocol::Resp2).lines();
+    let lines = ReplyText::of(value, Protocol::Resp2).lines();
     lines.iter().map(|line| truncate(line)).collect()
 }
 

@@ -45,7 +45,7 @@ const OPTIONS: &[&str] = &[
 
 /// The results of a run.
 #[derive(Debug, Default)]
-pub struct Probe {
+pub struct AclReport {
     /// Requests that the user has sent.
     pub commands: usize,
     /// Requests that the ACL denied.
@@ -54,9 +54,9 @@ pub struct Probe {
     pub violations: Vec<String>,
 }
 
-impl fmt::Display for Probe {
+impl fmt::Display for AclReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Probe {
+        let AclReport {
             commands,
             denied,
             violations,
@@ -76,10 +76,10 @@ impl fmt::Display for Probe {
 ///
 /// # Errors
 /// Fails if the node does not start or reply.
-pub fn probe(seed: u64, commands: usize) -> Result<Probe, StartError> {
+pub fn probe(seed: u64, commands: usize) -> Result<AclReport, StartError> {
     let mut side = Side::ours(Mode::Standalone, Protocol::Resp2)?;
     let mut generator = Generator::data_only(seed, &side.identity());
-    let (mut rng, mut probe) = (Rng::new(seed), Probe::default());
+    let (mut rng, mut probe) = (Rng::new(seed), AclReport::default());
     let to_start_error = |error: ClientError| StartError::Io(std::io::Error::other(error));
     set_up(&mut side).map_err(to_start_error)?;
     while probe.commands < commands && probe.violations.is_empty() {
@@ -124,7 +124,7 @@ fn fill(control: &mut Client, number: usize, word: &str) -> Result<(), ClientErr
     Ok(())
 }
 
-impl Probe {
+impl AclReport {
     fn round(
         &mut self,
         side: &mut Side,

@@ -44,7 +44,7 @@ static RULES: LazyLock<Vec<Vec<Rule>>> = LazyLock::new(|| {
 /// Number of connections that send ordinary commands.
 pub(super) const CLIENTS: usize = 2;
 /// The index of the subscriber connection.
-pub(super) const LISTENER: usize = CLIENTS;
+pub(super) const SUBSCRIBER: usize = CLIENTS;
 
 /// One request of one connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub(super) struct Step {
     /// How the replies are compared.
     pub(super) check: Check,
     /// Whether the step must not be pipelined.
-    pub(super) alone: bool,
+    pub(super) is_unpipelined: bool,
 }
 
 impl Step {
@@ -91,7 +91,7 @@ impl Generator {
     pub(super) fn data_only(seed: u64, peer: &Identity) -> Generator {
         let rules = RULES[..DATA_RULE_FILES].iter().flatten();
         Generator::of(
-            rules.filter(|rule| !rule.listener && rule.applies_to(peer)),
+            rules.filter(|rule| !rule.on_subscriber && rule.applies_to(peer)),
             seed,
         )
     }
@@ -125,7 +125,7 @@ impl Generator {
                 client: self.client,
                 request: vec![end.into()],
                 check: Check::Exact,
-                alone: false,
+                is_unpipelined: false,
             }];
         }
         let rule = self.rule();
@@ -138,8 +138,8 @@ impl Generator {
     fn rule(&mut self) -> &'static Rule {
         loop {
             let rule = self.any_rule();
-            let outside = rule.outside || rule.is_alone();
-            if !(outside && self.in_multi[self.client]) {
+            let outside_multi = rule.outside_multi || rule.is_unpipelined();
+            if !(outside_multi && self.in_multi[self.client]) {
                 return rule;
             }
         }
@@ -154,22 +154,22 @@ impl Generator {
     fn step(&mut self, rule: &Rule, pieces: &[Piece]) -> Step {
         let mut request = Vec::new();
         self.sequence(pieces, &mut request);
-        if !rule.fixed && self.args.below(16) == 0 {
+        if !rule.never_corrupted && self.args.below(16) == 0 {
             let original = request.clone();
             self.corrupt(&mut request);
             if has_imminent_expiry(&request) {
                 request = original;
             }
         }
-        let client = match rule.listener {
-            true => LISTENER,
+        let client = match rule.on_subscriber {
+            true => SUBSCRIBER,
             false => self.client,
         };
         let step = Step {
             client,
             request,
             check: rule.check,
-            alone: rule.is_alone(),
+            is_unpipelined: rule.is_unpipelined(),
         };
         if client < CLIENTS {
             match (step.name().as_str(), step.request.len()) {
@@ -237,7 +237,7 @@ impl Generator {
         }
         let mut request = Vec::new();
         self.sequence(&rule.commands[0], &mut request);
-        if !rule.fixed && self.args.below(8) == 0 {
+        if !rule.never_corrupted && self.args.below(8) == 0 {
             self.corrupt(&mut request);
         }
         // Redis 7.0 requires an argument after the command name.

@@ -52,7 +52,7 @@ pub(super) enum Check {
     /// The union over the whole iteration.
     Scan,
     /// Each DUMP payload is restored on the other server.
-    Exchange,
+    CrossRestore,
     /// Only the field names and protocol version of HELLO.
     Hello,
 }
@@ -62,10 +62,10 @@ pub(super) enum Check {
 pub(super) struct Rule {
     pub(super) weight: usize,
     pub(super) check: Check,
-    pub(super) fixed: bool,
-    pub(super) listener: bool,
-    pub(super) alone: bool,
-    pub(super) outside: bool,
+    pub(super) never_corrupted: bool,
+    pub(super) on_subscriber: bool,
+    pub(super) unpipelined: bool,
+    pub(super) outside_multi: bool,
     pub(super) commands: Vec<Vec<Piece>>,
     min_versions: Vec<(String, (u32, u32))>,
 }
@@ -94,8 +94,8 @@ impl Rule {
     }
 
     /// Returns whether the command must run outside pipelines and transactions.
-    pub(super) fn is_alone(&self) -> bool {
-        self.alone || matches!(self.check, Check::Pop | Check::Scan | Check::Exchange)
+    pub(super) fn is_unpipelined(&self) -> bool {
+        self.unpipelined || matches!(self.check, Check::Pop | Check::Scan | Check::CrossRestore)
     }
 
     /// Returns the name of the rule's first command.
@@ -120,10 +120,10 @@ fn rule(line: &str) -> Result<Rule, String> {
     let mut rule = Rule {
         weight: 4,
         check: Check::Exact,
-        fixed: false,
-        listener: false,
-        alone: false,
-        outside: false,
+        never_corrupted: false,
+        on_subscriber: false,
+        unpipelined: false,
+        outside_multi: false,
         commands: Vec::new(),
         min_versions: Vec::new(),
     };
@@ -167,12 +167,12 @@ impl Rule {
             "chance" => self.check = Check::Random,
             "pop" => self.check = Check::Pop,
             "scan" => self.check = Check::Scan,
-            "exchange" => self.check = Check::Exchange,
+            "exchange" => self.check = Check::CrossRestore,
             "hello" => self.check = Check::Hello,
-            "fixed" => self.fixed = true,
-            "listener" => self.listener = true,
-            "alone" => self.alone = true,
-            "outside" => self.outside = true,
+            "fixed" => self.never_corrupted = true,
+            "listener" => self.on_subscriber = true,
+            "alone" => self.unpipelined = true,
+            "outside" => self.outside_multi = true,
             _ => {
                 let (family, version) = mark.split_once('=').ok_or("unknown mark")?;
                 let (major, minor) = version

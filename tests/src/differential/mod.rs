@@ -42,7 +42,7 @@ mod values;
 use std::fmt;
 
 use self::difference::{Difference, Divergence, truncate};
-use self::generate::{Generator, LISTENER, Step};
+use self::generate::{Generator, SUBSCRIBER, Step};
 pub use self::mode::Mode;
 use self::runner::{BATCH_STEPS, Runner};
 use crate::process::{Identity, Server, StartError};
@@ -232,7 +232,7 @@ impl fmt::Display for Finding {
         )?;
         for step in &self.steps {
             let client = match step.client {
-                LISTENER => "listener".to_owned(),
+                SUBSCRIBER => "listener".to_owned(),
                 number => format!("RESP{}", Protocol::BOTH[number % 2].number()),
             };
             writeln!(f, "  {client}> {}", truncate(&join(&step.request)))?;

@@ -4,7 +4,7 @@
 
 use super::compare;
 use super::difference::{Difference, Divergence, truncate};
-use super::generate::{CLIENTS, LISTENER, Step};
+use super::generate::{CLIENTS, SUBSCRIBER, Step};
 use super::grammar::Check;
 use super::mode::Mode;
 use super::side::Side;
@@ -80,15 +80,15 @@ impl Runner {
             let batch = &steps[done..done + length];
             let client = batch[0].client;
             let result = match batch[0].check {
-                _ if client == LISTENER => self.listener_batch(batch),
+                _ if client == SUBSCRIBER => self.send_subscriber_batch(batch),
                 Check::Scan => self.scan(&batch[0]),
                 Check::Pop => self.pop(&batch[0]),
-                Check::Exchange => self.exchange_dumps(&batch[0]),
+                Check::CrossRestore => self.exchange_dumps(&batch[0]),
                 _ => self.batch(batch),
             };
             unchecked += 1;
             // Synchronize around subscription changes, so that both subscribers see the same messages.
-            let is_subscriber = |step: &Step| step.client == LISTENER;
+            let is_subscriber = |step: &Step| step.client == SUBSCRIBER;
             let is_due = batch_size == 1
                 || unchecked == MESSAGE_CHECK_INTERVAL
                 || is_subscriber(&batch[0])
@@ -213,7 +213,7 @@ impl Runner {
     }
 
     /// Sends the subscriber's commands. Their replies are compared along with its messages.
-    fn listener_batch(&mut self, batch: &[Step]) -> Compared<()> {
+    fn send_subscriber_batch(&mut self, batch: &[Step]) -> Compared<()> {
         for step in batch {
             let send = |side: &mut Side, source| {
                 let sent = side.listener().send(&step.request);
@@ -358,13 +358,13 @@ impl Runner {
 /// Returns the length of the next batch: consecutive steps of one connection, or a single step that must not be
 /// pipelined.
 fn batch_length(steps: &[Step], batch_size: usize) -> usize {
-    if steps[0].alone {
+    if steps[0].is_unpipelined {
         return 1;
     }
     let mut bytes = 0;
     let fitting = steps.iter().take(batch_size).take_while(|step| {
         bytes += step.request.iter().map(|arg| arg.len() + 16).sum::<usize>();
-        bytes <= BATCH_BYTES && step.client == steps[0].client && !step.alone
+        bytes <= BATCH_BYTES && step.client == steps[0].client && !step.is_unpipelined
     });
     fitting.count().max(1)
 }

@@ -150,7 +150,7 @@ fn kill_other_clients(control: &mut Client) -> Result<(), ClientError> {
     for kind in ["normal", "pubsub"] {
         control.call(&["CLIENT", "KILL", "TYPE", kind, "SKIPME", "yes"])?;
     }
-    let alone = wait_for(REPLY_TIMEOUT, || {
+    let others_closed = wait_for(REPLY_TIMEOUT, || {
         let list = control.call(&["CLIENT", "LIST"]).map(|list| list.text());
         match list {
             Ok(Some(list)) if list.lines().filter(|line| !line.contains(REPLICA)).count() != 1 => {
@@ -160,7 +160,7 @@ fn kill_other_clients(control: &mut Client) -> Result<(), ClientError> {
             Err(error) => Some(Err(error)),
         }
     });
-    alone.unwrap_or(Err(ClientError::TimedOut))
+    others_closed.unwrap_or(Err(ClientError::TimedOut))
 }
 
 /// Deletes scripts and libraries. They survive FLUSHALL, and library variables may have diverged after a tolerated

@@ -146,7 +146,7 @@ fn difference(
         client: 0,
         request: vec![b"OBJECT".to_vec(), b"ENCODING".to_vec(), key.to_vec()],
         check: Check::Exact,
-        alone: true,
+        is_unpipelined: true,
     };
     let both = |ours: &dyn std::fmt::Debug, theirs: &dyn std::fmt::Debug, label: &str| {
         Some((format!("{label} {ours:?}"), format!("{label} {theirs:?}")))

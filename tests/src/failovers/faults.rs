@@ -45,7 +45,7 @@ impl Runner<'_> {
         let exits = self.fixture.detected_exits();
         progress.mark(shard);
         self.fixture.cluster.kill(victim);
-        if self.plan.scenario == Scenario::Reverse {
+        if self.plan.scenario == Scenario::ForcedFailover {
             let other = self.replica(shard, victim);
             let [_, forced] = self.fixture.promotion_commands();
             self.promote(other, forced)?;

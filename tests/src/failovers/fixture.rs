@@ -12,7 +12,7 @@ use almandine_probe::{Deployment, WriteProgress};
 use almandine_storage::Rng;
 
 use super::scenario::Layout;
-use crate::authority::Authority;
+use crate::authority::CertificateAuthority;
 use crate::cluster::{Cluster, ClusterMode, Plan as Nodes};
 use crate::process::wait_until;
 use crate::resp::Value;
@@ -35,7 +35,7 @@ pub(super) struct Fixture {
     ack_mode: AckMode,
     mode: ClusterMode,
     /// Kept alive because restarted nodes read its certificates.
-    _authority: Option<Authority>,
+    _authority: Option<CertificateAuthority>,
 }
 
 /// How many of `nodes` members are voters.
@@ -59,7 +59,7 @@ impl Fixture {
         let args = ["--appendonly", "yes", "--ack-mode", layout.ack_mode.name()];
         let setup = Nodes::new().mode(layout.mode);
         let mut setup = setup.args(&args).args(layout.args);
-        let authority = layout.has_tls.then(Authority::new);
+        let authority = layout.has_tls.then(CertificateAuthority::new);
         if let Some(authority) = &authority {
             let files = authority.args("server");
             let files: Vec<&str> = files.iter().map(String::as_str).collect();

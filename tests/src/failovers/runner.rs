@@ -136,11 +136,11 @@ impl Runner<'_> {
             Scenario::Frozen => self.freeze(shard, progress),
             Scenario::FrozenReplica => self.freeze_and_kill(shard, progress),
             Scenario::Partition => self.isolate(shard, progress),
-            Scenario::Reverse | Scenario::Automatic | Scenario::Witness => {
+            Scenario::ForcedFailover | Scenario::Automatic | Scenario::Witness => {
                 self.kill(shard, progress)
             }
             Scenario::RestartEmpty => self.restart_empty(shard, progress),
-            Scenario::Double => self.kill_two(shard, progress),
+            Scenario::TwoPrimariesKilled => self.kill_two(shard, progress),
             Scenario::FullSync => self.kill_during_resync(shard, progress),
             Scenario::Snapshot => {
                 self.kill_during_save(shard, progress, "BGSAVE", "rdb_bgsave_in_progress:1")

@@ -13,7 +13,7 @@ use crate::cluster::ClusterMode;
 pub enum Scenario {
     /// With two nodes, the primary is killed, CLUSTER FAILOVER FORCE promotes the replica, and the old primary rejoins.
     /// The roles alternate each round.
-    Reverse,
+    ForcedFailover,
     /// A primary is killed and replaced by automatic failover.
     Automatic,
     /// Like `Automatic`, with two nodes and a witness (a Raft voter without data).
@@ -35,7 +35,7 @@ pub enum Scenario {
     /// A primary is killed during an AOF rewrite.
     Rewrite,
     /// A primary is killed, then the next one, then both return.
-    Double,
+    TwoPrimariesKilled,
     /// The primary's disk is temporarily full, and the primary may be killed meanwhile.
     FullPrimary,
     /// Like `FullPrimary`, but a replica's disk is full.
@@ -66,13 +66,14 @@ pub(super) struct Layout {
 }
 
 use Scenario::{
-    Automatic, Double, Frozen, FrozenReplica, FullPrimary, FullReplica, FullSync, Partition,
-    Planned, RestartEmpty, Reverse, Rewrite, SlowPrimary, SlowReplica, Snapshot, Witness,
+    Automatic, ForcedFailover, Frozen, FrozenReplica, FullPrimary, FullReplica, FullSync,
+    Partition, Planned, RestartEmpty, Rewrite, SlowPrimary, SlowReplica, Snapshot,
+    TwoPrimariesKilled, Witness,
 };
 
 impl Scenario {
     pub const ALL: [Scenario; 16] = [
-        Reverse,
+        ForcedFailover,
         Automatic,
         Witness,
         Planned,
@@ -83,7 +84,7 @@ impl Scenario {
         FullSync,
         Snapshot,
         Rewrite,
-        Double,
+        TwoPrimariesKilled,
         FullPrimary,
         FullReplica,
         SlowPrimary,
@@ -93,7 +94,7 @@ impl Scenario {
     /// Returns the command-line name.
     pub fn name(self) -> &'static str {
         match self {
-            Reverse => "reverse",
+            ForcedFailover => "reverse",
             Automatic => "automatic",
             Witness => "witness",
             Planned => "planned",
@@ -104,7 +105,7 @@ impl Scenario {
             FullSync => "full-sync",
             Snapshot => "snapshot",
             Rewrite => "rewrite",
-            Double => "double",
+            TwoPrimariesKilled => "double",
             FullPrimary => "full-primary",
             FullReplica => "full-replica",
             SlowPrimary => "slow-primary",
@@ -120,7 +121,7 @@ impl Scenario {
     /// Returns the number of replicas per shard.
     fn replicas(self, shards: usize) -> Result<usize, String> {
         match (self, shards) {
-            (Reverse | Witness, 1) => Ok(1),
+            (ForcedFailover | Witness, 1) => Ok(1),
             (_, 1) => Ok(2),
             (Automatic | Planned | Frozen | Partition | RestartEmpty, _) => Ok(1),
             _ => Err(format!("{self} supports only one shard")),
@@ -142,7 +143,7 @@ impl Scenario {
             witnesses: match self {
                 Witness => 1,
                 // Two of the three data nodes are down at once.
-                Double => 2,
+                TwoPrimariesKilled => 2,
                 _ => 0,
             },
             ack_mode: plan.ack_mode,

@@ -30,7 +30,7 @@ impl fmt::Display for Disk {
 impl Disk {
     pub(super) fn new(dir: &Directory) -> Disk {
         let dir = dir.path("");
-        match sys::mount_memory_if_permitted(&dir, SIZE) {
+        match sys::mount_tmpfs_if_permitted(&dir, SIZE) {
             true => Disk::Mounted { dir },
             false => Disk::Limited { dir },
         }
@@ -42,7 +42,7 @@ impl Disk {
             Disk::Mounted { dir } => {
                 let is_full = || {
                     let used = SIZE - sys::free_space(dir).expect("tmpfs is mounted");
-                    sys::resize_memory(dir, used + FREE_BYTES).is_ok()
+                    sys::resize_tmpfs(dir, used + FREE_BYTES).is_ok()
                 };
                 // Retry, because the node may outgrow the new size before the resize.
                 while !is_full() {}
@@ -60,7 +60,7 @@ impl Disk {
     /// Restores the free space. The node may already have exited.
     pub(super) fn free(&self, node: &ServerProcess) {
         match self {
-            Disk::Mounted { dir } => sys::resize_memory(dir, SIZE).expect("grow the tmpfs"),
+            Disk::Mounted { dir } => sys::resize_tmpfs(dir, SIZE).expect("grow the tmpfs"),
             Disk::Limited { .. } => drop(sys::change_file_limit(node.pid(), u64::MAX)),
         }
     }

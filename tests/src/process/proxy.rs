@@ -28,15 +28,15 @@ struct Shared {
     is_closed: AtomicBool,
     is_stopped: AtomicBool,
     faults: Mutex<Faults>,
-    is_released: Condvar,
+    resumed: Condvar,
 }
 
 /// Both sides of a connection.
 struct Connection {
     number: usize,
     source: IpAddr,
-    near: TcpStream,
-    far: TcpStream,
+    incoming: TcpStream,
+    outgoing: TcpStream,
 }
 
 /// Decides whether to hold a connection, from the bytes just read and the total read in that direction.
@@ -45,9 +45,9 @@ type HoldCondition = fn(&[u8], usize) -> bool;
 /// The active and scheduled faults.
 #[derive(Default)]
 struct Faults {
-    is_held: bool,
+    is_paused: bool,
     /// Bytes left before forwarding is paused.
-    until_hold: Option<usize>,
+    until_pause: Option<usize>,
     /// Bytes left before the proxy closes.
     until_close: Option<usize>,
     /// The ID of the first connection that may be held individually, and the condition for that.
@@ -83,7 +83,7 @@ impl Proxy {
             is_closed: AtomicBool::new(false),
             is_stopped: AtomicBool::new(false),
             faults: Mutex::default(),
-            is_released: Condvar::new(),
+            resumed: Condvar::new(),
         });
         let acceptor = shared.clone();
         thread::spawn(move || acceptor.accept(&listener));
@@ -124,7 +124,7 @@ impl Proxy {
         faults.stalled.clear();
         faults.refused.clear();
         drop(faults);
-        self.shared.is_released.notify_all();
+        self.shared.resumed.notify_all();
     }
 
     /// Breaks all connections and lets none through until [`Proxy::open`].
@@ -143,31 +143,31 @@ impl Proxy {
         self.shared.is_closed.load(Ordering::Acquire)
     }
 
-    /// Stops forwarding until [`Proxy::release`], keeping connections open.
-    pub fn hold(&self) {
-        self.shared.faults().is_held = true;
+    /// Stops forwarding until [`Proxy::resume`], keeping connections open.
+    pub fn pause(&self) {
+        self.shared.faults().is_paused = true;
     }
 
-    /// Like [`Proxy::hold`], after `bytes` more bytes.
-    pub fn hold_after(&self, bytes: usize) {
-        self.shared.faults().until_hold = Some(bytes);
+    /// Like [`Proxy::pause`], after `bytes` more bytes.
+    pub fn pause_after(&self, bytes: usize) {
+        self.shared.faults().until_pause = Some(bytes);
     }
 
-    /// Holds each future connection when it meets `condition`, until [`Proxy::release`].
+    /// Holds each future connection when it meets `condition`, until [`Proxy::resume`].
     pub fn hold_new_connections(&self, condition: HoldCondition) {
         self.shared.faults().hold_condition = Some((self.connections(), condition));
     }
 
     /// Returns whether forwarding is paused.
-    pub fn is_holding(&self) -> bool {
+    pub fn has_paused(&self) -> bool {
         let faults = self.shared.faults();
-        faults.is_held || faults.is_condition_met
+        faults.is_paused || faults.is_condition_met
     }
 
     /// Resumes forwarding.
-    pub fn release(&self) {
+    pub fn resume(&self) {
         *self.shared.faults() = Faults::default();
-        self.shared.is_released.notify_all();
+        self.shared.resumed.notify_all();
     }
 
     /// Lets connections through again.
@@ -180,7 +180,7 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         self.shared.is_stopped.store(true, Ordering::Release);
         self.close();
-        self.release();
+        self.resume();
         // Wakes the thread that accepts.
         let _ = TcpStream::connect(self.address);
     }
@@ -207,20 +207,20 @@ impl Shared {
     }
 
     /// Counts `bytes` towards a scheduled pause, and blocks while forwarding for `source` is paused.
-    fn wait_while_held(&self, bytes: usize, source: IpAddr) {
+    fn wait_while_paused(&self, bytes: usize, source: IpAddr) {
         let mut faults = self.faults();
-        if let Some(left) = &mut faults.until_hold {
+        if let Some(left) = &mut faults.until_pause {
             *left = left.saturating_sub(bytes);
-            faults.is_held |= faults.until_hold == Some(0);
+            faults.is_paused |= faults.until_pause == Some(0);
         }
         // Ignore poisoning: the guard is dropped at once.
-        let is_held = |faults: &mut Faults| faults.is_held || faults.stalled.contains(&source);
-        drop(self.is_released.wait_while(faults, is_held));
+        let is_paused = |faults: &mut Faults| faults.is_paused || faults.stalled.contains(&source);
+        drop(self.resumed.wait_while(faults, is_paused));
     }
 
     /// Blocks while connection `number` meets the [`HoldCondition`].
     fn wait_while_condition_met(&self, number: usize, bytes: &[u8], total: usize) {
-        drop(self.is_released.wait_while(self.faults(), |faults| {
+        drop(self.resumed.wait_while(self.faults(), |faults| {
             let is_met = faults
                 .hold_condition
                 .is_some_and(|(first, condition)| number >= first && condition(bytes, total));
@@ -249,15 +249,15 @@ impl Shared {
             if self.is_stopped.load(Ordering::Acquire) {
                 return;
             }
-            let Ok(near) = stream else { continue };
-            let Ok(source) = near.peer_addr().map(|source| source.ip()) else {
+            let Ok(incoming) = stream else { continue };
+            let Ok(source) = incoming.peer_addr().map(|source| source.ip()) else {
                 continue;
             };
             if self.refuses(source) {
                 continue;
             }
             // Many tests deliberately stop the target.
-            let _ = self.join(near, source);
+            let _ = self.join(incoming, source);
         }
     }
 
@@ -265,9 +265,9 @@ impl Shared {
         self.is_closed.load(Ordering::Acquire) || self.faults().refused.contains(&source)
     }
 
-    fn join(self: &Arc<Self>, near: TcpStream, source: IpAddr) -> io::Result<()> {
-        let far = TcpStream::connect(self.target)?;
-        for stream in [&near, &far] {
+    fn join(self: &Arc<Self>, incoming: TcpStream, source: IpAddr) -> io::Result<()> {
+        let outgoing = TcpStream::connect(self.target)?;
+        for stream in [&incoming, &outgoing] {
             stream.set_nodelay(true)?;
             sys::set_receive_buffer(stream.as_fd(), RECEIVE_BUFFER)?;
         }
@@ -276,8 +276,8 @@ impl Shared {
             Ok(Connection {
                 number,
                 source,
-                near: near.try_clone()?,
-                far: far.try_clone()?,
+                incoming: incoming.try_clone()?,
+                outgoing: outgoing.try_clone()?,
             })
         };
         let (upstream, downstream) = (connection()?, connection()?.reversed());
@@ -296,14 +296,14 @@ impl Shared {
     /// Copies bytes in one direction of a connection.
     fn forward(&self, mut direction: Connection) {
         let (mut bytes, mut total) = (vec![0; 64 << 10], 0);
-        while let Ok(count) = direction.near.read(&mut bytes)
+        while let Ok(count) = direction.incoming.read(&mut bytes)
             && count > 0
         {
             total += count;
             self.wait_while_condition_met(direction.number, &bytes[..count], total);
-            self.wait_while_held(count, direction.source);
+            self.wait_while_paused(count, direction.source);
             let allowed = self.allowance(count);
-            if direction.far.write_all(&bytes[..allowed]).is_err() || allowed < count {
+            if direction.outgoing.write_all(&bytes[..allowed]).is_err() || allowed < count {
                 break;
             }
         }
@@ -316,14 +316,14 @@ impl Shared {
 impl Connection {
     fn reversed(self) -> Connection {
         Connection {
-            near: self.far,
-            far: self.near,
+            incoming: self.outgoing,
+            outgoing: self.incoming,
             ..self
         }
     }
 
     fn shutdown(&self) {
-        for stream in [&self.near, &self.far] {
+        for stream in [&self.incoming, &self.outgoing] {
             // The other side may have closed it already.
             let _ = stream.shutdown(Shutdown::Both);
         }

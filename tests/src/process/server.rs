@@ -370,16 +370,16 @@ impl ServerProcess {
     }
 
     /// Returns the voluntary context switches of all threads.
-    pub fn sleeps(&self) -> u64 {
+    pub fn context_switches(&self) -> u64 {
         let threads = fs::read_dir(format!("/proc/{}/task", self.pid()));
-        let sleeps = |thread: fs::DirEntry| {
+        let context_switches = |thread: fs::DirEntry| {
             let status = fs::read_to_string(thread.path().join("status")).ok()?;
             let mut lines = status.lines();
             let count = lines.find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
             count.trim().parse::<u64>().ok()
         };
         let threads = threads.expect("a running process has threads");
-        threads.flatten().filter_map(sleeps).sum()
+        threads.flatten().filter_map(context_switches).sum()
     }
 
     /// Returns the server's family and version.

@@ -39,7 +39,7 @@ fn start_spawner() -> Sender<SpawnRequest> {
     let (requests, inbox) = channel::<SpawnRequest>();
     std::thread::spawn(move || {
         for mut request in inbox {
-            sys::tie_child(&mut request.command, request.cpu);
+            sys::kill_with_parent(&mut request.command, request.cpu);
             // The caller is gone, so kill the child.
             if let Err(unwanted) = request.reply.send(request.command.spawn())
                 && let Ok(mut child) = unwanted.0

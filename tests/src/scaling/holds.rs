@@ -39,13 +39,13 @@ impl Cluster {
         });
         let started = start();
         self.wait(&format!("a migration to reach {stage:?}"), |it| {
-            it.proxy(target).is_holding()
+            it.proxy(target).has_paused()
         });
         started
     }
 
     /// Lets migrations to `target` continue.
     pub fn release_migration(&self, target: usize) {
-        self.proxy(target).release();
+        self.proxy(target).resume();
     }
 }

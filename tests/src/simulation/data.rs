@@ -27,7 +27,7 @@ pub(super) enum Packet {
         log: Log,
         history: Rc<History>,
         /// The sender's shard and epoch.
-        term: Option<(ShardId, u64)>,
+        shard_epoch: Option<(ShardId, u64)>,
     },
     /// A replica acknowledges an offset.
     Confirm { link: u64, offset: usize },
@@ -68,7 +68,7 @@ pub(super) struct Resync {
 pub(super) struct PendingWrite {
     pub(super) write: u64,
     offset: usize,
-    leadership: u64,
+    abandon_count: u64,
 }
 
 /// A node's dataset and replication state. `history` lists its replication IDs and their offsets.
@@ -87,7 +87,7 @@ pub(super) struct Data {
     /// The offset that all awaited replicas have acknowledged, or `None` if none is awaited.
     confirmed: Option<usize>,
     /// Incremented whenever pending writes are abandoned, so that they are never acknowledged.
-    leadership: u64,
+    abandon_count: u64,
     waiting: VecDeque<PendingWrite>,
 }
 
@@ -117,7 +117,7 @@ impl Data {
             upstream: None,
             awaited: BTreeSet::new(),
             confirmed: None,
-            leadership: 0,
+            abandon_count: 0,
             waiting: VecDeque::new(),
         }
     }
@@ -131,7 +131,7 @@ impl Data {
             quarantine: self.quarantine.clone(),
             ..Data::new(self.log.clone(), id)
         };
-        data.begin_term(id);
+        data.switch_id(id);
         data
     }
 
@@ -149,8 +149,8 @@ impl Data {
         Rc::make_mut(&mut self.log).split_off(kept)
     }
 
-    pub(super) fn begin_term(&mut self, id: Id) {
-        Rc::make_mut(&mut self.history).start_term(id, self.log.len() as u64);
+    pub(super) fn switch_id(&mut self, id: Id) {
+        Rc::make_mut(&mut self.history).switch_id(id, self.log.len() as u64);
     }
 
     pub(super) fn is_complete(&self) -> bool {
@@ -167,15 +167,15 @@ impl Data {
         self.waiting.push_back(PendingWrite {
             write,
             offset: self.log.len(),
-            leadership: self.leadership,
+            abandon_count: self.abandon_count,
         });
     }
 
     /// Removes and returns the pending writes that can now be acknowledged.
     pub(super) fn acknowledge(&mut self) -> Vec<u64> {
-        let leadership = self.leadership;
+        let abandon_count = self.abandon_count;
         self.waiting
-            .retain(|waiting| waiting.leadership == leadership);
+            .retain(|waiting| waiting.abandon_count == abandon_count);
         let safe = self.confirmed.unwrap_or(self.log.len());
         let count = self
             .waiting
@@ -187,7 +187,7 @@ impl Data {
     }
 
     pub(super) fn abandon_pending(&mut self) {
-        self.leadership += 1;
+        self.abandon_count += 1;
         self.confirmed = Some(0);
     }
 
@@ -236,7 +236,7 @@ impl Data {
     pub(super) fn apply_stream(
         &mut self,
         (log, history): (&Log, &Rc<History>),
-        rewinds: bool,
+        may_undo_writes: bool,
         resync: Resync,
         now: u64,
     ) -> Result<bool, String> {
@@ -249,12 +249,12 @@ impl Data {
         }
         let mut running = upstream.resync;
         if !upstream.is_linked && running.is_none() {
-            let divergence = self.preserve(log, history)?;
+            let divergence = self.quarantine_diverged(log, history)?;
             let continues = match divergence {
                 Divergence::None => {
                     self.contents != Contents::Flushed && log.starts_with(&self.log)
                 }
-                Divergence::Suffix { .. } => rewinds,
+                Divergence::Suffix { .. } => may_undo_writes,
                 Divergence::Dataset => false,
             };
             running = (!continues).then_some(resync);
@@ -283,7 +283,7 @@ impl Data {
 
     /// Quarantines diverged writes as the real node would, and checks that every write survives on the primary or in
     /// quarantine.
-    fn preserve(&mut self, log: &Log, history: &History) -> Result<Divergence, String> {
+    fn quarantine_diverged(&mut self, log: &Log, history: &History) -> Result<Divergence, String> {
         let offset = self.log.len() as u64;
         let common = history.common_offset(log.len() as u64, &self.history, offset);
         let divergence = Divergence::of(offset, common);

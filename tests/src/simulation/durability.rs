@@ -27,7 +27,7 @@ pub(super) struct Acked {
 
 /// The host that serves a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Server {
+pub(super) struct ServingPrimary {
     pub(super) host: usize,
     pub(super) generation: GenerationId,
     pub(super) epoch: u64,
@@ -42,7 +42,7 @@ pub(super) struct DurabilityChecker {
     /// The intervals in which each host or its links had a fault.
     faults: BTreeMap<usize, Vec<(u64, u64)>>,
     /// Each shard's last serving primary, and its read count.
-    servers: BTreeMap<ShardId, (Server, u64)>,
+    last_primaries: BTreeMap<ShardId, (ServingPrimary, u64)>,
     pub(super) acknowledged: u64,
     pub(super) lost: u64,
 }
@@ -90,7 +90,7 @@ impl DurabilityChecker {
     }
 
     /// Returns whether `server` may lack a non-durable write.
-    fn is_excused(&self, acked: &Acked, server: Server) -> bool {
+    fn is_loss_permitted(&self, acked: &Acked, server: ServingPrimary) -> bool {
         acked.generation != server.generation
             || !acked.replicas.contains(&server.host)
             || [acked.by, server.host]
@@ -103,11 +103,11 @@ impl DurabilityChecker {
     pub(super) fn check(
         &mut self,
         shard: ShardId,
-        server: Server,
+        server: ServingPrimary,
         log: &[u64],
         descends_from: impl Fn(GenerationId) -> bool,
     ) -> Result<(), String> {
-        let (last, count) = self.servers.entry(shard).or_insert((server, 0));
+        let (last, count) = self.last_primaries.entry(shard).or_insert((server, 0));
         *count += 1;
         // An unchanged server keeps its writes, so check only every 16th read.
         if *last == server && *count % 16 != 1 {
@@ -130,8 +130,8 @@ impl DurabilityChecker {
             }
             // Generations forced on opposite sides of a partition are independent.
             let is_forced = self.forced.contains(&shard) || !descends_from(acked.generation);
-            let is_excused = !acked.is_durable && self.is_excused(acked, server);
-            if !is_forced && !is_excused {
+            let is_loss_permitted = !acked.is_durable && self.is_loss_permitted(acked, server);
+            if !is_forced && !is_loss_permitted {
                 return Err(format!(
                     "serves shard {shard} without write {write}: {acked:?}, {server:?}"
                 ));

@@ -69,13 +69,13 @@ impl World {
         self.hosts[host].incarnation += 1;
         self.hosts[host].frozen_until = 0;
         if self.rng.below(2) == 0 {
-            let is_pending_write = |event: &SimEvent| matches!(event, SimEvent::Durable(target, issued_in, ..) if *target == host && *issued_in == incarnation);
+            let is_pending_write = |event: &SimEvent| matches!(event, SimEvent::DiskWriteCompleted(target, issued_in, ..) if *target == host && *issued_in == incarnation);
             let sequence = self
                 .pending
                 .iter()
                 .find(|(_, event)| is_pending_write(event))
                 .map(|(&sequence, _)| sequence);
-            if let Some(SimEvent::Durable(_, _, number, mut writes, are_independent)) =
+            if let Some(SimEvent::DiskWriteCompleted(_, _, number, mut writes, are_independent)) =
                 sequence.and_then(|sequence| self.pending.remove(&sequence))
             {
                 // If the batch need not be atomic, any one write may be lost.
@@ -195,9 +195,9 @@ impl World {
     /// Returns how long `event` must be postponed because its host is frozen.
     pub(super) fn frozen_for(&self, event: &SimEvent) -> Option<u64> {
         let host = match event {
-            SimEvent::Tick(host, _) | SimEvent::Arrive(host, _) | SimEvent::Durable(host, ..) => {
-                *host
-            }
+            SimEvent::Tick(host, _)
+            | SimEvent::Arrive(host, _)
+            | SimEvent::DiskWriteCompleted(host, ..) => *host,
             SimEvent::Replication((host, _), ..) => *host,
             SimEvent::Start(_) | SimEvent::HealLinks(_) | SimEvent::EndDegradation => return None,
         };
@@ -310,7 +310,7 @@ impl World {
             _ => 100,
         };
         let loading_until = self.now + self.rng.below(max_load_ms) as u64;
-        let id = self.service.stream_id();
+        let id = self.service.next_replication_id();
         let Some(runtime) = self.runtime(host) else {
             return Ok(());
         };
@@ -339,9 +339,9 @@ impl World {
 
     /// Returns the host's shard if another promotable member has every acknowledged write and no node has a truncated
     /// AOF.
-    pub(super) fn shard_with_spare(&self, host: usize) -> Option<ShardId> {
+    pub(super) fn shard_with_other_copy(&self, host: usize) -> Option<ShardId> {
         let shard = self.hosts[host].runtime.as_ref()?.role()?.shard()?;
-        let is_spare = |other: usize| {
+        let has_complete_copy = |other: usize| {
             let state = &self.hosts[other];
             let Some(runtime) = state.runtime.as_ref().filter(|_| state.machine.is_some()) else {
                 return false;
@@ -351,7 +351,7 @@ impl World {
                 .service
                 .synced
                 .range((other, shard, 0)..=(other, shard, u64::MAX));
-            let served = self.service.last_servers.get(&shard);
+            let served = self.service.last_serving_primaries.get(&shard);
             let has_joined = runtime.group.is_none()
                 || syncs.next().is_some()
                 || served.is_some_and(|&(node, _)| node == state.node_id);
@@ -363,17 +363,17 @@ impl World {
         };
         let mut runtimes = self.hosts.iter().filter_map(|state| state.runtime.as_ref());
         let are_aofs_intact = runtimes.all(|runtime| !runtime.data.is_truncated);
-        (are_aofs_intact && (0..self.len()).any(is_spare)).then_some(shard)
+        (are_aofs_intact && (0..self.len()).any(has_complete_copy)).then_some(shard)
     }
 
     /// Kills the process and deletes its data files, if the shard has another complete copy.
     pub(super) fn wipe(&mut self, host: usize, pause: u64) {
-        let Some(shard) = self.shard_with_spare(host) else {
+        let Some(shard) = self.shard_with_other_copy(host) else {
             return;
         };
         self.service.wiped.insert(shard);
         self.crash(host, pause);
-        let id = self.service.stream_id();
+        let id = self.service.next_replication_id();
         if let Some(runtime) = self.runtime(host) {
             runtime.data.wipe(id);
         }
@@ -381,7 +381,7 @@ impl World {
 
     /// Simulates a power loss that truncates the AOF, if the shard has another complete copy.
     pub(super) fn lose_tail(&mut self, host: usize, pause: u64) {
-        let Some(shard) = self.shard_with_spare(host) else {
+        let Some(shard) = self.shard_with_other_copy(host) else {
             return;
         };
         self.crash(host, pause);

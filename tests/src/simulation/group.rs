@@ -63,7 +63,7 @@ impl GroupNode {
     }
 
     /// Whether the node must not act as a primary, even with a lease.
-    pub(super) fn is_held(&self) -> bool {
+    pub(super) fn must_not_serve(&self) -> bool {
         self.awaits_seeds || !self.is_primary
     }
 

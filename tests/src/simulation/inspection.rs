@@ -134,7 +134,7 @@ impl World {
         let primary = self.host_of(shard_state.primary).and_then(runtime);
         let has_lost_data = primary.is_some_and(|primary| !primary.data.is_complete())
             || self.service.wiped.contains(&shard);
-        let last = self.service.last_servers.get(&shard);
+        let last = self.service.last_serving_primaries.get(&shard);
         let served_last = last.is_some_and(|&(node, _)| node == candidate);
         let epoch = last.map_or(expected_epoch, |&(_, epoch)| epoch.min(expected_epoch));
         let has_synced = self.host_of(candidate).is_none_or(|candidate| {

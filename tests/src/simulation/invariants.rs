@@ -20,7 +20,7 @@ pub(super) type GenerationId = (ClusterId, Generation);
 #[derive(Debug, Default)]
 pub(super) struct Invariants {
     /// Clusters are being merged, so their members may leave them without being removed.
-    pub(super) allows_moves: bool,
+    pub(super) is_merging: bool,
     /// The Raft leader of each term.
     leaders: BTreeMap<(GenerationId, u64), NodeId>,
     /// The topology at each applied index.
@@ -343,7 +343,7 @@ impl Invariants {
         // A generation started by TAKEOVER may still list a node that the previous one has since removed.
         let generations = self.latest.range(before..);
         let mut generations = generations.take_while(|(generation, _)| generation.0 == before.0);
-        match !self.allows_moves && generations.all(|(_, (_, members))| members.contains(&node)) {
+        match !self.is_merging && generations.all(|(_, (_, members))| members.contains(&node)) {
             true => Err(format!("{node} left {before:?} while still a member")),
             false => Ok(()),
         }
@@ -398,12 +398,12 @@ impl Invariants {
         for (generation, members) in &clusters {
             let of_cluster = |(other, _): &(&GenerationId, &Vec<&Machine>)| other.0 == generation.0;
             let mut lower = clusters.range(..generation).filter(of_cluster).peekable();
-            let is_alone = lower.peek().is_none();
+            let is_oldest_generation = lower.peek().is_none();
             if let Some((other, _)) = lower.find(|(_, peers)| !have_removed(peers, members)) {
                 return Err(format!("{other:?} has not adopted {generation:?}"));
             }
             // Otherwise this generation still lists members that ignore it.
-            if is_alone {
+            if is_oldest_generation {
                 self.check_converged_in(*generation, members, machines)?;
             }
         }

@@ -266,7 +266,7 @@ fn merge(seed: u64, rng: &mut Rng) -> Result<World, String> {
     };
     let before = [0, left].map(|host| (host, log(&world, host)));
     world.run_for(200)?;
-    world.invariants.allows_moves = true;
+    world.invariants.is_merging = true;
     for round in 0.. {
         if (0..all).all(|host| world.member_count(host) == all) {
             break;

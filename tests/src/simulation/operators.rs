@@ -70,11 +70,11 @@ impl Operator {
         let restored = [0, 1, SEEDS][rng.below(3)];
         let writes = (0..restored.min(1) * 5).map(|_| world.service.next_write());
         world.group.backup = Log::new(writes.collect());
-        let (backup_id, first) = (world.service.stream_id(), rng.below(SEEDS));
+        let (backup_id, first) = (world.service.next_replication_id(), rng.below(SEEDS));
         for host in 0..SEEDS {
             let data = match (host + first) % SEEDS < restored {
                 true => Data::new(world.group.backup.clone(), backup_id),
-                false => Data::new(Log::default(), world.service.stream_id()),
+                false => Data::new(Log::default(), world.service.next_replication_id()),
             };
             self.install(world, host, data)?;
             let delay = [0, rng.below(3_000) as u64][rng.below(2)];
@@ -115,7 +115,7 @@ impl Operator {
 
     pub(super) fn install_empty(&mut self, world: &mut World, host: usize) -> Result<(), String> {
         world.stats.operations += 1;
-        let data = Data::new(Log::default(), world.service.stream_id());
+        let data = Data::new(Log::default(), world.service.next_replication_id());
         self.install(world, host, data)
     }
 
@@ -127,7 +127,7 @@ impl Operator {
             .unwrap_or(host);
         let target = [host, primary][rng.below(2)];
         let (pause, is_complete) = (rng.below(2_500) as u64, is_complete(world));
-        let is_expendable = is_complete && world.shard_with_spare(target).is_some();
+        let is_expendable = is_complete && world.shard_with_other_copy(target).is_some();
         match rng.below(16) {
             0..=3 => world.crash(target, pause),
             4 => world.isolate(target, pause),
@@ -139,7 +139,7 @@ impl Operator {
             }
             9 | 10 if is_expendable => self.install_empty(world, target)?,
             11 | 12 if is_complete && !has_spare => self.install_empty(world, SPARE)?,
-            13 if is_complete && has_spare && world.shard_with_spare(SPARE).is_some() => {
+            13 if is_complete && has_spare && world.shard_with_other_copy(SPARE).is_some() => {
                 world.stats.operations += 1;
                 self.retire(world, SPARE, None);
             }
@@ -151,7 +151,7 @@ impl Operator {
 
     /// Runs a copy of a member's directory on the spare host for a while.
     fn run_clone(&mut self, world: &mut World, original: usize, time: u64) -> Result<(), String> {
-        let id = world.service.stream_id();
+        let id = world.service.next_replication_id();
         let Some(data) = world
             .runtime(original)
             .map(|runtime| runtime.data.restarted(id))

@@ -254,7 +254,7 @@ fn wipe_unused(world: &mut World, host: usize, pause: u64) {
     };
     if (0..world.len()).all(|other| world.topology(other).is_some_and(is_unused)) {
         world.crash(host, pause);
-        let id = world.service.stream_id();
+        let id = world.service.next_replication_id();
         if let Some(runtime) = world.runtime(host) {
             runtime.data.wipe(id);
         }

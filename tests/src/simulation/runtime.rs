@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use almandine_cluster::dataset::{Activity, Dataset, Lineage, Observation, Provenance};
 use almandine_cluster::failover::{
-    Authority, DataState, Event, Failover, Impairment, LogView, Now, Position, Reason, Settings,
-    Vitals,
+    Authority, DataState, Event, Failover, HealthSample, Impairment, LogView, Now, Position,
+    Reason, Settings,
 };
 use almandine_cluster::history::Id;
 use almandine_cluster::id::{NodeId, ShardId};
@@ -149,10 +149,10 @@ impl NodeRuntime {
     /// Applies a view of the Raft log to the rest of the node, at the moment that the failover state machine handles
     /// it.
     pub(super) fn apply_log_view(&mut self, log_view: &LogView, true_ms: u64) {
-        let can_be_outvoted = [&log_view.voter_sets.voters, &log_view.voter_sets.pending];
-        let can_be_outvoted = can_be_outvoted.iter().all(|set| set.len() >= 3);
+        let can_be_replaced = [&log_view.voter_sets.voters, &log_view.voter_sets.pending];
+        let can_be_replaced = can_be_replaced.iter().all(|set| set.len() >= 3);
         let since = self.needs_lease_since.unwrap_or(true_ms);
-        self.needs_lease_since = can_be_outvoted.then_some(since);
+        self.needs_lease_since = can_be_replaced.then_some(since);
         let before = self.primary_shard();
         self.log_view = Some(log_view.clone());
         if self.primary_shard().is_none() || self.primary_shard() != before {
@@ -205,10 +205,10 @@ impl NodeRuntime {
 
     /// Returns the shard that the node may currently serve as primary, if that shard has slots or may import some.
     pub(super) fn served_shard(&self, true_ms: u64) -> Option<ShardId> {
-        let is_held = self.group.as_ref().is_some_and(GroupNode::is_held);
+        let must_not_serve = self.group.as_ref().is_some_and(GroupNode::must_not_serve);
         let is_authorized = self.authority.is_valid(self.clock.now(true_ms).ms)
             && self.data.is_complete()
-            && !is_held;
+            && !must_not_serve;
         let primary_shard = self.primary_shard().filter(|_| is_authorized)?;
         let has_slots = !self.shard(primary_shard)?.slots.is_empty();
         (has_slots || self.topology()?.version() >= ClusterVersion::MANAGED)
@@ -227,7 +227,7 @@ impl NodeRuntime {
     pub(super) fn start_serving(&mut self, id: Id, true_ms: u64) {
         if !self.has_served && self.served_shard(true_ms).is_some() {
             self.has_served = true;
-            self.data.begin_term(id);
+            self.data.switch_id(id);
         }
     }
 
@@ -248,8 +248,8 @@ impl NodeRuntime {
     }
 
     /// Returns the health report that the failover state machine gets on every tick.
-    pub(super) fn vitals(&self) -> Vitals {
-        Vitals {
+    pub(super) fn vitals(&self) -> HealthSample {
+        HealthSample {
             impairment: self.impairment.filter(|_| !self.is_isolated()),
             has_replica_contact: !self.is_isolated(),
             writes: self.data.log.len() as u64,
@@ -258,9 +258,9 @@ impl NodeRuntime {
 
     pub(super) fn position(&self) -> Position {
         Position {
-            term: self
+            epoch: self
                 .data_state
-                .map_or(0, |data_state| data_state.position.term),
+                .map_or(0, |data_state| data_state.position.epoch),
             offset: self.data.log.len() as u64,
         }
     }

@@ -20,7 +20,7 @@ use almandine_cluster::topology::AckMode;
 use almandine_cluster::view::Verdict;
 
 use super::data::{Data, Log, Packet, ReplicaLink, Resync, Upstream};
-use super::durability::{Acked, DurabilityChecker, Server};
+use super::durability::{Acked, DurabilityChecker, ServingPrimary};
 use super::invariants::GenerationId;
 use super::keyspace::Keyspace;
 use super::runtime::{Clock, NodeRuntime};
@@ -44,11 +44,11 @@ pub(super) struct Service {
     last_arrival: BTreeMap<(usize, usize), u64>,
     writes: u64,
     links: u64,
-    stream_ids: u64,
+    replication_ids: u64,
     /// Which hosts have completed a sync with the primary of a shard at an epoch.
     pub(super) synced: BTreeSet<(usize, ShardId, u64)>,
     /// The node that served each shard last, and in which epoch.
-    pub(super) last_servers: BTreeMap<ShardId, (NodeId, u64)>,
+    pub(super) last_serving_primaries: BTreeMap<ShardId, (NodeId, u64)>,
     /// The longest full resync transfer during the fault phase.
     pub(super) transfer_max_ms: usize,
     /// Since when each directed link has been partitioned. `(host, host)` records since when that host has been down.
@@ -62,9 +62,9 @@ pub(super) struct Service {
 
 impl Service {
     /// Allocates a replication ID.
-    pub(super) fn stream_id(&mut self) -> Id {
-        self.stream_ids += 1;
-        Id::new(self.stream_ids)
+    pub(super) fn next_replication_id(&mut self) -> Id {
+        self.replication_ids += 1;
+        Id::new(self.replication_ids)
     }
 
     /// Allocates the next write number.
@@ -90,7 +90,7 @@ impl World {
     pub(super) fn serve_clients(&mut self, settings: Settings) -> Result<(), String> {
         self.service.settings = settings;
         for host in 0..self.len() {
-            let data = Data::new(Log::default(), self.service.stream_id());
+            let data = Data::new(Log::default(), self.service.next_replication_id());
             self.hosts[host].runtime = Some(self.new_runtime(data));
             self.on_cluster_change(host)?;
         }
@@ -257,7 +257,7 @@ impl World {
             Effect::Verdicts(_) => return self.report_unreachable(host),
             Effect::Authority(authority) => {
                 runtime.authority = authority;
-                runtime.start_serving(self.service.stream_id(), self.now);
+                runtime.start_serving(self.service.next_replication_id(), self.now);
                 return self.check_single_primary(host);
             }
             Effect::Lagging(replicas) => runtime.lagging = replicas,
@@ -375,14 +375,16 @@ impl World {
             return Ok(None);
         };
         let epoch = runtime.shard(shard).map_or(0, |shard| shard.epoch);
-        let server = Server {
+        let server = ServingPrimary {
             host,
             generation,
             epoch,
         };
         runtime.served_at = Some(now);
-        runtime.start_serving(self.service.stream_id(), now);
-        self.service.last_servers.insert(shard, (node, epoch));
+        runtime.start_serving(self.service.next_replication_id(), now);
+        self.service
+            .last_serving_primaries
+            .insert(shard, (node, epoch));
         if self.service.keyspace.is_some() {
             return Ok(Some(shard));
         }

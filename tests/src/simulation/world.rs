@@ -43,7 +43,7 @@ pub(super) enum SimEvent {
     /// A replication packet, with its receiver and sender as `(host, incarnation)`.
     Replication((usize, u64), (usize, u64), Packet),
     /// A disk write completes: host, incarnation, batch number, writes, and whether a crash may keep only some of them.
-    Durable(usize, u64, u64, Vec<Write>, bool),
+    DiskWriteCompleted(usize, u64, u64, Vec<Write>, bool),
     Start(usize),
     HealLinks(Vec<(usize, usize)>),
     EndDegradation,
@@ -289,7 +289,7 @@ impl World {
                 self.arrive(host, frame)
             }
             SimEvent::Replication(to, from, packet) => self.receive_packet(to, from, packet),
-            SimEvent::Durable(host, incarnation, number, writes, _)
+            SimEvent::DiskWriteCompleted(host, incarnation, number, writes, _)
                 if incarnation == self.hosts[host].incarnation =>
             {
                 self.write(host, writes);
@@ -307,7 +307,7 @@ impl World {
                 self.is_degraded = false;
                 Ok(())
             }
-            SimEvent::Tick(..) | SimEvent::Durable(..) => Ok(()),
+            SimEvent::Tick(..) | SimEvent::DiskWriteCompleted(..) => Ok(()),
         }
     }
 
@@ -425,7 +425,13 @@ impl World {
                 let incarnation = self.hosts[host].incarnation;
                 self.schedule(
                     delay,
-                    SimEvent::Durable(host, incarnation, number, writes, are_independent),
+                    SimEvent::DiskWriteCompleted(
+                        host,
+                        incarnation,
+                        number,
+                        writes,
+                        are_independent,
+                    ),
                 );
             }
             Effect::Send { to, frame, .. } => {

@@ -20,5 +20,5 @@ pub mod words;
 pub use file::{ParseError, Section, Transcript};
 pub use rewrite::rewritten;
 pub use session::Mismatch;
-pub use shape::Shape;
+pub use shape::ReplyText;
 pub use suite::{Report, Runner, find_transcripts};

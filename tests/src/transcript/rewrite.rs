@@ -166,7 +166,7 @@ mod tests {
         let section = &transcript.sections[0];
         let reply = |step, word| StepReply {
             step,
-            shape: super::super::shape::Shape::word(word),
+            shape: super::super::shape::ReplyText::word(word),
             extra: Vec::new(),
             accepted: false,
         };

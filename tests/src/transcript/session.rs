@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::file::{Action, Section};
-use super::shape::{Comparison, Shape};
+use super::shape::{Comparison, ReplyText};
 use super::words;
 use crate::process::{ServerProcess, wait_for, wait_until};
 use crate::resp::{Client, ClientError, Protocol, info_field};
@@ -51,9 +51,9 @@ fn shortened(line: &str) -> String {
 pub(super) struct StepReply {
     /// Index of the step.
     pub(super) step: usize,
-    pub(super) shape: Shape,
+    pub(super) shape: ReplyText,
     /// Further replies already received for a request without an expectation.
-    pub(super) extra: Vec<Shape>,
+    pub(super) extra: Vec<ReplyText>,
     pub(super) accepted: bool,
 }
 
@@ -255,20 +255,24 @@ impl Session<'_> {
     }
 
     /// Reads the next reply, unless `expected` is `(no-reply)`.
-    fn receive_expected(&mut self, name: &str, expected: &Shape) -> Result<Shape, ClientError> {
-        if *expected != Shape::word(NO_REPLY) {
+    fn receive_expected(
+        &mut self,
+        name: &str,
+        expected: &ReplyText,
+    ) -> Result<ReplyText, ClientError> {
+        if *expected != ReplyText::word(NO_REPLY) {
             return self.receive(name);
         }
         // If a reply does arrive, it fails the next expectation or is reported as a leftover.
-        Ok(Shape::word(NO_REPLY))
+        Ok(ReplyText::word(NO_REPLY))
     }
 
-    fn receive(&mut self, name: &str) -> Result<Shape, ClientError> {
+    fn receive(&mut self, name: &str) -> Result<ReplyText, ClientError> {
         let connection = self.connection(name)?;
         let value = match connection.client.receive() {
             Ok(value) => value,
-            Err(ClientError::Closed) => return Ok(Shape::word(CLOSED)),
-            Err(ClientError::TimedOut) => return Ok(Shape::word("(no reply in time)")),
+            Err(ClientError::Closed) => return Ok(ReplyText::word(CLOSED)),
+            Err(ClientError::TimedOut) => return Ok(ReplyText::word("(no reply in time)")),
             Err(other) => return Err(other),
         };
         if let Some(protocol) = connection.requested_protocol.take()
@@ -276,15 +280,15 @@ impl Session<'_> {
         {
             connection.protocol = protocol;
         }
-        Ok(Shape::of(&value, connection.protocol))
+        Ok(ReplyText::of(&value, connection.protocol))
     }
 
     /// Returns the replies that have already arrived.
-    fn drain(&mut self, name: &str) -> Result<Vec<Shape>, ClientError> {
+    fn drain(&mut self, name: &str) -> Result<Vec<ReplyText>, ClientError> {
         let connection = self.connection(name)?;
         let mut shapes = Vec::new();
         while let Ok(Some(value)) = connection.client.receive_now() {
-            shapes.push(Shape::of(&value, connection.protocol));
+            shapes.push(ReplyText::of(&value, connection.protocol));
         }
         Ok(shapes)
     }
@@ -298,7 +302,7 @@ impl Session<'_> {
                     line: section.span.1,
                     request: format!("(the end of the section, client {name:?})"),
                     expected: vec!["nothing more".to_owned()],
-                    actual: Shape::of(&value, connection.protocol).lines(),
+                    actual: ReplyText::of(&value, connection.protocol).lines(),
                 });
             }
         }

@@ -5,9 +5,9 @@ use crate::resp::{Protocol, Value};
 
 /// An actual or expected reply: its first line and its nested elements.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Shape {
+pub struct ReplyText {
     head: String,
-    parts: Vec<Shape>,
+    parts: Vec<ReplyText>,
 }
 
 /// How an expectation is compared.
@@ -21,18 +21,18 @@ pub enum Comparison {
     Pattern,
 }
 
-impl Shape {
+impl ReplyText {
     /// Converts a reply received over `protocol`. A null from the wrong protocol gets a distinct name, so that it
     /// matches no expectation.
-    pub fn of(value: &Value, protocol: Protocol) -> Shape {
-        let nested = |values: &[Value]| values.iter().map(|v| Shape::of(v, protocol)).collect();
-        let pairs = |pairs: &[(Value, Value)]| -> Vec<Shape> {
+    pub fn of(value: &Value, protocol: Protocol) -> ReplyText {
+        let nested = |values: &[Value]| values.iter().map(|v| ReplyText::of(v, protocol)).collect();
+        let pairs = |pairs: &[(Value, Value)]| -> Vec<ReplyText> {
             pairs
                 .iter()
-                .flat_map(|(k, v)| [Shape::of(k, protocol), Shape::of(v, protocol)])
+                .flat_map(|(k, v)| [ReplyText::of(k, protocol), ReplyText::of(v, protocol)])
                 .collect()
         };
-        let leaf = |head: String| Shape {
+        let leaf = |head: String| ReplyText {
             head,
             parts: Vec::new(),
         };
@@ -60,15 +60,15 @@ impl Shape {
             Value::Map(map) => aggregate('%', map.len(), pairs(map)),
             Value::Attribute(attributes, value) => {
                 let mut parts = pairs(attributes);
-                parts.push(Shape::of(value, protocol));
+                parts.push(ReplyText::of(value, protocol));
                 aggregate('|', attributes.len(), parts)
             }
         }
     }
 
     /// Returns a leaf for a pseudo-reply such as `(closed)`.
-    pub fn word(word: &str) -> Shape {
-        Shape {
+    pub fn word(word: &str) -> ReplyText {
+        ReplyText {
             head: word.to_owned(),
             parts: Vec::new(),
         }
@@ -76,7 +76,7 @@ impl Shape {
 
     /// Parses one shape from the start of `lines`, which have no `<` prefixes. Also returns the number of lines
     /// consumed.
-    pub fn parse(lines: &[&str]) -> Result<(Shape, usize), String> {
+    pub fn parse(lines: &[&str]) -> Result<(ReplyText, usize), String> {
         let mut used = 0;
         let shape = parse_at(lines, 0, &mut used)?;
         Ok((shape, used))
@@ -90,7 +90,7 @@ impl Shape {
     }
 
     /// Returns whether `actual` matches this expectation.
-    pub fn accepts(&self, actual: &Shape, comparison: Comparison) -> bool {
+    pub fn accepts(&self, actual: &ReplyText, comparison: Comparison) -> bool {
         match comparison {
             Comparison::Exact => self == actual,
             Comparison::AnyOrder(group) => self.sorted(group) == actual.sorted(group),
@@ -120,8 +120,8 @@ impl Shape {
         }
     }
 
-    fn sorted(&self, group: usize) -> Shape {
-        let mut parts: Vec<Shape> = self.parts.iter().map(|part| part.sorted(group)).collect();
+    fn sorted(&self, group: usize) -> ReplyText {
+        let mut parts: Vec<ReplyText> = self.parts.iter().map(|part| part.sorted(group)).collect();
         let group = match self.head.as_bytes().first() {
             Some(b'%') => 2,
             // An attribute's pairs and value keep their order.
@@ -130,19 +130,20 @@ impl Shape {
             _ if self.parts.iter().any(|part| !part.parts.is_empty()) => 1,
             _ => group,
         };
-        let mut groups: Vec<Vec<Shape>> = parts.chunks(group).map(<[Shape]>::to_vec).collect();
+        let mut groups: Vec<Vec<ReplyText>> =
+            parts.chunks(group).map(<[ReplyText]>::to_vec).collect();
         groups.sort();
         parts.clear();
         parts.extend(groups.into_iter().flatten());
-        Shape {
+        ReplyText {
             head: self.head.clone(),
             parts,
         }
     }
 }
 
-fn aggregate(sign: char, count: usize, parts: Vec<Shape>) -> Shape {
-    Shape {
+fn aggregate(sign: char, count: usize, parts: Vec<ReplyText>) -> ReplyText {
+    ReplyText {
         head: format!("{sign}{count}"),
         parts,
     }
@@ -162,7 +163,7 @@ fn plain(text: &[u8]) -> String {
     out
 }
 
-fn parse_at(lines: &[&str], indent: usize, used: &mut usize) -> Result<Shape, String> {
+fn parse_at(lines: &[&str], indent: usize, used: &mut usize) -> Result<ReplyText, String> {
     let Some(line) = lines.get(*used) else {
         return Err("the reply announces more elements than there are lines".to_owned());
     };
@@ -176,7 +177,7 @@ fn parse_at(lines: &[&str], indent: usize, used: &mut usize) -> Result<Shape, St
     *used += 1;
     let head = canonical(text)?;
     let mut parts = Vec::new();
-    for _ in 0..Shape::part_count(&head).unwrap_or(0) {
+    for _ in 0..ReplyText::part_count(&head).unwrap_or(0) {
         let part = parse_at(lines, indent + 2, used)?;
         let is_rest = part.head == "...";
         parts.push(part);
@@ -184,7 +185,7 @@ fn parse_at(lines: &[&str], indent: usize, used: &mut usize) -> Result<Shape, St
             break;
         }
     }
-    Ok(Shape { head, parts })
+    Ok(ReplyText { head, parts })
 }
 
 /// Normalizes the quoting and escaping of a line.
@@ -273,9 +274,9 @@ const WILDCARDS: [Wildcard; 4] = [
 mod tests {
     use super::*;
 
-    fn shape(text: &str) -> Shape {
+    fn shape(text: &str) -> ReplyText {
         let lines: Vec<&str> = text.lines().collect();
-        let (shape, used) = Shape::parse(&lines).expect("valid shape");
+        let (shape, used) = ReplyText::parse(&lines).expect("valid shape");
         assert_eq!(used, lines.len());
         shape
     }
@@ -290,7 +291,7 @@ mod tests {
 
     #[test]
     fn reply_round_trips() {
-        let written = Shape::of(&reply(), Protocol::Resp2);
+        let written = ReplyText::of(&reply(), Protocol::Resp2);
         let text = "*3\n  \"b\"\n  :1\n  %1\n    \"k\"\n    (nil-array)";
         assert_eq!(written.lines().join("\n"), text);
         assert_eq!(shape(text), written);
@@ -299,10 +300,10 @@ mod tests {
     #[test]
     fn null_of_wrong_protocol_does_not_match() {
         let nil = shape("(nil)");
-        assert_eq!(Shape::of(&Value::Null, Protocol::Resp3), nil);
-        assert_eq!(Shape::of(&Value::NilBulk, Protocol::Resp2), nil);
-        assert_ne!(Shape::of(&Value::Null, Protocol::Resp2), nil);
-        assert_ne!(Shape::of(&Value::NilBulk, Protocol::Resp3), nil);
+        assert_eq!(ReplyText::of(&Value::Null, Protocol::Resp3), nil);
+        assert_eq!(ReplyText::of(&Value::NilBulk, Protocol::Resp2), nil);
+        assert_ne!(ReplyText::of(&Value::Null, Protocol::Resp2), nil);
+        assert_ne!(ReplyText::of(&Value::NilBulk, Protocol::Resp3), nil);
     }
 
     #[test]
@@ -318,14 +319,14 @@ mod tests {
 
     #[test]
     fn patterns_match_wildcards() {
-        let actual = Shape::of(&reply(), Protocol::Resp2);
+        let actual = ReplyText::of(&reply(), Protocol::Resp2);
         assert!(shape("*3\n  \"{any}\"\n  :{int}\n  ...").accepts(&actual, Comparison::Pattern));
         assert!(
             !shape("*3\n  \"{any}\"\n  \"{int}\"\n  ...").accepts(&actual, Comparison::Pattern)
         );
         assert!(shape("*{int}\n  \"b\"\n  ...").accepts(&actual, Comparison::Pattern));
         assert!(!shape("*{int}\n  \"c\"\n  ...").accepts(&actual, Comparison::Pattern));
-        assert!(Shape::parse(&["*{int}", "  \"b\""]).is_err());
+        assert!(ReplyText::parse(&["*{int}", "  \"b\""]).is_err());
         assert!(!accepts_line("{int}", ""));
         assert!(accepts_line("a{hex}z{any}", "a0fz"));
     }
@@ -333,7 +334,7 @@ mod tests {
     #[test]
     fn escapes_trailing_spaces() {
         let error = Value::Error(b"ERR beginning with: ".to_vec());
-        let written = Shape::of(&error, Protocol::Resp2);
+        let written = ReplyText::of(&error, Protocol::Resp2);
         assert_eq!(written.lines(), ["-ERR beginning with:\\x20"]);
         assert_eq!(shape("-ERR beginning with: "), written);
     }

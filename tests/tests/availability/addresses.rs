@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use almandine_probe::free_port;
-use almandine_tests::authority::Authority;
+use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::cluster::{Cluster, Plan};
 use almandine_tests::process::{TestNode, wait_until};
 use almandine_tests::resp::{Client, Value};
@@ -78,7 +78,7 @@ fn a_standalone_node_warns_of_parameters_that_need_peers() {
 #[test]
 fn sentinel_clients_are_given_the_port_that_matches_their_use_of_tls() {
     const REQUEST: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let [port, tls_port] = [(); 2].map(|()| free_port().expect("a port is free"));
     let (sentinel, tls_port) = (
         SocketAddr::from((Ipv4Addr::LOCALHOST, port)),

@@ -105,9 +105,11 @@ fn a_timeout_that_equals_the_default_survives_config_rewrite() {
 #[test]
 fn an_idle_standalone_node_rarely_wakes() {
     let node = TestNode::start();
-    let (started, before) = (Instant::now(), node.sleeps());
-    wait_until(Duration::from_secs(30), || node.sleeps() > before + 100);
-    let rate = (node.sleeps() - before) as f64 / started.elapsed().as_secs_f64();
+    let (started, before) = (Instant::now(), node.context_switches());
+    wait_until(Duration::from_secs(30), || {
+        node.context_switches() > before + 100
+    });
+    let rate = (node.context_switches() - before) as f64 / started.elapsed().as_secs_f64();
     assert!(rate < 60.0, "{rate} wakeups a second");
 }
 

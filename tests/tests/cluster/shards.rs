@@ -10,7 +10,7 @@ use almandine_tests::resp::{Client, Value, info_field};
 
 use crate::fixture::{TIMEOUT, error};
 
-const THREE_SHARDS: [&str; 4] = ["--shards", "3", "--threads", "3"];
+const THREE_COMMAND_THREADS: [&str; 4] = ["--shards", "3", "--threads", "3"];
 /// How long to send reads between INFO checks. INFO itself moves all slots back to the first command thread for a
 /// while.
 const READ_TIME: Duration = Duration::from_millis(250);
@@ -19,7 +19,7 @@ const KEYS: usize = 600;
 /// One node with all slots, and keys in many of them.
 #[track_caller]
 pub(crate) fn node_with_keys(args: &[&str]) -> Cluster {
-    let cluster = Plan::new().args(&THREE_SHARDS).args(args).start(1);
+    let cluster = Plan::new().args(&THREE_COMMAND_THREADS).args(args).start(1);
     cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     cluster.wait_until_ok();
     cluster.fill("key", 0..KEYS);
@@ -102,7 +102,7 @@ fn scan_all(cluster: &Cluster, client: &mut Client) -> BTreeSet<String> {
 }
 
 #[test]
-fn keyspace_commands_cover_all_shards() {
+fn keyspace_commands_cover_all_threads() {
     let cluster = node_with_keys(&[]);
     let mut client = cluster.client(0);
     let all = Value::Integer(KEYS as i64);
@@ -161,7 +161,7 @@ fn every_call_is_counted_once() {
 
 /// A node that sampled only its first command thread would report a third of the hot keys.
 #[test]
-fn hot_keys_of_all_shards_are_found() {
+fn hot_keys_of_all_threads_are_found() {
     const HOT: usize = 30;
     let cluster = node_with_keys(&[]);
     let mut client = cluster.client(0);
@@ -190,7 +190,7 @@ fn hot_keys_of_all_shards_are_found() {
 
 /// Each client uses separate keys, so it can predict every reply.
 #[test]
-fn replies_stay_ordered_across_shards() {
+fn replies_stay_ordered_across_threads() {
     let cluster = node_with_keys(&["--appendonly", "yes"]);
     wait_until_distributed(&cluster, 0);
     thread::scope(|scope| {
@@ -240,7 +240,7 @@ fn count_in_pipelines(mut client: Client, number: usize) {
 }
 
 #[test]
-fn watched_keys_of_any_shard_break_a_transaction() {
+fn watched_keys_of_any_thread_abort_a_transaction() {
     let cluster = node_with_keys(&[]);
     let [mut watcher, mut other] = [cluster.client(0), cluster.client(0)];
     for n in 0..8 {
@@ -264,7 +264,7 @@ fn watched_keys_of_any_shard_break_a_transaction() {
 }
 
 #[test]
-fn blocked_clients_are_served_on_any_shard() {
+fn blocked_clients_are_served_on_any_thread() {
     let cluster = node_with_keys(&[]);
     let [mut waiter, mut other] = [cluster.client(0), cluster.client(0)];
     for n in 0..6 {
@@ -296,7 +296,7 @@ fn blocked_clients_are_served_on_any_shard() {
 }
 
 #[test]
-fn notifications_and_monitor_cover_all_shards() {
+fn notifications_and_monitor_cover_all_threads() {
     let cluster = node_with_keys(&[]);
     let [mut subscriber, mut client] = [cluster.client(0), cluster.client(0)];
     call(&mut subscriber, "SUBSCRIBE __keyevent@0__:set");
@@ -329,7 +329,7 @@ fn notifications_and_monitor_cover_all_shards() {
 }
 
 #[test]
-fn keys_of_all_shards_expire() {
+fn keys_of_all_threads_expire() {
     let cluster = node_with_keys(&["--appendonly", "yes"]);
     wait_until_distributed(&cluster, 0);
     let mut client = cluster.client(0);
@@ -345,7 +345,7 @@ fn keys_of_all_shards_expire() {
 }
 
 #[test]
-fn memory_is_limited_for_all_shards_together() {
+fn memory_is_limited_for_all_threads_together() {
     let cluster = node_with_keys(&[]);
     wait_until_distributed(&cluster, 0);
     let used = info_number(&cluster, 0, "used_memory");

@@ -15,13 +15,13 @@ use crate::shards::{info_number, wait_until_distributed};
 const KEYS: usize = 600;
 const WRITERS: usize = 3;
 
-fn shard_args(shards: &str) -> [&str; 6] {
+fn command_thread_args(shards: &str) -> [&str; 6] {
     ["--shards", shards, "--threads", "3", "--appendonly", "yes"]
 }
 
 #[track_caller]
 fn node(shards: &str) -> Cluster {
-    let cluster = Plan::new().args(&shard_args(shards)).start(1);
+    let cluster = Plan::new().args(&command_thread_args(shards)).start(1);
     cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     cluster.wait_until_ok();
     cluster.fill("key", 0..KEYS);
@@ -87,7 +87,7 @@ fn assert_counted(cluster: &Cluster, number: usize, counts: &Counts) {
 }
 
 #[test]
-fn recovers_from_kill_with_different_shard_count() {
+fn recovers_from_kill_with_different_thread_count() {
     let mut cluster = node("3");
     let mut all = Counts::new();
     for shards in ["2", "1", "3"] {
@@ -119,7 +119,7 @@ fn recovers_from_kill_with_different_shard_count() {
 }
 
 #[test]
-fn a_snapshot_holds_the_keys_of_all_shards() {
+fn a_snapshot_holds_the_keys_of_all_threads() {
     let mut cluster = Plan::new()
         .args(&["--shards", "3", "--threads", "3", "--save", ""])
         .start(1);
@@ -138,7 +138,7 @@ fn a_snapshot_holds_the_keys_of_all_shards() {
 
 /// Covers a full resync under load with distributed slots, then streaming, then a switchover.
 #[test]
-fn replica_with_different_shard_count_syncs_and_takes_over() {
+fn replica_with_different_thread_count_syncs_and_takes_over() {
     let mut cluster = node("2");
     let replica = cluster.add(&["--shards", "3"]);
     let primary = cluster.id(0);
@@ -177,8 +177,8 @@ fn replica_with_different_shard_count_syncs_and_takes_over() {
 
 /// Migrates slots between nodes while both distribute them across command threads.
 #[test]
-fn slots_move_between_nodes_with_several_shards() {
-    let cluster = Plan::new().args(&shard_args("3")).start(2);
+fn slots_move_between_nodes_with_several_command_threads() {
+    let cluster = Plan::new().args(&command_thread_args("3")).start(2);
     cluster.call_ok(0, "CLUSTER ADDSLOTSRANGE 0 8191");
     cluster.call_ok(1, "CLUSTER ADDSLOTSRANGE 8192 16383");
     cluster.meet(0, 1);

@@ -238,7 +238,7 @@ fn pending_failover_pauses_writes() {
         "ERR FAILOVER with force option requires both a timeout and target HOST and IP."
     );
     // Stall the link without closing it.
-    proxy.hold();
+    proxy.pause();
     call(&primary, "SET k before");
     assert_eq!(call(&primary, "FAILOVER"), "OK");
     assert_eq!(state(&primary), "waiting-for-sync");
@@ -270,7 +270,7 @@ fn pending_failover_pauses_writes() {
     assert_eq!(call(&primary, &command), "OK");
     writer.call(&["SET", "k", "later"]).expect("OK");
     assert_eq!(role(&primary), "master");
-    proxy.release();
+    proxy.resume();
     assert_same(&primary, &replica);
 }
 
@@ -281,7 +281,7 @@ fn forced_failover_promotes_lagging_replica() {
     wait_for_replica(&primary, &replica);
     call(&primary, "SET k v");
     assert_same(&primary, &replica);
-    proxy.hold();
+    proxy.pause();
     call(&primary, "SET lost 1");
     let port = replica.address().port();
     let command = format!("FAILOVER TO 127.0.0.1 {port} FORCE TIMEOUT 100");
@@ -290,7 +290,7 @@ fn forced_failover_promotes_lagging_replica() {
         role(&replica) == "master" && state(&primary) == "no-failover"
     });
     assert!(is_done, "{}", primary.log());
-    proxy.release();
+    proxy.resume();
     call(&replica, "SET next term");
     assert_same(&replica, &primary);
     assert_eq!(call(&primary, "EXISTS lost"), "Integer(0)");

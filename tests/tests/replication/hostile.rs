@@ -126,22 +126,22 @@ fn streams() -> Vec<Case> {
 fn fake_primary() -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let address = listener.local_addr().expect("a bound address");
-    let script = Arc::new(Mutex::new(Vec::new()));
-    let shared = script.clone();
+    let bytes_to_send = Arc::new(Mutex::new(Vec::new()));
+    let shared = bytes_to_send.clone();
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            let script = shared.lock().expect("the lock is not poisoned").clone();
+            let bytes_to_send = shared.lock().expect("the lock is not poisoned").clone();
             // The node may disconnect before everything is written.
-            let _ = stream.write_all(&script);
+            let _ = stream.write_all(&bytes_to_send);
             let _ = stream.shutdown(Shutdown::Write);
             let _ = stream.read_to_end(&mut Vec::new());
         }
     });
-    (address, script)
+    (address, bytes_to_send)
 }
 
 fn run_cases(cases: Vec<Case>, diskless: &str) {
-    let (address, script) = fake_primary();
+    let (address, bytes_to_send) = fake_primary();
     let mut node = TestNode::start_with(&["--repl-diskless-load", diskless]);
     node.allow_lost_links();
     node.allow_warning("Cannot replicate from the primary");
@@ -150,7 +150,7 @@ fn run_cases(cases: Vec<Case>, diskless: &str) {
     let before = node.resident_bytes();
     for (number, case) in cases.into_iter().enumerate() {
         let seen = node.log().len();
-        *script.lock().expect("the lock is not poisoned") = case.sent;
+        *bytes_to_send.lock().expect("the lock is not poisoned") = case.sent;
         replicate_from(&node, address);
         let is_logged = wait_until(TIMEOUT, || node.log()[seen..].contains(case.logged));
         let log = node.log();

@@ -71,7 +71,7 @@ fn check_catch_up(primary: &ServerProcess, replica: &ServerProcess) {
     assert_same(primary, replica);
     assert_eq!(syncs(primary), (1, 1), "{}", primary.log());
     // Connected but stalled, beyond its output buffer limit.
-    proxy.hold();
+    proxy.pause();
     for round in 2..5 {
         write(primary, round);
     }
@@ -79,7 +79,7 @@ fn check_catch_up(primary: &ServerProcess, replica: &ServerProcess) {
     assert!(is_served_from_aof, "{}", primary.log());
     rewrite(primary);
     write(primary, 6);
-    proxy.release();
+    proxy.resume();
     assert_same(primary, replica);
     assert_eq!(syncs(primary), (1, 1), "the link was never lost");
     let has_caught_up = wait_until(TIMEOUT, || {
@@ -150,10 +150,10 @@ fn write_during_stalled_resync(
         client.call(&["SET", &key, &value]).expect("OK");
     }
     let proxy = Proxy::to(primary.address());
-    proxy.hold_after(STALL_AFTER);
+    proxy.pause_after(STALL_AFTER);
     replicate_from(replica, proxy.address());
     assert!(
-        wait_until(TIMEOUT, || proxy.is_holding()),
+        wait_until(TIMEOUT, || proxy.has_paused()),
         "the resync did not start"
     );
     let before = primary.resident_bytes();
@@ -186,7 +186,7 @@ fn stalled_full_resync_restarts_at_buffer_limit() {
         log.contains("the replica exceeded client-output-buffer-limit")
     });
     assert!(is_aborted, "{}", primary.log());
-    proxy.release();
+    proxy.resume();
     assert_same(&primary, &replica);
     assert_eq!(syncs(&primary), (2, 0));
 }
@@ -196,9 +196,9 @@ fn stall_full_resync(primary: &mut TestNode, replica: &mut TestNode) -> Proxy {
     primary.allow_lost_links();
     replica.allow_lost_links();
     let proxy = Proxy::to(primary.address());
-    proxy.hold_after(STALL_AFTER);
+    proxy.pause_after(STALL_AFTER);
     replicate_from(replica, proxy.address());
-    assert!(wait_until(TIMEOUT, || proxy.is_holding()));
+    assert!(wait_until(TIMEOUT, || proxy.has_paused()));
     proxy
 }
 
@@ -217,7 +217,7 @@ fn a_stalled_full_resync_finishes_without_an_aof() {
         let is_spilled = || info_number(&mut client, "repl_backlog_histlen") < 2 << 20;
         assert!(wait_until(TIMEOUT, is_spilled));
     }
-    proxy.release();
+    proxy.resume();
     assert_same(&primary, &replica);
     assert_eq!(syncs(&primary), (1, 0));
 }
@@ -240,7 +240,7 @@ fn a_stalled_full_resync_delays_no_write() {
                 .call(&["SET", key, "new"])
                 .expect("a reply while the link stalls");
         }
-        proxy.release();
+        proxy.resume();
         assert_same(&primary, &replica);
         assert_eq!(syncs(&primary), (1, 0));
     }
@@ -274,7 +274,7 @@ fn writes_during_stalled_resync_are_served_from_aof() {
     let is_served_from_aof =
         wait_until(TIMEOUT, || primary.log().contains("streaming from the AOF"));
     assert!(is_served_from_aof, "{}", primary.log());
-    proxy.release();
+    proxy.resume();
     assert_same(&primary, &replica);
     assert_eq!(
         syncs(&primary),

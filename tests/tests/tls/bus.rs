@@ -5,13 +5,13 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use almandine_cluster::topology::AckMode;
-use almandine_tests::authority::{Authority, TIMEOUT};
+use almandine_tests::authority::{CertificateAuthority, TIMEOUT};
 use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
 use almandine_tests::failovers::{self, Scenario};
 use almandine_tests::process::{Tool, wait_until};
 use almandine_tests::resp::{Value, info_field};
 
-fn start(authority: &Authority, count: usize, more: &[&str]) -> Cluster {
+fn start(authority: &CertificateAuthority, count: usize, more: &[&str]) -> Cluster {
     let args = authority.args("server");
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let plan = Plan::new().args(&args).args(&["--appendonly", "yes"]);
@@ -75,7 +75,7 @@ fn tls_cluster_survives_failovers() {
 
 #[test]
 fn bus_rejects_plaintext() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let mut cluster = start(&authority, 1, &["--tls-cluster", "yes"]);
     cluster.allow_warning("check tls-cluster");
     let mut plaintext = TcpStream::connect(cluster.bus(0)).expect("a connection");
@@ -95,7 +95,7 @@ fn set(cluster: &Cluster, number: usize, words: &[&str]) {
 
 #[test]
 fn rotates_secret_and_enables_tls_at_runtime() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let mut cluster = start(&authority, 3, &["--cluster-secret", "old"]);
     // The nodes disagree until the last one has been reconfigured.
     cluster.allow_warning("check tls-cluster");
@@ -137,7 +137,7 @@ fn rotates_secret_and_enables_tls_at_runtime() {
 
 #[test]
 fn reported_port_matches_client_transport() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let cluster = start(&authority, 1, &[]);
     let plain = cluster.port(0);
     assert_eq!(

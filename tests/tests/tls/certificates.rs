@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::scope;
 
-use almandine_tests::authority::{Authority, TIMEOUT};
+use almandine_tests::authority::{CertificateAuthority, TIMEOUT};
 use almandine_tests::process::{Server, ServerBuilder, StartError, TestNode, Tool, wait_until};
 use almandine_tests::resp::Value;
 use almandine_tests::sys;
@@ -27,7 +27,7 @@ fn startup_error(args: &[&str]) -> String {
 
 #[test]
 fn invalid_files_are_reported_at_startup() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     authority.issue_with("old", |params| {
         params.not_before = rcgen::date_time_ymd(2020, 1, 1);
         params.not_after = rcgen::date_time_ymd(2021, 1, 1);
@@ -96,7 +96,7 @@ fn keys_may_be_encrypted_but_not_in_the_old_format() {
     let Some(openssl) = Tool::if_installed("openssl") else {
         return;
     };
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let [key, new, old] = ["server.key", "new.key", "old.key"].map(|name| authority.path(name));
     let encrypt = |args: &[&str]| {
         let tool = openssl.clone().args(args.iter().copied());
@@ -145,7 +145,7 @@ fn set(node: &TestNode, words: &[&str]) -> Value {
 /// Waits until new clients get a certificate other than `before`, and returns it.
 #[track_caller]
 fn wait_for_new_certificate(
-    authority: &Authority,
+    authority: &CertificateAuthority,
     address: std::net::SocketAddr,
     before: &[u8],
 ) -> Vec<u8> {
@@ -160,7 +160,7 @@ fn wait_for_new_certificate(
 
 #[test]
 fn new_certificates_take_effect_under_load_and_wrong_ones_do_not() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let (mut node, address) = authority.node(&["--tls-auto-reload-interval", "1"]);
     node.allow_warning("keeping the old ones");
     let stop = AtomicBool::new(false);
@@ -221,8 +221,8 @@ fn new_certificates_take_effect_under_load_and_wrong_ones_do_not() {
 
 #[test]
 fn enforces_tls_auth_clients() {
-    let authority = Authority::new();
-    let untrusted = Authority::new();
+    let authority = CertificateAuthority::new();
+    let untrusted = CertificateAuthority::new();
     let (mut node, address) = authority.node(&[]);
     node.allow_warning("Error accepting a client connection");
     authority.client(address, Some("client")).ping();
@@ -246,7 +246,7 @@ fn enforces_tls_auth_clients() {
 
 /// Returns the user that the certificate `name` is authenticated as, without AUTH.
 #[track_caller]
-fn user_of(authority: &Authority, address: std::net::SocketAddr, name: &str) -> String {
+fn user_of(authority: &CertificateAuthority, address: std::net::SocketAddr, name: &str) -> String {
     let mut client = authority.client(address, Some(name));
     client.line(b"ACL WHOAMI\r\n");
     client.line(b"").trim_end().to_owned()
@@ -254,7 +254,7 @@ fn user_of(authority: &Authority, address: std::net::SocketAddr, name: &str) -> 
 
 #[test]
 fn certificate_authenticates_only_its_user() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let common_name = |name: &'static str| {
         move |params: &mut rcgen::CertificateParams| {
             params

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use almandine_tests::authority::Authority;
+use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::process::Tool;
 use redis::{ClientTlsConfig, TlsCertificates};
 
 #[test]
 fn redis_cli_and_redis_benchmark_work() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let (_node, address) = authority.node(&[]);
     let port = address.port().to_string();
     let (certificate, key) = (authority.path("client.crt"), authority.path("client.key"));
@@ -54,7 +54,7 @@ fn redis_cli_and_redis_benchmark_work() {
 #[track_caller]
 fn run_program(tool: Option<Tool>, file: &str) {
     let Some(tool) = tool else { return };
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let (_node, address) = authority.node(&[]);
     let program = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("data")
@@ -77,7 +77,7 @@ fn ioredis_works() {
 
 #[test]
 fn the_crate_redis_works() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let (_node, address) = authority.node(&[]);
     let read = |file: &str| std::fs::read(authority.path(file)).expect("a file");
     let certificates = TlsCertificates {

@@ -7,7 +7,7 @@ use std::thread::scope;
 use std::time::{Duration, Instant};
 
 use almandine_storage::Rng;
-use almandine_tests::authority::{Authority, CLASSIC, Client, POST_QUANTUM, TIMEOUT};
+use almandine_tests::authority::{CLASSIC, CertificateAuthority, Client, POST_QUANTUM, TIMEOUT};
 use almandine_tests::process::{TestNode, Tool, wait_until};
 
 fn connect(address: SocketAddr) -> TcpStream {
@@ -26,7 +26,7 @@ fn read_until_closed(mut stream: TcpStream) -> Vec<u8> {
 
 #[test]
 fn incomplete_handshakes_time_out_without_blocking() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let (mut node, address) = authority.node(&[]);
     node.allow_warning("Error accepting a client connection");
     let started = Instant::now();
@@ -52,7 +52,7 @@ fn incomplete_handshakes_time_out_without_blocking() {
 
 #[test]
 fn other_protocols_are_disconnected() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let (mut node, address) = authority.node(&[]);
     node.allow_warning("Error accepting a client connection");
     let mut rng = Rng::new(7);
@@ -86,7 +86,7 @@ fn other_protocols_are_disconnected() {
 
 #[test]
 fn damaged_record_closes_only_its_connection() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let (mut node, address) = authority.node(&[]);
     node.allow_warning("Error accepting a client connection");
     for seed in 0..100 {
@@ -122,7 +122,7 @@ fn exchange(client: &mut Client, length: usize) {
 
 #[test]
 fn values_of_every_length_round_trip() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     for transport in ["auto", "no"] {
         let (_node, address) = authority.node(&["--io-uring", transport]);
         let mut clients: Vec<Client> = (0..4)
@@ -152,7 +152,7 @@ fn renegotiation_is_refused() {
     let Some(openssl) = Tool::if_installed("openssl") else {
         return;
     };
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let (_node, address) = authority.node(&[]);
     let [ca, certificate, key] =
         ["ca.crt", "client.crt", "client.key"].map(|file| authority.path(file));
@@ -185,7 +185,7 @@ fn migrated_connections(node: &TestNode) -> usize {
 
 #[test]
 fn connections_move_to_other_threads_with_their_sessions() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     for transport in ["auto", "no"] {
         let args = [
             "--threads",
@@ -231,7 +231,7 @@ fn connections_move_to_other_threads_with_their_sessions() {
 
 #[test]
 fn negotiates_strongest_allowed_group() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     for (args, offered, chosen, retries) in [
         (&[][..], POST_QUANTUM, "Some(X25519MLKEM768)", false),
         (&[], CLASSIC, "Some(secp384r1)", true),

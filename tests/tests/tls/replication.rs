@@ -3,14 +3,14 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use almandine_probe::free_port;
-use almandine_tests::authority::{Authority, TIMEOUT};
+use almandine_tests::authority::{CertificateAuthority, TIMEOUT};
 use almandine_tests::process::{
     Server, ServerBuilder, ServerProcess, report_if_missing, wait_until,
 };
 use almandine_tests::resp::{Value, info_field};
 
 /// Starts a server with a TLS port and `tls-replication`. Returns `None` for a Redis or Valkey built without TLS.
-fn start(authority: &Authority, server: Server) -> Option<(ServerProcess, SocketAddr)> {
+fn start(authority: &CertificateAuthority, server: Server) -> Option<(ServerProcess, SocketAddr)> {
     let port = free_port().expect("a port");
     let args = authority.args("server").into_iter();
     let args = args
@@ -33,7 +33,7 @@ fn has(server: &ServerProcess, key: &str, value: &Value) -> bool {
 }
 
 #[track_caller]
-fn replicate(authority: &Authority, from: Server, to: Server) {
+fn replicate(authority: &CertificateAuthority, from: Server, to: Server) {
     eprintln!("{from:?} -> {to:?}");
     let (Some((primary, address)), Some((replica, _))) =
         (start(authority, from), start(authority, to))
@@ -77,12 +77,16 @@ fn replicate(authority: &Authority, from: Server, to: Server) {
 
 #[test]
 fn replicates_between_nodes() {
-    replicate(&Authority::new(), Server::Almandine, Server::Almandine);
+    replicate(
+        &CertificateAuthority::new(),
+        Server::Almandine,
+        Server::Almandine,
+    );
 }
 
 #[test]
 fn replicates_to_and_from_peers() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     for peer in Server::peers() {
         replicate(&authority, peer.clone(), Server::Almandine);
         replicate(&authority, Server::Almandine, peer);
@@ -91,7 +95,7 @@ fn replicates_to_and_from_peers() {
 
 #[test]
 fn migrate_uses_tls_with_tls_cluster() {
-    let authority = Authority::new();
+    let authority = CertificateAuthority::new();
     let (from, _) = authority.node(&["--tls-cluster", "yes"]);
     let (to, address) = authority.node(&[]);
     let long = "x".repeat(1_000_000);

@@ -7,9 +7,9 @@ use super::world::World;
 
 /// A replica that has synced with the current primary.
 fn data(offset: u64) -> DataState {
-    let term = healthy_cluster(&[4], 1).topology().shards()[&shard(0)].epoch;
+    let epoch = healthy_cluster(&[4], 1).topology().shards()[&shard(0)].epoch;
     DataState {
-        position: Position { term, offset },
+        position: Position { epoch, offset },
         is_linked: true,
         is_complete: true,
         priority: 100,
@@ -71,7 +71,7 @@ fn skips_zero_priority_and_incomplete_replicas() {
 #[test]
 fn a_replica_that_last_synced_in_another_epoch_is_not_promoted() {
     let mut stale = data(9);
-    stale.position.term += 1;
+    stale.position.epoch += 1;
     assert_eq!(chosen([stale, data(1), stale]), Some(2));
     assert_eq!(chosen([stale; 3]), None);
 }

@@ -149,7 +149,10 @@ fn messages_round_trip() {
     let report = Report {
         seq: round,
         data: Some(DataState {
-            position: Position { term: 3, offset: 4 },
+            position: Position {
+                epoch: 3,
+                offset: 4,
+            },
             is_linked: true,
             is_complete: true,
             priority: 100,
@@ -168,7 +171,10 @@ fn messages_round_trip() {
             took_ms: 9,
         }),
     };
-    let position = Position { term: 1, offset: 2 };
+    let position = Position {
+        epoch: 1,
+        offset: 2,
+    };
     let fence = Fence {
         primary: node(1),
         epoch: 3,

@@ -133,7 +133,7 @@ impl World {
                 // A serving primary's data is complete by definition.
                 data.is_complete |= self.serves(number) == Some(own_shard);
                 if self.serves(number) == Some(own_shard) {
-                    data.position.term = topology.shards()[&own_shard].epoch;
+                    data.position.epoch = topology.shards()[&own_shard].epoch;
                     if host.paused.is_none() {
                         data.position.offset += u64::from(self.rng.below(4) == 0);
                     }

@@ -106,9 +106,9 @@ impl Candidate {
     }
 
     fn set_data(&mut self, offset: u64, is_linked: bool, is_complete: bool) -> bool {
-        let term = self.data.position.term;
+        let epoch = self.data.position.epoch;
         self.proposes(Event::DataChanged(DataState {
-            position: Position { term, offset },
+            position: Position { epoch, offset },
             is_linked,
             is_complete,
             ..self.data
@@ -116,10 +116,10 @@ impl Candidate {
     }
 
     fn receive_pause(&mut self, offset: u64) -> bool {
-        let term = self.data.position.term;
+        let epoch = self.data.position.epoch;
         let message = Message::Handover(HandoverMessage::Paused {
             round: self.round,
-            position: Position { term, offset },
+            position: Position { epoch, offset },
         });
         let from = node(0);
         self.proposes(Event::Received { from, message })
@@ -181,7 +181,7 @@ fn voter_change_delays_pause() {
         })
     };
     assert!(!requests_pause(now, Event::RequestHandover { client: 1 }));
-    now.ms += GRANT_MS - 1;
+    now.ms += VOTER_LEASE_MS - 1;
     assert!(!requests_pause(now, Event::Tick));
     now.ms += 1;
     assert!(requests_pause(now, Event::Tick));

@@ -130,8 +130,13 @@ const TRY_AGAIN: &str = "TryAgain";
 fn migrating_slot_serves_present_keys() {
     let topology = with_migrations();
     let routing = routing_of(&topology, A);
-    assert!(routing.is_open(slot(5)) && routing.is_open(slot(16000)));
-    assert!(!routing.is_open(slot(7)) && !routing.is_open(slot(8)));
+    assert!(
+        routing.is_migrating_or_importing(slot(5))
+            && routing.is_migrating_or_importing(slot(16000))
+    );
+    assert!(
+        !routing.is_migrating_or_importing(slot(7)) && !routing.is_migrating_or_importing(slot(8))
+    );
     let at = |call, keys| route(&routing, &[slot(5), slot(5)], call, keys);
     assert_eq!(at(READ, PRESENT), "OK");
     assert_eq!(at(READ, MISSING), "ASK 5 127.0.0.1:31020");

@@ -27,10 +27,10 @@ impl<H: Copy> Command<H> {
             deprecated: self.deprecated,
             notes: self.notes,
             run: match self.run {
-                Run::Shard(_) => Run::Shard(()),
+                Run::Keyspace(_) => Run::Keyspace(()),
                 Run::Session(_) => Run::Session(()),
                 Run::Node(_) => Run::Node(()),
-                Run::EveryShard(_) => Run::EveryShard(()),
+                Run::EveryKeyspace(_) => Run::EveryKeyspace(()),
                 Run::Container(_) => Run::Container(subcommands()),
                 Run::ContainerOr(..) => Run::ContainerOr((), subcommands()),
             },

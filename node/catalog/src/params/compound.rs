@@ -13,14 +13,16 @@ impl Kind for Addresses {
     type Value = Vec<String>;
     const MULTI_WORD: bool = true;
 
-    fn read(&self, words: &[&[u8]], slot: &mut Vec<String>) -> Result<(), ParamError> {
-        slot.clear();
+    fn read(&self, words: &[&[u8]], parsed: &mut Vec<String>) -> Result<(), ParamError> {
+        parsed.clear();
         if words.len() > 16 {
             return Err(ParamError::new("Too many bind addresses specified."));
         }
         for word in words {
             match std::str::from_utf8(word) {
-                Ok(text) if !text.is_empty() && !text.contains('\0') => slot.push(text.to_owned()),
+                Ok(text) if !text.is_empty() && !text.contains('\0') => {
+                    parsed.push(text.to_owned())
+                }
                 _ => return Err(ParamError::new("Failed to bind to specified addresses.")),
             }
         }
@@ -43,8 +45,8 @@ impl Kind for HostNames {
     type Value = Vec<String>;
     const MULTI_WORD: bool = true;
 
-    fn read(&self, words: &[&[u8]], slot: &mut Vec<String>) -> Result<(), ParamError> {
-        slot.clear();
+    fn read(&self, words: &[&[u8]], parsed: &mut Vec<String>) -> Result<(), ParamError> {
+        parsed.clear();
         let names = words.iter().flat_map(|word| word.split(|b| *b == b','));
         for name in names.filter(|name| !name.is_empty()) {
             let text = std::str::from_utf8(name)
@@ -52,7 +54,7 @@ impl Kind for HostNames {
                 .filter(|name| is_host_pattern(name));
             let error =
                 ParamError::new("expected a host name such as db1.example.com, *.example.com or *");
-            slot.push(text.ok_or(error)?.to_owned());
+            parsed.push(text.ok_or(error)?.to_owned());
         }
         Ok(())
     }
@@ -83,15 +85,15 @@ impl Kind for Seeds {
     type Value = Vec<String>;
     const MULTI_WORD: bool = true;
 
-    fn read(&self, words: &[&[u8]], slot: &mut Vec<String>) -> Result<(), ParamError> {
-        slot.clear();
+    fn read(&self, words: &[&[u8]], parsed: &mut Vec<String>) -> Result<(), ParamError> {
+        parsed.clear();
         for word in words
             .iter()
             .flat_map(|word| word.split(|byte| *byte == b','))
         {
             let seed = std::str::from_utf8(word).ok().filter(|word| is_seed(word));
             let error = ParamError::new("each seed must be host:port or host:port@bus-port");
-            slot.push(seed.ok_or(error)?.to_owned());
+            parsed.push(seed.ok_or(error)?.to_owned());
         }
         Ok(())
     }
@@ -138,9 +140,9 @@ impl Kind for SavePoints {
     type Value = Vec<SavePoint>;
     const MULTI_WORD: bool = true;
 
-    fn read(&self, words: &[&[u8]], slot: &mut Vec<SavePoint>) -> Result<(), ParamError> {
+    fn read(&self, words: &[&[u8]], parsed: &mut Vec<SavePoint>) -> Result<(), ParamError> {
         const INVALID: ParamError = ParamError::new("Invalid save parameters");
-        slot.clear();
+        parsed.clear();
         let pairs = words.chunks_exact(2);
         if !pairs.remainder().is_empty() {
             return Err(INVALID);
@@ -153,7 +155,7 @@ impl Kind for SavePoints {
             if seconds < 1 || changes < 0 {
                 return Err(INVALID);
             }
-            slot.push(SavePoint { seconds, changes });
+            parsed.push(SavePoint { seconds, changes });
         }
         Ok(())
     }
@@ -199,7 +201,7 @@ impl Kind for ClassLimits {
     type Value = OutputLimits;
     const MULTI_WORD: bool = true;
 
-    fn read(&self, words: &[&[u8]], slot: &mut OutputLimits) -> Result<(), ParamError> {
+    fn read(&self, words: &[&[u8]], parsed: &mut OutputLimits) -> Result<(), ParamError> {
         let groups = words.chunks_exact(4);
         if !groups.remainder().is_empty() {
             return Err(ParamError::new(
@@ -208,9 +210,9 @@ impl Kind for ClassLimits {
         }
         for group in groups {
             let limit = match group[0].to_ascii_lowercase().as_slice() {
-                b"normal" => &mut slot.normal,
-                b"replica" | b"slave" => &mut slot.replica,
-                b"pubsub" => &mut slot.pubsub,
+                b"normal" => &mut parsed.normal,
+                b"replica" | b"slave" => &mut parsed.replica,
+                b"pubsub" => &mut parsed.pubsub,
                 _ => {
                     return Err(ParamError::new(
                         "Invalid client class specified in buffer limit configuration.",
@@ -263,8 +265,8 @@ impl Kind for Percentiles {
     type Value = Vec<f64>;
     const MULTI_WORD: bool = true;
 
-    fn read(&self, words: &[&[u8]], slot: &mut Vec<f64>) -> Result<(), ParamError> {
-        slot.clear();
+    fn read(&self, words: &[&[u8]], parsed: &mut Vec<f64>) -> Result<(), ParamError> {
+        parsed.clear();
         for word in words {
             let percentile = number::parse_double(word)
                 .filter(|value| !value.is_nan())
@@ -276,7 +278,7 @@ impl Kind for Percentiles {
                     "latency-tracking-info-percentiles parameters should sit between [0.0,100.0]",
                 ));
             }
-            slot.push(percentile);
+            parsed.push(percentile);
         }
         Ok(())
     }
@@ -346,16 +348,16 @@ impl EventClasses {
 impl Kind for EventClasses {
     type Value = Class;
 
-    fn read(&self, words: &[&[u8]], slot: &mut Class) -> Result<(), ParamError> {
+    fn read(&self, words: &[&[u8]], parsed: &mut Class) -> Result<(), ParamError> {
         let [word] = words else {
             return Err(ParamError::WORD_COUNT);
         };
-        *slot = Class::empty();
+        *parsed = Class::empty();
         for letter in *word {
             let class = Self::from_letter(*letter).ok_or_else(|| {
                 ParamError::new("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.")
             })?;
-            slot.insert(class);
+            parsed.insert(class);
         }
         Ok(())
     }
@@ -425,9 +427,9 @@ impl Kind for ShutdownWords {
     type Value = ShutdownOptions;
     const MULTI_WORD: bool = true;
 
-    fn read(&self, words: &[&[u8]], slot: &mut ShutdownOptions) -> Result<(), ParamError> {
+    fn read(&self, words: &[&[u8]], parsed: &mut ShutdownOptions) -> Result<(), ParamError> {
         let names = || Self::WORDS.iter().map(|(name, _)| *name);
-        *slot = ShutdownOptions::empty();
+        *parsed = ShutdownOptions::empty();
         if words.is_empty() {
             return Err(ParamError::not_one_of(names()));
         }
@@ -437,9 +439,9 @@ impl Kind for ShutdownWords {
             let found = Self::WORDS
                 .iter()
                 .find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(word));
-            slot.insert(found.ok_or_else(|| ParamError::not_one_of(names()))?.1);
+            parsed.insert(found.ok_or_else(|| ParamError::not_one_of(names()))?.1);
         }
-        if slot.contains(ShutdownOptions::SAVE | ShutdownOptions::NOSAVE) {
+        if parsed.contains(ShutdownOptions::SAVE | ShutdownOptions::NOSAVE) {
             return Err(ParamError::new(
                 "shutdown options SAVE and NOSAVE can't be used simultaneously",
             ));
@@ -470,11 +472,11 @@ impl Kind for OomScores {
     type Value = [i32; 3];
     const MULTI_WORD: bool = true;
 
-    fn read(&self, words: &[&[u8]], slot: &mut [i32; 3]) -> Result<(), ParamError> {
+    fn read(&self, words: &[&[u8]], parsed: &mut [i32; 3]) -> Result<(), ParamError> {
         let [primary, replica, child] = words else {
             return Err(ParamError::WORD_COUNT);
         };
-        for (target, word) in slot.iter_mut().zip([primary, replica, child]) {
+        for (target, word) in parsed.iter_mut().zip([primary, replica, child]) {
             *target = number::parse_i64(word)
                 .filter(|score| (-2000..=2000).contains(score))
                 .and_then(|score| i32::try_from(score).ok())
@@ -504,8 +506,8 @@ impl Kind for HostPort {
     type Value = Option<(String, u16)>;
     const MULTI_WORD: bool = true;
 
-    fn read(&self, words: &[&[u8]], slot: &mut Self::Value) -> Result<(), ParamError> {
-        *slot = match words {
+    fn read(&self, words: &[&[u8]], parsed: &mut Self::Value) -> Result<(), ParamError> {
+        *parsed = match words {
             [] => None,
             [no, one] if no.eq_ignore_ascii_case(b"no") && one.eq_ignore_ascii_case(b"one") => None,
             [host, port] => {

@@ -17,7 +17,7 @@ impl Kind for GroupName {
     type Value = String;
     const IMPLICIT_VALUE: Option<&'static str> = Some(DEFAULT);
 
-    fn read(&self, words: &[&[u8]], slot: &mut String) -> Result<(), ParamError> {
+    fn read(&self, words: &[&[u8]], parsed: &mut String) -> Result<(), ParamError> {
         let name = match words {
             [] => DEFAULT.as_bytes(),
             [name] => name,
@@ -31,7 +31,7 @@ impl Kind for GroupName {
         let error = ParamError::new(
             "group name must be at most 64 letters, digits, dashes, underscores or dots",
         );
-        name.ok_or(error)?.clone_into(slot);
+        name.ok_or(error)?.clone_into(parsed);
         Ok(())
     }
 

@@ -27,7 +27,7 @@ pub trait Kind {
     ///
     /// # Errors
     /// Returns Redis's message for an invalid value, leaving the output unspecified.
-    fn read(&self, words: &[&[u8]], slot: &mut Self::Value) -> Result<(), ParamError>;
+    fn read(&self, words: &[&[u8]], parsed: &mut Self::Value) -> Result<(), ParamError>;
 
     /// Appends the value as CONFIG GET prints it.
     fn print(&self, value: &Self::Value, out: &mut Vec<u8>);
@@ -65,8 +65,8 @@ impl Kind for YesNo {
     /// A bare boolean flag means `yes`, as in Microsoft's Garnet server.
     const IMPLICIT_VALUE: Option<&'static str> = Some("yes");
 
-    fn read(&self, words: &[&[u8]], slot: &mut bool) -> Result<(), ParamError> {
-        *slot = match single(words)? {
+    fn read(&self, words: &[&[u8]], parsed: &mut bool) -> Result<(), ParamError> {
+        *parsed = match single(words)? {
             word if word.eq_ignore_ascii_case(b"yes") => true,
             word if word.eq_ignore_ascii_case(b"no") => false,
             _ => return Err(ParamError::new("argument must be 'yes' or 'no'")),
@@ -187,7 +187,7 @@ impl<T> Int<T> {
 impl<T: TryFrom<i64> + fmt::Display + fmt::Octal + Default> Kind for Int<T> {
     type Value = T;
 
-    fn read(&self, words: &[&[u8]], slot: &mut T) -> Result<(), ParamError> {
+    fn read(&self, words: &[&[u8]], parsed: &mut T) -> Result<(), ParamError> {
         let mut value = self.number(single(words)?)?;
         if value < self.min || value > self.max {
             return Err(self.range_error());
@@ -195,7 +195,7 @@ impl<T: TryFrom<i64> + fmt::Display + fmt::Octal + Default> Kind for Int<T> {
         if let Some((min, max)) = self.clamp {
             value = value.clamp(min, max);
         }
-        *slot = T::try_from(value).map_err(|_| self.range_error())?;
+        *parsed = T::try_from(value).map_err(|_| self.range_error())?;
         Ok(())
     }
 
@@ -273,10 +273,10 @@ pub struct MemoryShare;
 impl Kind for MemoryShare {
     type Value = MemoryOrPercent;
 
-    fn read(&self, words: &[&[u8]], slot: &mut MemoryOrPercent) -> Result<(), ParamError> {
+    fn read(&self, words: &[&[u8]], parsed: &mut MemoryOrPercent) -> Result<(), ParamError> {
         let invalid = || ParamError::new("argument must be a memory or percent value");
         let word = single(words)?;
-        *slot = match word.strip_suffix(b"%") {
+        *parsed = match word.strip_suffix(b"%") {
             Some(digits) => {
                 let percent = number::parse_i64(digits)
                     .filter(|percent| *percent >= 0)
@@ -329,13 +329,13 @@ impl<T> OneOf<T> {
 impl<T: Keywords> Kind for OneOf<T> {
     type Value = T;
 
-    fn read(&self, words: &[&[u8]], slot: &mut T) -> Result<(), ParamError> {
+    fn read(&self, words: &[&[u8]], parsed: &mut T) -> Result<(), ParamError> {
         let word = single(words)?;
         let found = T::KEYWORDS
             .iter()
             .find(|(name, _)| name.as_bytes().eq_ignore_ascii_case(word));
         let all = || T::KEYWORDS.iter().map(|(name, _)| *name);
-        *slot = found.ok_or_else(|| ParamError::not_one_of(all()))?.1;
+        *parsed = found.ok_or_else(|| ParamError::not_one_of(all()))?.1;
         Ok(())
     }
 
@@ -356,13 +356,13 @@ pub struct Choice(pub &'static [&'static str]);
 impl Kind for Choice {
     type Value = &'static str;
 
-    fn read(&self, words: &[&[u8]], slot: &mut &'static str) -> Result<(), ParamError> {
+    fn read(&self, words: &[&[u8]], parsed: &mut &'static str) -> Result<(), ParamError> {
         let word = single(words)?;
         let found = self
             .0
             .iter()
             .find(|name| name.as_bytes().eq_ignore_ascii_case(word));
-        *slot = found.ok_or_else(|| ParamError::not_one_of(self.0.iter().copied()))?;
+        *parsed = found.ok_or_else(|| ParamError::not_one_of(self.0.iter().copied()))?;
         Ok(())
     }
 
@@ -420,9 +420,9 @@ impl Kind for AnyBytes {
     type Value = Bytes;
     const IS_SECRET: bool = true;
 
-    fn read(&self, words: &[&[u8]], slot: &mut Bytes) -> Result<(), ParamError> {
-        slot.bytes = single(words)?.to_vec();
-        slot.is_explicit = true;
+    fn read(&self, words: &[&[u8]], parsed: &mut Bytes) -> Result<(), ParamError> {
+        parsed.bytes = single(words)?.to_vec();
+        parsed.is_explicit = true;
         Ok(())
     }
 
@@ -460,14 +460,14 @@ impl Text {
 impl Kind for Text {
     type Value = String;
 
-    fn read(&self, words: &[&[u8]], slot: &mut String) -> Result<(), ParamError> {
+    fn read(&self, words: &[&[u8]], parsed: &mut String) -> Result<(), ParamError> {
         let text = std::str::from_utf8(single(words)?)
             .map_err(|_| ParamError::new("argument must be UTF-8 text"))?;
         if text.contains('\0') {
             return Err(ParamError::new("argument must not contain a NUL byte"));
         }
         (self.0)(text)?;
-        text.clone_into(slot);
+        text.clone_into(parsed);
         Ok(())
     }
 
@@ -493,13 +493,13 @@ pub struct FileName {
 impl Kind for FileName {
     type Value = String;
 
-    fn read(&self, words: &[&[u8]], slot: &mut String) -> Result<(), ParamError> {
-        Text::ANY.read(words, slot)?;
+    fn read(&self, words: &[&[u8]], parsed: &mut String) -> Result<(), ParamError> {
+        Text::ANY.read(words, parsed)?;
         let (what, noun) = (self.what, self.noun);
-        if slot.is_empty() && self.is_required {
+        if parsed.is_empty() && self.is_required {
             return Err(ParamError::text(format!("{what} can't be empty")));
         }
-        if slot.contains('/') {
+        if parsed.contains('/') {
             let text = format!("{what} can't be a path, just a {noun}");
             return Err(ParamError::text(text));
         }

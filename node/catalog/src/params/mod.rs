@@ -239,7 +239,7 @@ impl Params {
     }
 
     /// Returns the number of command threads in cluster mode.
-    pub fn shard_count(&self) -> usize {
+    pub fn command_thread_count(&self) -> usize {
         match self.shards {
             0 => self.worker_threads(),
             shards => shards,

@@ -32,8 +32,8 @@ pub(super) struct MillisOrAuto;
 impl Kind for MillisOrAuto {
     type Value = NodeTimeout;
 
-    fn read(&self, words: &[&[u8]], slot: &mut NodeTimeout) -> Result<(), ParamError> {
-        *slot = match words {
+    fn read(&self, words: &[&[u8]], parsed: &mut NodeTimeout) -> Result<(), ParamError> {
+        *parsed = match words {
             [word] if word.eq_ignore_ascii_case(b"auto") => NodeTimeout::Adaptive,
             _ => {
                 let mut ms = 0;

@@ -77,9 +77,9 @@ impl Kind for Sha256Hex {
     type Value = Bytes;
     const IS_SECRET: bool = true;
 
-    fn read(&self, words: &[&[u8]], slot: &mut Bytes) -> Result<(), ParamError> {
-        AnyBytes.read(words, slot)?;
-        match slot.is_empty() || PasswordHash::from_hex(slot.as_bytes()).is_some() {
+    fn read(&self, words: &[&[u8]], parsed: &mut Bytes) -> Result<(), ParamError> {
+        AnyBytes.read(words, parsed)?;
+        match parsed.is_empty() || PasswordHash::from_hex(parsed.as_bytes()).is_some() {
             true => Ok(()),
             false => Err(ParamError::new(
                 "argument must be 64 hex digits in lower case",

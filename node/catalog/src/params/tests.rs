@@ -240,13 +240,13 @@ fn rejects_unsupported_and_reports_inert_parameters() {
 }
 
 #[test]
-fn cluster_mode_needs_one_thread_per_shard() {
+fn command_threads_cannot_exceed_worker_threads() {
     let resolved = |is_cluster: &[u8], shards: &[u8]| {
         let mut params = Params::default();
         params.set("cluster-enabled", &[is_cluster]).unwrap();
         params.set("threads", &[b"3"]).unwrap();
         params.set("shards", &[shards]).unwrap();
-        params.resolve().map(|()| params.shard_count())
+        params.resolve().map(|()| params.command_thread_count())
     };
     assert_eq!(resolved(b"yes", b"1"), Ok(1));
     assert_eq!(resolved(b"yes", b"3"), Ok(3));

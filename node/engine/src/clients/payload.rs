@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use crate::process::buffers::{Account, Charge};
+use crate::process::buffers::{Account, MemoryCharge};
 
 /// Messages of at least this size are shared between subscribers. Shorter ones are copied, so that many fit in one
 /// write.
@@ -15,7 +15,7 @@ pub enum Payload {
     /// For one connection, which accounts for the memory.
     Owned(Vec<u8>),
     /// One message for many connections, accounted for once.
-    Shared(Arc<(Vec<u8>, Charge)>),
+    Shared(Arc<(Vec<u8>, MemoryCharge)>),
 }
 
 impl Payload {
@@ -25,7 +25,7 @@ impl Payload {
             return Payload::Owned(bytes);
         }
         bytes.shrink_to_fit();
-        let charge = Charge::new(Account::Clients, bytes.len());
+        let charge = MemoryCharge::new(Account::Clients, bytes.len());
         Payload::Shared(Arc::new((bytes, charge)))
     }
 

@@ -55,7 +55,7 @@ pub struct Cluster {
     lease_until_ms: AtomicU64,
     /// See [`Cluster::set_awaits_bootstrap`].
     awaits_bootstrap: AtomicBool,
-    /// See [`Cluster::is_complete`].
+    /// See [`Cluster::has_complete_dataset`].
     completeness: AtomicU8,
     /// This is the node's first start, so it has never acknowledged a write.
     pub is_new: bool,
@@ -231,7 +231,7 @@ impl Cluster {
     #[inline]
     pub fn may_act_as_primary(&self, now_ms: u64) -> bool {
         now_ms < self.lease_until_ms.load(Ordering::Acquire)
-            && self.is_complete() != Some(false)
+            && self.has_complete_dataset() != Some(false)
             && !self.awaits_bootstrap.load(Ordering::Acquire)
     }
 
@@ -262,7 +262,7 @@ impl Cluster {
 
     /// Returns whether the node has every write that it ever acknowledged or replicated, or `None` until loading
     /// finishes.
-    pub fn is_complete(&self) -> Option<bool> {
+    pub fn has_complete_dataset(&self) -> Option<bool> {
         match self.completeness.load(Ordering::Acquire) {
             UNKNOWN => None,
             completeness => Some(completeness == COMPLETE),
@@ -270,8 +270,8 @@ impl Cluster {
     }
 
     /// Only the command thread that owns the keys calls this.
-    pub(crate) fn set_complete(&self, is_complete: bool) {
-        let completeness = match is_complete {
+    pub(crate) fn set_complete(&self, has_complete_dataset: bool) {
+        let completeness = match has_complete_dataset {
             true => COMPLETE,
             false => INCOMPLETE,
         };
@@ -280,9 +280,9 @@ impl Cluster {
 
     /// Returns how much of its dataset the node has, or `None` until loading finishes.
     pub fn contents(&self, replication: &Replication) -> Option<Contents> {
-        Some(match self.is_complete()? {
+        Some(match self.has_complete_dataset()? {
             true => Contents::Complete,
-            false if replication.is_emptied() => Contents::Flushed,
+            false if replication.is_flushed_for_resync() => Contents::Flushed,
             false => Contents::Partial,
         })
     }

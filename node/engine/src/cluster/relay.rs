@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use almandine_cluster::frame::Publish;
 
-use crate::process::buffers::{Account, Charge};
+use crate::process::buffers::{Account, MemoryCharge};
 
 /// Publishers wait while more bytes than this are queued.
 const QUEUED_MAX: usize = 16 << 20;
@@ -25,7 +25,7 @@ pub struct Relay {
 #[derive(Debug)]
 pub struct Reservation {
     relay: Arc<Relay>,
-    charge: Charge,
+    charge: MemoryCharge,
 }
 
 impl Relay {
@@ -48,7 +48,7 @@ impl Relay {
         self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         Reservation {
             relay: self.clone(),
-            charge: Charge::new(Account::Replication, bytes),
+            charge: MemoryCharge::new(Account::Replication, bytes),
         }
     }
 }

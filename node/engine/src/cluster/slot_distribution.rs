@@ -20,7 +20,7 @@ use crate::stats::hot_keys::{HotKeys, Plan};
 
 #[derive(Debug)]
 pub struct SlotDistribution {
-    shards: usize,
+    command_threads: usize,
     ranges: ArcSwapOption<SlotRanges>,
     /// Statistics from the other command threads that the first command thread has not merged yet.
     pending_stats: Mutex<Vec<StatsDelta>>,
@@ -49,24 +49,24 @@ impl SlotRanges {
 
     /// Returns the index of the command thread that owns `slot`.
     #[inline]
-    pub fn shard_of(&self, slot: Slot) -> usize {
+    pub fn thread_of(&self, slot: Slot) -> usize {
         let slot = u16::from(slot);
         self.starts.partition_point(|start| *start <= slot)
     }
 
     /// Returns the slots of a command thread.
-    pub fn range_of(&self, shard: usize) -> Range<u16> {
+    pub fn range_of(&self, thread: usize) -> Range<u16> {
         let start_of = |index: usize| self.starts.get(index).copied();
-        let start = shard.checked_sub(1).and_then(start_of).unwrap_or(0);
-        start..start_of(shard).unwrap_or(SLOTS as u16)
+        let start = thread.checked_sub(1).and_then(start_of).unwrap_or(0);
+        start..start_of(thread).unwrap_or(SLOTS as u16)
     }
 }
 
 impl SlotDistribution {
     /// Creates the state with all slots on the first command thread.
-    pub fn new(shards: usize) -> Self {
+    pub fn new(command_threads: usize) -> Self {
         SlotDistribution {
-            shards,
+            command_threads,
             ranges: ArcSwapOption::empty(),
             pending_stats: Mutex::default(),
             secondary_size: Mutex::default(),
@@ -76,8 +76,8 @@ impl SlotDistribution {
         }
     }
 
-    pub fn shards(&self) -> usize {
-        self.shards
+    pub fn command_threads(&self) -> usize {
+        self.command_threads
     }
 
     /// Returns the slot ranges, or `None` if the first command thread owns all slots. The result may be stale; the
@@ -139,7 +139,7 @@ impl SlotDistribution {
     /// Returns a tracker for the active HOTKEYS plan, if any.
     pub fn hot_keys(&self) -> Option<HotKeys> {
         let hot_keys = *self.hot_keys.lock().unwrap_or_else(PoisonError::into_inner);
-        hot_keys.map(|(plan, started_ms)| HotKeys::for_secondary_shard(plan, started_ms))
+        hot_keys.map(|(plan, started_ms)| HotKeys::for_secondary_thread(plan, started_ms))
     }
 
     /// Queues a command thread's statistics for the first command thread to merge.
@@ -202,17 +202,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_slot_is_in_its_shards_range() {
+    fn every_slot_is_in_its_threads_range() {
         for starts in [vec![], vec![1], vec![8192], vec![100, 101, 16383]] {
             let ranges = SlotRanges::new(starts.clone());
-            let mut shards = Vec::new();
+            let mut command_threads = Vec::new();
             for slot in Slot::all() {
-                let shard = ranges.shard_of(slot);
-                assert!(ranges.range_of(shard).contains(&u16::from(slot)));
-                shards.push(shard);
+                let thread = ranges.thread_of(slot);
+                assert!(ranges.range_of(thread).contains(&u16::from(slot)));
+                command_threads.push(thread);
             }
-            shards.dedup();
-            assert_eq!(shards, (0..=starts.len()).collect::<Vec<_>>());
+            command_threads.dedup();
+            assert_eq!(command_threads, (0..=starts.len()).collect::<Vec<_>>());
         }
     }
 }

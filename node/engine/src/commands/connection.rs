@@ -256,11 +256,11 @@ pub static COMMANDS: &[Command] = &[
         summary: "Authenticates the connection.",
         complexity: "O(N) where N is the length of the password",
         args: "[username] password",
-        traits: Traits::LIGHT,
+        traits: Traits::NO_KEYSPACE_ACCESS,
         secrets: Secrets::All,
         notes: &[ArgNote::on("username").since("6.0.0")],
         run: Run::Session(auth),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     client::CLIENT,
     Command {
@@ -273,9 +273,9 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns its argument.",
         complexity: "O(1)",
         args: "message",
-        traits: Traits::LIGHT,
+        traits: Traits::NO_KEYSPACE_ACCESS,
         run: Run::Session(echo),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "hello",
@@ -292,10 +292,10 @@ pub static COMMANDS: &[Command] = &[
         summary: "Selects the protocol version and optionally authenticates and names the connection.",
         complexity: "O(1)",
         args: "[arguments=(protover:integer [AUTH auth=(username password)] [SETNAME clientname])]",
-        traits: Traits::LIGHT,
+        traits: Traits::NO_KEYSPACE_ACCESS,
         secrets: Secrets::AfterAuth,
         run: Run::Session(hello),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "ping",
@@ -307,12 +307,12 @@ pub static COMMANDS: &[Command] = &[
         summary: "Checks that the server is responding.",
         complexity: "O(1)",
         args: "[message]",
-        traits: Traits::LIGHT
+        traits: Traits::NO_KEYSPACE_ACCESS
             .union(Traits::FOR_SUBSCRIBERS)
             .union(Traits::HEALTH_CHECK),
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         run: Run::Session(ping),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "quit",
@@ -328,12 +328,12 @@ pub static COMMANDS: &[Command] = &[
         since: "1.0.0",
         summary: "Closes the connection.",
         complexity: "O(1)",
-        traits: Traits::LIGHT
+        traits: Traits::NO_KEYSPACE_ACCESS
             .union(Traits::NEVER_QUEUED)
             .union(Traits::FOR_SUBSCRIBERS),
         deprecated: Deprecated::since("7.2.0", "just closing the connection"),
         run: Run::Session(quit),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "reset",
@@ -351,7 +351,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         traits: Traits::NEVER_QUEUED.union(Traits::FOR_SUBSCRIBERS),
         run: Run::Session(reset),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "select",
@@ -364,8 +364,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Selects the database for the connection.",
         complexity: "O(1)",
         args: "index:integer",
-        traits: Traits::LIGHT,
+        traits: Traits::NO_KEYSPACE_ACCESS,
         run: Run::Session(select),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
 ];

@@ -140,7 +140,7 @@ fn remove_subscriptions(call: &mut Call<'_>, kind: Kind) {
 
 fn confirm(call: &mut Call<'_>, kind: Kind, is_added: bool, name: Option<&[u8]>) {
     let counts = call.registries.pubsub.borrow().counts(call.session.id());
-    let [channels, patterns, shards] = counts;
+    let [channels, patterns, shard_channels] = counts;
     call.session.subscriptions = counts.iter().sum();
     call.session.client.profile().subscriptions = counts;
     let word = match (kind, is_added) {
@@ -152,7 +152,7 @@ fn confirm(call: &mut Call<'_>, kind: Kind, is_added: bool, name: Option<&[u8]>)
         (Kind::Shard, false) => "sunsubscribe",
     };
     let count = match kind {
-        Kind::Shard => shards,
+        Kind::Shard => shard_channels,
         Kind::Channel | Kind::Pattern => channels + patterns,
     };
     let write = |reply: &mut Reply<'_>| {
@@ -269,9 +269,9 @@ pub static COMMANDS: &[Command] = &[
         summary: "Subscribes to the channels that match the given patterns.",
         complexity: "O(N) where N is the number of patterns",
         args: "pattern:pattern...",
-        traits: Traits::LIGHT.union(Traits::FOR_SUBSCRIBERS),
-        run: Run::Shard(psubscribe),
-        ..Command::PLAIN
+        traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::FOR_SUBSCRIBERS),
+        run: Run::Keyspace(psubscribe),
+        ..Command::DEFAULTS
     },
     Command {
         name: "publish",
@@ -287,9 +287,9 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sends a message to a channel.",
         complexity: "O(N+M) where N is the number of subscribers and M the number of patterns",
         args: "channel message",
-        traits: Traits::LIGHT,
-        run: Run::Shard(publish),
-        ..Command::PLAIN
+        traits: Traits::NO_KEYSPACE_ACCESS,
+        run: Run::Keyspace(publish),
+        ..Command::DEFAULTS
     },
     Command {
         name: "pubsub",
@@ -309,8 +309,8 @@ pub static COMMANDS: &[Command] = &[
                 summary: "Lists the channels with subscribers.",
                 complexity: "O(N) where N is the number of channels",
                 args: "[pattern:pattern]",
-                run: Run::Shard(pubsub_channels),
-                ..Command::PLAIN
+                run: Run::Keyspace(pubsub_channels),
+                ..Command::DEFAULTS
             },
             Command {
                 name: "pubsub|help",
@@ -320,8 +320,8 @@ pub static COMMANDS: &[Command] = &[
                 since: "6.2.0",
                 summary: "Describes the subcommands.",
                 complexity: "O(1)",
-                run: Run::Shard(pubsub_help),
-                ..Command::PLAIN
+                run: Run::Keyspace(pubsub_help),
+                ..Command::DEFAULTS
             },
             Command {
                 name: "pubsub|numpat",
@@ -331,8 +331,8 @@ pub static COMMANDS: &[Command] = &[
                 since: "2.8.0",
                 summary: "Counts the subscribed patterns.",
                 complexity: "O(1)",
-                run: Run::Shard(pubsub_numpat),
-                ..Command::PLAIN
+                run: Run::Keyspace(pubsub_numpat),
+                ..Command::DEFAULTS
             },
             Command {
                 name: "pubsub|numsub",
@@ -343,8 +343,8 @@ pub static COMMANDS: &[Command] = &[
                 summary: "Counts the subscribers of channels.",
                 complexity: "O(N) for N channels",
                 args: "[channel...]",
-                run: Run::Shard(pubsub_numsub),
-                ..Command::PLAIN
+                run: Run::Keyspace(pubsub_numsub),
+                ..Command::DEFAULTS
             },
             Command {
                 name: "pubsub|shardchannels",
@@ -355,8 +355,8 @@ pub static COMMANDS: &[Command] = &[
                 summary: "Lists the shard channels with subscribers.",
                 complexity: "O(N) where N is the number of shard channels",
                 args: "[pattern:pattern]",
-                run: Run::Shard(pubsub_shardchannels),
-                ..Command::PLAIN
+                run: Run::Keyspace(pubsub_shardchannels),
+                ..Command::DEFAULTS
             },
             Command {
                 name: "pubsub|shardnumsub",
@@ -367,11 +367,11 @@ pub static COMMANDS: &[Command] = &[
                 summary: "Counts the subscribers of shard channels.",
                 complexity: "O(N) for N shard channels",
                 args: "[shardchannel...]",
-                run: Run::Shard(pubsub_shardnumsub),
-                ..Command::PLAIN
+                run: Run::Keyspace(pubsub_shardnumsub),
+                ..Command::DEFAULTS
             },
         ]),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "punsubscribe",
@@ -385,9 +385,9 @@ pub static COMMANDS: &[Command] = &[
         summary: "Unsubscribes from patterns.",
         complexity: "O(N) where N is the number of patterns",
         args: "[pattern:pattern...]",
-        traits: Traits::LIGHT.union(Traits::FOR_SUBSCRIBERS),
-        run: Run::Shard(punsubscribe),
-        ..Command::PLAIN
+        traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::FOR_SUBSCRIBERS),
+        run: Run::Keyspace(punsubscribe),
+        ..Command::DEFAULTS
     },
     Command {
         name: "spublish",
@@ -404,8 +404,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sends a message to a shard channel.",
         complexity: "O(N) where N is the number of subscribers",
         args: "shardchannel message",
-        run: Run::Shard(spublish),
-        ..Command::PLAIN
+        run: Run::Keyspace(spublish),
+        ..Command::DEFAULTS
     },
     Command {
         name: "ssubscribe",
@@ -423,8 +423,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of channels",
         args: "shardchannel...",
         traits: Traits::FOR_SUBSCRIBERS,
-        run: Run::Shard(ssubscribe),
-        ..Command::PLAIN
+        run: Run::Keyspace(ssubscribe),
+        ..Command::DEFAULTS
     },
     Command {
         name: "subscribe",
@@ -440,9 +440,9 @@ pub static COMMANDS: &[Command] = &[
         summary: "Subscribes to channels.",
         complexity: "O(N) where N is the number of channels",
         args: "channel...",
-        traits: Traits::LIGHT.union(Traits::FOR_SUBSCRIBERS),
-        run: Run::Shard(subscribe),
-        ..Command::PLAIN
+        traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::FOR_SUBSCRIBERS),
+        run: Run::Keyspace(subscribe),
+        ..Command::DEFAULTS
     },
     Command {
         name: "sunsubscribe",
@@ -458,8 +458,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of channels",
         args: "[shardchannel...]",
         traits: Traits::FOR_SUBSCRIBERS,
-        run: Run::Shard(sunsubscribe),
-        ..Command::PLAIN
+        run: Run::Keyspace(sunsubscribe),
+        ..Command::DEFAULTS
     },
     Command {
         name: "unsubscribe",
@@ -473,8 +473,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Unsubscribes from channels.",
         complexity: "O(N) where N is the number of channels",
         args: "[channel...]",
-        traits: Traits::LIGHT.union(Traits::FOR_SUBSCRIBERS),
-        run: Run::Shard(unsubscribe),
-        ..Command::PLAIN
+        traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::FOR_SUBSCRIBERS),
+        run: Run::Keyspace(unsubscribe),
+        ..Command::DEFAULTS
     },
 ];

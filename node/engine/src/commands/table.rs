@@ -10,7 +10,7 @@ use almandine_catalog::{Args, CommandError, CommandId, CommandIndex, Renames};
 use crate::commands::Command;
 
 /// The commands of each module, in the order in which COMMAND lists them.
-pub static FAMILIES: &[&[Command]] = &[
+pub static COMMAND_LISTS: &[&[Command]] = &[
     super::acl::COMMANDS,
     super::array::COMMANDS,
     super::bitmap::COMMANDS,
@@ -66,7 +66,7 @@ pub fn named(name: &[u8]) -> Option<&'static str> {
 
 /// All commands, without subcommands.
 pub fn all() -> impl Iterator<Item = &'static Command> {
-    FAMILIES.iter().flat_map(|family| family.iter())
+    COMMAND_LISTS.iter().flat_map(|list| list.iter())
 }
 
 /// Applies command renames for the life of the process. Returns `false` and has no effect if the index was already

@@ -135,7 +135,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of queued commands",
         traits: Traits::NEVER_QUEUED.union(Traits::ENDS_TRANSACTION),
         run: Run::Session(discard),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "exec",
@@ -154,7 +154,7 @@ pub static COMMANDS: &[Command] = &[
             .union(Traits::ENDS_TRANSACTION)
             .union(Traits::RUNS_TRANSACTION),
         run: Run::Session(exec),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "multi",
@@ -169,11 +169,11 @@ pub static COMMANDS: &[Command] = &[
         since: "1.2.0",
         summary: "Starts a transaction; later commands are queued until EXEC.",
         complexity: "O(1)",
-        traits: Traits::LIGHT
+        traits: Traits::NO_KEYSPACE_ACCESS
             .union(Traits::NEVER_QUEUED)
             .union(Traits::BEGINS_TRANSACTION),
         run: Run::Session(multi),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "unwatch",
@@ -189,7 +189,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Stops watching all keys.",
         complexity: "O(1)",
         run: Run::Session(unwatch),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "watch",
@@ -207,7 +207,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1) for each key",
         args: "key:key...",
         traits: Traits::HAS_NON_KEY_EFFECTS.union(Traits::NEVER_QUEUED),
-        run: Run::Shard(watch),
-        ..Command::PLAIN
+        run: Run::Keyspace(watch),
+        ..Command::DEFAULTS
     },
 ];

@@ -133,7 +133,7 @@ impl Journal {
     /// Returns the status of a reply that waits for `barrier`.
     #[inline]
     pub fn reply_status(&self, durability: AofDurability, barrier: WriteBarrier) -> ReplyStatus {
-        let is_met = self.meets(durability, barrier.offset);
+        let is_met = self.is_durable_up_to(durability, barrier.offset);
         match barrier.ack_epoch == self.ack_epoch() {
             false => ReplyStatus::Uncertain,
             true if is_met => ReplyStatus::Safe,

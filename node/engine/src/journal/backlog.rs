@@ -37,10 +37,10 @@ impl Backlog {
     /// Appends `bytes` and trims the oldest data, but never at or after `floor`.
     pub fn append(&mut self, bytes: &[u8], floor: u64) {
         let end = self.end + bytes.len() as u64;
-        let surplus = bytes.len().saturating_sub(self.capacity);
-        let bytes = if surplus > 0 && floor >= end {
+        let excess_bytes = bytes.len().saturating_sub(self.capacity);
+        let bytes = if excess_bytes > 0 && floor >= end {
             self.restart(end - self.capacity as u64);
-            &bytes[surplus..]
+            &bytes[excess_bytes..]
         } else {
             bytes
         };
@@ -75,7 +75,7 @@ impl Backlog {
     }
 
     /// Returns the bytes allocated beyond the capacity: data kept for lagging readers, and the unused parts of chunks.
-    pub fn surplus(&self) -> usize {
+    pub fn excess_bytes(&self) -> usize {
         let index = self.chunks.capacity() * size_of::<Vec<u8>>();
         (self.chunks.len() * CHUNK + index).saturating_sub(self.capacity)
     }
@@ -220,12 +220,12 @@ mod tests {
     }
 
     #[test]
-    fn all_memory_beyond_the_capacity_is_surplus() {
+    fn excess_bytes_covers_all_memory_beyond_the_capacity() {
         let mut backlog = Backlog::new(10 << 10, 0);
         for _ in 0..10_000 {
             backlog.append(&[1; 137], 0);
             let allocated: usize = backlog.chunks.iter().map(Vec::capacity).sum();
-            assert!(allocated <= (10 << 10) + backlog.surplus());
+            assert!(allocated <= (10 << 10) + backlog.excess_bytes());
         }
     }
 

@@ -8,7 +8,7 @@ use almandine_catalog::events::Class;
 use almandine_protocol::write_request;
 use almandine_storage::{Databases, Db, ExpiredFields, Kind};
 
-use crate::process::buffers::{Account, Charge};
+use crate::process::buffers::{Account, MemoryCharge};
 
 /// A pending keyspace notification.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub struct Changes {
 pub struct WriteBuffer {
     bytes: Vec<u8>,
     /// Counts the capacity of `bytes`, as of the end of the last batch, as replication buffer memory.
-    charge: Option<Charge>,
+    charge: Option<MemoryCharge>,
     db: Option<usize>,
     /// Inside EXEC: whether MULTI has been written.
     transaction: Option<bool>,
@@ -192,7 +192,7 @@ impl Changes {
 
     #[inline(never)]
     fn record_expired_in_accessed_dbs(&mut self, dbs: &mut Databases) {
-        for db in dbs.take_borrowed() {
+        for db in dbs.take_accessed() {
             if dbs[db].has_events() {
                 self.record_expired_in_db(db, &mut dbs[db]);
             }
@@ -359,14 +359,14 @@ impl WriteBuffer {
         self.has_client_writes = false;
         self.bytes.clear();
         self.bytes.shrink_to(WRITES_RETAINED_CAPACITY);
-        let new = || Charge::new(Account::Replication, 0);
+        let new = || MemoryCharge::new(Account::Replication, 0);
         let capacity = self.bytes.capacity();
         self.charge.get_or_insert_with(new).set(capacity);
     }
 
     /// Returns the bytes allocated during the running batch, which [`Account::Replication`] does not include yet.
     pub fn uncharged(&self) -> usize {
-        let charged = self.charge.as_ref().map_or(0, Charge::bytes);
+        let charged = self.charge.as_ref().map_or(0, MemoryCharge::bytes);
         self.bytes.capacity().saturating_sub(charged)
     }
 

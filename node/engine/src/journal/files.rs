@@ -24,7 +24,7 @@ pub struct AofSegment {
 
 /// An open incremental file. It stays readable after a rewrite unlinks it.
 #[derive(Debug)]
-struct Increment {
+struct OpenSegment {
     segment: AofSegment,
     file: File,
 }
@@ -32,7 +32,7 @@ struct Increment {
 /// The contiguous incremental files up to the active one, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Files {
-    list: Mutex<Vec<Arc<Increment>>>,
+    list: Mutex<Vec<Arc<OpenSegment>>>,
     /// Number of leading files that a rewrite has unlinked. Changed only under the list's lock.
     retired: AtomicUsize,
     /// Number of times that the stream has restarted.
@@ -42,11 +42,11 @@ pub(super) struct Files {
 /// The files that a lagging reader has yet to read.
 #[derive(Debug)]
 pub struct FileCursor {
-    increments: Vec<Arc<Increment>>,
+    open_segments: Vec<Arc<OpenSegment>>,
     restarts: u64,
 }
 
-impl Increment {
+impl OpenSegment {
     fn start(&self) -> u64 {
         self.segment.start
     }
@@ -63,7 +63,7 @@ impl Increment {
 }
 
 impl Files {
-    fn list(&self) -> MutexGuard<'_, Vec<Arc<Increment>>> {
+    fn list(&self) -> MutexGuard<'_, Vec<Arc<OpenSegment>>> {
         // Every update is a single assignment, so poisoning is harmless.
         self.list.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -79,12 +79,12 @@ impl Files {
     /// Returns a cursor if the files cover everything from `offset` on.
     fn file_cursor(&self, offset: u64) -> Option<FileCursor> {
         let restarts = self.restarts.load(Ordering::Acquire);
-        let increments = self.list().clone();
-        let covers_offset = increments
+        let open_segments = self.list().clone();
+        let covers_offset = open_segments
             .first()
             .is_some_and(|first| first.start() <= offset);
         covers_offset.then_some(FileCursor {
-            increments,
+            open_segments,
             restarts,
         })
     }
@@ -100,26 +100,26 @@ impl Journal {
         let mut list = self.files.list();
         let known = std::mem::take(&mut *list);
         let were_retired = self.files.retired.swap(0, Ordering::Relaxed);
-        let mut found: Vec<Arc<Increment>> = Vec::new();
+        let mut found: Vec<Arc<OpenSegment>> = Vec::new();
         for segment in segments {
-            let increment = known.iter().find(|known| known.segment == segment);
-            let increment = match increment {
+            let open_segment = known.iter().find(|known| known.segment == segment);
+            let open_segment = match open_segment {
                 Some(known) => known.clone(),
-                None => Arc::new(Increment {
+                None => Arc::new(OpenSegment {
                     // `spare::open` falls back on a reserved file descriptor if the process has run out.
                     file: spare::open(|| File::open(&segment.path))?,
                     segment,
                 }),
             };
             if let Some(last) = found.last()
-                && last.end()? != increment.start()
+                && last.end()? != open_segment.start()
             {
                 found.clear();
             }
-            found.push(increment);
+            found.push(open_segment);
         }
         let is_first =
-            |it: &Arc<Increment>| found.first().is_some_and(|first| Arc::ptr_eq(it, first));
+            |it: &Arc<OpenSegment>| found.first().is_some_and(|first| Arc::ptr_eq(it, first));
         let retired = match known.iter().position(is_first) {
             Some(first) if first > were_retired => &known[were_retired..first],
             first => &known[..first.unwrap_or(0)],
@@ -183,23 +183,23 @@ impl FileCursor {
         let (written, _) = journal.watermarks();
         self.refresh(journal)?;
         let next = self
-            .increments
-            .partition_point(|increment| increment.start() <= offset);
+            .open_segments
+            .partition_point(|open_segment| open_segment.start() <= offset);
         let end = self
-            .increments
+            .open_segments
             .get(next)
             .map_or(written, |next| next.start());
         // Drop the files that have been fully read.
-        self.increments.drain(..next.saturating_sub(1));
-        let increment = self.increments.first();
-        let increment = increment.filter(|increment| increment.start() <= offset);
-        let increment = increment.ok_or(io::ErrorKind::NotFound)?;
+        self.open_segments.drain(..next.saturating_sub(1));
+        let open_segment = self.open_segments.first();
+        let open_segment = open_segment.filter(|open_segment| open_segment.start() <= offset);
+        let open_segment = open_segment.ok_or(io::ErrorKind::NotFound)?;
         let count = usize::try_from(end.saturating_sub(offset)).unwrap_or(usize::MAX);
         let from = into.len();
         into.resize(from + count.min(max), 0);
-        let read = increment
+        let read = open_segment
             .file
-            .read_exact_at(&mut into[from..], increment.position(offset));
+            .read_exact_at(&mut into[from..], open_segment.position(offset));
         if read.is_err() {
             into.truncate(from);
         }
@@ -214,10 +214,12 @@ impl FileCursor {
         if journal.files.restarts.load(Ordering::Acquire) != self.restarts {
             return Err(io::ErrorKind::StaleNetworkFileHandle.into());
         }
-        let last = self.increments.last().map_or(0, |last| last.start());
+        let last = self.open_segments.last().map_or(0, |last| last.start());
         let list = journal.files.list();
-        let more = list.iter().filter(|increment| increment.start() > last);
-        self.increments.extend(more.cloned());
+        let more = list
+            .iter()
+            .filter(|open_segment| open_segment.start() > last);
+        self.open_segments.extend(more.cloned());
         Ok(())
     }
 }

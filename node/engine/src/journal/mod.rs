@@ -63,7 +63,7 @@ pub struct Journal {
     /// Incremented when a reader starts mid-stream, so that the next write is preceded by SELECT.
     reselections: AtomicU64,
     /// Number of times that the replication IDs have changed.
-    term_changes: AtomicU64,
+    id_changes: AtomicU64,
     /// Whether a reader has registered a waker since the last [`Journal::wake_readers`].
     has_waiting_readers: AtomicBool,
     /// Whether a task is waiting for AOF progress.
@@ -126,7 +126,7 @@ impl Journal {
             ack_epoch: AtomicU64::new(0),
             writer_notified: AtomicBool::new(false),
             reselections: AtomicU64::new(0),
-            term_changes: AtomicU64::new(0),
+            id_changes: AtomicU64::new(0),
             has_waiting_readers: AtomicBool::new(false),
             has_aof_waiters: AtomicBool::new(false),
         }
@@ -259,7 +259,8 @@ impl Journal {
     /// read under the lock, because the disk thread frees buffers.
     pub fn used_and_exempt(&self) -> (usize, usize) {
         let inner = self.lock();
-        let exempt = inner.unwritten.capacity() + inner.writer_capacity + inner.backlog.surplus();
+        let exempt =
+            inner.unwritten.capacity() + inner.writer_capacity + inner.backlog.excess_bytes();
         let (used, charged) = Account::Replication.with_used();
         (used, exempt + charged)
     }
@@ -307,7 +308,7 @@ impl Journal {
     /// Returns whether the stream up to `offset` is confirmed, sent to all caught-up replicas, and in the AOF (if
     /// enabled) as `durability` requires.
     #[inline]
-    pub fn meets(&self, durability: AofDurability, offset: u64) -> bool {
+    pub fn is_durable_up_to(&self, durability: AofDurability, offset: u64) -> bool {
         let has_reached = |mark: &AtomicU64| mark.load(Ordering::Acquire) >= offset;
         if !has_reached(&self.confirmed) || !has_reached(&self.sent) {
             return false;
@@ -362,14 +363,14 @@ impl Journal {
     }
 
     /// Returns the number of times that the replication IDs have changed.
-    pub fn term_changes(&self) -> u64 {
-        self.term_changes.load(Ordering::Acquire)
+    pub fn id_changes(&self) -> u64 {
+        self.id_changes.load(Ordering::Acquire)
     }
 
     fn publish_history(&self, inner: &Inner) {
         let published = self.published_history.lock();
         *published.unwrap_or_else(PoisonError::into_inner) = inner.history.clone();
-        self.term_changes.fetch_add(1, Ordering::AcqRel);
+        self.id_changes.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Returns the current and previous replication IDs.
@@ -395,11 +396,11 @@ impl Journal {
     }
 
     /// Switches to replication ID `id` at the current offset. This node is the source of the stream from here on.
-    pub fn start_term(&self, id: Id) {
+    pub fn switch_id(&self, id: Id) {
         let mut inner = self.lock();
         let offset = inner.backlog.end();
         if id != inner.history.id() {
-            inner.history.start_term(id, offset);
+            inner.history.switch_id(id, offset);
             self.publish_history(&inner);
         }
     }
@@ -455,16 +456,16 @@ mod tests {
         let journal = journal();
         journal.set_aof_enabled(true);
         assert_eq!(journal.append(b"12345"), 5);
-        assert!(!journal.meets(AofDurability::Written, 5));
+        assert!(!journal.is_durable_up_to(AofDurability::Written, 5));
         let mut bytes = b"old".to_vec();
         assert_eq!(journal.take_unwritten(&mut bytes), AofChunk::Bytes(5));
         assert_eq!(bytes, b"12345");
         journal.advance(5, false);
-        assert!(journal.meets(AofDurability::Written, 5));
-        assert!(!journal.meets(AofDurability::Synced, 5));
+        assert!(journal.is_durable_up_to(AofDurability::Written, 5));
+        assert!(!journal.is_durable_up_to(AofDurability::Synced, 5));
         journal.advance(5, true);
-        assert!(journal.meets(AofDurability::Synced, 5));
-        assert!(!journal.meets(AofDurability::Written, 6));
+        assert!(journal.is_durable_up_to(AofDurability::Synced, 5));
+        assert!(!journal.is_durable_up_to(AofDurability::Written, 6));
     }
 
     #[test]
@@ -475,12 +476,12 @@ mod tests {
         assert_eq!(journal.take_unwritten(&mut bytes), AofChunk::Bytes(5));
         assert_eq!(bytes, b"");
         assert!(
-            journal.meets(AofDurability::Synced, 99),
+            journal.is_durable_up_to(AofDurability::Synced, 99),
             "the AOF is disabled"
         );
         journal.set_aof_enabled(true);
         assert!(
-            journal.meets(AofDurability::Synced, 5),
+            journal.is_durable_up_to(AofDurability::Synced, 5),
             "writes from before the AOF was enabled are not awaited"
         );
     }
@@ -511,7 +512,8 @@ mod tests {
         assert!(journal.has_aof() && journal.is_enabled());
         journal.append(b"678");
         assert!(
-            journal.meets(AofDurability::Written, 5) && !journal.meets(AofDurability::Written, 8)
+            journal.is_durable_up_to(AofDurability::Written, 5)
+                && !journal.is_durable_up_to(AofDurability::Written, 8)
         );
         let start = StartPosition { offset: 5, db: 0 };
         assert_eq!(journal.take_unwritten(&mut bytes), AofChunk::Rotate(start));
@@ -542,10 +544,10 @@ mod tests {
     }
 
     #[test]
-    fn new_term_starts_at_current_offset() {
+    fn new_id_starts_at_current_offset() {
         let journal = journal();
         journal.append(b"12345");
-        journal.start_term(Id::new(2));
+        journal.switch_id(Id::new(2));
         let history = journal.history();
         assert_eq!(history.id(), Id::new(2));
         assert!(history.has_prefix(Id::new(1), 5));

@@ -315,7 +315,7 @@ mod tests {
         let (_, first) = journal.attach_at_end(1);
         let end = journal.append(&[b'a'; 10]);
         journal.advance(end, false);
-        let is_safe = |offset| journal.meets(AofDurability::Written, offset);
+        let is_safe = |offset| journal.is_durable_up_to(AofDurability::Written, offset);
         assert!(is_safe(end), "the reader may still be in a full resync");
         assert_eq!(journal.read_next(1, first, 10, scratch), Ok(false));
         assert!(is_safe(end), "a released reply is never held again");
@@ -329,7 +329,7 @@ mod tests {
         assert!(is_safe(end));
         let end = journal.append(b"b");
         assert!(
-            !journal.meets(AofDurability::Nothing, end),
+            !journal.is_durable_up_to(AofDurability::Nothing, end),
             "also without an AOF"
         );
         journal.advance(end, false);
@@ -352,7 +352,7 @@ mod tests {
         assert!(journal.read_next(1, first, 10, &mut Vec::new()).is_ok());
         let end = journal.append(&[b'a'; 301]);
         journal.advance(end, false);
-        assert!(journal.meets(AofDurability::Written, end));
+        assert!(journal.is_durable_up_to(AofDurability::Written, end));
     }
 
     #[test]

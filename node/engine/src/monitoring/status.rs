@@ -12,7 +12,7 @@ use super::history::History;
 use crate::replication::{LinkState, ReplicaState, Upstream};
 use crate::report::members::{Member, Members, ShardMembers};
 use crate::report::replication::ReplicaInfo;
-use crate::report::{NodeReport, ShardReport};
+use crate::report::{CommandThreadReport, NodeReport};
 use crate::stats::commandlog::Entry;
 
 /// Maximum number of failovers shown.
@@ -136,7 +136,7 @@ struct TimeSeries {
 pub fn render(
     phase: Phase,
     node: &NodeReport,
-    shard: Option<(&ShardReport, Duration)>,
+    shard: Option<(&CommandThreadReport, Duration)>,
     history: &History,
 ) -> String {
     let report = shard.map(|(report, _)| report);
@@ -175,7 +175,7 @@ fn identity(node: &NodeReport) -> Identity {
     }
 }
 
-fn load(shard: &ShardReport) -> Load {
+fn load(shard: &CommandThreadReport) -> Load {
     let (clients, counters) = (&shard.clients, &shard.counters);
     let (hits, misses) = (counters.keyspace.hits, counters.keyspace.misses);
     let bytes = |kilobytes: f64| (kilobytes * 1024.0).round() as u64;
@@ -190,7 +190,7 @@ fn load(shard: &ShardReport) -> Load {
     }
 }
 
-fn memory(shard: &ShardReport) -> Memory {
+fn memory(shard: &CommandThreadReport) -> Memory {
     let memory = &shard.memory;
     Memory {
         used: memory.used,
@@ -201,7 +201,7 @@ fn memory(shard: &ShardReport) -> Memory {
     }
 }
 
-fn keys(shard: &ShardReport) -> Keys {
+fn keys(shard: &CommandThreadReport) -> Keys {
     let databases = &shard.keyspace.0;
     Keys {
         all: databases.iter().map(|db| db.keys).sum(),
@@ -346,7 +346,7 @@ fn failovers(members: &Members) -> Vec<Failover> {
     .collect()
 }
 
-fn slow(shard: &ShardReport) -> Vec<SlowCommand> {
+fn slow(shard: &CommandThreadReport) -> Vec<SlowCommand> {
     let convert = |entry: &Entry| SlowCommand {
         at_s: entry.time_s,
         micros: entry.value,

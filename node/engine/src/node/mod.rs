@@ -265,8 +265,8 @@ impl Node {
         Node {
             mode: Mode::Cluster,
             cluster: Some(Cluster::new(cluster_view, is_new)),
-            slot_distribution: SlotDistribution::new(self.params().shard_count()),
-            progress: Progress::new(self.params().shard_count()),
+            slot_distribution: SlotDistribution::new(self.params().command_thread_count()),
+            progress: Progress::new(self.params().command_thread_count()),
             ..self.by_slot(|key| Slot::of(key).into())
         }
     }
@@ -372,7 +372,7 @@ impl Node {
     /// Returns whether the in-memory dataset is incomplete, because the node is loading or has flushed its keys for a
     /// full resync. No snapshot or AOF rewrite may run meanwhile.
     pub fn lacks_dataset(&self) -> bool {
-        self.persistence.is_loading() || self.replication.is_emptied()
+        self.persistence.is_loading() || self.replication.is_flushed_for_resync()
     }
 
     /// Allocates a unique snapshot ID.

@@ -18,31 +18,35 @@ const COMPUTING_FACTOR: u64 = 4;
 const COMPUTING_SHARE: u32 = 50;
 
 /// A thread's CPU clock and its reading at the last progress; `None` while a script runs.
-type CpuMark = Option<(ThreadClock, Duration)>;
+type CpuReading = Option<(ThreadClock, Duration)>;
 
 /// Times of the last progress, by [`Node::uptime_ms`]. Each command thread updates its entry, and the first also
 /// updates `disk_ms`.
 #[derive(Debug)]
 pub(super) struct Progress {
-    shards_ms: Box<[AtomicU64]>,
-    cpu: Box<[Mutex<CpuMark>]>,
+    command_threads_ms: Box<[AtomicU64]>,
+    cpu: Box<[Mutex<CpuReading>]>,
     disk_ms: AtomicU64,
     /// [`Node::locally_durable_offset`] at the previous tick.
     locally_durable_offset: AtomicU64,
 }
 
 impl Progress {
-    pub(super) fn new(shards: usize) -> Progress {
+    pub(super) fn new(command_thread_count: usize) -> Progress {
         Progress {
-            shards_ms: (0..shards).map(|_| AtomicU64::default()).collect(),
-            cpu: (0..shards).map(|_| Mutex::default()).collect(),
+            command_threads_ms: (0..command_thread_count)
+                .map(|_| AtomicU64::default())
+                .collect(),
+            cpu: (0..command_thread_count)
+                .map(|_| Mutex::default())
+                .collect(),
             disk_ms: AtomicU64::default(),
             locally_durable_offset: AtomicU64::default(),
         }
     }
 
-    fn cpu(&self, shard: usize) -> MutexGuard<'_, CpuMark> {
-        self.cpu[shard]
+    fn cpu(&self, thread_index: usize) -> MutexGuard<'_, CpuReading> {
+        self.cpu[thread_index]
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
@@ -50,9 +54,9 @@ impl Progress {
 
 impl Node {
     /// Records that the command thread with this index is free to execute commands.
-    pub fn record_progress(&self, shard: usize) {
+    pub fn record_progress(&self, thread_index: usize) {
         let (progress, now) = (&self.progress, self.uptime_ms());
-        if shard == 0 {
+        if thread_index == 0 {
             let (end, durable) = (self.journal.offset(), self.locally_durable_offset());
             let has_advanced = progress
                 .locally_durable_offset
@@ -64,31 +68,35 @@ impl Node {
                 progress.disk_ms.store(now, Ordering::Relaxed);
             }
         }
-        progress.shards_ms[shard].store(now, Ordering::Relaxed);
+        progress.command_threads_ms[thread_index].store(now, Ordering::Relaxed);
         if self.cluster.is_some() {
-            *progress.cpu(shard) =
+            *progress.cpu(thread_index) =
                 ThreadClock::of_this_thread().and_then(|clock| Some((clock, clock.time()?)));
         }
     }
 
     /// Records that a script occupies the command thread with this index. Unlike a command, it may never end.
-    pub fn record_script(&self, shard: usize) {
-        *self.progress.cpu(shard) = None;
+    pub fn record_script(&self, thread_index: usize) {
+        *self.progress.cpu(thread_index) = None;
     }
 
     /// Whether a command has outlasted `cluster-stall-timeout` but is still computing. It will end, and a failover would discard it.
     pub fn is_finishing_command(&self) -> bool {
         let (timeout, now) = (self.params().cluster_stall_timeout, self.uptime_ms());
         self.progress
-            .shards_ms
+            .command_threads_ms
             .iter()
             .enumerate()
-            .any(|(shard, at)| {
+            .any(|(thread_index, at)| {
                 let age = now.saturating_sub(at.load(Ordering::Relaxed));
                 (timeout..timeout.saturating_mul(COMPUTING_FACTOR)).contains(&age)
-                    && self.progress.cpu(shard).is_some_and(|(clock, before)| {
-                        clock.time() >= Some(before + Duration::from_millis(age) / COMPUTING_SHARE)
-                    })
+                    && self
+                        .progress
+                        .cpu(thread_index)
+                        .is_some_and(|(clock, before)| {
+                            clock.time()
+                                >= Some(before + Duration::from_millis(age) / COMPUTING_SHARE)
+                        })
             })
     }
 
@@ -96,7 +104,7 @@ impl Node {
     pub fn impairment(&self, for_ms: u64) -> Option<Impairment> {
         let now = self.uptime_ms();
         let is_old = |at: &AtomicU64| now.saturating_sub(at.load(Ordering::Relaxed)) >= for_ms;
-        match self.progress.shards_ms.iter().any(is_old) {
+        match self.progress.command_threads_ms.iter().any(is_old) {
             true => Some(Impairment::Stalled),
             false => is_old(&self.progress.disk_ms).then_some(Impairment::Disk),
         }

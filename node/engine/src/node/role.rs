@@ -76,12 +76,12 @@ impl RoleChange<'_> {
             return;
         }
         let (journal, id) = (&self.node.journal, Id::new(self.rng.bits()));
-        let was_emptied = self.node.replication.set_emptied(false);
+        let was_emptied = self.node.replication.set_flushed_for_resync(false);
         match was_emptied && self.node.cluster.is_some() {
             // Forget the old replication IDs. Otherwise members that still have the keys would assume that this node
             // has them too, and drop them without saving them to a file.
             true => journal.reset_id(id),
-            false => journal.start_term(id),
+            false => journal.switch_id(id),
         }
         if self.node.journal.is_enabled() {
             // Later writes in this same batch must already be propagated.

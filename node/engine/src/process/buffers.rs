@@ -1,6 +1,6 @@
 //! Memory held by network and replication buffers, which eviction treats differently from keys.
 //!
-//! The owner of a buffer keeps a [`Charge`] next to it. The totals are process-wide, like [`memory::used`].
+//! The owner of a buffer keeps a [`MemoryCharge`] next to it. The totals are process-wide, like [`memory::used`].
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -48,16 +48,16 @@ impl Account {
 ///
 /// Declare it after the buffer that it describes, so that the buffer is freed first.
 #[derive(Debug)]
-pub struct Charge {
+pub struct MemoryCharge {
     account: Account,
     bytes: usize,
 }
 
-impl Charge {
+impl MemoryCharge {
     /// Charges `bytes` to `account`.
     #[inline]
     pub fn new(account: Account, bytes: usize) -> Self {
-        let mut charge = Charge { account, bytes: 0 };
+        let mut charge = MemoryCharge { account, bytes: 0 };
         charge.set(bytes);
         charge
     }
@@ -81,7 +81,7 @@ impl Charge {
     }
 }
 
-impl Drop for Charge {
+impl Drop for MemoryCharge {
     #[inline]
     fn drop(&mut self) {
         self.set(0);

@@ -98,7 +98,7 @@ pub fn fit_maxclients(params: &mut Params) -> Result<Option<String>, String> {
     }
     // Open the reserved file descriptors. If fewer descriptors are available than the limit suggests, that is reported
     // when the first client is rejected.
-    spare::refill();
+    spare::refill_reserved_fds();
     params.maxclients = limit.clients;
     Ok((limit.clients < wanted).then(|| {
         format!(

@@ -28,7 +28,7 @@ pub struct Suffix {
     /// The node's ID: 40 hex digits.
     pub node: String,
     /// The stream's last replication ID.
-    pub term: Id,
+    pub replid: Id,
     /// The offset before its first byte.
     pub from: u64,
     /// The offset after its last byte.
@@ -80,12 +80,12 @@ impl QuarantineFile {
     pub fn name(&self) -> String {
         let Suffix {
             node,
-            term,
+            replid,
             from,
             to,
         } = &self.suffix;
         let (time_ms, extension) = (self.time_ms, self.format.extension());
-        format!("{node}-{term}-{from}-{to}-{time_ms}.{extension}")
+        format!("{node}-{replid}-{from}-{to}-{time_ms}.{extension}")
     }
 
     /// Parses a file name. Returns `None` if it is not a quarantine file.
@@ -97,12 +97,12 @@ impl QuarantineFile {
         let mut parts = stem.split('-');
         let node = parts.next()?;
         let is_hex = node.len() == NODE_ID_LEN && node.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let term = parts.next()?.parse().ok()?;
+        let replid = parts.next()?.parse().ok()?;
         let mut number = || parts.next()?.parse::<u64>().ok();
         let file = QuarantineFile {
             suffix: Suffix {
                 node: node.to_owned(),
-                term,
+                replid,
                 from: number()?,
                 to: number()?,
             },

@@ -55,7 +55,7 @@ impl Drop for Fixture {
 fn suffix(from: u64, to: u64) -> Suffix {
     Suffix {
         node: "0a".repeat(20),
-        term: Id::new(3),
+        replid: Id::new(3),
         from,
         to,
     }

@@ -19,7 +19,7 @@ type Recipients = BTreeMap<u64, (Arc<Client>, Version)>;
 pub struct Subscriptions {
     channels: BTreeMap<Name, Listeners>,
     patterns: BTreeMap<Name, Listeners>,
-    shards: BTreeMap<Name, Listeners>,
+    shard_channels: BTreeMap<Name, Listeners>,
     subscribers: HashMap<u64, Subscriber>,
 }
 
@@ -35,7 +35,7 @@ struct Listeners {
 struct Subscriber {
     channels: Names,
     patterns: Names,
-    shards: Names,
+    shard_channels: Names,
 }
 
 /// A client's subscriptions and the user that made each, since the client may have re-authenticated.
@@ -58,7 +58,7 @@ impl Subscriptions {
             .or_insert_with(|| Subscriber {
                 channels: Names::new(),
                 patterns: Names::new(),
-                shards: Names::new(),
+                shard_channels: Names::new(),
             });
         let names = subscriber.names_mut(kind);
         let is_new = names.insert(name.clone(), user.clone()).is_none();
@@ -111,7 +111,7 @@ impl Subscriptions {
     /// Returns the client's number of channel, pattern and shard channel subscriptions.
     pub fn counts(&self, client: u64) -> [usize; 3] {
         self.subscribers.get(&client).map_or([0; 3], |s| {
-            [s.channels.len(), s.patterns.len(), s.shards.len()]
+            [s.channels.len(), s.patterns.len(), s.shard_channels.len()]
         })
     }
 
@@ -185,7 +185,7 @@ impl Subscriptions {
         deliver: &mut dyn FnMut(&Arc<Client>, &[u8]),
     ) {
         let clients = self
-            .shards
+            .shard_channels
             .get(channel)
             .map(|listeners| listeners.clients.clone());
         for (id, (client, version)) in clients.unwrap_or_default() {
@@ -251,7 +251,7 @@ impl Subscriptions {
         match kind {
             Kind::Channel => &self.channels,
             Kind::Pattern => &self.patterns,
-            Kind::Shard => &self.shards,
+            Kind::Shard => &self.shard_channels,
         }
     }
 
@@ -259,7 +259,7 @@ impl Subscriptions {
         match kind {
             Kind::Channel => &mut self.channels,
             Kind::Pattern => &mut self.patterns,
-            Kind::Shard => &mut self.shards,
+            Kind::Shard => &mut self.shard_channels,
         }
     }
 
@@ -279,7 +279,7 @@ impl Subscriber {
         match kind {
             Kind::Channel => &self.channels,
             Kind::Pattern => &self.patterns,
-            Kind::Shard => &self.shards,
+            Kind::Shard => &self.shard_channels,
         }
     }
 
@@ -287,11 +287,11 @@ impl Subscriber {
         match kind {
             Kind::Channel => &mut self.channels,
             Kind::Pattern => &mut self.patterns,
-            Kind::Shard => &mut self.shards,
+            Kind::Shard => &mut self.shard_channels,
         }
     }
 
     fn is_idle(&self) -> bool {
-        self.channels.is_empty() && self.patterns.is_empty() && self.shards.is_empty()
+        self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty()
     }
 }

@@ -48,7 +48,7 @@ const RECONNECT_WINDOW: Duration = Duration::from_secs(600);
 pub struct Replication {
     is_replica: AtomicBool,
     is_connected: AtomicBool,
-    is_emptied: AtomicBool,
+    is_flushed_for_resync: AtomicBool,
     /// Incremented on every role change.
     role_epoch: AtomicU64,
     upstream: Mutex<Option<Upstream>>,
@@ -137,13 +137,14 @@ impl Replication {
 
     /// Returns whether the keys were flushed for a full resync that has not completed. The files and replicas still
     /// have the old keys.
-    pub fn is_emptied(&self) -> bool {
-        self.is_emptied.load(Ordering::Acquire)
+    pub fn is_flushed_for_resync(&self) -> bool {
+        self.is_flushed_for_resync.load(Ordering::Acquire)
     }
 
-    /// Sets [`Replication::is_emptied`] and returns the old value. Call only on the command thread.
-    pub fn set_emptied(&self, is_emptied: bool) -> bool {
-        self.is_emptied.swap(is_emptied, Ordering::AcqRel)
+    /// Sets [`Replication::is_flushed_for_resync`] and returns the old value. Call only on the command thread.
+    pub fn set_flushed_for_resync(&self, is_flushed_for_resync: bool) -> bool {
+        self.is_flushed_for_resync
+            .swap(is_flushed_for_resync, Ordering::AcqRel)
     }
 
     /// Returns the number of role changes so far.

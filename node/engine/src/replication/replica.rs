@@ -33,7 +33,7 @@ pub struct Replica {
     synced: AtomicU64,
     confirmed: AtomicU64,
     last_io_ms: AtomicI64,
-    is_leaving: AtomicBool,
+    is_shutting_down: AtomicBool,
     is_detached: AtomicBool,
 }
 
@@ -61,7 +61,7 @@ pub struct ReplconfOptions {
 impl ReplconfOptions {
     /// Returns the RDB format to send. Prefers that of Redis if the replica loads both, because it keeps the file and
     /// other servers may start from it.
-    pub fn family(&self) -> Family {
+    pub fn rdb_family(&self) -> Family {
         match self.reads_valkey && !self.reads_redis {
             true => Family::Valkey,
             false => Family::Redis,
@@ -119,14 +119,14 @@ impl Replica {
             synced: AtomicU64::new(0),
             confirmed: AtomicU64::new(0),
             last_io_ms: AtomicI64::new(0),
-            is_leaving: AtomicBool::new(false),
+            is_shutting_down: AtomicBool::new(false),
             is_detached: AtomicBool::new(false),
         }
     }
 
     /// Whether its latest acknowledgement announced a shutdown.
-    pub fn is_leaving(&self) -> bool {
-        self.is_leaving.load(Ordering::Acquire)
+    pub fn is_shutting_down(&self) -> bool {
+        self.is_shutting_down.load(Ordering::Acquire)
     }
 
     /// Whether nothing more may be sent on this link.
@@ -139,9 +139,10 @@ impl Replica {
         self.is_detached.store(true, Ordering::Release);
     }
 
-    /// Sets [`Replica::is_leaving`].
-    pub fn set_leaving(&self, is_leaving: bool) {
-        self.is_leaving.store(is_leaving, Ordering::Release);
+    /// Sets [`Replica::is_shutting_down`].
+    pub fn set_shutting_down(&self, is_shutting_down: bool) {
+        self.is_shutting_down
+            .store(is_shutting_down, Ordering::Release);
     }
 
     pub fn state(&self) -> ReplicaState {

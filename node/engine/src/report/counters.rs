@@ -45,7 +45,7 @@ pub struct Counters {
     /// Batches of pipelined requests that the command threads have run.
     pub batches: Batches,
     /// `None` on a node with one command thread.
-    pub shards: Option<Shards>,
+    pub command_threads: Option<CommandThreadCounters>,
 }
 
 /// ACL denials by reason.
@@ -78,7 +78,7 @@ pub struct ReplicationCounters {
 
 /// Counters of a node with several command threads.
 #[derive(Debug, Clone, Copy)]
-pub struct Shards {
+pub struct CommandThreadCounters {
     pub count: u64,
     /// Number of times that the slots were distributed over the command threads.
     pub distributions: u64,
@@ -118,7 +118,7 @@ impl Counters {
             errors: stats.errors.total() + traffic.protocol_errors,
             denied: AclDenials::read(&node.accounts),
             batches: stats.meter.batches,
-            shards: Shards::of(source, stats),
+            command_threads: CommandThreadCounters::of(source, stats),
         }
     }
 
@@ -148,11 +148,14 @@ impl Counters {
                 self.rates.micros_per_batch(),
             ),
         ]);
-        if let Some(shards) = self.shards {
+        if let Some(command_threads) = self.command_threads {
             out.numbers(&[
-                ("shards", shards.count),
-                ("shards_spread_count", shards.distributions),
-                ("shards_batches_of_others", shards.secondary_batches),
+                ("shards", command_threads.count),
+                ("shards_spread_count", command_threads.distributions),
+                (
+                    "shards_batches_of_others",
+                    command_threads.secondary_batches,
+                ),
             ]);
         }
     }
@@ -277,11 +280,11 @@ impl AclDenials {
     }
 }
 
-impl Shards {
-    fn of(source: &Source<'_>, stats: &Stats) -> Option<Shards> {
+impl CommandThreadCounters {
+    fn of(source: &Source<'_>, stats: &Stats) -> Option<CommandThreadCounters> {
         let distribution = &source.shared.node.slot_distribution;
-        (distribution.shards() > 1).then(|| Shards {
-            count: distribution.shards() as u64,
+        (distribution.command_threads() > 1).then(|| CommandThreadCounters {
+            count: distribution.command_threads() as u64,
             distributions: distribution.distributions(),
             secondary_batches: stats.secondary_batches,
         })

@@ -75,7 +75,7 @@ pub struct Source<'a> {
 
 /// The sections collected on the first command thread.
 #[derive(Debug, Clone)]
-pub struct ShardReport {
+pub struct CommandThreadReport {
     /// INFO clients.
     pub clients: Clients,
     /// INFO memory.
@@ -131,9 +131,9 @@ pub enum Detail {
     Latencies,
 }
 
-impl ShardReport {
-    pub fn collect(source: &mut Source<'_>, detail: Detail) -> ShardReport {
-        ShardReport {
+impl CommandThreadReport {
+    pub fn collect(source: &mut Source<'_>, detail: Detail) -> CommandThreadReport {
+        CommandThreadReport {
             clients: Clients::collect(source),
             memory: Memory::collect(source),
             counters: Counters::collect(source),

@@ -74,7 +74,7 @@ pub struct PortClient {
 /// Placeholder entry that represents Sentinel-only commands in a [`Call`].
 static SENTINEL_COMMAND: commands::Command = commands::Command {
     name: "sentinel",
-    ..commands::Command::PLAIN
+    ..commands::Command::DEFAULTS
 };
 
 impl Port {

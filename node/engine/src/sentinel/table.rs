@@ -117,7 +117,7 @@ const QUERY: Entry = Command {
     since: "2.8.4",
     complexity: "O(1)",
     args: "master-name",
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 const QUERY_NO_ARGS: Entry = Command {

@@ -151,7 +151,8 @@ impl Shard {
         let (id, request) = (waiter.command.id, waiter.command.request.clone());
         let mut session = waiter.session.clone();
         // Retry later if a slot migration is waiting for Raft to commit the new owner of the slot.
-        if self.slot_transfers.is_running() && self.awaits_outcome(table::entry(id), request.args())
+        if self.slot_transfers.is_running()
+            && self.awaits_slot_owner(table::entry(id), request.args())
         {
             return self
                 .registries

@@ -51,7 +51,8 @@ impl Shard {
         // If the keys cannot be extracted, the handler rejects the request.
         let _ = keys::for_each(command, args, |key| {
             let Some(key) = args.get(key.at) else { return };
-            is_busy |= keyspace.must_wait(key) || migrations.is_migrating(db, key);
+            is_busy |=
+                keyspace.write_must_wait_for_snapshot(key) || migrations.is_migrating(db, key);
         });
         is_busy
     }

@@ -337,7 +337,7 @@ impl Shard {
 
     /// Whether a script is suspended. Nothing else may then change the data or start a snapshot.
     #[inline]
-    pub fn is_busy(&self) -> bool {
+    pub fn has_suspended_script(&self) -> bool {
         self.suspended.is_some()
     }
 

@@ -100,11 +100,11 @@ impl Shard {
     ) -> Progress {
         let flush_at = out.len() + REPLY_FLUSH_BYTES;
         for i in first..requests.len() {
-            if !self.partition.has_all_slots() && self.needs_other_shard(requests.args(i), session)
+            if !self.partition.has_all_slots() && self.needs_other_thread(requests.args(i), session)
             {
                 return Progress {
                     done: i,
-                    stop: Stop::OtherShard,
+                    stop: Stop::OtherCommandThread,
                 };
             }
             self.prefetcher.advance(&self.dbs[session.db], requests, i);
@@ -291,12 +291,12 @@ impl Shard {
             || (self.slot_transfers.is_running()
                 && self.waits_for_migration(command, args, session))
             || (self.may_have_busy_keys() && self.must_wait_for_keys(command, args, session))
-            || (self.cluster.is_cluster() && self.waits_for_relay(command, session))
+            || (self.cluster.is_cluster() && self.waits_for_pubsub_queues(command, session))
     }
 
     /// Whether a request may publish while the queues to other nodes are full. Scripts wait only if their client has published before.
     #[inline]
-    fn waits_for_relay(&self, command: &Command, session: &Session) -> bool {
+    fn waits_for_pubsub_queues(&self, command: &Command, session: &Session) -> bool {
         (session.has_published || command.flags.contains(Flags::PUBSUB))
             && self
                 .node
@@ -424,7 +424,7 @@ impl Shard {
         if !self.registries.tracking.is_empty() {
             self.flush_tracking();
         }
-        match self.is_busy() && self.consistency.is_durable_primary {
+        match self.has_suspended_script() && self.consistency.is_durable_primary {
             // The writes of a suspended script are not in the journal yet, so its messages have nothing to wait for.
             true => self.registries.outgoing.take_replies(),
             false => self.registries.outgoing.take(),
@@ -434,7 +434,7 @@ impl Shard {
     /// Takes the messages for other nodes. On a durable primary, those of a suspended script stay until it ends.
     #[inline]
     pub fn take_broadcasts(&mut self) -> Vec<Publish> {
-        match self.is_busy() && self.consistency.is_durable_primary {
+        match self.has_suspended_script() && self.consistency.is_durable_primary {
             true => Vec::new(),
             false => self.registries.outgoing.take_broadcasts(),
         }

@@ -166,7 +166,7 @@ impl Shard {
 
     /// Evicts for up to about `budget`, until `bytes` more fit below the limit.
     pub fn evict_for(&mut self, budget: Duration, bytes: usize) -> EvictionProgress {
-        if self.is_busy() {
+        if self.has_suspended_script() {
             return EvictionProgress::Waiting;
         }
         let started = self.stats.now();
@@ -266,7 +266,8 @@ impl Shard {
                 .next(&mut self.dbs, &mut self.rng, &self.params)
             {
                 None => return Choice::NoCandidate,
-                Some((db, key)) if self.is_saving() && self.dbs[db].must_wait(&key) => {}
+                Some((db, key))
+                    if self.is_saving() && self.dbs[db].write_must_wait_for_snapshot(&key) => {}
                 Some((db, key)) => return Choice::Key(db, key),
             }
         }

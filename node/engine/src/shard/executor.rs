@@ -57,10 +57,10 @@ impl Shard {
 pub(crate) fn execute(call: &mut Call<'_>) -> bool {
     let start = call.reply.position();
     let result: CommandResult = match call.command.run {
-        Run::Shard(run)
+        Run::Keyspace(run)
         | Run::Session(run)
         | Run::Node(run)
-        | Run::EveryShard(run)
+        | Run::EveryKeyspace(run)
         | Run::ContainerOr(run, _) => run(call),
         Run::Container(_) => Err(call.command.wrong_arity()),
     };

@@ -105,7 +105,7 @@ impl Shard {
     /// Whether active expiry may run. A replica waits for its primary to delete expired keys.
     fn may_expire(&self) -> bool {
         self.is_serving()
-            && !self.is_busy()
+            && !self.has_suspended_script()
             && !self.consistency.suspends_expiry()
             && !self.role.is_replica()
             && self.node.debug_flags.allows_active_expiry()

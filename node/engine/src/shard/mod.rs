@@ -260,7 +260,7 @@ impl Shard {
 
     /// Appends the writes buffered since the last call to the journal, if any.
     pub fn flush_journal(&mut self) -> Option<Journalled> {
-        if self.is_busy() {
+        if self.has_suspended_script() {
             // The writes of a suspended script form one transaction, which is not complete yet.
             return self.writer.flush(&self.node.journal, None);
         }

@@ -70,7 +70,7 @@ pub(super) fn track_reads(call: &mut Call<'_>) {
         });
     }
     let is_queueing = call.in_exec || call.session.transaction.is_some();
-    if !is_queueing && !command.traits.contains(Traits::KEEPS_CACHING) {
+    if !is_queueing && !command.traits.contains(Traits::KEEPS_CLIENT_CACHING) {
         call.session.tracking.reset_caching();
     }
 }

@@ -69,7 +69,7 @@ pub enum RequestScope {
     /// Only the keys of this slot and the client's session.
     Slot(Slot),
     /// No keys, only the node-wide state of the first command thread.
-    FirstShard,
+    FirstCommandThread,
     /// All slots, on the first command thread.
     AllSlots,
 }
@@ -77,10 +77,10 @@ pub enum RequestScope {
 /// Returns the scope of a request. Unknown commands and arity errors need no slots.
 pub fn request_scope(args: Args<'_>, session: &Session) -> RequestScope {
     let Ok((_, command)) = table::resolve_entry(args) else {
-        return RequestScope::FirstShard;
+        return RequestScope::FirstCommandThread;
     };
     if index::check_arity(command, args.len()).is_err() {
-        return RequestScope::FirstShard;
+        return RequestScope::FirstCommandThread;
     }
     if keys::has_keys(command) {
         return match needs_only_keys(command) && is_plain_session(session) {
@@ -88,8 +88,8 @@ pub fn request_scope(args: Args<'_>, session: &Session) -> RequestScope {
             false => RequestScope::AllSlots,
         };
     }
-    match session.transaction.is_none() && command.traits.contains(Traits::LIGHT) {
-        true => RequestScope::FirstShard,
+    match session.transaction.is_none() && command.traits.contains(Traits::NO_KEYSPACE_ACCESS) {
+        true => RequestScope::FirstCommandThread,
         false => RequestScope::AllSlots,
     }
 }
@@ -97,7 +97,7 @@ pub fn request_scope(args: Args<'_>, session: &Session) -> RequestScope {
 /// Whether the handler accesses only its keys and never blocks.
 fn needs_only_keys(command: &Command) -> bool {
     const EXCLUDED: Flags = Flags::BLOCKING.union(Flags::PUBSUB).union(Flags::ADMIN);
-    matches!(command.run, Run::Shard(_))
+    matches!(command.run, Run::Keyspace(_))
         && !command.flags.intersects(EXCLUDED)
         && !command.traits.contains(Traits::HAS_NON_KEY_EFFECTS)
 }
@@ -158,7 +158,7 @@ impl Shard {
 
     /// Whether this thread, which does not hold all slots, is unable to run the request.
     #[inline(never)]
-    pub(super) fn needs_other_shard(&self, args: Args<'_>, session: &Session) -> bool {
+    pub(super) fn needs_other_thread(&self, args: Args<'_>, session: &Session) -> bool {
         let HeldSlots::Range(slots) = &self.partition.slots else {
             return true;
         };
@@ -168,14 +168,17 @@ impl Shard {
         }
         match request_scope(args, session) {
             RequestScope::Slot(slot) => !slots.contains(&u16::from(slot)),
-            RequestScope::FirstShard => !self.partition.is_first,
+            RequestScope::FirstCommandThread => !self.partition.is_first,
             RequestScope::AllSlots => true,
         }
     }
 
     /// Splits the slots into one range per command thread, or returns `None` if they cannot be distributed now.
     pub fn plan_distribution(&self) -> Option<SlotRanges> {
-        let (shards, replication) = (self.node.slot_distribution.shards(), &self.node.replication);
+        let (command_thread_count, replication) = (
+            self.node.slot_distribution.command_threads(),
+            &self.node.replication,
+        );
         let is_primary = self
             .cluster
             .cluster_view()
@@ -189,7 +192,7 @@ impl Shard {
             && self.slot_transfers.is_idle()
             && self.cluster.has_no_pending_work()
             && self.cluster_waiters.is_empty()
-            && !self.is_busy();
+            && !self.has_suspended_script();
         let may_distribute = self.is_serving()
             && is_primary
             && !self.role.is_replica()
@@ -200,7 +203,10 @@ impl Shard {
             && self.params.notify_keyspace_events.is_empty()
             && self.excess() == 0;
         match self.partition.slots == HeldSlots::All && has_no_global_work && may_distribute {
-            true => self.dbs.split_points(shards).map(SlotRanges::new),
+            true => self
+                .dbs
+                .split_points(command_thread_count)
+                .map(SlotRanges::new),
             false => None,
         }
     }
@@ -301,7 +307,9 @@ mod tests {
     #[test]
     fn light_commands_have_no_keys() {
         let commands = table::index().ids().map(table::entry);
-        for command in commands.filter(|command| command.traits.contains(Traits::LIGHT)) {
+        for command in
+            commands.filter(|command| command.traits.contains(Traits::NO_KEYSPACE_ACCESS))
+        {
             assert!(command.keys.is_empty(), "{}", command.name);
         }
     }
@@ -373,7 +381,7 @@ mod tests {
         ] {
             assert_eq!(
                 scope_of(line, &session()),
-                RequestScope::FirstShard,
+                RequestScope::FirstCommandThread,
                 "{line}"
             );
         }

@@ -190,7 +190,7 @@ impl Shard {
         self.replica_stream.queued_bytes = Vec::new();
         match (history, id) {
             (Some(history), _) => self.node.journal.adopt_history(history),
-            (None, Some(id)) => self.node.journal.start_term(id),
+            (None, Some(id)) => self.node.journal.switch_id(id),
             (None, None) => {}
         }
         self.node.wake_journal_consumers();
@@ -199,7 +199,7 @@ impl Shard {
     /// Rewinds the stream to `offset`. A new replication ID starts there, so no ID covers the undone bytes.
     pub fn rewind_stream(&mut self, offset: u64) {
         let mut history = self.node.journal.history();
-        history.start_term(Id::new(self.rng.bits()), offset);
+        history.switch_id(Id::new(self.rng.bits()), offset);
         self.node.journal.restart(history, offset);
     }
 
@@ -208,7 +208,7 @@ impl Shard {
     pub fn unload(&mut self) {
         self.abort_script();
         self.node.persistence.set_loading(true);
-        self.node.replication.set_emptied(true);
+        self.node.replication.set_flushed_for_resync(true);
         self.set_complete(false);
         self.phase = Phase::Loading;
         let empty = self.node.empty_databases(self.rng.bits());
@@ -219,7 +219,7 @@ impl Shard {
     /// Serves the data that was loaded after [`Shard::unload`].
     pub fn finish_reload(&mut self, is_complete: bool) {
         self.set_complete(is_complete);
-        self.node.replication.set_emptied(false);
+        self.node.replication.set_flushed_for_resync(false);
         self.node.persistence.set_loading(false);
         self.phase = Phase::Serving;
     }
@@ -245,7 +245,7 @@ impl Shard {
         let cluster_view = self.cluster.cluster_view();
         let is_discarded =
             cluster_view.is_some_and(|cluster_view| cluster_view.replicates_external());
-        self.node.replication.set_emptied(true);
+        self.node.replication.set_flushed_for_resync(true);
         if !is_discarded {
             self.set_complete(false);
         }
@@ -270,7 +270,7 @@ impl Shard {
         self.node.journal.restart(history, offset);
         self.node.journal.enable();
         self.set_complete(true);
-        self.node.replication.set_emptied(false);
+        self.node.replication.set_flushed_for_resync(false);
         self.phase = Phase::Serving;
         self.serve_ready();
     }
@@ -279,14 +279,14 @@ impl Shard {
     /// succeeds, its stream starts with FLUSHALL.
     pub fn abort_full_sync(&mut self) {
         self.phase = Phase::Serving;
-        self.node.journal.start_term(Id::new(self.rng.bits()));
+        self.node.journal.switch_id(Id::new(self.rng.bits()));
         self.reset_stream(0);
     }
 
     /// Whether the keyspace is the node's real dataset and may overwrite its files. False while loading or emptied for
     /// a resync.
     pub fn has_valid_dataset(&self) -> bool {
-        self.is_serving() && !self.node.replication.is_emptied()
+        self.is_serving() && !self.node.replication.is_flushed_for_resync()
     }
 
     /// Aborts the full resync for which the keyspace was emptied, if any. Called when the primary changes.

@@ -3,12 +3,12 @@
 //! A `Shard` is the keyspace of one command thread.
 
 use super::Shard;
-use crate::report::{Detail, ShardReport, Shared, Source};
+use crate::report::{CommandThreadReport, Detail, Shared, Source};
 
 impl Shard {
     /// Returns the metrics that only the first command thread can read. Those of secondary command threads are up to
     /// 100 ms old.
-    pub fn report(&mut self, detail: Detail) -> ShardReport {
+    pub fn report(&mut self, detail: Detail) -> CommandThreadReport {
         let mut source = Source {
             shared: Shared::new(&self.node, &self.params, self.cluster.cluster_view()),
             dbs: &mut self.dbs,
@@ -19,6 +19,6 @@ impl Shard {
             stats: &mut self.stats,
             now_ms: self.now_ms,
         };
-        ShardReport::collect(&mut source, detail)
+        CommandThreadReport::collect(&mut source, detail)
     }
 }

@@ -34,7 +34,7 @@ pub enum Stop {
     /// The buffered replies must be sent before the batch continues.
     OutputFull,
     /// The next request must run on another command thread.
-    OtherShard,
+    OtherCommandThread,
 }
 
 impl<'a> Requests<'a> {

@@ -52,7 +52,7 @@ impl Shard {
     /// Pauses client writes until `until_ms`. Returns false if a suspended script or a running MIGRATE can still change
     /// the data.
     pub fn pause_writes(&mut self, until_ms: i64) -> bool {
-        if self.is_busy() {
+        if self.has_suspended_script() {
             return false;
         }
         let pause = &self.node.pause;

@@ -338,7 +338,7 @@ impl Shard {
             return;
         }
         for slot in lost.iter() {
-            match cluster_view.routing.is_open(slot) {
+            match cluster_view.routing.is_migrating_or_importing(slot) {
                 true => drop(self.cluster.lost_slots.insert(slot)),
                 false => self.delete_slot_keys(slot),
             }
@@ -423,7 +423,7 @@ fn serves_channels(cluster_view: &ClusterView, slot: Slot) -> bool {
     let own_shard = cluster_view.topology.member(cluster_view.myself);
     let own_shard = own_shard.map(|member| member.shard);
     let owner = cluster_view.routing.owner(slot).map(|owner| owner.shard);
-    (owner.is_some() && owner == own_shard) || cluster_view.routing.is_open(slot)
+    (owner.is_some() && owner == own_shard) || cluster_view.routing.is_migrating_or_importing(slot)
 }
 
 /// Clears ASKING, which lasts for one command or for the transaction that follows it.

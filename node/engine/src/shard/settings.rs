@@ -79,7 +79,10 @@ impl Shard {
     /// Applies the entries that were committed since the last call, unless a script is suspended.
     #[cold]
     pub(super) fn apply_settings(&mut self) {
-        let Some(current) = self.committed_settings().filter(|_| !self.is_busy()) else {
+        let Some(current) = self
+            .committed_settings()
+            .filter(|_| !self.has_suspended_script())
+        else {
             return;
         };
         let applied = std::mem::replace(&mut self.settings.node, current.clone());

@@ -18,7 +18,7 @@ impl Shard {
     /// Runs the periodic work. Called every few milliseconds.
     pub fn tick(&mut self) {
         self.time_out_waiters();
-        if self.is_busy() {
+        if self.has_suspended_script() {
             return self.resume_script(SCRIPT_SLICE);
         }
         self.tick_settings();
@@ -33,7 +33,7 @@ impl Shard {
         if !self.cluster.lost_slots.is_empty() {
             self.purge_lost_slots();
         }
-        self.trim_copies();
+        self.delete_unowned_keys();
         self.publish_has_keys();
         self.record_expired();
         self.notify_changes();
@@ -44,7 +44,7 @@ impl Shard {
 
     /// Whether [`Shard::tick`] has work that should not wait for long, even if no request arrives.
     pub fn has_timed_work(&self) -> bool {
-        self.is_busy()
+        self.has_suspended_script()
             || !self.registries.blocked.is_empty()
             || !self.slot_transfers.is_idle()
             || !self.cluster.lost_slots.is_empty()

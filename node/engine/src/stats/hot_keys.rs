@@ -57,12 +57,12 @@ impl HotKeys {
     pub fn new(plan: Plan, now_ms: i64) -> Self {
         HotKeys {
             process: CpuTime::of_process(),
-            ..HotKeys::for_secondary_shard(plan, now_ms)
+            ..HotKeys::for_secondary_thread(plan, now_ms)
         }
     }
 
     /// Creates another command thread's counters for a session that the first command thread started at `started_ms`.
-    pub fn for_secondary_shard(plan: Plan, started_ms: i64) -> Self {
+    pub fn for_secondary_thread(plan: Plan, started_ms: i64) -> Self {
         HotKeys {
             plan,
             started_ms,
@@ -72,7 +72,7 @@ impl HotKeys {
 
     /// Returns the counts and resets them.
     pub fn take(&mut self) -> Self {
-        let fresh = HotKeys::for_secondary_shard(self.plan, self.started_ms);
+        let fresh = HotKeys::for_secondary_thread(self.plan, self.started_ms);
         std::mem::replace(self, fresh)
     }
 
@@ -179,14 +179,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn merges_counts_from_several_shards() {
+    fn merges_counts_from_several_threads() {
         let plan = Plan {
             cpu: true,
             count: 2,
             ..Plan::default()
         };
         let mut first = HotKeys::new(plan, 5);
-        let mut other = HotKeys::for_secondary_shard(plan, 5);
+        let mut other = HotKeys::for_secondary_thread(plan, 5);
         for (keys, name) in [(&mut first, "a"), (&mut other, "b")] {
             keys.by_cpu.add(name.as_bytes(), 7, 16);
             keys.micros += 9;

@@ -23,7 +23,7 @@ use super::{BusActor, Target};
 pub(super) struct DuplicateGuard {
     duplicates: Duplicates,
     /// The source IP of the last suspected duplicate, for the log.
-    challenger: Option<IpAddr>,
+    suspected_duplicate_ip: Option<IpAddr>,
     warned_duplicate_id: bool,
 }
 
@@ -84,7 +84,7 @@ impl BusActor {
                 return true;
             }
             Admission::Challenge => {
-                self.duplicate_guard.challenger = Some(identity.address.ip());
+                self.duplicate_guard.suspected_duplicate_ip = Some(identity.address.ip());
                 if let Some(target) = registered.filter(|_| !self.is_dialling(peer)) {
                     self.open(Origin::Dial(target), ctx);
                 }
@@ -92,7 +92,7 @@ impl BusActor {
             Admission::Confirm => warn!(
                 node = %node.short(),
                 member = %identity.address,
-                duplicate = self.duplicate_guard.challenger.map(|ip| ip.to_string()),
+                duplicate = self.duplicate_guard.suspected_duplicate_ip.map(|ip| ip.to_string()),
                 "Refusing a second process with the node ID of a running member; it was probably started from a copy of the \
                  member's directory"
             ),

@@ -67,7 +67,7 @@ pub struct AcceptMigrations(pub Recipient<Incoming>);
 /// Sends a frame to a node of an earlier release, over its only link. Replies false, and dials, if there is no such link.
 #[derive(Message)]
 #[rtype(result = "bool")]
-pub struct PostToEarlier {
+pub struct PostToEarlierRelease {
     /// The node and its bus address.
     pub to: DialOnce,
     /// `None` only checks the link.
@@ -283,12 +283,12 @@ impl Handler<Incoming> for BusActor {
     }
 }
 
-impl Handler<PostToEarlier> for BusActor {
+impl Handler<PostToEarlierRelease> for BusActor {
     type Result = bool;
 
     fn handle(
         &mut self,
-        PostToEarlier { to, frame }: PostToEarlier,
+        PostToEarlierRelease { to, frame }: PostToEarlierRelease,
         ctx: &mut Context<Self>,
     ) -> bool {
         if self

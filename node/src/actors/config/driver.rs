@@ -179,10 +179,10 @@ impl ClusterDriver {
     }
 
     /// Starts assigning roles to a command thread that has loaded its data.
-    pub(super) fn attach_shard(&mut self, shard: Addr<ShardActor>) {
+    pub(super) fn attach_command_thread(&mut self, shard: Addr<ShardActor>) {
         self.shard = Some(shard);
         self.publish_seed_wait();
-        self.warn_of_stray_keys();
+        self.warn_of_keys_without_slots();
         self.detector.do_send(DataChanged);
         self.update_role();
     }
@@ -234,7 +234,7 @@ impl ClusterDriver {
 
     pub(super) fn reconfigure(&mut self) {
         let params = self.node.params();
-        self.readdress();
+        self.apply_announced_address();
         self.detector.do_send(Configure);
         self.reconfigure_seeds(&params.cluster_seeds);
         self.publish();

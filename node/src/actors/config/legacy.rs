@@ -69,7 +69,7 @@ fn read(path: &Path) -> Result<Option<(NodesConf, String)>, String> {
 ///
 /// # Errors
 /// Fails if another server has run in this directory and recorded a later epoch.
-pub(super) fn retire(path: &Path, epoch: u64, stamp: &str) -> Result<(), String> {
+pub(super) fn set_aside_unless_newer(path: &Path, epoch: u64, stamp: &str) -> Result<(), String> {
     if let Ok(Some((conf, _))) = read(path)
         && conf.current_epoch > epoch
     {

@@ -55,7 +55,11 @@ impl Membership {
                 let (mut machine, effects) = recovered.map_err(|error| error.to_string())?;
                 let effects = replay(&mut machine, effects, &mut meta_store)
                     .map_err(|error| describe(&error))?;
-                legacy::retire(&config_file(params), machine.logged_epoch(), &timestamp())?;
+                legacy::set_aside_unless_newer(
+                    &config_file(params),
+                    machine.logged_epoch(),
+                    &timestamp(),
+                )?;
                 (machine, effects)
             }
         };

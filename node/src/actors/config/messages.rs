@@ -47,7 +47,7 @@ pub struct SwitchPrimary(pub SwitchoverRequest);
 /// The command thread has loaded its data and is ready for a role. Sent by `NodeActor`.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
-pub struct ShardRecovered(pub Addr<ShardActor>);
+pub struct KeyspaceLoaded(pub Addr<ShardActor>);
 
 /// The result of resolving `cluster-seeds`. Sent by the actor to itself.
 #[derive(Debug, Clone, Default, Message)]

@@ -52,7 +52,7 @@ use almandine_engine::node::effects::{Effect, PersistenceRequest};
 use self::driver::{ClusterDriver, TICK};
 use self::membership::Membership;
 use self::messages::{
-    ChangeCluster, ParametersChanged, SeedsResolved, ShardRecovered, SwitchPrimary,
+    ChangeCluster, KeyspaceLoaded, ParametersChanged, SeedsResolved, SwitchPrimary,
 };
 use super::bus::access::{Access, is_local};
 use super::bus::messages::BusReport;
@@ -320,10 +320,10 @@ impl Handler<ParametersChanged> for ConfigActor {
     }
 }
 
-impl Handler<ShardRecovered> for ConfigActor {
+impl Handler<KeyspaceLoaded> for ConfigActor {
     type Result = ();
 
-    fn handle(&mut self, ShardRecovered(shard): ShardRecovered, ctx: &mut Context<Self>) {
+    fn handle(&mut self, KeyspaceLoaded(shard): KeyspaceLoaded, ctx: &mut Context<Self>) {
         let was_waiting = self
             .driver
             .as_ref()
@@ -332,7 +332,7 @@ impl Handler<ShardRecovered> for ConfigActor {
             pubsub.do_send(DeliverTo(shard.clone().recipient()));
         }
         self.start_migrations(shard.clone());
-        self.with_driver(|driver| driver.attach_shard(shard));
+        self.with_driver(|driver| driver.attach_command_thread(shard));
         if was_waiting {
             self.resolve_seeds(ctx.address());
         }

@@ -44,7 +44,7 @@ impl ConnectionActor {
             let session = self.session.as_mut()?;
             let (large, spliced) = (session.large_request.clone(), session.spliced.take());
             self.reply_all(&mut out, spliced, barrier);
-            if progress.stop != Stop::OtherShard || self.state != State::InFlight {
+            if progress.stop != Stop::OtherCommandThread || self.state != State::InFlight {
                 return Some(StoppedBatch {
                     buffer,
                     batch,
@@ -59,9 +59,9 @@ impl ConnectionActor {
             };
             let is_refused = progress.done == start;
             start = progress.done;
-            self.remote_shard = self.shard_for(requests, start, is_refused);
+            self.remote_thread = self.command_thread_for(requests, start, is_refused);
             let mut session = self.session.take()?;
-            match self.shards.get(self.remote_shard) {
+            match self.shards.get(self.remote_thread) {
                 ShardHandle::Remote(link) => {
                     link.post(RemoteBatch {
                         buffer,
@@ -123,7 +123,7 @@ impl Handler<BatchReply> for ConnectionActor {
     type Result = ();
 
     fn handle(&mut self, BatchReply(done): BatchReply, ctx: &mut Context<Self>) {
-        let ShardHandle::Remote(link) = self.shards.get(self.remote_shard).clone() else {
+        let ShardHandle::Remote(link) = self.shards.get(self.remote_thread).clone() else {
             return;
         };
         self.client.active_ms.store(now_ms(), Ordering::Relaxed);

@@ -44,7 +44,7 @@ pub(super) struct LargeArg {
     /// Whether the argument is complete and `prefix` has been appended to it.
     is_complete: bool,
     /// Bytes read past the argument that are not in the query buffer yet.
-    surplus: Vec<u8>,
+    trailing_bytes: Vec<u8>,
 }
 
 impl ConnectionActor {
@@ -80,7 +80,7 @@ impl ConnectionActor {
                 length,
                 is_expected,
                 is_complete: false,
-                surplus: Vec::new(),
+                trailing_bytes: Vec::new(),
             }));
         }
     }
@@ -107,10 +107,10 @@ impl ConnectionActor {
         if self.query_buf.len() >= complete_len
             && let Some(arg) = &mut self.large_arg
         {
-            arg.surplus = self.query_buf.split_off(complete_len);
+            arg.trailing_bytes = self.query_buf.split_off(complete_len);
             self.query_buf.extend_from_slice(&arg.prefix);
             arg.is_complete = true;
-            self.parser.put_first();
+            self.parser.expect_argument_at_front();
         }
         outcome
     }
@@ -135,22 +135,22 @@ impl ConnectionActor {
         }
         let newer = std::mem::take(&mut self.query_buf);
         debug_assert!(newer.is_empty());
-        self.needs_parse = !arg.surplus.is_empty();
+        self.needs_parse = !arg.trailing_bytes.is_empty();
         if used > 0 {
             self.last_large_len = arg.length;
             self.query_buf = block[used..].to_vec();
             self.needs_parse |= !self.query_buf.is_empty();
-            self.query_buf.append(&mut arg.surplus);
+            self.query_buf.append(&mut arg.trailing_bytes);
         } else if self.state == State::Reading {
             // The request has more arguments that have not arrived yet.
             drop(request);
             self.query_buf = Arc::try_unwrap(block).unwrap_or_else(|block| block.to_vec());
-            self.query_buf.append(&mut arg.surplus);
+            self.query_buf.append(&mut arg.trailing_bytes);
             self.large_arg = Some(arg);
         } else {
             // The request is paused. Restore its wire order so that it can be parsed again afterwards.
             self.query_buf = request.to_wire_order(block.len());
-            self.query_buf.append(&mut arg.surplus);
+            self.query_buf.append(&mut arg.trailing_bytes);
         }
     }
 }

@@ -2,23 +2,23 @@
 
 use std::sync::atomic::Ordering;
 
-use almandine_engine::process::buffers::{Account, Charge};
+use almandine_engine::process::buffers::{Account, MemoryCharge};
 
 use super::ConnectionActor;
 
 /// The memory that a connection has charged to [`Account::Clients`].
 #[derive(Debug)]
 pub(super) struct BufferMemory {
-    buffers: Charge,
+    buffers: MemoryCharge,
     /// Commands queued by MULTI.
-    transaction: Charge,
+    transaction: MemoryCharge,
 }
 
 impl Default for BufferMemory {
     fn default() -> Self {
         BufferMemory {
-            buffers: Charge::new(Account::Clients, 0),
-            transaction: Charge::new(Account::Clients, 0),
+            buffers: MemoryCharge::new(Account::Clients, 0),
+            transaction: MemoryCharge::new(Account::Clients, 0),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use actix::Message;
 use almandine_engine::clients::{AfterDelivery, Identity, Payload, Profile};
 use almandine_engine::journal::WriteBarrier;
-use almandine_engine::process::buffers::{Account, Charge};
+use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_engine::replication::SyncRequest;
 use almandine_tls::Session;
 
@@ -22,13 +22,13 @@ pub struct Deliver {
     /// The replication offset that must be durable before the bytes are sent.
     pub barrier: Option<WriteBarrier>,
     /// Counts `bytes` as a client buffer while the message is in the mailbox.
-    _charge: Charge,
+    _charge: MemoryCharge,
 }
 
 impl Deliver {
     pub fn new(bytes: Payload, next: AfterDelivery, barrier: Option<WriteBarrier>) -> Self {
         Deliver {
-            _charge: Charge::new(Account::Clients, size_of::<Self>() + bytes.owned_memory()),
+            _charge: MemoryCharge::new(Account::Clients, size_of::<Self>() + bytes.owned_memory()),
             bytes,
             next,
             barrier,

@@ -95,7 +95,7 @@ pub struct ConnectionActor {
     shared: Arc<Shared>,
     shards: Shards,
     /// The command thread that has the batch while the state is `InFlight`.
-    remote_shard: usize,
+    remote_thread: usize,
     client: Arc<Client>,
     /// `None` while the state is `InFlight`, because the session travels with the batch.
     session: Option<Box<Session>>,
@@ -171,7 +171,7 @@ impl ConnectionActor {
             node,
             shared,
             shards,
-            remote_shard: 0,
+            remote_thread: 0,
             client: session.client.clone(),
             session: Some(session),
             socket,
@@ -393,9 +393,9 @@ impl ConnectionActor {
                 buffer: bytes,
                 batch: &scratch.batch,
             };
-            let shard_index = self.shard_for(requests, done, is_refused);
-            let ShardHandle::Local(shard) = self.shards.get(shard_index) else {
-                return self.send_remote(bytes, scratch, (shard_index, done), ctx);
+            let thread_index = self.command_thread_for(requests, done, is_refused);
+            let ShardHandle::Local(shard) = self.shards.get(thread_index) else {
+                return self.send_remote(bytes, scratch, (thread_index, done), ctx);
             };
             let shard = shard.clone();
             let Some(mut session) = self.session.take() else {
@@ -410,7 +410,7 @@ impl ConnectionActor {
             // Restore the session first, because the output limits depend on it.
             self.session = Some(session);
             self.reply_all(&mut scratch.out, spliced, barrier);
-            let has_more = matches!(progress.stop, Stop::OutputFull | Stop::OtherShard);
+            let has_more = matches!(progress.stop, Stop::OutputFull | Stop::OtherCommandThread);
             if !has_more || self.state == State::Broken {
                 break (progress.stop, now);
             }
@@ -425,7 +425,7 @@ impl ConnectionActor {
     /// Returns the index of the command thread for request `i`. A request that a command thread has refused goes to the
     /// first one, which can run any request.
     #[inline]
-    fn shard_for(&self, requests: Requests<'_>, i: usize, is_refused: bool) -> usize {
+    fn command_thread_for(&self, requests: Requests<'_>, i: usize, is_refused: bool) -> usize {
         match &self.session {
             Some(session) if !is_refused => self.shards.route(&self.node, requests, i, session),
             _ => 0,
@@ -437,10 +437,10 @@ impl ConnectionActor {
         &mut self,
         bytes: &[u8],
         scratch: &mut Scratch,
-        (shard_index, first): (usize, usize),
+        (thread_index, first): (usize, usize),
         ctx: &mut Context<Self>,
     ) -> usize {
-        let ShardHandle::Remote(link) = self.shards.get(shard_index) else {
+        let ShardHandle::Remote(link) = self.shards.get(thread_index) else {
             return 0;
         };
         let Some(session) = self.session.take() else {
@@ -460,7 +460,7 @@ impl ConnectionActor {
             out: parts.out,
             reply_to: ctx.address().recipient(),
         });
-        (self.state, self.remote_shard) = (State::InFlight, shard_index);
+        (self.state, self.remote_thread) = (State::InFlight, thread_index);
         end
     }
 
@@ -473,7 +473,7 @@ impl ConnectionActor {
             self.sync_request = Some(request);
         }
         self.state = match progress.stop {
-            Stop::Finished | Stop::OutputFull | Stop::OtherShard => State::Reading,
+            Stop::Finished | Stop::OutputFull | Stop::OtherCommandThread => State::Reading,
             Stop::Blocked => State::Blocked,
             Stop::Closing => State::Closing,
             Stop::Paused => self.start_pause(ctx),
@@ -571,7 +571,7 @@ impl Actor for ConnectionActor {
         if self.state != State::HandedOver {
             self.node.clients.remove(self.client.id);
         }
-        self.shards.forget(self.client.id);
+        self.shards.client_closed(self.client.id);
     }
 }
 

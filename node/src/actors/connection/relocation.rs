@@ -121,7 +121,7 @@ impl MovedState {
                 warn!(%error, "Cannot register a moved connection on its new thread; closing it");
                 client.set_owner(worker, -1, None);
                 node.clients.remove(client.id);
-                shards.forget(client.id);
+                shards.client_closed(client.id);
                 return;
             }
         };

@@ -4,7 +4,7 @@
 
 use almandine_catalog::params::Params;
 use almandine_catalog::params::node_timeout::NodeTimeout;
-use almandine_cluster::failover::{Settings, ShardSize, Timeout, TwoNodePolicy, Vitals};
+use almandine_cluster::failover::{HealthSample, Settings, ShardSize, Timeout, TwoNodePolicy};
 use almandine_cluster::topology::AckMode;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
@@ -46,14 +46,14 @@ pub(super) fn settings(params: &Params) -> Settings {
     }
 }
 
-pub(super) fn vitals(node: &Node) -> Vitals {
+pub(super) fn health_sample(node: &Node) -> HealthSample {
     let has_replica_contact = node.replication.replicas().iter().any(|replica| {
         replica.state() != ReplicaState::Online
             || now_ms() - replica.last_io_ms() < CONTACT_TIMEOUT_MS
     });
     // A slow command is not a loss of contact, although it blocks the thread that reads the replicas' acknowledgements.
     let is_finishing = node.is_finishing_command();
-    Vitals {
+    HealthSample {
         impairment: node
             .impairment(STALL_THRESHOLD_MS)
             .filter(|_| !is_finishing),

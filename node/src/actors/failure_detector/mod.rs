@@ -245,7 +245,7 @@ impl FailureDetectorActor {
             let replicas = node.replication.confirmed();
             let offset = node.journal.offset();
             let links = node.replication.replicas();
-            let shutting_down = links.iter().filter(|link| link.is_leaving());
+            let shutting_down = links.iter().filter(|link| link.is_shutting_down());
             let exited = self.exited.iter().filter(|it| !replicas.contains_key(it));
             let leaving = shutting_down
                 .filter_map(|link| link.node)
@@ -290,7 +290,7 @@ impl FailureDetectorActor {
         let round = self.failover.as_ref().map(Failover::round);
         self.refresh_data_state();
         self.handle_event(Event::Tick);
-        self.handle_event(Event::Observed(inputs::vitals(&self.node)));
+        self.handle_event(Event::Observed(inputs::health_sample(&self.node)));
         self.report_replication();
         self.publish_status();
         // This copies an entry for every member, so it is not done on every tick.
@@ -301,8 +301,8 @@ impl FailureDetectorActor {
 
     /// Schedules an extra tick if a lease that this voter is waiting out expires before the next one.
     fn schedule_lease_tick(&self, ctx: &mut Context<Self>) {
-        let fence_at = self.failover.as_ref().and_then(Failover::next_fence_at);
-        let remaining = fence_at.and_then(|at| at.checked_sub(self.node.uptime_ms()));
+        let lease_expires_at = self.failover.as_ref().and_then(Failover::next_fence_at);
+        let remaining = lease_expires_at.and_then(|at| at.checked_sub(self.node.uptime_ms()));
         let remaining = remaining.map(Duration::from_millis);
         if let Some(remaining) = remaining.filter(|remaining| *remaining < TICK) {
             ctx.run_later(remaining, |me, _| me.tick());
@@ -450,11 +450,11 @@ impl Handler<PeerMessage> for FailureDetectorActor {
             self.refresh_at_offset(position.offset, ctx);
         }
         // A restarted member of this shard compares its offset with the one in the reply.
-        let is_sibling = self
+        let is_shard_peer = self
             .own_shard()
             .is_some_and(|(shard, _)| shard.primary == from || shard.in_sync.contains(&from));
         let needs_offset =
-            is_sibling && matches!(&message, Message::Ping(ping) if ping.claim.is_none());
+            is_shard_peer && matches!(&message, Message::Ping(ping) if ping.claim.is_none());
         if needs_offset || matches!(message, Message::Handover(_)) {
             // The reply must reflect the current offset and whether the data is being discarded.
             self.refresh_data_state();
@@ -572,10 +572,10 @@ impl Handler<WritesPaused> for FailureDetectorActor {
     fn handle(&mut self, WritesPaused { round, offset }: WritesPaused, _: &mut Context<Self>) {
         // The node may have become primary since the last refresh.
         self.refresh_data_state();
-        let term = self
+        let epoch = self
             .data_state
-            .map_or(0, |data_state| data_state.position.term);
-        let position = Position { term, offset };
+            .map_or(0, |data_state| data_state.position.epoch);
+        let position = Position { epoch, offset };
         self.handle_event(Event::Paused { round, position });
     }
 }

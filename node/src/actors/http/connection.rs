@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::HttpContext;
-use super::connection_table::ConnectionSlot;
+use super::connection_table::ConnectionEntry;
 use super::request::{self, BadRequest, HEAD_MAX, Method, Request};
 use super::response::{Response, Status};
 use super::routes::respond;
@@ -39,17 +39,17 @@ pub(super) async fn serve(
     context: Rc<HttpContext>,
     mut stream: TcpStream,
     peer: IpAddr,
-    mut slot: ConnectionSlot,
+    mut entry: ConnectionEntry,
 ) {
     // An I/O error just closes the connection.
-    let _ = serve_requests(&context, &mut stream, peer, &mut slot).await;
+    let _ = serve_requests(&context, &mut stream, peer, &mut entry).await;
 }
 
 async fn serve_requests(
     context: &HttpContext,
     stream: &mut TcpStream,
     peer: IpAddr,
-    slot: &mut ConnectionSlot,
+    entry: &mut ConnectionEntry,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut bytes = Vec::new();
@@ -64,7 +64,7 @@ async fn serve_requests(
             }
             Err(ReadError::Invalid(error)) => return refuse(stream, error.into()).await,
         };
-        slot.start_response();
+        entry.start_response();
         let response = respond(context, &request, peer).await;
         let is_head = request.method == Method::Head;
         let response = response.encode(is_head, request.keep_alive);
@@ -72,7 +72,7 @@ async fn serve_requests(
         if !request.keep_alive {
             return stream.shutdown().await;
         }
-        slot.finish_response();
+        entry.finish_response();
     }
 }
 

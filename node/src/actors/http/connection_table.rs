@@ -23,7 +23,7 @@ struct Table {
 
 /// A connection's entry in the table, removed on drop.
 #[derive(Debug)]
-pub(super) struct ConnectionSlot {
+pub(super) struct ConnectionEntry {
     table: Rc<RefCell<Table>>,
     /// The connection's key in `waiting`, or `None` while a response is in progress.
     waiting_key: Option<u64>,
@@ -34,7 +34,7 @@ impl ConnectionTable {
     /// Spawns a connection's task, evicting another connection if the table is full.
     pub(super) fn admit<F: Future<Output = ()> + 'static>(
         &self,
-        serve: impl FnOnce(ConnectionSlot) -> F,
+        serve: impl FnOnce(ConnectionEntry) -> F,
     ) {
         let mut table = self.0.borrow_mut();
         if table.waiting.len() + table.responding >= HTTP_CONNECTIONS_MAX {
@@ -46,17 +46,17 @@ impl ConnectionTable {
         }
         table.last_seq += 1;
         let seq = table.last_seq;
-        let slot = ConnectionSlot {
+        let entry = ConnectionEntry {
             table: self.0.clone(),
             waiting_key: Some(seq),
             task: None,
         };
-        let task = actix_rt::spawn(serve(slot)).abort_handle();
+        let task = actix_rt::spawn(serve(entry)).abort_handle();
         table.waiting.insert(seq, task);
     }
 }
 
-impl ConnectionSlot {
+impl ConnectionEntry {
     /// Protects the connection from eviction while it responds.
     pub(super) fn start_response(&mut self) {
         let mut table = self.table.borrow_mut();
@@ -79,7 +79,7 @@ impl ConnectionSlot {
     }
 }
 
-impl Drop for ConnectionSlot {
+impl Drop for ConnectionEntry {
     fn drop(&mut self) {
         let mut table = self.table.borrow_mut();
         match self.waiting_key {

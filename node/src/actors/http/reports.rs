@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix::Addr;
-use almandine_engine::report::{Detail, ShardReport};
+use almandine_engine::report::{CommandThreadReport, Detail};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -34,7 +34,7 @@ struct Inner {
 /// A report and the time it was received.
 #[derive(Debug, Clone)]
 struct Latest {
-    report: Arc<ShardReport>,
+    report: Arc<CommandThreadReport>,
     received_at: Instant,
 }
 
@@ -55,7 +55,10 @@ impl Reports {
     }
 
     /// Returns the latest report and its age, or `None` if the command thread has never replied.
-    pub(super) async fn latest(&self, detail: Detail) -> Option<(Arc<ShardReport>, Duration)> {
+    pub(super) async fn latest(
+        &self,
+        detail: Detail,
+    ) -> Option<(Arc<CommandThreadReport>, Duration)> {
         let is_usable = |latest: &Option<Latest>| {
             let latest = latest.as_ref();
             latest.is_some_and(|latest| latest.is_usable(detail))

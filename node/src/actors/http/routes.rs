@@ -8,7 +8,7 @@ use almandine_engine::monitoring::access::{self, Access};
 use almandine_engine::monitoring::health::{HealthCheck, HealthResult, Phase};
 use almandine_engine::monitoring::metrics::{self, Style};
 use almandine_engine::monitoring::{page, status};
-use almandine_engine::report::{Detail, NodeReport, ShardReport};
+use almandine_engine::report::{CommandThreadReport, Detail, NodeReport};
 
 use super::HttpContext;
 use super::reports::MAX_AGE;
@@ -112,10 +112,15 @@ async fn render(context: &HttpContext, request: &Request, endpoint: Endpoint) ->
         Endpoint::Metrics => Detail::Latencies,
     };
     let latest = context.reports.latest(detail).await;
-    let shard = latest.as_ref().map(|(report, age)| (&**report, *age));
+    let thread_report = latest.as_ref().map(|(report, age)| (&**report, *age));
     if let Endpoint::Status = endpoint {
         let node = NodeReport::collect(&context.node);
-        let text = status::render(context.phase(), &node, shard, &context.history.borrow());
+        let text = status::render(
+            context.phase(),
+            &node,
+            thread_report,
+            &context.history.borrow(),
+        );
         return Response::text(Status::OK, JSON, text);
     }
     let style = match request.prefers("application/openmetrics-text", PLAIN) {
@@ -128,7 +133,7 @@ async fn render(context: &HttpContext, request: &Request, endpoint: Endpoint) ->
     {
         Some(text) => text,
         None => {
-            let text = metrics::render(&NodeReport::collect(&context.node), shard, style);
+            let text = metrics::render(&NodeReport::collect(&context.node), thread_report, style);
             let rendered = latest.map(|(report, _)| Rendered {
                 report,
                 style,
@@ -143,7 +148,7 @@ async fn render(context: &HttpContext, request: &Request, endpoint: Endpoint) ->
 
 /// The last `/metrics` body, reused until there is a new report from the command thread.
 pub(super) struct Rendered {
-    report: Arc<ShardReport>,
+    report: Arc<CommandThreadReport>,
     style: Style,
     text: String,
 }
@@ -152,7 +157,7 @@ impl HttpContext {
     /// Returns the cached body for this report and format, if the report is still fresh.
     fn rendered(
         &self,
-        (report, age): &(Arc<ShardReport>, Duration),
+        (report, age): &(Arc<CommandThreadReport>, Duration),
         style: Style,
     ) -> Option<String> {
         let last = self.rendered.borrow();

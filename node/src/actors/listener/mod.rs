@@ -244,7 +244,7 @@ impl Acceptor {
     /// Handles a failed accept. When out of file descriptors, closes one that was reserved for this case so that the
     /// client can be sent an error.
     async fn on_accept_error(&self, error: &io::Error) {
-        if is_out_of_files(error) && spare::release_one() {
+        if is_out_of_files(error) && spare::release_reserved_fd() {
             return;
         }
         warn!(%error, "Accepting client connection");
@@ -259,8 +259,8 @@ impl Acceptor {
         if let Some(refusal) = self.refusal(&params, Some(peer.ip())) {
             return self.refuse(stream, refusal);
         }
-        if let Some(slot) = self.assign_worker(peer.to_string(), local, stream.as_raw_fd()) {
-            slot.start(None, move || Socket::adopt(stream.into(), None));
+        if let Some(assignment) = self.assign_worker(peer.to_string(), local, stream.as_raw_fd()) {
+            assignment.start(None, move || Socket::adopt(stream.into(), None));
         }
     }
 
@@ -288,8 +288,8 @@ impl Acceptor {
             return self.refuse(stream, refusal);
         }
         let name = format!("{}:0", self.name);
-        if let Some(slot) = self.assign_worker(name.clone(), name, stream.as_raw_fd()) {
-            slot.start(None, move || Socket::adopt(stream.into(), None));
+        if let Some(assignment) = self.assign_worker(name.clone(), name, stream.as_raw_fd()) {
+            assignment.start(None, move || Socket::adopt(stream.into(), None));
         }
     }
 
@@ -305,7 +305,7 @@ impl Acceptor {
     fn is_full(&self, params: &Params) -> bool {
         // Use the workers' counts, because the newest connections may not be in the client list yet.
         let connections: usize = self.workers.iter().map(Worker::connections).sum();
-        connections >= params.maxclients || !spare::refill()
+        connections >= params.maxclients || !spare::refill_reserved_fds()
     }
 
     fn refuse(&self, mut stream: impl Write, reason: &str) {
@@ -314,15 +314,15 @@ impl Acceptor {
         let _ = stream.write_all(reason.as_bytes());
         drop(stream);
         // Reserve a file descriptor again if one was released for this connection.
-        spare::refill();
+        spare::refill_reserved_fds();
     }
 
     /// Chooses a worker for the connection.
-    fn assign_worker(&self, peer: String, local: String, fd: i32) -> Option<WorkerSlot> {
+    fn assign_worker(&self, peer: String, local: String, fd: i32) -> Option<WorkerAssignment> {
         let limit = self.node.params().thread_busy_limit;
         let worker = balance::choose(&self.workers, limit)?;
         self.node.traffic.listeners.accept();
-        Some(WorkerSlot {
+        Some(WorkerAssignment {
             identity: Identity {
                 id: self.node.clients.next_id(),
                 peer,
@@ -339,7 +339,7 @@ impl Acceptor {
 }
 
 /// An accepted connection's assignment to a worker.
-struct WorkerSlot {
+struct WorkerAssignment {
     node: Arc<Node>,
     connections: Arc<connection::Shared>,
     identity: Identity,
@@ -347,14 +347,14 @@ struct WorkerSlot {
     permit: ConnectionPermit,
 }
 
-impl WorkerSlot {
+impl WorkerAssignment {
     /// Starts the connection's actor on the worker. For a TLS client, `tls` holds the user names from its certificate.
     fn start(
         self,
         tls: Option<Vec<String>>,
         open: impl FnOnce() -> io::Result<Socket> + Send + 'static,
     ) {
-        let WorkerSlot {
+        let WorkerAssignment {
             node,
             connections,
             identity,

@@ -75,7 +75,8 @@ impl Acceptor {
         if self.is_full(&params) {
             return self.refuse(stream, "");
         }
-        let Some(slot) = self.assign_worker(peer.to_string(), local, stream.as_raw_fd()) else {
+        let Some(assignment) = self.assign_worker(peer.to_string(), local, stream.as_raw_fd())
+        else {
             return;
         };
         let (handshakes, error_log) = (handshakes.clone(), error_log.clone());
@@ -85,10 +86,10 @@ impl Acceptor {
                     Ok(established) => established,
                     Err(error) => return error_log.log(peer, &error),
                 };
-            let params = slot.node.params();
-            let is_open = slot.node.accounts.acl().allows_anonymous();
+            let params = assignment.node.params();
+            let is_open = assignment.node.accounts.acl().allows_anonymous();
             if let Some(reason) = protected_mode_error(&params, !is_open, Some(peer.ip())) {
-                slot.node.traffic.listeners.refuse();
+                assignment.node.traffic.listeners.refuse();
                 return reject(Established { socket, session }, reason);
             }
             let users = match params.tls_auth_clients_user {
@@ -96,7 +97,7 @@ impl Acceptor {
                 "URI" => session.peer_names().uris,
                 _ => Vec::new(),
             };
-            slot.start(Some(users), move || Socket::adopt(socket, Some(session)));
+            assignment.start(Some(users), move || Socket::adopt(socket, Some(session)));
         });
     }
 }

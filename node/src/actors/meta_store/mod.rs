@@ -37,7 +37,7 @@ pub struct MetaStoreActor {
     changes: Vec<Change>,
     /// Whether the batch is a single commit that need not be atomic.
     are_independent: bool,
-    has_ballast: bool,
+    has_reserved_space: bool,
     _exit_guard: ExitGuard,
 }
 
@@ -45,7 +45,7 @@ impl MetaStoreActor {
     /// Creates an actor that acknowledges each commit to `reply_to`.
     pub fn new(store: MetaStore, reply_to: Recipient<Persisted>, exit_guard: ExitGuard) -> Self {
         MetaStoreActor {
-            has_ballast: store.has_ballast(),
+            has_reserved_space: store.has_reserved_space(),
             store,
             reply_to,
             waiting: Vec::new(),
@@ -76,8 +76,8 @@ impl MetaStoreActor {
                 "Slow disk: saving the cluster state took too long"
             );
         }
-        if self.has_ballast && !self.store.has_ballast() {
-            self.has_ballast = false;
+        if self.has_reserved_space && !self.store.has_reserved_space() {
+            self.has_reserved_space = false;
             error!("The disk is full; the cluster state was saved in its reserved space");
         }
         for number in self.waiting.drain(..) {

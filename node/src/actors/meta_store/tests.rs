@@ -46,7 +46,7 @@ impl Fixture {
         let name = format!("almandine-meta-store-actor-{name}-{}", std::process::id());
         let dir = std::env::temp_dir().join(name);
         fs::create_dir_all(&dir).unwrap();
-        let store = MetaStore::open_with_ballast(&dir.join("cluster.db"), 1 << 16).unwrap();
+        let store = MetaStore::open_with_reserved_space(&dir.join("cluster.db"), 1 << 16).unwrap();
         let (persisted_tx, persisted) = channel();
         let (exited_tx, exited) = channel();
         let fixture = Fixture {

@@ -25,14 +25,14 @@ use almandine_engine::node::Node;
 use almandine_engine::node::effects::ShutdownParams;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::shard::loader;
-use almandine_storage::aof::Term;
+use almandine_storage::aof::IdSpan;
 use tracing::{error, info, warn};
 
 use self::effects::Addresses;
 use self::transport::Transport;
 use super::config::ConfigActor;
 use super::config::membership::Membership;
-use super::config::messages::ShardRecovered;
+use super::config::messages::KeyspaceLoaded;
 use super::connection::{self, workers};
 use super::exit_guard::{Child, ChildExited, Exit, ExitGuard};
 use super::failure_detector::DetectorAddress;
@@ -61,7 +61,7 @@ pub struct NodeActor {
     http: http::Sockets,
     http_thread: Option<ArbiterHandle>,
     /// The first command thread, where replication runs too.
-    shard_thread: Option<ArbiterHandle>,
+    first_command_thread: Option<ArbiterHandle>,
     membership: Option<Membership>,
     seed: u64,
     transport: Transport,
@@ -108,7 +108,7 @@ impl NodeActor {
             sockets: Some(sockets),
             http,
             http_thread: None,
-            shard_thread: None,
+            first_command_thread: None,
             membership,
             transport,
             config: None,
@@ -155,12 +155,12 @@ impl NodeActor {
     fn start_workers(&mut self, me: &Addr<Self>) {
         let count = self.node.params().worker_threads();
         let arbiters: Vec<Arbiter> = (0..count).map(|_| Arbiter::new()).collect();
-        let Some(shards) = self.start_shards(&arbiters, me) else {
+        let Some(shards) = self.start_command_threads(&arbiters, me) else {
             error!("Cannot start the shards");
             System::current().stop_with_code(1);
             return;
         };
-        self.shard_thread = arbiters.first().map(Arbiter::handle);
+        self.first_command_thread = arbiters.first().map(Arbiter::handle);
         for arbiter in arbiters {
             let shards = shards.clone();
             arbiter.spawn_fn(move || workers::set_shards(Shards::for_this_thread(shards)));
@@ -174,7 +174,7 @@ impl NodeActor {
     }
 
     /// Starts a `ShardActor` on each command thread. Returns `None` if a thread has stopped.
-    fn start_shards(
+    fn start_command_threads(
         &mut self,
         arbiters: &[Arbiter],
         me: &Addr<Self>,
@@ -195,7 +195,7 @@ impl NodeActor {
         for (index, arbiter) in arbiters
             .iter()
             .enumerate()
-            .take(self.node.slot_distribution.shards())
+            .take(self.node.slot_distribution.command_threads())
             .skip(1)
         {
             let (sender, receiver) = std::sync::mpsc::channel();
@@ -239,13 +239,13 @@ impl NodeActor {
         let known = loaded
             .manifest
             .as_ref()
-            .and_then(|manifest| history_from_terms(&manifest.terms));
+            .and_then(|manifest| history_from_id_spans(&manifest.id_spans));
         let known = known.or_else(|| loaded.history.clone());
         let Some(mut history) = known.or(loaded.fingerprint.map(History::new)) else {
             return History::new(fresh);
         };
         if !self.node.replication.is_replica() {
-            history.start_term(fresh, loaded.offset);
+            history.switch_id(fresh, loaded.offset);
         }
         history
     }
@@ -300,9 +300,11 @@ impl NodeActor {
     }
 
     fn start_replication(&mut self, me: &Addr<Self>) {
-        let (Some(shard), Some(persistence), Some(thread)) =
-            (self.shards.first(), &self.persistence, &self.shard_thread)
-        else {
+        let (Some(shard), Some(persistence), Some(thread)) = (
+            self.shards.first(),
+            &self.persistence,
+            &self.first_command_thread,
+        ) else {
             return;
         };
         let (node, gates) = (self.node.clone(), self.all_gates.clone());
@@ -396,11 +398,11 @@ fn register<A: Clone>(at: &OnceLock<A>, actor: &A) {
 }
 
 /// Restores the replication history from a manifest's replication IDs, if they are complete.
-fn history_from_terms(terms: &[Term]) -> Option<History> {
-    let (last, earlier) = terms.split_last()?;
+fn history_from_id_spans(id_spans: &[IdSpan]) -> Option<History> {
+    let (last, earlier) = id_spans.split_last()?;
     let earlier = earlier
         .iter()
-        .map(|term| Some((term.id.parse().ok()?, term.end?)));
+        .map(|id_span| Some((id_span.id.parse().ok()?, id_span.end?)));
     let id = last.id.parse().ok().filter(|_| last.end.is_none())?;
     Some(History::restore(id, earlier.collect::<Option<_>>()?))
 }
@@ -449,7 +451,7 @@ impl Handler<Recovered> for NodeActor {
         let (config, shard) = (self.config.clone(), shard.clone());
         actix_rt::spawn(async move {
             if let (Ok(()), Some(config)) = (served.await, config) {
-                config.do_send(ShardRecovered(shard));
+                config.do_send(KeyspaceLoaded(shard));
             }
         });
         self.report_when_ready(ctx);

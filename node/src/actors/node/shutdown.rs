@@ -145,7 +145,7 @@ impl NodeActor {
             self.node.params(),
         );
         // Do not overwrite the snapshot with an empty dataset during a full resync.
-        let has_data = !self.node.replication.is_emptied();
+        let has_data = !self.node.replication.is_flushed_for_resync();
         let by_default =
             has_data && !params.save.is_empty() && !options.contains(ShutdownOptions::NOSAVE);
         match &self.persistence {

@@ -56,7 +56,7 @@ impl Persistence {
             || self.sealing_client.is_some();
         self.aof.is_some()
             && !is_busy
-            && self.saved_term_changes == Some(self.node.journal.term_changes())
+            && self.saved_id_changes == Some(self.node.journal.id_changes())
             && self.node.params().durability() != AofDurability::Synced
             && self.slow_at.is_none()
     }

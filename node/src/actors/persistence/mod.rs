@@ -103,7 +103,7 @@ struct Persistence {
     /// Incremented when the files are replaced or truncated, so that stale fsync results are ignored.
     file_epoch: u64,
     /// The journal's count of replication ID changes when the manifest was last updated.
-    saved_term_changes: Option<u64>,
+    saved_id_changes: Option<u64>,
     sync_thread: Arbiter,
     snapshot_thread: Arbiter,
     /// The time of the last slow append, if it was recent.
@@ -130,8 +130,8 @@ impl PersistenceActor {
             )?),
             false => None,
         };
-        let saved_term_changes = match &mut aof {
-            Some(aof) => replace::save_initial_terms(&node, aof)?,
+        let saved_id_changes = match &mut aof {
+            Some(aof) => replace::save_initial_replication_ids(&node, aof)?,
             None => None,
         };
         if let Some(aof) = &aof
@@ -168,7 +168,7 @@ impl PersistenceActor {
             is_suspended: false,
             pending_replace: None,
             file_epoch: 0,
-            saved_term_changes,
+            saved_id_changes,
             sync_thread: Arbiter::new(),
             snapshot_thread: Arbiter::new(),
             slow_at: None,
@@ -198,7 +198,7 @@ impl Persistence {
         if self.is_suspended {
             return;
         }
-        if !self.save_terms() {
+        if !self.save_replication_ids() {
             return;
         }
         while self.write_next() {}
@@ -212,7 +212,7 @@ impl Persistence {
                 AofChunk::Bytes(end) => self.buffer_end = end,
                 AofChunk::Rotate(start) => {
                     self.rotate(start);
-                    return self.save_terms();
+                    return self.save_replication_ids();
                 }
             }
         }

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use actix::{Context, Handler};
 use almandine_engine::journal::{AofSegment, History};
 use almandine_engine::node::Node;
-use almandine_storage::aof::{Log, LogError, Term};
+use almandine_storage::aof::{IdSpan, Log, LogError};
 use almandine_storage::disk::spare::is_out_of_files;
 use almandine_storage::disk::{Disk, RealDisk};
 use tracing::warn;
@@ -20,13 +20,13 @@ use super::{Persistence, PersistenceActor, fatal};
 impl Persistence {
     /// Records a new replication ID in the manifest before any of its writes are appended. Returns `false` if the disk
     /// is full.
-    pub(super) fn save_terms(&mut self) -> bool {
-        let changes = self.node.journal.term_changes();
-        if self.saved_term_changes == Some(changes) {
+    pub(super) fn save_replication_ids(&mut self) -> bool {
+        let changes = self.node.journal.id_changes();
+        if self.saved_id_changes == Some(changes) {
             return true;
         }
         if let Some(aof) = &mut self.aof
-            && let Err(error) = aof.set_terms(terms(&self.node.journal.history()))
+            && let Err(error) = aof.set_id_spans(id_spans(&self.node.journal.history()))
         {
             match error {
                 LogError::Io(_, _, cause) if !error.is_fatal() => self.on_disk_full(&cause),
@@ -34,19 +34,19 @@ impl Persistence {
             }
             return false;
         }
-        self.saved_term_changes = Some(changes);
+        self.saved_id_changes = Some(changes);
         true
     }
 }
 
 /// Records the replication IDs at startup, before any replica learns the current one. An ID that is not on disk would
 /// be unknown after a crash. Returns the count of ID changes, or `None` if the disk is full.
-pub(super) fn save_initial_terms(
+pub(super) fn save_initial_replication_ids(
     node: &Node,
     aof: &mut Log<RealDisk>,
 ) -> Result<Option<u64>, LogError> {
-    let changes = node.journal.term_changes();
-    match aof.set_terms(terms(&node.journal.history())) {
+    let changes = node.journal.id_changes();
+    match aof.set_id_spans(id_spans(&node.journal.history())) {
         Ok(()) => Ok(Some(changes)),
         Err(error) if error.is_fatal() => Err(error),
         Err(_) => Ok(None),
@@ -91,12 +91,12 @@ pub(super) fn restore_backlog(node: &Node, aof: &Log<RealDisk>) -> io::Result<()
 }
 
 /// Converts the replication history to the manifest's list of replication IDs and end offsets.
-fn terms(history: &History) -> Vec<Term> {
-    let earlier = history.earlier().iter().map(|(id, end)| Term {
+fn id_spans(history: &History) -> Vec<IdSpan> {
+    let earlier = history.earlier().iter().map(|(id, end)| IdSpan {
         id: id.to_string(),
         end: Some(*end),
     });
-    let current = Term {
+    let current = IdSpan {
         id: history.id().to_string(),
         end: None,
     };
@@ -174,7 +174,7 @@ impl Persistence {
             return;
         };
         if let Some(aof) = &mut self.aof {
-            match aof.replace(&base, start, terms(&self.node.journal.history())) {
+            match aof.replace(&base, start, id_spans(&self.node.journal.history())) {
                 Ok(()) => {
                     remove_history(aof);
                     // The new base must not count as growth that triggers a rewrite.

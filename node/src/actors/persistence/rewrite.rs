@@ -81,7 +81,7 @@ impl Persistence {
         let running = running.map(|running| (running.reason, running.temporary.clone()));
         let Some((Reason::Rewrite(format), temporary)) = running else {
             // The rewrite was cancelled before this point.
-            return self.unmark_missing_aof();
+            return self.disable_aof_if_missing();
         };
         let started = match &mut self.aof {
             Some(aof) => {
@@ -103,7 +103,7 @@ impl Persistence {
             Err(error) => {
                 let cause = source_text(&error);
                 error!(%error, cause, "Cannot start the AOF rewrite");
-                self.unmark_missing_aof();
+                self.disable_aof_if_missing();
                 self.interrupt_snapshot();
             }
         }
@@ -126,7 +126,7 @@ impl Persistence {
         let (aof, rewrite) = Log::start_fresh(&RealDisk, &dir, &name, start, format)?;
         self.aof = Some(aof);
         // The new manifest has no replication IDs yet.
-        self.saved_term_changes = None;
+        self.saved_id_changes = None;
         Ok(rewrite)
     }
 
@@ -178,11 +178,11 @@ impl Persistence {
             self.remove_temporary_aof();
         }
         publish_files(&self.node, self.aof.as_ref());
-        self.unmark_missing_aof();
+        self.disable_aof_if_missing();
         self.gates.notify();
     }
 
-    fn unmark_missing_aof(&self) {
+    fn disable_aof_if_missing(&self) {
         if self.aof.is_none() {
             self.node.journal.set_aof_enabled(false);
         }

@@ -11,7 +11,7 @@ use super::queue::Queue;
 use super::records;
 use crate::actors::bus::codec::{BODY_MAX, Kind};
 use crate::actors::bus::messages::{DialOnce, Payload};
-use crate::actors::bus::relay::PostToEarlier;
+use crate::actors::bus::relay::PostToEarlierRelease;
 
 /// At most 5,000 messages or 10 MB a second, in bursts of [`BURST`].
 const PER_MESSAGE: Duration = Duration::from_micros(200);
@@ -67,7 +67,7 @@ async fn post(queue: &Queue, target: &DialOnce, frame: Option<Payload>) -> io::R
     queue
         .links
         .bus
-        .send(PostToEarlier { to, frame })
+        .send(PostToEarlierRelease { to, frame })
         .await
         .map_err(io::Error::other)
 }

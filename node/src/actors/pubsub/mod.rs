@@ -50,7 +50,7 @@ struct Links {
     node: Arc<Node>,
     dialer: Dialer,
     bus: Addr<BusActor>,
-    shard: OnceCell<Recipient<Published>>,
+    command_thread: OnceCell<Recipient<Published>>,
 }
 
 impl Links {
@@ -75,7 +75,7 @@ impl PubSubActor {
                 node,
                 dialer,
                 bus,
-                shard: OnceCell::new(),
+                command_thread: OnceCell::new(),
             }),
             senders: BTreeMap::new(),
             receivers: BTreeMap::new(),
@@ -123,8 +123,8 @@ impl Handler<Broadcast> for PubSubActor {
 impl Handler<DeliverTo> for PubSubActor {
     type Result = ();
 
-    fn handle(&mut self, DeliverTo(shard): DeliverTo, _: &mut Context<Self>) {
-        self.links.shard.get_or_init(|| shard);
+    fn handle(&mut self, DeliverTo(command_thread): DeliverTo, _: &mut Context<Self>) {
+        self.links.command_thread.get_or_init(|| command_thread);
     }
 }
 

@@ -48,7 +48,7 @@ async fn deliver(
             .observations()
             .traffic
             .add(Direction::From, "publish", count);
-        if let Some(shard) = links.shard.get() {
+        if let Some(shard) = links.command_thread.get() {
             shard
                 .send(Published(messages))
                 .await

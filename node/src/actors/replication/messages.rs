@@ -12,7 +12,7 @@ pub struct RoleChanged;
 /// `PrimaryLinkActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct TermStarted;
+pub struct ReplicationIdChanged;
 
 /// Requests acknowledgements from the replicas. Sent by WAIT and during a shutdown.
 #[derive(Debug, Clone, Copy, Message)]

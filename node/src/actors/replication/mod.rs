@@ -35,7 +35,9 @@ use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::{Failover, Upstream};
 use tracing::{error, info};
 
-use self::messages::{AnnounceShutdown, FailOver, MoveKeys, RequestAcks, RoleChanged, TermStarted};
+use self::messages::{
+    AnnounceShutdown, FailOver, MoveKeys, ReplicationIdChanged, RequestAcks, RoleChanged,
+};
 use self::migration::ConnectionPool;
 use self::primary::{PrimaryLinkActor, Stop};
 use self::replica::{Disconnect, ReplicaLinkActor};
@@ -72,7 +74,7 @@ pub struct ReplicationActor {
     /// The Unix time of the last PING.
     pinged_ms: i64,
     /// The Unix time since which no replica has been connected.
-    alone_since_ms: i64,
+    no_replicas_since_ms: i64,
     migrate_pool: ConnectionPool,
     _exit_guard: ExitGuard,
 }
@@ -98,7 +100,7 @@ impl ReplicationActor {
             primary: None,
             replicas: BTreeMap::new(),
             pinged_ms: now_ms,
-            alone_since_ms: now_ms,
+            no_replicas_since_ms: now_ms,
             migrate_pool: ConnectionPool::default(),
             _exit_guard: exit_guard,
         }
@@ -171,7 +173,7 @@ impl ReplicationActor {
         }
         let has_replicas = self.node.replication.has_replicas();
         if has_replicas || !self.node.journal.is_enabled() {
-            self.alone_since_ms = now_ms;
+            self.no_replicas_since_ms = now_ms;
         }
         let replication = &self.node.replication;
         // A heartbeat after the final snapshot would put the replicas ahead of it.
@@ -186,9 +188,9 @@ impl ReplicationActor {
             self.pinged_ms = now_ms;
             self.append(PING);
         }
-        let alone_ms = u64::try_from(now_ms - self.alone_since_ms).unwrap_or(0);
+        let no_replicas_ms = u64::try_from(now_ms - self.no_replicas_since_ms).unwrap_or(0);
         let ttl_ms = params.repl_backlog_ttl.saturating_mul(1000);
-        if ttl_ms == 0 || alone_ms <= ttl_ms {
+        if ttl_ms == 0 || no_replicas_ms <= ttl_ms {
             return;
         }
         self.node.replication.stop_expecting_replicas();
@@ -222,10 +224,10 @@ impl Handler<RoleChanged> for ReplicationActor {
     }
 }
 
-impl Handler<TermStarted> for ReplicationActor {
+impl Handler<ReplicationIdChanged> for ReplicationActor {
     type Result = ();
 
-    fn handle(&mut self, _: TermStarted, _: &mut Context<Self>) {
+    fn handle(&mut self, _: ReplicationIdChanged, _: &mut Context<Self>) {
         self.disconnect_replicas();
     }
 }

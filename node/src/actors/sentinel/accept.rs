@@ -104,7 +104,9 @@ impl Ports {
         };
         let node = port.borrow().node().clone();
         let params = node.params();
-        let refusal = match node.clients.count() >= params.maxclients || !spare::refill() {
+        let refusal = match node.clients.count() >= params.maxclients
+            || !spare::refill_reserved_fds()
+        {
             true => Some("-ERR max number of clients reached\r\n"),
             false => protected_mode_error(&params, port.borrow().has_password(), Some(peer.ip())),
         };

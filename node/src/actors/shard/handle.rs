@@ -22,7 +22,7 @@ use almandine_protocol::Batch;
 use tokio::sync::Notify;
 
 use super::ShardActor;
-use super::messages::{ExecuteBatches, Forget, RemoteBatch};
+use super::messages::{ClientClosed, ExecuteBatches, RemoteBatch};
 use crate::actors::reply_gate;
 use crate::actors::shard::Shared;
 
@@ -140,10 +140,10 @@ impl Shards {
     }
 
     /// Removes the state of a closed connection.
-    pub fn forget(&self, client: u64) {
+    pub fn client_closed(&self, client: u64) {
         match &self.first {
-            ShardHandle::Local(shard) => shard.forget(client),
-            ShardHandle::Remote(link) => link.shard.do_send(Forget(client)),
+            ShardHandle::Local(shard) => shard.client_closed(client),
+            ShardHandle::Remote(link) => link.shard.do_send(ClientClosed(client)),
         }
     }
 }
@@ -152,8 +152,8 @@ fn route_by_slot(node: &Node, requests: Requests<'_>, i: usize, session: &Sessio
     let ranges = node.slot_distribution.ranges();
     match &*ranges {
         Some(ranges) if i < requests.len() => match request_scope(requests.args(i), session) {
-            RequestScope::Slot(slot) => ranges.shard_of(slot),
-            RequestScope::FirstShard | RequestScope::AllSlots => 0,
+            RequestScope::Slot(slot) => ranges.thread_of(slot),
+            RequestScope::FirstCommandThread | RequestScope::AllSlots => 0,
         },
         _ => 0,
     }
@@ -214,7 +214,10 @@ impl LocalShard {
         out: &mut Vec<u8>,
     ) -> (Progress, Option<WriteBarrier>, Moment) {
         let mut outcome = self.run_owned(requests, first, session, out);
-        if outcome.0.stop == Stop::OtherShard && outcome.0.done == first && self.reclaim_slots() {
+        if outcome.0.stop == Stop::OtherCommandThread
+            && outcome.0.done == first
+            && self.reclaim_slots()
+        {
             let before = outcome.1;
             outcome = self.run_owned(requests, first, session, out);
             outcome.1 = outcome.1.or(before);
@@ -245,7 +248,7 @@ impl LocalShard {
     }
 
     /// Removes the state of a closed connection.
-    pub fn forget(&self, client: u64) {
+    pub fn client_closed(&self, client: u64) {
         self.with_owned_slots(|shard| shard.remove_client(client));
     }
 

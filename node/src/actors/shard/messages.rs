@@ -15,7 +15,7 @@ use almandine_engine::clients::session::Session;
 use almandine_engine::journal::{History, Id, WriteBarrier};
 use almandine_engine::node::role::RoleMessage;
 use almandine_engine::replication::Incompatibility;
-use almandine_engine::report::{Detail, ShardReport};
+use almandine_engine::report::{CommandThreadReport, Detail};
 use almandine_engine::shard::migrations::MigrationResult;
 use almandine_engine::shard::replica_stream::FullSync;
 use almandine_engine::shard::role_notice::RoleNotice;
@@ -84,7 +84,7 @@ pub struct ReturnSlots {
 /// Removes a closed connection's watches, blocked commands and subscriptions. Sent by its `ConnectionActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
-pub struct Forget(pub u64);
+pub struct ClientClosed(pub u64);
 
 /// Loads the data from disk. Sent by `NodeActor` at startup, by `PrimaryLinkActor` after a [`Rewind`], and by the
 /// command thread to itself until it is done.
@@ -124,7 +124,7 @@ pub struct EndStartup;
 
 /// Requests the command thread's metrics. Sent by `HttpActor`, at most once a second.
 #[derive(Debug, Clone, Copy, Message)]
-#[rtype(result = "Arc<ShardReport>")]
+#[rtype(result = "Arc<CommandThreadReport>")]
 pub struct Report(pub Detail);
 
 /// Replies once all earlier messages have been handled. Sent by `NodeActor`.
@@ -229,7 +229,7 @@ pub struct Migrated {
 
 /// The reason that the command thread rejects a request from the link to the primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FollowError {
+pub enum ReplicaError {
     /// The node's role has changed since the link was created.
     RoleChanged,
     /// A replicated command could not be applied.
@@ -240,7 +240,7 @@ pub enum FollowError {
 
 /// Starts a partial resync at the journal's offset. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Message)]
-#[rtype(result = "Result<(), FollowError>")]
+#[rtype(result = "Result<(), ReplicaError>")]
 pub struct ContinueStream {
     /// The node's count of role changes when the link was created.
     pub role_epoch: u64,
@@ -253,7 +253,7 @@ pub struct ContinueStream {
 /// Undoes the end of the replication stream, after `offset`, which the primary never received. Sent by
 /// `PrimaryLinkActor` while persistence is suspended.
 #[derive(Debug, Message)]
-#[rtype(result = "Result<(), FollowError>")]
+#[rtype(result = "Result<(), ReplicaError>")]
 pub struct Rewind {
     /// The node's count of role changes when the link was created.
     pub role_epoch: u64,
@@ -277,7 +277,7 @@ pub enum Undone {
 /// Discards the dataset before a snapshot is loaded, and replies whether it did. Sent by `PrimaryLinkActor`, which
 /// follows with [`InstallDataset`] or [`CancelFullSync`].
 #[derive(Debug, Message)]
-#[rtype(result = "Result<bool, FollowError>")]
+#[rtype(result = "Result<bool, ReplicaError>")]
 pub struct DiscardDataset {
     /// The node's count of role changes when the link was created.
     pub role_epoch: u64,
@@ -297,7 +297,7 @@ pub enum DiscardMode {
 
 /// Replaces the dataset with the primary's snapshot. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Message)]
-#[rtype(result = "Result<(), FollowError>")]
+#[rtype(result = "Result<(), ReplicaError>")]
 pub struct InstallDataset {
     /// The node's count of role changes when the link was created.
     pub role_epoch: u64,
@@ -308,7 +308,7 @@ pub struct InstallDataset {
 
 /// The full resync has failed after the dataset was discarded. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Message)]
-#[rtype(result = "Result<(), FollowError>")]
+#[rtype(result = "Result<(), ReplicaError>")]
 pub struct CancelFullSync {
     /// The node's count of role changes when the link was created.
     pub role_epoch: u64,
@@ -321,7 +321,7 @@ pub struct AdvanceFailover;
 
 /// The target of a FAILOVER has replied. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Message)]
-#[rtype(result = "Result<(), FollowError>")]
+#[rtype(result = "Result<(), ReplicaError>")]
 pub struct EndFailover {
     /// The node's count of role changes when the link was created.
     pub role_epoch: u64,

@@ -29,15 +29,15 @@ use almandine_engine::clients::session::Session;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::Moment;
 use almandine_engine::replication::Tick;
-use almandine_engine::report::ShardReport;
+use almandine_engine::report::CommandThreadReport;
 use almandine_engine::shard::loader::{self, Loader};
 use almandine_engine::shard::{Requests, Shard};
 use tracing::error;
 
 use self::handle::LocalShard;
 use self::messages::{
-    BatchDone, BatchReply, ClusterReply, Drain, ExecuteBatches, Flushed, Forget, Load, Migrated,
-    Recovered, RemoteBatch, Report, Serve, UnblockClient,
+    BatchDone, BatchReply, ClientClosed, ClusterReply, Drain, ExecuteBatches, Flushed, Load,
+    Migrated, Recovered, RemoteBatch, Report, Serve, UnblockClient,
 };
 use self::snapshots::Snapshots;
 use super::exit_guard::ExitGuard;
@@ -144,7 +144,7 @@ impl ShardActor {
         if self.index == 0 {
             grace.record_progress(tick);
         }
-        if self.shard.0.shard.borrow().is_busy() {
+        if self.shard.0.shard.borrow().has_suspended_script() {
             self.node.record_script(self.index);
         } else {
             self.node.record_progress(self.index);
@@ -305,11 +305,11 @@ impl Handler<Migrated> for ShardActor {
     }
 }
 
-impl Handler<Forget> for ShardActor {
+impl Handler<ClientClosed> for ShardActor {
     type Result = ();
 
-    fn handle(&mut self, Forget(client): Forget, _: &mut Context<Self>) {
-        self.shard.forget(client);
+    fn handle(&mut self, ClientClosed(client): ClientClosed, _: &mut Context<Self>) {
+        self.shard.client_closed(client);
     }
 }
 
@@ -347,10 +347,14 @@ impl Handler<ClusterReply> for ShardActor {
 }
 
 impl Handler<Report> for ShardActor {
-    type Result = Arc<ShardReport>;
+    type Result = Arc<CommandThreadReport>;
 
     /// Does not reclaim distributed slots, because monitoring must not slow the node down.
-    fn handle(&mut self, Report(detail): Report, _: &mut Context<Self>) -> Arc<ShardReport> {
+    fn handle(
+        &mut self,
+        Report(detail): Report,
+        _: &mut Context<Self>,
+    ) -> Arc<CommandThreadReport> {
         let (report, _) = self.shard.with_owned_slots(|shard| {
             shard.start_batch(Moment::now());
             shard.report(detail)

@@ -15,8 +15,8 @@ use super::ShardActor;
 use super::handle::LocalShard;
 use super::messages::{
     AcceptData, Acknowledged, AdvanceFailover, CancelFullSync, ChangeRole, ContinueStream,
-    DiscardDataset, DiscardMode, EndFailover, EndStartup, FollowError, HasData, InstallDataset,
-    NotifyClients, PauseWrites, Preserved, ResumeWrites, WritesPaused,
+    DiscardDataset, DiscardMode, EndFailover, EndStartup, HasData, InstallDataset, NotifyClients,
+    PauseWrites, Preserved, ReplicaError, ResumeWrites, WritesPaused,
 };
 use crate::actors::pubsub::messages::Published;
 
@@ -25,10 +25,10 @@ impl LocalShard {
     pub fn if_role_unchanged<T>(
         &self,
         role_epoch: u64,
-        work: impl FnOnce(&mut Shard) -> Result<T, FollowError>,
-    ) -> Result<T, FollowError> {
+        work: impl FnOnce(&mut Shard) -> Result<T, ReplicaError>,
+    ) -> Result<T, ReplicaError> {
         if self.0.node.replication.role_epoch() != role_epoch {
-            return Err(FollowError::RoleChanged);
+            return Err(ReplicaError::RoleChanged);
         }
         self.with(work).0
     }
@@ -47,11 +47,11 @@ impl ShardActor {
     }
 
     /// Checks that a member's data is in the primary's history or saved in `quarantine/` before it is replaced.
-    pub(super) fn check_preserved(&self, preserved: Option<Preserved>) -> Result<(), FollowError> {
+    pub(super) fn check_preserved(&self, preserved: Option<Preserved>) -> Result<(), ReplicaError> {
         let offset = self.node.journal.offset();
         match self.node.cluster.is_none() || preserved == Some(Preserved { offset }) {
             true => Ok(()),
-            false => Err(FollowError::Unpreserved),
+            false => Err(ReplicaError::Unpreserved),
         }
     }
 }
@@ -73,7 +73,7 @@ impl Handler<AcceptData> for ShardActor {
 }
 
 impl Handler<ContinueStream> for ShardActor {
-    type Result = Result<(), FollowError>;
+    type Result = Result<(), ReplicaError>;
 
     fn handle(
         &mut self,
@@ -92,7 +92,7 @@ impl Handler<ContinueStream> for ShardActor {
 }
 
 impl Handler<DiscardDataset> for ShardActor {
-    type Result = Result<bool, FollowError>;
+    type Result = Result<bool, ReplicaError>;
 
     fn handle(
         &mut self,
@@ -115,7 +115,7 @@ impl Handler<DiscardDataset> for ShardActor {
 }
 
 impl Handler<InstallDataset> for ShardActor {
-    type Result = Result<(), FollowError>;
+    type Result = Result<(), ReplicaError>;
 
     fn handle(
         &mut self,
@@ -136,7 +136,7 @@ impl Handler<InstallDataset> for ShardActor {
 }
 
 impl Handler<CancelFullSync> for ShardActor {
-    type Result = Result<(), FollowError>;
+    type Result = Result<(), ReplicaError>;
 
     fn handle(
         &mut self,
@@ -152,7 +152,7 @@ impl Handler<CancelFullSync> for ShardActor {
 }
 
 impl Handler<EndFailover> for ShardActor {
-    type Result = Result<(), FollowError>;
+    type Result = Result<(), ReplicaError>;
 
     fn handle(
         &mut self,

@@ -9,7 +9,7 @@ use almandine_engine::process::moment::Moment;
 use tracing::{error, info};
 
 use super::ShardActor;
-use super::messages::{FollowError, Rewind, Undone};
+use super::messages::{ReplicaError, Rewind, Undone};
 
 /// A reload in progress.
 #[derive(Debug)]
@@ -21,11 +21,11 @@ pub(super) struct Rewinding {
 }
 
 impl Handler<Rewind> for ShardActor {
-    type Result = Result<(), FollowError>;
+    type Result = Result<(), ReplicaError>;
 
     fn handle(&mut self, rewind: Rewind, _: &mut Context<Self>) -> Self::Result {
         let cluster = self.node.cluster.as_ref();
-        let was_complete = cluster.and_then(|cluster| cluster.is_complete()) == Some(true);
+        let was_complete = cluster.and_then(|cluster| cluster.has_complete_dataset()) == Some(true);
         self.shard.if_role_unchanged(rewind.role_epoch, |shard| {
             self.check_preserved(Some(rewind.preserved))?;
             shard.start_batch(Moment::now());

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use actix::{AsyncContext, Context, Handler};
-use almandine_engine::process::buffers::{Account, Charge};
+use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_engine::process::moment::Moment;
 use almandine_engine::shard::eviction::snapshot_buffer_limit;
 use almandine_engine::shard::snapshot::{Purpose, Slice};
@@ -62,7 +62,7 @@ struct Running {
     /// arrives.
     in_flight: usize,
     /// Exempts `in_flight` and `unsent` from `maxmemory`.
-    charge: Charge,
+    charge: MemoryCharge,
     /// Whether a [`ContinueSnapshot`] is scheduled.
     is_walking: bool,
     /// The output of the slices since the last send.
@@ -123,7 +123,10 @@ impl ShardActor {
     pub(super) fn start_next_snapshot(&mut self, ctx: &mut Context<Self>) {
         while self.snapshots.running.is_none()
             && !self.snapshots.waiting.is_empty()
-            && !self.shard.with_owned_slots(|shard| shard.is_busy()).0
+            && !self
+                .shard
+                .with_owned_slots(|shard| shard.has_suspended_script())
+                .0
             && let Some(request) = self.snapshots.waiting.pop_front()
         {
             let (first_piece, _) = self.shard.with(|shard| {
@@ -149,7 +152,7 @@ impl ShardActor {
                 self.snapshots.running = Some(Running {
                     request: Some(request),
                     in_flight: 0,
-                    charge: Charge::new(Account::Replication, 0),
+                    charge: MemoryCharge::new(Account::Replication, 0),
                     is_walking: false,
                     unsent: Vec::new(),
                     walk_rate: WalkRate {

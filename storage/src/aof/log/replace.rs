@@ -6,18 +6,18 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::super::manifest::{FileKind, Manifest, Segment, Term};
+use super::super::manifest::{FileKind, IdSpan, Manifest, Segment};
 use super::{BaseFormat, Log, LogError, StartPosition};
 use crate::disk::Disk;
 
 impl<D: Disk> Log<D> {
     /// Records the replication ID history in the manifest, if it has changed.
-    pub fn set_terms(&mut self, terms: Vec<Term>) -> Result<(), LogError> {
-        if self.manifest.terms == terms {
+    pub fn set_id_spans(&mut self, id_spans: Vec<IdSpan>) -> Result<(), LogError> {
+        if self.manifest.id_spans == id_spans {
             return Ok(());
         }
         let manifest = Manifest {
-            terms,
+            id_spans,
             ..self.manifest.clone()
         };
         self.aof_dir.write_manifest(&manifest)?;
@@ -55,7 +55,7 @@ impl<D: Disk> Log<D> {
         let size = files
             .map(|it| self.aof_dir.length(it))
             .sum::<Result<u64, _>>()?;
-        (self.manifest, self.sealed_size) = (manifest, size - length);
+        (self.manifest, self.closed_files_size) = (manifest, size - length);
         (self.file, self.length, self.is_dirty) = (Arc::new(file), length, true);
         self.sync()
     }
@@ -69,7 +69,7 @@ impl<D: Disk> Log<D> {
         &mut self,
         base: &Path,
         start: StartPosition,
-        terms: Vec<Term>,
+        id_spans: Vec<IdSpan>,
     ) -> Result<(), LogError> {
         let seq = self.aof_dir.next_base_seq(&self.manifest, BaseFormat::Rdb);
         let segment = Segment {
@@ -97,7 +97,7 @@ impl<D: Disk> Log<D> {
             history: history.collect(),
             base: Some(segment.clone()),
             increments: vec![increment],
-            terms,
+            id_spans,
         };
         let sealed_size = self.aof_dir.length(&segment);
         let written = sealed_size.and_then(|sealed_size| {
@@ -109,7 +109,7 @@ impl<D: Disk> Log<D> {
             let restored = self.aof_dir.disk.rename(&path, base);
             restored.map_err(|error| LogError::Io("rename", path, error))?;
         }
-        self.sealed_size = written?;
+        self.closed_files_size = written?;
         self.manifest = manifest;
         (self.file, self.length, self.is_dirty) = (Arc::new(file), length, false);
         Ok(())
@@ -175,10 +175,10 @@ mod tests {
                 "old ",
                 "seed {seed}"
             );
-            let term = |id: &str, end| Term { id: id.into(), end };
-            let terms = vec![term("a", Some(50)), term("b", None)];
+            let id_span = |id: &str, end| IdSpan { id: id.into(), end };
+            let id_spans = vec![id_span("a", Some(50)), id_span("b", None)];
             let start = StartPosition { offset: 100, db: 5 };
-            log.replace(&base, start, terms.clone())
+            log.replace(&base, start, id_spans.clone())
                 .expect("replace AOF");
             log.remove_history().expect("removed");
             assert_eq!(log.size(), 5 + SELECT.len() as u64);
@@ -190,7 +190,7 @@ mod tests {
                 "seed {seed}: the increment must start by selecting the stream's database"
             );
             let manifest = open(&after).manifest().clone();
-            assert_eq!(manifest.terms, terms);
+            assert_eq!(manifest.id_spans, id_spans);
             let increment = &manifest.increments[0];
             assert_eq!(increment.start_offset, Some(100));
             assert_eq!(increment.preamble, SELECT.len() as u64);
@@ -202,14 +202,14 @@ mod tests {
     fn persists_replication_ids_only_on_change() {
         let disk = CrashDisk::default();
         let mut log = open(&disk);
-        let terms = vec![Term {
+        let id_spans = vec![IdSpan {
             id: "a".into(),
             end: None,
         }];
-        log.set_terms(terms.clone()).expect("written");
-        assert_eq!(open(&disk).manifest().terms, terms);
+        log.set_id_spans(id_spans.clone()).expect("written");
+        assert_eq!(open(&disk).manifest().id_spans, id_spans);
         disk.set_sync_fails(true);
-        log.set_terms(terms).expect("nothing is written");
-        log.set_terms(Vec::new()).expect_err("the disk fails");
+        log.set_id_spans(id_spans).expect("nothing is written");
+        log.set_id_spans(Vec::new()).expect_err("the disk fails");
     }
 }

@@ -31,7 +31,7 @@ impl<D: Disk> Log<D> {
         self.aof_dir.write_manifest(&manifest)?;
         self.manifest = manifest;
         self.file = Arc::new(file);
-        self.sealed_size += std::mem::replace(&mut self.length, length);
+        self.closed_files_size += std::mem::replace(&mut self.length, length);
         Ok(seq)
     }
 
@@ -79,7 +79,7 @@ impl<D: Disk> Log<D> {
         }
         self.aof_dir.write_manifest(&manifest)?;
         self.manifest = manifest;
-        self.sealed_size = total_size - self.length;
+        self.closed_files_size = total_size - self.length;
         Ok(())
     }
 

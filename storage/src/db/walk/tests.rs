@@ -170,7 +170,9 @@ impl Clients {
     fn change(&mut self, db: &mut Db) {
         let key = format!("key:{}", self.rng.below(60)).into_bytes();
         let other = format!("key:{}", self.rng.below(60)).into_bytes();
-        if self.check_must_wait && (db.must_wait(&key) || db.must_wait(&other)) {
+        if self.check_must_wait
+            && (db.write_must_wait_for_snapshot(&key) || db.write_must_wait_for_snapshot(&other))
+        {
             self.waited += 1;
             return;
         }
@@ -285,10 +287,12 @@ fn large_value_is_saved_incrementally_and_blocks_writers() {
     db.set_string(b"short", b"x", Ttl::Clear);
     let expected = contents(&db);
     db.start_snapshot(0, encoder(), usize::MAX);
-    assert!(!db.must_wait(b"short") && !db.must_wait(b"none"));
+    assert!(
+        !db.write_must_wait_for_snapshot(b"short") && !db.write_must_wait_for_snapshot(b"none")
+    );
     let (mut parts, mut bytes) = (0, Vec::new());
     loop {
-        let is_waiting = db.must_wait(b"long");
+        let is_waiting = db.write_must_wait_for_snapshot(b"long");
         let is_done = db.advance_snapshot(1 << 14);
         let part = db.take_saved();
         assert!(part.len() < 1 << 17, "{} bytes at a time", part.len());
@@ -300,7 +304,7 @@ fn large_value_is_saved_incrementally_and_blocks_writers() {
         assert!(is_waiting);
     }
     assert!(parts > 20, "{parts} parts");
-    assert!(!db.must_wait(b"long"));
+    assert!(!db.write_must_wait_for_snapshot(b"long"));
     drop(db.finish_snapshot());
     assert!(saved(&bytes) == expected);
 }
@@ -313,11 +317,11 @@ fn writers_wait_when_their_budget_is_exhausted() {
     }
     db.start_snapshot(0, encoder(), usize::MAX);
     let changed = (0..1000)
-        .take_while(|n| !db.must_wait(format!("{n}").as_bytes()))
+        .take_while(|n| !db.write_must_wait_for_snapshot(format!("{n}").as_bytes()))
         .count();
     assert!(changed > 100 && changed < 400, "{changed}");
     drop(db.take_saved());
-    assert!(!db.must_wait(b"999"));
+    assert!(!db.write_must_wait_for_snapshot(b"999"));
 }
 
 #[test]
@@ -328,12 +332,17 @@ fn writers_wait_when_output_buffer_is_full() {
     }
     db.start_snapshot(0, encoder(), 1000);
     let key = |n: usize| format!("{n}").into_bytes();
-    let saved = (0..100).take_while(|n| !db.must_wait(&key(*n))).count();
+    let saved = (0..100)
+        .take_while(|n| !db.write_must_wait_for_snapshot(&key(*n)))
+        .count();
     assert!((1..99).contains(&saved), "{saved}");
-    assert!(!db.must_wait(&key(0)), "key is already saved");
-    assert!(db.must_wait(&key(99)));
+    assert!(
+        !db.write_must_wait_for_snapshot(&key(0)),
+        "key is already saved"
+    );
+    assert!(db.write_must_wait_for_snapshot(&key(99)));
     drop(db.take_saved());
-    assert!(!db.must_wait(&key(99)));
+    assert!(!db.write_must_wait_for_snapshot(&key(99)));
 }
 
 #[test]

@@ -9,7 +9,7 @@
 //! `ms` and `seq` are relative to the node's ID; `length` counts the entry's preceding elements.
 
 use super::{
-    DELETED, DELETED_COUNT, EntryHeader, LIVE_COUNT, NAMES, Node, REDIS_BYTES, SAME_NAMES,
+    DELETED, DELETED_COUNT, EntryHeader, LISTPACK_BYTES, LIVE_COUNT, NAMES, Node, SAME_NAMES,
     string_count, write_header, write_string, write_trailer,
 };
 use crate::listpack::{EMPTY_SIZE, Iter, element_size};
@@ -26,15 +26,15 @@ impl Node {
         let counts = [count(&mut elements)?, count(&mut elements)?];
         let names = count(&mut elements)?;
         varint::write(&mut block, names as u64);
-        let mut redis_bytes = head_size(names) + copy(&mut elements, names, &mut block)?;
+        let mut listpack_bytes = head_size(names) + copy(&mut elements, names, &mut block)?;
         (number(&mut elements)? == 0).then_some(())?;
         let (mut seen, mut before) = ([0; 2], None);
         while let Some(flags) = elements.next() {
             let header @ (flags, entry_id, fields) = read_header(flags, &mut elements, id, names)?;
             let at = block.len();
             write_header(&mut block, id, header);
-            redis_bytes += copy(&mut elements, string_count(flags, fields), &mut block)?;
-            redis_bytes += framing_size(id, header);
+            listpack_bytes += copy(&mut elements, string_count(flags, fields), &mut block)?;
+            listpack_bytes += framing_size(id, header);
             write_trailer(&mut block, at);
             if before >= Some(entry_id) || number(&mut elements)? != length(header) {
                 return None;
@@ -49,7 +49,7 @@ impl Node {
         let mut node = Node { id, block };
         node.block.set_count(LIVE_COUNT, seen[0]);
         node.block.set_count(DELETED_COUNT, seen[1]);
-        node.block.set_count(REDIS_BYTES, redis_bytes);
+        node.block.set_count(LISTPACK_BYTES, listpack_bytes);
         Some(node)
     }
 
@@ -74,7 +74,7 @@ impl Node {
 
     /// Returns the size of [`Node::to_listpack`] in bytes without building it.
     pub(in crate::stream) fn listpack_size(&self) -> usize {
-        EMPTY_SIZE + size_of_all(self.counts()) + self.block.count(REDIS_BYTES)
+        EMPTY_SIZE + size_of_all(self.counts()) + self.block.count(LISTPACK_BYTES)
     }
 
     fn counts(&self) -> [i64; 2] {

@@ -23,7 +23,7 @@ const REPLY_TIMEOUTS_MS: [u64; 4] = [300, 300, 1500, 5000];
 const READER: usize = CLIENTS - 1;
 const ROLE_TIMEOUT: Duration = Duration::from_millis(300);
 /// The longest pause between two requests of a client.
-const THINK_MAX_MS: usize = 50;
+const REQUEST_PAUSE_MAX_MS: usize = 50;
 /// Pairs of keys in each shard.
 const PAIRS: usize = 2;
 
@@ -124,8 +124,8 @@ impl Workload {
             let pair = session.rng.below(PAIRS);
             let request = session.random_request(pair);
             session.perform(pair, request)?;
-            let think_ms = session.rng.below(THINK_MAX_MS) as u64;
-            pause(Duration::from_millis(think_ms));
+            let pause_ms = session.rng.below(REQUEST_PAUSE_MAX_MS) as u64;
+            pause(Duration::from_millis(pause_ms));
         }
         Ok(())
     }

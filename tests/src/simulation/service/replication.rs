@@ -63,7 +63,7 @@ impl World {
         let Some(runtime) = self.runtime(host).filter(|runtime| runtime.has_served) else {
             return;
         };
-        let term = runtime
+        let shard_epoch = runtime
             .primary_shard()
             .and_then(|id| Some((id, runtime.shard(id)?.epoch)));
         let (log, history) = (runtime.data.log.clone(), runtime.data.history.clone());
@@ -87,7 +87,7 @@ impl World {
                     link,
                     log,
                     history,
-                    term,
+                    shard_epoch,
                 },
             );
         }
@@ -108,7 +108,7 @@ impl World {
             return Ok(());
         }
         let (now, node) = (self.now, self.node_id(from));
-        let rewinds = self.rng.below(2) == 0;
+        let may_undo_writes = self.rng.below(2) == 0;
         let transfer_max = if self.is_healed {
             0
         } else {
@@ -141,7 +141,7 @@ impl World {
                 link,
                 log,
                 history,
-                term,
+                shard_epoch,
             } => {
                 let is_own = |up: &Upstream| (up.host, up.link) == (from, link);
                 let is_own = runtime.data.upstream.as_ref().is_some_and(is_own);
@@ -149,12 +149,12 @@ impl World {
                 if is_own
                     && runtime
                         .data
-                        .apply_stream((&log, &history), rewinds, resync, now)
+                        .apply_stream((&log, &history), may_undo_writes, resync, now)
                         .map_err(with_context)?
                 {
                     self.service
                         .synced
-                        .extend(term.map(|(shard, epoch)| (host, shard, epoch)));
+                        .extend(shard_epoch.map(|(shard, epoch)| (host, shard, epoch)));
                     let offset = log.len();
                     self.send_packet(host, from, Packet::Confirm { link, offset });
                 }

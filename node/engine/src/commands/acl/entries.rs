@@ -18,7 +18,7 @@ const ACL: Command = Command {
     group: Group::Server,
     since: "6.0.0",
     complexity: "O(1)",
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 pub static COMMANDS: &[Command] = &[Command {
@@ -84,7 +84,7 @@ pub static COMMANDS: &[Command] = &[Command {
             flags: NON_ADMIN,
             summary: "Generates a secure random password.",
             args: "[bits:integer]",
-            traits: Traits::LIGHT,
+            traits: Traits::NO_KEYSPACE_ACCESS,
             run: Run::Node(query::genpass),
             ..ACL
         },
@@ -194,7 +194,7 @@ pub static COMMANDS: &[Command] = &[Command {
             arity: 2,
             flags: NON_ADMIN,
             summary: "Returns the name of the connection's user.",
-            traits: Traits::LIGHT,
+            traits: Traits::NO_KEYSPACE_ACCESS,
             run: Run::Node(users::whoami),
             ..ACL
         },

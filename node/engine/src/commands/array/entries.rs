@@ -1,6 +1,6 @@
 //! Command table entries for arrays.
 //!
-//! `Run::Shard` runs a command on the command thread that owns its keys.
+//! `Run::Keyspace` runs a command on the command thread that owns its keys.
 
 use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec};
 
@@ -12,7 +12,7 @@ const ARRAY: Command = Command {
     acl: Acl::ARRAY,
     group: Group::Array,
     since: "8.8.0",
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 pub static COMMANDS: &[Command] = &[
@@ -24,7 +24,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Counts the elements of an array.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(access::arcount),
+        run: Run::Keyspace(access::arcount),
         ..ARRAY
     },
     Command {
@@ -35,7 +35,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Deletes the array elements at the given indexes.",
         complexity: "O(N) where N is the number of indexes",
         args: "key:key index:integer...",
-        run: Run::Shard(access::ardel),
+        run: Run::Keyspace(access::ardel),
         ..ARRAY
     },
     Command {
@@ -46,7 +46,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Deletes the array elements in the given index ranges.",
         complexity: "O(N) where N is the number of elements deleted",
         args: "key:key range=(start:integer end:integer)...",
-        run: Run::Shard(access::ardelrange),
+        run: Run::Keyspace(access::ardelrange),
         ..ARRAY
     },
     Command {
@@ -57,7 +57,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the array element at an index.",
         complexity: "O(1)",
         args: "key:key index:integer",
-        run: Run::Shard(access::arget),
+        run: Run::Keyspace(access::arget),
         ..ARRAY
     },
     Command {
@@ -68,7 +68,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the element at each index of a range, or null for unset indexes.",
         complexity: "O(N) where N is the length of the range",
         args: "key:key start:integer end:integer",
-        run: Run::Shard(access::argetrange),
+        run: Run::Keyspace(access::argetrange),
         ..ARRAY
     },
     Command {
@@ -79,7 +79,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Finds the elements of a range that match the given conditions.",
         complexity: "O(N*M) where N is the number of elements in the range and M is the number of conditions",
         args: "key:key start end predicate=<exact=(EXACT string)|match=(MATCH string)|glob=(GLOB pattern)|re=(RE pattern)>... [options=<AND|OR|LIMIT limit:integer|WITHVALUES|NOCASE>...]",
-        run: Run::Shard(search::argrep),
+        run: Run::Keyspace(search::argrep),
         ..ARRAY
     },
     Command {
@@ -90,7 +90,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns details of an array's internal layout.",
         complexity: "O(1)",
         args: "key:key [FULL]",
-        run: Run::Shard(access::arinfo),
+        run: Run::Keyspace(access::arinfo),
         ..ARRAY
     },
     Command {
@@ -101,7 +101,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Inserts elements at the insertion cursor of an array.",
         complexity: "O(N) where N is the number of elements to insert",
         args: "key:key value...",
-        run: Run::Shard(insert::arinsert),
+        run: Run::Keyspace(insert::arinsert),
         ..ARRAY
     },
     Command {
@@ -112,7 +112,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the elements that were inserted last.",
         complexity: "O(N) where N is the number of elements returned",
         args: "key:key count:integer [REV]",
-        run: Run::Shard(insert::arlastitems),
+        run: Run::Keyspace(insert::arlastitems),
         ..ARRAY
     },
     Command {
@@ -123,7 +123,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the length of an array: the highest index in use plus one.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(access::arlen),
+        run: Run::Keyspace(access::arlen),
         ..ARRAY
     },
     Command {
@@ -134,7 +134,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the array elements at the given indexes.",
         complexity: "O(N) where N is the number of indexes",
         args: "key:key index:integer...",
-        run: Run::Shard(access::armget),
+        run: Run::Keyspace(access::armget),
         ..ARRAY
     },
     Command {
@@ -145,7 +145,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sets the array elements at the given indexes.",
         complexity: "O(N) where N is the number of elements",
         args: "key:key data=(index:integer value)...",
-        run: Run::Shard(access::armset),
+        run: Run::Keyspace(access::armset),
         ..ARRAY
     },
     Command {
@@ -156,7 +156,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the index that the next ARINSERT will use.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(insert::arnext),
+        run: Run::Keyspace(insert::arnext),
         ..ARRAY
     },
     Command {
@@ -167,7 +167,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Computes a sum, minimum, maximum, count or bitwise result over a range of elements.",
         complexity: "O(N) where N is the number of elements in the range",
         args: "key:key start:integer end:integer operation=<SUM|MIN|MAX|AND|OR|XOR|match=(MATCH value)|USED>",
-        run: Run::Shard(aggregate::arop),
+        run: Run::Keyspace(aggregate::arop),
         ..ARRAY
     },
     Command {
@@ -178,7 +178,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Inserts elements into a fixed-size ring buffer, overwriting the oldest ones.",
         complexity: "O(N) where N is the number of elements inserted, plus those retained if the size changes",
         args: "key:key size:integer value...",
-        run: Run::Shard(insert::arring),
+        run: Run::Keyspace(insert::arring),
         ..ARRAY
     },
     Command {
@@ -189,7 +189,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the elements of a range with their indexes.",
         complexity: "O(N) where N is the number of elements returned",
         args: "key:key start:integer end:integer [LIMIT limit:integer]",
-        run: Run::Shard(access::arscan),
+        run: Run::Keyspace(access::arscan),
         ..ARRAY
     },
     Command {
@@ -200,7 +200,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Moves the insertion cursor used by ARINSERT and ARRING.",
         complexity: "O(1)",
         args: "key:key index:integer",
-        run: Run::Shard(insert::arseek),
+        run: Run::Keyspace(insert::arseek),
         ..ARRAY
     },
     Command {
@@ -211,7 +211,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sets consecutive array elements, starting at an index.",
         complexity: "O(N) where N is the number of elements",
         args: "key:key index:integer value...",
-        run: Run::Shard(access::arset),
+        run: Run::Keyspace(access::arset),
         ..ARRAY
     },
 ];

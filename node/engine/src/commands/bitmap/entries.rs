@@ -1,6 +1,6 @@
 //! Command table entries for bitmaps.
 //!
-//! `Run::Shard` runs a command on the command thread that owns its keys.
+//! `Run::Keyspace` runs a command on the command thread that owns its keys.
 
 use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{Acl, ArgNote, Flags, Group, KeyFlags, KeySpec};
@@ -24,8 +24,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the length of the range",
         args: "key:key [range=(start:integer end:integer [unit=<BYTE|BIT>])]",
         notes: &[ArgNote::on("range/unit").since("7.0.0")],
-        run: Run::Shard(count::bitcount),
-        ..Command::PLAIN
+        run: Run::Keyspace(count::bitcount),
+        ..Command::DEFAULTS
     },
     Command {
         name: "bitfield",
@@ -39,8 +39,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Reads and writes integers of any width in a string.",
         complexity: "O(1) for each operation",
         args: "key:key [operation=<GET get-block=(encoding offset:integer)|write=([OVERFLOW overflow-block=<WRAP|SAT|FAIL>] write-operation=<SET set-block=(encoding offset:integer value:integer)|INCRBY incrby-block=(encoding offset:integer increment:integer)>)>...]",
-        run: Run::Shard(fields::bitfield),
-        ..Command::PLAIN
+        run: Run::Keyspace(fields::bitfield),
+        ..Command::DEFAULTS
     },
     Command {
         name: "bitfield_ro",
@@ -53,8 +53,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Reads integers of any width in a string.",
         complexity: "O(1) for each operation",
         args: "key:key [{GET get-block=(encoding offset:integer)}...]",
-        run: Run::Shard(fields::bitfield_ro),
-        ..Command::PLAIN
+        run: Run::Keyspace(fields::bitfield_ro),
+        ..Command::DEFAULTS
     },
     Command {
         name: "bitop",
@@ -70,8 +70,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Applies a bitwise operation to strings and stores the result.",
         complexity: "O(N) where N is the total length of the strings",
         args: "operation=<AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE> destkey:key key:key...",
-        run: Run::Shard(combine::bitop),
-        ..Command::PLAIN
+        run: Run::Keyspace(combine::bitop),
+        ..Command::DEFAULTS
     },
     Command {
         name: "bitpos",
@@ -85,8 +85,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the length of the range",
         args: "key:key bit:integer [range=(start:integer [end-unit-block=(end:integer [unit=<BYTE|BIT>])])]",
         notes: &[ArgNote::on("range/end-unit-block/unit").since("7.0.0")],
-        run: Run::Shard(position::bitpos),
-        ..Command::PLAIN
+        run: Run::Keyspace(position::bitpos),
+        ..Command::DEFAULTS
     },
     Command {
         name: "bitrangeintarray",
@@ -99,8 +99,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the offsets of the set or clear bits in a range.",
         complexity: "O(N) where N is the length of the range",
         args: "key:key start:integer end:integer [unit=<BYTE|BIT>] [LIMIT count:integer] [ZEROS]",
-        run: Run::Shard(super::list::bitrangeintarray),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::list::bitrangeintarray),
+        ..Command::DEFAULTS
     },
     Command {
         name: "getbit",
@@ -113,8 +113,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the bit at an offset in a string.",
         complexity: "O(1)",
         args: "key:key offset:integer",
-        run: Run::Shard(super::getbit),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::getbit),
+        ..Command::DEFAULTS
     },
     Command {
         name: "setbit",
@@ -127,7 +127,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sets or clears the bit at an offset and returns its previous value.",
         complexity: "O(1)",
         args: "key:key offset:integer value:integer",
-        run: Run::Shard(super::setbit),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::setbit),
+        ..Command::DEFAULTS
     },
 ];

@@ -24,9 +24,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Sets whether the keys of the next command are tracked.",
             complexity: "O(1)",
             args: "mode=<YES|NO>",
-            traits: Traits::KEEPS_CACHING,
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(tracking::caching),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|capa",
@@ -41,9 +41,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Declares the client's capabilities.",
             complexity: "O(1)",
             args: "capability...",
-            traits: Traits::KEEPS_CACHING,
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(super::capa),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|getname",
@@ -54,9 +54,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
             since: "2.6.9",
             summary: "Returns the name of the connection.",
             complexity: "O(1)",
-            traits: Traits::LIGHT.union(Traits::KEEPS_CACHING),
+            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
             run: Run::Session(super::getname),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|getredir",
@@ -67,9 +67,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
             since: "6.0.0",
             summary: "Returns the ID of the client that receives this connection's invalidation messages.",
             complexity: "O(1)",
-            traits: Traits::KEEPS_CACHING,
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(tracking::getredir),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|help",
@@ -80,9 +80,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
             since: "5.0.0",
             summary: "Describes the subcommands.",
             complexity: "O(1)",
-            traits: Traits::LIGHT.union(Traits::KEEPS_CACHING),
+            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
             run: Run::Session(super::client_help),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|id",
@@ -93,9 +93,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
             since: "5.0.0",
             summary: "Returns the ID of the connection.",
             complexity: "O(1)",
-            traits: Traits::LIGHT.union(Traits::KEEPS_CACHING),
+            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
             run: Run::Session(super::id),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|import-source",
@@ -107,9 +107,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Sets whether the connection is an import source. Only OFF is supported.",
             complexity: "O(1)",
             args: "enabled=<ON|OFF>",
-            traits: Traits::KEEPS_CACHING,
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(super::import_source),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|info",
@@ -120,10 +120,10 @@ pub(in crate::commands) const CLIENT: Command = Command {
             since: "6.2.0",
             summary: "Returns the state and statistics of the connection.",
             complexity: "O(1)",
-            traits: Traits::LIGHT.union(Traits::KEEPS_CACHING),
+            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
             tips: &["nondeterministic_output"],
             run: Run::Session(list::info),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|kill",
@@ -152,9 +152,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
                     .since("6.2.0"),
                 ArgNote::on("filter/new-format/maxage").since("7.4.0"),
             ],
-            traits: Traits::KEEPS_CACHING,
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(kill::kill),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|list",
@@ -169,14 +169,14 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Lists connections.",
             complexity: "O(N) where N is the number of connections",
             args: "[TYPE client-type=<NORMAL|MASTER|REPLICA|PUBSUB>] [ID client-id:integer...]",
-            traits: Traits::LIGHT.union(Traits::KEEPS_CACHING),
+            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
             tips: &["nondeterministic_output"],
             notes: &[
                 ArgNote::on("client-type").since("5.0.0"),
                 ArgNote::on("client-id").since("6.2.0"),
             ],
             run: Run::Session(list::list),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|no-evict",
@@ -191,9 +191,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Sets whether the connection is exempt from client eviction.",
             complexity: "O(1)",
             args: "enabled=<ON|OFF>",
-            traits: Traits::LIGHT.union(Traits::KEEPS_CACHING),
+            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
             run: Run::Session(super::no_evict),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|no-touch",
@@ -205,9 +205,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Sets whether the connection's commands leave LRU and LFU data unchanged.",
             complexity: "O(1)",
             args: "enabled=<ON|OFF>",
-            traits: Traits::LIGHT.union(Traits::KEEPS_CACHING),
+            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
             run: Run::Session(super::no_touch),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|pause",
@@ -223,9 +223,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
             complexity: "O(1)",
             args: "timeout:integer [mode=<WRITE|ALL>]",
             notes: &[ArgNote::on("mode").since("6.2.0")],
-            traits: Traits::KEEPS_CACHING,
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(super::pause),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|reply",
@@ -237,9 +237,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Turns replies on or off, or skips the next reply.",
             complexity: "O(1)",
             args: "action=<ON|OFF|SKIP>",
-            traits: Traits::KEEPS_CACHING,
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(super::reply),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|setinfo",
@@ -251,10 +251,10 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Sets the client library name or version of the connection.",
             complexity: "O(1)",
             args: "attr=<LIB-NAME libname|LIB-VER libver>",
-            traits: Traits::LIGHT.union(Traits::KEEPS_CACHING),
+            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
             run: Run::Session(super::setinfo),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|setname",
@@ -266,10 +266,10 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Sets the name of the connection.",
             complexity: "O(1)",
             args: "connection-name",
-            traits: Traits::LIGHT.union(Traits::KEEPS_CACHING),
+            traits: Traits::NO_KEYSPACE_ACCESS.union(Traits::KEEPS_CLIENT_CACHING),
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
             run: Run::Session(super::setname),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|tracking",
@@ -281,9 +281,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Enables or disables key tracking for client-side caching.",
             complexity: "O(1), or O(N) for N prefixes",
             args: "status=<ON|OFF> [REDIRECT client-id:integer] [{PREFIX prefix}...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
-            traits: Traits::KEEPS_CACHING,
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(tracking::tracking),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|trackinginfo",
@@ -294,9 +294,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
             since: "6.2.0",
             summary: "Returns the key tracking settings of the connection.",
             complexity: "O(1)",
-            traits: Traits::KEEPS_CACHING,
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(tracking::trackinginfo),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|unblock",
@@ -311,9 +311,9 @@ pub(in crate::commands) const CLIENT: Command = Command {
             summary: "Releases a client that is waiting in a blocking command.",
             complexity: "O(log N) where N is the number of blocked clients",
             args: "client-id:integer [unblock-type=<TIMEOUT|ERROR>]",
-            traits: Traits::KEEPS_CACHING,
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(super::unblock),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "client|unpause",
@@ -327,10 +327,10 @@ pub(in crate::commands) const CLIENT: Command = Command {
             since: "6.2.0",
             summary: "Resumes clients paused by CLIENT PAUSE.",
             complexity: "O(N) where N is the number of paused connections",
-            traits: Traits::KEEPS_CACHING,
+            traits: Traits::KEEPS_CLIENT_CACHING,
             run: Run::Session(super::unpause),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
     ]),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };

@@ -122,10 +122,10 @@ fn describe(topology: &Topology, goal: &Goal, voters: &[NodeId]) -> Vec<String> 
             .map(|reason| format!("blocked:{reason}")),
     );
     for (&node, member) in topology.members() {
-        let is_free = matches!(topology.role(node), Some(Role::Primary(shard)) if !topology.holds_data(shard) && topology.replicas(shard).next().is_none());
+        let is_spare = matches!(topology.role(node), Some(Role::Primary(shard)) if !topology.holds_data(shard) && topology.replicas(shard).next().is_none());
         let label = match (
             goal.draining.contains(&node),
-            is_free,
+            is_spare,
             voters.contains(&node),
         ) {
             (true, true, false) => "drained",

@@ -40,7 +40,7 @@ fn describe(file: &QuarantineFile) -> ReplyValue {
     ReplyValue::Map(vec![
         ("file", file.name().into()),
         ("node", suffix.node.clone().into()),
-        ("term", suffix.term.to_string().into()),
+        ("term", suffix.replid.to_string().into()),
         ("from", suffix.from.into()),
         ("to", suffix.to.into()),
         ("bytes", file.bytes.into()),

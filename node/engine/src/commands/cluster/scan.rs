@@ -171,6 +171,6 @@ pub(super) const CLUSTERSCAN: Command = Command {
         "request_policy:special",
         "response_policy:special",
     ],
-    run: Run::EveryShard(clusterscan),
-    ..Command::PLAIN
+    run: Run::EveryKeyspace(clusterscan),
+    ..Command::DEFAULTS
 };

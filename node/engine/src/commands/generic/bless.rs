@@ -76,7 +76,7 @@ const DEFAULTS: Command = Command {
     group: Group::Generic,
     since: "8.12.0",
     complexity: "O(1)",
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 pub(super) const BLESS: Command = Command {
@@ -93,7 +93,7 @@ pub(super) const BLESS: Command = Command {
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::UPDATE))],
             summary: "Removes a key's protection from eviction.",
             args: "key:key NO-EVICT",
-            run: Run::Shard(clear),
+            run: Run::Keyspace(clear),
             ..DEFAULTS
         },
         Command {
@@ -104,7 +104,7 @@ pub(super) const BLESS: Command = Command {
             keys: &[KeySpec::key(2, KeyFlags::RO)],
             summary: "Returns whether a key is protected from eviction.",
             args: "key:key",
-            run: Run::Shard(get),
+            run: Run::Keyspace(get),
             ..DEFAULTS
         },
         Command {
@@ -115,7 +115,7 @@ pub(super) const BLESS: Command = Command {
             complexity: "O(1) for every call",
             args: "cursor:integer NO-EVICT [COUNT count:integer]",
             tips: &["request_policy:special", "response_policy:special"],
-            run: Run::Shard(scan),
+            run: Run::Keyspace(scan),
             ..DEFAULTS
         },
         Command {
@@ -126,7 +126,7 @@ pub(super) const BLESS: Command = Command {
             keys: &[KeySpec::key(2, KeyFlags::RW.union(KeyFlags::UPDATE))],
             summary: "Protects a key from eviction.",
             args: "key:key NO-EVICT",
-            run: Run::Shard(set),
+            run: Run::Keyspace(set),
             ..DEFAULTS
         },
     ]),

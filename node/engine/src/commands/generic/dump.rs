@@ -177,8 +177,8 @@ pub(super) const RESTORE: Command = Command {
         ArgNote::on("seconds").since("5.0.0"),
         ArgNote::on("frequency").since("5.0.0"),
     ],
-    run: Run::Shard(restore),
-    ..Command::PLAIN
+    run: Run::Keyspace(restore),
+    ..Command::DEFAULTS
 };
 
 /// The variant of RESTORE that MIGRATE sends to a node that is importing the key's slot.

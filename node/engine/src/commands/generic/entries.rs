@@ -24,8 +24,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Copies a value to another key.",
         complexity: "O(N) where N is the size of the value",
         args: "source:key destination:key [DB destination-db:integer] [REPLACE]",
-        run: Run::Shard(super::copy),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::copy),
+        ..Command::DEFAULTS
     },
     Command {
         name: "del",
@@ -39,8 +39,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) for N keys and their members",
         args: "key:key...",
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
-        run: Run::Shard(super::del),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::del),
+        ..Command::DEFAULTS
     },
     Command {
         name: "dump",
@@ -54,8 +54,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the size of the value",
         args: "key:key",
         tips: &["nondeterministic_output"],
-        run: Run::Shard(dump::dump),
-        ..Command::PLAIN
+        run: Run::Keyspace(dump::dump),
+        ..Command::DEFAULTS
     },
     Command {
         name: "exists",
@@ -69,8 +69,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) for N keys",
         args: "key:key...",
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
-        run: Run::Shard(super::exists),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::exists),
+        ..Command::DEFAULTS
     },
     Command {
         name: "expire",
@@ -84,8 +84,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "key:key seconds:integer [condition=<NX|XX|GT|LT>]",
         notes: &[ArgNote::on("condition").since("7.0.0")],
-        run: Run::Shard(expire::expire),
-        ..Command::PLAIN
+        run: Run::Keyspace(expire::expire),
+        ..Command::DEFAULTS
     },
     Command {
         name: "expireat",
@@ -99,8 +99,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "key:key unix-time-seconds:unix-time [condition=<NX|XX|GT|LT>]",
         notes: &[ArgNote::on("condition").since("7.0.0")],
-        run: Run::Shard(expire::expireat),
-        ..Command::PLAIN
+        run: Run::Keyspace(expire::expireat),
+        ..Command::DEFAULTS
     },
     Command {
         name: "expiretime",
@@ -113,8 +113,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the Unix time, in seconds, at which a key expires.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(expire::expiretime),
-        ..Command::PLAIN
+        run: Run::Keyspace(expire::expiretime),
+        ..Command::DEFAULTS
     },
     Command {
         name: "keys",
@@ -127,8 +127,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of keys",
         args: "pattern:pattern",
         tips: &["request_policy:all_shards", "nondeterministic_output_order"],
-        run: Run::Shard(super::keys),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::keys),
+        ..Command::DEFAULTS
     },
     migrate::MIGRATE,
     Command {
@@ -146,8 +146,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Moves a key to another database.",
         complexity: "O(1)",
         args: "key:key db:integer [REPLACE]",
-        run: Run::Shard(super::move_),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::move_),
+        ..Command::DEFAULTS
     },
     Command {
         name: "object",
@@ -170,8 +170,8 @@ pub static COMMANDS: &[Command] = &[
                 complexity: "O(1)",
                 args: "key:key",
                 tips: &["nondeterministic_output"],
-                run: Run::Shard(super::object_encoding),
-                ..Command::PLAIN
+                run: Run::Keyspace(super::object_encoding),
+                ..Command::DEFAULTS
             },
             Command {
                 name: "object|freq",
@@ -185,8 +185,8 @@ pub static COMMANDS: &[Command] = &[
                 complexity: "O(1)",
                 args: "key:key",
                 tips: &["nondeterministic_output"],
-                run: Run::Shard(super::object_freq),
-                ..Command::PLAIN
+                run: Run::Keyspace(super::object_freq),
+                ..Command::DEFAULTS
             },
             Command {
                 name: "object|help",
@@ -197,8 +197,8 @@ pub static COMMANDS: &[Command] = &[
                 since: "6.2.0",
                 summary: "Describes the subcommands.",
                 complexity: "O(1)",
-                run: Run::Shard(super::object_help),
-                ..Command::PLAIN
+                run: Run::Keyspace(super::object_help),
+                ..Command::DEFAULTS
             },
             Command {
                 name: "object|idletime",
@@ -212,8 +212,8 @@ pub static COMMANDS: &[Command] = &[
                 complexity: "O(1)",
                 args: "key:key",
                 tips: &["nondeterministic_output"],
-                run: Run::Shard(super::object_idletime),
-                ..Command::PLAIN
+                run: Run::Keyspace(super::object_idletime),
+                ..Command::DEFAULTS
             },
             Command {
                 name: "object|refcount",
@@ -227,11 +227,11 @@ pub static COMMANDS: &[Command] = &[
                 complexity: "O(1)",
                 args: "key:key",
                 tips: &["nondeterministic_output"],
-                run: Run::Shard(super::object_refcount),
-                ..Command::PLAIN
+                run: Run::Keyspace(super::object_refcount),
+                ..Command::DEFAULTS
             },
         ]),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "persist",
@@ -244,8 +244,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Removes a key's TTL.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(expire::persist),
-        ..Command::PLAIN
+        run: Run::Keyspace(expire::persist),
+        ..Command::DEFAULTS
     },
     Command {
         name: "pexpire",
@@ -259,8 +259,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "key:key milliseconds:integer [condition=<NX|XX|GT|LT>]",
         notes: &[ArgNote::on("condition").since("7.0.0")],
-        run: Run::Shard(expire::pexpire),
-        ..Command::PLAIN
+        run: Run::Keyspace(expire::pexpire),
+        ..Command::DEFAULTS
     },
     Command {
         name: "pexpireat",
@@ -274,8 +274,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "key:key unix-time-milliseconds:unix-time [condition=<NX|XX|GT|LT>]",
         notes: &[ArgNote::on("condition").since("7.0.0")],
-        run: Run::Shard(expire::pexpireat),
-        ..Command::PLAIN
+        run: Run::Keyspace(expire::pexpireat),
+        ..Command::DEFAULTS
     },
     Command {
         name: "pexpiretime",
@@ -288,8 +288,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the Unix time, in milliseconds, at which a key expires.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(expire::pexpiretime),
-        ..Command::PLAIN
+        run: Run::Keyspace(expire::pexpiretime),
+        ..Command::DEFAULTS
     },
     Command {
         name: "pttl",
@@ -303,8 +303,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "key:key",
         tips: &["nondeterministic_output"],
-        run: Run::Shard(expire::pttl),
-        ..Command::PLAIN
+        run: Run::Keyspace(expire::pttl),
+        ..Command::DEFAULTS
     },
     Command {
         name: "randomkey",
@@ -320,8 +320,8 @@ pub static COMMANDS: &[Command] = &[
             "response_policy:special",
             "nondeterministic_output",
         ],
-        run: Run::Shard(super::randomkey),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::randomkey),
+        ..Command::DEFAULTS
     },
     Command {
         name: "rename",
@@ -340,8 +340,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Renames a key, replacing any key with the new name.",
         complexity: "O(1)",
         args: "key:key newkey:key",
-        run: Run::Shard(super::rename),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::rename),
+        ..Command::DEFAULTS
     },
     Command {
         name: "renamenx",
@@ -360,8 +360,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Renames a key unless the new name exists.",
         complexity: "O(1)",
         args: "key:key newkey:key",
-        run: Run::Shard(super::renamenx),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::renamenx),
+        ..Command::DEFAULTS
     },
     dump::RESTORE,
     dump::RESTORE_ASKING,
@@ -381,8 +381,8 @@ pub static COMMANDS: &[Command] = &[
             "response_policy:special",
         ],
         notes: &[ArgNote::on("type").since("6.0.0")],
-        run: Run::Shard(super::scan),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::scan),
+        ..Command::DEFAULTS
     },
     Command {
         name: "sort",
@@ -416,8 +416,8 @@ pub static COMMANDS: &[Command] = &[
             ArgNote::on("get-pattern").display("pattern").key_spec(1),
             ArgNote::on("destination").key_spec(2),
         ],
-        run: Run::Shard(sort::sort),
-        ..Command::PLAIN
+        run: Run::Keyspace(sort::sort),
+        ..Command::DEFAULTS
     },
     Command {
         name: "sort_ro",
@@ -445,8 +445,8 @@ pub static COMMANDS: &[Command] = &[
             ArgNote::on("by-pattern").display("pattern").key_spec(1),
             ArgNote::on("get-pattern").display("pattern").key_spec(1),
         ],
-        run: Run::Shard(sort::sort_ro),
-        ..Command::PLAIN
+        run: Run::Keyspace(sort::sort_ro),
+        ..Command::DEFAULTS
     },
     Command {
         name: "touch",
@@ -460,8 +460,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) for N keys",
         args: "key:key...",
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
-        run: Run::Shard(super::touch),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::touch),
+        ..Command::DEFAULTS
     },
     Command {
         name: "ttl",
@@ -475,8 +475,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "key:key",
         tips: &["nondeterministic_output"],
-        run: Run::Shard(expire::ttl),
-        ..Command::PLAIN
+        run: Run::Keyspace(expire::ttl),
+        ..Command::DEFAULTS
     },
     Command {
         name: "type",
@@ -489,8 +489,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the type of a key's value.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(super::type_),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::type_),
+        ..Command::DEFAULTS
     },
     Command {
         name: "unlink",
@@ -504,7 +504,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1) for each key",
         args: "key:key...",
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
-        run: Run::Shard(super::unlink),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::unlink),
+        ..Command::DEFAULTS
     },
 ];

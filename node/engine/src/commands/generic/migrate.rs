@@ -193,6 +193,6 @@ pub(super) const MIGRATE: Command = Command {
     tips: &["nondeterministic_output"],
     traits: Traits::HAS_NON_KEY_EFFECTS.union(Traits::MIGRATES_KEYS),
     secrets: Secrets::MigrateAuth,
-    run: Run::Shard(migrate),
-    ..Command::PLAIN
+    run: Run::Keyspace(migrate),
+    ..Command::DEFAULTS
 };

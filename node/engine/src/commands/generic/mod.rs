@@ -38,13 +38,13 @@ fn copy(call: &mut Call<'_>) -> CommandResult {
     }
     let found = call.dbs[call.db].get(source).map(ValueRef::kind);
     let source_exists = found.is_some();
-    let is_free = source_exists && !call.dbs[target_db].touch(target);
-    let is_possible = source_exists && (is_free || replaces);
+    let is_target_missing = source_exists && !call.dbs[target_db].touch(target);
+    let is_possible = source_exists && (is_target_missing || replaces);
     if is_possible && found == Some(Kind::VectorSet) {
         return Err(COPY_UNSUPPORTED);
     }
     let old = call.changes.kind_before(&mut call.dbs[target_db], target);
-    if is_possible && !is_free {
+    if is_possible && !is_target_missing {
         // Delete first, so that the copy starts with fresh LRU/LFU data.
         call.dbs[target_db].delete(target);
     }

@@ -42,8 +42,8 @@ pub static COMMANDS: &[Command] = &[
             ArgNote::on("condition").since("6.2.0"),
             ArgNote::on("change").since("6.2.0"),
         ],
-        run: Run::Shard(members::geoadd),
-        ..Command::PLAIN
+        run: Run::Keyspace(members::geoadd),
+        ..Command::DEFAULTS
     },
     Command {
         name: "geodist",
@@ -56,8 +56,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the distance between two members.",
         complexity: "O(1)",
         args: "key:key member1 member2 [unit=<M|KM|FT|MI>]",
-        run: Run::Shard(members::geodist),
-        ..Command::PLAIN
+        run: Run::Keyspace(members::geodist),
+        ..Command::DEFAULTS
     },
     Command {
         name: "geohash",
@@ -70,8 +70,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the coordinates of members as geohashes.",
         complexity: "O(1) for each member",
         args: "key:key [member...]",
-        run: Run::Shard(members::geohash),
-        ..Command::PLAIN
+        run: Run::Keyspace(members::geohash),
+        ..Command::DEFAULTS
     },
     Command {
         name: "geopos",
@@ -84,8 +84,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns longitude and latitude of members.",
         complexity: "O(1) for each member",
         args: "key:key [member...]",
-        run: Run::Shard(members::geopos),
-        ..Command::PLAIN
+        run: Run::Keyspace(members::geopos),
+        ..Command::DEFAULTS
     },
     Command {
         name: "georadius",
@@ -109,8 +109,8 @@ pub static COMMANDS: &[Command] = &[
             "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument",
         ),
         notes: &[ArgNote::on("count-block/any").since("6.2.0")],
-        run: Run::Shard(search::georadius),
-        ..Command::PLAIN
+        run: Run::Keyspace(search::georadius),
+        ..Command::DEFAULTS
     },
     Command {
         name: "georadius_ro",
@@ -126,8 +126,8 @@ pub static COMMANDS: &[Command] = &[
                [count-block=(COUNT count:integer [ANY])] [order=<ASC|DESC>]",
         deprecated: Deprecated::since("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument"),
         notes: &[ArgNote::on("count-block/any").since("6.2.0")],
-        run: Run::Shard(search::georadius_ro),
-        ..Command::PLAIN
+        run: Run::Keyspace(search::georadius_ro),
+        ..Command::DEFAULTS
     },
     Command {
         name: "georadiusbymember",
@@ -150,8 +150,8 @@ pub static COMMANDS: &[Command] = &[
             "6.2.0",
             "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
         ),
-        run: Run::Shard(search::georadiusbymember),
-        ..Command::PLAIN
+        run: Run::Keyspace(search::georadiusbymember),
+        ..Command::DEFAULTS
     },
     Command {
         name: "georadiusbymember_ro",
@@ -169,8 +169,8 @@ pub static COMMANDS: &[Command] = &[
             "6.2.0",
             "`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments",
         ),
-        run: Run::Shard(search::georadiusbymember_ro),
-        ..Command::PLAIN
+        run: Run::Keyspace(search::georadiusbymember_ro),
+        ..Command::DEFAULTS
     },
     Command {
         name: "geosearch",
@@ -188,8 +188,8 @@ pub static COMMANDS: &[Command] = &[
                [order=<ASC|DESC>] [count-block=(COUNT count:integer [ANY])] [WITHCOORD] [WITHDIST] [WITHHASH]",
         // BYPOLYGON is a Valkey extension, so this is a Valkey version.
         notes: &[ArgNote::on("by/polygon").since("9.0.0")],
-        run: Run::Shard(search::geosearch),
-        ..Command::PLAIN
+        run: Run::Keyspace(search::geosearch),
+        ..Command::DEFAULTS
     },
     Command {
         name: "geosearchstore",
@@ -210,7 +210,7 @@ pub static COMMANDS: &[Command] = &[
                [order=<ASC|DESC>] [count-block=(COUNT count:integer [ANY])] [STOREDIST]",
         // BYPOLYGON is a Valkey extension, so this is a Valkey version.
         notes: &[ArgNote::on("by/polygon").since("9.0.0")],
-        run: Run::Shard(search::geosearchstore),
-        ..Command::PLAIN
+        run: Run::Keyspace(search::geosearchstore),
+        ..Command::DEFAULTS
     },
 ];

@@ -13,7 +13,7 @@ const BANDS_PER_EDGE: usize = 4;
 
 /// Work limits for polygons whose edges span most latitudes, where bands do not help. Each point may test `EDGES_FREE`
 /// edges; beyond that, a search may test `EDGES_MAX` in total, which takes under a second.
-const EDGES_FREE: usize = 64;
+const EDGES_PER_POINT: usize = 64;
 const EDGES_MAX: usize = 1 << 26;
 
 /// Upper bound, in degrees, on the rounding error when intersecting an edge with a parallel.
@@ -98,7 +98,7 @@ impl Polygon {
         let edges = &self.bands[self.band(point.latitude)];
         let crossed = edges.iter().filter(|edge| self.is_crossed(**edge, point));
         let is_inside = crossed.count() % 2 == 1;
-        self.edge_tests += edges.len().saturating_sub(EDGES_FREE);
+        self.edge_tests += edges.len().saturating_sub(EDGES_PER_POINT);
         is_inside
     }
 

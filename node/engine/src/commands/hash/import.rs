@@ -79,7 +79,7 @@ const IMPORT: Command = Command {
     acl: Acl::HASH,
     group: Group::Hash,
     since: "8.10.0",
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
@@ -126,7 +126,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             summary: "Creates or replaces a hash from a prepared fieldset and its values.",
             complexity: "O(N) where N is the number of fields",
             args: "key:key fieldset-name value...",
-            run: Run::Shard(set),
+            run: Run::Keyspace(set),
             ..IMPORT
         },
     ]),

@@ -32,8 +32,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Deletes fields from a hash, and the key if none remain.",
         complexity: "O(N) where N is the number of fields to delete",
         args: "key:key field...",
-        run: Run::Shard(hdel),
-        ..Command::PLAIN
+        run: Run::Keyspace(hdel),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hexists",
@@ -46,8 +46,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns whether a hash has a field.",
         complexity: "O(1)",
         args: "key:key field",
-        run: Run::Shard(hexists),
-        ..Command::PLAIN
+        run: Run::Keyspace(hexists),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hget",
@@ -60,8 +60,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the value of a field of a hash.",
         complexity: "O(1)",
         args: "key:key field",
-        run: Run::Shard(hget),
-        ..Command::PLAIN
+        run: Run::Keyspace(hget),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hgetall",
@@ -75,8 +75,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the size of the hash",
         args: "key:key",
         tips: &["nondeterministic_output_order"],
-        run: Run::Shard(hgetall),
-        ..Command::PLAIN
+        run: Run::Keyspace(hgetall),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hgetdel",
@@ -92,8 +92,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Deletes fields from a hash and returns their values.",
         complexity: "O(N) where N is the number of fields",
         args: "key:key FIELDS fields=(numfields:integer field...)",
-        run: Run::Shard(hgetdel),
-        ..Command::PLAIN
+        run: Run::Keyspace(hgetdel),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hincrby",
@@ -109,8 +109,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Adds an integer to the value of a field.",
         complexity: "O(1)",
         args: "key:key field increment:integer",
-        run: Run::Shard(hincrby),
-        ..Command::PLAIN
+        run: Run::Keyspace(hincrby),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hincrbyfloat",
@@ -126,8 +126,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Adds a floating point number to the value of a field.",
         complexity: "O(1)",
         args: "key:key field increment:double",
-        run: Run::Shard(hincrbyfloat),
-        ..Command::PLAIN
+        run: Run::Keyspace(hincrbyfloat),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hkeys",
@@ -141,8 +141,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the size of the hash",
         args: "key:key",
         tips: &["nondeterministic_output_order"],
-        run: Run::Shard(hkeys),
-        ..Command::PLAIN
+        run: Run::Keyspace(hkeys),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hlen",
@@ -155,8 +155,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Counts the fields of a hash.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(hlen),
-        ..Command::PLAIN
+        run: Run::Keyspace(hlen),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hmget",
@@ -169,8 +169,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the values of several fields of a hash.",
         complexity: "O(N) where N is the number of fields requested",
         args: "key:key field...",
-        run: Run::Shard(hmget),
-        ..Command::PLAIN
+        run: Run::Keyspace(hmget),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hmset",
@@ -184,8 +184,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of fields set",
         args: "key:key data=(field value)...",
         deprecated: Deprecated::since("4.0.0", "`HSET` with multiple field-value pairs"),
-        run: Run::Shard(hmset),
-        ..Command::PLAIN
+        run: Run::Keyspace(hmset),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hrandfield",
@@ -199,8 +199,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of fields returned",
         args: "key:key [options=(count:integer [WITHVALUES])]",
         tips: &["nondeterministic_output"],
-        run: Run::Shard(hrandfield),
-        ..Command::PLAIN
+        run: Run::Keyspace(hrandfield),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hscan",
@@ -214,8 +214,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1) for each call, O(N) for a full iteration over N fields",
         args: "key:key cursor:integer [MATCH pattern:pattern] [COUNT count:integer] [NOVALUES]",
         tips: &["nondeterministic_output"],
-        run: Run::Shard(hscan),
-        ..Command::PLAIN
+        run: Run::Keyspace(hscan),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hset",
@@ -228,8 +228,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sets fields of a hash, creating the hash if needed.",
         complexity: "O(1) for each field",
         args: "key:key data=(field value)...",
-        run: Run::Shard(hset),
-        ..Command::PLAIN
+        run: Run::Keyspace(hset),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hsetnx",
@@ -242,8 +242,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sets a field of a hash unless it already exists.",
         complexity: "O(1)",
         args: "key:key field value",
-        run: Run::Shard(hsetnx),
-        ..Command::PLAIN
+        run: Run::Keyspace(hsetnx),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hstrlen",
@@ -256,8 +256,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the length of the value of a field.",
         complexity: "O(1)",
         args: "key:key field",
-        run: Run::Shard(hstrlen),
-        ..Command::PLAIN
+        run: Run::Keyspace(hstrlen),
+        ..Command::DEFAULTS
     },
     Command {
         name: "hvals",
@@ -271,7 +271,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the size of the hash",
         args: "key:key",
         tips: &["nondeterministic_output_order"],
-        run: Run::Shard(hvals),
-        ..Command::PLAIN
+        run: Run::Keyspace(hvals),
+        ..Command::DEFAULTS
     },
 ];

@@ -17,8 +17,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Adds elements to a HyperLogLog.",
         complexity: "O(1) for each element",
         args: "key:key [element...]",
-        run: Run::Shard(super::pfadd),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::pfadd),
+        ..Command::DEFAULTS
     },
     Command {
         name: "pfcount",
@@ -31,8 +31,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Estimates the number of distinct elements in one or more HyperLogLogs.",
         complexity: "O(1) for one key, O(N) for N keys",
         args: "key:key...",
-        run: Run::Shard(super::pfcount),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::pfcount),
+        ..Command::DEFAULTS
     },
     Command {
         name: "pfdebug",
@@ -46,8 +46,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "subcommand key:key",
         traits: Traits::SYSTEM,
-        run: Run::Shard(debug::pfdebug),
-        ..Command::PLAIN
+        run: Run::Keyspace(debug::pfdebug),
+        ..Command::DEFAULTS
     },
     Command {
         name: "pfmerge",
@@ -66,8 +66,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Writes the union of HyperLogLogs into the first one.",
         complexity: "O(N) for N keys",
         args: "destkey:key [sourcekey:key...]",
-        run: Run::Shard(super::pfmerge),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::pfmerge),
+        ..Command::DEFAULTS
     },
     Command {
         name: "pfselftest",
@@ -79,7 +79,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Runs a self-test of the HyperLogLog implementation.",
         complexity: "O(1)",
         traits: Traits::SYSTEM,
-        run: Run::Shard(self_test::pfselftest),
-        ..Command::PLAIN
+        run: Run::Keyspace(self_test::pfselftest),
+        ..Command::DEFAULTS
     },
 ];

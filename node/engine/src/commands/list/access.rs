@@ -158,8 +158,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Returns the list element at an index.",
         complexity: "O(N) where N is the number of elements before it",
         args: "key:key index:integer",
-        run: Run::Shard(lindex),
-        ..Command::PLAIN
+        run: Run::Keyspace(lindex),
+        ..Command::DEFAULTS
     },
     Command {
         name: "linsert",
@@ -172,8 +172,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Inserts an element before or after a given element of a list.",
         complexity: "O(N) where N is the number of elements before it",
         args: "key:key where=<BEFORE|AFTER> pivot element",
-        run: Run::Shard(linsert),
-        ..Command::PLAIN
+        run: Run::Keyspace(linsert),
+        ..Command::DEFAULTS
     },
     Command {
         name: "llen",
@@ -186,8 +186,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Returns the length of a list.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(llen),
-        ..Command::PLAIN
+        run: Run::Keyspace(llen),
+        ..Command::DEFAULTS
     },
     Command {
         name: "lrange",
@@ -200,8 +200,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Returns the list elements in an index range.",
         complexity: "O(S+N) where S is the offset from the nearer end and N is the number of elements returned",
         args: "key:key start:integer stop:integer",
-        run: Run::Shard(lrange),
-        ..Command::PLAIN
+        run: Run::Keyspace(lrange),
+        ..Command::DEFAULTS
     },
     Command {
         name: "lrem",
@@ -214,8 +214,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Removes occurrences of a value from a list.",
         complexity: "O(N) where N is the length of the list",
         args: "key:key count:integer element",
-        run: Run::Shard(lrem),
-        ..Command::PLAIN
+        run: Run::Keyspace(lrem),
+        ..Command::DEFAULTS
     },
     Command {
         name: "lset",
@@ -228,8 +228,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Replaces the list element at an index.",
         complexity: "O(N) where N is the number of elements before it",
         args: "key:key index:integer element",
-        run: Run::Shard(lset),
-        ..Command::PLAIN
+        run: Run::Keyspace(lset),
+        ..Command::DEFAULTS
     },
     Command {
         name: "ltrim",
@@ -242,7 +242,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Trims a list to an index range.",
         complexity: "O(N) where N is the number of elements removed",
         args: "key:key start:integer stop:integer",
-        run: Run::Shard(ltrim),
-        ..Command::PLAIN
+        run: Run::Keyspace(ltrim),
+        ..Command::DEFAULTS
     },
 ];

@@ -144,8 +144,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Moves an element from one list to another, blocking while the source is empty.",
         complexity: "O(1)",
         args: "source:key destination:key wherefrom=<LEFT|RIGHT> whereto=<LEFT|RIGHT> timeout:double",
-        run: Run::Shard(blmove),
-        ..Command::PLAIN
+        run: Run::Keyspace(blmove),
+        ..Command::DEFAULTS
     },
     Command {
         name: "blmpop",
@@ -163,8 +163,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops elements from the first non-empty list, blocking while all are empty.",
         complexity: "O(N+M) for N keys and M elements",
         args: "timeout:double numkeys:integer key:key... where=<LEFT|RIGHT> [COUNT count:integer]",
-        run: Run::Shard(blmpop),
-        ..Command::PLAIN
+        run: Run::Keyspace(blmpop),
+        ..Command::DEFAULTS
     },
     Command {
         name: "blpop",
@@ -181,8 +181,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops the head of the first non-empty list, blocking while all are empty.",
         complexity: "O(N) for N keys",
         args: "key:key... timeout:double",
-        run: Run::Shard(blpop),
-        ..Command::PLAIN
+        run: Run::Keyspace(blpop),
+        ..Command::DEFAULTS
     },
     Command {
         name: "brpop",
@@ -199,8 +199,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops the tail of the first non-empty list, blocking while all are empty.",
         complexity: "O(N) for N keys",
         args: "key:key... timeout:double",
-        run: Run::Shard(brpop),
-        ..Command::PLAIN
+        run: Run::Keyspace(brpop),
+        ..Command::DEFAULTS
     },
     Command {
         name: "brpoplpush",
@@ -220,8 +220,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "source:key destination:key timeout:double",
         deprecated: Deprecated::since("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments"),
-        run: Run::Shard(brpoplpush),
-        ..Command::PLAIN
+        run: Run::Keyspace(brpoplpush),
+        ..Command::DEFAULTS
     },
     Command {
         name: "lmpop",
@@ -237,7 +237,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops elements from the first non-empty list.",
         complexity: "O(N+M) for N keys and M elements",
         args: "numkeys:integer key:key... where=<LEFT|RIGHT> [COUNT count:integer]",
-        run: Run::Shard(lmpop),
-        ..Command::PLAIN
+        run: Run::Keyspace(lmpop),
+        ..Command::DEFAULTS
     },
 ];

@@ -164,8 +164,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Moves an element from one list to another.",
         complexity: "O(1)",
         args: "source:key destination:key wherefrom=<LEFT|RIGHT> whereto=<LEFT|RIGHT>",
-        run: Run::Shard(lmove),
-        ..Command::PLAIN
+        run: Run::Keyspace(lmove),
+        ..Command::DEFAULTS
     },
     Command {
         name: "lpop",
@@ -182,8 +182,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N) for N elements",
         args: "key:key [count:integer]",
         notes: &[ArgNote::on("count").since("6.2.0")],
-        run: Run::Shard(lpop),
-        ..Command::PLAIN
+        run: Run::Keyspace(lpop),
+        ..Command::DEFAULTS
     },
     Command {
         name: "lpush",
@@ -196,8 +196,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pushes elements to the head of a list.",
         complexity: "O(N) for N elements",
         args: "key:key element...",
-        run: Run::Shard(lpush),
-        ..Command::PLAIN
+        run: Run::Keyspace(lpush),
+        ..Command::DEFAULTS
     },
     Command {
         name: "lpushx",
@@ -210,8 +210,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pushes elements to the head of a list that exists.",
         complexity: "O(N) for N elements",
         args: "key:key element...",
-        run: Run::Shard(lpushx),
-        ..Command::PLAIN
+        run: Run::Keyspace(lpushx),
+        ..Command::DEFAULTS
     },
     Command {
         name: "rpop",
@@ -228,8 +228,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N) for N elements",
         args: "key:key [count:integer]",
         notes: &[ArgNote::on("count").since("6.2.0")],
-        run: Run::Shard(rpop),
-        ..Command::PLAIN
+        run: Run::Keyspace(rpop),
+        ..Command::DEFAULTS
     },
     Command {
         name: "rpoplpush",
@@ -249,8 +249,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "source:key destination:key",
         deprecated: Deprecated::since("6.2.0", "`LMOVE` with the `RIGHT` and `LEFT` arguments"),
-        run: Run::Shard(rpoplpush),
-        ..Command::PLAIN
+        run: Run::Keyspace(rpoplpush),
+        ..Command::DEFAULTS
     },
     Command {
         name: "rpush",
@@ -263,8 +263,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pushes elements to the tail of a list.",
         complexity: "O(N) for N elements",
         args: "key:key element...",
-        run: Run::Shard(rpush),
-        ..Command::PLAIN
+        run: Run::Keyspace(rpush),
+        ..Command::DEFAULTS
     },
     Command {
         name: "rpushx",
@@ -277,7 +277,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pushes elements to the tail of a list that exists.",
         complexity: "O(N) for N elements",
         args: "key:key element...",
-        run: Run::Shard(rpushx),
-        ..Command::PLAIN
+        run: Run::Keyspace(rpushx),
+        ..Command::DEFAULTS
     },
 ];

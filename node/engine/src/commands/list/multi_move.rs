@@ -147,8 +147,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N) for N elements",
         args: "source:key destination:key wherefrom=<LEFT|RIGHT> whereto=<LEFT|RIGHT> timeout:double \
                [how-many=(selector=<COUNT count:integer|EXACTLY exactly:integer> ordering=<OBO|BULK>)]",
-        run: Run::Shard(blmovem),
-        ..Command::PLAIN
+        run: Run::Keyspace(blmovem),
+        ..Command::DEFAULTS
     },
     Command {
         name: "lmovem",
@@ -162,7 +162,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N) for N elements",
         args: "source:key destination:key wherefrom=<LEFT|RIGHT> whereto=<LEFT|RIGHT> \
                [how-many=(selector=<COUNT count:integer|EXACTLY exactly:integer> ordering=<OBO|BULK>)]",
-        run: Run::Shard(lmovem),
-        ..Command::PLAIN
+        run: Run::Keyspace(lmovem),
+        ..Command::DEFAULTS
     },
 ];

@@ -127,6 +127,6 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     summary: "Returns the indexes at which a value occurs in a list.",
     complexity: "O(N) where N is the length of the list",
     args: "key:key element [RANK rank:integer] [COUNT num-matches:integer] [MAXLEN len:integer]",
-    run: Run::Shard(lpos),
-    ..Command::PLAIN
+    run: Run::Keyspace(lpos),
+    ..Command::DEFAULTS
 }];

@@ -12,7 +12,7 @@ const READ: Command = Command {
     keys: &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
     group: Group::PathHash,
     since: "9.2.0",
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 /// Defaults for commands that delete.
@@ -37,7 +37,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Deletes fields at a path in a path hash, or the path itself.",
         complexity: "O(N+log(P)) where N is the number of fields deleted and P is the number of paths",
         args: "key:key path [field...]",
-        run: Run::Shard(write::phdel),
+        run: Run::Keyspace(write::phdel),
         ..DELETE
     },
     Command {
@@ -47,7 +47,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the values of fields at a path in a path hash.",
         complexity: "O(N+log(P)) where N is the number of fields requested and P is the number of paths",
         args: "key:key path field...",
-        run: Run::Shard(read::phget),
+        run: Run::Keyspace(read::phget),
         ..READ
     },
     Command {
@@ -57,7 +57,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N+log(P)) where N is the number of fields and P is the number of paths",
         args: "key:key path",
         tips: &["nondeterministic_output_order"],
-        run: Run::Shard(read::phgetall),
+        run: Run::Keyspace(read::phgetall),
         ..READ
     },
     Command {
@@ -67,7 +67,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the values of fields at several paths in a path hash.",
         complexity: "O(N*log(P)) where N is the number of fields requested and P is the number of paths",
         args: "key:key group=(path FIELDS fields=(numfields:integer field...))...",
-        run: Run::Shard(read::phmget),
+        run: Run::Keyspace(read::phmget),
         ..READ
     },
     Command {
@@ -75,7 +75,7 @@ pub static COMMANDS: &[Command] = &[
         arity: -7,
         summary: "Sets fields at several paths in a path hash.",
         args: "key:key group=(path FIELDS fields=(numfields:integer data=(field value)...))...",
-        run: Run::Shard(write::phmset),
+        run: Run::Keyspace(write::phmset),
         ..SET
     },
     Command {
@@ -84,7 +84,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Counts the paths in a path hash, optionally only those with a prefix.",
         complexity: "O(1), or with PREFIX O(N+log(P)) where N is the number of paths counted and P is the total number of paths",
         args: "key:key [PREFIX prefix]",
-        run: Run::Shard(read::phpathcount),
+        run: Run::Keyspace(read::phpathcount),
         ..READ
     },
     Command {
@@ -93,7 +93,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Deletes a path from a path hash; WITHSUBPATHS deletes all paths with that prefix.",
         complexity: "O(N*log(P)) where N is the number of paths deleted and P is the total number of paths",
         args: "key:key path [WITHSUBPATHS]",
-        run: Run::Shard(write::phpathdel),
+        run: Run::Keyspace(write::phpathdel),
         ..DELETE
     },
     Command {
@@ -104,7 +104,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns whether a path exists in a path hash.",
         complexity: "O(log(P)) where P is the number of paths",
         args: "key:key path",
-        run: Run::Shard(read::phpathexists),
+        run: Run::Keyspace(read::phpathexists),
         ..READ
     },
     Command {
@@ -113,7 +113,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Iterates over the paths in a path hash in lexicographic order.",
         complexity: "O(N+log(P)) where N is the number of paths returned and P is the total number of paths",
         args: "key:key cursor [PREFIX prefix] [COUNT count:integer]",
-        run: Run::Shard(scan::phpathscan),
+        run: Run::Keyspace(scan::phpathscan),
         ..READ
     },
     Command {
@@ -122,7 +122,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the paths in a path hash that are prefixes of a string, longest first.",
         complexity: "O(N*log(P)) where N is the number of paths examined and P is the total number of paths",
         args: "key:key query [LENGTHS] [payload=<WITHVALUES|fields=(FIELDS numfields:integer field...)>] [COUNT count:integer] [MAXPATHLEN length:integer] [EXCLUDESELF]",
-        run: Run::Shard(prefixes::phprefixes),
+        run: Run::Keyspace(prefixes::phprefixes),
         ..READ
     },
     Command {
@@ -132,7 +132,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1) for each call, O(N) for a full iteration over N fields",
         args: "key:key path cursor:integer [MATCH pattern:pattern] [COUNT count:integer]",
         tips: &["nondeterministic_output"],
-        run: Run::Shard(scan::phscan),
+        run: Run::Keyspace(scan::phscan),
         ..READ
     },
     Command {
@@ -140,7 +140,7 @@ pub static COMMANDS: &[Command] = &[
         arity: -7,
         summary: "Sets fields at a path in a path hash.",
         args: "key:key path [condition=<FNX|FXX>] FIELDS fields=(numfields:integer data=(field value)...)",
-        run: Run::Shard(write::phset),
+        run: Run::Keyspace(write::phset),
         ..SET
     },
 ];

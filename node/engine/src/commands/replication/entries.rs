@@ -16,7 +16,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "[TO target=(host port:integer [FORCE])] [ABORT] [TIMEOUT milliseconds:integer]",
         run: Run::Node(failover::failover),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "psync",
@@ -31,7 +31,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) for a full resync of N keys, otherwise O(1)",
         args: "replicationid offset:integer",
         run: Run::Session(handshake::psync),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "replconf",
@@ -46,7 +46,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sets options of a replication link. Sent by replicas.",
         complexity: "O(1)",
         run: Run::Session(handshake::replconf),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "replicaof",
@@ -61,7 +61,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "args=<host-port=(host port:integer)|no-one=(NO ONE)>",
         run: Run::Node(replicaof::replicaof),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "role",
@@ -76,7 +76,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the server's role, its replication offset, and its primary or replicas.",
         complexity: "O(1)",
         run: Run::Node(role::role),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "slaveof",
@@ -91,7 +91,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "args=<host-port=(host port:integer)|no-one=(NO ONE)>",
         run: Run::Node(replicaof::replicaof),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "sync",
@@ -105,7 +105,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Starts replication with a full resync; the predecessor of PSYNC.",
         complexity: "O(N) with N keys",
         run: Run::Session(handshake::sync),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "wait",
@@ -119,7 +119,7 @@ pub static COMMANDS: &[Command] = &[
         args: "numreplicas:integer timeout:integer",
         tips: &["request_policy:all_shards", "response_policy:agg_min"],
         run: Run::Session(acks::wait),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "waitaof",
@@ -133,6 +133,6 @@ pub static COMMANDS: &[Command] = &[
         args: "numlocal:integer numreplicas:integer timeout:integer",
         tips: &["request_policy:all_shards", "response_policy:agg_min"],
         run: Run::Session(acks::waitaof),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
 ];

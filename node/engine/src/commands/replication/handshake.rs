@@ -180,7 +180,7 @@ fn check_may_serve_replicas(call: &Call<'_>) -> CommandResult {
         ));
     }
     let cluster = call.services.cluster();
-    if cluster.is_some_and(|cluster| cluster.is_complete() == Some(false)) {
+    if cluster.is_some_and(|cluster| cluster.has_complete_dataset() == Some(false)) {
         // A replica must not replace its more complete data with this node's.
         return Err(CommandError::new(
             "NOMASTERLINK Can't SYNC while the data of this node is incomplete",

@@ -148,7 +148,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: COMPLEXITY,
         args: "script numkeys:integer [key:key...] [arg...]",
         run: Run::Session(eval),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "eval_ro",
@@ -162,7 +162,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: COMPLEXITY,
         args: "script numkeys:integer [key:key...] [arg...]",
         run: Run::Session(eval_ro),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "evalsha",
@@ -176,7 +176,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: COMPLEXITY,
         args: "sha1 numkeys:integer [key:key...] [arg...]",
         run: Run::Session(evalsha),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "evalsha_ro",
@@ -190,7 +190,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: COMPLEXITY,
         args: "sha1 numkeys:integer [key:key...] [arg...]",
         run: Run::Session(evalsha_ro),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "fcall",
@@ -204,7 +204,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: COMPLEXITY,
         args: "function numkeys:integer [key:key...] [arg...]",
         run: Run::Session(fcall),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     Command {
         name: "fcall_ro",
@@ -218,6 +218,6 @@ pub static COMMANDS: &[Command] = &[
         complexity: COMPLEXITY,
         args: "function numkeys:integer [key:key...] [arg...]",
         run: Run::Session(fcall_ro),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
 ];

@@ -278,11 +278,11 @@ const fn entry(
         args,
         tips,
         run,
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     }
 }
 
-const PLAIN: Flags = Flags::NOSCRIPT;
+const BASE_FLAGS: Flags = Flags::NOSCRIPT;
 const ALL_SHARDS: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
 const LIST_TIPS: &[&str] = &["nondeterministic_output_order"];
 const STATS_TIPS: &[&str] = &[
@@ -290,7 +290,7 @@ const STATS_TIPS: &[&str] = &[
     "request_policy:all_shards",
     "response_policy:special",
 ];
-const WRITES: Flags = PLAIN.union(Flags::WRITE);
+const WRITES: Flags = BASE_FLAGS.union(Flags::WRITE);
 const WRITES_DENYOOM: Flags = WRITES.union(Flags::DENYOOM);
 
 pub static COMMANDS: &[Command] = &[Command {
@@ -319,7 +319,7 @@ pub static COMMANDS: &[Command] = &[Command {
             ..entry(
                 "function|dump",
                 2,
-                PLAIN,
+                BASE_FLAGS,
                 "Serializes all libraries for FUNCTION RESTORE.",
                 "",
                 &[],
@@ -347,7 +347,7 @@ pub static COMMANDS: &[Command] = &[Command {
         entry(
             "function|kill",
             2,
-            PLAIN.union(Flags::ALLOW_BUSY),
+            BASE_FLAGS.union(Flags::ALLOW_BUSY),
             "Stops the running function, unless it has performed a write.",
             "",
             KILL_TIPS,
@@ -358,7 +358,7 @@ pub static COMMANDS: &[Command] = &[Command {
             ..entry(
                 "function|list",
                 -2,
-                PLAIN,
+                BASE_FLAGS,
                 "Lists the libraries and their functions.",
                 "[LIBRARYNAME library-name-pattern] [WITHCODE]",
                 LIST_TIPS,
@@ -386,12 +386,12 @@ pub static COMMANDS: &[Command] = &[Command {
         entry(
             "function|stats",
             2,
-            PLAIN.union(Flags::ALLOW_BUSY),
+            BASE_FLAGS.union(Flags::ALLOW_BUSY),
             "Returns the running function and the number of libraries and functions.",
             "",
             STATS_TIPS,
             Run::Session(stats),
         ),
     ]),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 }];

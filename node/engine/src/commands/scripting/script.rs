@@ -109,10 +109,10 @@ const SUBCOMMAND: Command = Command {
     acl: Acl::SCRIPTING,
     group: Group::Scripting,
     complexity: "O(N) where N is the number of scripts involved",
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
-const PLAIN: Flags = Flags::NOSCRIPT;
+const BASE_FLAGS: Flags = Flags::NOSCRIPT;
 const ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 const EXISTS_TIPS: &[&str] = &[
     "request_policy:all_shards",
@@ -136,7 +136,7 @@ pub static COMMANDS: &[Command] = &[Command {
         Command {
             name: "script|debug",
             arity: 3,
-            flags: PLAIN,
+            flags: BASE_FLAGS,
             since: "3.2.0",
             summary: "Sets the script debugging mode. Only NO is supported.",
             args: "mode=<YES|SYNC|NO>",
@@ -146,7 +146,7 @@ pub static COMMANDS: &[Command] = &[Command {
         Command {
             name: "script|exists",
             arity: -3,
-            flags: PLAIN,
+            flags: BASE_FLAGS,
             since: "2.6.0",
             summary: "Returns whether each given script is cached.",
             args: "sha1...",
@@ -157,7 +157,7 @@ pub static COMMANDS: &[Command] = &[Command {
         Command {
             name: "script|flush",
             arity: -2,
-            flags: PLAIN,
+            flags: BASE_FLAGS,
             since: "2.6.0",
             summary: "Empties the script cache.",
             args: "[flush-type=<ASYNC|SYNC>]",
@@ -177,7 +177,7 @@ pub static COMMANDS: &[Command] = &[Command {
         Command {
             name: "script|kill",
             arity: 2,
-            flags: PLAIN.union(Flags::ALLOW_BUSY),
+            flags: BASE_FLAGS.union(Flags::ALLOW_BUSY),
             since: "2.6.0",
             summary: "Stops the running script, unless it has performed a write.",
             tips: KILL_TIPS,
@@ -187,7 +187,7 @@ pub static COMMANDS: &[Command] = &[Command {
         Command {
             name: "script|load",
             arity: 3,
-            flags: PLAIN.union(Flags::STALE),
+            flags: BASE_FLAGS.union(Flags::STALE),
             since: "2.6.0",
             summary: "Caches a script without running it.",
             args: "script",
@@ -198,7 +198,7 @@ pub static COMMANDS: &[Command] = &[Command {
         Command {
             name: "script|show",
             arity: 3,
-            flags: PLAIN.union(Flags::STALE),
+            flags: BASE_FLAGS.union(Flags::STALE),
             since: "8.0.0",
             summary: "Returns the source of a cached script.",
             args: "sha1",
@@ -206,5 +206,5 @@ pub static COMMANDS: &[Command] = &[Command {
             ..SUBCOMMAND
         },
     ]),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 }];

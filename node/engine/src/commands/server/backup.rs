@@ -160,7 +160,7 @@ const MUTATION: Command = Command {
     group: Group::Server,
     since: "8.10.0",
     complexity: "O(1)",
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 const QUERY: Command = Command {
@@ -220,5 +220,5 @@ pub(super) const BACKUP: Command = Command {
             ..QUERY
         },
     ]),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };

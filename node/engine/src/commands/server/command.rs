@@ -313,7 +313,7 @@ pub(super) const COMMAND: Command = Command {
     since: "2.8.13",
     summary: "Describes all commands.",
     complexity: "O(N) with N commands",
-    traits: Traits::LIGHT,
+    traits: Traits::NO_KEYSPACE_ACCESS,
     tips: &["nondeterministic_output_order"],
     run: Run::ContainerOr(
         command_all,
@@ -327,9 +327,9 @@ pub(super) const COMMAND: Command = Command {
                 since: "2.8.13",
                 summary: "Counts the commands.",
                 complexity: "O(1)",
-                traits: Traits::LIGHT,
+                traits: Traits::NO_KEYSPACE_ACCESS,
                 run: Run::Node(command_count),
-                ..Command::PLAIN
+                ..Command::DEFAULTS
             },
             Command {
                 name: "command|docs",
@@ -341,10 +341,10 @@ pub(super) const COMMAND: Command = Command {
                 summary: "Returns the documentation of one, several or all commands.",
                 complexity: "O(N) with N commands described",
                 args: "[command-name...]",
-                traits: Traits::LIGHT,
+                traits: Traits::NO_KEYSPACE_ACCESS,
                 tips: &["nondeterministic_output_order"],
                 run: Run::Node(command_docs),
-                ..Command::PLAIN
+                ..Command::DEFAULTS
             },
             Command {
                 name: "command|getkeys",
@@ -356,9 +356,9 @@ pub(super) const COMMAND: Command = Command {
                 summary: "Returns the keys that a command would access.",
                 complexity: "O(N) with N arguments of the request",
                 args: "command [arg...]",
-                traits: Traits::LIGHT,
+                traits: Traits::NO_KEYSPACE_ACCESS,
                 run: Run::Node(command_getkeys),
-                ..Command::PLAIN
+                ..Command::DEFAULTS
             },
             Command {
                 name: "command|getkeysandflags",
@@ -371,7 +371,7 @@ pub(super) const COMMAND: Command = Command {
                 complexity: "O(N) with N arguments of the request",
                 args: "command [arg...]",
                 run: Run::Node(command_getkeysandflags),
-                ..Command::PLAIN
+                ..Command::DEFAULTS
             },
             Command {
                 name: "command|help",
@@ -383,7 +383,7 @@ pub(super) const COMMAND: Command = Command {
                 summary: "Describes the subcommands.",
                 complexity: "O(1)",
                 run: Run::Node(command_help),
-                ..Command::PLAIN
+                ..Command::DEFAULTS
             },
             Command {
                 name: "command|info",
@@ -395,10 +395,10 @@ pub(super) const COMMAND: Command = Command {
                 summary: "Describes one, several or all commands.",
                 complexity: "O(N) with N commands described",
                 args: "[command-name...]",
-                traits: Traits::LIGHT,
+                traits: Traits::NO_KEYSPACE_ACCESS,
                 tips: &["nondeterministic_output_order"],
                 run: Run::Node(command_info),
-                ..Command::PLAIN
+                ..Command::DEFAULTS
             },
             Command {
                 name: "command|list",
@@ -410,14 +410,14 @@ pub(super) const COMMAND: Command = Command {
                 summary: "Lists command names, optionally filtered.",
                 complexity: "O(N) with N commands",
                 args: "[FILTERBY filterby=<MODULE module-name|ACLCAT category|PATTERN pattern:pattern>]",
-                traits: Traits::LIGHT,
+                traits: Traits::NO_KEYSPACE_ACCESS,
                 tips: &["nondeterministic_output_order"],
                 run: Run::Node(command_list),
-                ..Command::PLAIN
+                ..Command::DEFAULTS
             },
         ],
     ),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 #[cfg(test)]

@@ -181,8 +181,8 @@ pub(super) const DBSIZE: Command = Command {
     summary: "Returns the number of keys in the selected database.",
     complexity: "O(1)",
     tips: &["request_policy:all_shards", "response_policy:agg_sum"],
-    run: Run::EveryShard(dbsize),
-    ..Command::PLAIN
+    run: Run::EveryKeyspace(dbsize),
+    ..Command::DEFAULTS
 };
 
 pub(super) const FLUSHALL: Command = Command {
@@ -201,8 +201,8 @@ pub(super) const FLUSHALL: Command = Command {
         ArgNote::on("flush-type/async").since("4.0.0"),
         ArgNote::on("flush-type/sync").since("6.2.0"),
     ],
-    run: Run::EveryShard(flushall),
-    ..Command::PLAIN
+    run: Run::EveryKeyspace(flushall),
+    ..Command::DEFAULTS
 };
 
 pub(super) const FLUSHDB: Command = Command {
@@ -220,8 +220,8 @@ pub(super) const FLUSHDB: Command = Command {
         ArgNote::on("flush-type/async").since("4.0.0"),
         ArgNote::on("flush-type/sync").since("6.2.0"),
     ],
-    run: Run::EveryShard(flushdb),
-    ..Command::PLAIN
+    run: Run::EveryKeyspace(flushdb),
+    ..Command::DEFAULTS
 };
 
 pub(super) const SWAPDB: Command = Command {
@@ -235,6 +235,6 @@ pub(super) const SWAPDB: Command = Command {
     summary: "Exchanges the contents of two databases.",
     complexity: "O(N) where N is the number of clients watching or blocked on keys in the two databases",
     args: "index1:integer index2:integer",
-    run: Run::EveryShard(swapdb),
-    ..Command::PLAIN
+    run: Run::EveryKeyspace(swapdb),
+    ..Command::DEFAULTS
 };

@@ -254,7 +254,7 @@ const DEFAULTS: Command = Command {
     since: "8.6.0",
     complexity: "O(1)",
     tips: &["request_policy:special"],
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 pub(super) const HOTKEYS: Command = Command {
@@ -274,7 +274,7 @@ pub(super) const HOTKEYS: Command = Command {
                 "request_policy:special",
                 "response_policy:special",
             ],
-            run: Run::Shard(get),
+            run: Run::Keyspace(get),
             ..DEFAULTS
         },
         Command {
@@ -286,12 +286,12 @@ pub(super) const HOTKEYS: Command = Command {
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             run: Run::Node(hotkeys_help),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "hotkeys|reset",
             summary: "Discards the results of hot key tracking.",
-            run: Run::Shard(reset),
+            run: Run::Keyspace(reset),
             ..DEFAULTS
         },
         Command {
@@ -299,15 +299,15 @@ pub(super) const HOTKEYS: Command = Command {
             arity: -2,
             summary: "Starts tracking hot keys.",
             args: "METRICS metrics=(count:integer [CPU] [NET]) [COUNT k:integer] [DURATION seconds:integer] [SAMPLE ratio:integer] [SLOTS slots=(count:integer slot:integer...)]",
-            run: Run::Shard(start),
+            run: Run::Keyspace(start),
             ..DEFAULTS
         },
         Command {
             name: "hotkeys|stop",
             summary: "Stops tracking hot keys.",
-            run: Run::Shard(stop),
+            run: Run::Keyspace(stop),
             ..DEFAULTS
         },
     ]),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };

@@ -161,8 +161,8 @@ pub(super) const INFO: Command = Command {
         "request_policy:all_shards",
         "response_policy:special",
     ],
-    run: Run::EveryShard(info),
-    ..Command::PLAIN
+    run: Run::EveryKeyspace(info),
+    ..Command::DEFAULTS
 };
 
 #[cfg(test)]

@@ -173,7 +173,7 @@ pub(super) const LATENCY: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Node(latency_doctor),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "latency|graph",
@@ -193,7 +193,7 @@ pub(super) const LATENCY: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Node(latency_graph),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "latency|help",
@@ -204,7 +204,7 @@ pub(super) const LATENCY: Command = Command {
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             run: Run::Node(latency_help),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "latency|histogram",
@@ -224,7 +224,7 @@ pub(super) const LATENCY: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Node(latency_histogram),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "latency|history",
@@ -244,7 +244,7 @@ pub(super) const LATENCY: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Node(latency_history),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "latency|latest",
@@ -263,7 +263,7 @@ pub(super) const LATENCY: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Node(latency_latest),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "latency|reset",
@@ -279,8 +279,8 @@ pub(super) const LATENCY: Command = Command {
             args: "[event...]",
             tips: &["request_policy:all_nodes", "response_policy:agg_sum"],
             run: Run::Node(latency_reset),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
     ]),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };

@@ -92,7 +92,7 @@ pub(super) const LOLWUT: Command = Command {
     complexity: "O(1)",
     args: "[VERSION version:integer]",
     run: Run::Node(lolwut),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 #[cfg(test)]

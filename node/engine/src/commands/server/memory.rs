@@ -90,8 +90,8 @@ pub(super) const MEMORY: Command = Command {
                 "request_policy:all_shards",
                 "response_policy:special",
             ],
-            run: Run::EveryShard(memory_doctor),
-            ..Command::PLAIN
+            run: Run::EveryKeyspace(memory_doctor),
+            ..Command::DEFAULTS
         },
         Command {
             name: "memory|help",
@@ -102,7 +102,7 @@ pub(super) const MEMORY: Command = Command {
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             run: Run::Node(memory_help),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "memory|malloc-stats",
@@ -118,7 +118,7 @@ pub(super) const MEMORY: Command = Command {
                 "response_policy:special",
             ],
             run: Run::Node(memory_malloc_stats),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "memory|purge",
@@ -130,7 +130,7 @@ pub(super) const MEMORY: Command = Command {
             complexity: "Depends on the allocator.",
             tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
             run: Run::Node(memory_purge),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "memory|stats",
@@ -145,8 +145,8 @@ pub(super) const MEMORY: Command = Command {
                 "request_policy:all_shards",
                 "response_policy:special",
             ],
-            run: Run::EveryShard(memory_stats),
-            ..Command::PLAIN
+            run: Run::EveryKeyspace(memory_stats),
+            ..Command::DEFAULTS
         },
         Command {
             name: "memory|usage",
@@ -158,9 +158,9 @@ pub(super) const MEMORY: Command = Command {
             summary: "Estimates the memory of a key and its value.",
             complexity: "O(N) with N elements sampled",
             args: "key:key [SAMPLES count:integer]",
-            run: Run::Shard(super::usage::memory_usage),
-            ..Command::PLAIN
+            run: Run::Keyspace(super::usage::memory_usage),
+            ..Command::DEFAULTS
         },
     ]),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };

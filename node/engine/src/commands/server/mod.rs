@@ -50,9 +50,9 @@ pub static COMMANDS: &[Command] = &[
                 summary: "Returns the parameters that match the given names or patterns.",
                 complexity: "O(N) with N names and patterns",
                 args: "parameter...",
-                traits: Traits::LIGHT,
+                traits: Traits::NO_KEYSPACE_ACCESS,
                 run: Run::Node(config::get),
-                ..Command::PLAIN
+                ..Command::DEFAULTS
             },
             Command {
                 name: "config|help",
@@ -63,7 +63,7 @@ pub static COMMANDS: &[Command] = &[
                 summary: "Describes the subcommands.",
                 complexity: "O(1)",
                 run: Run::Node(config::help_text),
-                ..Command::PLAIN
+                ..Command::DEFAULTS
             },
             Command {
                 name: "config|resetstat",
@@ -78,7 +78,7 @@ pub static COMMANDS: &[Command] = &[
                 complexity: "O(1)",
                 tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
                 run: Run::Node(config::resetstat),
-                ..Command::PLAIN
+                ..Command::DEFAULTS
             },
             Command {
                 name: "config|rewrite",
@@ -93,7 +93,7 @@ pub static COMMANDS: &[Command] = &[
                 complexity: "O(1)",
                 tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
                 run: Run::Node(config::rewrite),
-                ..Command::PLAIN
+                ..Command::DEFAULTS
             },
             Command {
                 name: "config|set",
@@ -110,10 +110,10 @@ pub static COMMANDS: &[Command] = &[
                 secrets: Secrets::ParameterValues,
                 tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
                 run: Run::Node(config::set),
-                ..Command::PLAIN
+                ..Command::DEFAULTS
             },
         ]),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     },
     database::DBSIZE,
     debug::DEBUG,

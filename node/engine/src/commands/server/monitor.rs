@@ -31,5 +31,5 @@ pub(super) const MONITOR: Command = Command {
     summary: "Streams every command that the node runs.",
     complexity: "O(1), then O(N) for each later command, where N is the number of monitors",
     run: Run::Session(monitor),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };

@@ -122,7 +122,7 @@ pub(super) const BGREWRITEAOF: Command = Command {
     summary: "Rewrites the AOF in the background.",
     complexity: "O(1)",
     run: Run::Node(bgrewriteaof),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 pub(super) const BGSAVE: Command = Command {
@@ -137,7 +137,7 @@ pub(super) const BGSAVE: Command = Command {
     complexity: "O(1)",
     args: "[SCHEDULE]",
     run: Run::Node(bgsave),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 pub(super) const LASTSAVE: Command = Command {
@@ -151,7 +151,7 @@ pub(super) const LASTSAVE: Command = Command {
     complexity: "O(1)",
     tips: &["nondeterministic_output"],
     run: Run::Node(lastsave),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 pub(super) const SAVE: Command = Command {
@@ -166,5 +166,5 @@ pub(super) const SAVE: Command = Command {
     summary: "Saves an RDB snapshot and replies when it is complete.",
     complexity: "O(N) with N keys; only this client waits",
     run: Run::Node(save),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };

@@ -84,7 +84,7 @@ pub(super) const SHUTDOWN: Command = Command {
         ArgNote::on("abort").since("7.0.0"),
     ],
     run: Run::Node(shutdown),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 pub(super) const TIME: Command = Command {
@@ -95,8 +95,8 @@ pub(super) const TIME: Command = Command {
     since: "2.6.0",
     summary: "Returns the time of the server.",
     complexity: "O(1)",
-    traits: Traits::LIGHT,
+    traits: Traits::NO_KEYSPACE_ACCESS,
     tips: &["nondeterministic_output"],
     run: Run::Node(time),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };

@@ -154,7 +154,7 @@ pub(super) const COMMANDLOG: Command = Command {
             args: "count:integer type=<SLOW|LARGE-REQUEST|LARGE-REPLY>",
             tips: &["request_policy:all_nodes", "nondeterministic_output"],
             run: Run::Node(commandlog_get),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "commandlog|help",
@@ -165,7 +165,7 @@ pub(super) const COMMANDLOG: Command = Command {
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             run: Run::Node(commandlog_help),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "commandlog|len",
@@ -182,7 +182,7 @@ pub(super) const COMMANDLOG: Command = Command {
                 "nondeterministic_output",
             ],
             run: Run::Node(commandlog_len),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "commandlog|reset",
@@ -195,10 +195,10 @@ pub(super) const COMMANDLOG: Command = Command {
             args: "type=<SLOW|LARGE-REQUEST|LARGE-REPLY>",
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
             run: Run::Node(commandlog_reset),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
     ]),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 pub(super) const SLOWLOG: Command = Command {
@@ -221,7 +221,7 @@ pub(super) const SLOWLOG: Command = Command {
             args: "[count:integer]",
             tips: &["request_policy:all_nodes", "nondeterministic_output"],
             run: Run::Node(slowlog_get),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "slowlog|help",
@@ -232,7 +232,7 @@ pub(super) const SLOWLOG: Command = Command {
             summary: "Describes the subcommands.",
             complexity: "O(1)",
             run: Run::Node(slowlog_help),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "slowlog|len",
@@ -248,7 +248,7 @@ pub(super) const SLOWLOG: Command = Command {
                 "nondeterministic_output",
             ],
             run: Run::Node(slowlog_len),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "slowlog|reset",
@@ -260,8 +260,8 @@ pub(super) const SLOWLOG: Command = Command {
             complexity: "O(N) with N entries in the log",
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
             run: Run::Node(slowlog_reset),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
     ]),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };

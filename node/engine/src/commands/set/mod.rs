@@ -35,8 +35,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Adds members to a set, creating the set if needed.",
         complexity: "O(1) for each member",
         args: "key:key member...",
-        run: Run::Shard(sadd),
-        ..Command::PLAIN
+        run: Run::Keyspace(sadd),
+        ..Command::DEFAULTS
     },
     Command {
         name: "scard",
@@ -49,8 +49,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Counts the members of a set.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(scard),
-        ..Command::PLAIN
+        run: Run::Keyspace(scard),
+        ..Command::DEFAULTS
     },
     Command {
         name: "sdiff",
@@ -64,8 +64,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of members of all sets",
         args: "key:key...",
         tips: &["nondeterministic_output_order"],
-        run: Run::Shard(sdiff),
-        ..Command::PLAIN
+        run: Run::Keyspace(sdiff),
+        ..Command::DEFAULTS
     },
     Command {
         name: "sdiffcard",
@@ -78,8 +78,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the size of the difference between the first set and the remaining sets.",
         complexity: "O(N) where N is the number of members of all sets",
         args: "numkeys:integer key:key... [LIMIT limit:integer]",
-        run: Run::Shard(sdiffcard),
-        ..Command::PLAIN
+        run: Run::Keyspace(sdiffcard),
+        ..Command::DEFAULTS
     },
     Command {
         name: "sdiffstore",
@@ -95,8 +95,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Stores the difference between the first set and the remaining sets.",
         complexity: "O(N) where N is the number of members of all sets",
         args: "destination:key key:key...",
-        run: Run::Shard(sdiffstore),
-        ..Command::PLAIN
+        run: Run::Keyspace(sdiffstore),
+        ..Command::DEFAULTS
     },
     Command {
         name: "sinter",
@@ -110,8 +110,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N*M) at worst where N is the size of the smallest set and M is the number of sets",
         args: "key:key...",
         tips: &["nondeterministic_output_order"],
-        run: Run::Shard(sinter),
-        ..Command::PLAIN
+        run: Run::Keyspace(sinter),
+        ..Command::DEFAULTS
     },
     Command {
         name: "sintercard",
@@ -124,8 +124,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the size of the intersection of the given sets.",
         complexity: "O(N*M) at worst where N is the size of the smallest set and M is the number of sets",
         args: "numkeys:integer key:key... [LIMIT limit:integer]",
-        run: Run::Shard(sintercard),
-        ..Command::PLAIN
+        run: Run::Keyspace(sintercard),
+        ..Command::DEFAULTS
     },
     Command {
         name: "sinterstore",
@@ -141,8 +141,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Stores the intersection of the given sets.",
         complexity: "O(N*M) at worst where N is the size of the smallest set and M is the number of sets",
         args: "destination:key key:key...",
-        run: Run::Shard(sinterstore),
-        ..Command::PLAIN
+        run: Run::Keyspace(sinterstore),
+        ..Command::DEFAULTS
     },
     Command {
         name: "sismember",
@@ -155,8 +155,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns whether a set contains a member.",
         complexity: "O(1)",
         args: "key:key member [XX]",
-        run: Run::Shard(sismember),
-        ..Command::PLAIN
+        run: Run::Keyspace(sismember),
+        ..Command::DEFAULTS
     },
     Command {
         name: "smembers",
@@ -170,8 +170,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the size of the set",
         args: "key:key",
         tips: &["nondeterministic_output_order"],
-        run: Run::Shard(smembers),
-        ..Command::PLAIN
+        run: Run::Keyspace(smembers),
+        ..Command::DEFAULTS
     },
     Command {
         name: "smismember",
@@ -184,8 +184,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns whether a set contains each of the given members.",
         complexity: "O(N) where N is the number of members checked",
         args: "key:key member...",
-        run: Run::Shard(smismember),
-        ..Command::PLAIN
+        run: Run::Keyspace(smismember),
+        ..Command::DEFAULTS
     },
     Command {
         name: "smove",
@@ -204,8 +204,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Moves a member from one set to another.",
         complexity: "O(1)",
         args: "source:key destination:key member",
-        run: Run::Shard(smove),
-        ..Command::PLAIN
+        run: Run::Keyspace(smove),
+        ..Command::DEFAULTS
     },
     Command {
         name: "spop",
@@ -223,8 +223,8 @@ pub static COMMANDS: &[Command] = &[
         args: "key:key [count:integer]",
         tips: &["nondeterministic_output"],
         notes: &[ArgNote::on("count").since("3.2.0")],
-        run: Run::Shard(spop),
-        ..Command::PLAIN
+        run: Run::Keyspace(spop),
+        ..Command::DEFAULTS
     },
     Command {
         name: "srandmember",
@@ -239,8 +239,8 @@ pub static COMMANDS: &[Command] = &[
         args: "key:key [count:integer]",
         tips: &["nondeterministic_output"],
         notes: &[ArgNote::on("count").since("2.6.0")],
-        run: Run::Shard(srandmember),
-        ..Command::PLAIN
+        run: Run::Keyspace(srandmember),
+        ..Command::DEFAULTS
     },
     Command {
         name: "srem",
@@ -253,8 +253,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Removes members from a set, and deletes the key if none remain.",
         complexity: "O(N) where N is the number of members to remove",
         args: "key:key member...",
-        run: Run::Shard(srem),
-        ..Command::PLAIN
+        run: Run::Keyspace(srem),
+        ..Command::DEFAULTS
     },
     Command {
         name: "sscan",
@@ -268,8 +268,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1) for each call, O(N) for a full iteration over N members",
         args: "key:key cursor:integer [MATCH pattern:pattern] [COUNT count:integer]",
         tips: &["nondeterministic_output"],
-        run: Run::Shard(sscan),
-        ..Command::PLAIN
+        run: Run::Keyspace(sscan),
+        ..Command::DEFAULTS
     },
     Command {
         name: "sunion",
@@ -283,8 +283,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of members of all sets",
         args: "key:key...",
         tips: &["nondeterministic_output_order"],
-        run: Run::Shard(sunion),
-        ..Command::PLAIN
+        run: Run::Keyspace(sunion),
+        ..Command::DEFAULTS
     },
     Command {
         name: "sunioncard",
@@ -297,8 +297,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the size of the union of the given sets.",
         complexity: "O(N) where N is the number of members of all sets",
         args: "numkeys:integer key:key... [APPROX] [LIMIT limit:integer]",
-        run: Run::Shard(sunioncard),
-        ..Command::PLAIN
+        run: Run::Keyspace(sunioncard),
+        ..Command::DEFAULTS
     },
     Command {
         name: "sunionstore",
@@ -314,7 +314,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Stores the union of the given sets.",
         complexity: "O(N) where N is the number of members of all sets",
         args: "destination:key key:key...",
-        run: Run::Shard(sunionstore),
-        ..Command::PLAIN
+        run: Run::Keyspace(sunionstore),
+        ..Command::DEFAULTS
     },
 ];

@@ -15,7 +15,7 @@ const WRITE: Command = Command {
     group: Group::Set,
     since: "8.12.0",
     complexity: "O(N) where N is the number of members given",
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 const EXPIRE: Command = Command { arity: -6, ..WRITE };
@@ -35,27 +35,27 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
         summary: "Adds members to a set, optionally with a TTL.",
         args: "key:key [condition=<MNX|MXX>] [expiration=<EX seconds:integer|PX milliseconds:integer|EXAT unix-time-seconds:unix-time|PXAT unix-time-milliseconds:unix-time|KEEPTTL>] MEMBERS members=(nummembers:integer member...)",
-        run: Run::Shard(saddex),
+        run: Run::Keyspace(saddex),
         ..WRITE
     },
     Command {
         name: "sexpire",
         summary: "Sets the TTL of set members in seconds.",
         args: "key:key seconds:integer [condition=<NX|XX|GT|LT>] MEMBERS members=(nummembers:integer member...)",
-        run: Run::Shard(|call| expire::expire(call, Members, ExpiryUnit::Seconds)),
+        run: Run::Keyspace(|call| expire::expire(call, Members, ExpiryUnit::Seconds)),
         ..EXPIRE
     },
     Command {
         name: "sexpireat",
         summary: "Makes set members expire at a Unix time in seconds.",
         args: "key:key unix-time-seconds:unix-time [condition=<NX|XX|GT|LT>] MEMBERS members=(nummembers:integer member...)",
-        run: Run::Shard(|call| expire::expire(call, Members, ExpiryUnit::UnixSeconds)),
+        run: Run::Keyspace(|call| expire::expire(call, Members, ExpiryUnit::UnixSeconds)),
         ..EXPIRE
     },
     Command {
         name: "sexpiretime",
         summary: "Returns the Unix time, in seconds, at which set members expire.",
-        run: Run::Shard(|call| query::expiretime(call, Members)),
+        run: Run::Keyspace(|call| query::expiretime(call, Members)),
         ..READ
     },
     Command {
@@ -63,41 +63,41 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         arity: -5,
         summary: "Removes the TTL of set members.",
         args: "key:key MEMBERS members=(nummembers:integer member...)",
-        run: Run::Shard(|call| expire::persist(call, Members)),
+        run: Run::Keyspace(|call| expire::persist(call, Members)),
         ..WRITE
     },
     Command {
         name: "spexpire",
         summary: "Sets the TTL of set members in milliseconds.",
         args: "key:key milliseconds:integer [condition=<NX|XX|GT|LT>] MEMBERS members=(nummembers:integer member...)",
-        run: Run::Shard(|call| expire::expire(call, Members, ExpiryUnit::Millis)),
+        run: Run::Keyspace(|call| expire::expire(call, Members, ExpiryUnit::Millis)),
         ..EXPIRE
     },
     Command {
         name: "spexpireat",
         summary: "Makes set members expire at a Unix time in milliseconds.",
         args: "key:key unix-time-milliseconds:unix-time [condition=<NX|XX|GT|LT>] MEMBERS members=(nummembers:integer member...)",
-        run: Run::Shard(|call| expire::expire(call, Members, ExpiryUnit::UnixMillis)),
+        run: Run::Keyspace(|call| expire::expire(call, Members, ExpiryUnit::UnixMillis)),
         ..EXPIRE
     },
     Command {
         name: "spexpiretime",
         summary: "Returns the Unix time, in milliseconds, at which set members expire.",
-        run: Run::Shard(|call| query::pexpiretime(call, Members)),
+        run: Run::Keyspace(|call| query::pexpiretime(call, Members)),
         ..READ
     },
     Command {
         name: "spttl",
         summary: "Returns the remaining TTL of set members in milliseconds.",
         tips: &["nondeterministic_output"],
-        run: Run::Shard(|call| query::pttl(call, Members)),
+        run: Run::Keyspace(|call| query::pttl(call, Members)),
         ..READ
     },
     Command {
         name: "sttl",
         summary: "Returns the remaining TTL of set members in seconds.",
         tips: &["nondeterministic_output"],
-        run: Run::Shard(|call| query::ttl(call, Members)),
+        run: Run::Keyspace(|call| query::ttl(call, Members)),
         ..READ
     },
 ];

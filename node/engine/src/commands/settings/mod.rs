@@ -53,7 +53,7 @@ pub(crate) const COMMAND: Command = Command {
     args: "subcommand [arg...]",
     secrets: Secrets::AfterSubcommand,
     run: Run::Node(settings),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 fn settings(call: &mut Call<'_>) -> CommandResult {
@@ -142,7 +142,7 @@ fn run_locally(call: &mut Call<'_>) -> CommandResult {
     let outer = call.args;
     let command = rights::admit(call, outer.tail(3))?;
     match command.run {
-        Run::Node(run) | Run::Session(run) | Run::EveryShard(run)
+        Run::Node(run) | Run::Session(run) | Run::EveryKeyspace(run)
             if PROPAGATED.contains(&command.name) =>
         {
             call.args = outer.tail(3);

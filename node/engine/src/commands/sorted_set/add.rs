@@ -201,8 +201,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             ArgNote::on("change").since("3.0.2"),
             ArgNote::on("increment").since("3.0.2"),
         ],
-        run: Run::Shard(zadd),
-        ..Command::PLAIN
+        run: Run::Keyspace(zadd),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zincrby",
@@ -218,7 +218,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Increments the score of a sorted set member.",
         complexity: "O(log(N))",
         args: "key:key increment:integer member",
-        run: Run::Shard(zincrby),
-        ..Command::PLAIN
+        run: Run::Keyspace(zincrby),
+        ..Command::DEFAULTS
     },
 ];

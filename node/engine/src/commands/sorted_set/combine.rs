@@ -236,8 +236,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Returns the difference between the first sorted set and the remaining ones.",
         complexity: "O(N) for N members in total",
         args: "numkeys:integer key:key... [WITHSCORES]",
-        run: Run::Shard(zdiff),
-        ..Command::PLAIN
+        run: Run::Keyspace(zdiff),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zdiffstore",
@@ -253,8 +253,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Stores the difference between the first sorted set and the remaining ones.",
         complexity: "O(N*log(N)) for N members in total",
         args: "destination:key numkeys:integer key:key...",
-        run: Run::Shard(zdiffstore),
-        ..Command::PLAIN
+        run: Run::Keyspace(zdiffstore),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zinter",
@@ -268,8 +268,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N*K) for N members of the smallest of K sets",
         args: "numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>] [WITHSCORES]",
         notes: &[ArgNote::on("aggregate/count").since("8.8.0")],
-        run: Run::Shard(zinter),
-        ..Command::PLAIN
+        run: Run::Keyspace(zinter),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zintercard",
@@ -282,8 +282,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Returns the size of the intersection of the given sorted sets.",
         complexity: "O(N*K) for N members of the smallest of K sets",
         args: "numkeys:integer key:key... [LIMIT limit:integer]",
-        run: Run::Shard(zintercard),
-        ..Command::PLAIN
+        run: Run::Keyspace(zintercard),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zinterstore",
@@ -300,8 +300,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N*K)+O(M*log(M)) for N members of the smallest of K sets and M results",
         args: "destination:key numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>]",
         notes: &[ArgNote::on("aggregate/count").since("8.8.0")],
-        run: Run::Shard(zinterstore),
-        ..Command::PLAIN
+        run: Run::Keyspace(zinterstore),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zunion",
@@ -315,8 +315,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N)+O(M*log(M)) for N members in total and M results",
         args: "numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>] [WITHSCORES]",
         notes: &[ArgNote::on("aggregate/count").since("8.8.0")],
-        run: Run::Shard(zunion),
-        ..Command::PLAIN
+        run: Run::Keyspace(zunion),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zunionstore",
@@ -333,7 +333,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(N)+O(M*log(M)) for N members in total and M results",
         args: "destination:key numkeys:integer key:key... [WEIGHTS weight:integer...] [AGGREGATE aggregate=<SUM|MIN|MAX|COUNT>]",
         notes: &[ArgNote::on("aggregate/count").since("8.8.0")],
-        run: Run::Shard(zunionstore),
-        ..Command::PLAIN
+        run: Run::Keyspace(zunionstore),
+        ..Command::DEFAULTS
     },
 ];

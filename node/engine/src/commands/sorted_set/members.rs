@@ -128,8 +128,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Counts the members of a sorted set.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(zcard),
-        ..Command::PLAIN
+        run: Run::Keyspace(zcard),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zmscore",
@@ -142,8 +142,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Returns the scores of several sorted set members.",
         complexity: "O(N) for N members",
         args: "key:key member...",
-        run: Run::Shard(zmscore),
-        ..Command::PLAIN
+        run: Run::Keyspace(zmscore),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zrank",
@@ -156,8 +156,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Returns the rank of a member, counting from the lowest score.",
         complexity: "O(log(N))",
         args: "key:key member [WITHSCORE]",
-        run: Run::Shard(zrank),
-        ..Command::PLAIN
+        run: Run::Keyspace(zrank),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zrem",
@@ -170,8 +170,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Removes members from a sorted set.",
         complexity: "O(M*log(N)) for M members",
         args: "key:key member...",
-        run: Run::Shard(zrem),
-        ..Command::PLAIN
+        run: Run::Keyspace(zrem),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zrevrank",
@@ -184,8 +184,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Returns the rank of a member, counting from the highest score.",
         complexity: "O(log(N))",
         args: "key:key member [WITHSCORE]",
-        run: Run::Shard(zrevrank),
-        ..Command::PLAIN
+        run: Run::Keyspace(zrevrank),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zscan",
@@ -199,8 +199,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(1) for every call",
         args: "key:key cursor:integer [MATCH pattern:pattern] [COUNT count:integer]",
         tips: &["nondeterministic_output"],
-        run: Run::Shard(zscan),
-        ..Command::PLAIN
+        run: Run::Keyspace(zscan),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zscore",
@@ -213,7 +213,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Returns the score of a sorted set member.",
         complexity: "O(1)",
         args: "key:key member",
-        run: Run::Shard(zscore),
-        ..Command::PLAIN
+        run: Run::Keyspace(zscore),
+        ..Command::DEFAULTS
     },
 ];

@@ -215,7 +215,7 @@ const MOVE: Command = Command {
     group: Group::SortedSet,
     since: "8.12.0",
     complexity: "O(M*log(N)) where N is the size of the larger set and M is the number of members moved",
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 pub(in crate::commands) static COMMANDS: &[Command] = &[
@@ -225,7 +225,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: Flags::BLOCKING.union(Flags::DENYOOM).union(Flags::WRITE),
         summary: "Moves the lowest- or highest-scoring members to another sorted set, blocking while the source is empty.",
         args: "source:key destination:key where=<MIN|MAX> timeout:double [COUNT count:integer]",
-        run: Run::Shard(bzmove),
+        run: Run::Keyspace(bzmove),
         ..MOVE
     },
     Command {
@@ -233,7 +233,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         arity: -4,
         summary: "Moves the lowest- or highest-scoring members, or those in a score range, to another sorted set.",
         args: "source:key destination:key which=<MIN|MAX|byscore=(BYSCORE min:double max:double)> [COUNT count:integer]",
-        run: Run::Shard(zmove),
+        run: Run::Keyspace(zmove),
         ..MOVE
     },
     Command {
@@ -241,7 +241,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         arity: -6,
         summary: "Moves the given members from one sorted set to another.",
         args: "source:key destination:key [condition=<NX|XX>] MEMBERS members=(num-members:integer member...)",
-        run: Run::Shard(zmovemember),
+        run: Run::Keyspace(zmovemember),
         ..MOVE
     },
 ];

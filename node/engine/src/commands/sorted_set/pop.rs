@@ -203,8 +203,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops members from the first non-empty sorted set, blocking while all are empty.",
         complexity: "O(K)+O(M*log(N)) for K keys and M members",
         args: "timeout:double numkeys:integer key:key... where=<MIN|MAX> [COUNT count:integer]",
-        run: Run::Shard(bzmpop),
-        ..Command::PLAIN
+        run: Run::Keyspace(bzmpop),
+        ..Command::DEFAULTS
     },
     Command {
         name: "bzpopmax",
@@ -221,8 +221,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops the highest-scoring member of the first non-empty sorted set, blocking while all are empty.",
         complexity: "O(log(N))",
         args: "key:key... timeout:double",
-        run: Run::Shard(bzpopmax),
-        ..Command::PLAIN
+        run: Run::Keyspace(bzpopmax),
+        ..Command::DEFAULTS
     },
     Command {
         name: "bzpopmin",
@@ -239,8 +239,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops the lowest-scoring member of the first non-empty sorted set, blocking while all are empty.",
         complexity: "O(log(N))",
         args: "key:key... timeout:double",
-        run: Run::Shard(bzpopmin),
-        ..Command::PLAIN
+        run: Run::Keyspace(bzpopmin),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zmpop",
@@ -256,8 +256,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops members from the first non-empty sorted set.",
         complexity: "O(K)+O(M*log(N)) for K keys and M members",
         args: "numkeys:integer key:key... where=<MIN|MAX> [COUNT count:integer]",
-        run: Run::Shard(zmpop),
-        ..Command::PLAIN
+        run: Run::Keyspace(zmpop),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zpopmax",
@@ -273,8 +273,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops the highest-scoring members of a sorted set.",
         complexity: "O(log(N)*M) for M members",
         args: "key:key [count:integer]",
-        run: Run::Shard(zpopmax),
-        ..Command::PLAIN
+        run: Run::Keyspace(zpopmax),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zpopmin",
@@ -290,7 +290,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Pops the lowest-scoring members of a sorted set.",
         complexity: "O(log(N)*M) for M members",
         args: "key:key [count:integer]",
-        run: Run::Shard(zpopmin),
-        ..Command::PLAIN
+        run: Run::Keyspace(zpopmin),
+        ..Command::DEFAULTS
     },
 ];

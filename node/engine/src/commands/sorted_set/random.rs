@@ -89,6 +89,6 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     complexity: "O(N) for N members",
     args: "key:key [options=(count:integer [WITHSCORES])]",
     tips: &["nondeterministic_output"],
-    run: Run::Shard(zrandmember),
-    ..Command::PLAIN
+    run: Run::Keyspace(zrandmember),
+    ..Command::DEFAULTS
 }];

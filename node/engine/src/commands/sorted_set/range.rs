@@ -294,8 +294,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             ArgNote::on("rev").since("6.2.0"),
             ArgNote::on("limit").since("6.2.0"),
         ],
-        run: Run::Shard(zrange),
-        ..Command::PLAIN
+        run: Run::Keyspace(zrange),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zrangebylex",
@@ -309,8 +309,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key min max [LIMIT limit=(offset:integer count:integer)]",
         deprecated: Deprecated::since("6.2.0", "`ZRANGE` with the `BYLEX` argument"),
-        run: Run::Shard(zrangebylex),
-        ..Command::PLAIN
+        run: Run::Keyspace(zrangebylex),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zrangebyscore",
@@ -325,8 +325,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         args: "key:key min:double max:double [WITHSCORES] [LIMIT limit=(offset:integer count:integer)]",
         deprecated: Deprecated::since("6.2.0", "`ZRANGE` with the `BYSCORE` argument"),
         notes: &[ArgNote::on("withscores").since("2.0.0")],
-        run: Run::Shard(zrangebyscore),
-        ..Command::PLAIN
+        run: Run::Keyspace(zrangebyscore),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zrangestore",
@@ -342,8 +342,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Stores a range of a sorted set in another key.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "dst:key src:key min max [sortby=<BYSCORE|BYLEX>] [REV] [LIMIT limit=(offset:integer count:integer)]",
-        run: Run::Shard(zrangestore),
-        ..Command::PLAIN
+        run: Run::Keyspace(zrangestore),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zrevrange",
@@ -357,8 +357,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key start:integer stop:integer [WITHSCORES]",
         deprecated: Deprecated::since("6.2.0", "`ZRANGE` with the `REV` argument"),
-        run: Run::Shard(zrevrange),
-        ..Command::PLAIN
+        run: Run::Keyspace(zrevrange),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zrevrangebylex",
@@ -372,8 +372,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key max min [LIMIT limit=(offset:integer count:integer)]",
         deprecated: Deprecated::since("6.2.0", "`ZRANGE` with the `REV` and `BYLEX` arguments"),
-        run: Run::Shard(zrevrangebylex),
-        ..Command::PLAIN
+        run: Run::Keyspace(zrevrangebylex),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zrevrangebyscore",
@@ -387,8 +387,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key max:double min:double [WITHSCORES] [LIMIT limit=(offset:integer count:integer)]",
         deprecated: Deprecated::since("6.2.0", "`ZRANGE` with the `REV` and `BYSCORE` arguments"),
-        run: Run::Shard(zrevrangebyscore),
-        ..Command::PLAIN
+        run: Run::Keyspace(zrevrangebyscore),
+        ..Command::DEFAULTS
     },
 ];
 

@@ -65,8 +65,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Counts the members in a range of scores.",
         complexity: "O(log(N))",
         args: "key:key min:double max:double",
-        run: Run::Shard(zcount),
-        ..Command::PLAIN
+        run: Run::Keyspace(zcount),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zlexcount",
@@ -79,8 +79,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Counts the members in a lexicographic range.",
         complexity: "O(log(N))",
         args: "key:key min max",
-        run: Run::Shard(zlexcount),
-        ..Command::PLAIN
+        run: Run::Keyspace(zlexcount),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zremrangebylex",
@@ -93,8 +93,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Removes the members in a lexicographic range.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key min max",
-        run: Run::Shard(zremrangebylex),
-        ..Command::PLAIN
+        run: Run::Keyspace(zremrangebylex),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zremrangebyrank",
@@ -107,8 +107,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Removes the members in a range of ranks.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key start:integer stop:integer",
-        run: Run::Shard(zremrangebyrank),
-        ..Command::PLAIN
+        run: Run::Keyspace(zremrangebyrank),
+        ..Command::DEFAULTS
     },
     Command {
         name: "zremrangebyscore",
@@ -121,7 +121,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Removes the members in a range of scores.",
         complexity: "O(log(N)+M) where N is the size of the set and M that of the range",
         args: "key:key min:double max:double",
-        run: Run::Shard(zremrangebyscore),
-        ..Command::PLAIN
+        run: Run::Keyspace(zremrangebyscore),
+        ..Command::DEFAULTS
     },
 ];

@@ -307,8 +307,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             ArgNote::on("trim/strategy/minid").since("6.2.0"),
             ArgNote::on("trim/count").since("6.2.0"),
         ],
-        run: Run::Shard(xadd),
-        ..Command::PLAIN
+        run: Run::Keyspace(xadd),
+        ..Command::DEFAULTS
     },
     Command {
         name: "xcfgset",
@@ -321,8 +321,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Sets how many idempotent IDs a stream keeps per producer, and for how long.",
         complexity: "O(1)",
         args: "key:key [IDMP-DURATION idmp-duration:integer] [IDMP-MAXSIZE idmp-maxsize:integer]",
-        run: Run::Shard(xcfgset),
-        ..Command::PLAIN
+        run: Run::Keyspace(xcfgset),
+        ..Command::DEFAULTS
     },
     Command {
         name: "xidmprecord",
@@ -335,8 +335,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Records a producer's idempotent ID for an existing entry. Used in the AOF.",
         complexity: "O(1)",
         args: "key:key pid iid stream-id",
-        run: Run::Shard(xidmprecord),
-        ..Command::PLAIN
+        run: Run::Keyspace(xidmprecord),
+        ..Command::DEFAULTS
     },
     Command {
         name: "xsetid",
@@ -353,7 +353,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             ArgNote::on("entries-added").since("7.0.0"),
             ArgNote::on("max-deleted-id").since("7.0.0"),
         ],
-        run: Run::Shard(xsetid),
-        ..Command::PLAIN
+        run: Run::Keyspace(xsetid),
+        ..Command::DEFAULTS
     },
 ];

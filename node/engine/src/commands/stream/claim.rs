@@ -6,7 +6,7 @@ use almandine_storage::Stream;
 use almandine_storage::stream::{ConsumerId, Id, Pending};
 
 use super::super::{Call, Command, CommandResult, Run};
-use super::propagation::{CreatesPending, Deliveries, Reader};
+use super::propagation::{CreatesPending, Deliveries, GroupConsumer};
 use super::read::{increment_deliveries, touch_consumer};
 use super::{entries, ids, is_replayed, no_such_key_or_group, seen_ms, with_group};
 
@@ -15,7 +15,7 @@ const SCAN_FACTOR: usize = 10;
 /// Maximum COUNT of XAUTOCLAIM, as in Redis.
 const COUNT_MAX: i64 = i64::MAX / 16;
 /// Above this COUNT, return the error that Redis gives when it cannot preallocate the IDs.
-const RESERVED_MAX: i64 = 1 << 40;
+const PREALLOCATED_IDS_MAX: i64 = 1 << 40;
 
 /// `[IDLE ms] [TIME ms] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]`
 #[derive(Debug, Default)]
@@ -68,7 +68,7 @@ impl Options {
 
 fn xclaim(call: &mut Call<'_>) -> CommandResult {
     let (args, now_ms) = (call.args, seen_ms(call));
-    let reader = Reader {
+    let reader = GroupConsumer {
         key: args.at(1),
         group: args.at(2),
         consumer: args.at(3),
@@ -210,7 +210,7 @@ impl Claimed {
     fn propagate(
         &self,
         call: &mut Call<'_>,
-        reader: Reader<'_>,
+        reader: GroupConsumer<'_>,
         claim: &Claim<'_>,
         is_new: bool,
         new_position: Option<(Id, Option<u64>)>,
@@ -272,7 +272,7 @@ fn autoclaim_options(args: Args<'_>) -> Result<(usize, bool), CommandError> {
 
 fn xautoclaim(call: &mut Call<'_>) -> CommandResult {
     let (args, now_ms) = (call.args, seen_ms(call));
-    let reader = Reader {
+    let reader = GroupConsumer {
         key: args.at(1),
         group: args.at(2),
         consumer: args.at(3),
@@ -287,7 +287,7 @@ fn xautoclaim(call: &mut Call<'_>) -> CommandResult {
     let Some(stream) = stream else {
         return Err(no_such_key_or_group(reader.key, reader.group, ""));
     };
-    if count > RESERVED_MAX as usize {
+    if count > PREALLOCATED_IDS_MAX as usize {
         return Err(CommandError::new(
             "ERR Insufficient memory, failed allocating transient memory, COUNT too high.",
         ));
@@ -345,8 +345,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(1) if COUNT is small",
         args: "key:key group consumer min-idle-time start [COUNT count:integer] [JUSTID]",
         tips: &["nondeterministic_output"],
-        run: Run::Shard(xautoclaim),
-        ..Command::PLAIN
+        run: Run::Keyspace(xautoclaim),
+        ..Command::DEFAULTS
     },
     Command {
         name: "xclaim",
@@ -361,7 +361,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         args: "key:key group consumer min-idle-time id... [IDLE ms:integer] [TIME unix-time-milliseconds:unix-time] \
                [RETRYCOUNT count:integer] [FORCE] [JUSTID] [LASTID lastid]",
         tips: &["nondeterministic_output"],
-        run: Run::Shard(xclaim),
-        ..Command::PLAIN
+        run: Run::Keyspace(xclaim),
+        ..Command::DEFAULTS
     },
 ];

@@ -164,8 +164,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Acknowledges entries in a group and deletes them.",
         complexity: "O(1) for each entry",
         args: "key:key group [condition=<KEEPREF|DELREF|ACKED>] IDS ids=(numids:integer id...)",
-        run: Run::Shard(xackdel),
-        ..Command::PLAIN
+        run: Run::Keyspace(xackdel),
+        ..Command::DEFAULTS
     },
     Command {
         name: "xdel",
@@ -178,8 +178,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Deletes entries of a stream.",
         complexity: "O(1) for each entry",
         args: "key:key id...",
-        run: Run::Shard(xdel),
-        ..Command::PLAIN
+        run: Run::Keyspace(xdel),
+        ..Command::DEFAULTS
     },
     Command {
         name: "xdelex",
@@ -192,7 +192,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Deletes stream entries, with control over consumer group references, and returns a status for each.",
         complexity: "O(1) for each entry",
         args: "key:key [condition=<KEEPREF|DELREF|ACKED>] IDS ids=(numids:integer id...)",
-        run: Run::Shard(xdelex),
-        ..Command::PLAIN
+        run: Run::Keyspace(xdelex),
+        ..Command::DEFAULTS
     },
 ];

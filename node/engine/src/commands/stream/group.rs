@@ -227,8 +227,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             summary: "Creates a consumer group.",
             complexity: "O(1)",
             args: "key:key group id-selector=<id|new-id=$> [MKSTREAM] [ENTRIESREAD entriesread:integer]",
-            run: Run::Shard(create),
-            ..Command::PLAIN
+            run: Run::Keyspace(create),
+            ..Command::DEFAULTS
         },
         Command {
             name: "xgroup|createconsumer",
@@ -241,8 +241,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             summary: "Adds a consumer to a group.",
             complexity: "O(1)",
             args: "key:key group consumer",
-            run: Run::Shard(createconsumer),
-            ..Command::PLAIN
+            run: Run::Keyspace(createconsumer),
+            ..Command::DEFAULTS
         },
         Command {
             name: "xgroup|delconsumer",
@@ -255,8 +255,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             summary: "Deletes a consumer and discards its pending entries.",
             complexity: "O(N) with N being the number of its pending entries",
             args: "key:key group consumer",
-            run: Run::Shard(delconsumer),
-            ..Command::PLAIN
+            run: Run::Keyspace(delconsumer),
+            ..Command::DEFAULTS
         },
         Command {
             name: "xgroup|destroy",
@@ -269,8 +269,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             summary: "Deletes a consumer group.",
             complexity: "O(N) with N being the number of its pending entries",
             args: "key:key group",
-            run: Run::Shard(destroy),
-            ..Command::PLAIN
+            run: Run::Keyspace(destroy),
+            ..Command::DEFAULTS
         },
         Command {
             name: "xgroup|help",
@@ -284,7 +284,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             complexity: "O(1)",
             args: "",
             run: Run::Node(xgroup_help),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "xgroup|setid",
@@ -297,9 +297,9 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             summary: "Sets the last-delivered ID of a consumer group.",
             complexity: "O(1)",
             args: "key:key group id-selector=<id|new-id=$> [ENTRIESREAD entriesread:integer]",
-            run: Run::Shard(setid),
-            ..Command::PLAIN
+            run: Run::Keyspace(setid),
+            ..Command::DEFAULTS
         },
     ]),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 }];

@@ -273,8 +273,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             complexity: "O(1)",
             args: "key:key group",
             tips: &["nondeterministic_output"],
-            run: Run::Shard(xinfo_consumers),
-            ..Command::PLAIN
+            run: Run::Keyspace(xinfo_consumers),
+            ..Command::DEFAULTS
         },
         Command {
             name: "xinfo|groups",
@@ -287,8 +287,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             summary: "Lists the groups of a stream.",
             complexity: "O(1)",
             args: "key:key",
-            run: Run::Shard(xinfo_groups),
-            ..Command::PLAIN
+            run: Run::Keyspace(xinfo_groups),
+            ..Command::DEFAULTS
         },
         Command {
             name: "xinfo|help",
@@ -302,7 +302,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             complexity: "O(1)",
             args: "",
             run: Run::Node(xinfo_help),
-            ..Command::PLAIN
+            ..Command::DEFAULTS
         },
         Command {
             name: "xinfo|stream",
@@ -315,9 +315,9 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
             summary: "Describes a stream.",
             complexity: "O(1)",
             args: "key:key [full-block=(FULL [COUNT count:integer])]",
-            run: Run::Shard(xinfo_stream),
-            ..Command::PLAIN
+            run: Run::Keyspace(xinfo_stream),
+            ..Command::DEFAULTS
         },
     ]),
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 }];

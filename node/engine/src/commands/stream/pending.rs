@@ -254,8 +254,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Acknowledges entries that were delivered to a consumer group.",
         complexity: "O(1) for each entry",
         args: "key:key group id...",
-        run: Run::Shard(xack),
-        ..Command::PLAIN
+        run: Run::Keyspace(xack),
+        ..Command::DEFAULTS
     },
     Command {
         name: "xnack",
@@ -268,8 +268,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Releases pending entries so that other consumers can claim them.",
         complexity: "O(1) for each entry",
         args: "key:key group mode=<SILENT|FAIL|FATAL> IDS ids=(numids:integer id...) [RETRYCOUNT count:integer] [FORCE]",
-        run: Run::Shard(xnack),
-        ..Command::PLAIN
+        run: Run::Keyspace(xnack),
+        ..Command::DEFAULTS
     },
     Command {
         name: "xpending",
@@ -284,7 +284,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         args: "key:key group [filters=([IDLE min-idle-time:integer] start end count:integer [consumer])]",
         tips: &["nondeterministic_output"],
         notes: &[ArgNote::on("filters/min-idle-time").since("6.2.0")],
-        run: Run::Shard(xpending),
-        ..Command::PLAIN
+        run: Run::Keyspace(xpending),
+        ..Command::DEFAULTS
     },
 ];

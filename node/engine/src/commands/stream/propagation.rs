@@ -7,7 +7,7 @@ use super::super::Call;
 
 /// Identifies a consumer by stream key, group name and consumer name.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Reader<'a> {
+pub(super) struct GroupConsumer<'a> {
     pub(super) key: &'a [u8],
     pub(super) group: &'a [u8],
     pub(super) consumer: &'a [u8],
@@ -28,7 +28,7 @@ pub(super) enum CreatesPending {
     No,
 }
 
-impl Reader<'_> {
+impl GroupConsumer<'_> {
     /// Propagates the delivery of `ids` at `at_ms` as XCLAIM. `last_id` is the group's new last-delivered ID, if it
     /// changed.
     pub(super) fn propagate_claim(
@@ -78,7 +78,7 @@ impl Reader<'_> {
 
     /// Propagates the creation of a consumer that received no entries.
     pub(super) fn propagate_create(self, call: &mut Call<'_>) {
-        let Reader {
+        let GroupConsumer {
             key,
             group,
             consumer,

@@ -82,8 +82,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Counts the entries of a stream.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(xlen),
-        ..Command::PLAIN
+        run: Run::Keyspace(xlen),
+        ..Command::DEFAULTS
     },
     Command {
         name: "xrange",
@@ -96,8 +96,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Returns the stream entries in a range of IDs.",
         complexity: "O(N) with N being the number of returned entries",
         args: "key:key start end [COUNT count:integer]",
-        run: Run::Shard(xrange),
-        ..Command::PLAIN
+        run: Run::Keyspace(xrange),
+        ..Command::DEFAULTS
     },
     Command {
         name: "xrevrange",
@@ -110,7 +110,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Returns the stream entries in a range of IDs, newest first.",
         complexity: "O(N) with N being the number of returned entries",
         args: "key:key end start [COUNT count:integer]",
-        run: Run::Shard(xrevrange),
-        ..Command::PLAIN
+        run: Run::Keyspace(xrevrange),
+        ..Command::DEFAULTS
     },
 ];

@@ -9,7 +9,7 @@ use almandine_storage::Stream;
 use almandine_storage::stream::{ConsumerId, Id, Pending};
 
 use super::super::{Call, Command, CommandResult, Run};
-use super::propagation::{CreatesPending, Deliveries, Reader};
+use super::propagation::{CreatesPending, Deliveries, GroupConsumer};
 use super::query::{Query, Syntax};
 use super::{entries, ids, no_such_key_or_group, seen_ms};
 use crate::registries::wait::{StreamWait, Wait};
@@ -190,7 +190,7 @@ fn xreadgroup(call: &mut Call<'_>) -> CommandResult {
         if !builder.has_capacity(&call.reply) {
             break;
         }
-        let reader = Reader {
+        let reader = GroupConsumer {
             key,
             group,
             consumer,
@@ -235,7 +235,7 @@ fn parse_position(text: &[u8]) -> Result<ReadPosition, CommandError> {
 /// Reads one stream for a consumer.
 fn read_for_consumer(
     call: &mut Call<'_>,
-    reader: Reader<'_>,
+    reader: GroupConsumer<'_>,
     position: ReadPosition,
     builder: &mut ReplyBuilder<'_>,
 ) -> CommandResult {
@@ -308,7 +308,7 @@ fn read_for_consumer(
 /// group is missing.
 pub(super) fn touch_consumer(
     stream: &mut Stream,
-    reader: Reader<'_>,
+    reader: GroupConsumer<'_>,
     now_ms: i64,
 ) -> Option<(ConsumerId, bool)> {
     let group = stream.group_mut(reader.group)?;
@@ -322,7 +322,7 @@ pub(super) fn touch_consumer(
 /// Writes the consumer's pending entries and returns the IDs of those that still exist.
 fn write_history(
     stream: &Stream,
-    reader: Reader<'_>,
+    reader: GroupConsumer<'_>,
     owner: ConsumerId,
     after: Id,
     builder: &mut ReplyBuilder<'_>,
@@ -356,7 +356,7 @@ fn write_history(
 /// Writes the pending entries that were released or last delivered by `before_ms`, and returns their IDs.
 fn write_idle(
     stream: &mut Stream,
-    reader: Reader<'_>,
+    reader: GroupConsumer<'_>,
     (before_ms, now_ms): (i64, i64),
     builder: &mut ReplyBuilder<'_>,
     reply: &mut Reply<'_>,
@@ -387,7 +387,7 @@ fn write_idle(
 /// Writes entries not yet delivered to the group and returns their IDs.
 fn write_new(
     stream: &Stream,
-    reader: Reader<'_>,
+    reader: GroupConsumer<'_>,
     limit: usize,
     builder: &mut ReplyBuilder<'_>,
     reply: &mut Reply<'_>,
@@ -417,7 +417,13 @@ fn write_new(
     read
 }
 
-fn deliver(stream: &mut Stream, reader: Reader<'_>, owner: ConsumerId, now_ms: i64, ids: &[Id]) {
+fn deliver(
+    stream: &mut Stream,
+    reader: GroupConsumer<'_>,
+    owner: ConsumerId,
+    now_ms: i64,
+    ids: &[Id],
+) {
     let Some(group) = stream.group_mut(reader.group).filter(|_| !ids.is_empty()) else {
         return;
     };
@@ -429,7 +435,13 @@ fn deliver(stream: &mut Stream, reader: Reader<'_>, owner: ConsumerId, now_ms: i
     }
 }
 
-fn redeliver(stream: &mut Stream, reader: Reader<'_>, owner: ConsumerId, now_ms: i64, ids: &[Id]) {
+fn redeliver(
+    stream: &mut Stream,
+    reader: GroupConsumer<'_>,
+    owner: ConsumerId,
+    now_ms: i64,
+    ids: &[Id],
+) {
     let Some(group) = stream.group_mut(reader.group).filter(|_| !ids.is_empty()) else {
         return;
     };
@@ -499,8 +511,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             ArgNote::on("maxcount").since("8.10.0"),
             ArgNote::on("maxsize").since("8.10.0"),
         ],
-        run: Run::Shard(xread),
-        ..Command::PLAIN
+        run: Run::Keyspace(xread),
+        ..Command::DEFAULTS
     },
     Command {
         name: "xreadgroup",
@@ -523,7 +535,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
             ArgNote::on("maxsize").since("8.10.0"),
             ArgNote::on("min-idle-time").since("8.4.0"),
         ],
-        run: Run::Shard(xreadgroup),
-        ..Command::PLAIN
+        run: Run::Keyspace(xreadgroup),
+        ..Command::DEFAULTS
     },
 ];

@@ -291,6 +291,6 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
         ArgNote::on("trim/strategy/minid").since("6.2.0"),
         ArgNote::on("trim/count").since("6.2.0"),
     ],
-    run: Run::Shard(xtrim),
-    ..Command::PLAIN
+    run: Run::Keyspace(xtrim),
+    ..Command::DEFAULTS
 }];

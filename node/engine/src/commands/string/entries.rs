@@ -20,8 +20,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Appends bytes to a string.",
         complexity: "O(1) amortized",
         args: "key:key value",
-        run: Run::Shard(super::append),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::append),
+        ..Command::DEFAULTS
     },
     Command {
         name: "decr",
@@ -37,8 +37,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Decrements a key's integer value by one.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(super::decr),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::decr),
+        ..Command::DEFAULTS
     },
     Command {
         name: "decrby",
@@ -54,8 +54,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Decrements a key's integer value by a given amount.",
         complexity: "O(1)",
         args: "key:key decrement:integer",
-        run: Run::Shard(super::decrby),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::decrby),
+        ..Command::DEFAULTS
     },
     Command {
         name: "delex",
@@ -74,8 +74,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Deletes a key, optionally only if its value or digest meets a condition.",
         complexity: "O(1), with a digest O(N) where N is the length of the value",
         args: "key:key [condition=<IFEQ ifeq-value|IFNE ifne-value|IFDEQ ifdeq-digest|IFDNE ifdne-digest>]",
-        run: Run::Shard(condition::delex),
-        ..Command::PLAIN
+        run: Run::Keyspace(condition::delex),
+        ..Command::DEFAULTS
     },
     Command {
         name: "delifeq",
@@ -88,8 +88,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Deletes a string key if it has the given value.",
         complexity: "O(1)",
         args: "key:key value",
-        run: Run::Shard(condition::delifeq),
-        ..Command::PLAIN
+        run: Run::Keyspace(condition::delifeq),
+        ..Command::DEFAULTS
     },
     Command {
         name: "digest",
@@ -102,8 +102,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the XXH3 hash of a string.",
         complexity: "O(N) where N is the length of the string",
         args: "key:key",
-        run: Run::Shard(condition::digest),
-        ..Command::PLAIN
+        run: Run::Keyspace(condition::digest),
+        ..Command::DEFAULTS
     },
     Command {
         name: "get",
@@ -116,8 +116,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the value of a key.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(super::get),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::get),
+        ..Command::DEFAULTS
     },
     Command {
         name: "getdel",
@@ -133,8 +133,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the value of a key and removes the key.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(set::getdel),
-        ..Command::PLAIN
+        run: Run::Keyspace(set::getdel),
+        ..Command::DEFAULTS
     },
     Command {
         name: "getex",
@@ -150,8 +150,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the value of a key and optionally changes its TTL.",
         complexity: "O(1)",
         args: "key:key [expiration=<EX seconds:integer|PX milliseconds:integer|EXAT unix-time-seconds:unix-time|PXAT unix-time-milliseconds:unix-time|PERSIST>]",
-        run: Run::Shard(set::getex),
-        ..Command::PLAIN
+        run: Run::Keyspace(set::getex),
+        ..Command::DEFAULTS
     },
     Command {
         name: "getrange",
@@ -164,8 +164,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns a byte range of a string.",
         complexity: "O(N) where N is the length of the range",
         args: "key:key start:integer end:integer",
-        run: Run::Shard(super::getrange),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::getrange),
+        ..Command::DEFAULTS
     },
     Command {
         name: "getset",
@@ -182,8 +182,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "key:key value",
         deprecated: Deprecated::since("6.2.0", "`SET` with the `!GET` argument"),
-        run: Run::Shard(set::getset),
-        ..Command::PLAIN
+        run: Run::Keyspace(set::getset),
+        ..Command::DEFAULTS
     },
     Command {
         name: "incr",
@@ -199,8 +199,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Increments a key's integer value by one.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(super::incr),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::incr),
+        ..Command::DEFAULTS
     },
     Command {
         name: "incrby",
@@ -216,8 +216,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Increments a key's integer value by a given amount.",
         complexity: "O(1)",
         args: "key:key increment:integer",
-        run: Run::Shard(super::incrby),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::incrby),
+        ..Command::DEFAULTS
     },
     Command {
         name: "incrbyfloat",
@@ -233,8 +233,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Increments a key's numeric value by a floating-point amount.",
         complexity: "O(1)",
         args: "key:key increment:double",
-        run: Run::Shard(super::incrbyfloat),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::incrbyfloat),
+        ..Command::DEFAULTS
     },
     Command {
         name: "increx",
@@ -250,8 +250,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Increments a key's numeric value, with optional bounds and TTL.",
         complexity: "O(1)",
         args: "key:key [increment=<BYFLOAT float:double|BYINT integer:integer>] [condition=<NX|XX>] [SATURATE] [LBOUND lowerbound] [UBOUND upperbound] [expiration=<EX seconds:integer|PX milliseconds:integer|EXAT unix-time-seconds:unix-time|PXAT unix-time-milliseconds:unix-time|PERSIST>] [ENX]",
-        run: Run::Shard(increx::increx),
-        ..Command::PLAIN
+        run: Run::Keyspace(increx::increx),
+        ..Command::DEFAULTS
     },
     Command {
         name: "lcs",
@@ -264,8 +264,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Finds the longest common subsequence of two strings.",
         complexity: "O(N*M) where N and M are the lengths",
         args: "key1:key key2:key [LEN] [IDX] [MINMATCHLEN min-match-len:integer] [WITHMATCHLEN]",
-        run: Run::Shard(lcs::lcs),
-        ..Command::PLAIN
+        run: Run::Keyspace(lcs::lcs),
+        ..Command::DEFAULTS
     },
     Command {
         name: "mget",
@@ -279,8 +279,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) for N keys",
         args: "key:key...",
         tips: &["request_policy:multi_shard"],
-        run: Run::Shard(super::mget),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::mget),
+        ..Command::DEFAULTS
     },
     Command {
         name: "mset",
@@ -305,8 +305,8 @@ pub static COMMANDS: &[Command] = &[
             "request_policy:multi_shard",
             "response_policy:all_succeeded",
         ],
-        run: Run::Shard(set::mset),
-        ..Command::PLAIN
+        run: Run::Keyspace(set::mset),
+        ..Command::DEFAULTS
     },
     Command {
         name: "msetex",
@@ -331,8 +331,8 @@ pub static COMMANDS: &[Command] = &[
             "request_policy:multi_shard",
             "response_policy:all_succeeded",
         ],
-        run: Run::Shard(set::msetex),
-        ..Command::PLAIN
+        run: Run::Keyspace(set::msetex),
+        ..Command::DEFAULTS
     },
     Command {
         name: "msetnx",
@@ -353,8 +353,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sets keys if none of them exists.",
         complexity: "O(N) for N keys",
         args: "data=(key:key value)...",
-        run: Run::Shard(set::msetnx),
-        ..Command::PLAIN
+        run: Run::Keyspace(set::msetnx),
+        ..Command::DEFAULTS
     },
     Command {
         name: "psetex",
@@ -368,8 +368,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "key:key milliseconds:integer value",
         deprecated: Deprecated::since("2.6.12", "`SET` with the `PX` argument"),
-        run: Run::Shard(set::psetex),
-        ..Command::PLAIN
+        run: Run::Keyspace(set::psetex),
+        ..Command::DEFAULTS
     },
     Command {
         name: "set",
@@ -402,8 +402,8 @@ pub static COMMANDS: &[Command] = &[
             ArgNote::on("condition/ifdeq-digest").since("8.4.0"),
             ArgNote::on("condition/ifdne-digest").since("8.4.0"),
         ],
-        run: Run::Shard(set::set),
-        ..Command::PLAIN
+        run: Run::Keyspace(set::set),
+        ..Command::DEFAULTS
     },
     Command {
         name: "setex",
@@ -417,8 +417,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "key:key seconds:integer value",
         deprecated: Deprecated::since("2.6.12", "`SET` with the `EX` argument"),
-        run: Run::Shard(set::setex),
-        ..Command::PLAIN
+        run: Run::Keyspace(set::setex),
+        ..Command::DEFAULTS
     },
     Command {
         name: "setnx",
@@ -432,8 +432,8 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(1)",
         args: "key:key value",
         deprecated: Deprecated::since("2.6.12", "`SET` with the `NX` argument"),
-        run: Run::Shard(set::setnx),
-        ..Command::PLAIN
+        run: Run::Keyspace(set::setnx),
+        ..Command::DEFAULTS
     },
     Command {
         name: "setrange",
@@ -446,8 +446,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Overwrites part of a string, starting at an offset.",
         complexity: "O(N) where N is the number of bytes written",
         args: "key:key offset:integer value",
-        run: Run::Shard(super::setrange),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::setrange),
+        ..Command::DEFAULTS
     },
     Command {
         name: "strlen",
@@ -460,8 +460,8 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the length of a string.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(super::strlen),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::strlen),
+        ..Command::DEFAULTS
     },
     Command {
         name: "substr",
@@ -475,7 +475,7 @@ pub static COMMANDS: &[Command] = &[
         complexity: "O(N) where N is the length of the range",
         args: "key:key start:integer end:integer",
         deprecated: Deprecated::since("2.0.0", "`GETRANGE`"),
-        run: Run::Shard(super::getrange),
-        ..Command::PLAIN
+        run: Run::Keyspace(super::getrange),
+        ..Command::DEFAULTS
     },
 ];

@@ -56,7 +56,7 @@ fn fake_command(name: &'static str, keys: &'static [KeySpec], flags: Flags) -> C
         flags,
         keys,
         run: Run::Node(|_| Ok(())),
-        ..Command::PLAIN
+        ..Command::DEFAULTS
     }
 }
 

@@ -13,7 +13,7 @@ const VECTOR: Command = Command {
     )],
     group: Group::Module,
     since: "8.0.0",
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 pub static COMMANDS: &[Command] = &[
@@ -24,7 +24,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Adds an element to a vector set or updates its vector.",
         complexity: "O(log(N)) where N is the number of elements",
         args: "key:key [REDUCE reduce=(dim:integer)] format=<FP32|VALUES> vector element [CAS] [quant_type=<NOQUANT|BIN|Q8>] [EF build-exploration-factor:integer] [SETATTR attributes] [M numlinks:integer]",
-        run: Run::Shard(write::vadd),
+        run: Run::Keyspace(write::vadd),
         ..VECTOR
     },
     Command {
@@ -34,7 +34,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Counts the elements of a vector set.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(read::vcard),
+        run: Run::Keyspace(read::vcard),
         ..VECTOR
     },
     Command {
@@ -44,7 +44,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the number of dimensions of a vector set.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(read::vdim),
+        run: Run::Keyspace(read::vdim),
         ..VECTOR
     },
     Command {
@@ -54,7 +54,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the vector of an element.",
         complexity: "O(log(N)) where N is the number of elements",
         args: "key:key element [RAW]",
-        run: Run::Shard(read::vemb),
+        run: Run::Keyspace(read::vemb),
         ..VECTOR
     },
     Command {
@@ -64,7 +64,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the attributes of an element.",
         complexity: "O(log(N)) where N is the number of elements",
         args: "key:key element",
-        run: Run::Shard(read::vgetattr),
+        run: Run::Keyspace(read::vgetattr),
         ..VECTOR
     },
     Command {
@@ -74,7 +74,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the settings and statistics of a vector set.",
         complexity: "O(1)",
         args: "key:key",
-        run: Run::Shard(read::vinfo),
+        run: Run::Keyspace(read::vinfo),
         ..VECTOR
     },
     Command {
@@ -85,7 +85,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns whether an element is in a vector set.",
         complexity: "O(log(N)) where N is the number of elements",
         args: "key:key element",
-        run: Run::Shard(read::vismember),
+        run: Run::Keyspace(read::vismember),
         ..VECTOR
     },
     Command {
@@ -95,7 +95,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns an element's neighbours at each level of the HNSW graph.",
         complexity: "O(log(N)) where N is the number of elements",
         args: "key:key element [WITHSCORES]",
-        run: Run::Shard(read::vlinks),
+        run: Run::Keyspace(read::vlinks),
         ..VECTOR
     },
     Command {
@@ -105,7 +105,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns random elements of a vector set.",
         complexity: "O(M*log(N)) where N is the number of elements and M is the number of those returned",
         args: "key:key [count:integer]",
-        run: Run::Shard(read::vrandmember),
+        run: Run::Keyspace(read::vrandmember),
         ..VECTOR
     },
     Command {
@@ -116,7 +116,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the elements of a vector set in a lexicographic range.",
         complexity: "O(log(N)+M) where N is the number of elements and M is the number of those returned",
         args: "key:key start end [count:integer]",
-        run: Run::Shard(read::vrange),
+        run: Run::Keyspace(read::vrange),
         ..VECTOR
     },
     Command {
@@ -126,7 +126,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Removes an element from a vector set.",
         complexity: "O(log(N)) where N is the number of elements",
         args: "key:key element",
-        run: Run::Shard(write::vrem),
+        run: Run::Keyspace(write::vrem),
         ..VECTOR
     },
     Command {
@@ -136,7 +136,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Sets or clears the JSON attributes of an element.",
         complexity: "O(log(N)) where N is the number of elements",
         args: "key:key element json",
-        run: Run::Shard(write::vsetattr),
+        run: Run::Keyspace(write::vsetattr),
         ..VECTOR
     },
     Command {
@@ -146,7 +146,7 @@ pub static COMMANDS: &[Command] = &[
         summary: "Returns the elements most similar to a given vector or element.",
         complexity: "O(log(N)) where N is the number of elements, O(N) with TRUTH",
         args: "key:key format=<ELE|FP32|VALUES> vector_or_element [WITHSCORES] [WITHATTRIBS] [COUNT count:integer] [EPSILON max_distance:double] [EF search-exploration-factor:integer] [FILTER expression] [FILTER-EF max-filtering-effort:integer] [TRUTH] [NOTHREAD]",
-        run: Run::Shard(search::vsim),
+        run: Run::Keyspace(search::vsim),
         ..VECTOR
     },
 ];

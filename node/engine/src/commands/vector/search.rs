@@ -138,7 +138,7 @@ pub(super) fn vsim(call: &mut Call<'_>) -> CommandResult {
     };
     let mut search = suspended.unwrap_or_else(|| options.start_search(set, &vector));
     // A search cannot be suspended inside a transaction or on a node with several command threads.
-    let may_suspend = !call.in_exec && call.services.slot_distribution().shards() == 1;
+    let may_suspend = !call.in_exec && call.services.slot_distribution().command_threads() == 1;
     let mut work = if may_suspend { budget } else { usize::MAX };
     let is_done = set.resume_search(&mut search, &mut work, |attributes| match &options.filter {
         None => (true, 0),

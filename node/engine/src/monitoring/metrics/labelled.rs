@@ -7,7 +7,7 @@ use crate::replication::{LinkState, Upstream};
 use crate::report::commands::{CommandStat, Latency};
 use crate::report::keyspace::Database;
 use crate::report::replication::ReplicaInfo;
-use crate::report::{NodeReport, ShardReport};
+use crate::report::{CommandThreadReport, NodeReport};
 use crate::stats::process;
 
 /// Writes the metrics derived from the node report.
@@ -225,21 +225,25 @@ fn cluster(node: &NodeReport, out: &mut Exposition) {
 }
 
 /// Writes the metrics derived from the first command thread's report.
-pub(super) fn write_shard(shard: &ShardReport, node: &NodeReport, out: &mut Exposition) {
+pub(super) fn write_command_thread(
+    thread_report: &CommandThreadReport,
+    node: &NodeReport,
+    out: &mut Exposition,
+) {
     let help = "Ratio of resident memory to used memory.";
-    let ratio = shard.memory.fragmentation();
+    let ratio = thread_report.memory.fragmentation();
     out.single("redis_memory_fragmentation_ratio", Kind::Gauge, help, ratio);
     let count = match node.server.is_cluster {
         true => 1,
         false => node.params.databases,
     };
-    databases(&shard.keyspace.0, count, out);
-    commands(&shard.commands.0, out);
-    if let Some(latencies) = &shard.latencies {
+    databases(&thread_report.keyspace.0, count, out);
+    commands(&thread_report.commands.0, out);
+    if let Some(latencies) = &thread_report.latencies {
         percentiles(&latencies.0, out);
         histograms(&latencies.0, out);
     }
-    let errors = &shard.errors.0;
+    let errors = &thread_report.errors.0;
     if errors.total() > 0 || errors.iter().next().is_some() {
         out.family(
             "redis_errors_total",
@@ -250,7 +254,7 @@ pub(super) fn write_shard(shard: &ShardReport, node: &NodeReport, out: &mut Expo
     for (code, count) in errors.iter() {
         out.series("redis_errors_total", &[("err", code)], count as f64);
     }
-    slowlog(shard, out);
+    slowlog(thread_report, out);
 }
 
 /// Writes per-database metrics. Includes empty databases, so that a series drops to zero instead of disappearing.
@@ -364,13 +368,13 @@ fn histograms(latencies: &[Latency], out: &mut Exposition) {
 }
 
 /// Writes the metrics from SLOWLOG and LATENCY LATEST.
-fn slowlog(shard: &ShardReport, out: &mut Exposition) {
-    let last = shard.slow.newest.first();
+fn slowlog(thread_report: &CommandThreadReport, out: &mut Exposition) {
+    let last = thread_report.slow.newest.first();
     for (name, help, value) in [
         (
             "redis_slowlog_length",
             "Number of entries in the slow log.",
-            shard.slow.len as f64,
+            thread_report.slow.len as f64,
         ),
         (
             "redis_slowlog_last_id",
@@ -385,7 +389,7 @@ fn slowlog(shard: &ShardReport, out: &mut Exposition) {
     ] {
         out.single(name, Kind::Gauge, help, value);
     }
-    let events = &shard.events.0;
+    let events = &thread_report.events.0;
     if events.is_empty() {
         return;
     }

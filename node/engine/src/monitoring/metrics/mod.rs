@@ -17,25 +17,29 @@ pub use exposition::Style;
 
 use self::exposition::{Exposition, Kind};
 use crate::report::server::cpu_fields;
-use crate::report::{NodeReport, ShardReport};
+use crate::report::{CommandThreadReport, NodeReport};
 
 /// Renders all metrics. The second argument is the first command thread's latest report and its age, if there is one
 /// yet.
-pub fn render(node: &NodeReport, shard: Option<(&ShardReport, Duration)>, style: Style) -> String {
+pub fn render(
+    node: &NodeReport,
+    thread_report: Option<(&CommandThreadReport, Duration)>,
+    style: Style,
+) -> String {
     let mut out = Exposition::new(style);
     out.single("redis_up", Kind::Gauge, "Whether the node is up.", 1.0);
     node.server.fields(&mut out);
     node.persistence.fields(&mut out);
     node.replication.fields(&mut out);
     labelled::write_node(node, &mut out);
-    let thread = shard.and_then(|(shard, _)| shard.thread);
+    let thread = thread_report.and_then(|(thread_report, _)| thread_report.thread);
     cpu_fields(node.cpu, thread, &mut out);
-    if let Some((shard, _)) = shard {
-        shard.clients.fields(&mut out);
-        shard.memory.fields(&mut out);
-        shard.counters.fields(&mut out);
-        labelled::write_shard(shard, node, &mut out);
+    if let Some((thread_report, _)) = thread_report {
+        thread_report.clients.fields(&mut out);
+        thread_report.memory.fields(&mut out);
+        thread_report.counters.fields(&mut out);
+        labelled::write_command_thread(thread_report, node, &mut out);
     }
-    native::write(node, shard.map(|(_, age)| age), &mut out);
+    native::write(node, thread_report.map(|(_, age)| age), &mut out);
     out.finish()
 }

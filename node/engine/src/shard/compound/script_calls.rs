@@ -166,7 +166,7 @@ impl Shard {
             .map_err(script_routing_error)?;
         // The key's slot is migrating and Raft has yet to commit its owner. Had the script declared the key, it would
         // have waited before starting.
-        if self.slot_transfers.is_running() && self.awaits_outcome(command, args) {
+        if self.slot_transfers.is_running() && self.awaits_slot_owner(command, args) {
             return Err(NOT_LOCAL);
         }
         // A script that has already written is not stopped halfway.

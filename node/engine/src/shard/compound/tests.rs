@@ -152,13 +152,13 @@ fn slow_script_causes_busy_errors() {
     let endless = "while true do end";
     let (reply, stop) = fixture.run_as(&mut caller, &[&["EVAL", endless, "0"]]);
     assert_eq!((reply.as_str(), stop), ("", Stop::Blocked));
-    assert!(fixture.shard.is_busy());
+    assert!(fixture.shard.has_suspended_script());
     assert!(fixture.run(&[&["GET", "k"]]).starts_with("-BUSY "));
     assert!(fixture.run(&[&["FUNCTION", "KILL"]]).starts_with("-BUSY "));
     fixture.shard.tick();
     assert_eq!(fixture.run(&[&["SCRIPT", "KILL"]]), "+OK");
     fixture.shard.tick();
-    assert!(!fixture.shard.is_busy());
+    assert!(!fixture.shard.has_suspended_script());
     assert_eq!(fixture.run(&[&["GET", "k"]]), "$-1");
     let deliveries = fixture.shard.take_deliveries();
     let delivery = deliveries
@@ -177,14 +177,14 @@ fn slow_script_is_journalled_on_completion() {
     let mut caller = Session::new(client(7), Login::internal());
     let long = "redis.call('set', 'k', 'v') for i = 1, 3e7 do end redis.call('incr', 'n')";
     fixture.run_as(&mut caller, &[&["EVAL", long, "0"]]);
-    assert!(fixture.shard.is_busy());
+    assert!(fixture.shard.has_suspended_script());
     assert_eq!(fixture.shard.flush_journal(), None);
     assert!(
         fixture
             .run(&[&["SCRIPT", "KILL"]])
             .starts_with("-UNKILLABLE ")
     );
-    while fixture.shard.is_busy() {
+    while fixture.shard.has_suspended_script() {
         fixture.shard.resume_script(Duration::from_millis(8));
     }
     assert_eq!(fixture.journal(), "SELECT 0 MULTI set k v incr n EXEC");
@@ -198,7 +198,7 @@ fn role_change_aborts_script() {
         &[&["EVAL", "while true do end", "0"]],
     );
     fixture.shard.abort_script();
-    assert!(!fixture.shard.is_busy());
+    assert!(!fixture.shard.has_suspended_script());
     let request = OwnedRequest::new([b"DBSIZE".as_slice()].into_iter());
     let replayed = fixture
         .shard

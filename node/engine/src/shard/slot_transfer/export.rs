@@ -11,7 +11,7 @@ use almandine_storage::{Db, KeyUse, SlotExport};
 
 use super::{TransferError, TransferStep};
 use crate::commands::table;
-use crate::process::buffers::{Account, Charge};
+use crate::process::buffers::{Account, MemoryCharge};
 use crate::replication::STREAM_LIMITS;
 use crate::shard::{Requests, Shard};
 
@@ -54,7 +54,7 @@ pub(super) struct Export {
     /// Writes that the target has yet to receive.
     backlog: Vec<u8>,
     /// Exempts `backlog` from `maxmemory`.
-    charge: Charge,
+    charge: MemoryCharge,
     /// [`Db::flushes`] when the attempt started.
     flushes: u64,
     has_missed_writes: bool,
@@ -146,7 +146,7 @@ impl Shard {
                 slots,
                 stage,
                 backlog: Vec::new(),
-                charge: Charge::new(Account::Replication, 0),
+                charge: MemoryCharge::new(Account::Replication, 0),
                 flushes: db.flushes(),
                 has_missed_writes: false,
             }

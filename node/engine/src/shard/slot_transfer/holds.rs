@@ -20,8 +20,9 @@ impl Shard {
         args: Args<'_>,
         session: &Session,
     ) -> bool {
-        let waits =
-            |command, args| self.awaits_outcome(command, args) || self.is_throttled(command, args);
+        let waits = |command, args| {
+            self.awaits_slot_owner(command, args) || self.is_throttled(command, args)
+        };
         match session
             .transaction
             .as_ref()
@@ -33,7 +34,8 @@ impl Shard {
                     .queued
                     .iter()
                     .any(|queued| waits(table::entry(queued.id), queued.request.args()))
-                    || conditions::keys(args).any(|(_, key)| self.is_undecided(Slot::of(key), true))
+                    || conditions::keys(args)
+                        .any(|(_, key)| self.is_owner_undecided(Slot::of(key), true))
             }
         }
     }
@@ -49,15 +51,15 @@ impl Shard {
     ) -> bool {
         self.slot_transfers.is_running
             && error.code() == "MOVED"
-            && self.awaits_outcome(command, args)
+            && self.awaits_slot_owner(command, args)
     }
 
     /// Whether a command must not run before the Raft log determines which shard owns its slot.
     #[cold]
-    pub(in crate::shard) fn awaits_outcome(&self, command: &Command, args: Args<'_>) -> bool {
+    pub(in crate::shard) fn awaits_slot_owner(&self, command: &Command, args: Args<'_>) -> bool {
         let (writes, transfers) = (may_write(command), &self.slot_transfers);
         any_key(command, args, |key| {
-            self.is_undecided(Slot::of(key), writes)
+            self.is_owner_undecided(Slot::of(key), writes)
         })
         .unwrap_or_else(|| {
             // FLUSHALL, or a script without keys, may change any slot.
@@ -67,11 +69,14 @@ impl Shard {
                         .export
                         .as_ref()
                         .is_some_and(|export| export.stage >= ExportStage::Paused)
-                    || transfers.imports.values().any(|import| import.is_sealed))
+                    || transfers
+                        .imports
+                        .values()
+                        .any(|import| import.is_fully_confirmed))
         })
     }
 
-    fn is_undecided(&self, slot: Slot, writes: bool) -> bool {
+    fn is_owner_undecided(&self, slot: Slot, writes: bool) -> bool {
         let transfers = &self.slot_transfers;
         let stage = transfers
             .export
@@ -84,7 +89,7 @@ impl Shard {
             || transfers
                 .imports
                 .values()
-                .any(|import| import.is_sealed && import.slots.contains(slot))
+                .any(|import| import.is_fully_confirmed && import.slots.contains(slot))
     }
 
     /// Whether a write would outrun the export, or make it send a large value again.

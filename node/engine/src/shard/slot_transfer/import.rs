@@ -57,7 +57,7 @@ pub(super) struct Import {
     /// The database's count of flushes when the attempt started.
     flushes: u64,
     /// Whether [`Checkpoint::Final`] was confirmed, so that this node may become the owner at any moment.
-    pub(super) is_sealed: bool,
+    pub(super) is_fully_confirmed: bool,
 }
 
 impl Shard {
@@ -67,7 +67,7 @@ impl Shard {
     /// Fails if the attempt has ended.
     pub fn prepare_import(&mut self, attempt: Attempt) -> TransferStep<()> {
         let slots = self.slots_of(attempt)?;
-        if !self.may_change_copies() || self.cluster.lacks_lease() {
+        if !self.may_write_migrated_keys() || self.cluster.lacks_lease() {
             return Ok(None);
         }
         let mut import = self
@@ -84,7 +84,7 @@ impl Shard {
                 keys_end: None,
                 bytes: 0,
                 flushes: self.dbs[0].flushes(),
-                is_sealed: false,
+                is_fully_confirmed: false,
             });
         self.trim_slice(&mut import.leftovers);
         let is_ready = import.leftovers.is_done();
@@ -122,9 +122,9 @@ impl Shard {
         requests: Requests<'_>,
     ) -> TransferStep<()> {
         let imported = self.import(attempt)?.bytes;
-        if !self.may_change_copies()
+        if !self.may_write_migrated_keys()
             || self.is_import_ahead()
-            || !self.make_room(requests.buffer.len(), imported)?
+            || !self.evict_for_import(requests.buffer.len(), imported)?
         {
             return Ok(None);
         }
@@ -210,7 +210,7 @@ impl Shard {
     }
 
     /// Evicts keys if the policy allows it. Returns whether `bytes` more fit now.
-    fn make_room(&mut self, bytes: usize, imported: u64) -> Result<bool, TransferError> {
+    fn evict_for_import(&mut self, bytes: usize, imported: u64) -> Result<bool, TransferError> {
         let limit = self.params.maxmemory;
         let evicts = self.params.maxmemory_policy != Policy::NoEviction;
         let needed = if evicts {
@@ -264,9 +264,10 @@ impl Shard {
                 .effects
                 .emit(Effect::Persistence(PersistenceRequest::Fsync));
         }
-        let is_safe = status == ReplyStatus::Safe && is_synced && self.may_change_copies();
+        let is_safe = status == ReplyStatus::Safe && is_synced && self.may_write_migrated_keys();
         let confirmed = self.replicas_at(offset).filter(|_| is_safe);
-        self.import(attempt)?.is_sealed |= checkpoint == Checkpoint::Final && confirmed.is_some();
+        self.import(attempt)?.is_fully_confirmed |=
+            checkpoint == Checkpoint::Final && confirmed.is_some();
         Ok(confirmed)
     }
 

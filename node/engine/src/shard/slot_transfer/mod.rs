@@ -148,12 +148,12 @@ impl Shard {
 
     /// Whether the keyspace is a primary's, and no script is halfway through changing it.
     fn may_transfer(&self) -> bool {
-        self.has_valid_dataset() && !self.role.is_replica() && !self.is_busy()
+        self.has_valid_dataset() && !self.role.is_replica() && !self.has_suspended_script()
     }
 
     /// Like [`Shard::may_transfer`], for steps that write. A planned failover or a shutdown needs a fixed replication
     /// offset.
-    fn may_change_copies(&self) -> bool {
+    fn may_write_migrated_keys(&self) -> bool {
         self.may_transfer() && !self.node.pause.suspends_expiry(self.now_ms)
     }
 }

@@ -153,7 +153,7 @@ impl Pair {
         chunk.is_complete
     }
 
-    fn seal(&mut self) {
+    fn pause_and_confirm(&mut self) {
         assert!(self.step(ExportStage::Paused));
         assert!(matches!(
             self.shard(TARGET)
@@ -221,7 +221,7 @@ fn the_target_ends_up_identical_under_random_writes() {
             pair.tick();
         }
         assert!(steps > 10, "only {steps} steps overlapped with writes");
-        pair.seal();
+        pair.pause_and_confirm();
         let digest = pair.run(SOURCE, "DEBUG DIGEST").expect("reads do not wait");
         assert!(
             digest.starts_with('+') && !digest.starts_with("+00000000"),
@@ -236,7 +236,7 @@ fn the_target_ends_up_identical_under_random_writes() {
 fn only_writes_to_the_moving_slots_wait_and_only_a_log_entry_resumes_them() {
     let mut pair = Pair::new(1);
     pair.run(SOURCE, "SET bar 1");
-    pair.seal();
+    pair.pause_and_confirm();
     pair.now_ms += 3_600_000;
     pair.tick();
     for line in [
@@ -291,7 +291,7 @@ fn imported_keys_expire_only_on_the_source() {
     for (line, reply) in [("DBSIZE", ":0"), ("KEYS *", "*0"), ("RANDOMKEY", "$-1")] {
         assert_eq!(pair.run(TARGET, line).as_deref(), Some(reply));
     }
-    pair.seal();
+    pair.pause_and_confirm();
     pair.commit(FINISH);
     pair.tick();
     assert_eq!(pair.run(TARGET, "EXISTS bar {bar}h").as_deref(), Some(":2"));

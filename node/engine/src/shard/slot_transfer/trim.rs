@@ -56,8 +56,9 @@ impl Shard {
             .map(|member| (view.topology.cluster, member.shard));
         let has_left = std::mem::replace(&mut self.slot_transfers.home, home) != home;
         // Copies must not become visible when this node leaves its shard, or CLUSTER SETSLOT or ADDSLOTS returns a slot to it.
-        let is_exposed =
-            |slot: &Slot| has_left || view.routing.owns(*slot) || view.routing.is_open(*slot);
+        let is_exposed = |slot: &Slot| {
+            has_left || view.routing.owns(*slot) || view.routing.is_migrating_or_importing(*slot)
+        };
         let mut exposed = Trim::new(&previous.slots.into_iter().filter(is_exposed).collect());
         while self.is_serving() && !self.role.is_replica() && !exposed.is_done() {
             self.trim_slice(&mut exposed);
@@ -65,8 +66,8 @@ impl Shard {
     }
 
     /// Continues deleting obsolete copies. Called on every tick.
-    pub(in crate::shard) fn trim_copies(&mut self) {
-        if !self.slot_transfers.trim.is_done() && self.may_change_copies() {
+    pub(in crate::shard) fn delete_unowned_keys(&mut self) {
+        if !self.slot_transfers.trim.is_done() && self.may_write_migrated_keys() {
             let mut trim = std::mem::take(&mut self.slot_transfers.trim);
             self.trim_slice(&mut trim);
             self.slot_transfers.trim = trim;

@@ -115,7 +115,7 @@ impl ClusterDriver {
         Bootstrap::may_dial_seeds(&self.machine, self.local_data().as_ref())
     }
 
-    pub(super) fn warn_of_stray_keys(&self) {
+    pub(super) fn warn_of_keys_without_slots(&self) {
         if (self.local_data()).is_some_and(|data| Bootstrap::has_stray_keys(&self.machine, &data)) {
             warn!(
                 "This node has keys but no slots, so it cannot join a new cluster. Run FLUSHALL to discard the keys, \

@@ -92,11 +92,11 @@ impl ClusterDriver {
     /// Records the address that the host name in `cluster-announce-ip` resolved to.
     pub(in super::super) fn record_announced_ip(&mut self, name: String, ip: IpAddr) {
         self.discovery.announced = Some((name, ip));
-        self.readdress();
+        self.apply_announced_address();
     }
 
     /// Applies the announced address. Until a host name has resolved, the address observed by peers is used.
-    pub(super) fn readdress(&mut self) {
+    pub(super) fn apply_announced_address(&mut self) {
         let params = self.node.params();
         let mut address = membership::address(&params);
         if let Some((name, ip)) = &self.discovery.announced

@@ -69,7 +69,7 @@ pub(super) struct Ring(Rc<RefCell<State>>);
 
 struct State {
     queues: Queues,
-    slots: Vec<Option<Slot>>,
+    slots: Vec<Option<SocketState>>,
     free: Vec<u32>,
     /// The connections that have operations to submit.
     dirty: Vec<u32>,
@@ -103,7 +103,7 @@ impl PollState {
 }
 
 /// The ring's state for one connection: a slot in its connection table, unrelated to hash slots.
-struct Slot {
+struct SocketState {
     fd: OwnedFd,
     /// Wakes the connection.
     waker: Option<Waker>,
@@ -264,7 +264,7 @@ impl State {
     }
 
     fn add(&mut self, fd: OwnedFd) -> u32 {
-        let slot = Slot {
+        let slot = SocketState {
             fd,
             waker: None,
             inbox: VecDeque::new(),
@@ -295,7 +295,7 @@ impl State {
     }
 
     /// Returns a slot. Its socket and the kernel refer to an index only while the slot exists.
-    fn slot(&mut self, index: u32) -> &mut Slot {
+    fn slot(&mut self, index: u32) -> &mut SocketState {
         let slot = self.slots[index as usize].as_mut();
         slot.expect("a slot outlives all uses of its index")
     }
@@ -551,14 +551,14 @@ impl Drop for State {
     }
 }
 
-impl Slot {
+impl SocketState {
     /// Returns whether the connection has seen neither EOF nor an error.
     fn is_open(&self) -> bool {
         self.send_error.is_none() && self.end.is_none()
     }
 
     fn poll(&mut self, index: u32, queues: &mut Queues) {
-        let Slot { fd, is_dropped, .. } = self;
+        let SocketState { fd, is_dropped, .. } = self;
         for (side, polled) in [
             (Side::Read, &mut self.readable),
             (Side::Write, &mut self.writable),

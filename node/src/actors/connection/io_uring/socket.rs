@@ -13,7 +13,7 @@ use super::super::store_waker;
 use super::buffers::BUFFER_SIZE;
 use super::direct::receive_into;
 use super::outgoing::Outgoing;
-use super::{OUT_MAX, PollState, Receive, RecvChunk, Ring, Slot, State, is_disabled};
+use super::{OUT_MAX, PollState, Receive, RecvChunk, Ring, SocketState, State, is_disabled};
 
 /// Reads and writes of at least this many bytes bypass the ring, because the copy would cost more than the ring saves.
 const DIRECT_IO_MIN: usize = 32 * 1024;
@@ -266,7 +266,7 @@ impl State {
     }
 }
 
-impl Slot {
+impl SocketState {
     /// Returns whether more output may be queued.
     fn can_queue(&self) -> bool {
         !self.is_sending && self.out.copied() < OUT_MAX && !is_disabled()

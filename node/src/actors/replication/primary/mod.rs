@@ -50,10 +50,10 @@ use crate::actors::failure_detector::messages::DataChanged;
 use crate::actors::handshake::Handshakes;
 use crate::actors::persistence::PersistenceActor;
 use crate::actors::replication::ReplicationActor;
-use crate::actors::replication::messages::{AnnounceShutdown, TermStarted};
+use crate::actors::replication::messages::{AnnounceShutdown, ReplicationIdChanged};
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::handle::LocalShard;
-use crate::actors::shard::messages::{ContinueStream, EndFailover, FollowError};
+use crate::actors::shard::messages::{ContinueStream, EndFailover, ReplicaError};
 
 /// Part of the error that a primary returns for PSYNC FAILOVER.
 const ALREADY_PRIMARY: &str = "can't be sent to a master";
@@ -180,12 +180,12 @@ impl From<MailboxError> for LinkError {
     }
 }
 
-impl From<FollowError> for LinkError {
-    fn from(error: FollowError) -> Self {
+impl From<ReplicaError> for LinkError {
+    fn from(error: ReplicaError) -> Self {
         match error {
-            FollowError::RoleChanged => LinkError::RoleChanged,
-            FollowError::Unpreserved => LinkError::Unpreserved,
-            FollowError::Refused(cause) => LinkError::Incompatible(cause),
+            ReplicaError::RoleChanged => LinkError::RoleChanged,
+            ReplicaError::Unpreserved => LinkError::Unpreserved,
+            ReplicaError::Refused(cause) => LinkError::Incompatible(cause),
         }
     }
 }
@@ -289,7 +289,7 @@ impl Link {
 
     /// Connects, syncs and replicates until an error occurs.
     async fn attempt(&self) -> Result<std::convert::Infallible, LinkError> {
-        if self.node.persistence.is_loading() && self.node.replication.is_emptied() {
+        if self.node.persistence.is_loading() && self.node.replication.is_flushed_for_resync() {
             return Err(LinkError::Rewinding);
         }
         self.set_state(LinkState::Connecting);
@@ -343,7 +343,7 @@ impl Link {
             })
             .await??;
         if journal.history().id() != before {
-            self.supervisor.do_send(TermStarted);
+            self.supervisor.do_send(ReplicationIdChanged);
         }
         info!(
             offset,

@@ -39,10 +39,10 @@ pub(super) async fn preserve(
         return Ok(None);
     };
     let journal = &link.node.journal;
-    let (terms, history, to) = (journal.term_changes(), journal.history(), journal.offset());
+    let (id_changes, history, to) = (journal.id_changes(), journal.history(), journal.offset());
     let suffix = |from| Suffix {
         node: view.myself.to_hex(),
-        term: history.id(),
+        replid: history.id(),
         from,
         to,
     };
@@ -61,7 +61,7 @@ pub(super) async fn preserve(
         Divergence::Dataset => is_requested,
         Divergence::Suffix { from } => {
             let (node, suffix, history) = (link.node.clone(), suffix(from), history.clone());
-            on_thread(move || save_commands(&node, suffix, terms, &history)).await?
+            on_thread(move || save_commands(&node, suffix, id_changes, &history)).await?
         }
     };
     if !is_saved && link.shard.send(HasData).await? {
@@ -109,7 +109,7 @@ async fn on_thread<T: Send + 'static>(
 fn save_commands(
     node: &Arc<Node>,
     suffix: Suffix,
-    terms: u64,
+    id_changes: u64,
     history: &History,
 ) -> io::Result<bool> {
     let (from, to) = (suffix.from, suffix.to);
@@ -117,7 +117,7 @@ fn save_commands(
     let read = |at, into: &mut Vec<u8>| {
         read_stream(node, history, &mut files, at, into)?;
         // After a change of replication ID, these offsets may belong to a different stream.
-        match node.journal.term_changes() == terms {
+        match node.journal.id_changes() == id_changes {
             true => Ok(()),
             false => Err(io::Error::new(
                 io::ErrorKind::StaleNetworkFileHandle,

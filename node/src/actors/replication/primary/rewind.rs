@@ -22,7 +22,7 @@ pub(super) async fn rewind(
     offset: u64,
 ) -> Result<bool, LinkError> {
     let node = &link.node;
-    if node.replication.is_emptied() {
+    if node.replication.is_flushed_for_resync() {
         return Ok(false);
     }
     let undone = undone(&node.journal, offset);

@@ -14,7 +14,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::connection::Connection;
 use super::{Link, LinkError};
-use crate::actors::shard::messages::FollowError;
+use crate::actors::shard::messages::ReplicaError;
 
 /// The interval between periodic acknowledgements.
 const ACK_INTERVAL: Duration = Duration::from_secs(1);
@@ -113,7 +113,7 @@ fn apply(
         let (buffer, used) = (&connection.unread, last.end as usize);
         let applied = link.local.if_role_unchanged(link.role_epoch, |shard| {
             let applied = shard.apply_stream(Moment::now(), Requests { buffer, batch });
-            applied.map_err(FollowError::Refused)
+            applied.map_err(ReplicaError::Refused)
         })?;
         wants_acknowledgement |= applied.wants_ack;
         connection.consume(used);

@@ -19,7 +19,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tracing::warn;
 
-use super::lag::Lag;
+use super::lag::StreamSource;
 use super::spool::Spool;
 use super::stream::{process_acks, read, wait_for_journal, write};
 use super::{Link, LinkError, ReplicaLinkActor};
@@ -52,7 +52,7 @@ impl Handler<SnapshotPart> for ReplicaLinkActor {
 }
 
 /// Sends a snapshot. Returns the offset at which the stream continues, and the source of that stream.
-pub(super) async fn send(link: &mut Link) -> Result<(u64, Lag), LinkError> {
+pub(super) async fn send(link: &mut Link) -> Result<(u64, StreamSource), LinkError> {
     let mut sync = FullSync::start(link);
     while sync.stage == Stage::Queued {
         sync.wait(link).await?;
@@ -66,7 +66,7 @@ pub(super) async fn send(link: &mut Link) -> Result<(u64, Lag), LinkError> {
     let supports_eof = link.sync_request.replconf.capa_eof;
     let rdb_only = link.sync_request.replconf.rdb_only;
     match supports_eof {
-        true => sync.send_marked(link).await?,
+        true => sync.send_with_eof_marker(link).await?,
         false => sync.send_sized(link).await?,
     }
     while rdb_only || (supports_eof && !sync.is_acknowledged) {
@@ -112,7 +112,7 @@ struct FullSync {
     last_io: Instant,
     /// The replication offset of the snapshot.
     offset: u64,
-    lag: Lag,
+    lag: StreamSource,
 }
 
 impl FullSync {
@@ -121,7 +121,7 @@ impl FullSync {
         let snapshot = node.next_snapshot_id();
         link.shard.do_send(TakeSnapshot {
             id: snapshot,
-            purpose: Purpose::Replica(link.sync_request.replconf.family(), link.replica.id),
+            purpose: Purpose::Replica(link.sync_request.replconf.rdb_family(), link.replica.id),
             to: link.snapshots.clone(),
         });
         let mut clock = interval(KEEPALIVE_INTERVAL);
@@ -141,12 +141,12 @@ impl FullSync {
             clock,
             last_io: Instant::now(),
             offset: 0,
-            lag: Lag::default(),
+            lag: StreamSource::default(),
         }
     }
 
     /// Sends the snapshot between two EOF markers.
-    async fn send_marked(&mut self, link: &mut Link) -> Result<(), LinkError> {
+    async fn send_with_eof_marker(&mut self, link: &mut Link) -> Result<(), LinkError> {
         let mark =
             Id::new(link.node.seed ^ self.snapshot ^ self.offset.rotate_left(32)).to_string();
         self.push(link, format!("$EOF:{mark}\r\n").as_bytes())
@@ -259,7 +259,7 @@ impl FullSync {
             _ if part.id != self.snapshot => {}
             SnapshotPiece::Started { offset, .. } => {
                 (self.stage, self.offset) = (Stage::Running, offset);
-                self.lag = Lag::spilling(link);
+                self.lag = StreamSource::spilling(link);
             }
             SnapshotPiece::Bytes(bytes) => self.parts.push_back(Arc::new(bytes)),
             SnapshotPiece::Urgent if self.spilling == Spilling::NotYet => {

@@ -22,27 +22,27 @@ const SPILL_AT: u64 = 4 << 20;
 
 /// The source of a replica's stream.
 #[derive(Debug, Default)]
-pub(super) struct Lag {
+pub(super) struct StreamSource {
     aof_cursor: Option<FileCursor>,
     /// The stream from the replica's offset on; the backlog has the rest. `None` once the replica has caught up.
     spilled: Option<Spool>,
     over_limit_since: Option<Instant>,
 }
 
-impl Lag {
+impl StreamSource {
     /// Creates the source for a partial resync. `aof_cursor` is set if the offset is no longer in the backlog.
     pub(super) fn new(aof_cursor: Option<FileCursor>) -> Self {
-        Lag {
+        StreamSource {
             aof_cursor,
-            ..Lag::default()
+            ..StreamSource::default()
         }
     }
 
     /// Creates the source for a full resync.
     pub(super) fn spilling(link: &Link) -> Self {
-        Lag {
+        StreamSource {
             spilled: (link.node.params().repl_spill_limit > 0).then(Spool::default),
-            ..Lag::default()
+            ..StreamSource::default()
         }
     }
 
@@ -51,7 +51,7 @@ impl Lag {
         self.aof_cursor.is_some()
     }
 
-    /// Returns the journal offset past which [`Lag::spill`] has work, for a replica at `offset`.
+    /// Returns the journal offset past which [`StreamSource::spill`] has work, for a replica at `offset`.
     pub(super) fn spill_after(&self, link: &Link, offset: u64) -> Option<u64> {
         let spilled = self.spilled.as_ref()?;
         let threshold = SPILL_AT.min(link.node.params().repl_backlog_size / 2);

@@ -36,7 +36,7 @@ use almandine_engine::replication::{Replica, ReplicaState, SyncKind, SyncRequest
 use almandine_engine::stats::bump;
 use tracing::{info, warn};
 
-use self::lag::Lag;
+use self::lag::StreamSource;
 use crate::actors::connection::ActorMailbox;
 use crate::actors::connection::messages::{Attach, Deliver, Kill};
 use crate::actors::connection::workers::ConnectionPermit;
@@ -211,7 +211,7 @@ impl Link {
                         almandine_engine::process::moment::now_ms(),
                     );
                     self.replica.set_state(ReplicaState::Online);
-                    return stream::send(self, offset, Lag::new(cursor)).await;
+                    return stream::send(self, offset, StreamSource::new(cursor)).await;
                 }
                 Err(reason) => {
                     self.node

@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use almandine_catalog::Args;
 use almandine_engine::node::Node;
-use almandine_engine::process::buffers::{Account, Charge};
+use almandine_engine::process::buffers::{Account, MemoryCharge};
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::SyncKind;
 use almandine_engine::stats::bump;
 use almandine_protocol::{Batch, Limits, Parser, number};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
-use super::lag::Lag;
+use super::lag::StreamSource;
 use super::{Link, LinkError};
 use crate::actors::shard::messages::Acknowledged;
 
@@ -45,9 +45,9 @@ pub(super) struct Outgoing {
 pub(super) async fn send(
     link: &mut Link,
     mut offset: u64,
-    mut lag: Lag,
+    mut lag: StreamSource,
 ) -> Result<Infallible, LinkError> {
-    let _charge = Charge::new(Account::Replication, READ_SIZE);
+    let _charge = MemoryCharge::new(Account::Replication, READ_SIZE);
     let mut outgoing = Outgoing {
         bytes: std::mem::take(&mut link.unsent),
         ..Outgoing::default()
@@ -238,13 +238,19 @@ fn handle_ack(link: &Link, args: Args<'_>) -> bool {
         return false;
     };
     let synced = offset(4).filter(|_| args.is(3, "fack"));
-    link.replica.set_leaving(args.is(args.len() - 1, "leaving"));
+    link.replica
+        .set_shutting_down(args.is(args.len() - 1, "leaving"));
     link.replica.confirm(acknowledged, synced, now_ms());
     true
 }
 
 /// Checks the replica's timeout and lag.
-fn check_limits(link: &Link, offset: u64, lag: &mut Lag, due: Instant) -> Result<(), LinkError> {
+fn check_limits(
+    link: &Link,
+    offset: u64,
+    lag: &mut StreamSource,
+    due: Instant,
+) -> Result<(), LinkError> {
     // While this thread was blocked, acknowledgements waited in the socket.
     let blocked_ms = i64::try_from(due.elapsed().as_millis()).unwrap_or(i64::MAX);
     let silence_ms = (now_ms() - link.replica.last_io_ms()).saturating_sub(blocked_ms);

@@ -33,7 +33,7 @@ pub(in crate::commands) fn migrate_slots(call: &mut Call<'_>, keyword: usize) ->
         return Err(CommandError::SYNTAX);
     }
     call.database(4)?;
-    require_cluster_rights(call)?;
+    check_migrateslots_permission(call)?;
     let (slots, target) = (parse_slots(call, keyword)?, find_target(call)?);
     let topology = topology(call)?;
     if let Some(slot) = slots.iter().find(|&slot| {
@@ -51,7 +51,7 @@ pub(in crate::commands) fn migrate_slots(call: &mut Call<'_>, keyword: usize) ->
 }
 
 /// Requires the ACL permission for CLUSTER MIGRATESLOTS, because that for MIGRATE does not cover topology changes.
-fn require_cluster_rights(call: &Call<'_>) -> CommandResult {
+fn check_migrateslots_permission(call: &Call<'_>) -> CommandResult {
     let equivalent = OwnedRequest::new([b"cluster".as_slice(), b"migrateslots"].into_iter());
     let (args, login) = (equivalent.args(), &call.session.login);
     let id = table::index().resolve_replayed(args)?;
@@ -151,7 +151,7 @@ fn slotstate(call: &mut Call<'_>) -> CommandResult {
         || call
             .cluster
             .slots()
-            .is_some_and(|view| view.routing.is_open(slot));
+            .is_some_and(|view| view.routing.is_migrating_or_importing(slot));
     let state = match topology.owner(slot).map(|(_, shard)| shard.primary) {
         None => format!("{slot} x "),
         Some(owner) if !is_moving => format!("{slot} = {owner}"),

@@ -20,7 +20,7 @@ const WRITE: Command = Command {
     group: Group::Hash,
     since: "7.4.0",
     complexity: "O(N) where N is the number of fields",
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 const READ: Command = Command {
@@ -32,7 +32,7 @@ const READ: Command = Command {
     since: "7.4.0",
     complexity: "O(N) where N is the number of fields",
     args: "key:key FIELDS fields=(numfields:integer field...)",
-    ..Command::PLAIN
+    ..Command::DEFAULTS
 };
 
 pub static COMMANDS: &[Command] = &[
@@ -41,7 +41,7 @@ pub static COMMANDS: &[Command] = &[
         arity: -6,
         summary: "Sets the TTL of hash fields in seconds.",
         args: "key:key seconds:integer [condition=<NX|XX|GT|LT>] FIELDS fields=(numfields:integer field...)",
-        run: Run::Shard(|call| expire::expire(call, Fields, ExpiryUnit::Seconds)),
+        run: Run::Keyspace(|call| expire::expire(call, Fields, ExpiryUnit::Seconds)),
         ..WRITE
     },
     Command {
@@ -49,13 +49,13 @@ pub static COMMANDS: &[Command] = &[
         arity: -6,
         summary: "Sets hash fields to expire at a Unix time in seconds.",
         args: "key:key unix-time-seconds:unix-time [condition=<NX|XX|GT|LT>] FIELDS fields=(numfields:integer field...)",
-        run: Run::Shard(|call| expire::expire(call, Fields, ExpiryUnit::UnixSeconds)),
+        run: Run::Keyspace(|call| expire::expire(call, Fields, ExpiryUnit::UnixSeconds)),
         ..WRITE
     },
     Command {
         name: "hexpiretime",
         summary: "Returns the Unix time, in seconds, at which hash fields expire.",
-        run: Run::Shard(|call| query::expiretime(call, Fields)),
+        run: Run::Keyspace(|call| query::expiretime(call, Fields)),
         ..READ
     },
     Command {
@@ -68,7 +68,7 @@ pub static COMMANDS: &[Command] = &[
         since: "8.0.0",
         summary: "Returns the values of hash fields and optionally changes their TTL.",
         args: "key:key [expiration=<EX seconds:integer|PX milliseconds:integer|EXAT unix-time-seconds:unix-time|PXAT unix-time-milliseconds:unix-time|PERSIST>] FIELDS fields=(numfields:integer field...)",
-        run: Run::Shard(hgetex),
+        run: Run::Keyspace(hgetex),
         ..WRITE
     },
     Command {
@@ -76,7 +76,7 @@ pub static COMMANDS: &[Command] = &[
         arity: -5,
         summary: "Removes the TTL of hash fields.",
         args: "key:key FIELDS fields=(numfields:integer field...)",
-        run: Run::Shard(|call| expire::persist(call, Fields)),
+        run: Run::Keyspace(|call| expire::persist(call, Fields)),
         ..WRITE
     },
     Command {
@@ -84,7 +84,7 @@ pub static COMMANDS: &[Command] = &[
         arity: -6,
         summary: "Sets the TTL of hash fields in milliseconds.",
         args: "key:key milliseconds:integer [condition=<NX|XX|GT|LT>] FIELDS fields=(numfields:integer field...)",
-        run: Run::Shard(|call| expire::expire(call, Fields, ExpiryUnit::Millis)),
+        run: Run::Keyspace(|call| expire::expire(call, Fields, ExpiryUnit::Millis)),
         ..WRITE
     },
     Command {
@@ -92,20 +92,20 @@ pub static COMMANDS: &[Command] = &[
         arity: -6,
         summary: "Sets hash fields to expire at a Unix time in milliseconds.",
         args: "key:key unix-time-milliseconds:unix-time [condition=<NX|XX|GT|LT>] FIELDS fields=(numfields:integer field...)",
-        run: Run::Shard(|call| expire::expire(call, Fields, ExpiryUnit::UnixMillis)),
+        run: Run::Keyspace(|call| expire::expire(call, Fields, ExpiryUnit::UnixMillis)),
         ..WRITE
     },
     Command {
         name: "hpexpiretime",
         summary: "Returns the Unix time, in milliseconds, at which hash fields expire.",
-        run: Run::Shard(|call| query::pexpiretime(call, Fields)),
+        run: Run::Keyspace(|call| query::pexpiretime(call, Fields)),
         ..READ
     },
     Command {
         name: "hpttl",
         summary: "Returns the remaining TTL of hash fields in milliseconds.",
         tips: &["nondeterministic_output"],
-        run: Run::Shard(|call| query::pttl(call, Fields)),
+        run: Run::Keyspace(|call| query::pttl(call, Fields)),
         ..READ
     },
     Command {
@@ -115,14 +115,14 @@ pub static COMMANDS: &[Command] = &[
         since: "8.0.0",
         summary: "Sets hash fields, optionally with a TTL.",
         args: "key:key [condition=<FNX|FXX>] [expiration=<EX seconds:integer|PX milliseconds:integer|EXAT unix-time-seconds:unix-time|PXAT unix-time-milliseconds:unix-time|KEEPTTL>] FIELDS fields=(numfields:integer data=(field value)...)",
-        run: Run::Shard(hsetex),
+        run: Run::Keyspace(hsetex),
         ..WRITE
     },
     Command {
         name: "httl",
         summary: "Returns the remaining TTL of hash fields in seconds.",
         tips: &["nondeterministic_output"],
-        run: Run::Shard(|call| query::ttl(call, Fields)),
+        run: Run::Keyspace(|call| query::ttl(call, Fields)),
         ..READ
     },
 ];

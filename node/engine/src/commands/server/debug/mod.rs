@@ -50,18 +50,18 @@ const fn subcommand(
     }
 }
 
-const MANY: usize = usize::MAX;
+const UNLIMITED: usize = usize::MAX;
 
 #[rustfmt::skip]
 const SUBCOMMANDS: &[Subcommand] = &[
-    subcommand("assert", 2..=MANY, control::assert, "ASSERT", &["Crash the node with a failed assertion."]),
+    subcommand("assert", 2..=UNLIMITED, control::assert, "ASSERT", &["Crash the node with a failed assertion."]),
     subcommand("change-repl-id", 2..=2, control::change_replication_id, "CHANGE-REPL-ID", &["Generate a new replication ID."]),
-    subcommand("client-eviction", 2..=MANY, control::client_eviction, "CLIENT-EVICTION", &["Not supported."]),
-    subcommand("clusterlink", 3..=MANY, control::cluster_link, "CLUSTERLINK KILL <to|from|all> <node-id>", &["Not supported."]),
+    subcommand("client-eviction", 2..=UNLIMITED, control::client_eviction, "CLIENT-EVICTION", &["Not supported."]),
+    subcommand("clusterlink", 3..=UNLIMITED, control::cluster_link, "CLUSTERLINK KILL <to|from|all> <node-id>", &["Not supported."]),
     subcommand("config-rewrite-force-all", 2..=2, control::rewrite_all, "CONFIG-REWRITE-FORCE-ALL", &["Like CONFIG REWRITE, but write all parameters."]),
     subcommand("dict-resizing", 3..=3, control::dict_resizing, "DICT-RESIZING <0|1>", &["Accepted without effect: tables grow a bucket at a time."]),
     subcommand("digest", 2..=2, digest::digest, "DIGEST", &["Return a digest of all keys and values."]),
-    subcommand("digest-value", 2..=MANY, digest::digest_value, "DIGEST-VALUE <key> [<key> ...]", &["Return a digest of each value, or zeros for a missing key."]),
+    subcommand("digest-value", 2..=UNLIMITED, digest::digest_value, "DIGEST-VALUE <key> [<key> ...]", &["Return a digest of each value, or zeros for a missing key."]),
     subcommand("error", 3..=3, control::error, "ERROR <text>", &["Reply with the given error."]),
     subcommand("htstats", 3..=4, inspect::htstats, "HTSTATS <dbid> [full]", &["Show hash table statistics for a database."]),
     subcommand("htstats-key", 3..=4, inspect::htstats_key, "HTSTATS-KEY <key> [full]", &["Show hash table statistics for a value."]),
@@ -70,8 +70,8 @@ const SUBCOMMANDS: &[Subcommand] = &[
     subcommand("loadaof", 2..=2, persistence::load_aof, "LOADAOF", &["Delete all keys and reload the AOF."]),
     subcommand("log", 3..=3, control::log, "LOG <message>", &["Write <message> to the log."]),
     subcommand("object", 3..=3, inspect::object, "OBJECT <key>", &["Show how a value is stored."]),
-    subcommand("oom", 2..=MANY, control::out_of_memory, "OOM", &["Crash the node with a simulated out-of-memory error."]),
-    subcommand("panic", 2..=MANY, control::panic, "PANIC", &["Crash the node with a panic."]),
+    subcommand("oom", 2..=UNLIMITED, control::out_of_memory, "OOM", &["Crash the node with a simulated out-of-memory error."]),
+    subcommand("panic", 2..=UNLIMITED, control::panic, "PANIC", &["Crash the node with a panic."]),
     subcommand("pause-cron", 3..=3, control::pause_cron, "PAUSE-CRON <0|1>", &["Pause (1) or resume (0) periodic tasks."]),
     subcommand("populate", 3..=5, control::populate, "POPULATE <count> [<prefix>] [<size>]", &[
         "Create <count> strings of <size> bytes named <prefix>:<n> (default prefix: `key`).",
@@ -83,14 +83,14 @@ const SUBCOMMANDS: &[Subcommand] = &[
     ]),
     subcommand("quicklist", 3..=4, inspect::quicklist, "QUICKLIST <key> [<0|1>]", &["Log the layout of a quicklist-encoded list."]),
     subcommand("quicklist-packed-threshold", 3..=3, control::packed_threshold, "QUICKLIST-PACKED-THRESHOLD <size>", &["Accepted without effect: every node of a list is packed."]),
-    subcommand("reload", 2..=MANY, reload::reload, "RELOAD [MERGE] [NOFLUSH] [NOSAVE]", &[
+    subcommand("reload", 2..=UNLIMITED, reload::reload, "RELOAD [MERGE] [NOFLUSH] [NOSAVE]", &[
         "Save the RDB file, delete all keys and load it again. MERGE overwrites existing keys, NOFLUSH skips the deletion,",
         "and NOSAVE loads the existing file.",
     ]),
-    subcommand("replicate", 3..=MANY, control::replicate, "REPLICATE <command> [<arg> ...]", &["Send a command to replicas and the AOF without running it."]),
+    subcommand("replicate", 3..=UNLIMITED, control::replicate, "REPLICATE <command> [<arg> ...]", &["Send a command to replicas and the AOF without running it."]),
     subcommand("replybuffer", 4..=4, control::reply_buffer, "REPLYBUFFER <PEAK-RESET-TIME <NEVER|RESET|ms> | RESIZING <0|1>>", &["Accepted without effect: a connection keeps no buffer for replies."]),
     subcommand("sdslen", 3..=3, inspect::sdslen, "SDSLEN <key>", &["Show the lengths and allocated sizes of a key and its string value."]),
-    subcommand("segfault", 2..=MANY, control::segfault, "SEGFAULT", &["Crash the node with SIGSEGV."]),
+    subcommand("segfault", 2..=UNLIMITED, control::segfault, "SEGFAULT", &["Crash the node with SIGSEGV."]),
     subcommand("set-active-expire", 3..=3, control::set_active_expire, "SET-ACTIVE-EXPIRE <0|1>", &["Enable (1) or disable (0) background expiry of keys."]),
     subcommand("sleep", 3..=3, control::sleep, "SLEEP <seconds>", &["Block command processing for <seconds>, which may be fractional."]),
     subcommand("structsize", 2..=2, inspect::structsize, "STRUCTSIZE", &["Show the sizes of the internal data structures."]),
@@ -198,8 +198,8 @@ pub(super) const DEBUG: Command = Command {
     summary: "Groups the subcommands for testing and debugging the server.",
     complexity: "Depends on the subcommand.",
     traits: Traits::SYSTEM.union(Traits::PROTECTED),
-    run: Run::EveryShard(debug),
-    ..Command::PLAIN
+    run: Run::EveryKeyspace(debug),
+    ..Command::DEFAULTS
 };
 
 #[cfg(test)]

@@ -135,7 +135,7 @@ impl AdoptedConfigs {
             if entry.primary.is_none() {
                 // If the shard already has a primary, this fails and the node stays a replica without slots.
                 let slots = slots.clone();
-                let _ = topology.apply(&Change::CarryOver { node, slots, epoch });
+                let _ = topology.apply(&Change::AdoptSlots { node, slots, epoch });
             }
         }
         let mut topology = partial?;
@@ -152,7 +152,7 @@ impl AdoptedConfigs {
         address.ip = address.ip.or(entry.address.ip);
         Admission {
             node,
-            join: 0,
+            join_seq: 0,
             kind: Kind::Data,
             address,
         }

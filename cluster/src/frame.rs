@@ -41,16 +41,16 @@ pub enum Body {
         applicant: JoinRequest,
         target_generation: Option<Generation>,
     },
-    /// The receiver was admitted with this Raft ID. `join` identifies its request.
+    /// The receiver was admitted with this Raft ID. `join_seq` identifies its request.
     Accepted {
         raft_id: RaftId,
-        join: u64,
+        join_seq: u64,
     },
-    /// The sender has left or joined another cluster. A cluster that admitted it by request `join` or an earlier one
+    /// The sender has left or joined another cluster. A cluster that admitted it by request `join_seq` or an earlier one
     /// must remove it.
     #[serde(rename = "Elsewhere")]
     JoinWithdrawn {
-        join: u64,
+        join_seq: u64,
     },
     /// The sender has had no Raft leader for a while and checks whether it is still a member.
     #[serde(rename = "Lost")]
@@ -64,10 +64,10 @@ pub enum Body {
     /// The sender's generation is newer than the receiver's, or the receiver has not joined it yet.
     #[serde(rename = "Call")]
     Rejoin,
-    /// The receiver is not a member of the newer generation that it tried to join. `join` identifies its request.
+    /// The receiver is not a member of the newer generation that it tried to join. `join_seq` identifies its request.
     #[serde(rename = "Dismissed")]
     RejoinRejected {
-        join: u64,
+        join_seq: u64,
     },
     /// A proposal forwarded to the Raft leader.
     #[serde(rename = "Ask")]

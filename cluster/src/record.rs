@@ -60,7 +60,7 @@ pub struct Identity {
     pub generation: Generation,
     pub raft_id: RaftId,
     /// Number of joins that the node has requested.
-    pub join: u64,
+    pub join_seq: u64,
     pub joining: Option<Joining>,
     /// The node that admitted this one, and its only known peer until it receives the log.
     pub sponsor: Option<Joining>,

@@ -53,7 +53,7 @@ fn raises_soft_limit() {
 
 #[test]
 fn hard_limit_lowers_maxclients() {
-    let node = start("firm", "ulimit -n 150", &["--threads", "2"]).expect("the node starts");
+    let node = start("hard-limit", "ulimit -n 150", &["--threads", "2"]).expect("the node starts");
     let mut first = node.client();
     assert_eq!(maxclients(&mut first), "22");
     assert!(
@@ -85,7 +85,7 @@ fn hard_limit_lowers_maxclients() {
 
 #[test]
 fn refuses_to_start_with_too_few_descriptors() {
-    match start("none", "ulimit -n 100", &["--threads", "2"]) {
+    match start("too-few-fds", "ulimit -n 100", &["--threads", "2"]) {
         Err(StartError::Exited { status, log }) => {
             assert_eq!(status.code(), Some(1));
             assert!(
@@ -160,7 +160,7 @@ fn maxclients_reserves_descriptors_for_files() {
     for threads in ["1", "32"] {
         let mut args = PERSISTENT.to_vec();
         args.extend(["--threads", threads]);
-        let node = start("crowd", "ulimit -n 600", &args).expect("the node starts");
+        let node = start("at-maxclients", "ulimit -n 600", &args).expect("the node starts");
         let mut first = node.client();
         let max: usize = maxclients(&mut first).parse().expect("a number");
         let mut clients: Vec<Client> = (1..max).map(|_| node.client()).collect();
@@ -174,7 +174,7 @@ fn maxclients_reserves_descriptors_for_files() {
 
 #[test]
 fn persistence_survives_descriptor_exhaustion() {
-    let node = start("empty", "", &PERSISTENT).expect("the node starts");
+    let node = start("fds-exhausted", "", &PERSISTENT).expect("the node starts");
     let mut client = node.client();
     ok(&mut client, "SET k v");
     let files = fs::read_dir(format!("/proc/{}/fd", node.pid())).expect("the node is running");

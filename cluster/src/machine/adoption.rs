@@ -80,7 +80,7 @@ impl Machine {
                 creator: NodeId::new([0; 20]),
             },
             raft_id,
-            join: 0,
+            join_seq: 0,
             joining: None,
             sponsor: None,
             newer_generation: None,

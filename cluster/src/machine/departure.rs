@@ -170,7 +170,7 @@ impl Machine {
             identity.node = NodeId::new(self.ids.id());
             let new_shard = ShardId::new(self.ids.id());
             identity.shard = identity.group.as_deref().map_or(new_shard, group::shard);
-            identity.join = 0;
+            identity.join_seq = 0;
         }
         identity.generation = Generation {
             counter: 1,

@@ -168,8 +168,9 @@ impl Machine {
     fn start_generation(&mut self, request: ForceRequest) {
         let generation = self.may_start_generation(request);
         let generation = generation.and_then(|()| {
-            let Identity { node, join, .. } = self.identity;
-            self.engine.new_generation(node, join, request.is_takeover)
+            let Identity { node, join_seq, .. } = self.identity;
+            self.engine
+                .new_generation(node, join_seq, request.is_takeover)
         });
         let NewGeneration {
             raft_id,

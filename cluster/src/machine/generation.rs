@@ -38,8 +38,8 @@ impl Machine {
     }
 
     /// Returns the node through which to join `generation`, or `None` if neither the sender nor the generation's
-    /// creator is known. A removed node keeps the cluster ID until it learns of its removal, and may be forced in the
-    /// meantime.
+    /// creator is known. A removed node keeps the cluster ID until it learns of its removal, and may run a forced
+    /// failover in the meantime.
     fn rejoin_sponsor(&self, from: NodeId, generation: Generation) -> Option<Joining> {
         let member = |node: NodeId| {
             let address = self.topology().member(node)?.address.clone();
@@ -59,7 +59,7 @@ impl Machine {
             return;
         };
         self.identity.newer_generation = Some(generation);
-        self.identity.join += 1;
+        self.identity.join_seq += 1;
         self.identity.joining = Some(joining);
         self.join_attempt = super::JoinAttempt::default();
         self.engine.step_down();
@@ -79,17 +79,19 @@ impl Machine {
         }
         if cluster != self.identity.cluster {
             // Do not withdraw the join in progress, which may still succeed.
-            let Identity { join, joining, .. } = &self.identity;
-            let join = join.saturating_sub(u64::from(joining.is_some()));
-            self.send(from, Body::JoinWithdrawn { join });
+            let Identity {
+                join_seq, joining, ..
+            } = &self.identity;
+            let join_seq = join_seq.saturating_sub(u64::from(joining.is_some()));
+            self.send(from, Body::JoinWithdrawn { join_seq });
         }
     }
 
     /// Leaves the cluster because the generation that this node tried to join has removed it.
-    pub(super) fn on_rejoin_rejected(&mut self, generation: Generation, join: u64) {
+    pub(super) fn on_rejoin_rejected(&mut self, generation: Generation, join_seq: u64) {
         let newer = self.identity.newer_generation;
         let is_target = newer.is_some_and(|newer| generation >= newer);
-        if is_target && join == self.identity.join {
+        if is_target && join_seq == self.identity.join_seq {
             self.leave();
         }
     }

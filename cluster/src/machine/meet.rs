@@ -242,7 +242,7 @@ impl Machine {
     }
 
     pub(super) fn persist_joining(&mut self, joining: Joining) {
-        self.identity.join += 1;
+        self.identity.join_seq += 1;
         self.identity.joining = Some(joining);
         self.join_attempt = JoinAttempt::default();
         if self.is_adopting() {
@@ -305,26 +305,26 @@ impl Machine {
             return;
         }
         let node = applicant.admission.node;
-        let join = applicant.admission.join;
+        let join_seq = applicant.admission.join_seq;
         let member = self.topology().member(node);
         match member.map(|member| {
             (
-                member.join.cmp(&join),
+                member.join_seq.cmp(&join_seq),
                 self.is_in_raft_config(member.raft_id),
             )
         }) {
             // The node missed its `Accepted`.
             Some((Ordering::Equal, true)) => {
-                self.send_accepted(node, join);
+                self.send_accepted(node, join_seq);
             }
             // A copy of an old request must not remove a live member.
             Some((Ordering::Greater, _)) => {}
             // The node was removed while it was in a lower generation.
             None if target_generation.is_some() && self.topology().has_left(node) => {
-                self.send(node, Body::RejoinRejected { join });
+                self.send(node, Body::RejoinRejected { join_seq });
             }
             // The node was admitted and has left since.
-            None if self.engine.state().has_joined(node, join) => {}
+            None if self.engine.state().has_joined(node, join_seq) => {}
             Some((Ordering::Less | Ordering::Equal, _)) | None => self.request_admission(applicant),
         }
     }
@@ -335,7 +335,7 @@ impl Machine {
         cluster: ClusterId,
         generation: Generation,
         raft_id: RaftId,
-        join: u64,
+        join_seq: u64,
     ) {
         // The sponsor may have joined another cluster since and forwarded the request.
         let is_own = cluster == self.identity.cluster;
@@ -344,7 +344,7 @@ impl Machine {
             None => !is_own && (self.is_alone() || self.is_adopting() || self.is_merging()),
         };
         let is_awaited =
-            is_acceptable && self.identity.joining.is_some() && join == self.identity.join;
+            is_acceptable && self.identity.joining.is_some() && join_seq == self.identity.join_seq;
         if raft_id == 0 || (is_own && !is_awaited) {
             return;
         }
@@ -353,7 +353,7 @@ impl Machine {
             return self.send_adopted_config(via);
         }
         if !is_awaited {
-            return self.send(via, Body::JoinWithdrawn { join });
+            return self.send(via, Body::JoinWithdrawn { join_seq });
         }
         if self.is_merging() {
             // Any queued failover is obsolete: the primary has moved to the other cluster, not failed.

@@ -143,14 +143,15 @@ impl Machine {
             return false;
         };
         let member = self.topology().member(request.admission.node);
-        let known = member.map(|member| (member.join, member.raft_id));
+        let known = member.map(|member| (member.join_seq, member.raft_id));
         match known {
-            Some((join, raft_id))
-                if join > request.admission.join
-                    || (join == request.admission.join && self.is_in_raft_config(raft_id)) =>
+            Some((join_seq, raft_id))
+                if join_seq > request.admission.join_seq
+                    || (join_seq == request.admission.join_seq
+                        && self.is_in_raft_config(raft_id)) =>
             {
                 self.membership.admissions.remove(&request.admission.node);
-                self.send_accepted(request.admission.node, request.admission.join);
+                self.send_accepted(request.admission.node, request.admission.join_seq);
                 false
             }
             Some((_, raft_id)) if self.is_in_raft_config(raft_id) => self
@@ -159,7 +160,7 @@ impl Machine {
             None if self
                 .engine
                 .state()
-                .has_joined(request.admission.node, request.admission.join) =>
+                .has_joined(request.admission.node, request.admission.join_seq) =>
             {
                 // The node was admitted and has left since.
                 self.membership.admissions.remove(&request.admission.node);
@@ -192,24 +193,24 @@ impl Machine {
             .membership
             .admissions
             .values()
-            .map(|request| (request.admission.node, request.admission.join))
+            .map(|request| (request.admission.node, request.admission.join_seq))
             .collect();
-        for (node, join) in joins {
-            if self.send_accepted(node, join) {
+        for (node, join_seq) in joins {
+            if self.send_accepted(node, join_seq) {
                 self.membership.admissions.remove(&node);
             }
         }
     }
 
-    pub(super) fn send_accepted(&mut self, node: NodeId, join: u64) -> bool {
+    pub(super) fn send_accepted(&mut self, node: NodeId, join_seq: u64) -> bool {
         let member = self.topology().member(node);
         let Some(raft_id) = member
-            .filter(|member| member.join == join && self.is_in_raft_config(member.raft_id))
+            .filter(|member| member.join_seq == join_seq && self.is_in_raft_config(member.raft_id))
             .map(|member| member.raft_id)
         else {
             return false;
         };
-        self.send(node, Body::Accepted { raft_id, join });
+        self.send(node, Body::Accepted { raft_id, join_seq });
         true
     }
 
@@ -225,9 +226,11 @@ impl Machine {
         let is_silent = |id: RaftId| matches!(self.engine.progress_of(id), Some((0, _)));
         let silent = conf.learners.iter().filter(|&&id| is_silent(id));
         let members = silent.filter_map(|&id| self.topology().member_by_raft_id(id));
-        let joins: Vec<_> = members.map(|(node, member)| (node, member.join)).collect();
-        for (node, join) in joins {
-            self.send_accepted(node, join);
+        let joins: Vec<_> = members
+            .map(|(node, member)| (node, member.join_seq))
+            .collect();
+        for (node, join_seq) in joins {
+            self.send_accepted(node, join_seq);
         }
         let members = self.topology().members().iter();
         let absent = members.filter(|(_, member)| !self.is_in_raft_config(member.raft_id));
@@ -238,10 +241,10 @@ impl Machine {
     }
 
     /// Removes a member that reports being in another cluster, unless it was admitted with a join number higher than
-    /// `join`.
-    pub(super) fn on_join_withdrawn(&mut self, node: NodeId, join: u64) {
+    /// `join_seq`.
+    pub(super) fn on_join_withdrawn(&mut self, node: NodeId, join_seq: u64) {
         let member = self.topology().member(node);
-        let is_withdrawn = member.is_some_and(|member| member.join <= join);
+        let is_withdrawn = member.is_some_and(|member| member.join_seq <= join_seq);
         if is_withdrawn && self.engine.is_leader() && self.proposals.is_idle() && !self.is_merging()
         {
             self.propose(

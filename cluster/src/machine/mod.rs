@@ -170,7 +170,7 @@ impl Machine {
                 creator: options.node,
             },
             raft_id: 1,
-            join: 0,
+            join_seq: 0,
             joining: None,
             sponsor: None,
             newer_generation: None,
@@ -411,13 +411,13 @@ impl Machine {
                 applicant,
                 target_generation,
             } => self.on_join(applicant, target_generation, source_ip),
-            Body::Accepted { raft_id, join } => {
+            Body::Accepted { raft_id, join_seq } => {
                 let generation = frame.generation;
-                self.on_accepted(frame.from, frame.cluster, generation, raft_id, join);
+                self.on_accepted(frame.from, frame.cluster, generation, raft_id, join_seq);
             }
             Body::Merge(message) => self.receive_merge(frame.from, frame.cluster, is_ours, message),
-            Body::JoinWithdrawn { join } if !is_same_cluster => {
-                self.on_join_withdrawn(frame.from, join)
+            Body::JoinWithdrawn { join_seq } if !is_same_cluster => {
+                self.on_join_withdrawn(frame.from, join_seq)
             }
             Body::Removed { raft_id } if is_ours && raft_id == self.engine.id() => self.leave(),
             Body::MembershipQuery { raft_id } if is_ours => {
@@ -425,8 +425,8 @@ impl Machine {
             }
             Body::Propose(request) if is_ours => self.on_proposal(request),
             Body::Raft(bytes) if is_ours => self.step(frame.from, &bytes),
-            Body::RejoinRejected { join } if frame.cluster == self.identity.cluster => {
-                self.on_rejoin_rejected(frame.generation, join);
+            Body::RejoinRejected { join_seq } if frame.cluster == self.identity.cluster => {
+                self.on_rejoin_rejected(frame.generation, join_seq);
             }
             Body::Unsupported { seq, node } if is_ours => self.on_unsupported(seq, node),
             Body::Rejoin => self.on_rejoin(frame.from, frame.cluster),
@@ -509,7 +509,7 @@ impl Machine {
 fn admission(identity: &Identity, address: &Address) -> Admission {
     Admission {
         node: identity.node,
-        join: identity.join,
+        join_seq: identity.join_seq,
         kind: identity.kind,
         address: address.clone(),
     }

@@ -70,7 +70,7 @@ fn parses_auxiliary_address_fields() {
 fn recognizes_exported_file() {
     let founder = Admission {
         node: node(1),
-        join: 0,
+        join_seq: 0,
         kind: Kind::Data,
         address: foreign(REDIS_7)
             .nodes

@@ -172,14 +172,14 @@ impl Engine {
         state.is_ok_and(|(state, _)| matches!(state.topology.role(node), Some(Role::Replica(_))))
     }
 
-    /// Starts a generation in which `node` (this node, whose latest join request has the number `join`) is the only
+    /// Starts a generation in which `node` (this node, whose latest join request has the number `join_seq`) is the only
     /// voter and the primary of its shard.
     ///
     /// The entire log is treated as committed, because the lost leader may have acknowledged any of it.
     pub(crate) fn new_generation(
         &self,
         node: NodeId,
-        join: u64,
+        join_seq: u64,
         is_takeover: bool,
     ) -> Result<NewGeneration, Refusal> {
         let log = self.log();
@@ -187,7 +187,7 @@ impl Engine {
             true => (log.state().clone(), Vec::new()),
             false => self.state_at_log_end()?,
         };
-        state.start_generation(node, join, is_takeover)?;
+        state.start_generation(node, join_seq, is_takeover)?;
         let raft_id = state.topology.member(node).ok_or(Refusal::Removed)?.raft_id;
         // A newly admitted node has an empty log, and continues from its previous state.
         let index = log.last().max(1);

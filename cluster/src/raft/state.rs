@@ -150,11 +150,11 @@ impl State {
     }
 
     fn remove_member(&mut self, node: NodeId) -> Result<Applied, Refusal> {
-        let join = self.topology.member(node).map(|member| member.join);
+        let join_seq = self.topology.member(node).map(|member| member.join_seq);
         self.topology.remove_member(node)?;
         self.last.remove(&node);
         // A duplicate of its join request must not readmit the node.
-        self.joins.extend(join.map(|join| (node, join)));
+        self.joins.extend(join_seq.map(|join_seq| (node, join_seq)));
         Ok(Applied::Done)
     }
 
@@ -177,8 +177,8 @@ impl State {
     }
 
     /// Returns whether the node was admitted by this request or a later one.
-    pub(crate) fn has_joined(&self, node: NodeId, join: u64) -> bool {
-        self.joins.get(&node).is_some_and(|&last| join <= last)
+    pub(crate) fn has_joined(&self, node: NodeId, join_seq: u64) -> bool {
+        self.joins.get(&node).is_some_and(|&last| join_seq <= last)
     }
 
     /// Applies a membership change to Raft ID `id`. Returns whether it is valid, which is the same on all nodes, and
@@ -192,7 +192,7 @@ impl State {
             Membership::Admit(JoinRequest { admission, .. })
                 if (self.topology.next_raft_id() != id
                     && !test_disables(Rule::RaftIdsAreFresh))
-                    || self.has_joined(admission.node, admission.join) =>
+                    || self.has_joined(admission.node, admission.join_seq) =>
             {
                 (false, None)
             }
@@ -212,15 +212,15 @@ impl State {
     }
 
     /// Starts a [generation](crate::record::Generation) with `node` as the only Raft member and as the primary of its
-    /// shard, and voids its join requests up to `join`. The other nodes stay in the topology and may be readmitted with
+    /// shard, and voids its join requests up to `join_seq`. The other nodes stay in the topology and may be readmitted with
     /// their latest request.
     pub(super) fn start_generation(
         &mut self,
         node: NodeId,
-        join: u64,
+        join_seq: u64,
         is_takeover: bool,
     ) -> Result<(), Refusal> {
-        self.topology.record_join(node, join);
+        self.topology.record_join(node, join_seq);
         if is_takeover {
             self.topology.suspend_management();
         }
@@ -243,13 +243,13 @@ impl State {
             self.joins
                 .retain(|&node, _| topology.member(node).is_some());
         }
-        self.joins.insert(node, applicant.admission.join);
+        self.joins.insert(node, applicant.admission.join_seq);
         let is_known = self.topology.member(node).is_some();
         let raft_id = self
             .topology
             .admit(applicant.shard, applicant.admission.clone());
         if !is_known {
-            let claim = Change::CarryOver {
+            let claim = Change::AdoptSlots {
                 node,
                 slots: applicant.slots.clone(),
                 epoch: applicant.epoch,

@@ -4,10 +4,10 @@ use crate::raft::state::{Proposal, RequestSeq};
 use crate::slot::SlotSet;
 use crate::topology::{Address, Admission, Change, Kind, Topology};
 
-fn initial_state(engine_id: u8) -> State {
+fn initial_state(id_byte: u8) -> State {
     let admission = Admission {
-        node: NodeId::new([engine_id; 20]),
-        join: 1,
+        node: NodeId::new([id_byte; 20]),
+        join_seq: 1,
         kind: Kind::Data,
         address: Address {
             ip: None,
@@ -17,7 +17,7 @@ fn initial_state(engine_id: u8) -> State {
             tls_port: 0,
         },
     };
-    let (cluster, shard) = (ClusterId::new([7; 20]), ShardId::new([engine_id; 20]));
+    let (cluster, shard) = (ClusterId::new([7; 20]), ShardId::new([id_byte; 20]));
     State::new(Topology::single_node(cluster, shard, admission))
 }
 

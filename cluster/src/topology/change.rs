@@ -59,7 +59,7 @@ pub enum Change {
     BumpEpoch { node: NodeId },
     /// Carries over a joining node's slots and epoch, as far as they are not taken in this cluster.
     #[serde(rename = "Bring")]
-    CarryOver {
+    AdoptSlots {
         node: NodeId,
         slots: SlotSet,
         epoch: u64,
@@ -178,7 +178,7 @@ impl Topology {
             Change::Replicate { node, primary } => self.replicate(*node, *primary),
             Change::SetConfigEpoch { node, epoch } => self.set_config_epoch(*node, *epoch),
             Change::BumpEpoch { node } => return self.bump_epoch(*node),
-            Change::CarryOver { node, slots, epoch } => self.carry_over(*node, slots, *epoch),
+            Change::AdoptSlots { node, slots, epoch } => self.carry_over(*node, slots, *epoch),
             Change::Promote {
                 shard,
                 expected_epoch,

@@ -74,7 +74,7 @@ fn hostname<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Err
 pub struct Admission {
     pub node: NodeId,
     /// Counts the joins of this node: a request that comes late must not remove a live member.
-    pub join: u64,
+    pub join_seq: u64,
     pub kind: Kind,
     pub address: Address,
 }
@@ -83,7 +83,7 @@ pub struct Admission {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub raft_id: RaftId,
-    pub join: u64,
+    pub join_seq: u64,
     pub kind: Kind,
     pub address: Address,
     /// The shard whose primary or replica it is; a witness is in a shard that does not exist.
@@ -94,7 +94,7 @@ impl Member {
     pub(super) fn new(raft_id: RaftId, shard: ShardId, admission: Admission) -> Member {
         Member {
             raft_id,
-            join: admission.join,
+            join_seq: admission.join_seq,
             kind: admission.kind,
             address: admission.address,
             shard,

@@ -219,9 +219,9 @@ impl Topology {
     }
 
     /// Raises a member's join counter, which voids its earlier join requests.
-    pub(crate) fn record_join(&mut self, node: NodeId, join: u64) {
+    pub(crate) fn record_join(&mut self, node: NodeId, join_seq: u64) {
         if let Some(member) = self.members.get_mut(&node) {
-            member.join = member.join.max(join);
+            member.join_seq = member.join_seq.max(join_seq);
         }
     }
 

@@ -134,7 +134,7 @@ impl<R: Read> RequestReader<R> {
     }
 
     /// Returns the next request or transaction, or the [`Tail`] at the end of the file.
-    pub fn next_unit(&mut self) -> Result<Result<&Unit, Tail>, ReadError> {
+    pub fn next_command_or_transaction(&mut self) -> Result<Result<&Unit, Tail>, ReadError> {
         let (mut in_multi, valid_len) = (false, self.source.at);
         self.unit.clear();
         self.unit.offset = valid_len;
@@ -304,7 +304,7 @@ mod tests {
     fn read(bytes: &[u8]) -> (Vec<String>, Result<Tail, String>) {
         let (mut seen, mut requests) = (Vec::new(), RequestReader::new(bytes, 0));
         loop {
-            let unit = match requests.next_unit() {
+            let unit = match requests.next_command_or_transaction() {
                 Ok(Ok(unit)) => unit,
                 Ok(Err(tail)) => return (seen, Ok(tail)),
                 Err(error) => return (seen, Err(error.to_string())),

@@ -126,7 +126,7 @@ impl Collection for Hash {
 
 /// Encodes an expiry relative to `min_expiry`; 0 means no TTL.
 pub(super) fn relative_expiry(expiry: Option<i64>, min_expiry: i64) -> EncodedExpiry {
-    EncodedExpiry::Before(expiry.map_or(0, |expiry| expiry.abs_diff(min_expiry) + 1))
+    EncodedExpiry::Prefix(expiry.map_or(0, |expiry| expiry.abs_diff(min_expiry) + 1))
 }
 
 /// Adds `name KEY expiry keyword 1 field` for each field with a TTL in the scan cursor range.
@@ -205,9 +205,9 @@ impl<I: Input> Decoder<I> {
     /// Reads a field and its value.
     pub(crate) fn read_pair(&mut self, builder: &mut HashBuilder) -> Result<(), DecodeError> {
         self.read_first_of_pair()?;
-        let field = std::mem::take(&mut self.first);
+        let field = std::mem::take(&mut self.first_of_pair);
         let added = builder.add(&field, self.text()?);
-        self.first = field;
+        self.first_of_pair = field;
         added
     }
 }

@@ -153,9 +153,9 @@ impl<I: Input> Decoder<I> {
         self.read_first_of_pair()?;
         if set.is_empty() {
             let count = usize::try_from(count).unwrap_or(usize::MAX);
-            set.prepare_insert(&self.first, count, &self.limits, &mut self.rng);
+            set.prepare_insert(&self.first_of_pair, count, &self.limits, &mut self.rng);
         }
-        let is_new = set.add(&self.first, &self.limits, &mut self.rng);
+        let is_new = set.add(&self.first_of_pair, &self.limits, &mut self.rng);
         is_new.then_some(()).ok_or(DUPLICATE)
     }
 }

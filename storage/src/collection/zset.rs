@@ -140,7 +140,7 @@ impl<I: Input> Decoder<I> {
             if score.is_nan() {
                 return Err(DecodeError::Corrupt("score is not a number"));
             }
-            if !builder.add(&self.first, score) {
+            if !builder.add(&self.first_of_pair, score) {
                 return Err(DecodeError::Corrupt("duplicate sorted set member"));
             }
         }

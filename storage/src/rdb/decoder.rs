@@ -26,7 +26,7 @@ pub(crate) struct Decoder<I> {
     /// Lists of field names that several hashes share (the "compact hashes" of Redis 8.10).
     pub(crate) templates: Templates,
     /// The first string of a pair while the second is being read.
-    pub(crate) first: Vec<u8>,
+    pub(crate) first_of_pair: Vec<u8>,
     /// Buffer for the last decompressed or integer-encoded string.
     scratch: Vec<u8>,
 }
@@ -39,7 +39,7 @@ impl<I: Input> Decoder<I> {
             rng: Rng::new(rng.bits()),
             version,
             templates: Templates::default(),
-            first: Vec::new(),
+            first_of_pair: Vec::new(),
             scratch: Vec::new(),
         }
     }
@@ -91,12 +91,12 @@ impl<I: Input> Decoder<I> {
         }
     }
 
-    /// Reads a string into [`Decoder::first`].
+    /// Reads a string into [`Decoder::first_of_pair`].
     pub(crate) fn read_first_of_pair(&mut self) -> Result<(), DecodeError> {
-        let mut first = std::mem::take(&mut self.first);
+        let mut first = std::mem::take(&mut self.first_of_pair);
         first.clear();
         let read = self.text().map(|text| first.extend_from_slice(text));
-        self.first = first;
+        self.first_of_pair = first;
         read
     }
 

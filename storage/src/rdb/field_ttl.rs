@@ -29,7 +29,7 @@ pub(super) fn write_valkey_ttl_hash(hash: &Hash, part_writer: &mut PartWriter<'_
     part_writer.buckets(|cursor, visit| {
         hash.scan_all(cursor, &mut |(field, value, expiry)| {
             visit(None, field);
-            visit(Some(EncodedExpiry::After(expiry.unwrap_or(-1))), value);
+            visit(Some(EncodedExpiry::Suffix(expiry.unwrap_or(-1))), value);
         })
     })
 }
@@ -58,7 +58,7 @@ impl<I: Input> Decoder<I> {
         for _ in 0..count {
             let expiry = self.relative_expiry(min_expiry)?;
             self.read_pair(&mut builder)?;
-            builder.set_expiry(&self.first, expiry);
+            builder.set_expiry(&self.first_of_pair, expiry);
         }
         Ok(builder.finish())
     }
@@ -69,7 +69,7 @@ impl<I: Input> Decoder<I> {
         for _ in 0..count {
             self.read_pair(&mut builder)?;
             let expiry = self.absolute_expiry()?;
-            builder.set_expiry(&self.first, expiry);
+            builder.set_expiry(&self.first_of_pair, expiry);
         }
         Ok(builder.finish())
     }
@@ -96,7 +96,7 @@ impl<I: Input> Decoder<I> {
         for _ in 0..count {
             let expiry = self.relative_expiry(min_expiry)?;
             self.add_member(&mut set, count)?;
-            set.set_expiry(&self.first, expiry, &self.limits, &mut self.rng);
+            set.set_expiry(&self.first_of_pair, expiry, &self.limits, &mut self.rng);
         }
         Ok(Value::Set(set))
     }
@@ -106,7 +106,7 @@ impl<I: Input> Decoder<I> {
         for _ in 0..count {
             self.add_member(&mut set, count)?;
             let expiry = self.absolute_expiry()?;
-            set.set_expiry(&self.first, expiry, &self.limits, &mut self.rng);
+            set.set_expiry(&self.first_of_pair, expiry, &self.limits, &mut self.rng);
         }
         Ok(Value::Set(set))
     }

@@ -23,9 +23,9 @@ pub enum SaveUsage {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum EncodedExpiry {
     /// Redis: a length-encoded number before the string.
-    Before(u64),
+    Prefix(u64),
     /// Valkey: eight bytes after the string.
-    After(i64),
+    Suffix(i64),
 }
 
 /// Longer strings are never compressed, and may be written in parts.
@@ -200,13 +200,13 @@ impl<'a> PartWriter<'a> {
             return false;
         }
         // Part of the string is always written next, so the expiry is never repeated.
-        if let (Some(EncodedExpiry::Before(expiry)), 0) = (expiry, self.at.offset) {
+        if let (Some(EncodedExpiry::Prefix(expiry)), 0) = (expiry, self.at.offset) {
             self.length(expiry);
         }
         if !self.text(text) {
             return false;
         }
-        if let Some(EncodedExpiry::After(ms)) = expiry {
+        if let Some(EncodedExpiry::Suffix(ms)) = expiry {
             self.raw(&ms.to_le_bytes());
         }
         self.at.step += 1;

@@ -169,9 +169,9 @@ impl<R: Read> Reader<R> {
             }
             Record::Aux => Some(Item::Aux {
                 name: key,
-                value: &self.decoder.first,
+                value: &self.decoder.first_of_pair,
             }),
-            Record::Function => Some(Item::Function(&self.decoder.first)),
+            Record::Function => Some(Item::Function(&self.decoder.first_of_pair)),
             Record::Sizes { keys, expiring } => Some(Item::Sizes { db, keys, expiring }),
             Record::SlotImport { job, ranges } => Some(Item::SlotImport { job, ranges }),
             Record::Entry(value, attributes) => Some(Item::Entry(Entry {
@@ -216,7 +216,7 @@ impl<R: Read> Reader<R> {
                 }
                 (_, opcode::AUX) => return self.aux(),
                 (_, opcode::FUNCTION) => {
-                    self.decoder.first = self.decoder.owned()?;
+                    self.decoder.first_of_pair = self.decoder.owned()?;
                     return Ok(Record::Function);
                 }
                 (_, opcode::OLD_FUNCTION) => return Err(DecodeError::unsupported(OLD_FUNCTION)),
@@ -277,7 +277,7 @@ impl<R: Read> Reader<R> {
             b"valkey-ver" => "Valkey",
             _ => return Ok(Record::Aux),
         };
-        let version = &self.decoder.first;
+        let version = &self.decoder.first_of_pair;
         let version = version[..version.len().min(WRITER_VERSION_MAX)].escape_ascii();
         self.writer = Some(format!("{server} {version}"));
         Ok(Record::Aux)

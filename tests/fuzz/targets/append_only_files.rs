@@ -9,7 +9,7 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|file: &[u8]| {
     memory::bounded(file.len(), || {
         let mut requests = RequestReader::new(file, 0);
-        while let Ok(Ok(unit)) = requests.next_unit() {
+        while let Ok(Ok(unit)) = requests.next_command_or_transaction() {
             assert!(unit.requests().all(|request| !request.is_empty()));
         }
         contains_request(file);

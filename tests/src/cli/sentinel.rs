@@ -21,7 +21,7 @@ sentinel [--times 20] [--peer /path/to/redis-server]... [--faults killed,switche
 pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
     let mut flags = Flags::parse(args, &[])?;
     let times = flags.value("times", 20)?;
-    let peers: Vec<Server> = flags.all("peer").into_iter().map(Server::at).collect();
+    let redis_servers: Vec<Server> = flags.all("peer").into_iter().map(Server::at).collect();
     let faults: Vec<Fault> = flags.list("faults", &Fault::ALL.map(Fault::name).join(","))?;
     let mut libraries: Vec<Library> = flags.list("programs", "")?;
     flags.finish()?;
@@ -29,7 +29,7 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         libraries = Library::installed();
     }
     let ours = Servers::Ours(vec!["--ack-mode".into(), "durable".into()]);
-    let references = peers.into_iter().map(Servers::Sentinel);
+    let references = redis_servers.into_iter().map(Servers::Sentinel);
     for servers in references.into_iter().chain([ours]) {
         eprintln!("{servers:?}");
         let plan = Plan {

@@ -266,7 +266,7 @@ impl Invariants {
             }
         }
         for (&node, member) in topology.members() {
-            let incarnation = (node, member.join);
+            let incarnation = (node, member.join_seq);
             let known = *self
                 .raft_ids
                 .entry((generation, member.raft_id))

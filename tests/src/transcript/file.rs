@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use super::shape::{Comparison, ReplyText};
+use super::reply_text::{Comparison, ReplyText};
 use super::words;
 use crate::process::Identity;
 use crate::resp::Protocol;
@@ -55,7 +55,7 @@ pub(super) enum Action {
     Send(Vec<Vec<u8>>),
     /// `< reply`
     Expect {
-        shape: ReplyText,
+        reply_text: ReplyText,
         comparison: Comparison,
         /// How many lines the reply has in the file.
         lines: usize,
@@ -290,10 +290,10 @@ impl Parser<'_> {
                 _ => break,
             }
         }
-        let (shape, lines) = ReplyText::parse(&texts)?;
+        let (reply_text, lines) = ReplyText::parse(&texts)?;
         self.at += lines;
         Ok(Action::Expect {
-            shape,
+            reply_text,
             comparison,
             lines,
         })

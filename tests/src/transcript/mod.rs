@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   words.rs    a redis-cli line <-> arguments
-//!   shape.rs    a reply as indented lines; exact, unordered and pattern comparison
+//!   reply_text.rs    a reply as indented lines; exact, unordered and pattern comparison
 //!   file.rs     a file -> sections -> steps
 //!   session.rs  runs a section against a server
 //!   rewrite.rs  writes the server's replies back into the file
@@ -11,14 +11,14 @@
 //! ```
 
 mod file;
+mod reply_text;
 mod rewrite;
 mod session;
-mod shape;
 mod suite;
 pub mod words;
 
 pub use file::{ParseError, Section, Transcript};
+pub use reply_text::ReplyText;
 pub use rewrite::rewritten;
 pub use session::Mismatch;
-pub use shape::ReplyText;
 pub use suite::{Report, Runner, find_transcripts};

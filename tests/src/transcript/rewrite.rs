@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::file::{Action, Section, Step, Transcript};
+use super::reply_text::Comparison;
 use super::session::{StepReply, run_section};
-use super::shape::Comparison;
 use crate::process::ServerProcess;
 use crate::resp::{ClientError, Protocol};
 
@@ -142,11 +142,11 @@ fn reply_lines(step: &Step, reply: &StepReply) -> Vec<String> {
     };
     let client = &step.client;
     let mut out = Vec::new();
-    for (number, shape) in std::iter::once(&reply.shape)
+    for (number, reply_text) in std::iter::once(&reply.reply_text)
         .chain(&reply.extra)
         .enumerate()
     {
-        for (row, line) in shape.lines().iter().enumerate() {
+        for (row, line) in reply_text.lines().iter().enumerate() {
             let mark = if number + row == 0 { mark.as_str() } else { "" };
             out.push(format!("{client}<{mark} {line}"));
         }
@@ -166,7 +166,7 @@ mod tests {
         let section = &transcript.sections[0];
         let reply = |step, word| StepReply {
             step,
-            shape: super::super::shape::ReplyText::word(word),
+            reply_text: super::super::reply_text::ReplyText::word(word),
             extra: Vec::new(),
             accepted: false,
         };

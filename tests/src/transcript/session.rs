@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::file::{Action, Section};
-use super::shape::{Comparison, ReplyText};
+use super::reply_text::{Comparison, ReplyText};
 use super::words;
 use crate::process::{ServerProcess, wait_for, wait_until};
 use crate::resp::{Client, ClientError, Protocol, info_field};
@@ -51,7 +51,7 @@ fn shortened(line: &str) -> String {
 pub(super) struct StepReply {
     /// Index of the step.
     pub(super) step: usize,
-    pub(super) shape: ReplyText,
+    pub(super) reply_text: ReplyText,
     /// Further replies already received for a request without an expectation.
     pub(super) extra: Vec<ReplyText>,
     pub(super) accepted: bool,
@@ -90,27 +90,27 @@ pub(super) fn run_section(
                 let deferred = next.is_none_or(|next| {
                     next.client != step.client || matches!(next.action, Action::Send(_))
                 });
-                let unexpected = record_all && !section.has_expectation(at);
-                session.send(&step.client, request, deferred && !unexpected)?;
-                if unexpected {
+                let lacks_expectation = record_all && !section.has_expectation(at);
+                session.send(&step.client, request, deferred && !lacks_expectation)?;
+                if lacks_expectation {
                     replies.push(StepReply {
                         step: at,
-                        shape: session.receive(&step.client)?,
+                        reply_text: session.receive(&step.client)?,
                         extra: session.drain(&step.client)?,
                         accepted: false,
                     });
                 }
             }
             Action::Expect {
-                shape: expected,
+                reply_text: expected,
                 comparison,
                 ..
             } => {
-                let shape = session.receive_expected(&step.client, expected)?;
-                let accepted = expected.accepts(&shape, *comparison);
+                let reply_text = session.receive_expected(&step.client, expected)?;
+                let accepted = expected.accepts(&reply_text, *comparison);
                 replies.push(StepReply {
                     step: at,
-                    shape,
+                    reply_text,
                     extra: Vec::new(),
                     accepted,
                 });
@@ -129,15 +129,17 @@ pub(super) fn mismatches(section: &Section, result: SectionResult) -> Vec<Mismat
         let step = &section.steps[reply.step];
         let expected = match &step.action {
             Action::Expect {
-                shape, comparison, ..
-            } => marked(shape.lines(), *comparison),
+                reply_text,
+                comparison,
+                ..
+            } => marked(reply_text.lines(), *comparison),
             Action::Send(_) => Vec::new(),
         };
         found.push(Mismatch {
             line: step.line + 1,
             request: last_request(section, reply.step),
             expected,
-            actual: reply.shape.lines(),
+            actual: reply.reply_text.lines(),
         });
     }
     found.extend(result.leftovers);
@@ -286,11 +288,11 @@ impl Session<'_> {
     /// Returns the replies that have already arrived.
     fn drain(&mut self, name: &str) -> Result<Vec<ReplyText>, ClientError> {
         let connection = self.connection(name)?;
-        let mut shapes = Vec::new();
+        let mut replies = Vec::new();
         while let Ok(Some(value)) = connection.client.receive_now() {
-            shapes.push(ReplyText::of(&value, connection.protocol));
+            replies.push(ReplyText::of(&value, connection.protocol));
         }
-        Ok(shapes)
+        Ok(replies)
     }
 
     /// Returns a mismatch for each unread reply.

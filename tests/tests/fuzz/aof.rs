@@ -70,7 +70,7 @@ fn write(out: &mut Vec<u8>, words: &[Vec<u8>]) {
 fn read(bytes: &[u8]) -> (Vec<Unit>, Result<Tail, ReadError>) {
     let (mut units, mut requests) = (Vec::new(), RequestReader::new(bytes, 0));
     loop {
-        match requests.next_unit() {
+        match requests.next_command_or_transaction() {
             Ok(Ok(unit)) => units.push(
                 unit.requests()
                     .map(|request| {

@@ -26,7 +26,7 @@ pub(crate) fn shard(number: usize) -> ShardId {
 fn admission(number: usize, kind: Kind) -> Admission {
     Admission {
         node: node(number),
-        join: 1,
+        join_seq: 1,
         kind,
         address: Address {
             ip: Some(IpAddr::from([10, 0, 0, number as u8 + 1])),

@@ -105,7 +105,7 @@ fn forgotten_primary_abandons_its_pending_writes() {
     let member = before.members()[&node(0)].clone();
     let founder = Admission {
         node: node(0),
-        join: member.join,
+        join_seq: member.join_seq,
         kind: member.kind,
         address: member.address,
     };

@@ -189,7 +189,7 @@ fn ignores_stale_join_of_generation_creator() {
     let request = JoinRequest {
         admission: Admission {
             node: node(1),
-            join: identity.join,
+            join_seq: identity.join_seq,
             kind: Kind::Data,
             address: topology.members()[&node(1)].address.clone(),
         },
@@ -197,7 +197,7 @@ fn ignores_stale_join_of_generation_creator() {
         slots: SlotSet::default(),
         epoch: 0,
     };
-    assert!(identity.join > 0);
+    assert!(identity.join_seq > 0);
     for receiver in [1, 3] {
         let target_generation = Some(identity.generation);
         let applicant = request.clone();
@@ -317,8 +317,8 @@ fn removes_member_that_joined_another_cluster() {
     net.propose(1, Proposal::Forget(node(3))).unwrap();
     net.tick(80);
     net.meet(3, 4).unwrap();
-    let join = net.machine(3).identity().join;
-    assert!(net.machine(2).topology().members()[&node(3)].join < join);
+    let join_seq = net.machine(3).identity().join_seq;
+    assert!(net.machine(2).topology().members()[&node(3)].join_seq < join_seq);
     net.partitions.clear();
     net.tick(400);
     net.assert_converged(1..=2);
@@ -363,8 +363,8 @@ fn raft_leader_removes_its_withdrawn_primary() {
     net.propose(1, Proposal::Change(Change::Replicate { node, primary }))
         .unwrap();
     assert!(net.machine(1).is_leader());
-    let join = net.machine(1).topology().members()[&primary].join;
-    let mut frame = net.machine(2).frame(Body::JoinWithdrawn { join });
+    let join_seq = net.machine(1).topology().members()[&primary].join_seq;
+    let mut frame = net.machine(2).frame(Body::JoinWithdrawn { join_seq });
     frame.cluster = ClusterId::new([0xee; 20]);
     net.event(
         replica,

@@ -30,7 +30,7 @@ fn admission(number: usize, host: u8) -> Admission {
     };
     Admission {
         node: node(number),
-        join: 1,
+        join_seq: 1,
         kind: Kind::Data,
         address,
     }

@@ -31,7 +31,7 @@ fn slots(ranges: &[(u16, u16)]) -> SlotSet {
 fn admission(number: u8, kind: Kind) -> Admission {
     Admission {
         node: node(number),
-        join: 1,
+        join_seq: 1,
         kind,
         address: Address {
             ip: Some(IpAddr::V4(Ipv4Addr::new(10, 0, 0, number))),

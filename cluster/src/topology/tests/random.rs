@@ -107,7 +107,7 @@ impl Rng {
                 epoch: self.epoch(),
             },
             2 => Change::BumpEpoch { node },
-            3 => Change::CarryOver {
+            3 => Change::AdoptSlots {
                 node,
                 slots: self.slots(),
                 epoch: self.epoch(),

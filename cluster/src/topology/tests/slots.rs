@@ -234,7 +234,7 @@ fn joining_node_keeps_unclaimed_slots() {
     let mut topology = cluster(3);
     apply_ok(&mut topology, add(1, &[(0, 99)]));
     apply_ok(&mut topology, Change::BumpEpoch { node: node(1) });
-    let carry_over = |number, range, epoch| Change::CarryOver {
+    let carry_over = |number, range, epoch| Change::AdoptSlots {
         node: node(number),
         slots: slots(&[range]),
         epoch,

@@ -35,7 +35,7 @@ fn slots(first: u16, last: u16) -> SlotSet {
 fn admission(node: NodeId, number: u16) -> Admission {
     Admission {
         node,
-        join: 1,
+        join_seq: 1,
         kind: Kind::Data,
         address: Address {
             ip: Some(IpAddr::V4(Ipv4Addr::LOCALHOST)),
@@ -73,7 +73,7 @@ fn three() -> Topology {
         slots: slots(0, 8191),
     };
     apply_ok(&mut topology, lower);
-    let upper = Change::CarryOver {
+    let upper = Change::AdoptSlots {
         node: C,
         slots: slots(8192, 16383),
         epoch: 3,

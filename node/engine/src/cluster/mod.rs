@@ -329,7 +329,7 @@ pub(crate) mod testing {
     pub(crate) fn topology() -> Topology {
         let admission = |number: u8| Admission {
             node: node(number),
-            join: 0,
+            join_seq: 0,
             kind: Kind::Data,
             address: Address {
                 ip: Some(IpAddr::V4(Ipv4Addr::new(127, 0, 0, number))),

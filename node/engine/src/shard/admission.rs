@@ -24,7 +24,7 @@ use crate::commands::{Command, table};
 use crate::replication::Upstream;
 use crate::scripting::busy_text;
 
-/// The reply to a write on a node that is not the acting primary.
+/// The reply to a write on a replica, or on a primary without a lease.
 pub(super) const READONLY: CommandError =
     CommandError::new("READONLY You can't write against a read only replica.");
 
@@ -142,7 +142,7 @@ impl Shard {
         }
     }
 
-    /// Rejects writes on a read-only replica, and on a primary that has too few replicas or may not act as primary.
+    /// Rejects writes on a read-only replica, and on a primary that has too few replicas or no lease.
     #[cold]
     pub(super) fn check_writable(
         &mut self,

@@ -289,7 +289,7 @@ impl Loader {
         mut requests: RequestReader<Remainder>,
         shard: &mut Shard,
     ) -> Result<(), LoadError> {
-        match requests.next_unit() {
+        match requests.next_command_or_transaction() {
             Err(error) => return Err(LoadError::File(path, error)),
             Ok(Err(tail)) => return self.finish_file(path, tail, requests.position()),
             Ok(Ok(unit)) => {

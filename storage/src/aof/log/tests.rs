@@ -40,9 +40,12 @@ fn recover(disk: &CrashDisk) -> (Vec<u64>, Log<CrashDisk>) {
             let file = disk.read(&path(segment)).expect("an increment");
             let mut requests = RequestReader::new(file, 0);
             let tail = loop {
-                match requests.next_unit().expect("valid increment") {
-                    Ok(unit) => {
-                        let text = std::str::from_utf8(unit.bytes()).expect("digits");
+                match requests
+                    .next_command_or_transaction()
+                    .expect("valid increment")
+                {
+                    Ok(commands) => {
+                        let text = std::str::from_utf8(commands.bytes()).expect("digits");
                         numbers.push(text.parse().expect("a number"));
                     }
                     Err(tail) => break tail,

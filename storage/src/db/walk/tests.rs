@@ -310,16 +310,16 @@ fn large_value_is_saved_incrementally_and_blocks_writers() {
 }
 
 #[test]
-fn writers_wait_when_their_budget_is_exhausted() {
+fn writers_wait_once_they_have_forced_too_many_saves() {
     let mut db = Db::new(Layout::Single, 1);
     for n in 0..1000 {
         db.set_string(format!("{n}").as_bytes(), &[b'x'; 2000], Ttl::Clear);
     }
     db.start_snapshot(0, encoder(), usize::MAX);
-    let changed = (0..1000)
+    let saved = (0..1000)
         .take_while(|n| !db.write_must_wait_for_snapshot(format!("{n}").as_bytes()))
         .count();
-    assert!(changed > 100 && changed < 400, "{changed}");
+    assert!(saved > 100 && saved < 400, "{saved}");
     drop(db.take_saved());
     assert!(!db.write_must_wait_for_snapshot(b"999"));
 }

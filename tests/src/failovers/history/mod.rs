@@ -47,7 +47,7 @@ const ROUNDS_PER_DEPLOYMENT: usize = 30;
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub mode: ClusterMode,
-    /// One shard has two replicas; several have one each.
+    /// Each shard has two replicas if this is 1, and one replica otherwise.
     pub shards: usize,
     pub ack_mode: AckMode,
     /// No round starts after this time.
@@ -129,8 +129,8 @@ impl Run<'_> {
             if outcome.is_err() || (outcome != Ok(None) && self.report.evidence.is_none()) {
                 self.keep_evidence(&mut deployment, &histories, summary)?;
                 outcome?;
-                let pages = self.report.evidence.as_deref();
-                return self.checker.check(&histories, pages).map(drop);
+                let evidence_dir = self.report.evidence.as_deref();
+                return self.checker.check(&histories, evidence_dir).map(drop);
             }
             if self.is_over() {
                 break;
@@ -185,11 +185,13 @@ impl Run<'_> {
     fn check(&mut self, histories: &Histories) -> Result<Option<String>, String> {
         let lost = self.report.count_lost_writes(histories);
         let mut illegal = Vec::new();
-        for (pair, verdict) in self.checker.check(histories, None)? {
+        for (history_name, verdict) in self.checker.check(histories, None)? {
             match verdict {
                 Verdict::Linearizable => {}
-                Verdict::NotLinearizable => illegal.push(pair),
-                Verdict::TimedOut => return Err(format!("the checker timed out on {pair}")),
+                Verdict::NotLinearizable => illegal.push(history_name),
+                Verdict::TimedOut => {
+                    return Err(format!("the checker timed out on {history_name}"));
+                }
             }
         }
         self.report.anomalies += illegal.len();

@@ -459,7 +459,7 @@ fn reports_topology() {
             .contains("redis_mode:cluster\r\n")
     );
     let help = fixture.run("CLUSTER HELP");
-    assert!(help.starts_with("*66\r\n+CLUSTER <subcommand>"), "{help}");
+    assert!(help.starts_with("*94\r\n+CLUSTER <subcommand>"), "{help}");
 }
 
 #[test]

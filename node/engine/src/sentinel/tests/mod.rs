@@ -20,7 +20,7 @@ const LOCAL: &str = "127.0.0.9:26379";
 fn admission(number: u8) -> Admission {
     Admission {
         node: node(number),
-        join: 0,
+        join_seq: 0,
         kind: Kind::Data,
         address: Address {
             ip: Some(IpAddr::V4(Ipv4Addr::new(10, 0, 0, number))),

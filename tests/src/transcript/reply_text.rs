@@ -78,8 +78,8 @@ impl ReplyText {
     /// consumed.
     pub fn parse(lines: &[&str]) -> Result<(ReplyText, usize), String> {
         let mut used = 0;
-        let shape = parse_at(lines, 0, &mut used)?;
-        Ok((shape, used))
+        let reply_text = parse_at(lines, 0, &mut used)?;
+        Ok((reply_text, used))
     }
 
     /// The lines of this shape.
@@ -274,11 +274,11 @@ const WILDCARDS: [Wildcard; 4] = [
 mod tests {
     use super::*;
 
-    fn shape(text: &str) -> ReplyText {
+    fn reply_text(text: &str) -> ReplyText {
         let lines: Vec<&str> = text.lines().collect();
-        let (shape, used) = ReplyText::parse(&lines).expect("valid shape");
+        let (reply_text, used) = ReplyText::parse(&lines).expect("valid reply_text");
         assert_eq!(used, lines.len());
-        shape
+        reply_text
     }
 
     fn reply() -> Value {
@@ -294,12 +294,12 @@ mod tests {
         let written = ReplyText::of(&reply(), Protocol::Resp2);
         let text = "*3\n  \"b\"\n  :1\n  %1\n    \"k\"\n    (nil-array)";
         assert_eq!(written.lines().join("\n"), text);
-        assert_eq!(shape(text), written);
+        assert_eq!(reply_text(text), written);
     }
 
     #[test]
     fn null_of_wrong_protocol_does_not_match() {
-        let nil = shape("(nil)");
+        let nil = reply_text("(nil)");
         assert_eq!(ReplyText::of(&Value::Null, Protocol::Resp3), nil);
         assert_eq!(ReplyText::of(&Value::NilBulk, Protocol::Resp2), nil);
         assert_ne!(ReplyText::of(&Value::Null, Protocol::Resp2), nil);
@@ -308,9 +308,9 @@ mod tests {
 
     #[test]
     fn order_free_comparison_keeps_groups_together() {
-        let given = shape("*4\n  \"a\"\n  \"1\"\n  \"b\"\n  \"2\"");
-        let swapped = shape("*4\n  \"b\"\n  \"2\"\n  \"a\"\n  \"1\"");
-        let torn = shape("*4\n  \"b\"\n  \"1\"\n  \"a\"\n  \"2\"");
+        let given = reply_text("*4\n  \"a\"\n  \"1\"\n  \"b\"\n  \"2\"");
+        let swapped = reply_text("*4\n  \"b\"\n  \"2\"\n  \"a\"\n  \"1\"");
+        let torn = reply_text("*4\n  \"b\"\n  \"1\"\n  \"a\"\n  \"2\"");
         assert!(given.accepts(&swapped, Comparison::AnyOrder(2)));
         assert!(!given.accepts(&torn, Comparison::AnyOrder(2)));
         assert!(given.accepts(&torn, Comparison::AnyOrder(1)));
@@ -320,12 +320,15 @@ mod tests {
     #[test]
     fn patterns_match_wildcards() {
         let actual = ReplyText::of(&reply(), Protocol::Resp2);
-        assert!(shape("*3\n  \"{any}\"\n  :{int}\n  ...").accepts(&actual, Comparison::Pattern));
         assert!(
-            !shape("*3\n  \"{any}\"\n  \"{int}\"\n  ...").accepts(&actual, Comparison::Pattern)
+            reply_text("*3\n  \"{any}\"\n  :{int}\n  ...").accepts(&actual, Comparison::Pattern)
         );
-        assert!(shape("*{int}\n  \"b\"\n  ...").accepts(&actual, Comparison::Pattern));
-        assert!(!shape("*{int}\n  \"c\"\n  ...").accepts(&actual, Comparison::Pattern));
+        assert!(
+            !reply_text("*3\n  \"{any}\"\n  \"{int}\"\n  ...")
+                .accepts(&actual, Comparison::Pattern)
+        );
+        assert!(reply_text("*{int}\n  \"b\"\n  ...").accepts(&actual, Comparison::Pattern));
+        assert!(!reply_text("*{int}\n  \"c\"\n  ...").accepts(&actual, Comparison::Pattern));
         assert!(ReplyText::parse(&["*{int}", "  \"b\""]).is_err());
         assert!(!accepts_line("{int}", ""));
         assert!(accepts_line("a{hex}z{any}", "a0fz"));
@@ -336,6 +339,6 @@ mod tests {
         let error = Value::Error(b"ERR beginning with: ".to_vec());
         let written = ReplyText::of(&error, Protocol::Resp2);
         assert_eq!(written.lines(), ["-ERR beginning with:\\x20"]);
-        assert_eq!(shape("-ERR beginning with: "), written);
+        assert_eq!(reply_text("-ERR beginning with: "), written);
     }
 }

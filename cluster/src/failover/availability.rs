@@ -80,6 +80,7 @@ impl Failover {
             return Status {
                 impairment: self.health.impairment,
                 is_spare: self.is_spare(),
+                has_unowned_keys: self.has_unowned_keys(),
             };
         }
         let known = self

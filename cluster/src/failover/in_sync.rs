@@ -58,7 +58,7 @@ pub(super) struct InSyncTracker {
     state: Option<ShardSyncState>,
     /// Whether this node's log has been confirmed as current since startup.
     has_been_current: bool,
-    /// The cluster in which this node was a primary at the last check.
+    /// The cluster in which this node was a primary with slots at the last check.
     cluster: Option<ClusterId>,
 }
 
@@ -314,9 +314,15 @@ impl Failover {
     /// Returns whether this primary has left its cluster without its slots since the last call. A node that is replaced
     /// and forgotten during a partition never sees its demotion: it becomes the primary of an empty shard with the same ID.
     fn take_removal(&mut self, own: Option<&(ShardId, Arc<Topology>)>) -> bool {
-        let cluster = own.map(|(_, topology)| topology.cluster);
-        std::mem::replace(&mut self.in_sync_tracker.cluster, cluster) != cluster
-            && own.is_some_and(|(id, topology)| !topology.holds_data(*id))
+        let with_slots = own.filter(|(id, topology)| topology.holds_data(*id));
+        let before = std::mem::replace(
+            &mut self.in_sync_tracker.cluster,
+            with_slots.map(|(_, topology)| topology.cluster),
+        );
+        with_slots.is_none()
+            && before
+                .zip(own)
+                .is_some_and(|(before, (_, topology))| before != topology.cluster)
     }
 
     /// Makes replies wait for the committed in-sync set. Must run before other reactions to a log change.

@@ -94,6 +94,9 @@ pub struct Status {
     pub impairment: Option<Impairment>,
     /// The sender has no role, and may replace a dead member.
     pub is_spare: bool,
+    /// The sender has keys but no slots. Set only under a declared layout, and otherwise omitted for earlier releases.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unowned_keys: bool,
 }
 
 /// A message of the failover protocol.

@@ -94,6 +94,7 @@ impl Failover {
             ),
             zone: self.planning.zones.get(&node).map_or("", String::as_str),
             is_voter: self.is_voter(node),
+            has_unowned_keys: self.status_of(node, now.ms).has_unowned_keys,
             is_promotable: self
                 .reported_data(node)
                 .is_some_and(|data| data.is_promotable()),
@@ -129,6 +130,18 @@ impl Failover {
                 false => self.send(replica, Message::Handover(HandoverMessage::Drain)),
             }
         }
+    }
+
+    /// Whether this node has keys that the planner would destroy by giving it slots.
+    pub(super) fn has_unowned_keys(&self) -> bool {
+        self.health.holds_keys
+            && self
+                .log_view
+                .as_ref()
+                .is_some_and(|view| view.topology.goal().is_some())
+            && self
+                .shard_of_primary(self.myself)
+                .is_some_and(|shard| !self.holds_data(shard))
     }
 
     fn health_of(&self, node: NodeId, now: u64) -> Health {

@@ -57,6 +57,8 @@ pub struct HealthSample {
     pub has_replica_contact: bool,
     /// A counter that changes with every write.
     pub writes: u64,
+    /// Whether the node has keys that clients can list.
+    pub holds_keys: bool,
 }
 
 /// An impaired primary asks a replica to take over.
@@ -72,6 +74,7 @@ pub struct StepDown {
 #[derive(Debug, Default)]
 pub(super) struct Health {
     pub(super) impairment: Option<Impairment>,
+    pub(super) holds_keys: bool,
     impaired_ms: u64,
     observed_at: u64,
     /// The write counter at the last contact with a replica.
@@ -112,6 +115,7 @@ impl Health {
 
 impl Failover {
     pub(super) fn observe(&mut self, sample: HealthSample, now: u64) {
+        self.health.holds_keys = sample.holds_keys;
         if self.primary_state.is_none() {
             (self.health.attempt, self.health.writes_at_contact) = (None, None);
         } else if sample.has_replica_contact {

@@ -47,6 +47,8 @@ pub struct NodeFacts<'a> {
     /// Nodes without an `availability-zone` share the empty one.
     pub zone: &'a str,
     pub is_voter: bool,
+    /// Whether the node has keys but no slots. They may exist nowhere else.
+    pub has_unowned_keys: bool,
     /// Whether `replica-priority` and `cluster-replica-no-failover` allow a promotion.
     pub is_promotable: bool,
 }
@@ -267,6 +269,17 @@ impl<'a> Planner<'a> {
         let (mut kept, mut surplus) = (Vec::new(), Vec::new());
         for shard in shards {
             let primary = *shard.primary();
+            if primary.facts.has_unowned_keys
+                && primary.is_ready()
+                && primary.stays()
+                && !shard.holds_data
+            {
+                self.report_blocker(format!(
+                    "{} has keys but no slots; run FLUSHALL on it to make it a spare",
+                    primary.label
+                ));
+                continue;
+            }
             let is_forming = shard.nodes.len() > 1 && primary.stays();
             if kept.len() < self.shard_count() && (shard.holds_data || is_forming) {
                 kept.push(shard);

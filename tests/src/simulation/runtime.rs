@@ -250,6 +250,8 @@ impl NodeRuntime {
     /// Returns the health report that the failover state machine gets on every tick.
     pub(super) fn vitals(&self) -> HealthSample {
         HealthSample {
+            // The simulated keys always belong to a slot.
+            holds_keys: false,
             impairment: self.impairment.filter(|_| !self.is_isolated()),
             has_replica_contact: !self.is_isolated(),
             writes: self.data.log.len() as u64,

@@ -65,6 +65,7 @@ impl Fleet {
         self.facts.insert(
             node(number),
             NodeFacts {
+                has_unowned_keys: false,
                 health: Health::Starting,
                 zone,
                 is_voter: false,

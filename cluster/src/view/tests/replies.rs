@@ -92,6 +92,12 @@ fn assert_shards(view: &View<'_>, server: &Captured, name: &str, resp: Resp) {
     assert_eq!(encode(&view.shards(), resp), expected, "{name}");
 }
 
+/// Checks and removes the fields of CLUSTER INFO that the recorded Redis 8.2 lacks.
+fn redis_part(info: &str) -> &str {
+    info.strip_suffix("cluster_slot_migration_active_tasks:0\r\ncluster_version:1\r\n")
+        .expect("the newer fields come last")
+}
+
 #[test]
 fn fresh_node_matches_redis() {
     let (topology, peers) = (fresh(), BTreeMap::new());
@@ -108,7 +114,7 @@ fn fresh_node_matches_redis() {
     }
     let state = view.state(QuorumSide::Majority, Coverage::Partial);
     let info = view.info(state, &Traffic::default());
-    assert_eq!(bulk(&info), REDIS.reply("info fresh"));
+    assert_eq!(bulk(redis_part(&info)), REDIS.reply("info fresh"));
     assert_eq!(view.my_shard(), Some(shard(A)));
     let mut alone = topology.clone();
     let half = Change::AddSlots {
@@ -222,7 +228,7 @@ fn info_counts_as_redis_does() {
     };
     let state = view.state(QuorumSide::Majority, Coverage::Full);
     let info = view.info(state, &traffic);
-    assert_eq!(bulk(&info), REDIS.reply("info"));
+    assert_eq!(bulk(redis_part(&info)), REDIS.reply("info"));
 
     let topology = with_migrations();
     let mut peers = failed(REDIS.offset);
@@ -235,7 +241,7 @@ fn info_counts_as_redis_does() {
     };
     let state = view.state(QuorumSide::Minority, Coverage::Full);
     let info = view.info(state, &traffic);
-    assert_eq!(bulk(&info), REDIS.reply("info suspected"));
+    assert_eq!(bulk(redis_part(&info)), REDIS.reply("info suspected"));
 }
 
 #[test]

@@ -57,7 +57,7 @@ impl Shard {
         if let Some(cluster) = &self.node.cluster
             && !self.is_distributed()
         {
-            cluster.set_holds_keys(self.dbs.iter().any(|db| !db.is_empty()));
+            cluster.set_holds_keys(self.dbs.iter().any(|db| db.visible_len() > 0));
         }
     }
 

@@ -59,5 +59,9 @@ pub(super) fn health_sample(node: &Node) -> HealthSample {
             .filter(|_| !is_finishing),
         has_replica_contact: has_replica_contact || is_finishing,
         writes: node.persistence.changes(),
+        holds_keys: node
+            .cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.holds_keys()),
     }
 }

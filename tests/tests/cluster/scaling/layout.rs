@@ -125,3 +125,27 @@ fn a_new_cluster_gets_its_slots_and_replicas_in_different_zones() {
         assert_ne!(ZONES[shard[0]], ZONES[shard[1]]);
     }
 }
+
+#[test]
+fn a_layout_neither_destroys_keys_nor_prevents_writes() {
+    let mut cluster = two_shards(0, &[]);
+    let spare = cluster.join(&[
+        "--enable-debug-command",
+        "yes",
+        "--min-replicas-to-write",
+        "1",
+    ]);
+    assert_errors(
+        &cluster,
+        spare,
+        "CLUSTER LAYOUT",
+        &[("SET SHARDS 3 REPLICAS 0", "REPLICAS must be at least 1")],
+    );
+    cluster.call_ok(spare, "CONFIG SET min-replicas-to-write 0");
+    cluster.call_ok(spare, "DEBUG POPULATE 100");
+    cluster.layout("SET SHARDS 3 REPLICAS 0");
+    cluster.wait_for_layout("has keys but no slots");
+    assert_eq!(cluster.call(spare, "DBSIZE").integer(), Some(100));
+    cluster.call_ok(spare, "FLUSHALL");
+    cluster.wait_for_shape(3, 0);
+}

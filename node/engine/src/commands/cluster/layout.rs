@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Args, CommandError};
 use almandine_cluster::id::NodeId;
-use almandine_cluster::topology::{Change, Goal, GoalChange, Layout, Role, Topology};
+use almandine_cluster::topology::{AckMode, Change, Goal, GoalChange, Layout, Role, Topology};
 
 use super::entries::{MUTATION, entry};
 use super::{myself, parse_node_id, propose, topology, unknown_node};
@@ -42,8 +42,40 @@ fn layout(call: &mut Call<'_>) -> CommandResult {
         4.. if args.is(2, "undrain") => GoalChange::Undrain(nodes()?),
         _ => return Err(wrong_subcommand_syntax(args)),
     };
+    if let GoalChange::Declare { layout, .. } = change {
+        check_writable(call, layout)?;
+    }
     let at_ms = call.now_ms.unsigned_abs();
     propose(call, Change::Goal { change, at_ms })
+}
+
+/// Refuses a layout whose shards could never accept a write.
+fn check_writable(call: &Call<'_>, layout: Layout) -> CommandResult {
+    let is_durable = call.params.ack_mode == "durable"
+        || topology(call)?
+            .shards()
+            .values()
+            .any(|shard| shard.ack_mode == AckMode::Durable);
+    let minimums = [
+        (
+            "min-insync",
+            if is_durable {
+                call.params.min_insync.saturating_sub(1)
+            } else {
+                0
+            },
+        ),
+        ("min-replicas-to-write", call.params.min_replicas_to_write),
+    ];
+    match minimums
+        .into_iter()
+        .find(|&(_, minimum)| u32::from(layout.replicas) < minimum)
+    {
+        Some((name, minimum)) => Err(CommandError::text(format!(
+            "ERR REPLICAS must be at least {minimum}, or {name} would refuse all writes"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Parses the options of SET. Those that are omitted keep their values from `current`.

@@ -21,12 +21,19 @@ impl Machine {
             return true;
         }
         // A member that is down may return with any release.
-        let mut members = self.topology().members().keys().copied();
-        let Some(node) =
-            members.find(|&node| node != myself && self.peers.version(node) < Some(required))
-        else {
+        let members = self.topology().members().keys().copied();
+        let mut doubtful = members
+            .filter(|&node| node != myself && self.peers.version(node) < Some(required))
+            .peekable();
+        if doubtful.peek().is_none() {
             // An admission that is not applied yet adds a member of unknown version. The proposer retries.
             return self.engine.may_change_members() && !self.membership.has_admissions();
+        }
+        // A new member or leader may not have its links yet. The proposer retries.
+        let Some(node) = doubtful
+            .find(|&node| self.is_older_than(node, required) || self.peers.silence(node).is_some())
+        else {
+            return false;
         };
         let seq = request.seq;
         match request.origin == myself {

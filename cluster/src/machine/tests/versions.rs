@@ -99,6 +99,13 @@ fn down_member_blocks_only_the_first_use() {
     for expected in [Err(Refusal::NeedsUpgrade(node(other))), Ok(Applied::Done)] {
         net.announce_versions(None);
         net.event(node(leader), Event::LinkLost { node: node(other) });
+        net.event(
+            node(leader),
+            Event::Reachability {
+                node: node(other),
+                is_silent: true,
+            },
+        );
         assert_eq!(net.propose(follower, declare()), expected);
         net.announce_versions(None);
         net.propose(follower, declare()).unwrap();

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use almandine_cluster::id::NodeId;
-use almandine_cluster::topology::Attempt;
+use almandine_cluster::topology::{Attempt, MigrationPhase};
+use almandine_engine::node::effects::{Effect, PersistenceRequest};
 use almandine_engine::replication::STREAM_LIMITS;
 use almandine_engine::shard::slot_transfer::{Checkpoint, TransferError};
 use almandine_protocol::{Batch, Parser};
@@ -82,7 +83,26 @@ pub(super) async fn accept(transfers: &Transfers, incoming: Incoming) -> io::Res
         }
     };
     transfers.run(attempt, work).await;
+    save_imported_keys(transfers, attempt);
     Ok(())
+}
+
+/// Starts a snapshot after a completed import, if snapshots are this node's only persistence. The source's snapshot no longer counts for these keys.
+fn save_imported_keys(transfers: &Transfers, attempt: Attempt) {
+    let (params, topology) = (
+        transfers.node.params(),
+        transfers.views.borrow().topology.clone(),
+    );
+    let is_completed = topology
+        .migrations()
+        .all()
+        .any(|it| it.id == attempt.id && matches!(it.phase, MigrationPhase::Completed { .. }));
+    if is_completed && !params.appendonly && !params.save.is_empty() {
+        transfers
+            .node
+            .effects
+            .emit(Effect::Persistence(PersistenceRequest::SaveInBackground));
+    }
 }
 
 impl Target<'_> {

@@ -1,6 +1,9 @@
 //! CLUSTER LAYOUT.
 
+use std::time::Duration;
+
 use almandine_tests::cluster::Plan;
+use almandine_tests::process::wait_until;
 use almandine_tests::scaling::{Dataset, Stage, Writers};
 
 use super::fixture::*;
@@ -148,4 +151,55 @@ fn a_layout_neither_destroys_keys_nor_prevents_writes() {
     assert_eq!(cluster.call(spare, "DBSIZE").integer(), Some(100));
     cluster.call_ok(spare, "FLUSHALL");
     cluster.wait_for_shape(3, 0);
+}
+
+#[test]
+fn forgotten_nodes_that_have_met_each_other_rejoin_through_their_seeds() {
+    let mut cluster = two_shards(0, &[]);
+    let seed = format!(
+        "{}@{}",
+        cluster.host_port(SOURCE),
+        cluster.bus(SOURCE).port()
+    );
+    let spares = [cluster.join(&[]), cluster.join(&[])];
+    for spare in spares {
+        assert!(
+            cluster
+                .client(spare)
+                .call(&["CONFIG", "SET", "cluster-seeds", ""])
+                .is_ok_and(|it| !it.is_error())
+        );
+        cluster.call_ok(spare, "CLUSTER RESET");
+    }
+    cluster.meet(spares[0], spares[1]);
+    for spare in spares {
+        cluster.call_ok(spare, &format!("CONFIG SET cluster-seeds {seed}"));
+    }
+    cluster.layout("SET SHARDS 2 REPLICAS 1");
+    cluster.wait_for_shape(2, 1);
+}
+
+#[test]
+fn a_target_without_an_aof_saves_the_moved_keys() {
+    let mut cluster = two_shards(0, &["--appendonly", "no", "--save", "3600 1"]);
+    let datasets = ["{c}", "{a}"].map(|tag| Dataset::write(&cluster, tag, 1));
+    let spare = cluster.join(&[]);
+    cluster.layout("SET SHARDS 3 REPLICAS 0");
+    cluster.wait_for_shape(3, 0);
+    let info = || {
+        cluster
+            .call(spare, "INFO persistence")
+            .text()
+            .unwrap_or_default()
+    };
+    assert!(
+        wait_until(Duration::from_secs(60), || info()
+            .contains("rdb_changes_since_last_save:0")),
+        "{}",
+        info()
+    );
+    cluster.kill(spare);
+    cluster.restart(spare).expect("the node restarts");
+    cluster.wait_for_shape(3, 0);
+    datasets.iter().for_each(|it| it.verify(&cluster));
 }

@@ -139,6 +139,7 @@ impl ClusterDriver {
                         .receiver_ip
                         .map(|observed_ip| self.links.own_ip(peer, observed_ip));
                     self.on_hello(peer, hello);
+                    self.leave_forgotten_nodes(frame.cluster, hello);
                 }
                 match frame.body {
                     Body::Hello(_) | Body::Dataset { .. } | Body::Disband => {

@@ -11,9 +11,10 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use almandine_cluster::frame::{Body, Hello};
-use almandine_cluster::id::NodeId;
+use almandine_cluster::id::{ClusterId, NodeId};
 use almandine_cluster::machine::Event;
 use almandine_cluster::topology::Address;
+use almandine_cluster::version::ClusterVersion;
 
 use super::{ClusterDriver, encode_frame};
 use crate::actors::bus::messages::Payload;
@@ -39,6 +40,7 @@ impl ClusterDriver {
         let awaits = self.machine.missing_adoption_nodes();
         self.machine.is_unattached()
             || self.is_in_group()
+            || self.is_among_forgotten_nodes()
             || self.links.has_missing_link()
             || awaits.is_some_and(|nodes| !nodes.is_empty())
     }
@@ -77,8 +79,40 @@ impl ClusterDriver {
     /// lost its disk may know no other address and would otherwise start a second cluster.
     pub(super) fn invitation(&self, seed: &str) -> Option<Payload> {
         let seed: SocketAddr = seed.parse().ok()?;
-        (self.node.params().cluster_primaries > 0)
+        (self.node.params().cluster_primaries > 0 || self.is_among_forgotten_nodes())
             .then(|| super::encode_frame(&self.machine.invitation(seed.ip())))
+    }
+
+    /// Whether this cluster consists of nodes that another one has forgotten, and that have met each other before they met
+    /// a seed. Such nodes keep the old epoch, but have no slots.
+    fn is_among_forgotten_nodes(&self) -> bool {
+        let topology = &self.topology;
+        !self.is_in_group()
+            && !self.node.params().cluster_seeds.is_empty()
+            && topology.members().len() > 1
+            && topology.current_epoch > 0
+            && topology.version() == ClusterVersion::BASE
+            && self.machine.is_current()
+            && topology
+                .shards()
+                .values()
+                .all(|shard| shard.slots.is_empty())
+            && self.shared().is_some_and(|cluster| !cluster.holds_keys())
+    }
+
+    /// Leaves a cluster of forgotten nodes once a node of another multi-node cluster responds, because only a single node joins by itself.
+    pub(super) fn leave_forgotten_nodes(&mut self, cluster: ClusterId, hello: &Hello) {
+        if cluster != self.cluster
+            && hello.is_reply
+            && hello.summary.members > 1
+            && self.is_among_forgotten_nodes()
+        {
+            let client = self.requests.internal_id();
+            self.handle(Event::Reset {
+                client,
+                is_hard: false,
+            });
+        }
     }
 
     pub(super) fn tick_discovery(&mut self, ticks: u32) {

@@ -271,6 +271,11 @@ fn groups_of_every_release_resume() {
     open_all("group");
 }
 
+#[test]
+fn clusters_at_version_2_resume() {
+    open_all("managed");
+}
+
 /// Re-encoding must give the same bytes, so that older releases can read this version's messages.
 #[test]
 fn bus_messages_of_every_release_decode_and_encode_unchanged() {

@@ -158,7 +158,8 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Caches `key`'s hash by address. That memory must not change until [`Tables::clear_cached_hash`].
+    /// Makes `hash` return this value for the same slice (address and length) without computing it. The slice's bytes
+    /// must not change until [`Tables::clear_cached_hash`].
     #[inline]
     pub(crate) fn cache_hash(&mut self, key: &[u8], hash: u64) {
         if let Tables::BySlot(slots) = self {
@@ -202,7 +203,7 @@ impl<R: Record> Tables<R> {
         self.table(hash).get_hashed(hash, key)
     }
 
-    /// See [`Table::get_where`].
+    /// Like `get_hashed`, but identifies the record with `is_match` instead of its key.
     pub(crate) fn get_where(&self, hash: u64, is_match: impl Fn(&R) -> bool) -> Option<&R> {
         self.table(hash).get_where(hash, is_match)
     }
@@ -402,7 +403,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Like [`Tables::merge_missing`], for a single slot.
+    /// Inserts a slot's table. Gives it back if the slot already has one, or if there are no per-slot tables.
     pub(crate) fn try_insert_slot(&mut self, slot: u16, table: Table<R>) -> Option<Table<R>> {
         match self {
             Tables::Single(_) => Some(table),

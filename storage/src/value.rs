@@ -9,6 +9,8 @@ use crate::rdb::incremental::PartWriter;
 use crate::rdb::{self};
 use crate::{SharedBytes, StrRef, TableStats};
 
+// Defines the value enums. `with_collections!` passes each collection's Rust type (`$name`), its TYPE name (`$word`)
+// and the names of three lookup methods, which are unused here.
 macro_rules! values {
     ($($name:ident $word:literal $read:ident $write:ident $create:ident;)*) => {
         /// An owned value, as inserted into or removed from a [`crate::Db`].
@@ -18,7 +20,7 @@ macro_rules! values {
             String(Vec<u8>),
             /// A string that is never integer-encoded, such as the result of INCRBYFLOAT.
             Text(Vec<u8>),
-            /// A string that was edited in place and is `raw` at any length.
+            /// A string that was edited in place. Its OBJECT ENCODING is `raw` at any length.
             Edited(Vec<u8>),
             /// A long string whose buffer may be shared.
             Shared(SharedBytes),
@@ -103,6 +105,7 @@ macro_rules! values {
                 }
             }
 
+            /// Returns the collection. `Err` is not a failure: it holds the value if that is a string.
             pub(crate) fn collection(self) -> Result<&'a dyn Collection, StrRef<'a>> {
                 match self {
                     ValueRef::String(text) => Err(text),

@@ -6,6 +6,8 @@
 //!                           └── name, attributes, norm    loader.rs  RDB loading    projection.rs  REDUCE
 //! ```
 //! Element indexes are dense: a removal moves the last element into the gap.
+//!
+//! HNSW is a layered graph that links each vector to its near neighbours, for approximate searches.
 
 mod graph;
 mod kernels;
@@ -315,8 +317,8 @@ impl VectorSet {
         }
     }
 
-    /// Advances a search by up to `budget` bytes and returns `true` when it is done. The set may change between calls.
-    /// `accepts` filters on attributes and also returns the bytes it examined.
+    /// Continues a search until it has read about `budget` bytes of vectors and attributes, and returns `true` when it
+    /// is done. The set may change between calls. `accepts` filters on attributes and also returns the bytes it read.
     pub fn resume_search(
         &self,
         search: &mut Search,

@@ -1,4 +1,6 @@
 //! Benchmarks Almandine against the reference servers (Redis and Valkey): `cargo bench -p almandine-tests -- help`.
+//!
+//! In the help text, "durable" means that a write is acknowledged only once the in-sync replicas have it.
 
 mod over_tls;
 

@@ -67,8 +67,9 @@ fn work(address: SocketAddr, mut requests: Requests, stop: &AtomicBool) -> usize
     count
 }
 
-/// Returns whether the request can make consumer groups differ between a reference server and its replicas. Only
-/// Almandine replicates re-reads of pending entries, and Redis 8 corrects impossible counters.
+/// Returns whether the request can make consumer groups differ between a Redis or Valkey primary and its replicas.
+/// Those servers do not replicate an XREADGROUP that reads pending entries again. Redis 8 also corrects impossible
+/// ENTRIESREAD or ENTRIESADDED values, which other servers may keep.
 fn diverges_consumer_groups(request: &[Vec<u8>]) -> bool {
     let is = |word: &Vec<u8>, name: &[u8]| word.eq_ignore_ascii_case(name);
     let reads_again = is(&request[0], b"xreadgroup") && request.last().is_some_and(|id| id != b">");

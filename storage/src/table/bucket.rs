@@ -12,6 +12,7 @@ use super::segments::allocate;
 /// Cells per bucket. The last one holds the child pointer when the bucket is chained.
 pub(super) const CELLS: usize = 7;
 
+/// Masks for `Bucket::meta`: the seven tag bytes, the lowest and the highest bit of each, and the chained bit.
 pub(super) const TAGS: u64 = 0x00ff_ffff_ffff_ffff;
 pub(super) const LOW_BITS: u64 = 0x0001_0101_0101_0101;
 pub(super) const HIGH_BITS: u64 = 0x0080_8080_8080_8080;

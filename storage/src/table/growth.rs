@@ -4,6 +4,8 @@
 //! chains to an overflow (child) bucket. A mark is one bit per record that the table's owner sets; it flags keys or
 //! hash fields that have a TTL. The first buckets are in one allocation (the block), and later ones in fixed-size
 //! allocations (segments).
+//!
+//! The `_QUARTERS` constants are load factors in quarters of a record per bucket.
 
 use std::ptr::{self, NonNull};
 
@@ -15,7 +17,8 @@ use super::{MERGE_BELOW_QUARTERS, Record, SPLIT_ABOVE_QUARTERS, Table, prefetch}
 const BUCKETS_MAX: u32 = u32::MAX;
 
 impl<R: Record> Table<R> {
-    /// Adds one bucket and rehashes its parent bucket.
+    /// Adds one bucket (linear hashing). The bucket whose index is the same without its top bit shares its records with
+    /// the new one, according to one more bit of their hashes.
     pub(super) fn split(&mut self) {
         assert!(
             self.buckets < BUCKETS_MAX,
@@ -94,7 +97,7 @@ impl<R: Record> Table<R> {
         self.block = block;
     }
 
-    /// Merges the last bucket into its parent if the load factor is low.
+    /// Undoes the latest `split` if the load factor is low.
     pub(super) fn merge_if_sparse(&mut self) {
         if self.buckets == 1 || self.len * 4 >= self.buckets() * MERGE_BELOW_QUARTERS {
             return;

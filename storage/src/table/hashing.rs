@@ -1,8 +1,8 @@
 //! The hash function of all tables, and the per-process secret that keeps clients from choosing keys that collide.
 //!
-//! foldhash multiplies two halves of a key, each XORed with a seed. A client that knows either seed can make that factor zero
-//! and with it the hash of any number of keys. So both the shared seed and the seed of each table must be secret. The seed
-//! that a table is created with is not: it comes from the generator that also produces the run ID.
+//! foldhash multiplies two halves of a key, one XORed with a process-wide seed and one with a per-table seed. A client
+//! that knows either seed can make that factor zero, and so make any number of keys collide. The seed that a table is
+//! created with could be guessed, because its RNG also produces the public run ID, so it is XORed with a secret mask.
 
 use std::hash::Hasher;
 use std::sync::OnceLock;

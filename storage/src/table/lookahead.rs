@@ -59,7 +59,7 @@ impl<R: Record> Table<R> {
             return;
         }
         let cell = &raw const bucket.cells[(hits.trailing_zeros() / 8) as usize];
-        // SAFETY: a cell with a nonzero tag holds a record, which is a pointer to its block.
+        // SAFETY: a cell with a nonzero tag holds a record, which is a pointer to its heap allocation.
         let (start, size) = unsafe { (*cell.cast::<*const u8>(), size(&*cell.cast::<R>())) };
         for at in (CACHE_LINE..size.min(REST_MAX)).step_by(CACHE_LINE) {
             prefetch(start.wrapping_add(at));

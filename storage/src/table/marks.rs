@@ -68,7 +68,7 @@ impl<R: Record> Table<R> {
     ) -> Option<Location<R>> {
         let mut bucket = head;
         loop {
-            // SAFETY: as in `find`.
+            // SAFETY: the bucket chain belongs to the table, which is borrowed, and marked cells hold a record.
             let this = unsafe { bucket.as_ref() };
             for cell in 0..CELLS {
                 if this.is_marked(cell) && should_remove(unsafe { &this.cells[cell].record }) {

@@ -1,6 +1,8 @@
 //! Random sampling of records.
 //!
 //! A mark is one bit per record that the table's owner sets; it flags keys or hash fields that have a TTL.
+//!
+//! A bucket holds up to `CELLS` records and may chain to overflow buckets. A cell is empty if its tag byte is 0.
 
 use std::ptr::NonNull;
 
@@ -43,8 +45,9 @@ impl<R: Record> Table<R> {
         })
     }
 
-    /// Rejection sampling: draws a bucket and a position in the longest possible chain. Falls back to a scan after 64
-    /// misses.
+    /// Picks a record, or only a marked one if `marked`, and returns the first bucket of its chain and its location.
+    /// Draws a bucket and a position within the longest chain so far (`depth` buckets) until a record is there, which
+    /// makes all equally likely. Falls back to a scan after 64 misses.
     fn choose(&self, rng: &mut Rng, marked: bool) -> Option<(NonNull<Bucket<R>>, Location<R>)> {
         let population = if marked { self.marked } else { self.len };
         if population == 0 {

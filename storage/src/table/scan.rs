@@ -22,6 +22,7 @@ impl<R: Record> Table<R> {
         self.next_cursor(cursor, index)
     }
 
+    /// Increments the cursor's bucket bits in reverse bit order, as Redis's `dictScan` does.
     fn next_cursor(&self, cursor: u64, index: usize) -> u64 {
         let mask = self.mask_of(index);
         let next = (cursor | !mask).reverse_bits().wrapping_add(1);

@@ -10,8 +10,9 @@ use super::bucket::Bucket;
 /// Buckets in a full-size block and in a small segment: 64 KiB.
 pub(super) const BLOCK_MAX: usize = 1 << BLOCK_SHIFT;
 const BLOCK_SHIFT: u32 = 10;
-/// Buckets in a large segment: 2 MiB. All buckets from this index on use large segments. Segments grow no further,
-/// because allocators keep separate areas for each large size and zeroing many megabytes at once stalls the caller.
+/// Buckets in a large segment: 2 MiB. Also the index of the first bucket that is stored in one. There are no larger
+/// segments, because allocators keep a separate memory area for each large size, and because zeroing many megabytes at
+/// once stalls the caller.
 pub(super) const LARGE: usize = 1 << LARGE_SHIFT;
 const LARGE_SHIFT: u32 = 15;
 /// Number of small segments.

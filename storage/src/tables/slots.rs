@@ -264,7 +264,9 @@ impl<R: Record> Slots<R> {
         Some(result)
     }
 
-    /// Like [`Table::drain_marked`]. The cursor holds the slot in its low bits and the bucket above them.
+    /// Moves the marked records that satisfy `should_remove` to `out`, checking `count` buckets from the cursor
+    /// `start`. Returns the next cursor, or 0 at the end. A cursor holds the slot in its low bits and the bucket above
+    /// them.
     pub(super) fn drain_marked(
         &mut self,
         start: usize,
@@ -382,12 +384,12 @@ impl<R: Record> Slots<R> {
         None
     }
 
-    /// See [`Tables::split_points`](super::Tables::split_points).
+    /// Divides the slots into `count` ranges with similar record counts, and returns the boundaries between them.
     pub(super) fn split_points(&self, count: usize) -> Option<Vec<usize>> {
         self.records.split_points(count)
     }
 
-    /// See [`Tables::take_range`](super::Tables::take_range).
+    /// Removes and returns the tables of `slots`, to move them to another thread.
     pub(super) fn take_range(&mut self, slots: Range<usize>) -> SlotRangeTables<R> {
         let headers = self.headers[slots.clone()].iter_mut();
         let tables = slots.zip(headers);
@@ -400,7 +402,7 @@ impl<R: Record> Slots<R> {
         range
     }
 
-    /// See [`Tables::put_range`](super::Tables::put_range).
+    /// Inserts tables from `take_range`. If there are no records yet, also adopts their hash seed.
     pub(super) fn put_range(&mut self, range: SlotRangeTables<R>) {
         if self.len() == 0 {
             self.blank = range.blank;

@@ -18,7 +18,8 @@ pub(super) const LEVEL_MAX: usize = 16;
 const LINKS_MAX: usize = 256;
 /// Caps the client's EF (candidates considered per level) for insertion, for the same reason.
 const EFFORT_MAX: usize = 4096;
-/// The diversity check compares a candidate with at most this many chosen neighbours, in batches of `BATCH`.
+/// A candidate neighbour is "diverse" if it is no closer to an already chosen neighbour than to the new node. It is
+/// compared with at most this many chosen neighbours, in batches of `BATCH`.
 const DIVERSITY_CHECKS: usize = 64;
 const BATCH: usize = 4;
 /// Budget of pairs compared when repairing links after a removal, and the minimum per node.
@@ -313,7 +314,7 @@ impl Graph {
         let levels = (0..=entry.level()).rev();
         let neighbours = levels.flat_map(|level| entry.links(level));
         let highest = neighbours.copied().next();
-        // Only an isolated node has no neighbours.
+        // If the old entry point had no neighbours, use node 0, or node 1 if node 0 is the one being removed.
         highest.unwrap_or_else(|| u32::from(index == 0 && self.nodes.len() > 1))
     }
 

@@ -36,7 +36,9 @@ pub(crate) struct LoadedElement {
     pub(crate) attributes: Vec<u8>,
     /// The stored bytes, as from [`VectorSet::raw`].
     pub(crate) vector: Vec<u8>,
+    /// The vector's length before it was normalized.
     pub(crate) norm: f32,
+    /// For 8-bit quantization, the component value that 127 represents.
     pub(crate) range: f32,
 }
 

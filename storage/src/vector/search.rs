@@ -1,4 +1,8 @@
 //! Resumable nearest neighbour searches: HNSW traversal and linear scan.
+//!
+//! HNSW is a layered graph that links each vector to its near neighbours; expanding a node means computing the
+//! distances of its neighbours. A `budget` is the bytes of vectors and attributes that a search may read before
+//! pausing.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -18,6 +18,7 @@ fn vector(dimensions: usize, rng: &mut Rng) -> Vec<f32> {
     components.collect()
 }
 
+/// Returns the `limit` nearest names. `effort` limits the graph nodes expanded; `None` selects an exact linear scan.
 fn nearest(set: &VectorSet, query: &[f32], limit: usize, effort: Option<usize>) -> Vec<Vec<u8>> {
     let mut search = set.search(query, limit, effort);
     assert!(set.resume_search(&mut search, &mut { usize::MAX }, |_| (true, 0)));

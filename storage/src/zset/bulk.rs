@@ -63,6 +63,7 @@ impl Zset {
     /// Builds a sorted set from an RDB listpack. Returns `None` if it is empty, or has a duplicate member or an invalid
     /// score.
     pub fn from_listpack(pack: Listpack, limits: &Thresholds, rng: &mut Rng) -> Option<Self> {
+        // Members alternate with scores, so every second element must be distinct.
         let len = pack.len();
         if len == 0 || len % 2 == 1 || !pack.all_distinct(2) {
             return None;

@@ -29,6 +29,7 @@ struct TlsServer {
     tls: SocketAddr,
 }
 
+/// Starts each installed server that supports TLS, pinned to `cpu` if one is given.
 fn start(authority: &CertificateAuthority, cpu: Option<usize>) -> Vec<TlsServer> {
     let start = |server: Server| {
         let port = free_port().ok()?;
@@ -68,6 +69,7 @@ fn cpu_cost(server: &TlsServer, load: &Tool, test: &str, pipeline: &str, request
 }
 
 /// Returns one client's p99 latency while other clients attempt `rate` handshakes per second, and the rate achieved.
+/// `groups` are the key exchange groups that those clients offer.
 fn ping_latency(
     authority: &CertificateAuthority,
     server: &TlsServer,

@@ -64,7 +64,7 @@ impl Recorder {
         let connections: Vec<[Vec<u8>; 2]> = connections
             .iter()
             .map(|streams| streams.each_ref().map(bytes))
-            // Pub/sub connections have another magic, and their format is pinned by a unit test.
+            // Skip pub/sub connections, which start with other magic bytes. A unit test covers their format.
             .filter(|streams| streams[0].starts_with(b"ALMB"))
             .collect();
         let mut bodies: BTreeMap<String, &[u8]> = BTreeMap::new();

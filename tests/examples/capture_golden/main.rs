@@ -6,6 +6,8 @@
 //! ```
 //! Without scenarios all of them are captured. The nodes use the ports 7401-7403, 17401-17403 and 18401-18403. These
 //! end up in the stored topology, and no test uses them.
+//!
+//! `nodes.write(primary, tag, replicas)` writes sample keys with a hash tag, and waits until those replicas have them.
 
 mod bus;
 mod nodes;
@@ -75,18 +77,19 @@ fn cluster(binary: &Path) -> Nodes {
     nodes.meet(2);
     nodes.wait_for(0, "CLUSTER INFO", "cluster_state:ok");
     nodes.wait_for(1, "CLUSTER INFO", "cluster_state:ok");
-    // Slots 15495 and 3300.
+    // The hash tags `a` and `b` map to slots 15495 and 3300.
     nodes.write(0, "a", &[]);
     nodes.write(1, "b", &[]);
     nodes.replicate(2, 0);
     nodes.wait_for_data(2, "a");
     nodes.run(0, "PUBLISH channel message");
-    // Slot 11298.
+    // The hash tag `d` maps to slot 11298.
     nodes.write(0, "d", &[2]);
     nodes
 }
 
-/// Cluster version 2: a cluster-wide parameter and user, a completed migration, and a paused layout.
+/// Uses the features that version 2 of the cluster metadata added: a cluster-wide parameter and user, a completed slot
+/// migration, and a target number of shards and replicas (CLUSTER LAYOUT) whose rollout is paused.
 fn managed(binary: &Path) -> Nodes {
     let mut nodes = Nodes::start(binary, 3, "--appendonly yes --cluster-enabled yes");
     nodes.run(0, "CLUSTER ADDSLOTSRANGE 0 16383");
@@ -121,7 +124,8 @@ fn pair(binary: &Path) -> Nodes {
     nodes
 }
 
-/// Two nodes after CLUSTER FAILOVER. It is the last entry of the Raft log, so the stored commit index does not include it.
+/// Two nodes after CLUSTER FAILOVER. The failover is the last entry of the Raft log, and the commit index on disk lags
+/// behind, so after a restart a node does not yet know that the failover is committed.
 fn failover(binary: &Path) -> Nodes {
     let mut nodes = pair(binary);
     nodes.run(1, "CLUSTER FAILOVER");

@@ -54,7 +54,7 @@ pub(crate) fn port(number: usize) -> usize {
     7401 + number
 }
 
-/// Returns the `cluster-seeds` entry for a node.
+/// Returns a node's address in the format of `cluster-seeds`, the list of nodes to contact when joining.
 pub(crate) fn seed(number: usize) -> String {
     format!("127.0.0.1:{}@{}", port(number), bus::proxy_port(number))
 }

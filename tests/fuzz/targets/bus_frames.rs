@@ -1,4 +1,5 @@
-//! Authenticated cluster bus frames. Even a member may be faulty or run another version.
+//! Fuzzes the decoder of cluster bus frames. It sees only frames from authenticated nodes, but such a node may be
+//! faulty or run another version.
 #![no_main]
 
 mod memory;

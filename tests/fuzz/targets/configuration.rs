@@ -35,6 +35,7 @@ fuzz_target!(|text: &[u8]| {
         return;
     };
     let text = decoded(text).expect("the text has already been parsed");
+    // Apply CONFIG REWRITE, without ACL users, and parse the result.
     let again = read(&rewritten(
         &text,
         &params,

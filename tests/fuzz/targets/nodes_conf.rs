@@ -11,6 +11,7 @@ fuzz_target!(|file: &[u8]| {
         return;
     };
     let read = memory::bounded(file.len(), || read(text));
+    // A file written by Redis or Valkey must list the node that it belongs to.
     if let Ok(ParsedFile::Foreign(known)) = read {
         assert!(known.nodes.contains_key(&known.myself));
     }

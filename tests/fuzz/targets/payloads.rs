@@ -23,7 +23,8 @@ fuzz_target!(|payload: &[u8]| {
     let again =
         restore(&first, &limits, &mut rng, Verify::Yes).expect("a dumped value can be restored");
     assert_eq!(again.kind(), value.kind());
-    // Loading may choose another encoding, once. Only lengths are compared, since tables have no order.
+    // The first round trip may change the value's encoding, but the second must not. Only the lengths of the payloads
+    // are compared, because hash tables are dumped in arbitrary order.
     let second = written(&again);
     let last =
         restore(&second, &limits, &mut rng, Verify::Yes).expect("a dumped value can be restored");

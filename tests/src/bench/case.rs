@@ -15,10 +15,10 @@ pub struct Case {
     /// The name used in tables and flags.
     pub name: &'static str,
     pub(super) data: Dataset,
-    /// All requests have the same length.
+    /// Generates the measured requests, which must all have the same length.
     pub(super) request: Template,
     pub(super) reply: ReplyShape,
-    /// Whether the size of values makes a difference.
+    /// Whether the request or its reply contains a value, so that the case is measured for each value size.
     pub(super) has_value: bool,
     pub(super) effect: DataEffect,
 }

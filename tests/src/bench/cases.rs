@@ -128,6 +128,7 @@ const fn reply(first: u8, lines: usize) -> ReplyShape {
     ReplyShape { first, lines }
 }
 
+/// Describes an array reply that has `lines` RESP lines in total.
 const fn array(lines: usize) -> ReplyShape {
     reply(b'*', lines)
 }
@@ -233,6 +234,7 @@ fn pfadd(ctx: &mut Context) -> String {
     format!("PFADD hll:{} {:012}", ctx.number % 10, ctx.number)
 }
 
+/// Returns a random coordinate between `from` and `from + span`.
 fn degrees(from: usize, span: usize, ctx: &mut Context) -> String {
     format!(
         "{}.{:06}",

@@ -157,6 +157,7 @@ fn measure_saves(server: &ServerProcess, plan: &latency::Plan) -> Result<Vec<Sav
 }
 
 fn measure_save(server: &ServerProcess, plan: &latency::Plan) -> Result<SaveSample, Failure> {
+    // Latency is measured for `plan.time`, and beyond that for as long as the callback returns `true`.
     let idle = probe(server, plan, || Ok(false))?.all;
     let before = server.resident_bytes();
     let mut client = server.client();

@@ -186,8 +186,8 @@ impl Latencies {
         })
     }
 
-    /// Returns the median p99 of short windows in the first half of the run, when keys expire. More than 1% of CPU
-    /// time lost to the hypervisor dominates the overall p99 but leaves most windows unaffected.
+    /// Returns the median p99 of short windows in the first half of the run, when keys expire. If the hypervisor pauses
+    /// this host for more than 1% of the time, the overall p99 measures those pauses, but most windows contain none.
     fn typical_p99(&self) -> u64 {
         let windows = self.in_order[..self.in_order.len() / 2].chunks_exact(WINDOW);
         let p99 = |window: &[u64]| *window.to_vec().select_nth_unstable(WINDOW * 99 / 100).1 as f64;
@@ -318,7 +318,7 @@ impl Inserter {
         }
         self.pending_bytes = (next - self.added) * OK.len();
         self.added = next;
-        // So few small requests always fit into an idle socket.
+        // `write_all` is safe on this nonblocking socket, because a batch always fits into its empty send buffer.
         self.stream.write_all(&self.requests)?;
         Ok(true)
     }

@@ -17,8 +17,8 @@ use crate::sys;
 const SAMPLE_INTERVAL: Duration = Duration::from_micros(250);
 /// The longest interruption that does not count as a disturbance.
 const TOLERANCE: Duration = Duration::from_micros(100);
-/// Upper bound for one system call of this thread. Needed because time taken by the hypervisor does not show in CPU
-/// time.
+/// Upper bound for one system call of this thread. Pauses by the hypervisor cannot be detected from CPU time, so one is
+/// assumed when the measuring loop takes longer than its system calls explain.
 const MAX_SYSCALL_TIME: Duration = Duration::from_micros(10);
 /// How long CPU samples are kept; longer than any run queue wait.
 const HISTORY: Duration = Duration::from_millis(50);
@@ -105,7 +105,8 @@ impl CpuAccount {
     fn stolen(&mut self, now: Instant, used: Duration, waited: Duration) -> Duration {
         let wait = waited.saturating_sub(self.waited);
         self.waited = waited;
-        // Start from a sample inside the wait; earlier sleep or computation is not interference.
+        // The wait has just ended, so consider only the last `wait` of time. CPU time that the server used in that span
+        // means that one of its threads waited for another, which is not interference.
         let before = self.used.iter().find(|(at, _)| now - *at <= wait);
         let unused = before.map_or(Duration::ZERO, |(at, before)| {
             (now - *at).saturating_sub(used.saturating_sub(*before))

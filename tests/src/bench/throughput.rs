@@ -165,7 +165,8 @@ fn indexes_of(servers: &ServerSet, wanted: impl Fn(&Instance) -> bool) -> Vec<us
         .collect()
 }
 
-/// Returns the server's CPU utilization in percent. If the load generator's was higher, it was the bottleneck.
+/// Returns the server's CPU utilization in percent. A value well below 100 suggests that the load generator was the
+/// bottleneck.
 fn busy(sample: &Sample) -> f64 {
     sample.server_cpu.as_secs_f64() / sample.elapsed.as_secs_f64() * 100.0
 }

@@ -1,4 +1,6 @@
 //! `pods`: runs Almandine as Kubernetes would.
+//!
+//! The `group` manifest deploys one primary and its replicas with automatic failover, outside cluster mode.
 
 use std::process::ExitCode;
 

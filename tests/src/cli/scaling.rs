@@ -1,4 +1,7 @@
 //! `reshape`, `migration-faults`, `migration-speed` and `upgrade`: changes to a cluster under load.
+//!
+//! A 3+3 cluster has three primaries and three replicas. CLUSTER LAYOUT SET declares how many shards and replicas the
+//! cluster should have. In durable mode, a write is acknowledged only once the in-sync replicas have it.
 
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
@@ -59,7 +62,7 @@ pub(super) fn run_upgrade(args: &[String]) -> Result<ExitCode, Failure> {
     let [path] = &flags.finish()?[..] else {
         return Err("upgrade needs the path of the old binary".to_owned());
     };
-    // Each node runs in its data directory.
+    // The path must be absolute, because each node's working directory is its data directory.
     let old_binary = std::fs::canonicalize(path).map_err(|error| format!("{path}: {error}"))?;
     upgrade::run(&old_binary, megabytes, ack_mode, log);
     Ok(ExitCode::SUCCESS)

@@ -2,6 +2,9 @@
 //!
 //! A schedule is one seeded sequence of requests and faults. In the summary, "forced generations" counts the times that
 //! a failover forced without a quorum restarted Raft with a single voter.
+//!
+//! The planner moves slots and replicas until the cluster has the shape requested with CLUSTER LAYOUT SET. Only seeds
+//! that are multiples of `RESHAPING_STRIDE` exercise it.
 
 use std::process::ExitCode;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};

@@ -96,8 +96,8 @@ impl Cluster {
 }
 
 impl ReplyLog {
-    /// Returns whether the entry was committed. STILL counts as well as BUMPED: it means the shard already had the
-    /// highest epoch, as is always the case with one shard.
+    /// Returns whether CLUSTER BUMPEPOCH, which goes through the Raft log, was committed. Its reply is then BUMPED, or
+    /// STILL if the shard already had the highest epoch.
     fn is_committed(&self) -> bool {
         let last = self.runs.last();
         last.is_some_and(|run| {

@@ -1,9 +1,9 @@
 //! Kills one or all nodes during topology changes. After the restart, acknowledged changes must be present, no epoch or
 //! vote may have regressed, and every metadata store must open.
 //!
-//! Four clients move disjoint sets of slots (CLUSTER SETSLOT) and bump epochs (CLUSTER BUMPEPOCH). For each slot they
-//! record the last acknowledged owner and the unacknowledged requests. The shard of one of those nodes must own the
-//! slot in the end.
+//! Four clients move disjoint sets of slots (CLUSTER SETSLOT) and bump epochs (CLUSTER BUMPEPOCH). In the end, each
+//! slot must belong to the shard named in its last acknowledged request or in an unacknowledged one. The metadata store
+//! holds a node's Raft log and cluster state on disk.
 //!
 //! ```text
 //!   kills.rs             setup, load, kill, restart and checks

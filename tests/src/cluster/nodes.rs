@@ -22,7 +22,8 @@ const SERVER_VARIABLE: &str = "CLUSTER_SERVER";
 const COMMAND_THREADS_VARIABLE: &str = "CLUSTER_SHARDS";
 /// Another process may take a free port before the node does.
 const START_ATTEMPTS: u32 = 5;
-/// Warnings that are normal when peers stop or restart, or when tests share a slow disk.
+/// Warnings that are normal when peers stop or restart, or when tests share a slow disk. A former primary "quarantines"
+/// data that its successor lacks by saving it to a file.
 const EXPECTED_WARNINGS: [&str; 9] = [
     "Dropping pub/sub messages for a node",
     "Cannot reach a seed",
@@ -129,7 +130,7 @@ impl Plan {
         self
     }
 
-    /// See [`ServerBuilder::default_placement`].
+    /// Assigns connections to threads as in production, instead of evenly as in other tests.
     pub fn default_placement(mut self) -> Plan {
         self.default_placement = true;
         self
@@ -219,8 +220,8 @@ impl Cluster {
             builder = builder.args(["--tls-port", &free_port()?.to_string()]);
         }
         if self.plan.has_file_limits {
-            // Setting a limit at startup ignores SIGXFSZ, so that exceeding a later limit fails the write instead of
-            // killing the node.
+            // A process started with any limit has SIGXFSZ ignored. Exceeding a lower limit that is set later then
+            // fails the write instead of killing the node.
             builder = builder.file_limit(u64::MAX);
         }
         Ok(Node {

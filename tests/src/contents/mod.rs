@@ -46,7 +46,7 @@ pub enum Content {
     Stream(StreamContent),
     /// The elements by index, and the next insert index.
     Array(BTreeMap<u64, Vec<u8>>, u64),
-    /// `pathhash`: the fields of each path.
+    /// Valkey's `pathhash` type: an ordered map from paths (byte strings) to hashes.
     PathHash(BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>),
     /// The VADD quantization keyword, and each element's rounded vector and attributes.
     VectorSet(&'static str, BTreeMap<Vec<u8>, (Vec<i64>, Vec<u8>)>),

@@ -2,6 +2,9 @@
 //!
 //! Each 512-byte sector of a file keeps a random prefix of its unsynced writes. Each directory keeps a random prefix of
 //! its unsynced changes, as with a journaling file system.
+//!
+//! The operations come from an strace log of a process that makes numbered commits to a database. Line numbers of that
+//! log serve as timestamps. A "node" in this file is an inode.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

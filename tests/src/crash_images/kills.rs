@@ -66,7 +66,7 @@ pub fn kill_repeatedly(plan: &KillsPlan, program: &Path) -> Result<KillsReport, 
             .map_err(|error| format!("{}: {error}", program.display()))?;
         let output = child.stdout.take().ok_or("no standard output")?;
         let mut lines = BufReader::new(output).lines();
-        // With zero lines, the process is killed while it opens the store.
+        // Kill the process after this many lines of output. If that is 0, it is still opening the store.
         let mut left = rng.below(120);
         while left > 0 {
             let Some(Ok(line)) = lines.next() else {

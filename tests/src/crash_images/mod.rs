@@ -1,4 +1,4 @@
-//! Power-loss tests for the metadata store.
+//! Power-loss tests for the metadata store, which holds a node's Raft log and cluster state on disk.
 //!
 //! The system calls of a committing process are recorded, truncated at a random point and turned into a disk image that
 //! lacks some unsynced writes. Every image must open and contain all commits acknowledged before the crash point.

@@ -1,4 +1,6 @@
 //! A process that commits to a metadata store during crash tests. Its commits and expected states derive from a seed.
+//!
+//! The metadata store is the key-value database that holds a node's Raft log and cluster state.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -67,7 +69,8 @@ fn commit_rng(seed: u64, number: u64) -> Rng {
     Rng::new(seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
-/// Returns whether commit `number` mimics a log append: a new key and then the counter, without a transaction.
+/// Returns whether commit `number` mimics a Raft log append: it writes a new key and then the `NUMBER` key, without a
+/// transaction, so a crash may keep only the first.
 fn is_independent(seed: u64, number: u64) -> bool {
     commit_rng(!seed, number).below(2) == 0
 }

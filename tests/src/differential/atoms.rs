@@ -27,6 +27,7 @@ pub(super) enum Family {
     Set,
     Integers,
     Sorted,
+    /// The `w_*` keys that SORT BY reads.
     Weight,
     Stream,
     HyperLogLog,
@@ -109,6 +110,7 @@ const ATOMS: &[(&str, Atom)] = &[
             ".n @ 1",
         ])
     }),
+    // An index for the array commands (AR*). In atom names, "place" means an index or offset.
     ("place64", |d| match d.below(30) {
         0 => d.garbage(),
         1 => d.pick_text(&["4095", "4096", "4097", "70000", "18446744073709551614"]),
@@ -132,6 +134,7 @@ const ATOMS: &[(&str, Atom)] = &[
         1 => d.pick_text(&["4294967296", "-1", "x"]),
         _ => d.number(0, 90),
     }),
+    // The type, offset and value arguments of BITFIELD.
     ("fieldtype", |d| {
         d.pick_text(&[
             "u8", "i8", "u1", "i1", "u4", "i5", "u13", "i16", "u32", "u63", "i64", "u64",
@@ -141,7 +144,7 @@ const ATOMS: &[(&str, Atom)] = &[
         let mark: &[u8] = if d.percent(40) { b"#" } else { b"" };
         [mark, &d.number(0, 40)].concat()
     }),
-    // None of these creates a huge string if it ends up in the offset position.
+    // If arguments are swapped and one of these becomes the offset, it must not create a huge string.
     ("fieldint", |d| {
         d.pick_text(&[
             "0",
@@ -209,6 +212,7 @@ const ATOMS: &[(&str, Atom)] = &[
     ("index", ArgGenerator::index),
     ("place", ArgGenerator::lset_index),
     ("count", ArgGenerator::count),
+    // The count argument of commands such as SRANDMEMBER.
     ("draws", |d| d.number(-6, 12)),
     ("db", ArgGenerator::db),
     ("offset", ArgGenerator::offset),
@@ -379,6 +383,7 @@ impl ArgGenerator {
         (from + self.below(width) as i64).to_string().into_bytes()
     }
 
+    /// Returns a key that is usually of `family`, but sometimes of another type, oddly named or missing.
     fn key_of(&mut self, family: Family) -> Vec<u8> {
         let key = match self.below(100) {
             0..=89 => {

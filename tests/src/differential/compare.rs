@@ -63,7 +63,7 @@ fn sorted(value: &Value, width: usize) -> Value {
     }
 }
 
-/// The index of the idle time in a pending entry.
+/// The index of the idle time in an entry of an XPENDING reply.
 const IDLE_INDEX: usize = 2;
 
 /// Compares times with a tolerance. The unit is milliseconds if the command starts with P, HP or X, and seconds

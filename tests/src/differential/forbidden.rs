@@ -19,8 +19,8 @@ use crate::transcript::words::join;
 /// Requests between keyspace checks.
 const ROUND: usize = 500;
 const NAME: &str = "probe";
-/// Full access to keys that end in 0 (and, added later, keys named like an option), read access to those ending in 2,
-/// write access to those ending in 3.
+/// Full access to keys that end in 0, read access to those ending in 2, write access to those ending in 3, and none to
+/// those ending in 1. `set_up` adds full access to keys named like one of `OPTIONS`.
 const RULES: &str = "on nopass +@all -@admin -flushall -flushdb -swapdb &* ~*0 %R~*2 %W~*3";
 /// A marker stored in every key that the user may not read.
 const SECRET: &str = "SECRET";

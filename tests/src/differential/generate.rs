@@ -229,7 +229,7 @@ impl Generator {
         }
     }
 
-    /// Appends another rule's command, unless that is also COMMAND.
+    /// Appends a random command as the arguments of COMMAND GETKEYS, unless that command is COMMAND itself.
     fn other_command(&mut self, out: &mut Vec<Vec<u8>>) {
         let rule = self.any_rule();
         if rule.name() == "COMMAND" {
@@ -322,7 +322,7 @@ mod tests {
 
     use super::*;
 
-    /// Commands without a rule, with the reason.
+    /// Commands without a rule, with the reason. Transcripts are test files of commands and their expected replies.
     const EXCLUDED: &[(&str, &str)] = &[
         (
             "migrate",

@@ -1,6 +1,7 @@
 //! Runs commands on both servers and compares their replies, batch by batch.
 //!
-//! The peer is the Redis or Valkey server that Almandine is compared with.
+//! The peer is the Redis or Valkey server that Almandine is compared with. A step is one request sent to both. The
+//! "listener" is the connection that runs the subscription commands.
 
 use super::compare;
 use super::difference::{Difference, Divergence, truncate};
@@ -269,7 +270,8 @@ impl Runner {
     /// Runs SPOP, then adjusts our set to match the members that the peer removed.
     fn pop(&mut self, step: &Step) -> Compared<()> {
         if self.transactions[step.client].is_open {
-            // Only reached when shrinking removed the EXEC. The sets cannot be realigned inside a transaction.
+            // Only reached when minimizing a failing sequence has removed an EXEC. Skip the SPOP, because the two sets
+            // cannot be made equal again inside a transaction.
             return Ok(());
         }
         let (ours, theirs) = self.call(step)?;

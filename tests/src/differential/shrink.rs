@@ -1,4 +1,7 @@
 //! Minimizes the command sequence that reproduces a difference.
+//!
+//! A difference is a mismatch between Almandine and Redis or Valkey, and a step is one request sent to both.
+//! Differences with the same signature probably have the same cause.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! One of the two servers and all connections to it.
+//! One of the two servers that a differential test compares (Almandine, and Redis or Valkey), with its connections.
 
 use std::time::Duration;
 

@@ -142,6 +142,7 @@ fn difference(
     theirs: &KeyState,
     peer: &Identity,
 ) -> Option<(String, String)> {
+    // These requests are not sent. They are needed to search the list of accepted differences, which matches requests.
     let encoding = Step {
         client: 0,
         request: vec![b"OBJECT".to_vec(), b"ENCODING".to_vec(), key.to_vec()],

@@ -21,9 +21,9 @@ pub struct Tolerated {
     /// The first and the last version that differ.
     versions: ((u32, u32), (u32, u32)),
     pub reason: &'static str,
-    /// Whether the datasets may diverge afterwards, which ends the round.
+    /// Whether the datasets may diverge afterwards, so that the test must start again with empty servers.
     pub ends_round: bool,
-    /// Tests whether a step and its replies (ours, theirs) show this difference.
+    /// Tests whether a request and the replies of Almandine (ours) and the other server (theirs) show this difference.
     matches: fn(&Step, &Value, &Value) -> bool,
 }
 

@@ -1,6 +1,7 @@
 //! Temporarily full or slow disks, optionally combined with killing the primary.
 //!
-//! `progress.mark` starts measuring the time for which a shard acknowledges no write.
+//! `progress.mark` starts measuring the time for which a shard acknowledges no write. Each fault returns the nodes
+//! whose acknowledged writes may be lost.
 
 use std::time::Instant;
 

@@ -12,8 +12,8 @@ use super::runner::Runner;
 use crate::process::{LinkFault, wait_for};
 use crate::resp::Value;
 
-/// Maximum time that a replica stays frozen, both before and after its primary is killed. A primary stops waiting for
-/// it after 1 s.
+/// Maximum time that a replica stays frozen, both before and after its primary is killed. It exceeds the 1 s after
+/// which a primary stops waiting for that replica's acknowledgements.
 const FROZEN_MAX_MS: usize = 2000;
 /// Maximum time that a primary stays isolated after the failover.
 const ISOLATED_MAX_MS: usize = 1000;
@@ -55,7 +55,8 @@ impl Runner<'_> {
         Ok(vec![victim])
     }
 
-    /// Checks that no live process was reported as exited.
+    /// Checks that no node mistook a frozen or partitioned peer for an exited process. `exits` is the number of peer
+    /// exits that the nodes had logged before the fault.
     fn check_no_exit_detected(&self, exits: usize) -> Result<(), String> {
         match self.fixture.detected_exits() == exits {
             true => Ok(()),

@@ -289,7 +289,8 @@ impl Fixture {
             .and_then(|reply| reply.text())
             .unwrap_or_default();
         let has = |field: &str| info.lines().any(|line| line == field);
-        // The failure detector handles messages in order, so its reply to ABORT shows that it has seen the sync.
+        // CLUSTER FAILOVER ABORT serves only as a barrier: the replica's failure detector handles it after any earlier
+        // notification of the sync, so any reply shows that the sync has been recorded.
         has("master_link_status:up")
             && has(&format!("master_port:{}", self.address(primary).port()))
             && call("CLUSTER FAILOVER ABORT").is_some()

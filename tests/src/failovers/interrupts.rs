@@ -1,6 +1,7 @@
 //! Kills primaries during a full resync, a snapshot or an AOF rewrite.
 //!
-//! `progress.mark` starts measuring the time for which a shard acknowledges no write.
+//! `progress.mark` starts measuring the time for which a shard acknowledges no write. Each fault returns the nodes
+//! whose acknowledged writes may be lost.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -60,7 +61,8 @@ impl Runner<'_> {
         Ok(vec![victim])
     }
 
-    /// Starts a save with `command` and kills the primary during it.
+    /// Starts a save with `command` and kills the primary during it. `marker` is the INFO text that shows that the save
+    /// is running.
     pub(super) fn kill_during_save(
         &mut self,
         shard: usize,

@@ -49,7 +49,8 @@ pub use report::Report;
 pub use runner::run;
 pub use scenario::Scenario;
 
-/// The longest tail of unreplicated writes that may be lost, which is the lease of an isolated primary.
+/// The longest span of unreplicated writes that may be lost. A partitioned primary keeps accepting writes for this
+/// long, until its lease (its time-limited permission from the Raft voters) expires.
 pub const LOST_SPAN_MAX: Duration = Duration::from_millis(500);
 
 /// Test settings.

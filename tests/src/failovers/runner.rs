@@ -57,6 +57,7 @@ fn writer(fixture: &Fixture, plan: &Plan, number: usize) -> Writer {
         shard,
         &fixture.tag(shard, number),
         members.map(|member| fixture.address(*member)).collect(),
+        // Every second writer of a shard follows its writes with WAIT.
         (number / plan.shards).is_multiple_of(2),
         plan.scenario.may_lose(plan.ack_mode),
     )

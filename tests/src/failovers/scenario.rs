@@ -142,7 +142,7 @@ impl Scenario {
             replicas: self.replicas(plan.shards)?,
             witnesses: match self {
                 Witness => 1,
-                // Two of the three data nodes are down at once.
+                // Two of the three data nodes are down at once, so a Raft quorum takes five voters.
                 TwoPrimariesKilled => 2,
                 _ => 0,
             },

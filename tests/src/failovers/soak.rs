@@ -135,6 +135,7 @@ impl Soak<'_> {
             let addresses = members
                 .map(|member| self.fixture.address(*member))
                 .collect();
+            // The two flags: the writer does not use WAIT, and it may not lose acknowledged writes.
             Writer::new(
                 shard,
                 &self.fixture.tag(shard, number),
@@ -187,6 +188,7 @@ impl Soak<'_> {
     fn inject_faults(&mut self, progress: &WriteProgress) -> Result<(), String> {
         for shard in 0..SHARDS {
             wait_for_writes(progress, shard, 1)?;
+            // Start measuring the longest time without an acknowledged write.
             progress.mark(shard);
         }
         for _ in 0..self.plan.faults {

@@ -26,7 +26,7 @@ const BATCH: usize = 5000;
 pub struct Options {
     /// Keys with values of 100 bytes.
     pub keys: usize,
-    /// The `ack-mode` of the group.
+    /// `async`, or `durable` to acknowledge a write only once the in-sync replicas have it.
     pub ack_mode: String,
     /// Keys that each of the four writers overwrites with one request.
     pub keys_per_write: usize,

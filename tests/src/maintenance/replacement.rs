@@ -1,5 +1,7 @@
 //! Replaces every node of a three-node replication group, or of a cluster of three primaries and three replicas, again
 //! and again under load, waiting only for `/readyz`.
+//!
+//! A replication group is one primary and its replicas with automatic failover, outside cluster mode.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, Weak};
@@ -70,7 +72,7 @@ pub fn run(mode: ClusterMode, rounds: usize, seed: u64, log: fn(&str)) {
         (0..count).all(|number| it.members(number).len() == count)
     });
     log(&nodes.members(0).join("\n"));
-    // A shard of two cannot meet `min-insync 2` with a node down.
+    // `min-insync 2` requires two copies of each write, which a two-node shard cannot provide with a node down.
     (0..count).for_each(|number| drop(nodes.call_ok(number, "CONFIG SET min-insync 1")));
     nodes.kill(nodes.primary_after(None));
     drop(addresses);

@@ -20,7 +20,7 @@ const WRITERS: usize = 3;
 /// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// The manifest: `group` or `cluster`.
+    /// The Kubernetes manifest: `cluster`, or `group` for one primary and its replicas outside cluster mode.
     pub manifest: String,
     /// Each round is a rolling update followed by a full outage.
     pub rounds: usize,

@@ -17,7 +17,8 @@ use crate::sys;
 
 /// The DNS suffix of the `default` namespace.
 const NAMESPACE: &str = "default.svc.cluster.local";
-/// Warnings that are normal while peers stop and restart.
+/// Warnings that are normal while peers stop and restart. A former primary "quarantines" data that its successor lacks
+/// by saving it to a file.
 const EXPECTED_WARNINGS: [&str; 10] = [
     "Connection with master lost",
     "Connection with replica lost",

@@ -1,4 +1,6 @@
 //! A client that appends numbers to a list, following redirections. It never retries a write with an unknown outcome.
+//!
+//! UNCERTAIN is the error for a write that was executed but may be lost.
 
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -45,7 +45,7 @@ pub struct Plan {
     pub lifetime: Duration,
     /// Seed for the limits and the requests.
     pub seed: u64,
-    /// Number of verified writers. There are as many cache writers.
+    /// Number of clients whose writes are checked for loss. The same number of other clients write evictable keys.
     pub writers: usize,
     /// The longest acceptable reply time.
     pub max_latency: Duration,

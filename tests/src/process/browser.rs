@@ -17,7 +17,8 @@ use super::wait_until;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Terminates each message.
 const DELIMITER: u8 = 0;
-/// The protocol uses file descriptors 3 and 4.
+/// A shell command that starts Chromium with stdin and stdout moved to file descriptors 3 and 4, where it expects the
+/// DevTools pipe.
 const START: &str = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>/dev/null";
 
 /// A browser with a single page.

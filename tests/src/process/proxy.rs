@@ -39,7 +39,7 @@ struct Connection {
     outgoing: TcpStream,
 }
 
-/// Decides whether to hold a connection, from the bytes just read and the total read in that direction.
+/// Decides whether to hold (stop forwarding) a connection, from the bytes just read and the total in that direction.
 type HoldCondition = fn(&[u8], usize) -> bool;
 
 /// The active and scheduled faults.

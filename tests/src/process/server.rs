@@ -138,8 +138,8 @@ impl ServerBuilder {
         self
     }
 
-    /// Uses the production connection placement: on the command thread while it has capacity. By default, tests put
-    /// half of the connections on another thread to cover both request paths.
+    /// Assigns connections to threads as in production: the thread that executes commands also does their I/O until it
+    /// is too busy. Otherwise tests distribute them evenly, to cover requests that cross threads as well.
     pub fn default_placement(mut self) -> ServerBuilder {
         self.default_placement = true;
         self
@@ -175,7 +175,7 @@ impl ServerBuilder {
         self
     }
 
-    /// Starts the server as systemd does for packages; see [`sys::confine_as_service`].
+    /// Starts the server with a seccomp filter like that of the packaged systemd unit; see [`sys::confine_as_service`].
     pub fn as_service(mut self) -> ServerBuilder {
         self.is_service = true;
         self
@@ -295,7 +295,7 @@ impl From<io::Error> for StartError {
     }
 }
 
-/// A server's family and version, as named in transcript headers.
+/// A server's product name and version, displayed like `redis-8.2`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// `redis`, `valkey` or `almandine`.

@@ -66,7 +66,7 @@ impl Tool {
         program.map(|program| Tool { program, args })
     }
 
-    /// Returns the program `name` that is installed next to a peer, such as its redis-cli.
+    /// Returns the program `name`, such as redis-cli, from the directory of a Redis or Valkey server binary.
     pub fn next_to(peer: &Server, name: &str) -> Tool {
         Tool {
             program: peer.program().with_file_name(name),

@@ -40,6 +40,7 @@ struct Owners {
 }
 
 impl Changer {
+    /// Creates client `number` of `count`, with scattered slots that no other client uses.
     pub(super) fn new(number: usize, count: usize) -> Changer {
         Changer {
             slots: (0..SLOTS)
@@ -151,7 +152,7 @@ fn request(node: &Target, line: &str) -> Option<Value> {
     client.line(line).ok()
 }
 
-/// Accepts the errors that are expected without a quorum or right after a restart.
+/// Returns `Ok(false)` (not acknowledged) for the errors that are expected without a quorum or right after a restart.
 fn check_rejection(text: &str) -> Result<bool, String> {
     let allowed = [
         "LOADING ",

@@ -1,4 +1,4 @@
-//! Reads the metadata store of a stopped node.
+//! Reads the metadata store (the Raft log and cluster state on disk) of a stopped node.
 
 use std::path::Path;
 

@@ -101,7 +101,7 @@ fn copy_tree(source: &Path, target: &Path) -> io::Result<()> {
             false => fs::copy(entry.path(), copy).map(drop),
         };
         match copied {
-            // A rename that was under way when the node was stopped has completed.
+            // The file was listed, but a rename that the node started before it was frozen has since completed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             other => other?,
         }

@@ -99,7 +99,7 @@ impl Cluster {
         found.unwrap_or_else(|| panic!("no primary\n{}", self.logs()))
     }
 
-    /// Returns the `members` field of a node's CLUSTER VOTERS reply.
+    /// Returns one line for each cluster member that a node knows, from the last field of its CLUSTER VOTERS reply.
     pub fn members(&self, number: usize) -> Vec<String> {
         let fields = self
             .try_call(number, "CLUSTER VOTERS")

@@ -11,8 +11,8 @@ pub(in crate::differential) fn may_diverge(peer: &Identity, step: &Step, reply: 
     adds_to_corrupt || (peer.family == "valkey" && adds_minus_zero_and_a_long_member(step))
 }
 
-/// A listpack stores -0 as 0. Redis and Almandine convert the set when they reach the long member; Valkey converts it
-/// before adding any.
+/// A listpack stores the score -0 as 0, whereas a skiplist keeps the sign. Redis and Almandine convert to a skiplist
+/// only when ZADD reaches the long member, so an earlier -0 loses its sign. Valkey converts first and keeps it.
 fn adds_minus_zero_and_a_long_member(step: &Step) -> bool {
     let has = |predicate: fn(&Vec<u8>) -> bool| step.request.iter().any(predicate);
     step.name() == "ZADD" && has(|word| word == b"-0") && has(|word| word.len() > 64)

@@ -1,7 +1,8 @@
 //! Faults and operator actions.
 //!
-//! Each starts from a healthy deployment, destroys at most one copy of a shard's data (which `min-insync 2` tolerates), and undoes
-//! its faults before the recovery is awaited: a shard without an eligible replica waits for the missing node.
+//! Each starts from a healthy deployment and destroys at most one copy of a shard's data, which is safe when writes
+//! need two copies to be acknowledged (`min-insync 2`). Each undoes its faults before waiting for recovery, because a
+//! shard that has no replica fit for promotion stays down until the missing node returns.
 
 mod slots;
 
@@ -59,7 +60,7 @@ pub enum Action {
     Clone,
     /// A slot moves atomically to another shard and back; its source or target may be killed or partitioned.
     Migrate,
-    /// The declared layout loses a shard and regains it.
+    /// CLUSTER LAYOUT SET shrinks the cluster by one shard, and then grows it back.
     Layout,
 }
 
@@ -378,7 +379,8 @@ impl Operator<'_> {
         Ok(())
     }
 
-    /// The established nodes must keep acknowledging writes while the copy runs. The copy itself may refuse to start.
+    /// Briefly runs a second node from a copy of node `number`'s directory. The original nodes must keep acknowledging
+    /// writes meanwhile. The copy may refuse to start.
     fn run_copy(&mut self, number: usize) -> Result<(), String> {
         let seeds = self.deployment.seeds.clone();
         let args = ["--cluster-seeds", &seeds];

@@ -1,4 +1,6 @@
 //! Runs the linearizability checker of `tests/data/porcupine`.
+//!
+//! A history lists the start, end and result of every client operation on one pair of keys.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! The client threads of a round.
+//! The client threads of a linearizability test. In each round (one fault and its recovery), they read and append to
+//! pairs of keys, and record the requests and outcomes of each pair as its history.
 //!
 //! A client connects to a random node of its shard, checks once with ROLE that it is a primary, and then trusts that connection
 //! until it fails, as client libraries do. So some clients stay with a replaced primary while others use its successor.
@@ -16,8 +17,8 @@ use crate::resp::{Client, ClientError, Value};
 
 /// Number of clients per shard.
 pub(super) const CLIENTS: usize = REPLY_TIMEOUTS_MS.len();
-/// Each client's reply timeout. Some give up on an unresponsive node quickly; the rest outlast `ack-timeout` and a node
-/// pause.
+/// Each client's reply timeout. Some give up on an unresponsive node quickly. The longer ones outlast a primary's wait
+/// for its replicas (`ack-timeout`) or a SIGSTOP of the node.
 const REPLY_TIMEOUTS_MS: [u64; 4] = [300, 300, 1500, 5000];
 /// This client only reads, so it is never blocked by a pending write.
 const READER: usize = CLIENTS - 1;

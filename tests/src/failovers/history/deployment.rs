@@ -20,6 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of replicas added to a deployment.
 const ADDED_MAX: usize = 2;
 const ARGS: &[&str] = &[
+    // In durable mode, a write needs two copies and waits at most a second for them.
     "--min-insync",
     "2",
     "--ack-timeout",
@@ -34,7 +35,7 @@ pub(super) struct Deployment {
     pub(super) fixture: Fixture,
     pub(super) mode: ClusterMode,
     pub(super) shards: usize,
-    /// The value of `cluster-seeds` on every node.
+    /// The value of `cluster-seeds` (the addresses to contact when joining) on every node.
     pub(super) seeds: String,
     /// Replicas that were added after the start.
     pub(super) joined: usize,
@@ -109,7 +110,7 @@ impl Deployment {
         match action {
             Action::AddReplica => self.joined < ADDED_MAX,
             Action::Migrate => self.shards > 1,
-            // The planner would move added replicas out of their shards.
+            // CLUSTER LAYOUT SET asks for one replica per shard, so it would move added replicas out of their shards.
             Action::Layout => self.shards > 1 && self.joined == 0,
             _ => true,
         }

@@ -50,7 +50,7 @@ pub(super) struct Observation {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Outcome {
     Completed(Observation),
-    /// An error other than UNCERTAIN, which promises that nothing was written.
+    /// An error that guarantees that nothing was written: any error except UNCERTAIN.
     Refused,
     /// UNCERTAIN, a timeout or a lost connection.
     Indeterminate,
@@ -169,8 +169,8 @@ impl Operation {
         value.is_some_and(|value| value.contains(&self.token))
     }
 
-    /// `None` for an operation without an effect or an observation. If a refused write shows up in a value, the checker finds
-    /// no operation that explains it.
+    /// Returns `None` for refused requests and for reads without a result, which the checker does not need. If a
+    /// refused write took effect anyway, the check fails, because no listed operation explains its token.
     fn to_json(&self) -> Option<serde_json::Value> {
         let appends = self.request.appends();
         let seen = match &self.outcome {

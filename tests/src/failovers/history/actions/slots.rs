@@ -9,7 +9,8 @@ use crate::scaling::Job;
 const MIGRATION_MS: usize = 40;
 
 impl Operator<'_> {
-    /// Moves the slot of a shard's clients to the next shard, usually with a fault on either side, and back.
+    /// Moves the slot that holds a shard's test keys to the next shard and back. Usually the source or the target is
+    /// killed or partitioned during the first move.
     pub(super) fn migrate(&mut self, source: Target) -> Result<(), String> {
         let shard = (source.shard + 1) % self.deployment.shards;
         self.add_routes(source.shard, shard);
@@ -35,7 +36,8 @@ impl Operator<'_> {
         self.restore_slots()
     }
 
-    /// Declares one shard less, and then the original number. The two spares form the same shard again.
+    /// Shrinks the cluster by one shard with CLUSTER LAYOUT SET, and grows it back. The two nodes of the removed shard
+    /// are the only unused ones, so they form the new shard.
     pub(super) fn change_layout(&mut self) -> Result<(), String> {
         let shards = self.deployment.shards;
         for clients in 0..shards {

@@ -1,4 +1,5 @@
-//! Command-line parsing. Flags are generated from the parameter table, with aliases for equivalent Garnet flags.
+//! Command-line parsing. Flags are generated from the parameter table, with aliases for the equivalent flags of Garnet,
+//! Microsoft's Redis-compatible server.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;

@@ -185,7 +185,8 @@ impl<'a> MakeWriter<'a> for Sink {
 }
 
 /// Escapes control characters so that untrusted input cannot forge log lines. Returns `None` if there are none.
-/// Terminal escape sequences have already been sanitized.
+/// Terminal escape sequences in values have already been sanitized by `tracing_subscriber`, so the remaining ones are
+/// its colours.
 fn escaped(line: &[u8]) -> Option<Vec<u8>> {
     let needs_escape = |byte: &u8| byte.is_ascii_control() && !b"\t\x1b".contains(byte);
     let text = line.strip_suffix(b"\n").unwrap_or(line);

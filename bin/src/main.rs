@@ -154,6 +154,7 @@ fn build_node(params: Params, seed: u64, membership: Option<&Membership>) -> Nod
     let cluster_state = membership.map(|member| (member.cluster_view(&params), member.is_new()));
     let is_in_group = params.is_in_group();
     let node = Node::new(params, table::index(), seed);
+    // A replication group is a single shard that clients use like a standalone server.
     match cluster_state {
         Some((cluster_view, is_new)) if is_in_group => node.in_group(cluster_view, is_new),
         Some((cluster_view, is_new)) => node.in_cluster(cluster_view, is_new),

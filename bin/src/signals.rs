@@ -55,6 +55,7 @@ pub(crate) fn install_handlers(log: Log, node: Arc<Node>) -> io::Result<impl Fut
                 options,
                 client: None,
             })) {
+                // The node cannot handle a shutdown request yet, so exit directly.
                 process::exit(0);
             }
         }

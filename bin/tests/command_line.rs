@@ -184,6 +184,7 @@ fn flags_override_env_and_env_overrides_file() {
     );
 }
 
+/// Garnet is Microsoft's Redis-compatible server.
 #[test]
 fn garnet_flags_map_to_parameters() {
     let args = [

@@ -72,8 +72,8 @@ impl AdoptedConfigs {
         members
     }
 
-    /// Returns the nodes whose files are required before adoption proceeds, which ensures that none of them still runs
-    /// Redis. Failed nodes without slots may be missing.
+    /// Returns the nodes whose files are required before adoption proceeds. A node sends its file once it runs
+    /// Almandine, so none of them still runs Redis by then. Failed nodes without slots may be missing.
     pub(crate) fn required_nodes(&self, topology: &Topology) -> BTreeSet<NodeId> {
         let mut required_nodes = self.members();
         required_nodes.retain(|&node| {

@@ -54,7 +54,7 @@ pub enum Activity {
     Idle,
     /// It receives the replication stream of the primary that the topology names.
     Replicating,
-    /// It is the primary and holds the lease.
+    /// It is the primary and holds the lease (a quorum's time-limited permission to serve).
     Serving,
 }
 
@@ -98,7 +98,7 @@ impl Dataset {
             primary: shard.primary,
             epoch: shard.epoch,
             revision: shard.revision,
-            // The current ID may not have reached the AOF manifest yet.
+            // Prefer the previous replication ID: the current one may not have reached the AOF manifest yet.
             replid: (observed.history.previous()).map_or(observed.history.id(), |(id, _)| id),
         });
         let changed = lineage.filter(|&lineage| self.provenance != Provenance::Synced(lineage));
@@ -111,7 +111,8 @@ impl Dataset {
             }
             None => (Position::default(), true),
         };
-        // A node that has just joined a shard still sees its previous one, while the Raft leader already sees it as a replica.
+        // A node that has just joined a shard still sees its previous one, while the Raft leader already sees it as a
+        // replica. Reporting priority 0 keeps it from being promoted meanwhile.
         let is_assigned =
             topology.members().len() > 1 && shard.is_some_and(|(id, _)| topology.holds_data(id));
         let state = DataState {

@@ -105,9 +105,10 @@ pub enum Body {
     /// The sender's `availability-zone`, which may be empty.
     Zone(String),
     Merge(Merge),
-    /// Sent only to members that support [`MANAGED`](crate::version::ClusterVersion::MANAGED).
+    /// A digest of the sender's settings, for detecting differences. Sent only to members whose release supports the
+    /// protocol version [`MANAGED`](crate::version::ClusterVersion::MANAGED).
     SettingsDigest(SettingsDigest),
-    /// The Raft leader refuses the proposal `seq`, because `node` may not support its cluster version.
+    /// The Raft leader refuses the proposal `seq`, because `node` may run a release that cannot decode it.
     Unsupported {
         seq: RequestSeq,
         node: NodeId,
@@ -178,7 +179,7 @@ pub struct Publish {
 }
 
 impl Body {
-    /// Whether release `24e64f3` and earlier ones cannot read this message.
+    /// Whether this message is too new for peers that were built from Git commit `24e64f3` or earlier.
     pub fn needs_current_release(&self) -> bool {
         match self {
             Body::Failover(message) => matches!(

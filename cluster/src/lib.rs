@@ -12,7 +12,7 @@
 //!                       └─────────────────────────────────────────────┘
 //!
 //!   failover/       a second, time-driven state machine: failure detection, leases and replica promotion
-//!   planner/        the next steps toward the declared numbers of shards and replicas
+//!   planner/        the next steps toward the numbers of shards and replicas set with CLUSTER LAYOUT
 //!   version.rs      which log entries all members support
 //!   bootstrap/      when a new node joins its peers, and when a new group accepts its first write
 //!   dataset.rs      which data a node holds, and what it must back up before a resync

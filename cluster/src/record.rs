@@ -1,4 +1,5 @@
-//! The state machine's records in the metadata store. A batch is written atomically unless its writes are independent.
+//! The state machine's records in the metadata store. A batch is written atomically unless a crash may safely keep only
+//! some of its writes, which are then called *independent*.
 //!
 //! ```text
 //!   d             the dataset's origin and the last takeover; earlier releases ignore this key

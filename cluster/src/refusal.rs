@@ -51,7 +51,7 @@ pub enum Refusal {
     StaleSettings,
     /// The cluster-wide settings would exceed this many bytes.
     SettingsTooLarge(usize),
-    /// This node is not known to support the required cluster version.
+    /// The given node may run a release that is too old to decode the log.
     NeedsUpgrade(NodeId),
 
     // Members
@@ -173,7 +173,7 @@ pub enum Refusal {
     UnknownEntry,
 
     // Joining and leaving
-    /// The node is standalone.
+    /// Cluster support is disabled.
     Disabled,
     /// Protected mode refuses bus connections from other hosts.
     BusProtected,

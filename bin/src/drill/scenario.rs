@@ -1,6 +1,8 @@
 //! Drill scenarios: kill primaries while clients write, then verify that the writes confirmed by WAIT survived.
 //!
 //! A *witness* is a member that votes but holds no data.
+//!
+//! The drill's cluster has one shard: the `0` passed to `Writer` and `WriteProgress` is its index.
 
 use std::path::Path;
 use std::thread;
@@ -19,8 +21,8 @@ use super::report::{Failover, Report};
 /// Bounds of the random number of writes to wait for before a kill.
 const WRITES_MIN: usize = 200;
 const WRITES_MAX: usize = 1000;
-/// Minimum time under load before a kill. For half a second after a voter change, a failover must wait for leases
-/// granted by the previous voters to expire.
+/// Minimum time under load before a kill. For half a second after a voter change, a failover must wait for the
+/// primary's leases (time-limited permissions to serve) granted by the previous voters to expire.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// Number of writes that show the cluster has recovered.
 const RECOVERY_WRITES: u64 = 20;
@@ -137,6 +139,7 @@ impl DrillRun<'_> {
             .data_nodes()
             .map(|index| nodes.address(index))
             .collect();
+        // Both flags are set: each write is followed by WAIT, and writes that it did not confirm may be lost.
         let writer =
             |index: usize| Writer::new(0, &index.to_string(), addresses.clone(), true, true);
         (0..count).map(writer).collect()

@@ -203,6 +203,7 @@ impl Node {
         loop {
             write!(self.stream, "{line}\r\nPING\r\n").unwrap();
             let mut reply = self.read_until(|replies| {
+                // While loading, the PING that marks the end of the reply also gets LOADING.
                 let is_second = replies.len() > LOADING.len();
                 replies.ends_with(END) || (is_second && replies.ends_with(LOADING))
             });

@@ -10,7 +10,8 @@
 //!   automatically. It forms around the first seed, so that it does not start as several multi-node clusters. A node
 //!   with keys but no slots stays out, since the layout might make it a replica.
 //!
-//! [`Bootstrap`] sits in front of the [`Machine`]: it receives `Hello`, `Dataset` and `Disband` frames and decides which ones to forward.
+//! [`Bootstrap`] decides which *greetings* reach the Raft and membership state machine, [`Machine`]: `Hello` introduces
+//! a node, `Dataset` adds its replication history, and `Disband` asks the members of a group to leave it.
 
 mod seeds;
 

@@ -179,8 +179,8 @@ impl Failover {
         self.is_in_every_quorum() && (served_alone || (is_complete && self.may_serve_alone()))
     }
 
-    /// Whether this restarted primary waits for the data of a shard that the planner has yet to fill. Such a shard does
-    /// not fail over, so the wait would not end.
+    /// Whether this restarted primary waits for the data of a shard that has no keys, because CLUSTER LAYOUT has not
+    /// given it slots yet. Such a shard does not fail over, so the wait would not end.
     fn awaits_unneeded_data(&self) -> bool {
         let (Some(view), Some(state), Some(data)) =
             (&self.log_view, &self.primary_state, self.data)
@@ -257,6 +257,7 @@ impl Failover {
         state.is_some_and(|state| state.is_accepted)
     }
 
+    /// Logs once that this restarted primary still waits for its replicas to report their data.
     fn warn_if_waiting(&mut self, now: u64) {
         let is_due =
             |state: &&mut PrimaryState| !state.has_warned && now >= state.started_at + WARN_MS;
@@ -357,7 +358,7 @@ impl Failover {
             return Authority::Denied(reason);
         }
         if self.is_in_every_quorum() {
-            // The entry is in this node's log, so the other voter may already have committed it.
+            // An entry that demotes this node is in its log, so the other voter may already have committed it.
             if log_view.pending_demotions.contains(&self.myself)
                 && !test_disables(Rule::PendingDemotionStopsPrimary)
             {

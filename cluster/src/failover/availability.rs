@@ -23,7 +23,7 @@ pub struct Availability {
     /// Whether, at some time since this node started, another node could have been stopped safely. This stays true: otherwise one
     /// failure would take every node out of its load balancer.
     pub has_been_redundant: bool,
-    /// Whether the primary of this node's shard is unreachable, has no lease or reports a fault.
+    /// Whether the primary of this node's shard is unreachable, has no lease (permission to serve) or reports a fault.
     pub lacks_primary: bool,
     /// Whether this primary refuses writes because its replicas, though running, cannot reach it.
     pub is_isolated: bool,
@@ -110,6 +110,7 @@ impl Failover {
             .retain(|_, (_, at)| now < *at + STATUS_MS);
         if !self.monitor.has_been_redundant {
             let is_current = self.log_view.as_ref().is_some_and(|view| view.is_current);
+            // A spare that is about to replace a failed member adds no redundancy yet.
             let awaits_role = self.is_spare()
                 && self
                     .detector

@@ -447,7 +447,7 @@ impl Failover {
                 .replicas(id)
                 .map(|(node, _)| (node, self.fresh_report(node, now)))
         };
-        // Waiting is pointless if the primary is back without its data and every replica has reported.
+        // Accept even a stale replica if the primary is back without its data and every replica has reported.
         let is_last_resort = self
             .fresh_report(primary, now)
             .is_some_and(|data| !data.is_complete)
@@ -466,7 +466,8 @@ impl Failover {
             let is_usable = is_complete && data.is_promotable() && shard.may_promote(node);
             (is_usable && (is_recent || is_last_resort)).then_some((node, data))
         });
-        // Each in-sync replica holds a prefix of the acknowledged writes, whichever primary it last replicated from.
+        // With `ack-mode durable`, eligible replicas confirm every write, so they share one history. Their offsets are
+        // comparable whichever primary they last replicated from, and the epoch is ignored.
         let rank = |data: &DataState| match shard.ack_mode {
             AckMode::Durable => (0, data.position.offset),
             AckMode::Async => (data.position.epoch, data.position.offset),

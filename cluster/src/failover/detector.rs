@@ -24,7 +24,8 @@ use crate::view::{Peer, Verdict};
 const FLOOR_MS: u64 = 400;
 /// Minimum adaptive timeout in a large cluster.
 const LARGE_FLOOR_MS: u64 = 1000;
-/// Interval of the pings in a large cluster that no lease depends on. Earlier releases suspect a node after [`FLOOR_MS`].
+/// In a large cluster, the interval of those pings that renew no lease. It stays below [`FLOOR_MS`], after which peers
+/// that run an earlier release suspect a node.
 const SLOW_PING_MS: u64 = 280;
 /// Lower bound on the effective `cluster-node-timeout`.
 const CAP_MIN_MS: u64 = 250;
@@ -146,7 +147,7 @@ pub(super) struct Detector {
     monitored: BTreeSet<NodeId>,
     accusers: BTreeSet<NodeId>,
     unreachable: BTreeSet<NodeId>,
-    /// The peers that this node suspects, unless `has_changed` is set.
+    /// Cache of the peers that this node suspects; stale while `has_changed` is set.
     suspected: Vec<NodeId>,
     /// The voters that the verdicts are based on.
     voters: VoterSets,
@@ -162,7 +163,7 @@ pub(super) struct Detector {
 }
 
 impl Detector {
-    /// Returns the peers about which this node knows more than the topology does.
+    /// Returns the peers that this node monitors or knows to be unreachable.
     pub(super) fn observed(&self) -> impl Iterator<Item = NodeId> {
         self.monitored.union(&self.unreachable).copied()
     }
@@ -254,7 +255,7 @@ impl Detector {
     }
 
     /// Returns the dataset state from the node's reply to a ping later than `round`, or `None` if there is no such
-    /// reply.
+    /// reply. `Some(None)` means that the node was still loading its files.
     ///
     /// Unsolicited reports are not used: they may be delayed, and a restart makes this node forget newer ones.
     pub(super) fn data_in_pong_after(&self, node: NodeId, round: u64) -> Option<Option<DataState>> {
@@ -262,7 +263,8 @@ impl Detector {
         (pong_round > round).then_some(data)
     }
 
-    /// Drops the reports of a process that was not the member: their sequence numbers would outrank the member's.
+    /// Drops the reports of a duplicate process that used this node ID: their sequence numbers could make the real
+    /// member's reports look outdated.
     pub(super) fn forget_reports(&mut self, node: NodeId) {
         if let Some(peer) = self.peer_states.get_mut(&node) {
             (peer.report, peer.last_pong) = (None, None);

@@ -21,7 +21,8 @@ use crate::view::Verdict;
 pub const TIMEOUT_MS: u64 = 5000;
 /// How much longer than [`TIMEOUT_MS`] the primary stays paused, since a late proposal may still be committed.
 const PAUSE_MARGIN_MS: u64 = 1000;
-/// After a failed handover the planner waits this many times its duration, because each attempt pauses writes.
+/// After a failed handover, requests from the Raft leader are ignored for this many times its duration, because each
+/// attempt pauses writes.
 const DRAIN_BACKOFF: u64 = 4;
 
 /// The initiator of a handover.
@@ -45,7 +46,8 @@ struct Request {
     primary: NodeId,
     shard: ShardId,
     epoch: u64,
-    /// The shard's epoch and revision when the handover started.
+    /// The shard's epoch and revision when the handover started. The revision changes with the primary and with the set
+    /// of replicas that may be promoted.
     first_epoch: u64,
     revision: u64,
     started_at: u64,
@@ -107,7 +109,7 @@ pub(super) struct Handovers {
     pause: Option<Pause>,
     /// Number of handovers started.
     rounds: u64,
-    /// When the planner may start another handover.
+    /// When the Raft leader may start another handover.
     next_drain_at: u64,
 }
 

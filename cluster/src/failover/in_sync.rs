@@ -441,7 +441,8 @@ impl Failover {
         let lagging = shard.in_sync.difference(&replicas).filter(|_| is_short);
         let lagging: BTreeSet<NodeId> = lagging.copied().collect();
         replicas.extend(&lagging);
-        // Pending writes are abandoned one tick after new ones are refused, so that none is left waiting.
+        // `lagging` refuses new writes now; `applied_lagging` abandons pending ones a tick later. Otherwise a write
+        // could start after the abandonment and wait forever for the lagging replica.
         state.applied_lagging = std::mem::replace(&mut state.lagging, lagging);
         if state.lagging != state.applied_lagging {
             self.effects.push(Effect::Lagging(state.lagging.clone()));

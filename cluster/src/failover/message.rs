@@ -31,8 +31,8 @@ pub struct DataState {
     pub position: Position,
     /// Whether the node is a replica whose replication link is up.
     pub is_linked: bool,
-    /// Whether it has all data up to its position. False before its first sync with the shard, during a full resync,
-    /// and after a restart that lost acknowledged data.
+    /// Whether it has all data up to its position. False before its first sync with the shard's primary, during a full
+    /// resync, and after a restart that lost acknowledged data.
     pub is_complete: bool,
     /// `replica-priority`: lower is preferred, and 0 prevents promotion. Also 0 with `cluster-replica-no-failover`.
     pub priority: u32,
@@ -92,9 +92,10 @@ pub struct Pong {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Status {
     pub impairment: Option<Impairment>,
-    /// The sender has no role, and may replace a dead member.
+    /// The sender is a primary without slots or replicas, and may replace a dead member.
     pub is_spare: bool,
-    /// The sender has keys but no slots. Set only under a declared layout, and otherwise omitted for earlier releases.
+    /// The sender has keys but no slots. Set only while CLUSTER LAYOUT manages the cluster. Omitted when false, because
+    /// earlier releases cannot decode it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_unowned_keys: bool,
 }

@@ -13,7 +13,7 @@
 //!                       ├─ handover.rs      both sides of CLUSTER FAILOVER
 //!                       ├─ shutdown.rs      primary: hands over before it shuts down
 //!                       ├─ orphans.rs       Raft leader: moves replicas to orphaned primaries
-//!                       ├─ planning.rs      Raft leader: runs the planner for a declared layout
+//!                       ├─ planning.rs      Raft leader: resizes the cluster as set with CLUSTER LAYOUT
 //!                       ├─ slot_migration.rs  starts and times out atomic slot migrations
 //!                       ├─ step_down.rs     a primary that runs but cannot serve
 //!                       ├─ replacement.rs   Raft leader: replaces and removes dead members
@@ -127,7 +127,8 @@ pub enum Event {
     Tick,
     /// The topology, the voters, the leader or another part of the view has changed.
     LogChanged(LogView),
-    /// A [`crate::frame::Body::Failover`] frame from the same cluster and generation has arrived.
+    /// A [`crate::frame::Body::Failover`] frame from the same cluster and generation has arrived. A generation is a
+    /// Raft history; forcing a failover without a quorum starts a new one.
     Received {
         from: NodeId,
         message: Message,
@@ -356,6 +357,7 @@ impl Failover {
             .log_view
             .as_ref()
             .map_or(0, |view| view.topology.members().len());
+        // In a large cluster, messages are too frequent to visit every shard after each one.
         let checks_all_shards =
             members <= EAGER_MEMBERS_MAX || !matches!(event, Event::Received { .. });
         match event {
@@ -499,7 +501,7 @@ impl Failover {
         self.log_view.as_ref()?.topology.shards().get(&id)
     }
 
-    /// See [`Topology::holds_data`].
+    /// Whether the shard counts as holding keys, judged from the topology; see [`Topology::holds_data`].
     fn holds_data(&self, id: ShardId) -> bool {
         self.log_view
             .as_ref()

@@ -14,7 +14,7 @@ use crate::view::Verdict;
 const VACANCY_MS: u64 = 5000;
 /// Pause after a proposal, so that the next one is based on its outcome.
 const PAUSE_MS: u64 = 500;
-/// The members, including witnesses (which hold no data), that a group needs for automatic failover.
+/// The number of members, including witnesses (which hold no data), needed for automatic failover.
 const GROUP_MIN: usize = 3;
 
 /// How many nodes a shard is meant to have.
@@ -116,6 +116,7 @@ impl Failover {
                 true => Some(self.seq),
                 false => self.detector.report(other).map(|report| report.seq),
             };
+            // `incarnation` counts a node's starts.
             self.fresh_report(other, now).is_some() && seq.is_some_and(|seq| seq.incarnation == 1)
         })
     }

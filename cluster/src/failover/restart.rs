@@ -41,7 +41,8 @@ enum Comparison {
 }
 
 impl Failover {
-    /// Compares offsets if this node has restarted with all of its files.
+    /// Compares offsets if this node has restarted with all of its files. `serves_alone` is set if it may serve without
+    /// the other of two voters, and so cannot confirm that its log is current.
     pub(super) fn verify_restart(&mut self, serves_alone: bool, now: u64) {
         let is_current = self.log_view.as_ref().is_some_and(|view| view.is_current);
         if self.restart.is_verified || !(is_current || serves_alone) {

@@ -1,7 +1,8 @@
 //! Replaces an *impaired* primary: one that sends heartbeats but cannot serve clients.
 //!
-//! The primary gives up its lease and asks a healthy, eligible replica to propose its own promotion. It does not propose that
-//! itself, because its Raft log may be on the disk that hangs. Without such a replica it keeps its role.
+//! The primary gives up its lease (permission to serve) and asks a healthy, eligible replica to propose its own
+//! promotion. It does not propose that itself, because its Raft log may be on the disk that hangs. Without such a
+//! replica it keeps its role.
 
 use serde::{Deserialize, Serialize};
 

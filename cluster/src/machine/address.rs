@@ -137,6 +137,7 @@ impl Machine {
         {
             let linked: Vec<NodeId> = self.own_address.observed.keys().copied().collect();
             for peer in linked {
+                // Marked as a reply (`true`), so that the peer sends no `Hello` back.
                 let hello = self.hello_body(None, true);
                 self.send(peer, hello);
             }

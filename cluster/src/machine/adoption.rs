@@ -90,6 +90,7 @@ impl Machine {
         let required = configs.required_nodes(&topology);
         let engine = Engine::new(raft_id, Engine::empty_log(State::new(topology)))?;
         let ids = super::IdGenerator::new(options.seed);
+        // The empty range means that no Raft entries are stored.
         let mut machine = Machine::from_parts(identity, engine, options.address, ids, 1..1);
         machine.adoption = Some(Adoption {
             local,
@@ -154,6 +155,7 @@ impl Machine {
         let Some(adoption) = &mut self.adoption else {
             let member = self.topology().member(from);
             if member.is_some_and(|member| !self.is_in_raft_config(member.raft_id)) {
+                // Marked as a reply (`true`), so that the peer sends no `Hello` back.
                 let hello = self.hello_body(None, true);
                 self.send(from, hello);
             }

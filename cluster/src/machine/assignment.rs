@@ -32,7 +32,8 @@ impl Machine {
         };
         let epoch = shard.epoch;
         if shard.primary == self.identity.node {
-            // Writes to a node that is joining a group would be replaced, and a node that was removed holds only a copy.
+            // A node that is joining a group would lose new writes in its first sync. A node without slots was removed
+            // from its group, and has only a stale copy of the group's data.
             let is_joining = self.identity.joining.is_some() || self.is_newly_admitted();
             return match self.identity.group.is_some() && (is_joining || shard.slots.is_empty()) {
                 true => Assignment::Standby,
@@ -43,7 +44,7 @@ impl Machine {
             };
         }
         // The node may be the primary by an entry that it has not applied yet, or by a CLUSTER FAILOVER TAKEOVER that
-        // it is about to repeat.
+        // it is about to repeat. Syncing from the listed primary could then discard its writes.
         let is_settled = self.is_current() && self.undone_takeover().is_none();
         match topology.member(shard.primary).filter(|_| is_settled) {
             Some(primary) => Assignment::Replica {

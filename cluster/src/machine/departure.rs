@@ -181,7 +181,7 @@ impl Machine {
             true => Topology::single_node(identity.cluster, identity.shard, admission),
             false => {
                 // Unapplied entries count too: they may have been committed while the node was down. A group removes
-                // only replicas, whatever role this node last knew of.
+                // only replicas, so a node that it removed was one, whatever role it last knew of.
                 let was_removed =
                     identity.group.is_some() && client.is_none() && !self.is_newly_admitted();
                 let was_replica = self.departure.was_replica

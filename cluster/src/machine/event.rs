@@ -55,7 +55,8 @@ pub enum Event {
     AddressConfirmed,
     /// Whether this node has keys, which affects which side of a MEET joins the other.
     HoldsKeys(bool),
-    /// Join the replication group of `via`, whose replication history contains all local data.
+    /// Join the replication group (a single-shard deployment) of `via`, whose replication history contains all local
+    /// data.
     Join {
         via: NodeId,
         cluster: ClusterId,

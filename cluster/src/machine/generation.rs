@@ -78,7 +78,8 @@ impl Machine {
             return self.send_adopted_config(from);
         }
         if cluster != self.identity.cluster {
-            // Do not withdraw the join in progress, which may still succeed.
+            // `join_seq` numbers this node's join requests. Withdraw only those before the one in progress, which may
+            // still succeed.
             let Identity {
                 join_seq, joining, ..
             } = &self.identity;

@@ -176,7 +176,8 @@ impl Machine {
             Some(JoinDirection::WeJoin) => {
                 self.start_join(from, cluster, &hello.address, source_ip)
             }
-            // Only an operator's MEET starts a merge. A reused address must not.
+            // Only an operator's MEET starts a merge, not a `Hello` from an unrelated cluster whose node has taken over
+            // a member's address.
             Some(JoinDirection::Neither) if self.meets.iter().any(|it| it.node == Some(from)) => {
                 self.offer_merge(from, false)
             }
@@ -236,7 +237,8 @@ impl Machine {
         }
     }
 
-    /// Whether no change is pending. An acknowledged change must carry over into the other cluster.
+    /// Whether no change is pending. Joining discards this log, so a change that committed after the join request would
+    /// be acknowledged and then lost.
     pub(super) fn may_start_join(&self) -> bool {
         !self.proposals.is_in_flight() && !self.membership.has_admissions()
     }
@@ -387,7 +389,8 @@ impl Machine {
             meet.age += 1;
             match meet.age {
                 _ if meet.is_timed_out() => timed_out.push((meet.client, meet.node.is_some())),
-                // Every attempt is a new connection, and a seed may be admitting many nodes.
+                // Do not redial once the join is under way: each attempt opens a new connection, and the target may be
+                // busy admitting many nodes.
                 _ if is_joining && meet.node.is_some() => {}
                 age if age % RETRY_TICKS == 0 => redial.push((meet.ip, meet.bus_port)),
                 _ => {}

@@ -19,7 +19,8 @@ const ANNOUNCE_TICKS: u32 = 40;
 
 /// How long a voter must be unreachable before it is replaced (5 s).
 const DEAD_VOTER_TICKS: u32 = 200;
-/// Interval between attempts to move Raft leadership off a spare (5 s). No entry is appended during an attempt.
+/// Interval between attempts to move Raft leadership off a node that the operator may soon stop (5 s). No entry is
+/// appended during an attempt.
 const TRANSFER_TICKS: u32 = 200;
 
 /// Membership changes that the Raft leader has yet to propose. Their senders retry, so a new leader starts with none.
@@ -72,8 +73,8 @@ impl Machine {
         if !self.has_log() || !self.engine.may_change_members() || self.is_merging() {
             return;
         }
-        // A demotion that an earlier leader proposed can commit after this node's election, and voters ignore a
-        // learner's requests to stop renewing a failed primary's lease.
+        // A leader becomes a learner if an earlier leader's proposal to demote it commits after its election. It must
+        // then give up leadership, because voters ignore the failover requests of a learner.
         if !self.engine.is_voter() {
             self.transfer_leadership();
             return;

@@ -99,7 +99,8 @@ impl Machine {
         if conflicts(ours, theirs) {
             return self.fail_meets(from, &Refusal::MergeConflict);
         }
-        // Both sides must reach the same result, even if members or a few slots are added meanwhile.
+        // The cluster with more than half of all slots stays, or else the one with the higher ID. The rule is coarse so
+        // that both sides reach the same result, even if members or a few slots are added meanwhile.
         let weight =
             |topology: &Topology| (assigned_slots(topology).len() > SLOTS / 2, topology.cluster);
         let (moving, staying) = match weight(ours) < weight(theirs) {
@@ -148,7 +149,8 @@ impl Machine {
     pub(super) fn advance_merge(&mut self, via: &Joining) -> Option<Joining> {
         let (myself, applied) = (self.identity.node, self.applied());
         if self.merge.durable != applied {
-            // The commit index is persisted lazily, and the old cluster will have no leader to repeat it.
+            // Persist the commit index now. It is normally written lazily, but after a restart the old cluster would
+            // have no leader to send it again.
             self.merge.durable = applied;
             self.persist(
                 vec![record::hard_state_write(self.engine.log().hard())],

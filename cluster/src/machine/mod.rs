@@ -4,7 +4,8 @@
 //!   Event ──▶ inbox ──▶ Machine ──▶ ready ──▶ Effect: Persist, then Send, Changed, Reply
 //! ```
 //!
-//! No event is processed while a write is in flight, so no message or reply depends on state that a crash could lose.
+//! No event is processed while a write to disk is in flight, so no message or reply depends on state that a crash could
+//! lose.
 //!
 //! | module | contents |
 //! |---|---|

@@ -15,7 +15,8 @@ const LARGE_VOTER_SET: usize = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Liveness {
     Reachable,
-    /// Reachable, but CLUSTER LAYOUT has no use for it, so an operator may stop it.
+    /// Reachable, but not needed for the numbers of shards and replicas set with CLUSTER LAYOUT, so an operator may
+    /// stop it.
     Dispensable,
     /// Reachable, but about to be stopped.
     Draining,

@@ -185,7 +185,8 @@ impl Machine {
             return;
         }
         let to_remove = match request.proposal {
-            // Appended as a normal entry, which every node rejects when applying it.
+            // A node cannot forget itself. The request is appended as a normal entry, which every node rejects when
+            // applying it.
             Proposal::Forget(node) if node == request.origin => None,
             Proposal::Forget(node) => Some(node),
             Proposal::Leave => Some(request.origin),

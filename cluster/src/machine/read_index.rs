@@ -16,7 +16,7 @@ pub(super) struct ReadIndexState {
     is_current: bool,
     /// Number of requests since the process started.
     last_request: u64,
-    /// Requests up to this number belong to earlier logs.
+    /// Requests up to this number were sent before the log was replaced, for example by joining another cluster.
     stale_up_to: u64,
     /// Ticks since the last request, or `None` if one is due.
     age: Option<u32>,
@@ -85,7 +85,7 @@ impl Machine {
         }
     }
 
-    /// Marks the topology as current once the read index is applied, or if this node commits alone.
+    /// Marks the topology as current once the read index is applied, or if this node is the leader and the only voter.
     pub(super) fn check_read_index(&mut self) {
         let applied = self.engine.log().applied();
         let commit_index = self.read_index.commit_index;

@@ -1,4 +1,5 @@
-//! The Raft `Ready` loop: persists each batch, then sends its messages and applies its entries. Also replaces the log.
+//! The Raft `Ready` loop: persists each batch, then sends its messages and applies its entries. Also replaces the whole
+//! log, as when the node joins or leaves a cluster.
 
 use super::{Effect, Machine};
 use crate::frame::Body;
@@ -152,7 +153,8 @@ impl Machine {
             });
         } else if progress.has_new_members || progress.has_new_settings {
             // Persist the commit index first. A removed node leaves permanently, so with two voters the remaining one
-            // could not commit the removal again after a crash. Settings must be in effect right after a restart.
+            // could not commit the removal again after a crash. Cluster-wide settings need it too, to be in effect
+            // right after a restart.
             let commit = record::hard_state_write(self.engine.log().hard());
             self.persist(
                 vec![commit],

@@ -126,7 +126,8 @@ impl Machine {
             Some(Role::Primary(shard)) => topology.shards().get(&shard),
             _ => None,
         };
-        // In a group only keys count as data, because every group owns all slots. A replica's keys represent its group.
+        // In a group only keys count as data, because every group owns all slots. A replica's keys count too, since
+        // they show that its group has data.
         let is_group = self.identity.group.is_some();
         let has_slots = !is_group && shard.is_some_and(|shard| !shard.slots.is_empty());
         let owns_keys =

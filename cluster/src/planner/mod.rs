@@ -34,7 +34,7 @@ const DRAINED_GRACE_MS: u64 = 2000;
 pub enum Health {
     /// A primary that serves, or a replica that has the shard's data.
     Ready,
-    /// Reachable, but loading, syncing or waiting for a lease.
+    /// Reachable, but loading, syncing or waiting for a quorum's permission to serve.
     Starting,
     /// Unreachable; a quorum has agreed on that for this long.
     Down { for_ms: u64 },

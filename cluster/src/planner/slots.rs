@@ -115,7 +115,8 @@ impl<'a> Planner<'a> {
             ));
             return false;
         }
-        // An existing shard may lack a node that only the removal of another shard frees.
+        // Only a new shard must be at full size first. An existing one may be waiting for a node that becomes free only
+        // once a surplus shard has given away its slots.
         let staying = shard.staying();
         staying.iter().all(|node| node.is_ready())
             && (shard.holds_data || staying.len() >= self.shard_size())

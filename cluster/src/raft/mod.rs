@@ -236,8 +236,9 @@ impl Engine {
             && !self.heartbeat_sent.insert(message.to)
     }
 
-    /// Handles the known exit of a member's process. If it was the leader, skips the election timeout: the first-ranked
-    /// voter campaigns at once, without pre-vote, and the rest follow by rank.
+    /// Handles the known exit of a member's process. If it was the leader, skips the election timeout: election
+    /// timeouts are staggered, and the voter with the shortest campaigns at once, without pre-vote. The rest follow in
+    /// turn.
     pub(crate) fn on_process_exited(&mut self, id: RaftId) {
         let (raft, conf) = (&self.node.raft, self.node.store().conf());
         let is_leader = id != raft::INVALID_ID && raft.leader_id == id;
@@ -323,8 +324,8 @@ impl Engine {
         self.node.propose_conf_change(Vec::new(), change).is_ok()
     }
 
-    /// Becomes a follower without a leader, because a newer [generation](crate::record::Generation) supersedes this
-    /// log.
+    /// Becomes a follower without a leader, because a newer [generation](crate::record::Generation) (a Raft history
+    /// restarted without a quorum) supersedes this log.
     pub(crate) fn step_down(&mut self) {
         let term = self.term();
         self.node.raft.become_follower(term, raft::INVALID_ID);

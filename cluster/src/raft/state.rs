@@ -33,7 +33,7 @@ pub enum Proposal {
 }
 
 impl Proposal {
-    /// See [`Change::version`].
+    /// Returns the log format version that a node must support to decode this proposal.
     pub(crate) fn version(&self) -> ClusterVersion {
         match self {
             Proposal::Change(change) => change.version(),

@@ -1,5 +1,5 @@
 //! The layout (numbers of shards and replicas) that the operator has declared with CLUSTER LAYOUT, and the steps that
-//! [`crate::planner`] takes toward it.
+//! [`crate::planner`] (the *planner*, which runs on the Raft leader) takes toward it.
 //!
 //! A *spare* is a primary without slots or replicas.
 
@@ -207,7 +207,7 @@ impl Topology {
         Ok(())
     }
 
-    /// Returns the goal for a change, which outdates its report.
+    /// Returns the goal for modification, and clears its report, which no longer applies.
     fn edit_goal(&mut self) -> Result<&mut Goal, Refusal> {
         let goal = self.managed.goal.as_mut().ok_or(Refusal::NoLayout)?;
         goal.report = Report::default();
@@ -239,7 +239,8 @@ impl Topology {
             &self.shards[&old].in_sync,
             self.goal().map_or(0, |goal| goal.layout.replicas),
         );
-        // The replacement may have left the in-sync set since the plan was made.
+        // Keep enough in-sync replicas (those with every acknowledged write): the one that replaces `node` may have
+        // fallen behind since the plan was made.
         if self.holds_data(old) && in_sync.contains(&node) && in_sync.len() <= wanted.into() {
             return Err(Refusal::StalePlan);
         }
@@ -250,6 +251,7 @@ impl Topology {
             .entry(node)
             .and_modify(|member| member.shard = new);
         self.shards.insert(new, Shard::new(node));
+        // The node's keys are now only copies of its old shard's, so it will delete them.
         self.managed.migrations.mark_copied(new, &SlotSet::full());
         Ok(())
     }

@@ -17,9 +17,10 @@ pub(super) struct SerializedTopology {
     shards: BTreeMap<ShardId, Shard>,
     departed: Vec<NodeId>,
     /// Trailing fields are omitted while they are unused, because earlier releases reject them. Fields are positional,
-    /// so `Some(None)` holds this one's place.
+    /// so an unset layout is written as `Some(None)` if `managed` follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     layout: Option<Option<Layout>>,
+    /// Atomic slot migrations, the target set with CLUSTER LAYOUT, and cluster-wide settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     managed: Option<Managed>,
 }

@@ -1,5 +1,5 @@
-//! The part of the topology that needs [`ClusterVersion::MANAGED`]: atomic slot migrations, the target set with CLUSTER
-//! LAYOUT (the *goal*) and cluster-wide settings.
+//! The part of the topology that needs every member to support the log format [`ClusterVersion::MANAGED`]: atomic slot
+//! migrations, the target set with CLUSTER LAYOUT (the *goal*) and cluster-wide settings.
 
 use std::sync::Arc;
 

@@ -73,7 +73,8 @@ fn hostname<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Err
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admission {
     pub node: NodeId,
-    /// Counts the joins of this node: a request that comes late must not remove a live member.
+    /// Numbers this node's join requests. A new request replaces the node's membership, so delayed copies of old ones
+    /// must be recognized and ignored.
     pub join_seq: u64,
     pub kind: Kind,
     pub address: Address,
@@ -86,7 +87,7 @@ pub struct Member {
     pub join_seq: u64,
     pub kind: Kind,
     pub address: Address,
-    /// The shard whose primary or replica it is; a witness is in a shard that does not exist.
+    /// The shard whose primary or replica it is; meaningless for a witness.
     pub shard: ShardId,
 }
 

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! `Finish` names its attempt, so the order of the log decides between it and whatever ends that attempt. The source
-//! pauses writes to the slots before it proposes `Finish`, and resumes only when it has applied one of the two.
+//! pauses writes to the slots before it proposes `Finish`, and resumes only when it has applied either `Finish` or the
+//! entry that ended the attempt.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -82,8 +83,8 @@ pub enum MigrationChange {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MigrationPhase {
     Pending,
-    /// The source's process `incarnation` is sending keys. A later process cannot know whether that one proposed
-    /// `Finish`, so it must not serve the slots until the attempt has ended.
+    /// The source's process `incarnation` is sending keys. `incarnation` is the node's start count. After a restart the
+    /// source cannot know whether it had proposed `Finish`, so it must not serve the slots until the attempt has ended.
     Running {
         incarnation: u64,
     },
@@ -397,7 +398,8 @@ impl Topology {
             ..
         } = migration.ok_or(Refusal::AttemptEnded)?.clone();
         let next_epoch = self.next_epoch()?;
-        // An emptied source still has its copies, which it would quarantine if it became a replica now.
+        // A source that is left without slots stays a primary. It still has the migrated keys, and as a replica it
+        // would mistake them for unreplicated data and back them up.
         self.assign_slots(
             source.primary,
             &slots,
@@ -408,7 +410,8 @@ impl Topology {
         if confirmed == Confirmed::ConnectedReplicas
             && let Some(shard) = self.shards.get_mut(&target.shard)
         {
-            // A replica reports the new epoch only once its link is up at this revision; see `crate::dataset`.
+            // Disconnected replicas lack the imported keys. Raising the revision and the epoch bars each replica from
+            // promotion until it has replicated from the primary again; see `crate::dataset`.
             shard.revision += 1;
             self.set_epoch(target.shard, next_epoch);
         }

@@ -68,6 +68,7 @@ pub struct Topology {
     departed: Vec<NodeId>,
     /// The intended numbers of shards and replicas of a new cluster; cleared once any slot has an owner.
     layout: Option<Layout>,
+    /// Atomic slot migrations, the target set with CLUSTER LAYOUT, and cluster-wide settings.
     managed: Managed,
 }
 
@@ -202,7 +203,8 @@ impl Topology {
             .filter(move |&other| other != node)
     }
 
-    /// Whether the cluster is so large that heartbeats which no lease depends on are sent less often.
+    /// Whether the cluster is so large that heartbeats are sent less often, except those that renew a primary's
+    /// permission to serve.
     pub(crate) fn is_large(&self) -> bool {
         self.members.len() > 16
     }

@@ -18,7 +18,7 @@ const ENTRY_OVERHEAD: usize = 80;
 /// The kind of object that a setting configures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SettingKind {
-    /// An option of the cluster-wide settings themselves.
+    /// An option that controls how settings are shared across the cluster.
     Option,
     Parameter,
     Role,
@@ -69,7 +69,7 @@ pub struct SettingsDigest {
     pub users: u64,
     /// `None` on a node that serves no keys.
     pub libraries: Option<u64>,
-    /// `None` on a witness.
+    /// `None` on a witness (a voter without data).
     pub parameters: Option<u64>,
     /// Whether the node has failed to apply a cluster-wide setting.
     pub has_unapplied: bool,
@@ -160,7 +160,8 @@ impl Topology {
 
     pub(super) fn update_settings(&mut self, update: &SettingsUpdate) -> Result<(), Refusal> {
         let mut settings = Settings::clone(self.settings());
-        // Cluster clients send one command to all nodes at once, and every copy must succeed.
+        // Cluster clients send one command to all nodes at once, so an update also succeeds if another node's identical
+        // update has already stored its values.
         if !settings.matches(&update.expected) && !settings.matches(&update.entries) {
             return Err(Refusal::StaleSettings);
         }

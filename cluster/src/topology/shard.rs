@@ -25,7 +25,8 @@ pub struct Shard {
     pub ack_mode: AckMode,
     /// The replicas that have every acknowledged write. Excludes the primary; empty with `ack-mode async`.
     pub in_sync: BTreeSet<NodeId>,
-    /// Incremented on every update of `primary`, `ack_mode` or `in_sync`, and when a replica has missed an import.
+    /// Incremented on every update of `primary`, `ack_mode` or `in_sync`, and when a slot migration to this shard
+    /// finishes before all of its replicas have the keys.
     pub revision: u64,
     /// Set in the single-node cluster of a removed replica, whose keys are only a copy of another shard's. Cleared when
     /// the shard gets a slot.

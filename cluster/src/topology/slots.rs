@@ -217,6 +217,7 @@ impl Topology {
         Ok(())
     }
 
+    /// Gives a joining node the slots and the epoch that it had before, as far as they are free in this cluster.
     pub(super) fn carry_over(
         &mut self,
         node: NodeId,

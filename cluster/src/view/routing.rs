@@ -211,7 +211,7 @@ impl Routing {
     /// Decides whether to serve a command locally, given the slots of its keys in argument order.
     ///
     /// `keys` is only called for a migrating or importing slot. A caller without access to the keyspace may report all
-    /// keys as present, since the command is routed again where the keys are.
+    /// keys as present, since the command is routed again on the thread that holds the keys.
     pub fn route(
         &self,
         slots: impl IntoIterator<Item = Slot>,

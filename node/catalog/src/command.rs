@@ -60,7 +60,7 @@ pub enum Run<H: 'static> {
     Session(H),
     /// With the node's shared state; needs no key.
     Node(H),
-    /// On every command thread, with the replies merged. Equivalent to `Shard` if there is only one.
+    /// On every command thread, with the replies merged. Equivalent to `Keyspace` if there is only one.
     EveryKeyspace(H),
     /// Dispatches to the subcommand named by the second argument.
     Container(&'static [Command<H>]),
@@ -232,7 +232,8 @@ bitflags::bitflags! {
         const BEGINS_TRANSACTION = 1 << 5;
         /// Stops queueing subsequent commands.
         const ENDS_TRANSACTION = 1 << 6;
-        /// Runs the queued commands, and inherits their keys and flags as well as the keys of its conditions.
+        /// Runs the queued commands, and inherits their keys and flags as well as the keys of its conditions, such
+        /// as `IFEQ key value`.
         const RUNS_TRANSACTION = 1 << 7;
         /// Served in a migrating slot regardless of which node has its keys.
         const MIGRATES_KEYS = 1 << 8;

@@ -84,7 +84,8 @@ impl Failover {
         let mut peers: Vec<NodeId> = topology.members().keys().copied().collect();
         peers.retain(|&node| node != self.myself && own_shard.is_some());
         if self.detector.set_peers(&peers, now.ms) {
-            // A removed member that joins again must not still count as failed.
+            // A removed member that joins again must not still count as failed. Even with an empty list, this effect
+            // makes the caller refresh its peer states.
             self.effects.push(Effect::Verdicts(Vec::new()));
         }
         let in_shard = topology
@@ -111,6 +112,8 @@ impl Failover {
             .is_some_and(|shard| self.holds_data(shard));
         let detector = &mut self.detector;
         detector.set_monitored(monitored, &pinged, is_large, now.ms);
+        // Large clusters ping less often, except for pings to a voter from another voter or from a primary, whose pings
+        // renew its lease (permission to serve).
         pinged.retain(|&node| is_large && !((needs_lease || is_voter) && voters.contains(node)));
         detector.slow = pinged;
         if detector.voters != *voters {

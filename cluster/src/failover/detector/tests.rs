@@ -11,6 +11,7 @@ fn adaptive(node_timeout_ms: u64) -> Settings {
 
 #[test]
 fn restart_gap_does_not_inflate_timeout() {
+    // `incarnation` counts the peer's starts: 2 means that it restarted during the gap.
     for (incarnation, limit) in [(2, 400), (1, 1500)] {
         let mut peer = PeerState::default();
         for round in 1..=50 {

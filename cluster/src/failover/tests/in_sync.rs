@@ -81,7 +81,7 @@ impl Fixture {
         fixture
     }
 
-    /// Reports that the node has loaded its files.
+    /// Reports that the node has loaded its files; `is_complete` is false if they lack data that it had.
     fn finish_loading(&mut self, is_complete: bool) {
         self.handle(Event::DataChanged(data_state(is_complete)));
     }

@@ -1,4 +1,6 @@
 //! Tests primary leases: a primary *claims* (requests) a lease in each ping, and serves while a quorum grants it.
+//!
+//! `healthy_cluster` takes the size of each shard, then the number of witnesses (voters without data).
 
 use super::super::*;
 use super::plan::{node, shard};

@@ -18,7 +18,8 @@ use self::plan::Plan;
 use self::world::World;
 use super::TwoNodePolicy;
 
-/// Returns a settled cluster with no injected faults.
+/// Returns a settled cluster with no injected faults. `shards` has the size of each shard; witnesses are voters without
+/// data.
 fn healthy_cluster(shards: &[usize], witnesses: usize) -> World {
     with_policy(shards, witnesses, TwoNodePolicy::PrimarySurvives)
 }

@@ -277,7 +277,8 @@ impl World {
         let (old, new) = (&self.hosts[old], &self.hosts[new]);
         // A node that restarted without its data after the proposal does not serve.
         let is_complete = old.data.is_complete && new.data.is_complete;
-        // A pause ends with the process, and expires if the commit takes seconds.
+        // A planned failover is lossless only while the old primary pauses writes. That pause ends if its process exits
+        // or the commit takes seconds.
         let is_paused = is_complete && old.is_alive && old.paused.is_some();
         let (old_position, new_position) = (old.data.position, new.data.position);
         if demotes.is_none()

@@ -1,4 +1,5 @@
-//! Handovers and restarts while slots move or a layout is declared.
+//! Tests handovers (CLUSTER FAILOVER without FORCE) and restarts while slots move, or while CLUSTER LAYOUT sets a goal
+//! for the numbers of shards and replicas.
 
 use super::super::*;
 use super::healthy_cluster;
@@ -17,7 +18,7 @@ fn commit(world: &mut World, changes: impl IntoIterator<Item = Change>) {
     world.log.push(Arc::new(topology));
 }
 
-/// Moves the slot of the second shard to the first.
+/// Moves the slot of the second shard to the first. `confirmed` is which of the target's replicas have the keys.
 fn migrate(world: &mut World, confirmed: Confirmed) {
     let (id, slots) = (
         MigrationId::new([1; 20]),

@@ -157,6 +157,7 @@ fn higher_generation_wins_in_either_order() {
     }
 }
 
+/// `join_seq` numbers a node's requests to join.
 #[test]
 fn ignores_stale_join_of_generation_creator() {
     let mut net = Net::shard(3);

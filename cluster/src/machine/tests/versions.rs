@@ -1,4 +1,6 @@
-//! The cluster version, and the votes of nodes that a declared layout does not need.
+//! Tests that CLUSTER LAYOUT, which sets the numbers of shards and replicas, requires every member to support its log
+//! entries (`ClusterVersion::MANAGED`). Also tests that Raft votes move off *spares* (primaries without slots or
+//! replicas) and *draining* nodes (those marked for removal).
 
 use super::*;
 use crate::topology::GoalChange;
@@ -41,7 +43,7 @@ impl Net {
         }
     }
 
-    /// Returns seven nodes with a declared layout, of which only `owners` have slots.
+    /// Returns seven nodes after CLUSTER LAYOUT, of which only `owners` have slots.
     fn with_spares(owners: &[u8]) -> Net {
         let mut net = Net::with_nodes(7);
         for number in 2..=7 {

@@ -1,4 +1,5 @@
-//! Carries out plans on a topology, and checks each of them.
+//! Carries out plans on a topology, and checks each of them. A plan has the next steps toward the *goal*: the numbers
+//! of shards and replicas set with CLUSTER LAYOUT. A *draining* node is marked for removal.
 
 use std::collections::{BTreeMap, BTreeSet};
 

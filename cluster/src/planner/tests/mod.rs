@@ -1,4 +1,8 @@
-//! Scenarios for the planner. In a new fleet each primary is followed by its replicas.
+//! Tests the planner, which moves a cluster toward the numbers of shards and replicas set with CLUSTER LAYOUT. A
+//! *spare* is a primary without slots or replicas; a *draining* node is marked for removal.
+//!
+//! `Fleet::new(nodes, primaries, replicas)` builds a model cluster, numbering each primary just before its replicas.
+//! `declare(primaries, replicas)` changes the layout.
 
 mod fleet;
 

@@ -1,4 +1,7 @@
 //! Atomic slot migrations.
+//!
+//! *Copies* are keys that a shard holds for slots that it does not own: on the target during a migration, and on the
+//! source afterwards. They are normally deleted.
 
 use super::*;
 use crate::id::MigrationId;
@@ -174,6 +177,7 @@ fn encoding_is_that_of_version_one_until_a_feature_is_used() {
     let released = rmp_serde::to_vec(&fields).unwrap();
     topology.suspend_management();
     assert_eq!(rmp_serde::to_vec(&topology).unwrap(), released);
+    // `MANAGED` is version 2 of the format, which adds atomic slot migrations.
     topology.raise_version(crate::version::ClusterVersion::MANAGED);
     let bytes = rmp_serde::to_vec(&topology).unwrap();
     assert_eq!(rmp_serde::from_slice::<Topology>(&bytes).unwrap(), topology);

@@ -170,6 +170,7 @@ impl Rng {
         }
     }
 
+    /// Returns a change to, or a step toward, the numbers of shards and replicas set with CLUSTER LAYOUT.
     fn goal_change(&mut self, topology: &Topology) -> GoalChange {
         let node = self.node();
         let step = match self.below(12) {

@@ -16,8 +16,10 @@ fn check(label: &str, make: impl FnOnce(&mut Db)) {
     let (table, before) = (db.table_memory(), used());
     make(&mut db);
     let allocated = used() - before - (db.table_memory() - table);
+    // As with SAMPLES 0, all elements are measured.
     let details = db.details(b"key", 0).expect("key exists");
     assert_eq!(details.entry_size + details.heap_size, allocated, "{label}");
+    // MEMORY USAGE also counts the hash table's pointer to the entry.
     assert_eq!(details.memory(), allocated + size_of::<usize>(), "{label}");
 }
 

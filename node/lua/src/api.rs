@@ -153,7 +153,8 @@ unsafe extern "C-unwind" fn pcall(state: State) -> c_int {
     }
 }
 
-/// Yields to the server to run a command, then pushes its reply. Returns false for an error reply.
+/// Yields to the server to run a command, then pushes its reply. Returns false for an error reply. Passing `true` to
+/// `push_error` sets the error's `ignore_error_stats_update` field, as in Redis.
 unsafe fn run_command(state: State) -> bool {
     // SAFETY: no reference to the exchange is held across the yield.
     unsafe {

@@ -130,6 +130,7 @@ impl LuaVm {
             return Ok(registered);
         }
         let text = std::mem::take(&mut exchange.text);
+        // The load task leaves `handle` at 0 unless the source compiles.
         let is_syntax = exchange.handle == 0;
         for function in registered {
             self.release(function.chunk);
@@ -338,7 +339,8 @@ unsafe fn serve(
 
 /// The part of [`serve`] that may raise Lua errors. Its argument points to the exchange and the server info.
 unsafe extern "C-unwind" fn serve_protected(state: State) -> c_int {
-    // SAFETY: `serve` passes that pointer, and the callees follow the rules in `raw.rs`.
+    // SAFETY: `serve` passes that pointer. A Lua error skips destructors, but no callee owns a value that needs
+    // dropping when it raises one.
     unsafe {
         let (exchange, server_info) =
             *ffi::lua_touserdata(state, 1).cast::<(*mut Exchange, ServerInfo)>();
@@ -406,13 +408,13 @@ unsafe fn run_task(state: State, exchange: *mut Exchange) {
             ffi::lua_settop(state, DISPATCHER);
         }
         if (*exchange).is_killed {
-            // Killing the script switched to a line hook; restore the count hook.
+            // Killing the script made Lua call the hook on every line; go back to every `HOOK_INTERVAL` instructions.
             ffi::lua_sethook(state, Some(hook), ffi::LUA_MASKCOUNT, HOOK_INTERVAL);
         }
     }
 }
 
-/// Upvalues of [`dispatch_task`] after the exchange.
+/// The values that the [`dispatch_task`] closure captures (its upvalues). The first is the exchange.
 const GLOBALS: c_int = ffi::lua_upvalueindex(2);
 const LOADING_GLOBALS: c_int = ffi::lua_upvalueindex(3);
 const INNER_HANDLER: c_int = ffi::lua_upvalueindex(4);
@@ -506,6 +508,7 @@ unsafe fn load(state: State, exchange: *mut Exchange) {
         if !compile(state, exchange) {
             return;
         }
+        // Any nonzero value shows `LuaVm::load` that the source has compiled.
         (*exchange).handle = ffi::LUA_REFNIL;
         ffi::lua_pushvalue(state, LOADING_GLOBALS);
         sandbox::swap_globals(state);

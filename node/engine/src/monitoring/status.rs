@@ -97,7 +97,7 @@ struct MemberStatus {
     id: Option<String>,
     is_self: bool,
     is_primary: bool,
-    /// `up`, `copying`, `suspected`, `down`.
+    /// `up`, `copying` (resyncing), `suspected` or `down`.
     state: &'static str,
     /// Replication lag in bytes; `None` if unknown or for the primary.
     lag: Option<u64>,

@@ -4,8 +4,8 @@
 //!   command, keyspace, AOF ── Effect ──▶ EffectSink ──▶ the handler installed at startup (the actors)
 //! ```
 //!
-//! Effects are asynchronous: any result is delivered to the [`Shard`](crate::shard::Shard), the keyspace of the command
-//! thread, later.
+//! Effects are asynchronous: any result is delivered later to the command thread, whose state is a
+//! [`Shard`](crate::shard::Shard).
 
 use std::any::Any;
 use std::fmt;
@@ -39,7 +39,7 @@ pub enum Effect {
     ReloadCertificates,
     /// Propose a cluster change. The result goes to [`Shard::finish_cluster_request`](crate::shard::Shard::finish_cluster_request).
     ChangeCluster(ClusterRequest),
-    /// Send these messages to the subscribers of other nodes.
+    /// Send these messages to the subscribers of other nodes. The `Reservation` counts their bytes as queued.
     Broadcast(Vec<Publish>, Reservation),
     /// The node's primary has changed, or it no longer has one: close the old links and connect to the new primary, if
     /// any.

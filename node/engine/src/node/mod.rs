@@ -60,6 +60,7 @@ pub struct Node {
     pub traffic: Traffic,
     /// Flags set by DEBUG.
     pub debug_flags: DebugFlags,
+    /// The next snapshot ID.
     snapshots: AtomicU64,
     /// Seed for all of the node's RNGs.
     pub seed: u64,
@@ -76,8 +77,9 @@ pub struct Node {
     mode: Mode,
     /// Cluster or replication group state, or `None` on a standalone node.
     pub cluster: Option<Cluster>,
-    /// How the slots are divided among its command threads.
+    /// How the node's slots are divided among its command threads.
     pub slot_distribution: SlotDistribution,
+    /// When the command threads and the AOF last advanced, to detect stalls.
     progress: Progress,
     is_shutting_down: AtomicBool,
     /// Whether clients are served by io_uring rather than epoll.
@@ -95,7 +97,7 @@ pub enum Mode {
     Group,
     /// A member of a cluster: slots, one database, redirections.
     Cluster,
-    /// The Sentinel port of another node; holds no data.
+    /// The Sentinel port of a data node in the same process; holds no data.
     Sentinel,
 }
 
@@ -227,7 +229,7 @@ impl Node {
         }
     }
 
-    /// Creates the keyless node that serves another node's Sentinel port.
+    /// Creates the keyless `Node` that serves the Sentinel port of this process.
     pub(crate) fn for_sentinel_port(
         params: Params,
         commands: &'static CommandIndex,
@@ -338,7 +340,7 @@ impl Node {
         cluster.is_some_and(|cluster| cluster.cluster_view().in_sync_count.is_some())
     }
 
-    /// Returns the journal offset that is locally durable at the configured level.
+    /// Returns the offset up to which the local AOF has the writes as durably (written or fsynced) as configured.
     pub fn locally_durable_offset(&self) -> u64 {
         self.journal
             .locally_durable_offset(self.params().durability())
@@ -392,7 +394,7 @@ impl Node {
         !Arc::ptr_eq(&self.params.load(), known)
     }
 
-    /// Publishes parameters for all subsequent batches.
+    /// Makes `params` the current parameters. Each thread picks them up with its next batch of requests.
     pub fn publish(&self, params: Params) {
         self.params.store(Arc::new(params));
     }

@@ -75,12 +75,14 @@ impl Node {
         }
     }
 
-    /// Records that a script occupies the command thread with this index. Unlike a command, it may never end.
+    /// Records that a script occupies the command thread with this index. A script may loop forever, so its CPU use
+    /// does not earn it the extra time that a slow command gets.
     pub fn record_script(&self, thread_index: usize) {
         *self.progress.cpu(thread_index) = None;
     }
 
-    /// Whether a command has outlasted `cluster-stall-timeout` but is still computing. It will end, and a failover would discard it.
+    /// Whether a command has outlasted `cluster-stall-timeout` but is still using the CPU. Such a command finishes
+    /// eventually, so the node does not count as stuck: a failover would lose the command's work.
     pub fn is_finishing_command(&self) -> bool {
         let (timeout, now) = (self.params().cluster_stall_timeout, self.uptime_ms());
         self.progress
@@ -110,8 +112,8 @@ impl Node {
         }
     }
 
-    /// The impairment that health checks and INFO show. Shorter ones are slow commands, which must not make a load
-    /// balancer react.
+    /// The impairment that health checks and INFO show. A stall under `REPORT_MS` is just a slow command, and must not
+    /// make a load balancer react. `Isolated` means that this primary's replicas are running but cannot reach it.
     pub fn reported_impairment(&self) -> Option<Impairment> {
         const REPORT_MS: u64 = 3000;
         let is_isolated = self

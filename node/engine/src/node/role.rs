@@ -78,8 +78,8 @@ impl RoleChange<'_> {
         let (journal, id) = (&self.node.journal, Id::new(self.rng.bits()));
         let was_emptied = self.node.replication.set_flushed_for_resync(false);
         match was_emptied && self.node.cluster.is_some() {
-            // Forget the old replication IDs. Otherwise members that still have the keys would assume that this node
-            // has them too, and drop them without saving them to a file.
+            // This node has flushed its keys, so it must not claim the old replication IDs. Members that still have the
+            // keys would see a shared history and drop the keys without saving them to a file first.
             true => journal.reset_id(id),
             false => journal.switch_id(id),
         }
@@ -121,8 +121,7 @@ impl RoleChange<'_> {
         self.propose_external_primary(Some(ExternalPrimary { host, port }));
     }
 
-    /// Proposes setting or clearing the replication group's external primary, so that all members know the source of
-    /// their data.
+    /// Proposes to record in the Raft log which server outside the group, if any, the group replicates from.
     pub(crate) fn propose_external_primary(&self, external_primary: Option<ExternalPrimary>) {
         let cluster = self.node.cluster.as_ref();
         let Some(cluster) = cluster.filter(|_| self.node.mode().is_in_group()) else {

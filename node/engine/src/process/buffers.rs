@@ -28,8 +28,9 @@ impl Account {
         self.counter().load(Ordering::Acquire)
     }
 
-    /// Returns [`memory::used`] and the total of this account. A buffer that another thread allocates or frees in between is in the
-    /// total, so it is never mistaken for keys.
+    /// Returns the bytes allocated by the process ([`memory::used`]) and the total of this account. The total is read
+    /// before and after, and the larger value is returned, so that a buffer that another thread allocates or frees
+    /// meanwhile is not counted as key data.
     pub fn with_used(self) -> (usize, usize) {
         let before = self.total();
         (memory::used(), before.max(self.total()))

@@ -1,8 +1,8 @@
 //! Allocation accounting for `used_memory` and `maxmemory`.
 //!
-//! Each thread counts in a separate cell, so an allocation needs no contended atomic. Freeing another thread's block
-//! can make a cell negative, but the sum stays correct. Later threads share one cell, because a long-running node
-//! starts many.
+//! Each thread counts in a separate cell, so an allocation needs no contended atomic. A thread that frees another
+//! thread's block subtracts it from its own cell, which can therefore be negative. Cells are never reused: once they
+//! run out, all further threads share one.
 #![expect(unsafe_code, reason = "a global allocator is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout};

@@ -96,8 +96,8 @@ pub fn fit_maxclients(params: &mut Params) -> Result<Option<String>, String> {
             limit.files,
         ));
     }
-    // Open the reserved file descriptors. If fewer descriptors are available than the limit suggests, that is reported
-    // when the first client is rejected.
+    // Open the emergency reserve: descriptors that are given up when the process has run out. A failure is ignored
+    // here, and reported when the first client is rejected.
     spare::refill_reserved_fds();
     params.maxclients = limit.clients;
     Ok((limit.clients < wanted).then(|| {

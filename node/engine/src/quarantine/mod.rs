@@ -1,6 +1,6 @@
-//! Data that this node had and its primary did not, saved before a resync replaces it. A suffix of the replication
-//! stream is stored as RESP commands for `redis-cli --pipe`. If there is no such suffix, the entire dataset is stored
-//! as an RDB snapshot. Quarantined data is never loaded automatically.
+//! Data that this node had and its primary did not, saved before a resync replaces it. The divergent range of the
+//! replication stream is stored as RESP commands for `redis-cli --pipe`. If those commands are not available, the
+//! entire dataset is stored as an RDB snapshot. Quarantined data is never loaded automatically.
 //!
 //! ```text
 //!   mod.rs        file names, LIST, DROP and the size limit
@@ -22,7 +22,7 @@ use almandine_storage::disk::sync_parent;
 pub use self::writer::{Outcome, PendingFile};
 use crate::journal::Id;
 
-/// A part of the stream that only this node has.
+/// The end of this node's replication stream, from the point where it diverges from its primary's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Suffix {
     /// The node's ID: 40 hex digits.
@@ -55,9 +55,9 @@ pub struct Quarantine {
 /// The format of a quarantine file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileFormat {
-    /// The commands of the suffix.
+    /// The commands of the divergent range.
     Commands,
-    /// All keys and functions as of the end of the suffix.
+    /// All keys and functions as of the end of the divergent range.
     Snapshot,
 }
 

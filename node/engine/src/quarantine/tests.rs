@@ -1,5 +1,4 @@
-//! Tests of the quarantine: files that preserve the end (suffix) of a node's replication stream if its primary lacks
-//! it.
+//! Tests of the quarantine: files that preserve the end of a node's replication stream if its primary lacks it.
 
 use std::io::ErrorKind;
 use std::slice::from_ref;
@@ -21,7 +20,7 @@ impl Fixture {
         Fixture { parent, quarantine }
     }
 
-    /// Quarantines `stream`, which starts at offset `from`, reading `step` bytes at a time.
+    /// Quarantines `stream`, which starts at offset `from`, reading `step` bytes at a time. `;` stands for CRLF.
     fn save(&self, stream: &str, from: u64, time_ms: u64, step: usize) -> Outcome {
         let stream = stream.replace(';', "\r\n").into_bytes();
         let suffix = suffix(from, from + stream.len() as u64);

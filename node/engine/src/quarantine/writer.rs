@@ -1,6 +1,6 @@
 //! Writes quarantine files, which preserve the data that a resync would discard.
 //!
-//! A suffix is the end of this node's replication stream that its primary lacks.
+//! The divergent range is the end of this node's replication stream that its primary lacks.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -12,14 +12,14 @@ use almandine_storage::disk::{Disk, RealDisk, sync_parent};
 use super::requests::{Next, RequestSplitter};
 use super::{FileFormat, Quarantine, QuarantineFile, Suffix};
 
-/// The result of quarantining a suffix.
+/// The result of quarantining a divergent range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// A file was written with this many requests.
     Saved(QuarantineFile, u64),
-    /// The suffix was already quarantined.
+    /// The range was already quarantined.
     AlreadySaved(QuarantineFile),
-    /// The suffix had no writes, only keepalives.
+    /// The range had no writes, only keepalives.
     NoWrites,
 }
 
@@ -27,7 +27,7 @@ pub enum Outcome {
 const TEMP_PREFIX: &str = ".begun-";
 
 impl Quarantine {
-    /// Writes `suffix` to a file and fsyncs it. `read` must append at least one byte, starting at the given offset.
+    /// Writes the range to a file and fsyncs it. `read` must append at least one byte, starting at the given offset.
     ///
     /// # Errors
     /// Returns any error from `read` or the file system.
@@ -49,7 +49,7 @@ impl Quarantine {
         Ok(Outcome::Saved(saved, requests))
     }
 
-    /// Returns the file that already holds `suffix` from an earlier sync attempt, if any.
+    /// Returns the file that already holds the range from an earlier sync attempt, if any.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -103,7 +103,7 @@ pub struct PendingFile {
 
 impl PendingFile {
     fn create(dir: &Path) -> io::Result<PendingFile> {
-        // Two links may do this at once, if the primary changes meanwhile.
+        // Names must be unique: the links to an old and a new primary may both be writing a file.
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let path = dir.join(format!("{TEMP_PREFIX}{number}"));
@@ -119,7 +119,7 @@ impl PendingFile {
         self.file.write_all(bytes)
     }
 
-    /// Copies `suffix` without its keepalives and returns the number of write requests.
+    /// Copies the range without its keepalives and returns the number of write requests.
     fn fill(
         &mut self,
         suffix: &Suffix,

@@ -10,6 +10,7 @@ use super::wait::Wait;
 use crate::clients::session::Session;
 use crate::stats::{ExecutedCommand, Stats};
 
+/// Database index and key.
 type Key = (usize, Vec<u8>);
 
 /// The blocked clients of a command thread.

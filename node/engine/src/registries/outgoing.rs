@@ -32,6 +32,7 @@ pub struct Delivery {
     pub client: Arc<Client>,
     /// Encoded in the client's RESP version.
     pub bytes: Payload,
+    /// What the connection does after sending the bytes.
     pub next: AfterDelivery,
     /// Whether the bytes can reveal data. With `ack-mode durable`, a primary holds such bytes until the preceding
     /// writes are acknowledged by its replicas.

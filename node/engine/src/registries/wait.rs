@@ -53,7 +53,7 @@ impl Wait {
         kind == Some(self.kind) || self.needs_group()
     }
 
-    /// See [`StreamWait::needs_group`].
+    /// Whether deleting a key wakes the client, as it does for XREADGROUP.
     pub fn needs_group(&self) -> bool {
         let stream = self.stream.as_ref();
         stream.is_some_and(|stream| stream.needs_group)

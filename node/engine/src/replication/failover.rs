@@ -67,6 +67,7 @@ impl Plan {
                 Some((host, port)) => replica.is_at(host, *port),
                 None => true,
             };
+            // `false`: an acknowledgement is enough, without an fsync.
             is_target && replica.has_reached(offset, false)
         };
         match replicas.iter().find(is_eligible) {

@@ -26,7 +26,7 @@ pub struct Grace(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// When the first command thread ticked last. It reads the acknowledgements.
+    /// The last tick of the first command thread. While that thread is stalled, acknowledgements go unread.
     ticked: Option<Instant>,
     period: Option<Period>,
 }
@@ -84,7 +84,7 @@ impl Grace {
         }
         let period = &mut lock(&self.0).period;
         let (started, until) = match period.filter(|it| it.is_unconfirmed(journal)) {
-            // The replicas have used up their time.
+            // The period ran out and the replicas still have not caught up, so they get no extension.
             Some(current) if current.until < previous.at => return,
             Some(current) => (current.started, current.until.max(tick.at)),
             None => (tick.at, tick.at),

@@ -135,8 +135,8 @@ impl Replication {
         self.role_epoch.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Returns whether the keys were flushed for a full resync that has not completed. The files and replicas still
-    /// have the old keys.
+    /// Returns whether the keys were flushed for a full resync that has not completed. This node's RDB and AOF files
+    /// and its sub-replicas still have the old keys.
     pub fn is_flushed_for_resync(&self) -> bool {
         self.is_flushed_for_resync.load(Ordering::Acquire)
     }

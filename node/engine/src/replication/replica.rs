@@ -29,8 +29,11 @@ pub struct Replica {
     /// The announced cluster node ID, if any.
     pub node: Option<NodeId>,
     state: AtomicU8,
+    /// The highest offset reported, by PSYNC or REPLCONF ACK.
     acknowledged: AtomicU64,
+    /// The offset that the replica has fsynced to its AOF.
     synced: AtomicU64,
+    /// The highest offset reported by REPLCONF ACK alone.
     confirmed: AtomicU64,
     last_io_ms: AtomicI64,
     is_shutting_down: AtomicBool,
@@ -59,8 +62,8 @@ pub struct ReplconfOptions {
 }
 
 impl ReplconfOptions {
-    /// Returns the RDB format to send. Prefers that of Redis if the replica loads both, because it keeps the file and
-    /// other servers may start from it.
+    /// Returns the RDB format to send. Prefers that of Redis if the replica loads both, because the replica stores the
+    /// file on disk, where another server may load it later.
     pub fn rdb_family(&self) -> Family {
         match self.reads_valkey && !self.reads_redis {
             true => Family::Valkey,

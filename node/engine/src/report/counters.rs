@@ -80,7 +80,8 @@ pub struct ReplicationCounters {
 #[derive(Debug, Clone, Copy)]
 pub struct CommandThreadCounters {
     pub count: u64,
-    /// Number of times that the slots were distributed over the command threads.
+    /// Number of times that the first command thread, which takes all slots back for node-wide commands, has divided
+    /// them among the threads.
     pub distributions: u64,
     /// Batches run by command threads other than the first.
     pub secondary_batches: u64,
@@ -148,6 +149,7 @@ impl Counters {
                 self.rates.micros_per_batch(),
             ),
         ]);
+        // In these field names, a shard is a command thread.
         if let Some(command_threads) = self.command_threads {
             out.numbers(&[
                 ("shards", command_threads.count),

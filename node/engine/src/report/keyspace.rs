@@ -80,12 +80,14 @@ fn mean_ttl(db: &Db, rng: &mut Rng, now_ms: i64) -> i64 {
 
 /// Samples expiry times in Unix milliseconds, with replacement.
 pub(super) fn sample_expiry_times(db: &Db, rng: &mut Rng) -> impl Iterator<Item = i64> {
+    // `true` selects only keys with a TTL.
     std::iter::from_fn(|| db.candidate(rng, true)?.expire_at()).take(TTL_SAMPLES)
 }
 
 /// Returns the size of a database summed over all command threads.
 pub(super) fn total_size(source: &Source<'_>, number: usize) -> KeyspaceSize {
     let first = KeyspaceSize::of(&source.dbs[number]);
+    // Several command threads exist only in cluster mode, which has only database 0.
     match number {
         0 => first + source.shared.node.slot_distribution.secondary_size(),
         _ => first,

@@ -17,7 +17,7 @@ use crate::cluster::{ClusterView, Failovers, Observations};
 pub struct Members {
     /// This node.
     pub myself: NodeId,
-    /// Whether this node may act as primary if it has that role.
+    /// Whether this node holds the lease, the Raft voters' time-limited permission to act as primary.
     pub may_act_as_primary: bool,
     /// Whether a majority of the voters is reachable.
     pub has_quorum: bool,
@@ -211,7 +211,7 @@ impl Bus {
     }
 }
 
-/// Returns the name of `reason` in INFO fields and metric labels.
+/// Returns the name, in INFO fields and metric labels, of a reason for dropping a cluster bus frame or connection.
 pub fn drop_reason_name(reason: DropReason) -> &'static str {
     match reason {
         DropReason::Greeting => "greeting",

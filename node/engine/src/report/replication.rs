@@ -25,7 +25,7 @@ pub struct Replication {
     pub shard: Option<AckStatus>,
     /// The value of `master_failover_state`.
     pub failover_state: &'static str,
-    /// Whether the node is in a cluster.
+    /// Whether the node is in a cluster or a replication group.
     pub is_member: bool,
     /// The last failover of this node's shard, if it is in one.
     pub last_failover: Option<FailoverRecord>,
@@ -260,12 +260,14 @@ impl Group {
             // Running but unable to serve.
             _ if node.reported_impairment().is_some() => "impaired",
             Some(Role::Replica(_)) if availability.lacks_primary => "no-primary",
+            // Waiting for the Raft voters' permission to act as primary.
             Some(Role::Primary(_))
                 if !cluster.may_act_as_primary(node.uptime_ms())
                     && !cluster_view.replicates_external() =>
             {
                 "waiting"
             }
+            // The group replicates from a server outside it.
             _ if shard.is_some_and(|shard| shard.external_primary.is_some()) => "following",
             _ if lacks_replicas => "no-replicas",
             _ => "ok",

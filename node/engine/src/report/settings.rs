@@ -1,4 +1,4 @@
-//! The state of the cluster-wide settings, in INFO cluster.
+//! The state of the cluster-wide settings (users, function libraries and parameters in the Raft log), in INFO cluster.
 
 use super::Shared;
 use super::fields::Fields;

@@ -1,6 +1,6 @@
-//! Authentication on the Sentinel port. Clients send no password, the Sentinel password or the data password, and most
-//! cannot be configured, so both passwords are accepted. Without `sentinel-password`, queries are open to all clients
-//! and admin commands require the data password.
+//! Authentication on the Sentinel port. Client libraries send no password, the Sentinel password or the data port's
+//! password, and most offer no choice, so both passwords are accepted. Without `sentinel-password`, queries are open to
+//! all clients and admin commands require the data port's password.
 
 use std::sync::Arc;
 
@@ -76,6 +76,7 @@ impl Port {
         let is_refused = out.get(start) == Some(&b'-');
         let port_acl = self.node.accounts.acl();
         let may_fail_over = |user: &Arc<User>| user.may_call(&[b"failover"]);
+        // A trusted client may run admin commands.
         client.is_trusted |= data_user.as_ref().is_some_and(may_fail_over)
             || (!is_refused && !port_acl.allows_anonymous());
         if !is_refused || data_user.is_none() {

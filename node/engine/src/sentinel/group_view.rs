@@ -81,6 +81,7 @@ impl GroupView {
         let replicas = cluster_view.topology.replicas(id);
         let members = cluster_view.topology.members().iter();
         let peers = members.filter(|(node, member)| {
+            // A witness votes but holds no data.
             let is_in_group = member.kind == Kind::Witness || member.shard == id;
             **node != cluster_view.myself && is_in_group
         });
@@ -171,7 +172,7 @@ impl Instance {
     }
 }
 
-/// Returns the shard that owns the slots. A group has only one.
+/// Returns the group. The topology stores it as a cluster in which one shard owns all slots.
 fn group(topology: &Topology) -> Option<(ShardId, &Shard)> {
     let mut shards = topology.shards().iter();
     let (&id, group) = shards.find(|(_, shard)| !shard.slots.is_empty())?;
@@ -224,7 +225,7 @@ impl Observer<'_> {
             _ => ip(),
         };
         let last_pong_ms = match peer.pong_received_ms {
-            // This node does not ping that peer and learns only of its failure.
+            // No pong on record: this node does not ping every peer. Report the peer as just seen.
             0 => self.now_ms,
             last_pong_ms => i64::try_from(last_pong_ms).unwrap_or(self.now_ms),
         };

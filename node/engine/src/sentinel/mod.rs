@@ -44,7 +44,8 @@ use crate::registries::Delivery;
 use crate::replication::LinkState;
 use crate::shard::{Requests, Shard, Stop};
 
-/// Minimum number of voters at which the port is served only with a quorum.
+/// With at least this many voters, the port closes when the node cannot reach a quorum. A smaller group loses its
+/// quorum with any failure, so its ports stay open.
 const QUORUM_MIN_VOTERS: usize = 3;
 /// Time after startup that a lone node waits for the peers listed in `cluster-seeds`. Otherwise it would report itself
 /// as primary just before it becomes a replica.

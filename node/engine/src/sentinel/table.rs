@@ -131,6 +131,8 @@ const ADMIN_COMMAND: Entry = Command {
     ..QUERY
 };
 
+/// `Run::Node` wraps a handler that needs no key. `Run::ContainerOr` has the handler for the bare command, and the
+/// subcommands.
 static SENTINEL_ONLY: &[Entry] = &[
     Command {
         name: "command",

@@ -24,7 +24,8 @@ use crate::commands::{Command, table};
 use crate::replication::Upstream;
 use crate::scripting::busy_text;
 
-/// The reply to a write on a replica, or on a primary without a lease.
+/// The reply to a write on a replica, or on a primary without a lease (the Raft voters' time-limited permission to act
+/// as primary).
 pub(super) const READONLY: CommandError =
     CommandError::new("READONLY You can't write against a read only replica.");
 
@@ -93,6 +94,7 @@ impl Shard {
                 "LOADING Redis is loading the dataset in memory",
             ));
         }
+        // A barrier is a reason why the node cannot serve linearizable reads at the moment.
         match self.consistency.barrier {
             Some(barrier) => self.check_read_barrier(barrier, command, args, session),
             None => Ok(()),

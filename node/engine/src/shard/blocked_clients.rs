@@ -122,7 +122,8 @@ impl Shard {
             .collect()
     }
 
-    /// Whether a blocked client's command would modify a key that is being saved, such as the destination of BLMOVE.
+    /// Whether a blocked client's command would modify a key that the running snapshot has yet to save, such as the
+    /// destination of BLMOVE.
     fn must_postpone(&mut self, client: u64) -> bool {
         if !self.is_saving() {
             return false;
@@ -244,6 +245,7 @@ impl Shard {
         let command = table::entry(waiter.command.id);
         let reveals_data =
             error_code.is_none() && (accesses_data(command) || command.runs_transaction());
+        // With `ack-mode durable`, a reply that reveals data is held until the replicas have the preceding writes.
         self.consistency.observe(reveals_data);
         let client = &waiter.session.client;
         self.registries.outgoing.unblock(client, out, reveals_data);

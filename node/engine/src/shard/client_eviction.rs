@@ -18,8 +18,8 @@ pub(super) struct ClientEviction {
 }
 
 impl Shard {
-    /// Returns the bytes of client buffers that closing clients is about to free: those above `maxmemory-clients`, except for the
-    /// buffers of clients that are never closed.
+    /// Returns the bytes of client buffers that client eviction is about to free: the amount above `maxmemory-clients`,
+    /// or above the memory of exempt clients if that is larger.
     pub(super) fn client_excess(&self) -> usize {
         let Some(limit) = self
             .params
@@ -41,6 +41,7 @@ impl Shard {
             .maxmemory_clients
             .to_bytes(self.params.maxmemory);
         let is_due = self.now_ms >= self.client_eviction.next_check_ms || self.client_excess() > 0;
+        // Only the first command thread evicts clients.
         let Some(limit) = limit.filter(|_| self.partition.is_first() && is_due) else {
             return;
         };

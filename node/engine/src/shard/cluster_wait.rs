@@ -102,7 +102,8 @@ impl Shard {
             .iter()
             .flat_map(ClusterChange::setting_keys)
             .collect();
-        // Only a status, such as that of BUMPEPOCH, can differ from what the draft predicted.
+        // The handler computed its reply from the draft. A simple string, such as `+BUMPED 9`, may be outdated by the
+        // time of the commit, so it is rebuilt from the result. Other replies are sent unchanged.
         let held = match reply.first() != Some(&b'+') {
             true => HeldReply::Encoded(reply),
             false => HeldReply::Outcome,

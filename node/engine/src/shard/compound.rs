@@ -243,8 +243,8 @@ impl Shard {
         out: &mut Vec<u8>,
         deadline: Option<Instant>,
     ) -> bool {
-        // Set aside the large values that earlier replies reference without copying, so that they do not mix with the
-        // replies to the script.
+        // `spliced` holds large values that the client's earlier replies reference instead of copying. Set them aside,
+        // because the commands that the script calls use the same field.
         let spliced = std::mem::take(&mut session.spliced);
         let mut calls = 0_u32;
         let is_finished = loop {
@@ -404,10 +404,12 @@ impl Shard {
         self.set_now(now_ms);
         self.notify_changes();
         let reply = std::mem::take(out);
-        // If that epoch has ended, the replicas that were required when the script started are no longer awaited.
+        // Tie the reply to the epoch in which the script started. If that epoch has ended, the replicas may lack the
+        // script's writes, and the reply must not report them as durable.
         if let Some(epoch) = suspended.ack_epoch {
             self.consistency.set_ack_epoch(epoch);
         }
+        // The reply depends on the dataset.
         self.consistency.observe(true);
         self.unblock(client, reply);
         self.serve_ready();

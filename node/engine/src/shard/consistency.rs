@@ -3,7 +3,7 @@
 //! Two rules do that. A request that can reveal the dataset runs only while no other node can be acknowledging writes,
 //! which the primary's lease, a time-limited grant from the Raft voters, guarantees ([`ReadBarrier`]). And whatever it
 //! produces (its reply, the reply to a blocked client, pub/sub messages) is held until the journal is confirmed up to
-//! the state that it saw ([`Shard::take_observed`]).
+//! the state that it saw.
 //!
 //! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
 //! replicas. A replication group is a primary and its replicas with automatic failover, outside cluster mode. A durable
@@ -52,9 +52,11 @@ pub(super) struct Consistency {
     /// Fewer than `min-insync` nodes are in sync.
     lacks_replicas: bool,
     pub(super) barrier: Option<ReadBarrier>,
-    /// The journal may have a last write on record, to be cleared when the node stops being a durable primary.
+    /// The journal may still remember the offset of the last client write, which it uses to detect unconfirmed writes.
+    /// That offset is cleared when the node stops being a durable primary.
     has_recorded_writes: bool,
-    /// The acknowledgement epoch when the batch started. It changes when the node gives up on its unconfirmed writes.
+    /// The acknowledgement epoch when the batch started. An epoch ends when the node stops waiting for its replicas to
+    /// confirm pending writes, because it is demoted or has too few replicas.
     ack_epoch: u64,
     /// Whether the output of the batch depends on the dataset.
     has_observed: bool,
@@ -131,7 +133,8 @@ impl Shard {
         }
     }
 
-    /// Whether this node is a replica that is configured as durable. A new one does not know its shard's mode yet.
+    /// Whether this node is a replica with `ack-mode durable` in its local configuration, which is all that a new
+    /// replica knows until it learns its shard's mode.
     fn joins_durable_shard(&self) -> bool {
         self.role.is_replica() && self.params.ack_mode == "durable"
     }
@@ -152,7 +155,7 @@ impl Shard {
         let min_insync = self.params.min_insync as usize;
         state.lacks_replicas = view.in_sync_count.is_some_and(|count| count < min_insync);
         state.is_durable_primary = is_durable && !self.role.is_replica();
-        // The view names the new primary before the lease is revoked and before the role changes.
+        // In a failover the topology changes first, so ignore a remaining lease once it lists another primary.
         let has_lease = is_named_primary && !self.cluster.lacks_lease;
         let has_no_slots =
             is_named_primary && self.cluster.is_cluster() && !view.routing.owns_slots();
@@ -239,7 +242,8 @@ impl Shard {
         if !must_wait {
             return None;
         }
-        // Without enough replicas, only PUBLISH and the writes of a script that started earlier can reach the journal.
+        // While replicas are lacking, writes are refused, so new journal bytes come from PUBLISH, which changes no
+        // data. The exception is a script that started before, in an earlier epoch.
         let is_write = |journalled: &Journalled| {
             let has_ack_epoch_changed = ack_epoch != journal.ack_epoch();
             journalled.is_awaited && (!self.consistency.lacks_replicas || has_ack_epoch_changed)

@@ -83,7 +83,8 @@ impl Shard {
         self.timer().close_run(requests, session);
         self.stats.meter.finish_batch();
         if progress.done > first {
-            // A loading node has no role yet, but ROLE, HELLO and INFO report it as a primary.
+            // A loading node has no role yet, but ROLE, HELLO and INFO report it as a primary. A client that takes the
+            // node for a primary expects linearizable reads, and is disconnected if the node becomes a replica.
             let has_no_role = !self.is_serving() && !self.role.is_replica();
             session.has_seen_primary |= self.consistency.is_durable_primary || has_no_role;
             self.publish_client_state(session);
@@ -119,6 +120,7 @@ impl Shard {
                 out.append(self.registries.outgoing.current_messages());
             }
             match stop {
+                // `spliced` holds large values that the replies reference instead of copying.
                 None if out.len() > flush_at || !session.spliced.is_empty() => {
                     return Progress {
                         done: i + 1,
@@ -197,8 +199,8 @@ impl Shard {
             return None;
         }
         let is_blocked = if self.stats.meter.can_join(id, || requests.size(i)) {
-            // Fast path: the command neither blocks nor is administrative. `args` is reused as it is, because
-            // rebuilding it right before the call would stall the CPU.
+            // Fast path: the command joins the current run, so it neither blocks nor is administrative. Reusing `args`
+            // is faster than building it again from `requests`.
             let db = session.db;
             execute_monitored(&mut self.call(command, args, session, out));
             debug_assert!(
@@ -294,7 +296,8 @@ impl Shard {
             || (self.cluster.is_cluster() && self.waits_for_pubsub_queues(command, session))
     }
 
-    /// Whether a request may publish while the queues to other nodes are full. Scripts wait only if their client has published before.
+    /// Whether a request must wait because it could publish and the pub/sub queues to other nodes are full. Scripts
+    /// wait only if their client has published before.
     #[inline]
     fn waits_for_pubsub_queues(&self, command: &Command, session: &Session) -> bool {
         (session.has_published || command.flags.contains(Flags::PUBSUB))
@@ -337,8 +340,8 @@ impl Shard {
         self.finish_command(db, args);
         if table::entry(id).flags.contains(Flags::ADMIN) {
             // Refresh the time and parameters: the command may have been slow, and new settings apply immediately, even
-            // to its own log entry. The earlier requests of the batch keep the `ack_epoch` in which they ran, which
-            // shows whether their writes can still be confirmed.
+            // to its own SLOWLOG entry. Keep `ack_epoch`, which changes when the node stops waiting for replicas to
+            // confirm pending writes: the earlier writes of this batch belong to the old value.
             let ack_epoch = self.ack_epoch();
             self.start_batch(Moment::now());
             self.consistency.set_ack_epoch(ack_epoch);
@@ -425,7 +428,8 @@ impl Shard {
             self.flush_tracking();
         }
         match self.has_suspended_script() && self.consistency.is_durable_primary {
-            // The writes of a suspended script are not in the journal yet, so its messages have nothing to wait for.
+            // With `ack-mode durable`, messages are sent only once the replicas have the preceding writes. Those of a
+            // suspended script are not in the journal yet, so its messages stay queued until it ends.
             true => self.registries.outgoing.take_replies(),
             false => self.registries.outgoing.take(),
         }

@@ -78,6 +78,7 @@ pub enum EvictionProgress {
 /// A key to evict, or why there is none.
 enum Choice {
     Key(usize, Vec<u8>),
+    /// The running snapshot has yet to save every candidate that was tried.
     Unsaved,
     NoCandidate,
 }
@@ -94,9 +95,11 @@ impl Shard {
         if memory::used() + more <= limit {
             return 0;
         }
-        // Other threads free and allocate client buffers while `used` is read.
+        // Other threads free and allocate client buffers, so read their excess before and after `used`, and exempt the
+        // larger value.
         let clients = self.client_excess();
         let (used, exempt) = self.node.journal.used_and_exempt();
+        // The writes that this batch has buffered for replication are not in `exempt` yet.
         let buffered = self
             .changes
             .writes
@@ -219,7 +222,7 @@ impl Shard {
         EvictionProgress::InProgress
     }
 
-    /// Returns `Waiting` unless usage has not dropped for [`FREE_TIMEOUT_MS`].
+    /// Returns `Waiting`, or `Exhausted` once usage has failed to drop for [`FREE_TIMEOUT_MS`].
     fn await_memory(&mut self) -> EvictionProgress {
         let used = memory::used();
         match self.eviction.pending_free {

@@ -22,7 +22,7 @@ pub(super) struct JournalWriter {
     reselections: u64,
     /// Writes that were appended before the end of the current batch.
     early: Option<Journalled>,
-    /// During a slot export, a copy of what was appended since [`JournalWriter::take_recorded`].
+    /// While slots migrate to another node, a copy of what was appended since [`JournalWriter::take_recorded`].
     recorded: Option<Vec<u8>>,
 }
 

@@ -291,6 +291,7 @@ impl Loader {
     ) -> Result<(), LoadError> {
         match requests.next_command_or_transaction() {
             Err(error) => return Err(LoadError::File(path, error)),
+            // The end of the file; `tail` shows whether the last command was complete.
             Ok(Err(tail)) => return self.finish_file(path, tail, requests.position()),
             Ok(Ok(unit)) => {
                 let Self {

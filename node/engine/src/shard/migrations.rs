@@ -21,8 +21,8 @@ pub struct MigrationResult {
 }
 
 impl Shard {
-    /// Watches the keys of the migration that has just started. Changes that cannot be delayed (serving a blocked
-    /// command, expiry) must not be lost.
+    /// Watches the keys of the migration that has just started. Client writes to them wait, but expiry or an unblocked
+    /// command can still change one. The watch detects that, and the local keys are then kept.
     pub(super) fn watch_migration(&mut self) {
         if let Some((ticket, migration)) = self.registries.migrations.latest() {
             for key in &migration.keys {

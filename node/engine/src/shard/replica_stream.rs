@@ -196,7 +196,8 @@ impl Shard {
         self.node.wake_journal_consumers();
     }
 
-    /// Rewinds the stream to `offset`. A new replication ID starts there, so no ID covers the undone bytes.
+    /// Rewinds the stream to `offset`, to undo writes that the primary lacks. A new replication ID starts there, so
+    /// that later bytes cannot be mistaken for the undone ones at the same offsets.
     pub fn rewind_stream(&mut self, offset: u64) {
         let mut history = self.node.journal.history();
         history.switch_id(Id::new(self.rng.bits()), offset);
@@ -240,8 +241,8 @@ impl Shard {
     /// changed.
     pub fn clear_for_full_sync(&mut self) {
         self.abort_script();
-        // A group that replicates from an external primary discards its old data on purpose, so no replica should be
-        // promoted to restore it.
+        // Marking the dataset incomplete would get a replica with the old data promoted. Skip that if the group
+        // replicates from a server outside it, because the old data is then discarded on purpose.
         let cluster_view = self.cluster.cluster_view();
         let is_discarded =
             cluster_view.is_some_and(|cluster_view| cluster_view.replicates_external());

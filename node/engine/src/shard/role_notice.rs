@@ -43,6 +43,7 @@ impl Shard {
     fn disconnect_replica_clients(&self) {
         for client in self.node.clients.all() {
             let mut profile = client.profile();
+            // `wants_promotion`: this client requested the failover.
             let is_exempt = std::mem::take(&mut profile.wants_promotion)
                 || profile.peer != Peer::Client
                 || profile.is_monitor;

@@ -31,7 +31,8 @@ impl RoleState {
         }
     }
 
-    /// Adds the limits of a cluster or group member: `min-insync` and the lease.
+    /// Adds the limits of a cluster or group member: it needs the lease, and `min-insync` nodes that have every
+    /// acknowledged write.
     #[inline]
     pub(super) fn restrict(&mut self, is_below_min_insync: bool, lacks_lease: bool) {
         self.lacks_replicas |= is_below_min_insync && !self.is_replica();

@@ -184,6 +184,7 @@ impl Shard {
                 for_each_routing_key(command, args, |name| slots.add_key(dbs, name));
             }
             Some(transaction) => {
+                // The arguments of a conditional EXEC name keys too.
                 conditions::keys(args).for_each(|(_, key)| slots.add_name(key));
                 for queued in &transaction.queued {
                     let command = table::entry(queued.id);
@@ -231,8 +232,8 @@ impl Shard {
         let lacks_replicas = cluster_view
             .in_sync_count
             .is_some_and(|count| count < min_insync);
-        // A group has no slot redirects, so only this keeps writes from a restarted node that is about to become a
-        // replica.
+        // A restarted node counts as a primary until it learns its role. Cluster mode redirects its writes meanwhile; a
+        // group has no redirects, so it must reject them.
         let has_no_role = !has_lease && !self.role.is_replica();
         let rejects_writes =
             has_no_role && !self.cluster.is_cluster() && !cluster_view.replicates_external();
@@ -293,12 +294,14 @@ impl Shard {
         }
         if let (Some(before), Some(current)) = (before, &self.cluster.slots)
             && !Arc::ptr_eq(&before.topology, &current.topology)
-// If a takeover has undone a migration, its target has the only keys.
+// The count drops if a forced failover has discarded a migration's Raft entry. The slots then return to the source, but
+// only the target has their keys, so it must not delete them.
 && before.topology.migrations().completed() <= current.topology.migrations().completed()
         {
             let mut lost = std::mem::take(&mut self.cluster.lost_slots);
             lost.union_with(before.routing.owned_slots());
             lost.subtract(current.routing.owned_slots());
+            // Slot migration hides the keys that it leaves behind, and deletes them itself.
             lost.subtract(self.slot_transfers.hidden());
             // Keep the keys of an unassigned slot: this node may have the only copy.
             let is_owned = |slot: &Slot| current.routing.owner(*slot).is_some();

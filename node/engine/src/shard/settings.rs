@@ -1,4 +1,5 @@
-//! Applies the cluster-wide settings on the first shard.
+//! Applies the cluster-wide settings: the parameters, ACL users and roles, and function libraries in the Raft log. This
+//! runs on the first command thread; a `Shard` is the state of one command thread.
 //!
 //! An entry is applied once each time it is written, so a per-node command can override it afterwards. Function
 //! libraries are part of the dataset: the primary applies them as journalled writes, and again whenever it starts to
@@ -18,7 +19,7 @@ use super::Shard;
 use crate::clients::session::Session;
 use crate::commands::{CommandResult, settings};
 
-/// Interval at which failed settings are retried and the digest is refreshed.
+/// Interval at which failed settings are retried and the digest, a hash by which nodes compare settings, is refreshed.
 const CHECK_INTERVAL_MS: u64 = 250;
 
 type Entries<'a> = Vec<(&'a SettingKey, &'a SettingValue)>;
@@ -59,8 +60,8 @@ impl Shard {
         Some(view.topology.settings().clone())
     }
 
-    /// Whether this node is responsible for its shard's libraries. A primary without slots stays empty, so that it
-    /// has nothing to quarantine when it becomes a replica.
+    /// Whether this node is responsible for its shard's libraries. A primary without slots loads none: on becoming a
+    /// replica, it would treat them as data that its primary lacks and save them to a file.
     fn manages_libraries(&self) -> bool {
         self.is_serving()
             && !self.role.is_replica()
@@ -129,7 +130,7 @@ impl Shard {
         if entries.is_empty() {
             return;
         }
-        // Deleting a library frees the names of its functions.
+        // Deletions go first, because another library may reuse the function names of a deleted one.
         entries.sort_by_key(|(_, value)| **value != SettingValue::Deleted);
         let request = OwnedRequest::new([b"CLUSTER".as_slice(), b"SETTINGS"].into_iter());
         let (mut session, mut out) = (Session::internal(), Vec::new());

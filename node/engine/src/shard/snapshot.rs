@@ -204,7 +204,8 @@ impl Shard {
 
     fn finish_snapshot(&mut self, snapshot: Snapshot) -> Slice {
         for db in self.dbs.iter_mut() {
-            // Keys flushed during the snapshot were already counted at the flush.
+            // Free the keys that were flushed during the snapshot. They count as 0 objects in INFO, because the flush
+            // has already counted them.
             self.node.lazyfree.discard(db.finish_snapshot(), 0);
         }
         self.serve_blocked(snapshot.postponed);

@@ -53,7 +53,8 @@ impl Shard {
 
     /// Publishes whether the node has keys, which determines whether it may join a cluster or group.
     pub fn publish_has_keys(&self) {
-        // Slots are distributed over command threads only if there are keys.
+        // While other command threads hold some of the slots, this one cannot see all keys. The published value stays
+        // true, because slots are distributed only if there are keys.
         if let Some(cluster) = &self.node.cluster
             && !self.is_distributed()
         {

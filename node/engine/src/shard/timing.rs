@@ -88,7 +88,7 @@ impl CommandTimer<'_> {
         written: usize,
         session: &Session,
     ) {
-        // The requests of a run have been resolved before.
+        // This lookup cannot fail: the command has already been executed.
         if let Ok(id) = table::index().resolve(requests.args(i)) {
             self.stats.log_slow(&ExecutedCommand {
                 id,
@@ -365,7 +365,7 @@ mod tests {
         let long = "x".repeat(90);
         let set = format!("set k {long}");
         fixture.run(&["get k", &set, "get k", "strlen k"]);
-        // Logged arguments are truncated at 128 bytes; this one is shorter.
+        // The request is 98 bytes, below the threshold of 100.
         assert_eq!(fixture.logged(Kind::LargeRequest), []);
         assert_eq!(fixture.logged(Kind::LargeReply), [(97, "get k".into())]);
         let long = "x".repeat(100);

@@ -19,6 +19,7 @@ pub(super) struct VictimPool {
 struct Victim {
     db: usize,
     key: Vec<u8>,
+    /// The policy's score; the highest is evicted first.
     idleness: u64,
 }
 
@@ -66,7 +67,8 @@ impl VictimPool {
         let policy = params.maxmemory_policy;
         while self.fill_pool(dbs, rng, params) {
             while let Some(Victim { db, key, .. }) = self.pool.pop() {
-                // Since it was sampled, the key may have lost its TTL, been protected by BLESS or moved to another shard.
+                // Since it was sampled, the key may have lost its TTL, been protected by the BLESS command, or been
+                // hidden from clients because its slot has migrated to another shard.
                 let keys = &mut dbs[db];
                 if keys.is_hidden(&key) {
                     continue;

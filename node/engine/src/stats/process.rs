@@ -154,8 +154,8 @@ pub fn run_in_background() -> std::io::Result<()> {
     Ok(())
 }
 
-/// Returns whether scheduling system calls are safe to make. The packaged systemd units kill a process that makes one,
-/// and the filter cannot be probed, so any service under seccomp skips them.
+/// Returns whether scheduling system calls are safe to make. The seccomp filter of the packaged systemd units kills a
+/// process that makes one. A process cannot inspect its filter, so any service under seccomp skips the calls.
 #[cfg(target_os = "linux")]
 fn may_set_priorities() -> bool {
     let is_service = std::env::var_os("INVOCATION_ID").is_some();

@@ -47,7 +47,8 @@ unsafe extern "C-unwind" fn pcall(state: State) -> c_int {
         let arguments = ffi::lua_gettop(state) - 1;
         let succeeded = ffi::lua_pcall(state, arguments, ffi::LUA_MULTRET, 0) == ffi::LUA_OK;
         if !succeeded {
-            // The error may have interrupted an encoder, and the script may need that memory.
+            // The error may have interrupted an encoder such as `cjson.encode`. Free its buffer, which counts toward
+            // the script's memory limit.
             Exchange::from_registry(state)
                 .scratch
                 .release(Heap::of(state));
@@ -69,7 +70,7 @@ unsafe extern "C-unwind" fn pcall(state: State) -> c_int {
 
 /// Lets scripts query memory and trigger collection, but not reconfigure the shared collector.
 unsafe extern "C-unwind" fn collectgarbage(state: State) -> c_int {
-    // SAFETY: either Lua's own function runs, or a number is pushed.
+    // SAFETY: either `call_guarded` runs Lua's original `collectgarbage`, or a number is pushed.
     unsafe {
         match raw::string(state, 1) {
             Some(b"stop" | b"restart" | b"setpause" | b"setstepmul") => {

@@ -24,6 +24,7 @@ pub(super) unsafe fn install(state: State, globals: c_int, exchange: *mut Exchan
     }
 }
 
+/// The linear congruential generator of `lrand48`, as in Redis.
 fn next_random(rng: &mut u64) -> u64 {
     *rng = rng.wrapping_mul(0x5_DEEC_E66D).wrapping_add(0xB) & 0xFFFF_FFFF_FFFF;
     *rng >> 17

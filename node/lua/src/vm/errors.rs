@@ -11,7 +11,8 @@ use super::exchange::Exchange;
 use super::raw;
 use super::raw::State;
 
-/// Pushes an error table. `-CODE text` keeps its code; any other text gets `ERR`.
+/// Pushes an error table. `-CODE text` keeps its code; any other text gets `ERR`. `is_counted` marks the error as
+/// already counted in INFO errorstats.
 ///
 /// # Safety
 /// The stack must have four free slots, and no live value may need dropping.

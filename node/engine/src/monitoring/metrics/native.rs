@@ -12,6 +12,7 @@ use crate::report::NodeReport;
 use crate::report::members::{self, Members, ShardMembers};
 use crate::report::progress::Progress;
 
+/// `age` is the age of the first command thread's latest report, if there is one.
 pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Exposition) {
     out.family(
         "almandine_build_info",
@@ -72,8 +73,8 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
     }
 }
 
-/// Writes the replication offset that each stage of a write has reached. The gaps between them show what replies are
-/// waiting for.
+/// Writes the offset that each stage has reached in the journal, the stream of writes. `confirmed` is what the required
+/// replicas have acknowledged, and replies may be sent up to `safe`.
 fn progress(progress: &Progress, out: &mut Exposition) {
     let name = "almandine_journal_offset_bytes";
     let help = "Journal offset reached by each stage.";
@@ -120,6 +121,7 @@ fn failovers(node: &NodeReport, members: &Members, out: &mut Exposition) {
 /// Writes the lag of each replica in this node's shard.
 fn lags(shard: &ShardMembers, out: &mut Exposition) {
     let name = "almandine_replica_lag_bytes";
+    // The first member is the primary.
     let lags = shard.members.iter().skip(1);
     let lags = lags.filter_map(|member| Some((member, shard.lag(member)?)));
     let lags: Vec<_> = lags.collect();
@@ -139,6 +141,7 @@ fn reachable(members: &Members, out: &mut Exposition) {
     let name = "almandine_member_reachable";
     let help = "Whether a cluster member is reachable from this node.";
     out.family(name, Kind::Gauge, help);
+    // Witnesses vote but hold no data, so they belong to no shard.
     let data = members.shards.iter().flat_map(|shard| &shard.members);
     for member in data.chain(&members.witnesses) {
         let (node, address) = (member.id.to_hex(), health::address(&member.address));

@@ -17,6 +17,7 @@ use crate::cluster::testing::{cluster_view_of, name, node};
 
 const LOCAL: &str = "127.0.0.9:26379";
 
+/// Returns the record with which node `number` joins the topology.
 fn admission(number: u8) -> Admission {
     Admission {
         node: node(number),

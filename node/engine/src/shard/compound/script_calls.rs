@@ -90,13 +90,14 @@ impl Shard {
     pub(super) fn run_script_call(&mut self, run: &mut ScriptRun, session: &mut Session) {
         self.admit_and_run(run, session);
         if self.cluster.is_cluster() {
-            // The script's next command reuses this buffer, so the cached hash would be wrong.
+            // Database 0 caches a key's hash by the key's address, and the script's next command reuses that buffer.
             self.dbs.clear_cached_hash(0);
         }
     }
 
     fn admit_and_run(&mut self, run: &mut ScriptRun, session: &mut Session) {
         session.version = run.vm.script_version();
+        // The targets of `redis.set_repl`: the AOF and the replicas.
         let is_propagated = run.vm.repl_targets() != (false, false);
         let (request, reply) = run.vm.request_and_reply();
         let args = Args::new(&request.bytes, &request.spans);
@@ -127,6 +128,7 @@ impl Shard {
         if !call.registries.outgoing.monitors.is_empty() {
             observers::feed_monitors(&mut call, Source::Script);
         }
+        // Lua needs a contiguous reply, so copy in the large values that it only references.
         if !session.spliced.is_empty() {
             let flattened = session.spliced.split_off(reply, 0);
             *reply = flattened;

@@ -32,8 +32,8 @@ impl Loader {
         file: BufReader<File>,
     ) -> Result<SnapshotFile, LoadError> {
         let reader = Reader::new(file, &self.thresholds, &mut self.rng, self.load_checks);
-        // Commands after an AOF base may refer to expired keys. Members that restore the same backup must all load the
-        // same keys.
+        // Keep expired keys in an AOF base (there is a manifest), because later commands may refer to them. Keep them
+        // on a cluster member too (there is a fingerprint), so that all nodes load the same keys from one backup.
         let skips_expired = self.manifest.is_none() && self.fingerprint.is_none();
         let reader = reader.map_err(|error| LoadError::Snapshot(path.to_owned(), error))?;
         let io_error = |error| LoadError::File(path.to_owned(), ReadError::Io(error));

@@ -35,6 +35,7 @@ struct Fixture {
 }
 
 impl Fixture {
+    /// Creates node `myself` of a cluster in which nodes 1 to 3 are primaries and node 4 replicates node 1.
     fn new(myself: u8) -> Fixture {
         let node =
             Node::new(Params::default(), table::index(), 1).in_cluster(cluster_view(myself), true);
@@ -487,7 +488,7 @@ fn empty_draft_is_discarded() {
     let slots = SlotSet::from_iter([super::Slot::try_from(1).expect("a slot")]);
     fixture.publish(topology_with(&[Change::DelSlots { slots }]));
     let reply = fixture.run("CLUSTER ADDSLOTS 1");
-    // The change passes validation, and fails only because no effect handler is installed.
+    // The change passes validation, and fails only because this fixture has no Raft log to submit it to.
     assert!(
         reply.starts_with("-ERR The cluster cannot be changed"),
         "{reply}"

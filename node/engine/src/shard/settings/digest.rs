@@ -1,4 +1,6 @@
 //! Hashes the users, libraries and parameters in effect on this node. Each part is hashed only after it has changed.
+//!
+//! Nodes compare the hashes to detect differing settings. A `Shard` is the state of one command thread.
 
 use std::sync::Arc;
 
@@ -32,7 +34,8 @@ fn hash(items: impl Iterator<Item = impl AsRef<[u8]>>) -> u64 {
         .expect("16 hex digits fit in 64 bits")
 }
 
-/// Skips default values, so that a release with more parameters computes the same hash.
+/// Hashes the implemented parameters that can be cluster-wide. Skips default values, so that a release with more
+/// parameters computes the same hash.
 fn hash_parameters(params: &Params) -> u64 {
     let compared = TABLE.iter().filter(|param| {
         param.sharing_obstacle().is_none()
@@ -61,6 +64,7 @@ impl Shard {
             }),
             libraries: serves_keys
                 .then(|| cached(libraries, functions.version(), || hash(functions.codes()))),
+            // A witness votes but holds no data, so its parameters are not compared.
             parameters: (!params.witness)
                 .then(|| cached(parameters, params.clone(), || hash_parameters(params))),
             has_unapplied: !self.settings.failures.is_empty(),

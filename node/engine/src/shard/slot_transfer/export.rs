@@ -27,12 +27,13 @@ const BACKLOG_MIN: usize = 32 << 10;
 pub enum ExportStage {
     /// Keys and changes are being sent.
     Copying,
-    /// Only changes remain, and the target has been too far behind in this many rounds.
+    /// All keys are sent and only changes remain. Counts the rounds after which the target was still too far behind for
+    /// writes to be paused.
     CatchingUp(u32),
     /// Writes to the slots wait.
     Paused,
-    /// The transfer of ownership may be committed at any moment. In durable mode reads wait too, because the target
-    /// may accept writes before this node learns of it.
+    /// The transfer of ownership may be committed at any moment. With `ack-mode durable` reads wait too, because the
+    /// target may accept writes before this node learns of the commit.
     Committing,
 }
 
@@ -55,7 +56,7 @@ pub(super) struct Export {
     backlog: Vec<u8>,
     /// Exempts `backlog` from `maxmemory`.
     charge: MemoryCharge,
-    /// [`Db::flushes`] when the attempt started.
+    /// The database's count of flushes ([`Db::flushes`]) when the attempt started.
     flushes: u64,
     has_missed_writes: bool,
 }
@@ -111,6 +112,7 @@ impl Export {
             .iter()
             .any(|spec| matches!(spec.begin, BeginSearch::Unknown))
         {
+            // A command such as SORT with patterns may read any key of the slot.
             KeyUse::ReadsSlot
         } else if args.is(0, "hdel") || args.is(0, "srem") {
             KeyUse::RemovesMembers
@@ -128,7 +130,7 @@ impl Shard {
     /// Fails if the attempt has ended or the target's copy can no longer become correct.
     pub fn export_step(&mut self, attempt: Attempt, stage: ExportStage) -> TransferStep<Chunk> {
         let slots = self.slots_of(attempt)?;
-        // These writes have already passed the pause check, so a pause would not stop them.
+        // A running MIGRATE and blocked commands that wait for a snapshot would still write during the pause.
         let has_pending_writes =
             !self.registries.migrations.is_empty() || self.has_postponed_clients();
         if !self.may_transfer() || (stage == ExportStage::Paused && has_pending_writes) {
@@ -162,7 +164,7 @@ impl Shard {
         let mut bytes = std::mem::take(&mut export.backlog);
         export.charge.set(0);
         if !export.keys.is_complete() {
-            // Keys get a share of the link however many changes there are.
+            // The budget for keys grows with the volume of changes, so that heavy writing cannot starve the copy.
             let budget = (bytes.len() / 2).clamp(STEP_BYTES, BACKLOG_MAX / 2);
             bytes.reserve(budget + budget / 4);
             export.keys.advance(db, budget, &mut bytes);
@@ -182,7 +184,8 @@ impl Shard {
         }))
     }
 
-    /// Stops forwarding and slowing writes for an attempt that has failed. Without a quorum, its end may not be committed for long.
+    /// Stops forwarding and throttling writes for a failed attempt, without waiting for Raft to commit the failure,
+    /// which takes indefinitely long without a quorum.
     pub fn abandon_export(&mut self, attempt: Attempt) {
         if self
             .slot_transfers

@@ -12,7 +12,8 @@ use crate::commands::{Command, table};
 use crate::shard::Shard;
 
 impl Shard {
-    /// Whether a request must wait. For EXEC, any queued command decides.
+    /// Whether a request must wait. EXEC waits if any queued command would, or if the owner of a key in its conditions
+    /// is undecided.
     #[cold]
     pub(in crate::shard) fn waits_for_migration(
         &self,
@@ -76,6 +77,8 @@ impl Shard {
         })
     }
 
+    /// Whether a read, or with `writes` a write, must wait because `slot` may change owner at any moment. An import is
+    /// fully confirmed once this node has reported to the source that it has all the data.
     fn is_owner_undecided(&self, slot: Slot, writes: bool) -> bool {
         let transfers = &self.slot_transfers;
         let stage = transfers
@@ -92,7 +95,8 @@ impl Shard {
                 .any(|import| import.is_fully_confirmed && import.slots.contains(slot))
     }
 
-    /// Whether a write would outrun the export, or make it send a large value again.
+    /// Whether a write must wait because too many changes are unsent, or because it would modify a large value that is
+    /// partly sent.
     fn is_throttled(&self, command: &Command, args: Args<'_>) -> bool {
         let Some(export) = self
             .slot_transfers

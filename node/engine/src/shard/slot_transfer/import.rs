@@ -37,9 +37,9 @@ const EVICTION_SLICE: Duration = Duration::from_micros(500);
 /// What the source asks the target to confirm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Checkpoint {
-    /// The bulk of the keys is on the replicas and fsynced. The source is about to delete its copies.
+    /// The initial copy of the keys is fsynced and on the target's replicas. Later changes may not be.
     Keys,
-    /// Everything is on the replicas, and as safe as an acknowledged write.
+    /// The later changes are on the replicas too, and as durable as an acknowledged write.
     Final,
 }
 
@@ -163,7 +163,8 @@ impl Shard {
         Ok(Some(()))
     }
 
-    /// Adds the library of a FUNCTION LOAD, unless the target has it or it conflicts with one of the target's. Returns whether it did.
+    /// Adds the library of a FUNCTION LOAD, unless the target has it or a conflicting one. Returns whether it was
+    /// added.
     fn import_library(&mut self, args: Args<'_>) -> bool {
         let functions = &mut self.scripting.functions;
         let Some(code) = args
@@ -176,7 +177,7 @@ impl Shard {
         if let Err(error) = &loaded {
             warn!(reason = %error.text_bytes().escape_ascii(), "A function library of the migration's source was not imported");
         } else {
-            // The source may have sent the library just before its cluster-wide deletion.
+            // The library may have been deleted cluster-wide since the source sent it; if so, delete it again.
             self.settings.recheck_libraries();
         }
         loaded.is_ok()
@@ -221,7 +222,7 @@ impl Shard {
         if self.excess_with(needed) == 0 {
             return Ok(true);
         }
-        // Keys that are being imported cannot be evicted, so a larger import would displace all of the target's own.
+        // Imported keys cannot be evicted, so stop evicting at half of `maxmemory`, or they could displace all others.
         match (imported < limit / 2).then(|| self.evict_for(EVICTION_SLICE, needed)) {
             Some(EvictionProgress::WithinLimit) => Ok(true),
             Some(EvictionProgress::InProgress | EvictionProgress::Waiting) => Ok(false),
@@ -271,8 +272,8 @@ impl Shard {
         Ok(confirmed)
     }
 
-    /// Returns which replicas have reached `offset`, or `None` while a reachable one is behind. The source's
-    /// replicas are about to delete the keys, so even async mode waits.
+    /// Returns which replicas have reached `offset`, or `None` while a reachable one is behind. This waits even with
+    /// `ack-mode async`: the source's shard is about to delete the keys, so a failover here would lose them.
     fn replicas_at(&self, offset: u64) -> Option<Confirmed> {
         let (view, reached) = (self.cluster.slots()?, self.replica_offsets());
         let observations = self.node.cluster.as_ref()?.observations();
@@ -288,7 +289,8 @@ impl Shard {
                 .peers
                 .get(&node)
                 .filter(|peer| peer.verdict != Verdict::Reachable)?;
-            // In durable mode the in-sync set already keeps this replica from being promoted.
+            // This unreachable replica lacks the keys and must not be promoted. With `ack-mode durable`
+            // (`in_sync_count` is set) that is already ensured; otherwise the result must report it.
             if view.in_sync_count.is_none() {
                 confirmed = Confirmed::ConnectedReplicas;
             }

@@ -111,6 +111,7 @@ impl Shard {
             .iter()
             .filter(|it| own_shard.is_some_and(|shard| it.involves(shard)))
         {
+            // `incarnation` counts the source's starts, so a different value means that it has restarted.
             let MigrationPhase::Running { incarnation } = migration.phase else {
                 continue;
             };
@@ -151,8 +152,8 @@ impl Shard {
         self.has_valid_dataset() && !self.role.is_replica() && !self.has_suspended_script()
     }
 
-    /// Like [`Shard::may_transfer`], for steps that write. A planned failover or a shutdown needs a fixed replication
-    /// offset.
+    /// Like [`Shard::may_transfer`], for steps that write. They wait while writes are paused, because a planned
+    /// failover or a shutdown needs the replication offset to stay fixed.
     fn may_write_migrated_keys(&self) -> bool {
         self.may_transfer() && !self.node.pause.suspends_expiry(self.now_ms)
     }

@@ -55,7 +55,7 @@ fn parse(bytes: &[u8]) -> Batch {
 }
 
 impl Pair {
-    /// `incarnation` is the source's start count when it started the attempt; its current start count is 1.
+    /// `incarnation` is 1 for an attempt that the source has just started, or 0 for one from before its restart.
     fn new(incarnation: u64) -> Pair {
         let shards = [1, 2].map(|number| {
             let mut params = Params::default();

@@ -24,7 +24,8 @@ const SLICE: Duration = Duration::from_millis(2);
 #[derive(Debug, Default)]
 pub(super) struct Trim {
     slots: Vec<Slot>,
-    /// The position in the last of `slots`, and the database's count of flushes for which it is valid.
+    /// The scan position in the last of `slots`. It is reset when the database's count of flushes differs from
+    /// `flushes`.
     cursor: u64,
     flushes: u64,
 }
@@ -46,7 +47,8 @@ impl Shard {
     /// Replaces the slots to empty with `obsolete`.
     pub(super) fn schedule_trim(&mut self, view: &ClusterView, obsolete: &SlotSet) {
         let previous = std::mem::take(&mut self.slot_transfers.trim);
-        // A restarted node may own slots that its outdated topology calls copies.
+        // Wait for an up-to-date topology: after a restart, the stored one may list slots for deletion that this node
+        // has since come to own.
         if view.is_current && view.topology.is_primary(view.myself) {
             self.slot_transfers.trim = Trim::new(obsolete);
         }
@@ -55,7 +57,8 @@ impl Shard {
             .member(view.myself)
             .map(|member| (view.topology.cluster, member.shard));
         let has_left = std::mem::replace(&mut self.slot_transfers.home, home) != home;
-        // Copies must not become visible when this node leaves its shard, or CLUSTER SETSLOT or ADDSLOTS returns a slot to it.
+        // Keys that await deletion are hidden from clients. Delete them at once if they would become visible: when this
+        // node leaves its shard, or CLUSTER SETSLOT or ADDSLOTS returns their slot to it.
         let is_exposed = |slot: &Slot| {
             has_left || view.routing.owns(*slot) || view.routing.is_migrating_or_importing(*slot)
         };

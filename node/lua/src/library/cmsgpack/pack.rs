@@ -100,7 +100,8 @@ unsafe fn is_array(state: State) -> bool {
     }
 }
 
-/// Writes a length: inside the tag if it is below `bound`, otherwise as 1, 2 or 4 bytes after the tag.
+/// Writes a length. One below `bound` goes into the low bits of the type byte `tag`. A larger one follows its type
+/// byte; `tags` has those for lengths of 1, 2 and 4 bytes.
 fn write_length(length: usize, [tag, bound]: [u8; 2], tags: [Option<u8>; 3], out: &mut Output<'_>) {
     let [byte, short, long] = tags;
     if length < usize::from(bound) {

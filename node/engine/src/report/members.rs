@@ -17,7 +17,7 @@ use crate::cluster::{ClusterView, Failovers, Observations};
 pub struct Members {
     /// This node.
     pub myself: NodeId,
-    /// Whether this node holds the lease, the Raft voters' time-limited permission to act as primary.
+    /// Whether this node may act as primary, which needs a time-limited lease from the Raft voters and all its data.
     pub may_act_as_primary: bool,
     /// Whether a majority of the voters is reachable.
     pub has_quorum: bool,

@@ -1,4 +1,4 @@
-//! Sparse arrays of strings, indexed from 0 to 2^64 - 2.
+//! The array data type of Redis 8.8: sparse arrays of strings, indexed from 0 to 2^64 - 2.
 //!
 //! ```text
 //!   Slices ── slice number ── Slice: the elements within 4096 consecutive indexes, sorted

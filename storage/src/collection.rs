@@ -57,7 +57,7 @@ pub(crate) trait Collection {
     /// Returns heap usage in bytes, estimated from `samples` members for large collections (0 means all).
     fn memory(&self, samples: usize) -> usize;
 
-    /// Returns hash table statistics, or `None` if the encoding has no table.
+    /// Returns hash table statistics, with a histogram if `_full`, or `None` if the encoding has no table.
     fn table_stats(&self, _full: bool) -> Option<TableStats> {
         None
     }
@@ -85,8 +85,8 @@ pub(crate) trait Collection {
         None
     }
 
-    /// Returns the RDB encoding if it is a single string. Otherwise returns the leading number (an element count or
-    /// module ID) as `Err`.
+    /// Returns the start of the RDB encoding. `Ok` is the entire value as one string, such as a listpack. `Err` is not
+    /// a failure: it is the leading number (an element count or module ID), and `write_rdb` writes the rest.
     fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize>;
 
     /// Continues writing the RDB encoding. Returns `true` when done. Not called for single-string encodings.

@@ -66,8 +66,8 @@ pub struct Db {
     misses: u64,
     /// See [`Db::flushes`].
     flushes: u64,
-    /// A bit that flips when a snapshot starts. An entry has this value if the latest snapshot has saved it or is
-    /// older than it. All entries have it when no snapshot is running.
+    /// A bit that flips when a snapshot starts. Each entry has such a bit too, which differs from this one exactly
+    /// while the running snapshot has yet to save the entry.
     generation: u32,
     /// The running snapshot, which walks the tables instead of forking.
     walk: Option<Box<SnapshotWalk>>,
@@ -78,7 +78,8 @@ pub struct Db {
     created: Vec<Vec<u8>>,
     tracks_created: bool,
     field_expiry: FieldExpiryIndex,
-    /// Number of keys exempt from eviction; see the `no_evict` module.
+    /// Number of keys exempt from eviction. May be negative while the slots are split across command threads, because
+    /// the count is not split with them.
     no_evict_count: isize,
     /// Highest RDB version that any value has required since the database was last flushed, ignoring hash field TTLs.
     rdb_version: u32,

@@ -4,6 +4,8 @@
 //! listpack ──(too many fields, or a field or value too long)──▶ hashtable
 //!     └───────────(a field gets a TTL)───────────────────────────────┴─────▶ TtlHash (see ttl.rs)
 //! ```
+//!
+//! The 2 passed to a listpack's `find` and `all_distinct` is a stride: they check the fields and skip the values.
 
 mod min_tree;
 mod triples;
@@ -24,7 +26,8 @@ use crate::{Listpack, Pair, Rng, StrRef, Table, TableStats, Thresholds, listpack
 /// Random draws beat a full scan when fewer than one in this many fields is requested.
 const SAMPLE_RATIO: usize = 3;
 
-/// A map from byte strings to byte strings.
+/// A map from byte strings to byte strings. `Packed<T, S>` is a tagged pointer to a large `T` or a compact `S`, which
+/// is a listpack by default.
 #[derive(Debug, Clone)]
 pub struct Hash(Packed<TtlHash, Packed<Table<Pair>>>);
 

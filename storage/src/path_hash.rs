@@ -1,4 +1,4 @@
-//! Path hashes: an ordered map from paths to hashes.
+//! Path hashes, a data type of Valkey 9.2: an ordered map from paths to hashes.
 //!
 //! ```text
 //!   "/a"      { owner: ann }

@@ -7,6 +7,8 @@
 //! Once any member gets a TTL, the members are stored as fields of a hash; see ttl.rs.
 //!
 //! Conversions are one-way, except that SPOP rebuilds the set when it removes most of a table.
+//!
+//! The 1 passed to a listpack's `find` and `all_distinct` is a stride: they check every element.
 
 mod ttl;
 

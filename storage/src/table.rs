@@ -2,8 +2,8 @@
 //!
 //! It uses linear hashing (Litwin 1980): with `n = 2^level + split` buckets, a key belongs to bucket `hash mod
 //! 2^(level+1)`, or to `hash mod 2^level` if that bucket does not exist yet. Growing splits bucket `split`, so an
-//! insert rehashes at most one bucket and the load factor is steady at every size. A small table keeps its buckets in
-//! one block that is reallocated on doubling, so a single cache line of the header is enough to locate them.
+//! insert rehashes at most one bucket and the load factor is steady at every size. The first 1024 buckets are in one
+//! block that is reallocated on doubling, so lookups in a small table need not read the list of segments.
 //!
 //! ```text
 //! bucket = one cache line   | tags 7 x u8 | marks, chained: u8 | record | record | ... | record or child |
@@ -95,6 +95,7 @@ pub struct Table<R: Record> {
     mask: u32,
     len: usize,
     marked: usize,
+    /// Number of overflow (child) buckets.
     chained: u32,
     /// Length of the longest bucket chain so far.
     depth: u32,

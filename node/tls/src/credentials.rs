@@ -113,6 +113,7 @@ impl Credentials {
             server_certs,
         };
         let members = roots.as_ref().map(|roots| {
+            // For another cluster node (a member), the certificate is never optional.
             let verifier = base.verifier(roots, false)?;
             base.server_config(verifier).map(Arc::new)
         });

@@ -449,7 +449,8 @@ pub(super) fn parse_hex_double(body: &[u8]) -> Option<f64> {
         Ok(shift) => shr_rounded(number.clone(), shift),
         Err(_) => number.clone() << shift.unsigned_abs(),
     };
-    // At most 2^53, hence exact, and so are both products.
+    // The mantissa is at most 2^53, so it converts exactly. It is scaled by 2^lowest in two steps, because computing
+    // that power at once could overflow or underflow.
     let mantissa = u64::try_from(&mantissa).ok()? as f64;
     let half = (lowest / 2).clamp(-1100, 1100) as i32;
     let rest = (lowest - i64::from(half)).clamp(-1100, 1100) as i32;

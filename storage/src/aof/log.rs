@@ -385,8 +385,8 @@ impl<D: Disk> Log<D> {
         self.aof_dir.path(&segment.file)
     }
 
-    /// Starts a new AOF at `start`, where the caller takes a snapshot. Existing files become obsolete but stay on disk
-    /// until [`Log::finish_rewrite`].
+    /// Starts a new AOF at `start`, where the caller takes a snapshot. The manifest on disk keeps listing the old files
+    /// until [`Log::finish_rewrite`] installs that snapshot.
     pub fn start_fresh(
         disk: &D,
         dir: &Path,

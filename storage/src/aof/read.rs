@@ -133,7 +133,8 @@ impl<R: Read> RequestReader<R> {
         }
     }
 
-    /// Returns the next request or transaction, or the [`Tail`] at the end of the file.
+    /// Returns the next request or transaction. The inner `Err` is not a failure: it marks the end of the file, and its
+    /// [`Tail`] says whether the last write is complete.
     pub fn next_command_or_transaction(&mut self) -> Result<Result<&Unit, Tail>, ReadError> {
         let (mut in_multi, valid_len) = (false, self.source.at);
         self.unit.clear();

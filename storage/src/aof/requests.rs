@@ -1,4 +1,6 @@
 //! Encodes keys as the requests that recreate them, for an AOF base with `aof-use-rdb-preamble no`.
+//!
+//! Encoding is resumable: each call does about `budget` bytes of work, and the cursor `at` records where to continue.
 
 use std::fmt::Display;
 use std::io::Write;

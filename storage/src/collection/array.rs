@@ -5,6 +5,9 @@
 //! index, tag, value ...                           tags: 0 and 3 string, 1 i64, 2 f64
 //! ```
 //! We write only strings; Redis detects numbers when it loads them.
+//!
+//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
+//! `at` records where to continue.
 
 use std::borrow::Cow;
 
@@ -59,6 +62,7 @@ impl Collection for Array {
         VERSION_WITH_ARRAYS
     }
 
+    /// `Err` is not a failure: it is the element count that precedes the output of `write_rdb`.
     fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(self.len())
     }

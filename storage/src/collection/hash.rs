@@ -1,5 +1,8 @@
 //! Hash serialization: a listpack of alternating fields and values (a ziplist before RDB 10, originally a zipmap), or a
 //! plain sequence of pairs. See `rdb/field_ttl.rs` for fields with TTLs.
+//!
+//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
+//! `at` records where to continue.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -53,11 +56,13 @@ impl Collection for Hash {
             (_, TYPE_HASH_LISTPACK) => Decoder::hash_in_listpack,
             // Redis 7.4 release candidates wrote types 22 and 23; 7.4 and later write 24 and 25.
             (Family::Redis, 22) => Decoder::ttl_hash_pre_ga,
+            // Later versions reuse 23 for path hashes, a Valkey data type.
             (Family::Redis, 23) if version.number < rdb::VERSION_WITH_PATH_HASHES => {
                 Decoder::ttl_hash_listpack_pre_ga
             }
             (Family::Redis, TYPE_HASH_TTL) => Decoder::ttl_hash,
             (Family::Redis, TYPE_HASH_LISTPACK_TTL) => Decoder::ttl_hash_listpack,
+            // The compact hashes of Redis 8.10 share their field names through templates.
             (Family::Redis, 29) => Decoder::compact_hash_listpack,
             (Family::Redis, 30) => Decoder::compact_hash_listpack_of_template,
             (Family::Redis, 31) => Decoder::compact_hash,
@@ -87,6 +92,7 @@ impl Collection for Hash {
         self.min_expiry()
     }
 
+    /// `Ok` is the entire value. `Err` is not a failure: it is the field count that precedes the output of `write_rdb`.
     fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         // A hash with no remaining field TTLs uses the plain encoding, so that older servers can load it.
         self.listpack().ok_or(self.len())

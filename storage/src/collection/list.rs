@@ -1,5 +1,8 @@
 //! List serialization. Since RDB 10, quicklist nodes are listpacks or single large elements; older versions use
 //! ziplists or plain elements.
+//!
+//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
+//! `at` records where to continue.
 
 use std::borrow::Cow;
 
@@ -59,6 +62,7 @@ impl Collection for List {
         TYPE_QUICKLIST_2
     }
 
+    /// `Err` is not a failure: it is the node count that precedes the output of `write_rdb`.
     fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(self.nodes().len())
     }

@@ -2,6 +2,9 @@
 //! values.
 //!
 //! A path hash is a Valkey data type: an ordered map from paths (byte strings) to hashes.
+//!
+//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
+//! `at` records where to continue.
 
 use std::borrow::Cow;
 use std::ops::Bound::Included;
@@ -46,6 +49,7 @@ impl Collection for PathHash {
         VERSION_WITH_PATH_HASHES
     }
 
+    /// `Err` is not a failure: it is the path count that precedes the output of `write_rdb`.
     fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(self.len())
     }
@@ -63,6 +67,7 @@ impl Collection for PathHash {
             }
             let is_written = part_writer.buckets(|cursor, visit| {
                 fields.scan(cursor, &mut |field, value| {
+                    // `None`: no expiry is written with the string.
                     visit(None, field);
                     visit(None, value);
                 })

@@ -1,5 +1,8 @@
 //! Set serialization: an intset, plain members, or a listpack (RDB 11 and later, so it is read but never written). See
 //! `rdb/field_ttl.rs` for members with TTLs.
+//!
+//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
+//! `at` records where to continue.
 
 use std::borrow::Cow;
 
@@ -75,6 +78,7 @@ impl Collection for Set {
         self.min_expiry()
     }
 
+    /// `Ok` is the entire value. `Err` is not a failure: it is the count that precedes the output of `write_rdb`.
     fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         match self.packed() {
             Some(Packed::Intset(bytes)) => Ok(bytes.into()),
@@ -148,7 +152,8 @@ impl<I: Input> Decoder<I> {
         Ok(Value::Set(set))
     }
 
-    /// Reads one member into `set`; `count` is a size hint.
+    /// Reads one member into `set`; `count` is a size hint. The member stays in the `first_of_pair` buffer, so that the
+    /// caller can set its expiry.
     pub(crate) fn add_member(&mut self, set: &mut Set, count: u64) -> Result<(), DecodeError> {
         self.read_first_of_pair()?;
         if set.is_empty() {

@@ -4,8 +4,12 @@
 //! module, dimensions, count, quantization | links << 8, flags, [1: input dimensions, matrix], element ..., 0
 //! element    name, [2: attributes], vector, param count, params: id, levels, (count, capacity, id ...) ..., norm and range
 //! ```
-//! Each string and integer is preceded by its module opcode. Links are the edges of the HNSW (nearest neighbour) graph,
-//! and all are bidirectional.
+//! Parts marked `[1: ...]` and `[2: ...]` are present if that flag is set. Each string and integer is preceded by its
+//! module opcode. Links are the edges of the HNSW (nearest neighbour) graph, and all are bidirectional. The matrix is
+//! the projection of VADD REDUCE; the norm and the quantization range scale a stored vector back to its original.
+//!
+//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
+//! `at` records where to continue.
 
 use std::borrow::Cow;
 
@@ -63,7 +67,7 @@ impl Collection for VectorSet {
         module::VALUE
     }
 
-    /// The encoding starts with the module ID.
+    /// `Err` is not a failure: it is the module ID that precedes the output of `write_rdb`.
     fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(module::VECTOR_SET as usize)
     }

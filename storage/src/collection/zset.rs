@@ -1,5 +1,8 @@
 //! Sorted set serialization: a listpack of alternating members and scores (a ziplist before RDB 10), or plain pairs
 //! with the score as a binary double or, in old versions, a string.
+//!
+//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
+//! `at` records where to continue.
 
 use std::borrow::Cow;
 
@@ -55,6 +58,7 @@ impl Collection for Zset {
         }
     }
 
+    /// `Ok` is the entire value. `Err` is not a failure: it is the count that precedes the output of `write_rdb`.
     fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         self.listpack().ok_or(self.len())
     }

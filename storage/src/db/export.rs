@@ -177,7 +177,8 @@ impl SlotExport {
         self.slots.front().is_none_or(|&current| slot <= current)
     }
 
-    /// Whether a write to `key` should wait, because it would undo progress. Correctness does not depend on this.
+    /// Whether a write to `key` should wait, because it would force keys to be sent again. `is_only_key` means that the
+    /// command names no other key. Correctness does not depend on this.
     pub fn should_delay(&self, key: &[u8], is_only_key: bool) -> bool {
         self.is_partial(key)
             || (!is_only_key && self.cursor.is_none() && self.deferred.contains(key))
@@ -191,7 +192,8 @@ impl SlotExport {
         let cursor = self.cursor;
         let is_passed =
             |key: &[u8]| cursor.is_none_or(|cursor| has_passed(cursor, db.tables.hash(key)));
-        // The scan of a hash table tolerates removals. Starting over would never end while fields keep expiring.
+        // Removing members from a partly sent hash table does not invalidate its cursor, so the removal is forwarded.
+        // Sending the value again instead would never finish while its fields keep expiring.
         let is_harmless = |key: &[u8]| {
             key_use == KeyUse::RemovesMembers
                 && db

@@ -1,7 +1,7 @@
 //! Keys exempt from eviction (BLESS NO-EVICT). The flag is a bit in the entry and survives overwrites.
 //!
-//! Each database counts these keys. During loading, slots may be split across command threads, and only the sum of all
-//! counts is correct.
+//! Each database counts these keys. When slots move to another command thread, the entire count moves with them, to
+//! avoid a scan. One thread's count may then be wrong or negative, until the slots return and the counts are added.
 
 use super::Db;
 
@@ -29,7 +29,7 @@ impl Db {
         true
     }
 
-    /// Like [`Db::scan`], but visits only no-evict keys.
+    /// Like [`Db::scan`], but visits only no-evict keys. Skips hidden keys, whose slot another cluster shard owns.
     pub fn scan_no_evict(&self, cursor: u64, visit: &mut dyn FnMut(&[u8])) -> u64 {
         self.tables.scan(cursor, &mut |entry| {
             if entry.is_no_evict() && !entry.is_expired(self.now_ms) && !self.is_hidden(entry.key())

@@ -61,8 +61,8 @@ impl Db {
         self.tables.prefetch_bucket(hash);
     }
 
-    /// Stage 3: prefetches the entry, about 100 ns before the lookup. If it returns `true`, call
-    /// [`Db::prefetch_chained`] halfway through that time.
+    /// Stage 3: prefetches the entry, about 100 ns before the lookup. Returns `true` if the entry may be in an overflow
+    /// (chained) bucket; then call [`Db::prefetch_chained`] about 50 ns later.
     #[inline]
     pub fn prefetch_entry(&self, hash: u64) -> bool {
         self.tables.prefetch_record(hash)

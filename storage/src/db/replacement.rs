@@ -5,11 +5,13 @@ use super::Db;
 impl Db {
     /// Moves the keys of `other` into this database, which must be empty.
     pub(super) fn replace_with(&mut self, mut other: Db) {
+        // A running snapshot (`walk`) must not include the new keys.
         if self.walk.is_none() {
             self.generation = other.generation;
         } else if self.generation != other.generation {
             other.set_all_generations(self.generation);
         }
+        // Keep hiding from clients the slots that another cluster shard owns.
         other.tables.set_hidden(&|slot| self.tables.is_hidden(slot));
         self.tables = other.tables;
         self.field_expiry = other.field_expiry;

@@ -51,6 +51,7 @@ impl Db {
         }
         self.raise_rdb_version(value.as_value_ref());
         let encoded = self.access.encode_usage(usage);
+        // The current `generation` bit makes a running snapshot skip the new key.
         let meta = encoded.map_or_else(|| self.initial_meta(), |meta| meta | self.generation);
         let has_field_ttls = field_expiry::reset_index_state(&mut value);
         let entry = Entry::new(key, value, expire_at, meta);

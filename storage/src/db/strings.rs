@@ -1,4 +1,7 @@
 //! Keys that hold strings.
+//!
+//! An entry's `meta` bits are its LRU or LFU field, its exemption from eviction, and the `generation` bit, by which a
+//! running snapshot recognizes keys that it need not save. `unindex_key` removes a key from the index of field TTLs.
 
 use super::{Db, Ttl, touch};
 use crate::entry::Entry;

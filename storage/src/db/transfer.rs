@@ -15,6 +15,8 @@ pub struct KeyTransfer {
     /// The value of the per-entry bit by which a snapshot distinguishes saved keys from unsaved ones.
     generation: u32,
     field_expiry: FieldExpiryIndex,
+    /// The source's entire count of keys exempt from eviction, because counting those in `range` would need a scan. The
+    /// counts add up correctly once all slots are on one thread again.
     no_evict_count: isize,
     rdb_version: u32,
 }
@@ -120,7 +122,7 @@ mod tests {
         assert_eq!((source[0].len(), source[0].expires()), (6, 5));
     }
 
-    /// Otherwise the next snapshot would skip them.
+    /// With a different generation bit, the next snapshot would take the new keys for already saved and skip them.
     #[test]
     fn keys_created_on_target_inherit_generation() {
         let (mut source, mut target) = (databases(1), databases(1));

@@ -48,7 +48,7 @@ pub struct EncodeCursor {
     pub(crate) scratch: Option<crate::Listpack>,
     /// The stream ID after which a list of entries resumes.
     pub(crate) after: Option<crate::stream::Id>,
-    /// The current path of a path hash.
+    /// The current path of a path hash, a Valkey data type that maps paths to hashes.
     pub(crate) path: Vec<u8>,
     /// Whether the current path's header has been written.
     pub(crate) in_fields: bool,
@@ -459,7 +459,8 @@ impl Db {
         self.walk.as_ref().is_some_and(|walk| walk.is_urgent())
     }
 
-    /// Returns whether writers are halfway to a backpressure limit, or may be waiting for a large value.
+    /// Returns whether the walk should run soon: the buffered output or the saving done for writers has reached half of
+    /// the limit at which writes wait, or writers may be waiting for a large value.
     pub fn snapshot_is_overdue(&self) -> bool {
         self.walk.as_ref().is_some_and(|walk| {
             let saved = walk.saved.len() + walk.deferred.len();

@@ -52,8 +52,8 @@ pub trait Disk: Debug + Clone {
     fn exists(&self, path: &Path) -> bool;
     /// Creates a directory unless it exists.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
-    /// Opens a directory for fsync. Call before changing it, so that only a disk failure can keep the change from
-    /// becoming durable.
+    /// Opens a directory for fsync. Call before changing it: opening can fail for lack of file descriptors, which would
+    /// leave a change that cannot be made durable.
     fn open_dir(&self, path: &Path) -> io::Result<Self::Dir>;
 }
 

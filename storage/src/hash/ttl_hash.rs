@@ -14,6 +14,7 @@ pub type Entry<'a> = (StrRef<'a>, StrRef<'a>, Option<i64>);
 /// A packed or table-encoded hash with per-field expiries.
 #[derive(Debug, Clone)]
 pub(super) struct TtlHash {
+    /// Either a hash table (`Large`) or one compact block of (field, value, expiry) triples (`Pack`).
     repr: Packed<TtlTable, Triples>,
     /// The expiry under which the database has indexed this hash, or [`NOT_INDEXED`].
     indexed_expiry: i64,

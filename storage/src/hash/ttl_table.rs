@@ -171,7 +171,8 @@ impl TtlTable {
         }
     }
 
-    /// Updates the minima after a bucket split or merge; `before` is the previous bucket count.
+    /// Updates the minima after a resize; `before` is the previous bucket count. The table resizes one bucket at a
+    /// time: its last bucket splits from, or merges into, a `parent` bucket.
     fn handle_resize(&mut self, before: usize) {
         let buckets = self.table.buckets();
         if buckets != before {

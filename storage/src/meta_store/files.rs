@@ -67,7 +67,7 @@ pub(super) struct Log(pub(super) File);
 
 impl Drop for Log {
     fn drop(&mut self) {
-        // If either fails, the next attempt to open the store reports the lock.
+        // Errors are ignored: if the log stays locked, the next attempt to open the store fails with `Locked`.
         if wait_for_lock(&self.0).is_ok() {
             let _ = self.0.unlock();
         }
@@ -145,7 +145,8 @@ pub(super) fn prepare(dir: &Path, stored: Vec<Chunk>) -> Result<(), MetaStoreErr
     }
     let build = || {
         open_sled(&new, dir)?.write(&batch, dir)?;
-        // sled writes snapshots by path until it is closed. Reopening proves that the first instance has closed.
+        // Until it has closed, sled may create files under the old path, so the directory cannot be renamed yet.
+        // Opening it again waits until the first instance has closed.
         let _closed = open_sled(&new, dir)?;
         sync_all(&new).map_err(to_error)
     };

@@ -52,6 +52,7 @@ pub type Change = (Vec<u8>, Option<Vec<u8>>);
 
 /// A reserved key. Without it, the directory does not hold a complete store.
 const FORMAT_KEY: &[u8] = b"\0format";
+/// The value of that key. The text is part of the on-disk format and cannot change.
 const FORMAT: &[u8] = b"almandine vault 1";
 
 /// An open, exclusively locked metadata store.

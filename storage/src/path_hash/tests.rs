@@ -61,7 +61,7 @@ fn matches_nested_map() {
     }
 }
 
-/// Worst case: each near miss costs another tree lookup.
+/// The worst case for `prefixes`: each path that is a prefix of the text except for its last byte costs a tree lookup.
 #[test]
 fn prefixes_skips_near_misses() {
     let (limits, mut rng, mut hash) = (Thresholds::default(), Rng::new(1), PathHash::default());

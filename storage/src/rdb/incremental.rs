@@ -82,6 +82,8 @@ impl<'a> PartWriter<'a> {
         if let Some(hash) = self.encoder.as_valkey_ttl_hash(value) {
             return field_ttl::write_valkey_ttl_hash(hash, self);
         }
+        // Neither `Err` here is a failure. That of `collection` holds a string value. `rdb_head` returns the entire
+        // encoding as `Ok`, or as `Err` the number that precedes the elements.
         let head = match value.collection() {
             Ok(collection) => collection.rdb_head(),
             Err(text) => {
@@ -199,7 +201,8 @@ impl<'a> PartWriter<'a> {
         if is_paused || index > self.at.step || self.is_out_of_budget() {
             return false;
         }
-        // Part of the string is always written next, so the expiry is never repeated.
+        // Budget remains, so `text` below makes progress. A resumed call thus has a nonzero offset and does not write
+        // the expiry again.
         if let (Some(EncodedExpiry::Prefix(expiry)), 0) = (expiry, self.at.offset) {
             self.length(expiry);
         }

@@ -70,8 +70,8 @@ pub const VERSION_WITH_MEMBER_TTL: u32 = 17;
 /// The first version with the no-evict flag.
 pub const VERSION_WITH_NO_EVICT: u32 = 17;
 
-/// The version with path hashes, from Valkey 9.2. Under a `REDIS` header it also allows Redis's types; both Redis and
-/// Valkey reject such a file.
+/// The version with path hashes, a data type of Valkey 9.2. We write it as `REDIS0081`, so that the file can hold
+/// Redis's types as well. Neither Redis nor Valkey loads such a file.
 pub const VERSION_WITH_PATH_HASHES: u32 = 81;
 
 /// Whether to verify the checksum (`rdbchecksum`, DEBUG SET-SKIP-CHECKSUM-VALIDATION).

@@ -95,7 +95,8 @@ struct Attributes {
     is_no_evict: bool,
 }
 
-/// A parsed record whose strings are still in the reader's buffers.
+/// A parsed record whose strings are still in the reader's buffers: a key or AUX name in `key`, and an AUX value or
+/// function code in `decoder.first_of_pair`.
 enum Record {
     Aux,
     Function,

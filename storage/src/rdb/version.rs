@@ -36,8 +36,8 @@ pub fn has_magic(start: &[u8]) -> bool {
 }
 
 impl Family {
-    /// Returns the version to write for this family when the data requires `needed`. The families differ only in field
-    /// TTL encoding; Valkey cannot load data that needs a later version.
+    /// Returns the version to write for this family when the data requires `needed`. Only the version for hash field
+    /// TTLs is translated: Redis's later versions have no Valkey equivalent.
     pub fn version_for(self, needed: u32) -> u32 {
         match (self, needed) {
             (Family::Valkey, VERSION_WITH_FIELD_TTL) => VALKEY_VERSION_WITH_FIELD_TTL,
@@ -79,6 +79,7 @@ impl Version {
         let is_number = digits.bytes().all(|digit| digit.is_ascii_digit());
         let number = digits.parse().ok().filter(|_| is_number);
         let supported_versions = family.supported_versions();
+        // Only Almandine writes `REDIS0081`: Redis's types together with Valkey's path hash type.
         let is_ours = family == Family::Redis && number == Some(VERSION_WITH_PATH_HASHES);
         let is_later =
             |number: &u32| accepted == Versions::Any && number > supported_versions.end();

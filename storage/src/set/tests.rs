@@ -290,11 +290,11 @@ fn loading_validates_and_applies_limits() {
 fn memory_overhead_is_small() {
     assert!(size_of::<Set>() <= 16);
     assert!(set_of(0..10).memory(0) <= 32, "{}", set_of(0..10).memory(0));
-    // This count nearly fills the table's last segment.
+    // The table allocates buckets in segments. This count nearly fills the last one, so little capacity is unused.
     const MANY: usize = 86_000;
     let members = || (0..MANY).map(|n| format!("member:{n:05}"));
     let per_member = set_of(members()).memory(0) / MANY;
-    // The number of overflow buckets, and with it the last byte, depends on the hash seed.
+    // 16 bytes for the member and up to 15 for the table. The latter varies by a byte with the hash seed.
     assert!(per_member <= 16 + 15, "{per_member}");
     let sampled = set_of(members()).memory(5) / MANY;
     assert_eq!(per_member, sampled);

@@ -238,7 +238,7 @@ impl Stream {
         self.0.groups.remove(name).is_some()
     }
 
-    /// Returns the idempotency state, if it has ever been used.
+    /// Returns the records by which XADD IDMP detects entries that a client (a producer) resends, if it was ever used.
     pub fn producers(&self) -> Option<&Producers> {
         self.0.producers.as_deref()
     }

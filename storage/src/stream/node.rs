@@ -1,5 +1,5 @@
-//! A stream node: consecutive entries in one block. Node boundaries match Redis's, but short values take three quarters
-//! of the memory. `listpack.rs` converts between the two formats.
+//! A stream node: consecutive entries in one block. A node holds the same entries as in Redis, but with short values it
+//! is about a quarter smaller than Redis's listpack. `listpack.rs` converts between the two formats.
 //!
 //! ```text
 //! | live u32 | deleted u32 | listpack size u32 | n, name * n |  entry ...       the field names of the first entry

@@ -19,7 +19,8 @@ const METADATA: u64 = 0;
 const GROUPS: u64 = 1;
 
 impl Stream {
-    /// Builds the next batch of requests. Returns `true` for the last one.
+    /// Builds the next batch of requests. Returns `true` for the last one. `at` records where to continue: its
+    /// `position` counts through the nodes (blocks of entries), the metadata, the groups and the producers.
     pub(super) fn next_requests(
         &self,
         builder: &mut RequestBuilder<'_>,
@@ -190,6 +191,7 @@ fn add_claim(
     builder.add(StrRef::Bytes(b"FORCE"));
 }
 
+/// Recreates a pending entry that no consumer owns, because XNACK released it.
 fn add_release(name: StrRef<'_>, (id, pending): (Id, Pending), builder: &mut RequestBuilder<'_>) {
     builder.begin(&[b"XNACK"]);
     builder.add(name);

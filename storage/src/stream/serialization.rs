@@ -15,6 +15,9 @@
 //!
 //! A "producer" is a client name given to an idempotent XADD (IDMP); the stream remembers its recent idempotency IDs
 //! (IIDs).
+//!
+//! `write_rdb` and `aof_request` encode a part of the value per call and return `true` when it is complete. The cursor
+//! `at` records where to continue.
 
 use std::borrow::Cow;
 
@@ -80,6 +83,7 @@ impl Collection for Stream {
         }
     }
 
+    /// `Err` is not a failure: it is the node count that precedes the output of `write_rdb`.
     fn rdb_head(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(self.node_count())
     }

@@ -298,7 +298,7 @@ fn idempotency_records_round_trip() {
     }
 }
 
-/// Redis 7.0 writes the type that we write.
+/// Compares with the payload of Redis 7.0, which uses the same RDB stream type (19) as we do.
 #[test]
 fn bytes_match_redis() {
     let (_, payload) = golden::PAYLOADS[0];

@@ -81,8 +81,8 @@ struct Waiter {
 pub struct WaiterFlag(Arc<AtomicBool>);
 
 impl WaiterFlag {
-    /// Reads the flag after a watermark has advanced. A waiter that this misses sees the new watermark when it checks
-    /// after [`wait`].
+    /// Reads the flag after a watermark has advanced. No wakeup is lost: a connection that sets the flag just after
+    /// this read checks its barrier again after [`wait`], and then sees the new watermark.
     pub fn get(&self) -> bool {
         fence(Ordering::SeqCst);
         self.0.load(Ordering::Relaxed)
@@ -190,14 +190,15 @@ impl ReplyGateActor {
 }
 
 impl ReplyGateActor {
-    /// Wakes connections whose wait for replicas has timed out. They stay in the list, because they may be waiting for
-    /// something else.
+    /// Wakes connections that have waited longer than `ack-timeout`. They stay in the list: the timeout applies only to
+    /// replicas, and a connection that still waits for the AOF must be woken again.
     fn tick(&mut self) {
         // After a process stall, all missed ticks fire at once. That time must not count toward the timeout.
         if self.last_tick.elapsed() < TICK / 2 {
             return;
         }
         self.last_tick = Instant::now();
+        // The clock stops while a stall or large write on this node explains why acknowledgements are late.
         if self.node.replication.grace.is_active(&self.node.journal) {
             return;
         }

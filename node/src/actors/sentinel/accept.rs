@@ -1,6 +1,8 @@
 //! Accepts clients of the Sentinel port. On a node with `tls-port`, the first byte shows whether a client uses TLS.
 //!
 //! A client is refused if the file descriptors that are reserved for disk I/O (`spare`) cannot be replenished.
+//!
+//! The `data_node` is the server that holds the keys. Each `Port` has a separate, keyless `Node` for its own clients.
 
 use std::cell::RefCell;
 use std::io;

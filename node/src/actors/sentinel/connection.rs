@@ -33,7 +33,7 @@ const LIMITS: Limits = Limits {
     bulk: 64 * 1024,
     arguments: 1024,
     line: 64 * 1024,
-    // AUTH changes the limits for the next request.
+    // Parse one request at a time, because AUTH changes the limits for the next one.
     batch: 1,
     is_unauthenticated: false,
 };
@@ -236,6 +236,7 @@ impl Drop for Connection {
 pub(super) fn deliver(port: &Rc<RefCell<Port>>) {
     let deliveries = port.borrow_mut().take_deliveries();
     for delivery in deliveries {
+        // `None`: there is no write that must be durable before the message is sent.
         delivery.client.deliver(delivery.bytes, delivery.next, None);
     }
 }

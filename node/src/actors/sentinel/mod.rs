@@ -41,6 +41,7 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// Serves the Sentinel port.
 pub struct SentinelActor {
+    /// The server that holds the keys. Each `Port` has a separate, keyless `Node` for its own clients.
     data_node: Arc<Node>,
     ports: Rc<Ports>,
     /// The accept tasks. Empty while the port is closed.

@@ -1,6 +1,7 @@
 //! Continues an expiry cycle between requests, after a tick has started it.
 //!
-//! A `LocalShard` is the keyspace of the current command thread.
+//! A `LocalShard` is the keyspace of the current command thread. `with_owned_slots` borrows it without first taking
+//! back the hash slots that other command threads hold, and `start_batch` sets its clock.
 
 use almandine_engine::process::moment::Moment;
 

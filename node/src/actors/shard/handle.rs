@@ -86,9 +86,10 @@ pub struct BatchBuffers {
     pub out: Vec<u8>,
 }
 
-/// Writes are batched for at most this long, or until this many event loop iterations add none. It takes two, because
-/// with io_uring one iteration may pass between a request's arrival and its execution.
+/// Writes are collected for at most this long before the journal is flushed.
 const BATCH_WINDOW: Duration = Duration::from_micros(200);
+/// Collecting also ends after this many event loop iterations without a write. One is not enough, because with io_uring
+/// an iteration may pass between a request's arrival and its execution.
 const QUIET_TURNS: u32 = 2;
 /// Spare buffers kept per thread, and the size beyond which one is not kept.
 const SPARES: usize = 256;
@@ -164,8 +165,8 @@ thread_local! {
     static LOCAL: RefCell<Option<(usize, LocalShard)>> = const { RefCell::new(None) };
 }
 
-/// Prefetches the first keys in the input of at most [`Db::PREFETCH_BATCH`](almandine_storage::Db::PREFETCH_BATCH) connections. See
-/// [`Shard::prefetch_first_keys`].
+/// Prefetches into the CPU cache the key of each connection's first request. `bytes` yields the unparsed input of at
+/// most `Db::PREFETCH_BATCH` connections.
 pub fn prefetch_first_keys<'b>(bytes: impl Iterator<Item = &'b [u8]>) {
     LOCAL.with_borrow(|local| {
         if let Some((_, local)) = local {
@@ -204,8 +205,8 @@ impl LocalShard {
     /// Runs a batch and delivers its messages to other connections. Returns the progress, the barrier for the replies
     /// if the batch wrote or read unconfirmed data, and the start time.
     ///
-    /// Stops at a request that belongs to another `Shard`. If that is the very first request, the first `Shard`
-    /// reclaims all slots and runs it, because there is no better `Shard` to route it to.
+    /// Stops at a request whose keys this `Shard` does not hold, so that the connection can route it again. If that is
+    /// the request at index `first`, it was just routed here; `Shard` 0 then reclaims all slots and runs it.
     pub fn run(
         &self,
         requests: Requests<'_>,
@@ -338,6 +339,7 @@ impl Local {
         }
     }
 
+    /// Appends the pending journal to the AOF on this thread. Returns `false` if the disk thread must do it.
     fn write_directly(&self) -> bool {
         self.shared
             .write_directly

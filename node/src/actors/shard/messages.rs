@@ -1,4 +1,5 @@
-//! Messages to and from `ShardActor`.
+//! Messages to and from `ShardActor`, which owns the keyspace of one command thread (not a cluster shard). The first
+//! command thread may distribute hash slots to the other (secondary) ones.
 //!
 //! The journal is the stream of writes that feeds the AOF and the replicas. A replication group is a primary and its
 //! replicas with automatic failover, outside cluster mode.
@@ -100,7 +101,8 @@ pub struct Serve {
     pub is_complete: bool,
 }
 
-/// Marks the dataset as complete. Sent by `ConfigActor` on a primary when no member of its shard has a more recent one.
+/// Treats the dataset as complete although acknowledged writes may be missing from it. Sent by `ConfigActor` on a
+/// primary when none of its replicas has a more recent one.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct AcceptData;
@@ -110,7 +112,8 @@ pub struct AcceptData;
 #[rtype(result = "bool")]
 pub struct HasData;
 
-/// Proof that the node's data, up to this offset, is in the primary's history or saved in `quarantine/`.
+/// Proof that discarding the node's data loses no write up to this offset: the primary has each one, or it has been
+/// copied to the `quarantine/` directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Preserved {
     /// The replication offset at the time of the check.
@@ -219,7 +222,7 @@ pub struct AbortSnapshot {
 #[rtype(result = "()")]
 pub(super) struct ContinueSnapshot;
 
-/// A migration has finished. Sent by `ReplicationActor`.
+/// The transfer of a MIGRATE command, identified by `ticket`, has finished. Sent by `ReplicationActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Migrated {
@@ -246,7 +249,7 @@ pub struct ContinueStream {
     pub role_epoch: u64,
     /// The primary's replication ID, which may be new.
     pub id: Option<Id>,
-    /// The primary's history, if it is a member.
+    /// The primary's past replication IDs and their offsets, if it is a member of this node's cluster or group.
     pub history: Option<History>,
 }
 
@@ -265,7 +268,7 @@ pub struct Rewind {
     pub undone: Undone,
 }
 
-/// The contents of the suffix that a [`Rewind`] removes.
+/// The contents of the end of the stream that a [`Rewind`] removes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Undone {
     /// Only heartbeats: the keys stay.

@@ -74,7 +74,7 @@ pub struct ShardActor {
     last_tick: Tick,
     /// 0 for the first command thread.
     index: usize,
-    /// Notified when loading completes.
+    /// `NodeActor`, which is notified when loading completes.
     root: Recipient<Recovered>,
     _exit_guard: ExitGuard,
 }
@@ -208,7 +208,8 @@ impl Handler<ExecuteBatches> for ShardActor {
                 buffer: large.as_ref().map_or(&buffer, |large| &large.block),
                 batch: &batch,
             };
-            // Run only once: after a large amount of output, the connection first checks its output limit.
+            // If this stops early because of a large output, the connection checks its output limit and sends the
+            // remaining requests again.
             let (progress, barrier, _) = self.shard.run(requests, first, &mut session, &mut out);
             reply_to.do_send(BatchReply(BatchDone {
                 buffer,
@@ -265,7 +266,7 @@ impl Handler<Load> for ShardActor {
     }
 }
 
-/// How long requests wait at most for a member's first role, which takes a few writes to the metadata store.
+/// How long requests wait at most, after startup, until a cluster node knows whether it is a primary or a replica.
 const STARTUP_MS: i64 = 5000;
 
 impl Handler<Serve> for ShardActor {

@@ -40,13 +40,15 @@ impl ShardActor {
             shard.start_batch(Moment::now());
             shard.change_role(message);
         });
-        // Writers that wait for a promotion resume once the primary is known.
+        // Writes paused during a failover resume once the new primary is known. `StandBy` makes this node a replica
+        // whose primary is not known yet.
         if *message != RoleMessage::StandBy {
             self.node.pause.end(Purpose::Promotion);
         }
     }
 
-    /// Checks that a member's data is in the primary's history or saved in `quarantine/` before it is replaced.
+    /// Checks that replacing the data loses no write: `preserved` is the offset up to which every write is on the
+    /// primary or copied to the `quarantine/` directory. A standalone node needs no such proof.
     pub(super) fn check_preserved(&self, preserved: Option<Preserved>) -> Result<(), ReplicaError> {
         let offset = self.node.journal.offset();
         match self.node.cluster.is_none() || preserved == Some(Preserved { offset }) {
@@ -196,6 +198,7 @@ impl Handler<ChangeRole> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, ChangeRole(message): ChangeRole, _: &mut Context<Self>) {
+        // The node is reloading its AOF to undo writes that the primary never received. A promotion waits for that.
         if let Some(rewinding) = &mut self.rewinding {
             rewinding.defers_promotion = message == RoleMessage::BecomePrimary;
             if rewinding.defers_promotion {
@@ -224,6 +227,7 @@ impl Handler<PauseWrites> for ShardActor {
             shard.pause_writes(pause.until_ms)
         });
         if !is_paused.0 {
+            // A script or a MIGRATE can still change the data, so try again.
             ctx.notify_later(pause, Duration::from_millis(1));
             return;
         }

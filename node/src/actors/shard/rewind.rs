@@ -27,6 +27,7 @@ impl Handler<Rewind> for ShardActor {
         let cluster = self.node.cluster.as_ref();
         let was_complete = cluster.and_then(|cluster| cluster.has_complete_dataset()) == Some(true);
         self.shard.if_role_unchanged(rewind.role_epoch, |shard| {
+            // The undone writes must have been copied to the `quarantine/` directory.
             self.check_preserved(Some(rewind.preserved))?;
             shard.start_batch(Moment::now());
             if rewind.undone == Undone::Writes {

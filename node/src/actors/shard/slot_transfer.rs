@@ -1,6 +1,8 @@
 //! The messages by which `MigrationActor` reads and writes the keyspace. Each is one short step between clients' batches.
 //!
 //! A `ShardActor` owns the keyspace of one command thread.
+//!
+//! An `Attempt` identifies one try of a slot migration. A `TransferStep` of `Ok(None)` means "repeat this step later".
 
 use std::sync::Arc;
 
@@ -18,12 +20,12 @@ use super::ShardActor;
 #[rtype(result = "TransferStep<Chunk>")]
 pub struct Export(pub Attempt, pub ExportStage);
 
-/// See [`Shard::abandon_export`].
+/// Stops forwarding and throttling writes on the source after a failed attempt ([`Shard::abandon_export`]).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct AbandonExport(pub Attempt);
 
-/// See [`Shard::prepare_import`].
+/// Empties the migrating slots on the target before their keys arrive ([`Shard::prepare_import`]).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "TransferStep<()>")]
 pub struct PrepareImport(pub Attempt);

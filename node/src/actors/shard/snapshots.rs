@@ -205,7 +205,8 @@ impl ShardActor {
 
     fn discard(&mut self) {
         if let Some(running) = &mut self.snapshots.running {
-            // The link may have closed before the snapshot attached its reader.
+            // Starting the snapshot registered the replica as a reader of the replication backlog. If its link had
+            // closed by then, nothing else would unregister it.
             if let Some(Purpose::Replica(_, reader)) = running.request.take().map(|it| it.purpose) {
                 self.node.journal.detach(reader);
             }

@@ -107,7 +107,7 @@ fn encoder() -> Box<dyn KeyEncoder> {
     Box::new(RdbKeyEncoder::new(Compression::Lzf, SaveUsage::No))
 }
 
-/// Generates random writes, optionally checking `must_wait` first.
+/// Generates random writes, optionally checking `write_must_wait_for_snapshot` first.
 struct Clients {
     rng: Rng,
     limits: Thresholds,

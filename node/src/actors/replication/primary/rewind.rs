@@ -1,4 +1,5 @@
-//! Undoes the end of the stream that the primary never received, so that a partial resync can follow.
+//! On a replica, such as a demoted primary: undoes the writes at the end of its replication stream (the journal) that
+//! its new primary never received, so that a partial resync can follow.
 //!
 //! The writes have already been copied to the `quarantine/` directory, as `Preserved` proves. The AOF is truncated at
 //! the common offset and the command thread loads it again. A crash at any step leaves a prefix of the old stream on
@@ -12,7 +13,7 @@ use crate::actors::persistence::messages::{Resume, SuspendForRewind, Truncate};
 use crate::actors::replication::{GETACK, PING};
 use crate::actors::shard::messages::{Load, Preserved, Rewind, Undone};
 
-/// The longest suffix, in bytes, that is checked for containing only heartbeats.
+/// The most bytes after the common offset that are checked for being only heartbeats (PING and REPLCONF GETACK).
 const HEARTBEATS_MAX: usize = 1 << 20;
 
 /// Rewinds the node to `offset`. Returns false, with nothing changed, if its files do not allow that.
@@ -68,7 +69,7 @@ pub(super) async fn rewind(
     steps.await.map_err(|_| LinkError::ShuttingDown)?
 }
 
-/// Classifies the stream after `offset`.
+/// Returns whether the stream after `offset`, which is to be undone, has writes or only heartbeats.
 fn undone(journal: &Journal, offset: u64) -> Undone {
     let mut suffix = Vec::new();
     journal.read(offset, HEARTBEATS_MAX, &mut suffix);

@@ -1,5 +1,7 @@
-//! Reads the replication stream and applies it on the command thread. The offset is acknowledged once a second, or as
-//! soon as it is durable if the primary waits for this replica.
+//! A replica's side of the link: reads the replication stream and applies it on the command thread. The offset is
+//! acknowledged once a second, or as soon as it is durable if the primary's replies wait for this replica.
+//!
+//! The journal is this node's copy of the stream, which also feeds its AOF.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -134,6 +136,7 @@ async fn acknowledge(link: &Link, connection: &mut Connection) -> Result<u64, Li
         args.extend([b"FACK".as_slice(), synced.as_bytes()]);
     }
     if link.node.is_shutting_down() && link.node.primary_awaits_acks() {
+        // An extension of REPLCONF ACK: announces to the primary that this replica is shutting down.
         args.push(b"LEAVING");
     }
     connection.request(&args).await?;

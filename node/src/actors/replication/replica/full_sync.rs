@@ -1,8 +1,9 @@
 //! The primary's side of a full resync: streams a snapshot while it is being taken.
 //!
-//! The socket paces the snapshot until that would block writers; from then on the parts are spilled to disk. Later
-//! writes are buffered as described in `lag.rs`. They are sent once the replica has acknowledged the snapshot, because
-//! bytes directly after the EOF marker would hide it.
+//! The snapshot advances only as fast as the socket takes it. A client that writes to a key not yet saved may have to
+//! wait for it (`SnapshotPiece::Urgent`); from then on the parts are spilled to disk instead. Writes made after the
+//! snapshot started are buffered (`lag.rs`) and sent only once the replica has acknowledged the snapshot, because the
+//! replica looks for the EOF marker in the last bytes that it has received.
 //!
 //! A `ShardActor` owns the keyspace of one command thread.
 
@@ -112,6 +113,7 @@ struct FullSync {
     last_io: Instant,
     /// The replication offset of the snapshot.
     offset: u64,
+    /// Buffers the writes made since the snapshot started.
     lag: StreamSource,
 }
 

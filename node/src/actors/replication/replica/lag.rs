@@ -85,7 +85,7 @@ impl StreamSource {
     }
 
     /// Appends at most `max` bytes from `offset` to `into`, and marks everything before `offset` as sent. Returns
-    /// whether held replies may have been waiting for that.
+    /// whether the caller must notify the reply gates, because client replies may wait until their writes are sent.
     pub(super) async fn fill(
         &mut self,
         link: &Link,

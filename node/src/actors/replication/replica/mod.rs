@@ -306,6 +306,6 @@ impl Handler<Kill> for ReplicaLinkActor {
 impl Handler<Deliver> for ReplicaLinkActor {
     type Result = ();
 
-    /// A replica's connection never subscribes or blocks.
+    /// Ignores pub/sub messages and replies to blocking commands: a replica's connection never subscribes or blocks.
     fn handle(&mut self, _: Deliver, _: &mut Context<Self>) {}
 }

@@ -99,7 +99,8 @@ pub(super) async fn send(
             () = wait_for_aof(&link.node, offset), if !writes && lag.reads_aof() => {}
             () = wait_for_stall(pending_since), if pending_since.is_some() => {
                 outgoing.pending_since = None;
-                // Try once more, because the delay may have been on this thread.
+                // Try once more before client replies stop waiting for this replica: the timeout may have passed
+                // because this thread was busy, not because the socket is still full.
                 if !flush(link, &mut outgoing)? {
                     link.node.journal.mark_lagging(link.replica.id);
                     link.gates.notify();
@@ -164,6 +165,7 @@ fn flush(link: &mut Link, outgoing: &mut Outgoing) -> Result<bool, LinkError> {
 
 /// Writes without blocking and returns the number of bytes written.
 pub(super) fn write(link: &mut Link, bytes: &[u8]) -> Result<usize, LinkError> {
+    // A demotion killed a script that had already written. The replica must not receive half a script.
     if link.replica.is_detached() {
         return Err(io::Error::other("a role change interrupted a script").into());
     }
@@ -251,7 +253,7 @@ fn check_limits(
     lag: &mut StreamSource,
     due: Instant,
 ) -> Result<(), LinkError> {
-    // While this thread was blocked, acknowledgements waited in the socket.
+    // Do not count the time by which this check is late: this thread was busy and could not read acknowledgements.
     let blocked_ms = i64::try_from(due.elapsed().as_millis()).unwrap_or(i64::MAX);
     let silence_ms = (now_ms() - link.replica.last_io_ms()).saturating_sub(blocked_ms);
     // SYNC clients, such as `redis-cli --replica`, never send acknowledgements.

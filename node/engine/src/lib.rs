@@ -15,8 +15,9 @@
 //!   process/      time, memory, file descriptors
 //! ```
 //!
-//! Architecture invariant: the engine has no socket, no thread and no actor. Its callers drive it, and it returns
-//! replies, messages for other connections, and [effects](node::effects::Effect).
+//! Architecture invariant: the engine has no socket, no thread and no actor (background task). Its callers drive it,
+//! and it returns replies, messages for other connections, and [effects](node::effects::Effect), which are requests for
+//! the actors to do I/O.
 //!
 //! `shard/` holds the keyspace and request loop of one command thread.
 

@@ -66,8 +66,8 @@ fn send(call: &mut Call<'_>, kind: Kind) -> CommandResult {
         .cluster_view()
         .is_some_and(|view| view.topology.members().len() > 1);
     if has_peers && call.cluster.is_cluster() {
-        // Session 0 is the replication stream of a primary on an older release, which has already broadcast the
-        // message.
+        // Session 0 replays the primary's replication stream. In a cluster, only older releases replicate PUBLISH, and
+        // such a primary has already broadcast the message to all nodes.
         if call.session.id() != 0 {
             call.session.has_published = true;
             call.registries.outgoing.broadcast(Publish {
@@ -77,7 +77,8 @@ fn send(call: &mut Call<'_>, kind: Kind) -> CommandResult {
             });
         }
     } else if has_peers || call.services.replication().has_recent_replicas() {
-        // The replicas of a newly promoted primary may not have connected yet.
+        // Without cluster mode, messages reach replicas through the replication stream. Propagate even if none is
+        // connected: the replicas of a newly promoted primary may still be reconnecting.
         let words: Vec<&[u8]> = call.args.from(0).collect();
         call.changes.journal(&words);
     }

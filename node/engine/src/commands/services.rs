@@ -105,7 +105,7 @@ impl<'a> Services<'a> {
         self.0.mode()
     }
 
-    /// The node's membership in a cluster or a replication group.
+    /// The node's membership in a cluster or a replication group (Raft failover without cluster mode).
     pub(crate) fn cluster(self) -> Option<&'a Cluster> {
         self.0.cluster.as_ref()
     }
@@ -115,7 +115,8 @@ impl<'a> Services<'a> {
         self.0.is_shutting_down()
     }
 
-    /// Returns the current configuration. Unlike [`Call::params`], it includes changes made since the batch started.
+    /// Returns the current configuration. Unlike [`Call::params`], it includes changes made since the current batch of
+    /// pipelined requests started.
     pub(crate) fn latest_params(self) -> Arc<Params> {
         self.0.params()
     }

@@ -69,8 +69,8 @@ pub fn all() -> impl Iterator<Item = &'static Command> {
     COMMAND_LISTS.iter().flat_map(|list| list.iter())
 }
 
-/// Applies command renames for the life of the process. Returns `false` and has no effect if the index was already
-/// built.
+/// Applies the `rename-command` directives for the life of the process. Returns `false` and has no effect if the index
+/// was already built.
 pub fn rename(renames: &Renames) -> bool {
     TABLE.set(CommandIndex::build(all(), renames)).is_ok()
 }
@@ -186,6 +186,8 @@ mod tests {
         assert_eq!(index().find(&[b'a'; 1000]), None);
     }
 
+    /// Names of up to 8 bytes are looked up as one `u64` if the buffer allows an 8-byte load, which the extra argument
+    /// ensures.
     #[test]
     fn word_sized_lookup_matches_bytewise_lookup() {
         for id in index().ids().filter(|id| !entry(*id).name.contains('|')) {

@@ -77,6 +77,7 @@ impl Fixture {
     /// Creates a fixture for a cluster node.
     pub(crate) fn in_cluster(cluster_view: ClusterView) -> Self {
         let mut fixture = Fixture::new();
+        // `true`: this is the node's first start.
         fixture.node = fixture.node.in_cluster(cluster_view, true);
         fixture.dbs = fixture.node.empty_databases(1);
         fixture.cluster = ClusterState::new(

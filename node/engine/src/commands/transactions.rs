@@ -59,6 +59,7 @@ fn conditions_hold(call: &mut Call<'_>) -> Result<bool, CommandError> {
     let (args, mut i, mut hold) = (call.args, 1, true);
     while let Some((key, width)) = conditions::parse_at(args, i) {
         let db = &mut call.dbs[call.db];
+        // `width` counts the arguments of the condition: 2 for NX and XX, 3 for IFEQ and IFNE.
         hold &= if width == 2 {
             db.contains(key) == args.is(i, "xx")
         } else {
@@ -77,7 +78,7 @@ fn watch(call: &mut Call<'_>) -> CommandResult {
         return Err(CommandError::new("ERR WATCH inside MULTI is not allowed"));
     }
     for key in call.args.from(1) {
-        // Delete an already expired key now, so that its removal does not invalidate the watch later.
+        // This lookup deletes an already expired key now, so that its removal does not invalidate the watch later.
         call.dbs[call.db].contains(key);
         call.session.watched = call
             .registries
@@ -85,7 +86,8 @@ fn watch(call: &mut Call<'_>) -> CommandResult {
             .watch(call.session.id(), call.db, key);
     }
     call.session.client.profile().watched = call.session.watched;
-    // The batch may have started with no watchers, and its later commands may modify these keys.
+    // Modified keys are recorded only while this flag is set. It is computed once per batch of pipelined requests, so
+    // set it now for the rest of the current batch.
     call.changes.watched = true;
     call.reply.ok();
     Ok(())

@@ -40,7 +40,8 @@ fn millis(seconds: &[u8]) -> Option<i64> {
     LongDouble::parse(seconds).map(LongDouble::thousandths)
 }
 
-/// Blocks the client until one of `keys` holds a value of `kind`.
+/// Blocks the client until one of `keys` holds a value of `kind`. `in_exec` is the null reply sent instead inside a
+/// transaction or script, which cannot block.
 pub(super) fn wait_for<'a>(
     call: &mut Call<'_>,
     kind: Kind,

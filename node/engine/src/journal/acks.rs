@@ -1,11 +1,12 @@
 //! Replica acknowledgements and the replies that wait for them.
 //!
-//! A reply waits for the offset after its batch, within the acknowledgement epoch in which the batch started. An epoch
-//! ends when the node stops being primary or has too few replicas. Writes still unconfirmed at that point are never
-//! confirmed, whatever arrives later.
+//! The replies to a batch of pipelined requests are held until replicas acknowledge the offset at which its writes end.
+//! That must happen in the acknowledgement epoch in which the batch started. The epoch is a local counter, unrelated to
+//! Raft terms; an epoch ends when the node stops being primary or has too few replicas. Writes still unconfirmed at
+//! that point are never confirmed, whatever arrives later.
 //!
 //! The journal is the stream of writes that feeds the AOF and the replicas. A durable primary is one with `ack-mode
-//! durable`. A write is confirmed once all required replicas have acknowledged it.
+//! durable`, which holds replies in this way. A write is confirmed once all required replicas have acknowledged it.
 
 use std::sync::atomic::Ordering;
 

@@ -54,7 +54,8 @@ pub struct Changes {
 #[derive(Debug, Default)]
 pub struct WriteBuffer {
     bytes: Vec<u8>,
-    /// Counts the capacity of `bytes`, as of the end of the last batch, as replication buffer memory.
+    /// Reports the capacity of `bytes` as replication buffer memory, which is exempt from `maxmemory`. Updated at the
+    /// end of each batch.
     charge: Option<MemoryCharge>,
     db: Option<usize>,
     /// Inside EXEC: whether MULTI has been written.
@@ -286,7 +287,8 @@ impl Changes {
         }
     }
 
-    /// Records that `keys` were removed from database 0 with their slot. No keyspace events are sent.
+    /// Records that `keys` were removed from database 0 because their entire hash slot was dropped. No keyspace events
+    /// are sent.
     pub fn unlinked(&mut self, keys: &[Vec<u8>]) {
         self.total += keys.len() as u64;
         keys.iter().for_each(|key| self.touch(0, key));
@@ -364,7 +366,8 @@ impl WriteBuffer {
         self.charge.get_or_insert_with(new).set(capacity);
     }
 
-    /// Returns the bytes allocated during the running batch, which [`Account::Replication`] does not include yet.
+    /// Returns the bytes allocated during the running batch, which the counter of replication buffer memory
+    /// ([`Account::Replication`]) does not include yet.
     pub fn uncharged(&self) -> usize {
         let charged = self.charge.as_ref().map_or(0, MemoryCharge::bytes);
         self.bytes.capacity().saturating_sub(charged)
@@ -375,7 +378,7 @@ impl WriteBuffer {
         self.bytes.drain(..length);
     }
 
-    /// Forces a SELECT before the next write, for a reader that starts here.
+    /// Forces a SELECT before the next write, for a replica or AOF file whose stream starts here.
     pub fn reselect(&mut self) {
         self.db = None;
     }

@@ -1,5 +1,5 @@
 //! Serves the replication stream from the AOF to readers (replica links) that have fallen out of the backlog, so that
-//! they hold no memory.
+//! the backlog need not retain data in memory for them.
 
 use std::fs::File;
 use std::io;
@@ -35,7 +35,7 @@ pub(super) struct Files {
     list: Mutex<Vec<Arc<OpenSegment>>>,
     /// Number of leading files that a rewrite has unlinked. Changed only under the list's lock.
     retired: AtomicUsize,
-    /// Number of times that the stream has restarted.
+    /// Number of times that the stream has been replaced by another, as after a full resync of this node.
     restarts: AtomicU64,
 }
 

@@ -39,7 +39,7 @@ pub struct RdbImport {
 }
 
 impl RdbImport {
-    /// Loads a batch, prefetching its lookups.
+    /// Loads a batch of parsed RDB items, prefetching the hash table buckets of their keys into the CPU cache.
     ///
     /// # Errors
     /// Returns the file offset of the rejected item and the reason.
@@ -141,7 +141,8 @@ impl RdbImport {
             b"valkey-ver" => info!("Loading RDB produced by Valkey version {text}"),
             b"repl-id" => {
                 self.id = text.parse().ok();
-                // Replicas may resume from this file, so its expired keys must be deleted through the stream.
+                // Replicas may do a partial resync from this file's offset and still hold its expired keys. Load those
+                // keys, so that normal expiry deletes them and propagates a DEL.
                 self.expired_before = self.expired_before.filter(|_| !self.resumes_stream);
             }
             b"repl-history" => {

@@ -216,8 +216,8 @@ impl Journal {
 
     /// Replaces the contents of `into` with the bytes pending for the AOF, up to the next rotation.
     ///
-    /// The buffer's capacity is exempt from `maxmemory` until the next call. The caller must not shrink it, or keys
-    /// would use the freed memory.
+    /// The buffer's capacity is exempt from `maxmemory` until the next call. The caller must not shrink it: the freed
+    /// bytes would still be subtracted from the memory usage, letting the dataset exceed `maxmemory`.
     pub fn take_unwritten(&self, into: &mut Vec<u8>) -> AofChunk {
         into.clear();
         let mut inner = self.lock();
@@ -255,12 +255,13 @@ impl Journal {
         }
     }
 
-    /// Returns the bytes allocated by the process, and the part held only for the AOF and lagging replicas. Both are
-    /// read under the lock, because the disk thread frees buffers.
+    /// Returns the bytes allocated by the process, and the part held only for the AOF and lagging replicas, which is
+    /// exempt from `maxmemory`. Both are read under the lock, so that the AOF writer cannot free a buffer in between.
     pub fn used_and_exempt(&self) -> (usize, usize) {
         let inner = self.lock();
         let exempt =
             inner.unwritten.capacity() + inner.writer_capacity + inner.backlog.excess_bytes();
+        // `charged` is the size of the replication buffers outside the journal.
         let (used, charged) = Account::Replication.with_used();
         (used, exempt + charged)
     }
@@ -325,7 +326,8 @@ impl Journal {
     fn floor(&self, inner: &mut Inner, end: u64) -> u64 {
         let (floor, evicted_reader) = inner.readers.floor(end);
         if evicted_reader {
-            // Replies that waited for the evicted reader are woken once this append reaches the AOF.
+            // A reader was dropped for lagging too far, so replies stop waiting for it. No wakeup is needed here: held
+            // replies are checked again when this append reaches the AOF.
             self.update_sent(inner);
         }
         floor

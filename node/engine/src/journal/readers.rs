@@ -2,7 +2,8 @@
 //! slow replica cannot grow memory without bound.
 //!
 //! A reader requests more bytes only after writing the previous ones to its socket, and the kernel delivers those even
-//! if the process is killed. Replies wait for this on all caught-up readers, which also keeps reads on replicas fresh.
+//! if the process is killed. The reply to a write is held until all caught-up readers have written it to their sockets.
+//! The write then survives a crash of this process, and reads on replicas stay fresh.
 //!
 //! The journal is the stream of writes that feeds the AOF and the replicas.
 
@@ -29,8 +30,9 @@ const CAUGHT_UP_MAX_LAG: u64 = 64 << 10;
 struct Reader {
     /// The next offset to read, or `None` if the reader was evicted for lagging too far.
     needed: Option<u64>,
-    /// End of the stream when the reader caught up, or `None` while it lags. Replies to earlier writes do not wait for
-    /// it: some may be about to be sent, and nothing would wake them again.
+    /// End of the stream when the reader caught up, or `None` while it lags. Only replies to writes after this offset
+    /// wait for the reader. The connection of an earlier write may already have been woken to send its reply; if that
+    /// reply were held again, no second wakeup would follow.
     caught_up_at: Option<u64>,
 }
 
@@ -148,7 +150,8 @@ impl Journal {
         self.update_sent(&inner);
     }
 
-    /// Frees the backlog before `offset` for a reader that does not stream yet. Replies do not start to wait for it.
+    /// Records that a reader still in a full resync no longer needs the backlog before `offset`. Unlike `read_next`,
+    /// this never marks it as caught up, so replies do not wait for it.
     ///
     /// # Errors
     /// See [`Journal::read_next`].
@@ -166,12 +169,14 @@ impl Journal {
         self.update_sent(&inner);
     }
 
-    /// Publishes the `sent` watermark. Returns whether this may unblock replies.
+    /// Publishes `sent`, the offset that all caught-up readers have written to their sockets. Returns whether this may
+    /// unblock replies.
     pub(super) fn update_sent(&self, inner: &Inner) -> bool {
         let sent = inner.readers.sent();
         let before = self.sent.load(Ordering::Relaxed);
         self.sent.store(sent, Ordering::Release);
-        // Ensures that a thread advancing another watermark sees this store, or that we see theirs.
+        // Replies also wait for the AOF and acknowledged offsets, which other threads advance. The fence ensures that
+        // at least one of two concurrent threads sees both updates and releases the replies.
         fence(Ordering::SeqCst);
         before < sent && before < inner.backlog.end()
     }

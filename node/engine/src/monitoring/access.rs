@@ -1,5 +1,5 @@
-//! HTTP access control. Health checks are public. Metrics, names and the slow log require the same permissions as the
-//! corresponding commands.
+//! HTTP access control. Health checks are public. Metrics and the status page require permission to run INFO and
+//! SLOWLOG GET, whose data they expose.
 
 use std::net::IpAddr;
 

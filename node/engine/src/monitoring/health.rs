@@ -99,7 +99,8 @@ impl HealthCheck {
             Some(members) if members.is_out_of_sync => {
                 fail("this replica is not in the in-sync set")
             }
-            // Since this node started, no other node could have been stopped safely.
+            // A rolling restart stops the next node once this one is ready. So after startup, readiness fails until the
+            // cluster can first tolerate losing another node.
             Some(members) if !members.availability.has_been_redundant => {
                 fail("stopping another node would not be safe yet; see CLUSTER VOTERS")
             }
@@ -263,6 +264,7 @@ mod tests {
 
     /// Creates a node of the fixture cluster: nodes 1 to 3 are primaries and node 4 is a replica of node 1.
     fn member(number: u8) -> Node {
+        // `true`: this is the node's first start.
         node().in_cluster(cluster_view(number), true)
     }
 

@@ -132,6 +132,7 @@ pub(super) fn move_element(call: &mut Call<'_>, from: End, to: End) -> Result<bo
     if db.list(source)?.is_none() {
         return Ok(false);
     }
+    // Check the destination's type before changing the source.
     db.list_mut(target)?;
     let popped = db
         .list_mut(source)?

@@ -20,7 +20,7 @@ use almandine_storage::list::End;
 
 use super::Call;
 
-/// Records a push and signals the key, since blocked clients may be waiting for the list to grow.
+/// Records a push and wakes the clients blocked on the key: BLMOVEM may be waiting for an existing list to grow.
 fn record_push(call: &mut Call<'_>, key: &[u8], end: End) {
     let event = if end == End::Left { "lpush" } else { "rpush" };
     call.changes.modified(call.db, key, Class::LIST, event);

@@ -91,6 +91,7 @@ fn move_elements(call: &mut Call<'_>, query: Query) -> Result<bool, CommandError
     if length == 0 || (query.is_exact && length < query.count) {
         return Ok(false);
     }
+    // Check the destination's type before changing the source.
     db.list_mut(target)?;
     let mut elements: Vec<Vec<u8>> = Vec::new();
     if let Some(list) = db.list_mut(source)? {

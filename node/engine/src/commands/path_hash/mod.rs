@@ -32,7 +32,8 @@ fn number(args: Args<'_>, i: usize, min: usize) -> Result<usize, CommandError> {
     number.ok_or(CommandError::NOT_POSITIVE)
 }
 
-/// Parses `FIELDS n` at argument `i` and returns the range of the next `n * width` arguments.
+/// Parses `FIELDS n` at argument `i` and returns the range of the next `n * width` arguments. `width` is 1 for field
+/// names and 2 for field-value pairs.
 fn parse_fields(args: Args<'_>, i: usize, width: usize) -> Result<Range<usize>, CommandError> {
     if !args.is(i, "fields") {
         return Err(CommandError::SYNTAX);

@@ -22,10 +22,12 @@ enum Payload {
 /// The options of PHPREFIXES. Each may appear once.
 #[derive(Debug, Default)]
 struct Options {
+    /// LENGTHS: reply with each path's length instead of the path.
     lengths: Option<()>,
     payload: Option<Payload>,
     count: Option<usize>,
     max_len: Option<usize>,
+    /// EXCLUDESELF: omit a path that equals the entire string.
     exclude_self: Option<()>,
 }
 

@@ -39,6 +39,7 @@ pub(super) fn phget(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn phmget(call: &mut Call<'_>) -> CommandResult {
     let args = call.args;
+    // Each group is `path FIELDS n field ...`, with one argument per field.
     let groups = groups(args, 1)?;
     let hash = call.dbs[call.db].path_hash(args.at(1))?;
     let count = groups.iter().map(|(_, arg_range)| arg_range.len());

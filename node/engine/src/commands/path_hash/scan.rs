@@ -43,7 +43,8 @@ fn encode_cursor(path: &[u8]) -> Vec<u8> {
     CURSOR_PREFIX.iter().copied().chain(digits).collect()
 }
 
-/// Parses `[word text] [COUNT n]` starting at argument `i`; each may appear once.
+/// Parses `[word text] [COUNT n]` starting at argument `i`; each may appear once. `word` is the keyword of the filter
+/// option: PREFIX or MATCH.
 fn options<'a>(
     args: Args<'a>,
     mut i: usize,

@@ -49,6 +49,7 @@ pub(super) fn phset(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn phmset(call: &mut Call<'_>) -> CommandResult {
     let (args, key) = (call.args, call.args.at(1));
+    // Each group is `path FIELDS n field value ...`, with two arguments per field.
     let groups = groups(args, 2)?;
     let hash = call.dbs[call.db].path_hash_or_create(key)?;
     let mut written = 0;

@@ -45,6 +45,7 @@ pub(super) fn waitaof(call: &mut Call<'_>) -> CommandResult {
     wait_for_acks(call, Some(local > 0), replicas, deadline_ms)
 }
 
+/// `on_disk` is `None` for WAIT. For WAITAOF, it holds whether a local fsync is required too.
 fn wait_for_acks(
     call: &mut Call<'_>,
     on_disk: Option<bool>,
@@ -69,6 +70,7 @@ fn wait_for_acks(
     call.services.effects().emit(Effect::RequestAcks);
     call.wait(Wait {
         keys: Vec::new(),
+        // Unused, because the client waits for no keys.
         kind: Kind::String,
         deadline_ms,
         in_exec: NullReply::Bulk,

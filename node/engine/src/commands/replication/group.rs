@@ -37,7 +37,8 @@ pub(super) fn replicaof(call: &mut Call<'_>, target: Option<ExternalPrimary>) ->
         .cluster()
         .is_some_and(|it| !matches!(it.observations().switchover_state, "" | "no-failover"));
     match (topology.is_primary(node), target) {
-        // After a promotion, tools send this command to all other nodes, which may not have applied the promotion yet.
+        // After promoting a node, failover tools send `REPLICAOF <new primary>` to all other nodes. Accept it as a
+        // no-op, even during the switchover, when this node may not know the new primary yet.
         _ if member.is_some() && (member == cluster_view.primary() || in_switchover) => {
             call.reply.ok();
             Ok(())
@@ -118,7 +119,8 @@ pub(super) fn start_switchover(call: &mut Call<'_>, plan: &Plan) -> bool {
     if members.is_empty() {
         return false;
     }
-    // Count the request now, so that the very next command sees the switchover.
+    // A background task starts the switchover later. Record the request now, so that `has_switchover` is already true
+    // for the next command.
     if let Some(cluster) = call.services.cluster() {
         cluster.count_switchover_request();
     }

@@ -57,13 +57,14 @@ fn confirm_identity(call: &mut Call<'_>) -> CommandResult {
     let view = call.cluster.cluster_view().ok_or(CommandError::SYNTAX)?;
     let identity = format!("{}:{}", view.topology.cluster, view.myself);
     if call.args.at(2) != identity.as_bytes() {
+        // Report a mismatch only once a quorum has confirmed that this node's Raft log is up to date.
         return Err(match view.is_current {
             true => CommandError::text(format!("WRONGNODE This node is {identity}")),
             false => CommandError::new("LOADING This node is recovering its cluster state"),
         });
     }
-    // The replica saves its writes that this history lacks to a file before discarding them, so reply only if a sync
-    // can follow.
+    // On receiving the history, the replica saves its divergent writes to a file, expecting a resync to discard them.
+    // Fail now if this node would refuse that resync.
     check_may_serve_replicas(call)?;
     let journal = call.services.journal();
     let history = journal.history().encode(journal.offset());
@@ -163,6 +164,7 @@ fn take_over(call: &mut Call<'_>, id: Option<Id>) -> CommandResult {
     tracing::info!("Accepted failover request; this node is now a primary");
     let mut change = call.role_change();
     change.apply(&RoleMessage::BecomePrimary);
+    // In a Raft-managed replication group, record that the group no longer replicates from an outside server.
     change.propose_external_primary(None);
     Ok(())
 }
@@ -197,6 +199,7 @@ fn attach(call: &mut Call<'_>, kind: SyncKind) -> CommandResult {
         replconf: options.map_or_else(ReplconfOptions::default, |options| *options),
         kind,
     }));
+    // Stop reading client requests. The socket stays open and is handed to the replication link.
     call.session.closing = true;
     Ok(())
 }

@@ -38,8 +38,8 @@ pub(super) fn replicaof(call: &mut Call<'_>) -> CommandResult {
         .upstream()
         .as_ref()
         .is_some_and(|upstream| upstream.is_at(&host, port) && upstream.failure.is_none());
-    // StackExchange.Redis accepts only a plain OK from the members of a replication group (Raft failover without
-    // cluster mode).
+    // Skip Redis's "Already connected" reply if the primary belongs to this node's replication group (Raft failover
+    // without cluster mode): the StackExchange.Redis client accepts only a plain OK when it repoints replicas.
     if is_same_primary
         && call
             .cluster

@@ -29,6 +29,7 @@ fn evalsha_ro(call: &mut Call<'_>) -> CommandResult {
 
 fn evaluate(call: &mut Call<'_>, is_read_only: bool) -> CommandResult {
     let keys = key_count(call, CommandError::NOT_INTEGER)?;
+    // `false`: unlike with SCRIPT LOAD, the script may be evicted from the cache.
     let digest = call.scripting.scripts.add(call.args.at(1), false)?;
     run_script(call, &digest, keys, is_read_only)
 }
@@ -101,6 +102,8 @@ fn key_count(call: &Call<'_>, parse_error: CommandError) -> Result<usize, Comman
     usize::try_from(count).map_err(|_| CommandError::new("ERR Number of keys can't be negative"))
 }
 
+/// Passes the keys and arguments to Lua, and leaves the script in `call.compound` for the command thread to run after
+/// this handler returns.
 fn run(call: &mut Call<'_>, script: Script) -> CommandResult {
     let arguments = call.scripting.lua(script.dialect).get()?.arguments();
     arguments.clear();

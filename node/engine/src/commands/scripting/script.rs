@@ -56,6 +56,7 @@ fn kill(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn load(call: &mut Call<'_>) -> CommandResult {
+    // `true` pins the script: it stays cached until SCRIPT FLUSH.
     let digest = call.scripting.scripts.add(call.args.at(2), true)?;
     call.reply.bulk(&digest);
     Ok(())

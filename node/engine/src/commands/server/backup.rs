@@ -1,4 +1,7 @@
 //! BACKUP, as in Redis 8.10.
+//!
+//! START takes a snapshot, later writes are appended to an incremental AOF file (`Stage::Incrementing`), and SEAL makes
+//! the files final.
 
 use std::fs;
 

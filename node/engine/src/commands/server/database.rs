@@ -19,7 +19,7 @@ enum Scope {
     Selected,
 }
 
-/// Replies to a blocked flush when it is dropped.
+/// A guard that, when dropped, sends the reply to a client blocked in FLUSHALL or FLUSHDB.
 struct DeferredReply {
     client: u64,
     effects: EffectSink,
@@ -33,6 +33,7 @@ impl Drop for DeferredReply {
 }
 
 fn dbsize(call: &mut Call<'_>) -> CommandResult {
+    // Excludes keys that are hidden from clients while their slot moves between nodes.
     call.reply.length(call.dbs[call.db].visible_len());
     Ok(())
 }
@@ -142,7 +143,8 @@ fn save_empty_snapshot(call: &Call<'_>, reply: Option<Arc<DeferredReply>>) {
     let target_family = call.params.rdb_target_family();
     let version = target_family.version_for(call.dbs.rdb_version());
     let mut file = RdbBuilder::new(version, call.params.rdb_checksum());
-    // No replication offset: the flush is not in the replication stream before this batch of requests ends.
+    // Omit the `repl-offset` field. The FLUSHALL gets its offset only when the current batch of pipelined requests is
+    // appended to the replication stream.
     file.aux("redis-ver", REDIS_VERSION);
     for code in call.scripting.functions.codes() {
         file.function(code);

@@ -23,6 +23,7 @@ fn start(call: &mut Call<'_>) -> CommandResult {
             "ERR hotkey tracking session already in progress",
         ));
     }
+    // `plan` holds the options. It is also stored node-wide, for command threads that are assigned slots later.
     call.stats.hot_keys = Some(Box::new(HotKeys::new(plan, call.now_ms)));
     call.services
         .slot_distribution()

@@ -138,8 +138,8 @@ fn info(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Renders INFO for a port that exposes only the sections in `names` plus a default section, `extra`, which the caller
-/// writes. Returns the text and whether `extra` was requested.
+/// Renders INFO for the Sentinel port, which exposes only the sections in `names` and one named `extra`. Returns the
+/// text and whether the caller must append `extra`, which a plain INFO includes.
 pub(crate) fn sections(call: &mut Call<'_>, names: &[&str], extra: &str) -> (Text, bool) {
     let named = SECTIONS.iter();
     let text = write(call, named.filter(|section| names.contains(&section.name)));

@@ -55,7 +55,8 @@ fn memory_malloc_stats(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Purges on the current thread, which is the command thread and therefore owns the keys' memory.
+/// Returns the allocator's unused pages to the OS. This runs on the command thread, because the allocator has a heap
+/// per thread and this thread allocated the keys.
 fn memory_purge(call: &mut Call<'_>) -> CommandResult {
     (call.services.process().allocator.purge)();
     call.reply.ok();

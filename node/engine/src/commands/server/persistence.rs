@@ -101,7 +101,8 @@ fn bgrewriteaof(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn submit(call: &Call<'_>, request: PersistenceRequest) {
-    // The result can be ignored: clients are served only after the background tasks that write files have started.
+    // `emit` returns whether a background task received the request. That needs no check: clients are served only after
+    // the background tasks that write files have started.
     call.services.effects().emit(Effect::Persistence(request));
 }
 

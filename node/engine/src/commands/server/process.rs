@@ -53,7 +53,8 @@ fn shutdown(call: &mut Call<'_>) -> CommandResult {
     call.wait(Wait::for_completion())
 }
 
-/// Reads the system clock instead of the batch's cached time, because clients use TIME for measurements.
+/// Reads the system clock instead of the time cached for each batch of pipelined requests, because clients use TIME for
+/// measurements.
 fn time(call: &mut Call<'_>) -> CommandResult {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)

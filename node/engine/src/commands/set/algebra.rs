@@ -298,8 +298,9 @@ fn split_difference<'a>(sets: &[Option<&'a Set>]) -> Option<(&'a Set, Vec<&'a Se
 
 /// Returns whether probing the other sets for each member of `first` looks cheaper than iterating over all sets.
 ///
-/// Uses Redis's heuristic, because the choice affects the encoding of a stored result: iteration keeps the encoding
-/// that the first set needs.
+/// Uses Redis's heuristic, because the choice affects the encoding of a stored result: the iterating algorithm copies
+/// `first` and then removes members, so the result keeps the encoding of that copy even if a more compact one would
+/// fit.
 fn should_probe(first: &Set, other_sets: &[&Set]) -> bool {
     let probe_cost = first.len().saturating_mul(other_sets.len() + 1) / 2;
     let scan_cost = first.len() + other_sets.iter().map(|set| set.len()).sum::<usize>();

@@ -1,4 +1,7 @@
 //! Commands that add, remove, move and test set members.
+//!
+//! Members can have TTLs. They share the implementation of hash field TTLs, so the expiry methods call them fields.
+//! `live_len` excludes members that have expired but are not yet removed.
 
 use almandine_catalog::events::Class;
 

@@ -40,7 +40,8 @@ fn side_effects_match_redis() {
     }
 }
 
-/// As in Redis, the iterating algorithm copies the first set and then removes members, so the encoding stays.
+/// As in Redis, SDIFFSTORE picks one of two algorithms by cost. One adds only the remaining members (here an intset).
+/// The other copies the first set and removes members, which keeps its encoding (here a listpack).
 #[test]
 fn difference_encoding_depends_on_algorithm() {
     let mut fixture = Fixture::new();

@@ -1,4 +1,5 @@
-//! Puts committed parameters, users and roles into effect on this node.
+//! Puts the cluster-wide parameters, ACL users and ACL roles that CLUSTER SETTINGS committed through Raft into effect
+//! on this node.
 
 use std::convert::Infallible;
 
@@ -11,8 +12,8 @@ use crate::commands::acl::disconnect_unauthorized;
 use crate::commands::config::{self, Assignment};
 use crate::commands::{Call, CommandResult, table};
 
-/// Overrides the configured parameters and users before any actor reads them. The first shard applies all settings
-/// again, and reports those that fail.
+/// Overrides the configured parameters and users before any background task reads them. Failures are ignored here: the
+/// first command thread applies all settings again and reports them.
 pub fn apply_at_startup(settings: &Settings, params: &mut Params, acl: &mut AclSnapshot) {
     for (key, value) in settings.iter() {
         if key.kind == SettingKind::Parameter

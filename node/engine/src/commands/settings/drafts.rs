@@ -1,4 +1,5 @@
-//! Runs a command on a copy of the node's state, writes its reply, and returns the result as an update of the settings.
+//! Turns the commands nested in CLUSTER SETTINGS into updates of the cluster-wide settings, which are stored through
+//! Raft. Each runs on a copy of the node's state, writes its reply, and returns a draft: an update yet to be proposed.
 
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, CommandError};
@@ -25,7 +26,7 @@ pub(super) fn unconditional(
     }
 }
 
-/// Deletes the objects that a request names, even those that only another node has.
+/// Marks the named users, roles or libraries as deleted on all nodes, whether or not this node has them.
 fn tombstones(kind: SettingKind, args: Args<'_>) -> SettingsUpdate {
     unconditional(
         args.from(2)
@@ -56,7 +57,8 @@ pub(super) fn set_parameters(call: &mut Call<'_>, args: Args<'_>, _: &Settings) 
 fn accounts(call: &Call<'_>, stored: &Settings) -> (AclSnapshot, Defaults) {
     let defaults = Defaults::from_params(call.params, table::index());
     let mut acl = AclSnapshot::clone(&call.services.accounts().acl());
-    // The shard reports failures. They must not block the command that repairs them.
+    // Ignore stored users and roles that fail to apply, since this command may be repairing them. They are reported
+    // when the committed settings are applied.
     acl.overlay(stored.iter(), defaults);
     (acl, defaults)
 }
@@ -114,7 +116,8 @@ pub(super) fn delete_roles(call: &mut Call<'_>, args: Args<'_>, stored: &Setting
     Ok(tombstones(SettingKind::Role, args))
 }
 
-/// Refuses to change libraries on a node that would reply before it had the change.
+/// Allows library changes only on an active primary that serves keys. Any other node would reply before the change had
+/// taken effect locally; a replica, for example, receives libraries through replication.
 fn check_primary(call: &Call<'_>) -> Result<(), CommandError> {
     if call.cluster.lacks_lease() {
         return Err(CommandError::new(
@@ -139,7 +142,8 @@ fn libraries(call: &Call<'_>, stored: &Settings) -> Functions {
     let local = local.filter(|(name, _)| stored.get(&SettingKind::Library.key(name)).is_none());
     let mut functions = Functions::new(call.params.redis_version);
     for code in shared.chain(local.map(|(_, library)| library.code.as_slice())) {
-        // The shard reports conflicts. They must not block the command that repairs them.
+        // Skip a library that conflicts with another, since this command may be resolving the conflict. It is reported
+        // when the committed settings are applied.
         let _ = functions.load(code, false);
     }
     functions
@@ -170,7 +174,7 @@ pub(super) fn delete_library(call: &mut Call<'_>, args: Args<'_>, stored: &Setti
     Ok(tombstones(SettingKind::Library, args))
 }
 
-/// CLUSTER SETTINGS UNSET, which removes entries and leaves the nodes as they are.
+/// CLUSTER SETTINGS UNSET, which stops managing the named settings cluster-wide. Each node keeps its current values.
 pub(super) fn unset(call: &mut Call<'_>, stored: &Settings) -> Draft {
     let (kind, commands): (_, &[&str]) = match call.args.at(3).to_ascii_lowercase().as_slice() {
         b"parameter" => (SettingKind::Parameter, &["config|set"]),

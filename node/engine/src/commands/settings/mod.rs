@@ -30,7 +30,7 @@ const DISABLED: CommandError = CommandError::new("ERR This instance has cluster 
 const UNSUPPORTED: CommandError =
     CommandError::new("ERR This command cannot be used with CLUSTER SETTINGS. Try CLUSTER HELP.");
 
-/// The commands that PROPAGATE makes cluster-wide.
+/// The commands that apply to all nodes after `CLUSTER SETTINGS PROPAGATE yes`, even when they are sent directly.
 const PROPAGATED: [&str; 5] = [
     "config|set",
     "acl|setuser",
@@ -115,7 +115,7 @@ pub(super) fn change(call: &mut Call<'_>, command: &str, args: Args<'_>) -> Comm
 }
 
 fn propose(call: &mut Call<'_>, update: SettingsUpdate) -> CommandResult {
-    // The result of a proposal reaches the command thread only once that has loaded its data.
+    // The command thread receives no results of Raft proposals while it loads the dataset, so fail instead of waiting.
     if call.services.persistence().is_loading() {
         return Err(CommandError::new(
             "LOADING Redis is loading the dataset in memory",

@@ -1,4 +1,5 @@
-//! Keeps CLUSTER SETTINGS from granting more than the per-node commands would.
+//! ACL checks for CLUSTER SETTINGS, which applies a nested command such as CONFIG SET to all nodes. The client must
+//! also be allowed to run that command directly.
 
 use almandine_catalog::{Args, CommandError, CommandId, OwnedRequest, index};
 

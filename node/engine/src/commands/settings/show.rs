@@ -1,4 +1,7 @@
 //! CLUSTER SETTINGS LIST and DIFF.
+//!
+//! LIST shows the cluster-wide parameters, users, roles and function libraries, with any error from applying them on
+//! this node. DIFF lists the nodes whose settings differ from those of this node.
 
 use almandine_cluster::topology::Settings;
 

@@ -23,7 +23,7 @@ fn zadd(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn zincrby(call: &mut Call<'_>) -> CommandResult {
-    // An increment that spells a ZADD option is parsed as one, which gives a syntax error.
+    // As in Redis, ZINCRBY uses ZADD's parser, so `ZINCRBY key nx member` is a syntax error, not an invalid float.
     let (options, at) = parse_options(call.args)?;
     let options = AddOptions {
         increments: true,

@@ -88,6 +88,7 @@ fn store_result(call: &mut Call<'_>, operation: Operation, event: &'static str) 
         stored.set(&member, score, call.thresholds, call.rng);
     }
     let target = call.args.at(1);
+    // Counts as one change, regardless of the size of the result.
     store(call, target, stored, event, 1);
     Ok(())
 }

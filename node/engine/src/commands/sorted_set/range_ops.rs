@@ -18,6 +18,7 @@ fn zlexcount(call: &mut Call<'_>) -> CommandResult {
 
 fn count(call: &mut Call<'_>, bounds: Bounds<'_>) -> CommandResult {
     let zset = call.dbs[call.db].zset(call.args.at(1))?;
+    // `false`: the range is not reversed.
     let count = zset.map_or(0, |zset| bounds.ranks(zset, false).len());
     call.reply.length(count);
     Ok(())

@@ -42,11 +42,13 @@ fn xadd(call: &mut Call<'_>) -> CommandResult {
         call.reply.null();
         return Ok(());
     }
+    // With IDMP or IDMPAUTO, a repeated (producer ID, idempotent ID) pair returns the earlier entry and adds nothing.
     let name = options.idmp.map(|idmp| idempotency_key(idmp, args, first));
     if let (Some((producer, name)), Some(stream)) = (&name, &stream) {
         let tracked = stream.producers();
         let tracked = tracked.and_then(|tracked| match now_ms {
-            // On replay, added entries have explicit IDs, so `*` means that the primary did not add this one.
+            // `now_ms` is 0 when replaying the AOF or the replication stream. A primary replaces `*` with the ID of the
+            // entry that it added, so a remaining `*` marks a duplicate that it skipped.
             0 if requested == NewId::Auto => Some(tracked.get(producer, name).unwrap_or_default()),
             0 => None,
             now_ms => tracked.find(producer, name, now_ms),
@@ -177,7 +179,7 @@ fn xsetid(call: &mut Call<'_>) -> CommandResult {
     }
     let stream = call.dbs[call.db].stream_mut(key)?;
     let stream = stream.ok_or(CommandError::NO_SUCH_KEY)?;
-    // Older servers allow this, and a replica must match its primary.
+    // Skip this check on replay: older servers lack it, and a replica must accept what its primary accepted.
     if last_id < stream.max_deleted_id() && !is_replayed {
         return Err(CommandError::new(
             "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",

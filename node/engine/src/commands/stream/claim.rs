@@ -81,7 +81,8 @@ fn xclaim(call: &mut Call<'_>) -> CommandResult {
         .map_err(|_| CommandError::new("ERR Invalid min-idle-time argument for XCLAIM"))?;
     let ids: Vec<Id> = args.from(5).map_while(|id| ids::parse(id).ok()).collect();
     let options = Options::parse(args, 5 + ids.len(), now_ms)?;
-    // Do not cap a replayed time, which came from another clock.
+    // A delivery time in the future becomes the current time, unless the command comes from the primary or the AOF,
+    // whose timestamps may be ahead of this node's clock.
     let latest_ms = if is_replayed(call) { i64::MAX } else { now_ms };
     let delivered_ms = options
         .delivered_ms

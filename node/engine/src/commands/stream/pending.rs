@@ -193,7 +193,7 @@ fn xpending(call: &mut Call<'_>) -> CommandResult {
         return Ok(());
     }
     let pending = group.pending_in(query.start..=query.stop, consumer.flatten());
-    // Entries released by XNACK count as idle indefinitely.
+    // XNACK returns an entry to the group without an owner. Such an entry counts as idle since time 0.
     let pending = pending.filter(|(_, pending)| {
         query.idle_ms == 0 || now_ms.saturating_sub(pending.delivered_ms) >= query.idle_ms
     });

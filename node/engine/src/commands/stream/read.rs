@@ -353,7 +353,8 @@ fn write_history(
     existing
 }
 
-/// Writes the pending entries that were released or last delivered by `before_ms`, and returns their IDs.
+/// Writes the pending entries that XNACK released or that were last delivered at or before `before_ms`, and returns
+/// their IDs.
 fn write_idle(
     stream: &mut Stream,
     reader: GroupConsumer<'_>,
@@ -477,6 +478,7 @@ fn claimable_at(call: &mut Call<'_>, key: &[u8], group: &[u8], idle_ms: i64) -> 
     Some(since_ms.saturating_add(idle_ms).max(now_ms + 1))
 }
 
+/// The key spec for the keys after the STREAMS keyword, which is searched for from argument `from`.
 const fn after_streams(from: i32) -> KeySpec {
     KeySpec {
         flags: KeyFlags::RO

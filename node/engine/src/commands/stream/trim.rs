@@ -229,11 +229,13 @@ impl<'a> Options<'a> {
         call.changes.journal(&words);
     }
 
-    /// `MAXLEN ~ 1000 LIMIT 100` becomes `MAXLEN = 1017`.
+    /// Rewrites an approximate trim as its result: `MAXLEN ~ 1000 LIMIT 100` becomes `MAXLEN = 1017` if 1017 entries
+    /// remain.
     fn make_bound_exact(&self, stream: &Stream, words: &mut Vec<Cow<'_, [u8]>>) {
         words[self.bound_at - 1] = b"=".into();
         words[self.bound_at] = match self.bound {
-            // With ACKED, retained entries may precede deleted ones, so only MAXLEN can describe the result.
+            // ACKED keeps unacknowledged entries and deletes later ones, so the first remaining ID does not show where
+            // trimming stopped. Propagate the resulting length instead.
             Some(Bound::MinId(_)) if self.references == References::Acked => {
                 words[self.bound_at - 2] = b"MAXLEN".into();
                 stream.len().to_string()

@@ -33,6 +33,7 @@ fn get(call: &mut Call<'_>) -> CommandResult {
 #[cold]
 fn get_long(call: &mut Call<'_>) {
     if let Some(bytes) = call.dbs[call.db].share_string(call.args.at(1)) {
+        // Write only the RESP header and trailer. The value is inserted at `position` when the reply is sent.
         let position = call.reply.bulk_framing(bytes.len());
         call.session.spliced.push(position, bytes);
     }
@@ -41,6 +42,7 @@ fn get_long(call: &mut Call<'_>) {
 /// Treats non-string values as missing.
 fn mget(call: &mut Call<'_>) -> CommandResult {
     call.reply.array(call.args.len() - 1);
+    // The keys start at argument 1, with a step of 1.
     call.for_keys(1, 1, |call, key, _| match call.dbs[call.db].get(key) {
         Some(ValueRef::String(StrRef::Int(n))) => call.reply.bulk_integer(n),
         Some(ValueRef::String(StrRef::Bytes(bytes))) => call.reply.bulk(bytes),

@@ -102,6 +102,7 @@ pub(super) fn set(call: &mut Call<'_>) -> CommandResult {
     let db = &mut call.dbs[call.db];
     let is_allowed = match options.condition {
         Condition::Always => true,
+        // `touch` updates the key's access time and returns whether it exists.
         Condition::IfMissing => !db.touch(key),
         Condition::IfPresent => db.contains(key),
         Condition::If(comparison) => comparison.holds(db.string(key)?)?,
@@ -139,6 +140,7 @@ pub(super) fn store(call: &mut Call<'_>, key: &[u8], value: &[u8], ttl: Ttl) {
     call.changes
         .before_overwrite(call.dbs, call.db, key, Kind::String);
     let db = &mut call.dbs[call.db];
+    // Store a large value without copying it, by sharing the buffer that the request was read into.
     match &call.session.large_request {
         Some(request_buffer) if value.len() >= SHARE_THRESHOLD => match request_buffer.share(value)
         {
@@ -311,6 +313,7 @@ fn check_pairs(call: &Call<'_>) -> Result<(), CommandError> {
 }
 
 fn set_pairs(call: &mut Call<'_>) {
+    // The keys start at argument 1, with a step of 2.
     call.for_keys(1, 2, |call, key, i| {
         call.changes
             .before_overwrite(call.dbs, call.db, key, Kind::String);

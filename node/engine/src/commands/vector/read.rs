@@ -64,6 +64,7 @@ pub(super) fn vemb(call: &mut Call<'_>) -> CommandResult {
             .iter()
             .for_each(|component| reply.double(f64::from(*component)));
     } else if let Some((bytes, length, range)) = set.raw(name) {
+        // RAW: `length` is the norm of the original vector, and `range` is its int8 quantization range.
         reply.array(3 + usize::from(range.is_some()));
         reply.simple(quantization_name(set.shape().quantization));
         reply.bulk(&bytes);

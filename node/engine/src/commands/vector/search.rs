@@ -13,7 +13,7 @@ use crate::registries::wait::Wait;
 
 /// Default number of results.
 const DEFAULT_COUNT: usize = 10;
-/// Default EF: the minimum number of candidates compared.
+/// Default EF (exploration factor): the minimum number of candidates compared.
 const EF_DEFAULT: usize = 100;
 const EF_MAX: usize = 1_000_000;
 /// Default FILTER-EF per requested result: the number of elements whose neighbours are tested against the filter.
@@ -26,7 +26,7 @@ const NEXT_SLICE: usize = 8 << 20;
 /// The options of VSIM.
 struct Options<'a> {
     count: usize,
-    /// EPSILON: upper bound on half the distance of a result.
+    /// EPSILON: results must have a similarity of at least `1 - epsilon`. Similarity is `1 - distance / 2`.
     epsilon: f64,
     ef: usize,
     filter: Option<Filter<'a>>,
@@ -103,7 +103,7 @@ impl<'a> Options<'a> {
         let candidates = self.ef.max(self.count);
         match self.is_exact {
             true => set.search(vector, self.count, None),
-            // A few extra candidates miss fewer of the nearest elements, at little cost.
+            // The graph search is approximate. Keeping 25% more candidates improves its recall at little cost.
             false => set.search(vector, candidates.saturating_add(candidates / 4), Some(ef)),
         }
     }

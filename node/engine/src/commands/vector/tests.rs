@@ -40,7 +40,7 @@ fn long_search_yields() {
         assert_eq!(fixture.waiting.is_some(), reply.is_empty());
         slices += 1;
         if slices == 1 {
-            // The search is suspended, so other clients could modify the set now.
+            // The search of client 1 is suspended, so other clients could modify the set now.
             assert_eq!(fixture.registries.searches.next(), Some(1));
         }
     }

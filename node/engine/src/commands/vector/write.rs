@@ -8,9 +8,10 @@ use super::{
     BAD_VECTOR, Call, CommandResult, count, vector, wrong_dimensions, wrong_input_dimensions,
 };
 
-/// Default EF: the number of candidate neighbours considered for a new element.
+/// Default EF (exploration factor): the number of candidate neighbours considered for a new element.
 const EF_DEFAULT: usize = 200;
 const EF_MAX: usize = 1_000_000;
+/// Default M: the number of neighbours that an element links to in the HNSW search graph.
 const LINKS_DEFAULT: usize = 16;
 
 const TOO_LARGE: CommandError =
@@ -87,7 +88,7 @@ pub(super) fn vadd(call: &mut Call<'_>) -> CommandResult {
             quantization: options.quantization,
             links: options.links,
         };
-        // The ID is reported to clients, so limit it to 32 bits for compatibility.
+        // VINFO reports this ID as `vset-uid`, so limit it to 32 bits for compatibility.
         let id = call.rng.bits() >> 32;
         *set = VectorSet::new(shape, reduced.map(|_| vector.len()), id);
     }

@@ -53,7 +53,8 @@ impl Exposition {
     }
 
     /// Starts a family. In OpenMetrics, a counter family drops the `_total` suffix, or has type `unknown` if it lacks
-    /// one, and summaries become gauges because redis_exporter's quantiles are percentiles.
+    /// one, and summaries become gauges because their `quantile` labels run from 0 to 100, as in redis_exporter, while
+    /// OpenMetrics requires 0 to 1.
     pub(super) fn family(&mut self, name: &str, kind: Kind, help: &str) {
         self.seen.clear();
         let (name, kind) = match (self.style, kind) {

@@ -160,7 +160,7 @@ const EXPORTED: &[(&str, Kind, &str)] = &[
     ("io_threads_active", Gauge, "io_threads_active"),
     ("keyspace_hits", Counter, "keyspace_hits_total"),
     ("keyspace_misses", Counter, "keyspace_misses_total"),
-    // Almandine never forks, so the unit does not matter.
+    // Almandine never forks, so the value is always 0 and needs no conversion to seconds.
     ("latest_fork_usec", Gauge, "latest_fork_seconds"),
     (
         "lazyfree_pending_objects",

@@ -41,7 +41,8 @@ pub(super) fn pause_cron(call: &mut Call<'_>) -> CommandResult {
     )
 }
 
-/// Sets a debug flag from argument 2. As in Redis, a non-numeric value counts as 0.
+/// Sets a debug flag from argument 2. As in Redis, a non-numeric value counts as 0. Each flag disables a feature;
+/// `is_off` maps "the argument is nonzero" to the value of the flag.
 fn set_flag<'a>(
     call: &mut Call<'a>,
     flag: impl Fn(&Call<'a>) -> &'a AtomicBool,

@@ -119,7 +119,8 @@ impl Digest {
             ValueRef::Array(array) => {
                 let mut end = 0;
                 for (index, text) in array.range(0..=MAX_INDEX) {
-                    // Only gaps add extra input, so contiguous elements give the same digest as in Redis.
+                    // Arrays are sparse. Mix in the length of each run of unset indexes; an array without any has the
+                    // same digest as in Redis.
                     if index > end {
                         self.mix(&(index - end).to_be_bytes());
                     }

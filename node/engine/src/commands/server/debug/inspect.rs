@@ -21,7 +21,7 @@ pub(super) fn object(call: &mut Call<'_>) -> CommandResult {
     let db = &mut call.dbs[call.db];
     let idle = db.idle_seconds(key).unwrap_or_default();
     let encoding = encoding(db, key).ok_or(CommandError::NO_SUCH_KEY)?;
-    // Memory usage is not reported here, so one sample is enough.
+    // `details` samples elements to estimate memory usage. That is not reported here, so sample only one.
     let details = db.details(key, 1).ok_or(CommandError::NO_SUCH_KEY)?;
     let mut text = format!(
         "Value at:{:#x} refcount:1 encoding:{encoding} serializedlength:{} lru:{} lru_seconds_idle:{idle}",

@@ -38,6 +38,7 @@ pub(super) fn reply(memory: &Memory, call: &mut Call<'_>) {
         ("keys.count", memory.keys),
         (
             "keys.bytes-per-key",
+            // `net` is the memory used above the startup baseline.
             memory.net().checked_div(memory.keys).unwrap_or(0),
         ),
         ("dataset.bytes", memory.dataset()),

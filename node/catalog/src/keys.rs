@@ -23,11 +23,11 @@ pub struct InvalidKeyArgs;
 /// Custom parsing for a command whose options determine its keys or their access flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyParser {
-    /// Some options read the old value.
+    /// SET, which reads the old value only with some options.
     Set,
-    /// A condition reads the value.
+    /// DELEX (conditional delete), which reads the value only if a condition is given.
     Delex,
-    /// Only SET and INCRBY write.
+    /// BITFIELD, which writes only with its SET and INCRBY operations.
     Bitfield,
     /// STORE names a target.
     Sort,
@@ -345,6 +345,7 @@ fn sort(args: Args<'_>, visit: &mut impl FnMut(Key)) {
 fn migrate(args: Args<'_>, visit: &mut impl FnMut(Key)) -> Result<(), InvalidKeyArgs> {
     let mut i = 6;
     while i < args.len() {
+        // These options migrate entire slots, so the request names no keys.
         if args.is(i, "slots") || args.is(i, "slotsrange") {
             return Ok(());
         }

@@ -52,7 +52,8 @@ impl NameTable {
         NameTable { slots, shift }
     }
 
-    /// Looks up a zero-padded name of up to eight bytes. Probes only its home slot.
+    /// Fast path for a name of up to eight bytes, zero padded in `word`. Probes only the slot that it hashes to, so
+    /// `None` does not prove that the name is unknown.
     #[inline]
     pub(super) fn find_word(&self, word: u64, length: u32) -> Option<CommandId> {
         let head = lower(word);

@@ -78,7 +78,8 @@ fn is_host_pattern(text: &str) -> bool {
         .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
 }
 
-/// Seed addresses (`host:port` or `host:port@bus-port`) separated by spaces or commas.
+/// Addresses of the nodes to contact when joining a cluster (`host:port` or `host:port@bus-port`), separated by spaces
+/// or commas.
 pub struct Seeds;
 
 impl Kind for Seeds {
@@ -318,6 +319,7 @@ impl EventClasses {
         (b'o', Class::OVERWRITTEN),
         (b'c', Class::TYPE_CHANGED),
     ];
+    /// The letters printed last: key misses, and the channels to publish on. A subkey is, for example, a hash field.
     const REST: &'static [(u8, Class)] = &[
         (b'K', Class::KEYSPACE),
         (b'E', Class::KEYEVENT),

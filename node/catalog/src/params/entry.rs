@@ -28,6 +28,7 @@ pub struct Param {
     /// The value implied by a bare flag, or `None` if a value is required.
     pub implicit_value: Option<&'static str>,
     pub(super) print: fn(&Params, &mut Vec<u8>),
+    /// Prints the value in config file form.
     pub(super) print_source: fn(&Params, &mut Vec<u8>),
     pub(super) read: fn(&mut Params, &[&[u8]]) -> Result<(), ParamError>,
     pub(super) synopsis: fn() -> String,
@@ -147,6 +148,7 @@ pub(super) const fn is_secret<K: Kind>(_: &K) -> bool {
     K::IS_SECRET
 }
 
+/// Returns the value implied by a command-line flag that is given without one.
 pub(super) const fn alone<K: Kind>(_: &K) -> Option<&'static str> {
     K::IMPLICIT_VALUE
 }

@@ -1,6 +1,7 @@
 //! The `replication-group` parameter.
 //!
-//! A *replication group* is a single shard that clients use like a standalone server.
+//! A *replication group* is a primary and its replicas with Raft-based failover. Clients use it like a standalone
+//! server.
 
 use crate::params::kind::Kind;
 use crate::params::{ParamError, Params};

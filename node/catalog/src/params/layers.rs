@@ -221,7 +221,7 @@ impl Layers {
         })
     }
 
-    /// Makes this layer's password override any `user default` directive from an earlier layer.
+    /// Makes this layer's `requirepass` override the passwords in any `user default` directive from an earlier layer.
     fn override_default_password(&mut self) {
         let rules = match self.params.default_password() {
             Some(hash) => ["resetpass".to_owned(), format!("#{hash}")],

@@ -12,6 +12,9 @@
 //! ```
 //!
 //! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.
+//!
+//! A *replication group* is a primary and its replicas with Raft-based failover, outside cluster mode. The `shards`
+//! parameter is the number of threads that execute commands on this node, not a number of cluster shards.
 
 pub mod compound;
 pub mod conf;
@@ -65,7 +68,7 @@ static CPU_COUNT: LazyLock<usize> =
 pub struct JournalLimits {
     /// Backlog size in bytes (`repl-backlog-size`).
     pub backlog: usize,
-    /// Maximum bytes retained for a lagging reader before it is dropped.
+    /// Maximum bytes retained for a lagging reader of the journal, such as a replica, before it is dropped.
     pub reader: u64,
 }
 
@@ -84,7 +87,7 @@ pub enum AofDurability {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParamError(Cow<'static, str>);
 
-/// Parameters that show that the operator expects the node to have peers.
+/// Parameters that have an effect only in a cluster or replication group.
 const NEED_PEERS: [&str; 3] = ["cluster-seeds", "cluster-primaries", "witness"];
 
 /// Returns whether `text` is a plausible host name. Allows underscores, as Docker Compose does in service names.
@@ -262,8 +265,8 @@ impl Params {
         }
     }
 
-    /// Returns whether certificates must be loaded. A cluster node loads them before it enables TLS itself, because its
-    /// peers may already use TLS.
+    /// Returns whether certificates must be loaded. A cluster node that has a certificate loads it even with
+    /// `tls-cluster no`, because its peers may already have switched to TLS.
     pub fn uses_tls(&self) -> bool {
         let preload = self.cluster_enabled && !self.tls_cert_file.is_empty();
         self.tls_port != 0 || self.tls_replication || self.tls_cluster || preload

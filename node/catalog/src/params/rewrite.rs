@@ -32,7 +32,7 @@ pub enum RewriteScope {
 pub struct AccountLine {
     /// `user name rule...` or `role name rule...`.
     pub line: Vec<u8>,
-    /// The line is optional because the parameters already imply it.
+    /// The line need not be added: it describes the default user exactly as `requirepass` already configures it.
     pub is_implied: bool,
 }
 

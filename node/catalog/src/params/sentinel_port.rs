@@ -1,6 +1,7 @@
 //! Validation of the Sentinel port parameters.
 //!
-//! A *replication group* is a single shard that clients use like a standalone server.
+//! A *replication group* is a primary and its replicas with Raft-based failover, outside cluster mode. Its nodes serve
+//! the Sentinel protocol themselves, on `sentinel-port`.
 
 use crate::params::{ParamError, Params};
 

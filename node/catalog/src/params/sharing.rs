@@ -1,10 +1,11 @@
-//! Selects the parameters that can be set for a whole cluster or replication group.
+//! Selects the parameters that can be cluster-wide: set once through the Raft log and applied by every node.
 
 use crate::params::{Change, Param};
 
 /// Prefixes of the parameters that describe one node: its addresses, its placement and its files.
 const NODE_SPECIFIC: &[&str] = &[
-    // It selects the files that a node loads, which a node that missed the change would not have.
+    // `appendonly` decides whether a node loads the AOF or the RDB file at startup. A node that was down during the
+    // change would not have written the file that it must load.
     "appendonly",
     "availability-zone",
     "bind-source-addr",
@@ -13,7 +14,7 @@ const NODE_SPECIFIC: &[&str] = &[
     "cluster-replica-priority",
     "cluster-seeds",
     "http-hosts",
-    // It can close the cluster bus, after which the change could not be undone.
+    // `protected-mode` can make nodes reject each other on the cluster bus, so Raft could not commit a revert.
     "protected-mode",
     "replica-announce",
     "replica-priority",

@@ -2,6 +2,9 @@
 //! default, parser, mutability, support level and description.
 //!
 //! Each description appears alone in `--help` and the manual, so it must state its unit and special values.
+//!
+//! `Live` parameters can be changed by CONFIG SET, `Protected` ones only with `enable-protected-configs`, and `Startup`
+//! ones never. `Inert` parameters are accepted but ignored; `Refused` ones reject any value but the default.
 
 use crate::events::Class;
 use crate::params::Support;

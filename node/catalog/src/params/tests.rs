@@ -27,7 +27,7 @@ fn set_accepts_get_output() {
         let text = param.get(&params);
         assert_eq!(param.set(&mut params, &[&text]), Ok(()), "{}", param.name);
         assert_eq!(param.get(&params), text, "{}", param.name);
-        // `auto` is printed as a number.
+        // CONFIG GET prints `cluster-node-timeout auto` as a number, so setting that output makes the timeout fixed.
         assert_eq!(
             params == defaults,
             param.name != "cluster-node-timeout",
@@ -130,7 +130,7 @@ fn compound_values_print_like_redis() {
         ("notify-keyspace-events", "AKEz", "AKE"),
         ("notify-keyspace-events", "gKEnm", "gnKEm"),
         ("notify-keyspace-events", "KEg$lszhxetdapmn", "AnKEm"),
-        // Redis has no path hash class, so it prints `A` here.
+        // Redis prints `A` for these letters. Here `A` also needs `p`, the class of Valkey's path hash data type.
         ("notify-keyspace-events", "KEg$lszhxetdac", "g$lshzxetdacKE"),
         (
             "latency-tracking-info-percentiles",
@@ -241,6 +241,7 @@ fn rejects_unsupported_and_reports_inert_parameters() {
 
 #[test]
 fn command_threads_cannot_exceed_worker_threads() {
+    // The `shards` parameter is the number of threads that execute commands; 0 means one per worker thread.
     let resolved = |is_cluster: &[u8], shards: &[u8]| {
         let mut params = Params::default();
         params.set("cluster-enabled", &[is_cluster]).unwrap();

@@ -131,7 +131,7 @@ impl Selector {
                     forbidden = Some(key.at);
                 }
             });
-            // The keys of EXEC are in its conditions, which key specs cannot describe.
+            // EXEC can take conditions, as in Valkey (`EXEC IFEQ key value`). Key specs cannot describe their keys.
             if command.runs_transaction() {
                 let mut keys = conditions::keys(args);
                 let unreadable = keys.find(|(_, key)| !self.keys.allows(key, Permissions::READ));

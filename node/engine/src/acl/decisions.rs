@@ -66,7 +66,7 @@ fn decide_for_selector(id: CommandId, index: u8, selector: &Selector) -> Decisio
     let only_keys_matter = selector.databases == Databases::All
         && selector.commands.has(id)
         && (selector.channels.all_allowed || command.channels == Channels::None);
-    // The conditions of EXEC name keys that its key specs do not cover.
+    // EXEC can take conditions, as in Valkey (`EXEC IFEQ key value`), whose keys its key specs do not cover.
     let has_keys = keys::has_keys(command) || command.runs_transaction();
     match keys::single_key_flags(command) {
         _ if !only_keys_matter => Decision::FullCheck,

@@ -231,7 +231,8 @@ impl FileReader<'_> {
             return;
         }
         let mut has_other_error = false;
-        // Keep valid rules applied while checking the rest. Any error discards the result.
+        // Apply the rules one at a time to find the errors; the empty first rule checks the name. The partial changes
+        // are harmless, because the caller discards the ACL after any error.
         for rule in std::iter::once(&Vec::new()).chain(&rules) {
             match self.set(kind, name, std::iter::once(rule.as_slice())) {
                 Ok(()) => {}
@@ -291,7 +292,7 @@ pub fn save(params: &Params, acl: &AclSnapshot) -> io::Result<()> {
     });
     let path = Path::new(&params.aclfile);
     let path = path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
-    // A rename needs only directory permissions, so check the file's explicitly.
+    // The atomic rename would replace even a read-only file, so check for that first.
     if fs::metadata(&path).is_ok_and(|file| file.permissions().readonly()) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
@@ -311,7 +312,7 @@ pub fn rewrite_configuration(
 ) -> io::Result<()> {
     let mut params = params.clone();
     if !matches_requirepass(acl, &params) {
-        // The default user's password has changed since; its `user` line has the current one.
+        // The default user's password no longer matches `requirepass`, so omit that; its `user` line is current.
         let empty = Params::default();
         params.requirepass = empty.requirepass;
         params.requirepass_sha256 = empty.requirepass_sha256;

@@ -76,7 +76,8 @@ impl Keys {
     }
 
     fn match_any(&self, key: &[u8], needed: Permissions) -> bool {
-        // An empty vector has a dangling pointer, and a masked load from it costs 60 ns in glibc's AVX-512 memcmp.
+        // Skip comparing an empty prefix: glibc's AVX-512 `memcmp` takes 60 ns on the dangling pointer of an empty
+        // `Vec`.
         let rest = match self.common.is_empty() {
             true => Some(key),
             false => key.strip_prefix(self.common.as_slice()),

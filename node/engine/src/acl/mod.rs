@@ -9,8 +9,8 @@
 //!   shared.rs   cluster-wide users and roles
 //! ```
 //!
-//! Every path to a handler goes through `shard/admission.rs`, which calls this module. Requests of unrestricted users
-//! skip the check: [`Login`] caches their access level.
+//! Before any command handler runs, `shard/admission.rs` checks the request with this module. Requests of unrestricted
+//! users skip the check: [`Login`] caches their access level.
 
 mod accounts;
 mod channels;

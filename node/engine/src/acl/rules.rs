@@ -23,9 +23,9 @@ pub enum RuleError {
     NoSuchPassword,
     /// The password hash is not a hex-encoded SHA-256.
     InvalidHash,
-    /// `+config|get|x`
+    /// A rule restricts the first argument of a subcommand, as in `+config|get|x`.
     FirstArgumentOfSubcommand,
-    /// `db=-1`
+    /// A database number is negative or too large, as in `db=-1`.
     DatabaseOutOfRange,
     /// `role=` names a role that does not exist.
     NoSuchRole,

@@ -21,7 +21,7 @@ pub struct Selector {
 pub enum RuleFormat {
     /// For ACL LIST.
     Display,
-    /// For a file. Words in parentheses are quoted because they are parsed twice on load.
+    /// For a file. Words in parentheses are quoted, because loading splits and unquotes that text separately.
     File,
 }
 

@@ -1,11 +1,11 @@
-//! Converts users and roles to and from cluster-wide settings. A definition is the rules of a line in an ACL file, so it
-//! has password hashes but no passwords.
+//! Converts users and roles to and from cluster-wide settings, which Raft replicates to every node. A *definition* is
+//! an ACL file line without the leading `user name` or `role name`, so it has password hashes but no passwords.
 
 use almandine_cluster::topology::{SettingKey, SettingKind, SettingValue};
 
 use super::{AclSnapshot, ChangeError, Defaults, RuleFormat};
 
-/// Roles have no `reset` rule.
+/// The rules that clear a role, because `reset` is valid only for users.
 const RESET_ROLE: &[u8] = b"clearselectors resetkeys resetchannels alldbs -@all";
 
 impl AclSnapshot {

@@ -385,6 +385,7 @@ fn requires_auth_while_default_user_has_password() {
 
 #[test]
 fn exec_conditions_require_read_permission() {
+    // As in Valkey, EXEC takes conditions on keys: `NX key`, `XX key` and `IFEQ key value`.
     let acl = acl(&["user bob on >p +@all ~own:* %W~others:*"]);
     let bob = acl.user(b"bob").expect("user exists");
     assert!(bob.may_call(&[b"exec"]));

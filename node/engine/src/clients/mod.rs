@@ -51,7 +51,7 @@ pub struct Client {
     pub query_buffer: AtomicU64,
     /// Reply bytes not yet written to the socket.
     pub output_buffer: AtomicU64,
-    /// Bytes allocated for the two buffers and for replies that wait for the journal.
+    /// Bytes allocated for the query and output buffers, and for replies held back until their writes are durable.
     pub buffer_memory: AtomicU64,
     /// Unix time in milliseconds at which the output buffer exceeded its soft limit, or 0 while it is below.
     pub over_soft_limit_since_ms: AtomicI64,
@@ -93,7 +93,7 @@ pub struct Profile {
     pub no_evict: bool,
     /// CLIENT NO-TOUCH.
     pub no_touch: bool,
-    /// The client requested this node's promotion and stays connected when it happens.
+    /// The client requested this replica's promotion, so it is exempt when the promotion disconnects clients.
     pub wants_promotion: bool,
     /// READONLY.
     pub is_readonly: bool,
@@ -316,7 +316,7 @@ impl Clients {
         self.unevictable_memory.load(Ordering::Relaxed)
     }
 
-    /// Sets [`Clients::unevictable_memory`]. Only the first command thread calls this.
+    /// Sets [`Clients::unevictable_memory`]. Only one thread calls this, so updates do not race.
     pub fn set_unevictable_memory(&self, bytes: u64) {
         self.unevictable_memory.store(bytes, Ordering::Relaxed);
     }

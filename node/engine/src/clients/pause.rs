@@ -42,7 +42,7 @@ pub struct Pause {
     /// Deadlines for writes and for all commands, in Unix milliseconds. Derived from `active`.
     writers_until_ms: AtomicI64,
     all_until_ms: AtomicI64,
-    /// Number of times that a pause was ended early.
+    /// Number of calls to `wake`, which include every pause that was ended before its deadline.
     ended: AtomicU64,
     /// Waiting clients by ID.
     waiting: Mutex<BTreeMap<u64, Waker>>,

@@ -12,9 +12,9 @@ const SHARE_THRESHOLD: usize = 8 << 10;
 /// Encoded messages, or the reply to a blocked command.
 #[derive(Debug, Clone)]
 pub enum Payload {
-    /// For one connection, which accounts for the memory.
+    /// For one connection, whose buffer memory includes it.
     Owned(Vec<u8>),
-    /// One message for many connections, accounted for once.
+    /// One message for many connections. The `MemoryCharge` counts it once toward client memory, until it is dropped.
     Shared(Arc<(Vec<u8>, MemoryCharge)>),
 }
 

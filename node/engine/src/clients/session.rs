@@ -35,8 +35,8 @@ pub struct Session {
     pub is_readonly: bool,
     /// CLIENT CAPA redirect: a replica may redirect the client to the primary.
     pub follows_redirects: bool,
-    /// The connection has run a command while this node was a primary with `ack-mode durable` or had no role yet, so
-    /// its client may expect linearizable reads.
+    /// The client may assume that this node is the primary and expect linearizable reads: it has run a command while
+    /// the node had no role yet, or was a primary that waits for replicas to confirm writes (`ack-mode durable`).
     pub has_seen_primary: bool,
     /// The client has published a pub/sub message to other nodes.
     pub has_published: bool,
@@ -60,7 +60,7 @@ pub struct Session {
     pub spliced: SplicedValues,
     /// Replication offset after this connection's last write batch.
     pub last_write_offset: u64,
-    /// HIMPORT PREPARE.
+    /// Named lists of hash fields from HIMPORT PREPARE, for which HIMPORT SET then supplies only the values.
     pub field_sets: Option<Box<FieldSets>>,
     /// Options received with REPLCONF.
     pub replconf: Option<Box<ReplconfOptions>>,

@@ -59,8 +59,8 @@ pub enum Force {
     /// Like `None` if the primary is reachable, otherwise like `Force`. Used by REPLICAOF NO ONE in a replication
     /// group.
     IfDown,
-    /// FORCE: committed by the voters, or by this node alone if the remaining voters cannot form a quorum and no data
-    /// is lost.
+    /// FORCE: does not involve the primary. Raft commits the promotion; without a quorum, this node promotes itself,
+    /// provided that no data is lost.
     Force,
     /// TAKEOVER: immediate, even if data is lost.
     Takeover,

@@ -6,7 +6,8 @@
 //!        └────────── ClusterRequest ──────────────┘   a requested change; the result returns to the command thread
 //! ```
 //!
-//! Views are immutable and replaced atomically. A batch of requests uses one view from start to finish.
+//! `ConfigActor` is the task that runs Raft. Views are immutable and replaced atomically. A batch of pipelined requests
+//! uses one view from start to finish.
 //!
 //! A *lease* is a quorum's time-limited permission for a primary to serve. A *replication group* is a single shard that
 //! clients use like a standalone server.
@@ -98,7 +99,7 @@ pub struct Observations {
     pub links: Vec<Link>,
     /// Cluster bus traffic.
     pub traffic: Traffic,
-    /// Members of this primary's in-sync set that lag. They stay in it while it would be smaller than `min-insync` without them.
+    /// Lagging members of this primary's in-sync set. They are not removed if that would leave fewer than `min-insync`.
     pub lagging: BTreeSet<NodeId>,
     /// Whether a majority of the voters is reachable.
     pub has_quorum: bool,
@@ -133,8 +134,8 @@ pub struct Failovers {
 const FAILOVERS_MAX: usize = 32;
 
 impl Observations {
-    /// Records a change of primary. Failovers before `started_ms` (Unix time) are listed but not counted, because the
-    /// processes running at that time counted them.
+    /// Records a change of primary. Failovers before this process started (`started_ms`, Unix time) are listed but not
+    /// counted, so that a restart does not count them again.
     pub fn record_failover(&mut self, shard: ShardId, failover: FailoverRecord, started_ms: i64) {
         self.last_failovers.insert(shard, failover);
         self.failovers.recent.push_front((shard, failover));
@@ -161,7 +162,7 @@ impl ClusterView {
                 .is_some_and(|shard| shard.external_primary.is_some())
     }
 
-    /// Returns whether this node's shard has slots, or imports some key by key.
+    /// Returns whether this node's shard owns slots, or has some in the IMPORTING state.
     pub fn serves_keys(&self) -> bool {
         self.own_shard()
             .is_some_and(|shard| !shard.slots.is_empty() || !shard.importing.is_empty())
@@ -269,7 +270,7 @@ impl Cluster {
         }
     }
 
-    /// Only the command thread that owns the keys calls this.
+    /// Sets the result of `has_complete_dataset`. Only the command thread that owns the keys calls this.
     pub(crate) fn set_complete(&self, has_complete_dataset: bool) {
         let completeness = match has_complete_dataset {
             true => COMPLETE,

@@ -1,4 +1,5 @@
-//! Accounts for the pub/sub messages that wait for other nodes, so that publishers slow down instead of losing them.
+//! Counts the bytes of pub/sub messages queued for other nodes. Above a limit, publishers wait, so that messages need
+//! not be dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -29,7 +30,7 @@ pub struct Reservation {
 }
 
 impl Relay {
-    /// Returns the bytes queued for the slowest node.
+    /// Returns the bytes of the messages that are still queued for at least one node.
     pub fn queued_bytes(&self) -> usize {
         self.queued_bytes.load(Ordering::Relaxed)
     }
@@ -48,6 +49,7 @@ impl Relay {
         self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         Reservation {
             relay: self.clone(),
+            // Counted like replication buffers, which are exempt from `maxmemory`.
             charge: MemoryCharge::new(Account::Replication, bytes),
         }
     }

@@ -7,7 +7,7 @@ use almandine_cluster::topology::{SettingKey, SettingsDigest};
 
 #[derive(Debug, Clone, Default)]
 pub struct SettingsStatus {
-    /// This node's digest, once it has loaded its data.
+    /// Hashes of this node's users, libraries and parameters; `None` until it has loaded its data.
     pub own: Option<SettingsDigest>,
     /// The digests of the connected members.
     pub peers: BTreeMap<NodeId, SettingsDigest>,

@@ -99,7 +99,7 @@ impl SlotDistribution {
         self.ranges.store(None);
     }
 
-    /// Requests that the slots be redistributed, because a command thread has become empty.
+    /// Requests that the slots be redistributed, because a command thread has no keys left.
     pub fn request_rebalance(&self) {
         self.needs_rebalance.store(true, Ordering::Release);
     }
@@ -114,7 +114,7 @@ impl SlotDistribution {
         self.distributions.load(Ordering::Relaxed)
     }
 
-    /// Returns the total size of all command threads but the first.
+    /// Returns the total keyspace size of all command threads but the first.
     pub fn secondary_size(&self) -> KeyspaceSize {
         *self
             .secondary_size

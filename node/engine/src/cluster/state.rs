@@ -18,7 +18,7 @@ use crate::cluster::{Cluster, ClusterView};
 pub struct ClusterState {
     /// The view at the start of the current batch of requests, or `None` on a standalone node.
     cluster_view: Option<Arc<ClusterView>>,
-    /// The view if slots are exposed to clients, or `None` if they see a single server.
+    /// The same view in cluster mode; `None` in a replication group or on a standalone node.
     pub(crate) slots: Option<Arc<ClusterView>>,
     /// The topology with the current command's changes applied, or `None` if it has requested none.
     draft: Option<Topology>,
@@ -34,7 +34,7 @@ pub struct ClusterState {
 }
 
 impl ClusterState {
-    /// Creates the state from the current view. `is_cluster` is whether slots are exposed to clients.
+    /// Creates the state from the current view. `is_cluster` is true only in cluster mode.
     pub fn new(cluster: Option<&Cluster>, is_cluster: bool) -> ClusterState {
         let mut state = ClusterState::default();
         state.refresh(cluster, is_cluster);
@@ -52,7 +52,7 @@ impl ClusterState {
         std::mem::replace(&mut self.cluster_view, cluster_view)
     }
 
-    /// Whether clients see slots.
+    /// Whether the node is in cluster mode, rather than in a replication group or standalone.
     #[inline]
     pub(crate) fn is_cluster(&self) -> bool {
         self.slots.is_some()
@@ -68,7 +68,7 @@ impl ClusterState {
         self.cluster_view.as_ref()
     }
 
-    /// Returns the view for this batch if slots are exposed to clients.
+    /// Returns the view for this batch, or `None` outside cluster mode.
     pub fn slots(&self) -> Option<&Arc<ClusterView>> {
         self.slots.as_ref()
     }
@@ -91,8 +91,8 @@ impl ClusterState {
         self.draft.as_ref().or(committed)
     }
 
-    /// Validates `change` against the draft and, if valid, queues a proposal. The result holds unless a concurrent
-    /// change commits first.
+    /// Applies `change` to `draft` and, if it is valid, queues a Raft proposal. Committing it gives the same result,
+    /// unless a concurrent change commits first.
     pub fn propose(&mut self, change: Change) -> Result<Applied, Refusal> {
         let applied = self.draft_mut()?.apply(&change)?;
         self.push_proposal(Proposal::Change(change));
@@ -109,7 +109,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Queues a change that cannot be applied to the draft.
+    /// Queues a change that is not a plain topology edit, such as MEET or FAILOVER, so `draft` does not show it.
     pub fn request(&mut self, change: ClusterChange) {
         self.changes.push(change);
     }

@@ -130,7 +130,7 @@ pub(super) fn assign(call: &Call<'_>, chosen: &[Assignment<'_>]) -> CommandResul
         };
         let tls_param = changed.iter().find(|name| name.starts_with("tls-"));
         let credentials = tls_param.map(load).transpose()?;
-        // The last step that can fail, because it releases the locks of the old file names.
+        // No later step may fail: this releases the locks on the old RDB and AOF paths, which is not rolled back.
         switch_files(call, &after, &changed)?;
         if let Some(credentials) = credentials {
             call.services.replace_credentials(credentials);
@@ -143,7 +143,8 @@ pub(super) fn assign(call: &Call<'_>, chosen: &[Assignment<'_>]) -> CommandResul
     Ok(())
 }
 
-/// Locks the data files named by the new configuration `after`. `changed` lists the modified parameters.
+/// Locks the RDB and AOF paths of the new configuration `after` against other processes. `changed` lists the modified
+/// parameters.
 fn switch_files(call: &Call<'_>, after: &Params, changed: &[String]) -> CommandResult {
     let first_of = |names: &[&str]| changed.iter().find(|name| names.contains(&name.as_str()));
     if let Some(name) = first_of(&["dir", "dbfilename"])

@@ -131,6 +131,7 @@ fn set_protocol(call: &mut Call<'_>, version: Version) {
 /// Writes the HELLO reply. It identifies the server as Redis because clients select features by these fields.
 fn write_hello(call: &mut Call<'_>) {
     let (id, version) = (call.session.id() as i64, call.session.version);
+    // As in Redis, the reply has no `role` field in Sentinel mode.
     let has_role = call.services.mode().has_role();
     call.reply.map(6 + usize::from(has_role));
     for (name, value) in [

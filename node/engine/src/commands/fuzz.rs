@@ -162,8 +162,8 @@ const KEYS: &[&str] = &[
     "absent",
 ];
 
-/// Builds a populated fixture. The seed selects the table layout and whether the node is standalone, a primary or a
-/// replica.
+/// Builds a populated fixture. The seed selects whether keys are partitioned by slot, and whether the node is
+/// standalone, a primary (node 1 of the test cluster) or a replica (node 4).
 fn populated_fixture(seed: u64) -> Fixture {
     let mut fixture = match seed % 4 {
         0 => Fixture::by_slot(),
@@ -433,8 +433,8 @@ fn handlers_survive_arbitrary_arguments() {
     let never_accepted: Vec<&str> = never_accepted
         .map(|(target, _)| target.command.name)
         .collect();
-    // Some commands need input that the generator cannot produce: a checksummed payload, a script digest or a past
-    // event.
+    // Allow one command in 12 never to succeed: some need a checksummed payload, a script digest or earlier server
+    // state that the generator cannot produce.
     assert!(
         never_accepted.len() * 12 < targets.len(),
         "no generated request was accepted by {never_accepted:?}"

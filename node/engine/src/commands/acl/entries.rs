@@ -1,4 +1,6 @@
 //! Command table entries for ACL.
+//!
+//! `Run::Node` handlers use node-wide state and no keys. `secrets` selects the arguments to redact in logs.
 
 use almandine_catalog::{Flags, Group, Secrets, Traits};
 

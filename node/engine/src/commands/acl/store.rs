@@ -16,7 +16,8 @@ const NO_FILE: CommandError = CommandError::new(
      configuration.",
 );
 
-/// Replaces all users with those in the ACL file and the cluster-wide ones. Changes nothing on an error.
+/// Replaces all users with those in the ACL file plus those replicated through Raft (CLUSTER SETTINGS). Changes nothing
+/// on an error.
 pub(super) fn load(call: &mut Call<'_>) -> CommandResult {
     if call.params.aclfile.is_empty() {
         return Err(NO_FILE);

@@ -1,4 +1,4 @@
-//! Array commands that access elements by index.
+//! Commands that access the elements of an array, Redis 8.8's sparse sequence of strings, by index.
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;
@@ -183,7 +183,8 @@ pub(super) fn arlen(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// Uses Redis's field names, which describe its layout: a directory of dense and sparse slices.
+/// Handles ARINFO. The reply's fields describe Redis's encoding, a directory of slices (fixed-size index ranges) that
+/// are dense or sparse. Here every slice is reported as sparse.
 pub(super) fn arinfo(call: &mut Call<'_>) -> CommandResult {
     let is_full = match call.args.len() {
         2 => false,

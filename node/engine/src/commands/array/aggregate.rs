@@ -1,7 +1,7 @@
 //! AROP: aggregates over a range of an array.
 //!
-//! To match Redis, sums use x86 `long double` arithmetic, and the elements that Redis stores as doubles are rounded
-//! first.
+//! To match Redis, sums use x86 `long double` arithmetic. Redis stores some decimal elements as doubles instead of
+//! text, so those are rounded to `f64` before use.
 
 use almandine_catalog::CommandError;
 use almandine_protocol::number::{self, LongDouble};
@@ -15,6 +15,7 @@ const NO_VALUE: CommandError = CommandError::new("ERR MATCH requires a value arg
 #[derive(Debug, Clone, Copy)]
 enum Operation {
     Sum,
+    /// MIN or MAX. The function returns whether the first number should replace the second as the result.
     Extreme(fn(Number, Number) -> bool),
     /// A bitwise operation on the integer parts.
     Bits(fn(i64, i64) -> i64),

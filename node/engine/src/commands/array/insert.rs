@@ -1,4 +1,7 @@
 //! Commands that use an array's insertion cursor instead of explicit indexes.
+//!
+//! An array (Redis 8.8) is a sparse sequence of strings. Its cursor is the index that the next ARINSERT writes. ARRING
+//! wraps the cursor at a given size, as in a ring buffer.
 
 use almandine_catalog::CommandError;
 use almandine_catalog::events::Class;

@@ -62,5 +62,6 @@ fn huge_index_is_cheap() {
         .expect("MEMORY USAGE should return an integer");
     assert!(memory < 500, "{memory}");
     let all = "ARDELRANGE a 0 18446744073709551614";
+    // The format is `number of changes | keyspace events`.
     assert_eq!(fixture.side_effects(all), "2 | ardelrange a, del a");
 }

@@ -60,6 +60,7 @@ pub(super) fn bitop(call: &mut Call<'_>) -> CommandResult {
         }
         call.changes
             .before_overwrite(call.dbs, call.db, target, Kind::String);
+        // `Edited` is a string with the `raw` encoding; `None` means no TTL.
         call.dbs[call.db].insert(target, Value::Edited(result), None);
         call.changes.modified(call.db, target, Class::STRING, "set");
     } else if db.delete(target) {

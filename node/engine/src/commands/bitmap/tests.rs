@@ -99,7 +99,7 @@ fn bits_of_a_range_are_counted_and_found() {
 fn strings_are_combined_bit_by_bit() {
     for seed in 0..400 {
         let mut rng = Rng::new(seed);
-        // Occasionally exceed the block size.
+        // Occasionally use strings longer than the blocks in which `combine` processes its input.
         let max_len = match seed % 40 {
             0 => 150_000,
             _ => [20, 5000][rng.below(2)],

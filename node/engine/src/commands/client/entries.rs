@@ -1,4 +1,6 @@
 //! Command table entries for CLIENT.
+//!
+//! `KEEPS_CLIENT_CACHING` marks commands that do not consume a preceding CLIENT CACHING, so it applies to the next one.
 
 use almandine_catalog::{Acl, ArgNote, Flags, Group, Traits};
 

@@ -16,6 +16,7 @@ pub(in crate::commands) fn kill(call: &mut Call<'_>) -> CommandResult {
             addr: Some(call.args.at(2).to_vec()),
             ..Filter::default()
         };
+        // The old `CLIENT KILL addr` form does not skip the calling client.
         if kill_matching(call, &filter, false) == 0 {
             return Err(CommandError::new("ERR No such client"));
         }

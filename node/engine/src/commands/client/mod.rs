@@ -209,6 +209,7 @@ pub(in crate::commands) fn unblock(call: &mut Call<'_>) -> CommandResult {
         };
         waiter.record_stats(call.stats, reply_bytes.len(), failed, call.now_ms);
         let client = &waiter.session.client;
+        // `false`: this reply reveals no data, so it need not wait for writes to become durable.
         call.registries.outgoing.unblock(client, reply_bytes, false);
     }
     Ok(())

@@ -24,8 +24,8 @@ pub(in crate::commands) fn tracking(call: &mut Call<'_>) -> CommandResult {
     if call.args.is(2, "on") {
         modes.check(call.session.tracking, call.registries.tracking.get(id))?;
         call.session.tracking = modes.next_state(call.session.tracking);
-        // The batch may have started with no tracking clients, and its later commands may modify the keys that this
-        // client reads.
+        // Start recording modified keys now. Recording is off if this batch of pipelined requests started with no
+        // client watching or tracking keys, and its later writes would then send no invalidations.
         call.changes.watched = true;
         let options = Options {
             redirect: modes.redirect,

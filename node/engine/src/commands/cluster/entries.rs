@@ -10,7 +10,7 @@ pub(super) const MUTATION: Flags = Flags::ADMIN
     .union(Flags::NO_ASYNC_LOADING)
     .union(Flags::STALE);
 const QUERY: Flags = Flags::STALE;
-/// Tools also query nodes that are loading a dataset.
+/// Flags of the queries that also work while the dataset is loading, which cluster tools rely on.
 const QUERY_LOADING: Flags = Flags::LOADING.union(Flags::STALE);
 pub(super) const ADMIN: Flags = Flags::ADMIN.union(Flags::STALE);
 const ADMIN_LOADING: Flags = ADMIN.union(Flags::LOADING);

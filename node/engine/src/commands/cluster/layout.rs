@@ -49,7 +49,8 @@ fn layout(call: &mut Call<'_>) -> CommandResult {
     propose(call, Change::Goal { change, at_ms })
 }
 
-/// Refuses a layout whose shards could never accept a write.
+/// Refuses a layout with too few replicas for a shard to accept writes. With `ack-mode durable`, a write needs
+/// `min-insync` up-to-date nodes, including the primary.
 fn check_writable(call: &Call<'_>, layout: Layout) -> CommandResult {
     let is_durable = call.params.ack_mode == "durable"
         || topology(call)?

@@ -93,11 +93,13 @@ pub(super) fn reset(call: &mut Call<'_>) -> CommandResult {
         return Err(CommandError::new(text));
     }
     let topology = call.cluster.topology().ok_or(DISABLED)?;
+    // Outside cluster mode, the node is in a replication group: one primary and its replicas.
     if !call.cluster.is_cluster() && topology.is_primary(node) && topology.members().len() > 1 {
         return Err(CommandError::new(
             "ERR The primary of a group cannot be reset: run FAILOVER first, or reset its replicas",
         ));
     }
+    // False on a replica, whose keys are only a copy and may be flushed.
     let owns_keys = topology.owns_keys(node);
     if owns_keys && call.dbs.iter().any(|db| db.visible_len() > 0) {
         return Err(CommandError::new(

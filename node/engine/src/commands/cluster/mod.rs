@@ -6,9 +6,9 @@
 //!   scan.rs        CLUSTERSCAN
 //!   slots.rs       ADDSLOTS, DELSLOTS, SETSLOT, ...
 //!   migration/     MIGRATION, MIGRATESLOTS, FLUSHSLOT, TRIMSLOTS, ...
-//!   layout.rs      LAYOUT
+//!   layout.rs      LAYOUT: target numbers of shards and replicas
 //!   members.rs     MEET, FORGET, REPLICATE, RESET, epochs
-//!   quarantine.rs  QUARANTINE
+//!   quarantine.rs  QUARANTINE: unreplicated writes saved before a resync
 //!   client.rs      READONLY, READWRITE, ASKING
 //!   entries.rs     command table entries
 //! ```

@@ -40,6 +40,7 @@ fn describe(file: &QuarantineFile) -> ReplyValue {
     ReplyValue::Map(vec![
         ("file", file.name().into()),
         ("node", suffix.node.clone().into()),
+        // `term` is a replication ID, not a Raft term. `from` and `to` are replication offsets.
         ("term", suffix.replid.to_string().into()),
         ("from", suffix.from.into()),
         ("to", suffix.to.into()),

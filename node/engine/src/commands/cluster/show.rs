@@ -182,6 +182,7 @@ pub(super) fn voters(call: &mut Call<'_>) -> CommandResult {
     let failovers = failovers.map(|(shard, last)| failover(*shard, last));
 
     let value = ReplyValue::Map(vec![
+        // A failover forced without a quorum starts a new Raft history, called a generation.
         ("generation", generation.counter.into()),
         ("generation-maker", generation.creator.to_hex().into()),
         ("term", term.into()),
@@ -197,6 +198,7 @@ pub(super) fn voters(call: &mut Call<'_>) -> CommandResult {
         ("failed", names(nodes_with(Verdict::Failed))),
         ("failovers", ReplyValue::Array(failovers.collect())),
         (
+            // How many more voters can fail before the quorum is lost.
             "spare-voters",
             (observations.availability.spare_voters as u64).into(),
         ),
@@ -225,7 +227,7 @@ pub(super) fn show_help(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-/// The help text of Redis 8.2, plus VOTERS, QUARANTINE and FAILOVER ABORT.
+/// The help text of Redis 8.2, plus the additional subcommands of this server.
 const HELP: &[(&str, &[&str])] = &[
     (
         "COUNTKEYSINSLOT <slot>",

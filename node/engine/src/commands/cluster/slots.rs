@@ -64,7 +64,7 @@ fn parse_ranges(call: &Call<'_>) -> Result<Vec<Slot>, CommandError> {
     }
     let within =
         |range| Slot::all().filter(move |slot| std::ops::RangeInclusive::contains(&range, slot));
-    // One more than all slots is enough for the caller to find a duplicate.
+    // Bound the allocation: a list with more entries than there are slots already contains a duplicate to report.
     Ok(bounds
         .into_iter()
         .flat_map(within)

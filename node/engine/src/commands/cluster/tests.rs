@@ -1,4 +1,5 @@
-//! Tests of CLUSTER commands against a fixed topology: three shards, the first of which has a replica.
+//! Tests of CLUSTER commands against a fixed topology: nodes 1 to 3 are primaries, and node 4 is a replica of node 1.
+//! `cluster_view(n)` is the cluster as node `n` sees it, and `name(n)` is its node ID.
 
 use almandine_cluster::machine::Proposal;
 use almandine_cluster::topology::Change;

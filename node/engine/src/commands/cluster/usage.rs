@@ -40,6 +40,7 @@ pub(super) fn slot_stats(call: &mut Call<'_>) -> CommandResult {
     let stats = call.stats.slots.as_ref();
     let metrics: &[Metric] = match stats {
         Some(_) => &Metric::ALL,
+        // Without `cluster-slot-stats-enabled`, only the key count is available.
         None => &Metric::ALWAYS,
     };
     let usage = |slot: Slot| SlotUsage {

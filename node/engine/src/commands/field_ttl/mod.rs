@@ -128,7 +128,7 @@ impl CollectionMut<'_> {
 }
 
 /// Records that `deleted` elements were removed from the key at argument 1, and deletes the key if it is now empty.
-/// `elements` is needed only if [`super::Changes::notifies_subkeys`].
+/// `elements` may be empty unless keyspace notifications name the affected hash fields, called subkeys.
 pub(super) fn record_removed(
     call: &mut Call<'_>,
     kind: ElementKind,

@@ -32,7 +32,8 @@ pub(in crate::commands) fn parse_expiry(
     if value < 0 {
         return Err(TIME_NEGATIVE);
     }
-    // `now_ms` is 0 when replaying writes. Skip the limit then, because Valkey allows later times.
+    // `now_ms` is 0 when applying the AOF or the replication stream. Skip the limit then, because the write may come
+    // from Valkey, which allows later times.
     let last = match call.now_ms {
         0 => i64::MAX,
         _ => EXPIRY_MAX_MS,

@@ -37,7 +37,7 @@ fn reply_expiry(
     convert: impl Fn(i64) -> i64,
 ) -> CommandResult {
     let (db, key) = (&mut call.dbs[call.db], call.args.at(1));
-    // Use a read lookup, so that a running snapshot need not save the key first.
+    // Avoid `collection_mut`: a lookup for writing makes a running snapshot serialize the key first.
     let (hash, set) = match kind {
         ElementKind::Fields => (db.hash(key)?, None),
         ElementKind::Members => (None, db.set(key)?),

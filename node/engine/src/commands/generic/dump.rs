@@ -136,8 +136,8 @@ fn put(call: &mut Call<'_>, value: Value, expire_at: Option<i64>, options: Optio
     if !is_relative && is_portable {
         return;
     }
-    // Replicas and AOF readers may be older than the payload's producer, and their clocks differ. Propagate a portable
-    // payload and an absolute time.
+    // Replicas and AOF readers may not know the payload's RDB version, and their clocks differ. Propagate a payload in
+    // this server's RDB version, and an absolute expiry time.
     let mut reencoded = Vec::new();
     if !is_portable && let Some(value) = db.view(key) {
         rdb::dump_for(
@@ -203,6 +203,7 @@ mod tests {
     #[test]
     fn propagates_absolute_ttl_and_portable_payload() {
         let mut fixture = Fixture::new();
+        // Expectations are `number of changes | keyspace events | commands propagated instead of the request`.
         let now_ms = fixture.now_ms;
         for (line, expected) in [
             (format!("RESTORE k 0 {TEN}"), "1 | restore k".to_owned()),
@@ -252,7 +253,7 @@ mod tests {
         assert_eq!(fixture.run("OBJECT IDLETIME k"), ":0\r\n");
     }
 
-    /// Redis 8.10 propagates compact hashes without a checksum.
+    /// Redis 8.10 replicates some hashes as RESTORE payloads whose checksum is zero.
     #[test]
     fn accepts_zero_checksum_and_reports_unsupported_types() {
         let mut fixture = Fixture::new();

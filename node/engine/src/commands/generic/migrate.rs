@@ -28,7 +28,7 @@ struct Options<'a> {
     copies: bool,
     replaces: bool,
     auth: Option<Vec<&'a [u8]>>,
-    /// The position of SLOTS or SLOTSRANGE.
+    /// The argument index of SLOTS or SLOTSRANGE, which move entire slots, as in Microsoft's Garnet server.
     slots_at: Option<usize>,
 }
 

@@ -171,7 +171,8 @@ impl Cell {
 
     /// Returns the cell at the given offset, wrapping around the edges of the map.
     pub(super) fn neighbour(self, east: i32, north: i32) -> Cell {
-        // Do not wrap an unchanged coordinate: on the edge of the map it is one past the last index.
+        // Do not wrap an unchanged coordinate. A point exactly on the eastern or northern edge has index `2^bits`,
+        // which would become 0.
         let moved = |at: u32, by: i32| match by {
             0 => at,
             _ => at.wrapping_add_signed(by) % (1 << self.bits),

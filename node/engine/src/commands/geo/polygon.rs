@@ -11,8 +11,8 @@ const VERTICES_PER_BAND: usize = 8;
 /// An edge is listed in every band it touches. The band count is halved until the average per edge is at most this.
 const BANDS_PER_EDGE: usize = 4;
 
-/// Work limits for polygons whose edges span most latitudes, where bands do not help. Each point may test `EDGES_FREE`
-/// edges; beyond that, a search may test `EDGES_MAX` in total, which takes under a second.
+/// Work limits for polygons whose edges span most latitudes, where bands do not help. Each point may test
+/// `EDGES_PER_POINT` edges; beyond that, a search may test `EDGES_MAX` in total, which takes under a second.
 const EDGES_PER_POINT: usize = 64;
 const EDGES_MAX: usize = 1 << 26;
 

@@ -73,7 +73,7 @@ fn count_one(call: &mut Call<'_>) -> Result<u64, CommandError> {
         return Ok(0);
     };
     if let Some(count) = hyperloglog::cached_cardinality(bytes) {
-        // As in Redis, OBJECT ENCODING reports `raw` afterwards.
+        // The empty edit converts the string to `raw`, which OBJECT ENCODING reports in Redis after PFCOUNT.
         if db.string_encoding(key) == Some(StringEncoding::Embstr) {
             db.edit_string(key, |_| ())?;
         }

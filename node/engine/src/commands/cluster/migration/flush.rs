@@ -67,7 +67,8 @@ fn trimslots(call: &mut Call<'_>) -> CommandResult {
         return Err(CommandError::new("ERR invalid number of ranges"));
     }
     let slots = parse_ranges(call, 3)?;
-    // An AOF that Redis wrote may trim a slot that this node has since been assigned again.
+    // Skip the ownership check while loading: an AOF written by Redis may contain TRIMSLOTS for a slot that this node
+    // has since regained.
     let view = call
         .cluster
         .slots()
@@ -96,6 +97,7 @@ fn delete(call: &mut Call<'_>, slots: &SlotSet) -> Result<(Removed, u64), Comman
     }
     let (mut removed, mut count) = (Removed::default(), 0);
     for slot in slots.iter() {
+        // Start at cursor 0, with no limit on the number of keys.
         let keys = call.dbs[0].remove_from_slot(slot.into(), &mut 0, usize::MAX, &mut removed);
         count += keys.len() as u64;
         for batch in keys.chunks(BATCH_KEYS) {

@@ -152,6 +152,7 @@ fn slotstate(call: &mut Call<'_>) -> CommandResult {
             .cluster
             .slots()
             .is_some_and(|view| view.routing.is_migrating_or_importing(slot));
+    // Garnet's notation: `x` unassigned, `=` stable, `>` migrating, `<` importing.
     let state = match topology.owner(slot).map(|(_, shard)| shard.primary) {
         None => format!("{slot} x "),
         Some(owner) if !is_moving => format!("{slot} = {owner}"),

@@ -172,7 +172,7 @@ fn describe(job: &Migration, is_source: bool) -> ReplyValue {
         ("last_ack_time", (job.updated_ms / 1000).into()),
         ("state", state.into()),
         ("message", job.last_error.clone().unwrap_or_default().into()),
-        // There is no fork, and no stream that waits for the end of a snapshot.
+        // Always 0: a migration does not fork, and does not buffer writes until its snapshot has been sent.
         ("cow_size", ReplyValue::Integer(0)),
         ("remaining_repl_size", ReplyValue::Integer(0)),
     ])

@@ -215,8 +215,8 @@ fn inputs_of_published_vulnerabilities_are_harmless() {
     }
 }
 
-/// Keys that all collide are traversed in an order that depends only on the order of insertion. So if the hash skips a
-/// position, two sets of keys that differ only there are traversed alike.
+/// Builds two tables whose keys differ only at one byte position. If the hash ignored that byte, all keys would
+/// collide, and `pairs` would visit both tables in the same order, determined by insertion alone.
 #[test]
 fn the_string_hash_depends_on_every_byte() {
     let source = "

@@ -78,7 +78,7 @@ pub trait Deployment {
         value.trim().parse().ok()
     }
 
-    /// Parses CLUSTER VOTERS.
+    /// Parses CLUSTER VOTERS, Almandine's command that lists the Raft leader and voters.
     fn raft_status(&self, node: usize) -> Option<RaftStatus> {
         let reply = self.query(node, "CLUSTER VOTERS")?.elements()?;
         let field = |name: &str| {

@@ -250,6 +250,7 @@ impl Route {
             .and_then(Value::integer)
             .is_some_and(|count| count > 0);
         match reply {
+            // UNCERTAIN means that the write ran but was not confirmed as durable, so it may be kept or lost.
             Value::Error(reason) if reason.starts_with(b"UNCERTAIN ") => Attempt::Indeterminate,
             Value::Error(reason) => Attempt::Refused(reason),
             reply => Attempt::Done {

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-/// The first and the longest delay. A new primary accepts replicas a few milliseconds after they learn of it, and with
-/// `ack-mode durable` writes wait for them.
+/// The first and the longest delay. The first is short because a replica may dial its new primary a few milliseconds
+/// too early, and with `ack-mode durable` writes wait until the replica has connected.
 const DELAYS: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(500)];
 /// A link must stay up for this long to reset the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(1);

@@ -217,7 +217,8 @@ impl Exchange {
         unsafe { &mut *ffi::lua_touserdata(state, ffi::lua_upvalueindex(1)).cast::<Exchange>() }
     }
 
-    /// Returns the exchange from the registry, for code without the upvalue, such as the hook.
+    /// Returns the exchange from the Lua registry (a table that scripts cannot reach), for code without the upvalue,
+    /// such as the debug hook.
     ///
     /// # Safety
     /// The aliasing rules of [`Exchange::of`] apply.
@@ -270,7 +271,8 @@ pub(crate) const REPL_ALL: u8 = 3;
 /// The address of this static is the registry key. Its distinct value keeps it from being merged with another static.
 static REGISTRY_KEY: u8 = 1;
 
-/// An entry on the pattern matcher's backtracking stack.
+/// An entry on the backtracking stack of the Lua pattern matcher: what to undo or try next after a mismatch. `at` is an
+/// offset in the text, and `item` and `end` are offsets in the pattern.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ChoicePoint {
     /// Discard the last capture.

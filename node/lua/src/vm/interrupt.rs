@@ -31,6 +31,7 @@ pub(crate) unsafe fn should_abort(exchange: *mut Exchange) -> bool {
     unsafe {
         let deadline = (*exchange).deadline;
         let expired = deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        // `registered` is set only during FUNCTION LOAD, which times out instead of yielding.
         if expired && (*exchange).registered.is_some() {
             return true;
         }

@@ -183,7 +183,8 @@ pub(crate) fn format_general(x: f64, precision: c_int, text: &mut [u8; 64]) -> &
     &text[..length]
 }
 
-/// Calls the wrapped function in the wrapper's frame, so that its errors report the script's line.
+/// For a wrapper around a Lua library function: calls the original in the wrapper's own Lua stack frame, so that its
+/// errors report the script's line.
 ///
 /// # Safety
 /// The running function's first upvalue must be the wrapped function, which must not use upvalues.

@@ -84,7 +84,7 @@ impl Output<'_> {
     /// # Safety
     /// The stack has a free slot.
     pub(crate) unsafe fn push_string(&mut self) {
-        // The copy may need the memory that the buffer has reserved and not used.
+        // Lua copies the bytes. Free the buffer's unused capacity first, so that the copy fits in the memory limit.
         self.scratch.shrink(self.heap);
         // SAFETY: guaranteed by the callers of this function and of `new`.
         unsafe {

@@ -1,7 +1,9 @@
 //! Turns authenticated connections into links, unless they come from a second process with a member's node ID. [`Duplicates`]
 //! decides; this module closes links and dials.
 //!
-//! A peer's registered address is the one in the cluster topology.
+//! A peer's registered address is the one in the cluster topology. When a second process appears, this node dials that
+//! address to see which process is the member (`Challenge`). Reaching the first one proves that the second is a
+//! duplicate (`Confirm`). A watch is an idle connection that detects the exit of a peer's process.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;

@@ -171,6 +171,7 @@ impl Shared {
             .read_exact(&mut theirs)
             .await
             .map_err(greeting_error)?;
+        // A greeting without a process ID comes from an earlier release, which has no `Relay` connections.
         if purpose == Purpose::Relay
             && parse_greeting(&theirs).is_ok()
             && parse_process_id(&theirs).is_none()
@@ -226,6 +227,7 @@ impl Shared {
         let Frame { cluster, body, .. } = frame_reader.next().await?;
         self.counters.record_received(body.len());
         let is_expected = expected.is_none_or(|expected| expected == peer);
+        // Members may have swapped addresses, so a control link to any member of this cluster is accepted.
         if !is_expected && (cluster != self.cluster() || purpose != Purpose::Control) {
             return Err(LinkError::Rejected(DropReason::UnexpectedNode));
         }

@@ -261,6 +261,8 @@ impl LinkTask {
         }
     }
 
+    /// Compares both ends' views of the connection's addresses. If they match, no proxy or NAT is in between, and
+    /// `BusActor` can open a connection that detects the exit of the peer's process.
     fn check_endpoints(&self, peer: NodeId, own: Endpoints, theirs: &[u8]) {
         let addr = Endpoints::from_text(theirs).and_then(|theirs| own.direct_peer_addr(theirs));
         if let Some(addr) = addr {

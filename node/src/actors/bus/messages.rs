@@ -128,7 +128,8 @@ pub enum BusReport {
     LinkLost { peer: NodeId },
     /// The peer's process has definitely exited. Sent after [`BusReport::LinkLost`] and before any new link.
     ProcessExited { peer: NodeId },
-    /// The peer is now a different process, because the previous one was not at the address in the cluster topology.
+    /// A different process with the peer's node ID was found at the peer's address in the cluster topology. The links
+    /// to the previous process have been closed.
     ProcessReplaced { peer: NodeId },
     /// [`Meet`] has failed.
     Unreachable {

@@ -64,7 +64,9 @@ pub struct AcceptRelays(pub Recipient<Incoming>);
 #[rtype(result = "()")]
 pub struct AcceptMigrations(pub Recipient<Incoming>);
 
-/// Sends a frame to a node of an earlier release, over its only link. Replies false, and dials, if there is no such link.
+/// Sends pub/sub data over the ordinary bus link, to a node whose release has no relay connections. Such a node is
+/// recognized by its lack of a process ID. Replies false if the node is disconnected, in which case it is dialled, or
+/// has been upgraded.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub struct PostToEarlierRelease {

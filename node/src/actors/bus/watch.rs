@@ -137,8 +137,8 @@ impl BusActor {
         watches.filter(move |(_, watch)| (watch.peer, watch.addr.is_some()) == (peer, is_outbound))
     }
 
-    /// Closes the outbound watch connection that predates the peer's reconnect. If the host failed, it would stay open
-    /// forever.
+    /// Closes the outbound watch connection from before the peer reconnected. If the peer's host crashed, no FIN was
+    /// sent, so this idle connection would stay open forever.
     pub(super) fn drop_watch(&mut self, peer: NodeId) {
         for link in self.links.values_mut() {
             if link

@@ -301,6 +301,7 @@ impl ClusterDriver {
                     if std::mem::take(&mut has_changed) {
                         self.on_cluster_change();
                     }
+                    // `Ok` is the request's next proposal. `Err` is its final reply, which may report success.
                     match self.requests.on_result(client, outcome) {
                         Some(Ok(event)) => effects.extend(self.machine.handle(event)),
                         Some(Err(reply)) => self.send_reply(reply),
@@ -367,8 +368,8 @@ impl ClusterDriver {
         self.voter_status = Some(voter_status);
     }
 
-    /// Logs a new cluster protocol version and, on the Raft leader, what is new in the plan for reaching the declared
-    /// numbers of primaries and replicas.
+    /// Logs a new cluster protocol version. The Raft leader also logs new steps and obstacles on the way to the layout
+    /// (`goal`): the numbers of primaries and replicas requested with CLUSTER LAYOUT.
     fn log_plan(&self, previous: &Topology) {
         if self.topology.version() > previous.version() {
             info!(version = %self.topology.version(), "The cluster version was raised; earlier releases can no longer be members");
@@ -489,6 +490,7 @@ fn encode_frame(frame: &Frame) -> Payload {
         | Body::Failover(_)
         | Body::Publish(_)
         | Body::Switchover { .. } => Kind::Member,
+        // Gossip about changed addresses travels in a keepalive, whose body older releases ignore.
         Body::Moved(_) => Kind::Keepalive,
         _ => Kind::Join,
     };

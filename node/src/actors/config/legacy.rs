@@ -64,8 +64,8 @@ fn read(path: &Path) -> Result<Option<(NodesConf, String)>, String> {
 /// Moves the file at `path` aside unless it has Almandine's marker. `epoch` is the highest epoch in the node's own Raft
 /// log.
 ///
-/// The first release wrote no marker, so its file looks like that of Redis 7.0. Only the epoch shows whether Redis has
-/// run here since.
+/// The marker identifies a file that Almandine exported. Almandine's first release wrote none, so its file looks like
+/// that of Redis 7.0, and only a higher epoch shows that Redis has run in this directory since.
 ///
 /// # Errors
 /// Fails if another server has run in this directory and recorded a later epoch.

@@ -113,9 +113,8 @@ impl Membership {
 
 /// Persists the state machine's initial writes synchronously and returns the remaining effects.
 ///
-/// A recovered state machine exposes its last snapshot, in which the node that created the cluster may be the only
-/// member, and applies the rest of the log only once these writes are durable. That must happen before the topology is
-/// read.
+/// Until these writes are durable, a recovered state machine shows only the topology of its last Raft snapshot, which
+/// may list just the founding node. It then applies the rest of the log, so call this before reading the topology.
 fn replay(
     machine: &mut Machine,
     effects: Vec<Effect>,

@@ -13,7 +13,8 @@ use almandine_engine::node::effects::{ClusterRequest, SwitchoverRequest};
 use crate::actors::shard::ShardActor;
 
 /// CONFIG SET has published new values of these parameters. Sent by the command thread that ran it.
-/// Clones share the names, so that a flood of CONFIG SET puts only one message ahead of heartbeats.
+/// Clones share one set of names, and at most one message is queued. A flood of CONFIG SET therefore cannot delay the
+/// heartbeats that pass through the same mailbox.
 #[derive(Debug, Clone, Default, Message)]
 #[rtype(result = "()")]
 pub struct ParametersChanged(Arc<Mutex<BTreeSet<String>>>);

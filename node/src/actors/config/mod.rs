@@ -253,8 +253,8 @@ impl ConfigActor {
         }
     }
 
-    /// Resolves `cluster-seeds` if peers are missing. Some nodes must first load their data to learn whether they have
-    /// keys.
+    /// Resolves `cluster-seeds` if peers are missing. If joining depends on whether this node has keys, nothing happens
+    /// until its data is loaded.
     fn resolve_seeds(&self, me: Addr<Self>) {
         let seeds = self.node.params().cluster_seeds.clone();
         if seeds.is_empty()

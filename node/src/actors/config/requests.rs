@@ -48,7 +48,8 @@ struct Pending {
 }
 
 impl PendingRequests {
-    /// Starts a request. Returns its route, or the reply if it completes immediately.
+    /// Starts a request and returns its route. `Err` is the reply to a request that completes immediately, successfully
+    /// or not.
     pub(super) fn start(&mut self, request: ClusterRequest) -> Result<Route, ClusterReply> {
         let ticket = Some(request.ticket);
         match request.change {
@@ -95,8 +96,8 @@ impl PendingRequests {
         self.register(Pending::single(None))
     }
 
-    /// Handles a result. Returns the request's next proposal, the reply for its client, or `None` if no client is
-    /// waiting.
+    /// Handles a result. Returns the request's next proposal as `Ok`, its final reply (successful or not) as `Err`, or
+    /// `None` if no client is waiting.
     pub(super) fn on_result(
         &mut self,
         client: u64,

@@ -10,9 +10,11 @@ use std::time::{Duration, Instant};
 use super::ConnectionActor;
 use super::workers::Worker;
 
-/// Consecutive on-time requests after which polling starts. An attempt is a success if it serves as many again.
+/// Consecutive on-time requests after which polling starts. Polling that ends before it has served this many more
+/// counts as a failed attempt.
 const STREAK_MIN: u32 = 16;
-/// Multiplies the timeout until polling starts, because the interval then includes the wake-up that polling would save.
+/// Before polling starts, a request is on time within this multiple of the timeout, because the gap between requests
+/// still includes the thread's wake-up.
 const WARMUP_FACTOR: u32 = 4;
 /// Maximum number of requests between attempts.
 const BACKOFF_MAX: u32 = 4096;

@@ -57,6 +57,7 @@ impl ConnectionActor {
                 buffer: large.as_ref().map_or(&buffer, |large| &large.block),
                 batch: &batch,
             };
+            // A thread that ran none of the requests has refused the next one, which then goes to the first thread.
             let is_refused = progress.done == start;
             start = progress.done;
             self.remote_thread = self.command_thread_for(requests, start, is_refused);
@@ -81,7 +82,7 @@ impl ConnectionActor {
         }
     }
 
-    /// Forwards the messages that arrived after the connection moved.
+    /// Forwards the messages that arrived after the connection moved to a new actor on another worker thread.
     pub(super) fn forward(&mut self) {
         for message in mem::take(&mut self.late_messages) {
             self.client
@@ -135,6 +136,8 @@ impl Handler<BatchReply> for ConnectionActor {
         let used = consumed_bytes(&done.batch, done.progress.done);
         let end = consumed_bytes(&done.batch, done.batch.requests.len());
         if used < end {
+            // Put the requests that did not run back into the query buffer. A large argument is stored ahead of the
+            // rest of its request, so the original byte order must be restored if that request did not run.
             let rest = match large {
                 Some(large) if used == 0 => large.to_wire_order(end),
                 Some(large) => large.block[used..end].to_vec(),

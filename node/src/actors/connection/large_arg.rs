@@ -27,10 +27,10 @@ const SPLIT_THRESHOLD: usize = LARGE_ARG_MIN / 8;
 /// The size of the first read after a large argument. It is small because the next request may be large too, and the
 /// bytes from this read get copied.
 const FIRST_READ: usize = 1024;
-/// The full size is reserved once one part in this many has arrived. Until then the block doubles, so that merely
+/// The full size is reserved once `1 / RESERVE_DIVISOR` of it has arrived. Until then the block doubles, so that merely
 /// declaring a length costs nothing. The reservation takes address space, and memory only as bytes arrive.
 const RESERVE_DIVISOR: usize = 64;
-/// Space for the bytes that follow the argument: a divisor of its length, and a limit in bytes.
+/// `(divisor, limit)`: the block has `min(length / divisor, limit)` extra bytes for input that follows the argument.
 const TRAILING_SPACE: (usize, usize) = (32, 64 * 1024);
 
 /// The state of a large argument that is being read.

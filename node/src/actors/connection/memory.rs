@@ -6,7 +6,7 @@ use almandine_engine::process::buffers::{Account, MemoryCharge};
 
 use super::ConnectionActor;
 
-/// The memory that a connection has charged to [`Account::Clients`].
+/// A connection's contribution to the node-wide total of client memory, [`Account::Clients`].
 #[derive(Debug)]
 pub(super) struct BufferMemory {
     buffers: MemoryCharge,
@@ -37,7 +37,8 @@ impl ConnectionActor {
         for (gauge, bytes) in [
             (&self.client.query_buffer, self.query_buf.len()),
             (&self.client.output_buffer, self.outbox.len()),
-            // Shared messages are charged once, but every subscriber that retains them can be evicted for them.
+            // `allocated` excludes pub/sub messages that subscribers share, so that the total counts them once. For
+            // `maxmemory-clients` eviction, they count against every subscriber that still has them queued.
             (&self.client.buffer_memory, allocated.max(self.outbox.len())),
         ] {
             if gauge.load(Ordering::Relaxed) != bytes as u64 {

@@ -363,7 +363,7 @@ impl ConnectionActor {
                         return used;
                     }
                     if let Some(session) = &mut self.session {
-                        // The following requests are not at the start of the large argument's block.
+                        // `large_request` describes only the first request in `bytes`, which has now run.
                         session.large_request = None;
                     }
                     continue;

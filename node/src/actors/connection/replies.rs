@@ -1,7 +1,9 @@
 //! The reply path: holds replies until their writes are confirmed, sends them, and enforces output buffer limits.
 //!
-//! A write barrier is the replication offset that must be durable before output is sent. A replication group is a
-//! primary and its replicas with automatic failover, outside cluster mode.
+//! A write barrier is the replication offset that must be durable before output is sent. It is stale once `ack_epoch`
+//! has changed, which happens when the node gives up on its unconfirmed writes. The journal is the stream of writes
+//! that feeds the AOF and the replicas. A replication group is a primary and its replicas with automatic failover,
+//! outside cluster mode.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -55,9 +57,9 @@ impl ConnectionActor {
         }
     }
 
-    /// Returns whether the Raft log names this node as the primary of a shard with `ack-mode durable`. Such a node also
-    /// gives up on unconfirmed writes when too few replicas remain in sync, but its clients have no other primary to
-    /// reconnect to.
+    /// Returns whether the Raft log names this node as the primary of a shard with `ack-mode durable`. Such a node
+    /// gives up on unconfirmed writes when too few replicas remain in sync. That is not a demotion, so its clients stay
+    /// connected: there is no other primary to reconnect to.
     fn is_durable_primary(&self) -> bool {
         let view = self.node.cluster.as_ref().map(Cluster::cluster_view);
         view.is_some_and(|view| {
@@ -65,6 +67,8 @@ impl ConnectionActor {
         })
     }
 
+    /// Returns what happens to pub/sub messages after an unconfirmed write. `in_sync_count` is set only if writes wait
+    /// for replicas.
     fn message_policy(&self) -> MessagePolicy {
         let cluster = self.node.cluster.as_ref();
         match cluster.and_then(|cluster| cluster.cluster_view().in_sync_count) {

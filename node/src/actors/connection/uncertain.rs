@@ -14,9 +14,9 @@ pub(super) const DISK_FULL: &[u8] =
 /// The handling of pub/sub messages that follow an unconfirmed write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MessagePolicy {
-    /// Async mode: messages are delivered anyway.
+    /// With `ack-mode async`, where replies do not wait for replicas, messages are delivered anyway.
     Delivered,
-    /// Durable mode: messages are dropped.
+    /// With `ack-mode durable`, where replies wait for replicas, messages are dropped.
     Withheld,
 }
 
@@ -118,7 +118,7 @@ mod tests {
         let message = ">2\r\n+invalidate\r\n*1\r\n$1\r\nk\r\n";
         let replies = format!("+OK\r\n{message}:1\r\n");
         assert_eq!(replaced(&[&replies]), format!("?{message}?"));
-        // In RESP2 it looks like a reply.
+        // In RESP2 a pub/sub message is encoded like an array reply, but it must not be replaced.
         let message = b"*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n";
         let chunks = replace_replies(
             vec![Chunk::Message(Payload::Owned(message.to_vec()))],

@@ -299,7 +299,8 @@ impl FailureDetectorActor {
         }
     }
 
-    /// Schedules an extra tick if a lease that this voter is waiting out expires before the next one.
+    /// Before a failover, a voter must wait until the lease that it granted has expired (`next_fence_at`). Schedules an
+    /// extra tick if that happens before the next regular one.
     fn schedule_lease_tick(&self, ctx: &mut Context<Self>) {
         let lease_expires_at = self.failover.as_ref().and_then(Failover::next_fence_at);
         let remaining = lease_expires_at.and_then(|at| at.checked_sub(self.node.uptime_ms()));
@@ -449,7 +450,8 @@ impl Handler<PeerMessage> for FailureDetectorActor {
         if let Message::Handover(failover::HandoverMessage::Paused { position, .. }) = &message {
             self.refresh_at_offset(position.offset, ctx);
         }
-        // A restarted member of this shard compares its offset with the one in the reply.
+        // A ping without a lease request (`claim`) may come from a restarted member of this shard, which compares its
+        // offset with the one in the reply.
         let is_shard_peer = self
             .own_shard()
             .is_some_and(|(shard, _)| shard.primary == from || shard.in_sync.contains(&from));

@@ -48,7 +48,8 @@ enum Rebalance {
     Return { from: usize, to: usize },
 }
 
-/// Chooses the worker for a new connection: the first below `limit`, or else the one with the fewest connections.
+/// Chooses the worker for a new connection: the first whose CPU utilization is below `limit` percent, or else the one
+/// with the fewest connections.
 pub(super) fn choose(workers: &[Worker], limit: u32) -> Option<&Worker> {
     let enabled = || {
         let all = workers.iter();
@@ -141,7 +142,7 @@ fn plan(busy: &[u32], connections: &[usize], has_spare: bool, limit: u32) -> Opt
         return Some(Rebalance::Offload { from, to });
     }
     let from = (1..connections.len()).rfind(|worker| connections[*worker] > 0)?;
-    // Require two thirds of the limit, so that the connections are not offloaded again right away.
+    // The combined load must stay under two thirds of the limit, so that the connections are not offloaded again.
     let to = (0..from).find(|to| busy[*to] + busy[from] < limit * 2 / 3)?;
     Some(Rebalance::Return { from, to })
 }

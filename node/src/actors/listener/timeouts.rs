@@ -97,6 +97,7 @@ mod tests {
         client.profile().blocked = true;
         assert!(!is_idle(&client, &params, 60_000));
         client.profile().blocked = false;
+        // The counts of subscribed channels, patterns and shard channels.
         client.profile().subscriptions = [0, 1, 0];
         assert!(!is_idle(&client, &params, 60_000));
     }

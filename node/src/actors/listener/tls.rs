@@ -60,7 +60,8 @@ impl Acceptor {
         }
     }
 
-    /// Starts a client's handshake. A client that is rejected before it cannot be sent an error.
+    /// Starts a client's TLS handshake. A client over `maxclients` is closed without an error reply, because there is
+    /// no TLS session to send one through yet.
     fn admit_tls(
         &self,
         stream: TcpStream,

@@ -37,6 +37,7 @@ pub struct MetaStoreActor {
     changes: Vec<Change>,
     /// Whether the batch is a single commit that need not be atomic.
     are_independent: bool,
+    /// Whether the store still holds the disk space that it set aside for commits on a full disk.
     has_reserved_space: bool,
     _exit_guard: ExitGuard,
 }

@@ -129,6 +129,7 @@ fn reports_panic_to_parent() {
         assert_eq!(fixture.persisted.recv(), Ok(2));
         addr.do_send(Commit {
             number: 3,
+            // The store reserves this key for itself and panics if a commit changes it.
             changes: vec![(b"\0format".to_vec(), None)],
             are_independent: false,
         });

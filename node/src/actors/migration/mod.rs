@@ -37,7 +37,7 @@ use super::shard::slot_transfer::AbandonExport;
 
 /// The interval at which a step that cannot be taken yet is repeated.
 const POLL: Duration = Duration::from_micros(500);
-/// The interval at which a result is proposed until its attempt has ended.
+/// The interval at which an attempt's result is proposed to Raft again, until the log shows that the attempt has ended.
 const PROPOSAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the transfers of this node.
@@ -139,6 +139,7 @@ impl Transfers {
                 break;
             }
         }
+        // Retry the clients whose requests were paused by the migration.
         self.node.pause.wake();
         self.log(attempt);
     }
@@ -178,7 +179,7 @@ impl Transfers {
             .map_err(|_| TransferError::Temporary("the node is shutting down".to_owned()))?
     }
 
-    /// Repeats a step until the command thread has taken it.
+    /// Repeats a step of a transfer for as long as the command thread replies `None`, which means "not yet".
     async fn step<T: Send + 'static, M>(&self, message: M) -> Result<T, TransferError>
     where
         M: Message<Result = TransferStep<T>> + Clone + Send + 'static,

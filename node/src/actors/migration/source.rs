@@ -17,7 +17,8 @@ use crate::actors::shard::slot_transfer::Export;
 const MESSAGE_MAX: usize = 256 << 10;
 /// The attempt is interrupted if the target takes no data, or sends no reply, for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same limit while writes are paused. It only proposes the end of the attempt; the pause ends when that is committed.
+/// Replaces `STALL_TIMEOUT` while writes are paused. It does not bound the pause: on timeout the node proposes to end
+/// the attempt, and writes resume only once Raft has committed that.
 const PAUSED_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the target may take to replicate and fsync the keys.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(300);
@@ -84,7 +85,8 @@ pub(super) async fn send(
         .confirm(Checkpoint::Final)
         .await?
         .ok_or_else(|| link_error(unexpected()))?;
-    // Only expiry and eviction have changed the slots since the pause, and the target does both for itself.
+    // No more changes need to be sent: since the pause, keys can only have expired or been evicted, and the target
+    // expires and evicts keys itself.
     transfers
         .step(Export(attempt, ExportStage::Committing))
         .await?;

@@ -68,7 +68,8 @@ pub(super) async fn accept(transfers: &Transfers, incoming: Incoming) -> io::Res
     timeout(BEGIN_TIMEOUT, known)
         .await?
         .map_err(io::Error::other)?;
-    // The connection stays open until the attempt has ended, so that the source does not report it as the reason.
+    // Keep the connection open until the attempt has ended. Otherwise the source would report a lost connection, hiding
+    // the target's actual error.
     let mut target = Target {
         transfers,
         attempt,
@@ -87,7 +88,8 @@ pub(super) async fn accept(transfers: &Transfers, incoming: Incoming) -> io::Res
     Ok(())
 }
 
-/// Starts a snapshot after a completed import, if snapshots are this node's only persistence. The source's snapshot no longer counts for these keys.
+/// Starts a snapshot after a completed import, if snapshots are this node's only persistence. Until then a crash would
+/// lose the imported keys, because the source no longer owns their slots.
 fn save_imported_keys(transfers: &Transfers, attempt: Attempt) {
     let (params, topology) = (
         transfers.node.params(),

@@ -270,7 +270,9 @@ impl NodeActor {
         let history = self.history_after(&loaded);
         self.node.journal.restart(history, loaded.offset);
         if loaded.fingerprint.is_some() || loaded.history.is_some() {
-            // Replicas resume from this history and members compare theirs with it, so no write may bypass the stream.
+            // The files have a replication ID, recorded or derived from their contents (`fingerprint`). Peers assume
+            // that the same ID and offset mean the same data, so every write must advance the offset, even with no
+            // replica connected.
             self.node.journal.enable();
         }
         self.node.persistence.lock().loaded = loaded.keys;

@@ -63,6 +63,8 @@ impl NodeActor {
         }
     }
 
+    /// Returns the number of replicas that have acknowledged every write, fsynced or not, and the number of all
+    /// replicas.
     fn count_in_sync(&self) -> (usize, usize) {
         let (replication, offset) = (&self.node.replication, self.node.journal.offset());
         let in_sync = replication.count_acknowledged(offset, false);

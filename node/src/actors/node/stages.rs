@@ -26,6 +26,7 @@ impl NodeActor {
         let Some(shard) = self.shards.first() else {
             return;
         };
+        // `Drain` does nothing; its reply shows that all earlier messages have been handled.
         let served = shard.send(Drain).into_actor(self);
         // If the command thread has stopped, the process is exiting anyway.
         ctx.spawn(served.map(|_, me, _| {

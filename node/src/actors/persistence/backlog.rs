@@ -1,6 +1,7 @@
 //! Keeps the backlog across a clean restart of a node without an AOF, so that replicas which are slightly behind can resume.
 //!
-//! The file `DBFILENAME.backlog` holds the line `ID START LENGTH` and then that many bytes of the stream.
+//! The file `DBFILENAME.backlog` holds the line `ID START LENGTH` and then that many bytes of the replication stream
+//! (the journal).
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -40,7 +41,8 @@ pub(super) fn restore(node: &Node) -> io::Result<()> {
     fs::remove_file(path(node))?;
     let (id, start, bytes) = parse(&contents).ok_or(io::ErrorKind::InvalidData)?;
     let (journal, offset) = (&node.journal, node.journal.offset());
-    // A replica's stream continues while its last snapshot is written.
+    // The file may extend past the snapshot's offset, because a replica keeps replicating during its final save.
+    // Restore only the bytes up to that offset.
     let length = offset
         .checked_sub(start)
         .and_then(|it| usize::try_from(it).ok());

@@ -29,8 +29,8 @@ use crate::actors::shard::messages::{RotateAof, UnblockClient};
 const FAILED: &[u8] = b"-ERR The backup has failed; see BACKUP STATUS for the reason\r\n";
 
 impl Persistence {
-    /// Starts the snapshot of a pending backup, and returns `false` if there is none. This depends only on the backup's
-    /// stage: a scheduled rewrite could outlive an ABORT and leave files that a restart would load.
+    /// Starts the snapshot of a pending backup, and returns `false` if there is none. A backup does not schedule an
+    /// ordinary rewrite, because that could still run after BACKUP ABORT and leave an AOF that a restart would load.
     pub(super) fn start_backup(&mut self) -> bool {
         if !self.advance_backup(Stage::Pending, Stage::Snapshotting, Vec::new()) {
             return false;
@@ -189,7 +189,7 @@ impl Persistence {
     /// Removes the backup files. A running backup has already been aborted.
     pub(super) fn remove_backup(&mut self, client: u64) {
         self.remove_backup_files();
-        // Only ABORT leaves this stage, and then the backup's snapshot and AOF are no longer needed.
+        // Here `Failed` means that BACKUP ABORT has run, so the backup's snapshot and AOF are no longer needed.
         if self.stage() == Stage::Failed && !self.node.params().appendonly {
             match &self.saves.running {
                 Some(running) if running.is_for_backup => self.cancel_snapshot(),
@@ -223,7 +223,8 @@ impl Persistence {
             Ok(()) => self.empty_backup_directory(),
             Err(error) => warn!(%error, "Cannot lock the backup directory to remove its files"),
         }
-        // BACKUP START takes the lock while it holds this mutex.
+        // BACKUP START locks the directory while it holds this mutex, so no backup can start between the check and the
+        // release.
         let state = self.node.persistence.lock();
         if !state.backup.is_in_progress() {
             locks.release(DataFile::Backup);

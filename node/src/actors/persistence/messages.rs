@@ -103,7 +103,7 @@ pub struct Replace {
 pub struct SuspendForRewind {
     /// The last offset in common with the primary's history.
     pub offset: u64,
-    /// The contents of the stream after `offset`.
+    /// Whether the stream after `offset`, which is to be removed, holds writes or only heartbeats.
     pub undone: Undone,
 }
 

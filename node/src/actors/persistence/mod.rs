@@ -375,7 +375,8 @@ impl Actor for PersistenceActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(MAILBOX);
-        // On a CPU shared with a command thread, not preempting it lets each write cover many clients instead of one.
+        // Do not preempt a command thread on the same CPU when woken. More commands then run first, and one AOF write
+        // covers them all.
         process::disable_wakeup_preemption();
         let me = &mut *self.state();
         let reply_to = ctx.address().recipient();

@@ -144,7 +144,8 @@ impl Handler<Replace> for PersistenceActor {
         if me.aof.is_none() || !params.appendonly || !RealDisk.exists(&base) {
             return me.detach_aof();
         }
-        // Rename the file, or the sender would remove it.
+        // Rename the file, because `PrimaryLinkActor` deletes the original path once this handler returns, even if the
+        // replacement is still waiting for disk space.
         let (process, name) = (std::process::id(), &params.appendfilename);
         let renamed = base.with_file_name(format!("temp-base-{process}-{name}.rdb"));
         let base = match RealDisk.rename(&base, &renamed) {

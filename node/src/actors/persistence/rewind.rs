@@ -10,6 +10,8 @@ use super::{Persistence, PersistenceActor, fatal, replace};
 use crate::actors::shard::messages::Undone;
 
 impl Persistence {
+    /// Returns whether the replication stream after `offset`, whose contents `undone` describes, can be undone. Writes
+    /// are undone by truncating and reloading the AOF, so without one only heartbeats can be.
     fn can_rewind(&self, offset: u64, undone: Undone) -> bool {
         let Some(aof) = &self.aof else {
             return undone == Undone::Heartbeats;

@@ -94,7 +94,8 @@ impl Persistence {
         };
         match started {
             Ok(mut rewrite) => {
-                // The snapshot was named before it was known whether this AOF is a temporary one for a backup.
+                // Use the path that the snapshot is already being written to. The default one differs if this AOF is a
+                // temporary one for a backup.
                 rewrite.temporary = temporary;
                 self.rewrite = Some(rewrite);
                 publish_files(&self.node, self.aof.as_ref());
@@ -173,7 +174,7 @@ impl Persistence {
         self.fail_backup("the snapshot was cancelled");
         self.rewrite = None;
         if !self.has_base() {
-            // The writes since the rotation have no base.
+            // This rewrite was to create the AOF. Its incremental file is useless without a base, so drop the AOF.
             self.aof = None;
             self.remove_temporary_aof();
         }
@@ -202,8 +203,8 @@ impl Persistence {
             && (state.rewrite.consecutive_failures == 0 || state.rewrite.ended.is_none_or(may_try))
     }
 
-    /// Closes the AOF if `appendonly` has been turned off. Called before any snapshot starts, because the notification
-    /// goes through `ConfigActor` and the client's next command may overtake it.
+    /// Closes the AOF if `appendonly` has been turned off. Called before any snapshot starts, because the notice of a
+    /// CONFIG SET goes through `ConfigActor` and may arrive after the client's next command, such as BGREWRITEAOF.
     pub(super) fn apply_appendonly(&mut self) {
         if self.node.params().appendonly {
             if self.has_temporary_aof() {

@@ -1,6 +1,7 @@
 //! Schedules snapshots and handles their results.
 //!
-//! `self.shard` is the actor of the first command thread.
+//! `self.shard` is the actor of the first command thread. The journal is the stream of writes that feeds the AOF and
+//! the replicas.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -101,9 +102,10 @@ impl Persistence {
         }
     }
 
-    /// Returns whether a disconnected replica may need the incremental files that a rewrite has removed. They are kept
-    /// open only if so: the kernel frees them before it closes the sockets of a killed process, which delays the
-    /// failover.
+    /// Returns whether a disconnected replica may return and need, for a partial resync, the incremental AOF files that
+    /// a rewrite has unlinked (retired). Otherwise those files should be closed. If the process is killed with them
+    /// open, the kernel frees their disk space before it closes the sockets, so peers notice the exit and fail over
+    /// later.
     fn has_absent_replica(&self) -> bool {
         let replication = &self.node.replication;
         let view = self.node.cluster.as_ref().map(|it| it.cluster_view());
@@ -285,14 +287,15 @@ impl Handler<SnapshotWritten> for PersistenceActor {
             changes,
         } = message;
         if outcome.is_ok() {
-            // Without writes since a rewrite started, its incremental file has not been opened yet.
+            // `write_pending` opens a rewrite's new incremental file. It may not have run yet if no client has written
+            // since the rewrite started.
             me.write_pending();
         }
         let Some(running) = me.saves.running.take_if(|running| running.id == id) else {
             return;
         };
         match running.reason {
-            // SAVE and SHUTDOWN start over, below.
+            // After FLUSHALL, the snapshot for SAVE or SHUTDOWN is started again at the end of this handler.
             Reason::Client(client) if running.is_superseded => me.saves.waiting.push_front(client),
             Reason::Background | Reason::Shutdown if running.is_superseded => {
                 me.node.persistence.lock().snapshot.started = None;

@@ -247,6 +247,7 @@ impl Handler<SnapshotPart> for SnapshotFileActor {
                 }
                 outcome
             }
+            // A request to consume pending bytes at once, which concerns only snapshots for replicas.
             SnapshotPiece::Urgent => Ok(()),
             SnapshotPiece::Refused => Err(io::Error::other("the keys are not loaded yet")),
         };

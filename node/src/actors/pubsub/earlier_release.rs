@@ -13,7 +13,8 @@ use crate::actors::bus::codec::{BODY_MAX, Kind};
 use crate::actors::bus::messages::{DialOnce, Payload};
 use crate::actors::bus::relay::PostToEarlierRelease;
 
-/// At most 5,000 messages or 10 MB a second, in bursts of [`BURST`].
+/// Each message adds a delay of `PER_MESSAGE` plus `PER_BYTE` for each byte, and the sender sleeps once the sum reaches
+/// [`BURST`]. That allows at most 5,000 messages or 10 MB a second.
 const PER_MESSAGE: Duration = Duration::from_micros(200);
 const PER_BYTE: Duration = Duration::from_nanos(100);
 const BURST: Duration = Duration::from_millis(5);

@@ -138,7 +138,8 @@ impl Handler<Incoming> for PubSubActor {
             debug!(peer = %peer.short(), %error, "Pub/sub connection closed");
         });
         self.receivers.retain(|_, task| !task.is_finished());
-        // The rest of the previous connection would arrive out of order, and the sender has counted it as dropped.
+        // Stop reading the peer's previous connection. Its remaining messages would be delivered out of order, and the
+        // peer has already counted them as dropped.
         if let Some(previous) = self.receivers.insert(peer, task) {
             previous.abort();
         }

@@ -93,6 +93,8 @@ async fn write(writer: &mut Writer, frame: Vec<u8>, queue: &Queue) -> io::Result
     loop {
         match timeout(stall_timeout(queue), &mut writing).await {
             Ok(written) => break written?,
+            // The queues of all peers together have reached the size at which publishers wait, so drop this one's
+            // messages.
             Err(_) if queue.links.cluster().relay.is_full() => {
                 queue.fail(0, &"it has stopped reading")
             }

@@ -137,8 +137,9 @@ impl ReplicationActor {
         self.node.wake_journal_consumers();
     }
 
-    /// Returns whether another member is taking over at the current offset. Anything appended now would make this node
-    /// diverge.
+    /// Returns whether writes are paused so that another member can be promoted at the current offset. Anything
+    /// appended now would make this node diverge. A standalone node's FAILOVER (`is_failing_over`) uses the same pause
+    /// but does not count.
     fn is_handing_over(&self) -> bool {
         let is_paused = self.node.pause.is_active(Purpose::Failover, now_ms());
         is_paused && !self.node.replication.is_failing_over()

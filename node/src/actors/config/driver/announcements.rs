@@ -11,7 +11,8 @@ use crate::actors::failure_detector::messages::ZoneAnnounced;
 const ZONE_MAX: usize = 255;
 
 impl ClusterDriver {
-    /// Repeats the announcements, which are lost if they are on a duplicate link when that is closed.
+    /// Sends this node's zone, Sentinel port and settings digest to all connected peers. This is repeated periodically,
+    /// because messages in flight are lost when a redundant second link to a peer is closed.
     pub(in super::super) fn announce_to_all(&mut self) {
         self.announce(&self.links.linked());
     }

@@ -18,7 +18,7 @@ use super::ClusterDriver;
 use crate::actors::config::messages::SeedsResolved;
 use crate::actors::shard::messages::PauseWrites;
 
-/// Upper limit of the write pause around a decision to join.
+/// The longest that writes are paused to keep the dataset unchanged while the node decides whether to join a peer.
 const PAUSE_MS: i64 = 2000;
 
 impl ClusterDriver {

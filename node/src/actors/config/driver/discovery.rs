@@ -83,8 +83,8 @@ impl ClusterDriver {
             .then(|| super::encode_frame(&self.machine.invitation(seed.ip())))
     }
 
-    /// Whether this cluster consists of nodes that another one has forgotten, and that have met each other before they met
-    /// a seed. Such nodes keep the old epoch, but have no slots.
+    /// Whether this cluster was formed by accident: by nodes that were removed from another cluster with CLUSTER
+    /// FORGET, and then met each other before they met a seed. Such nodes keep the old epoch, but have no slots.
     fn is_among_forgotten_nodes(&self) -> bool {
         let topology = &self.topology;
         !self.is_in_group()
@@ -100,7 +100,8 @@ impl ClusterDriver {
             && self.shared().is_some_and(|cluster| !cluster.holds_keys())
     }
 
-    /// Leaves a cluster of forgotten nodes once a node of another multi-node cluster responds, because only a single node joins by itself.
+    /// Resets this node if it is in such an accidental cluster and a member of another multi-node cluster has replied.
+    /// It can then join that cluster, because only a node without peers joins automatically.
     pub(super) fn leave_forgotten_nodes(&mut self, cluster: ClusterId, hello: &Hello) {
         if cluster != self.cluster
             && hello.is_reply

@@ -41,8 +41,8 @@ impl ClusterDriver {
         }
     }
 
-    /// Notifies clients if a replica is about to become primary. Must run before the command thread gets the role, so
-    /// that no connection is closed during its first write.
+    /// Notifies clients if this replica is about to become primary. The notice may close connections, so it must reach
+    /// the command thread before the new role does, while no client can have a write in progress.
     pub(super) fn notify_if_promoted(&mut self, next: &DataRole) {
         match next {
             DataRole::Replica(_) => self.notices.was_replica = true,

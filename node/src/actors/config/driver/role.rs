@@ -90,7 +90,8 @@ impl ClusterDriver {
         let ends_startup = self.is_starting
             && !self.may_have_stale_settings()
             && (role != DataRole::Standby || !self.is_sole_primary());
-        // Receiving slots raises the epoch too, and a role change would abort a running script.
+        // In cluster mode the epoch also rises when the shard receives slots. A new epoch alone is therefore not sent
+        // as a role change, which would abort a running script.
         let is_unchanged = |known: &DataRole| {
             *known == role || (self.node.mode().is_cluster() && known.differs_only_in_epoch(&role))
         };

@@ -1,4 +1,5 @@
-//! Exchanges digests of users, libraries and parameters with the connected members.
+//! Exchanges digests of ACL users, function libraries and parameters with the connected members, so that differences
+//! between nodes can be reported. A group is a primary and its replicas with automatic failover, outside cluster mode.
 
 use almandine_cluster::frame::Body;
 use almandine_cluster::id::NodeId;
@@ -21,6 +22,7 @@ impl ClusterDriver {
         }
     }
 
+    /// Sends the digest to a member, if it supports the cluster protocol version that added cluster-wide settings.
     pub(super) fn announce_digest(&mut self, peer: NodeId) {
         if let Some(digest) = self.digest
             && self.topology.member(peer).is_some()

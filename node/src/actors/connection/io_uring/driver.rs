@@ -36,7 +36,8 @@ pub(super) struct Driver {
     timer: Option<Pin<Box<Sleep>>>,
     /// The start of the current run of consecutive turns.
     busy_since: Option<Instant>,
-    /// Completes once the runtime has polled epoll. It is a separate task because connections wake the driver earlier.
+    /// Completes once the runtime has polled epoll. Yielding in the driver's own task would not ensure that, because a
+    /// connection could wake the driver first.
     yielding: Option<JoinHandle<()>>,
 }
 
@@ -53,7 +54,7 @@ impl Driver {
         }
     }
 
-    /// Returns whether the eventfd has fired. It is never read, because each signal produces a new edge.
+    /// Returns whether the eventfd has fired. It need not be read, because edge-triggered epoll reports every signal.
     fn poll_eventfd(&self, task: &mut Context<'_>) -> bool {
         let mut was_signalled = false;
         while let Poll::Ready(Ok(mut readiness)) = self.eventfd.poll_read_ready(task) {

@@ -61,7 +61,7 @@ impl RingSocket {
             }
             return Poll::Pending;
         }
-        // Read only the start of a large request, which determines where the rest goes.
+        // Read at most one buffer. If a large request starts here, the caller reads the rest into its final allocation.
         let length = buf.len().min(BUFFER_SIZE);
         let buf = &mut buf[..length];
         let read = |mut socket: &Socket| socket.read(buf);

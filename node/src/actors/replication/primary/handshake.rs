@@ -141,7 +141,8 @@ pub(super) fn resumable_id(node: &Node, primary: Option<&History>) -> Id {
         // The dataset was discarded, so the offset no longer describes it.
         _ if node.replication.is_flushed_for_resync() => own.id(),
         Some(primary) => own.resumable_id(offset, primary).unwrap_or(own.id()),
-        // Without the primary's offset, a member could not tell when it has caught up.
+        // Without the primary's offset, a member could not tell when a partial resync has caught up, so it does not try
+        // an earlier ID.
         None if node.cluster.is_some() => own.id(),
         // This node's replicas know the current ID, and Redis remembers only one earlier ID.
         None if node.replication.has_recent_replicas() => own.id(),

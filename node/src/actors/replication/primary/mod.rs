@@ -125,7 +125,8 @@ pub(super) enum LinkError {
     Quarantine(io::Error),
     /// The server at the primary's address is another node, or no member at all.
     WrongNode(String),
-    /// The data changed after it was compared with the primary's history.
+    /// The local data changed after it was compared with the primary's history, so a resync could discard writes that
+    /// have not been quarantined.
     Unpreserved,
     /// The node has rewound its stream and may still be reloading the AOF.
     Rewinding,

@@ -46,12 +46,12 @@ pub(super) async fn preserve(
         from,
         to,
     };
-    // Without the stream, the offset does not reflect the node's writes.
+    // While the journal is disabled, writes do not advance the offset, so the histories cannot be compared.
     let common = match journal.is_enabled() {
         true => common_offset(connection, &history, to, view.primary().is_some()).await?,
         false => None,
     };
-    // A group with an external primary has likewise been configured to replace its data.
+    // A group that is configured to replicate from an outside server has requested that its data be replaced.
     let is_requested = view
         .own_shard()
         .is_some_and(|shard| shard.external_primary.is_some());
@@ -99,6 +99,7 @@ async fn on_thread<T: Send + 'static>(
     let thread = std::thread::Builder::new().name("quarantine".into());
     thread.spawn(run).map_err(LinkError::Quarantine)?;
     match outcome.await.map_err(|_| LinkError::ShuttingDown)? {
+        // `save_commands` uses this kind for a changed replication ID, which calls for a quick retry.
         Err(error) if error.kind() == io::ErrorKind::StaleNetworkFileHandle => Err(error.into()),
         outcome => outcome.map_err(LinkError::Quarantine),
     }

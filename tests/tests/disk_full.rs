@@ -208,7 +208,7 @@ fn failed_snapshot_is_reported_and_recoverable() {
 #[test]
 fn failed_rewrite_loses_no_data() {
     let dir = Directory::new();
-    // Without a limit at the start, reaching one later would be a signal instead of an error.
+    // Starting with any file size limit makes the process ignore SIGXFSZ, which would kill it at the lower limit below.
     let mut node = start(&dir, "everysec", Some(u64::MAX));
     let mut client = node.client();
     client

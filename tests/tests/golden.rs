@@ -87,6 +87,7 @@ fn read_expected(capture: &Path) -> Expected {
     Expected { args, nodes }
 }
 
+/// Copies a directory. A file `NAME.padded-to-N` becomes `NAME`, extended with zeros to N bytes.
 fn copy_tree(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a directory");
     for path in entries(from) {
@@ -271,6 +272,7 @@ fn groups_of_every_release_resume() {
     open_all("group");
 }
 
+/// Cluster version 2 ("managed") adds atomic slot migration, CLUSTER LAYOUT and cluster-wide settings.
 #[test]
 fn clusters_at_version_2_resume() {
     open_all("managed");

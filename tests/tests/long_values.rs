@@ -83,11 +83,11 @@ fn long_values_round_trip() {
     }
 }
 
-/// After a long argument the connection expects another one and changes how it reads.
+/// After a long argument the server expects another one, and limits its next read to 1024 bytes.
 #[test]
 fn consecutive_long_values_of_different_sizes() {
     let node = TestNode::start_with(&[]);
-    // The first two connections are served by epoll.
+    // The first two connections use epoll and later ones io_uring, if available, so the last two clients cover both.
     let mut clients: Vec<Client> = (0..3).map(|_| node.client()).collect();
     let sizes = [100_000, 100_000, 65_536, 100_001, 2000, 70_000];
     for client in &mut clients[1..] {

@@ -24,8 +24,8 @@ fn time() -> u64 {
     time.map_or(0, |time| time.as_secs())
 }
 
-/// Checks the disk contents that simulated power losses leave. Returns `None` if system calls cannot be traced, which
-/// is an error in CI.
+/// Checks the images (disk contents) that simulated power losses leave. Returns `None` if system calls cannot be
+/// traced, which is an error in CI.
 fn images(seed: u64, disk: DiskKind) -> Option<Report> {
     report_if_missing(
         can_record().then_some(()),
@@ -49,6 +49,7 @@ fn acknowledged_commits_survive_power_loss() {
     };
     assert!(report.failures.is_empty(), "seed {seed}: {report}");
     assert_eq!(report.images, IMAGES);
+    // The power losses must have dropped unsynced writes, and some must have preceded the first commit.
     assert!(report.dropped > 1000, "{report}");
     assert!(report.empty > 0, "{report}");
 }

@@ -1,4 +1,5 @@
-//! A short run of the `pressure` tool, which can run for hours.
+//! A short run of the `pressure` tool, which repeatedly fills the disk, changes `maxmemory` and kills the node under
+//! load.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,10 +10,12 @@ fn disk_and_memory_pressure_lose_no_acknowledged_write() {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let plan = Plan {
         time: Duration::from_secs(14),
+        // The intervals at which the disk is filled and `maxmemory` is changed.
         disk: Duration::from_secs(4),
         limit: Duration::from_secs(4),
-        // A test build evicts ten times more slowly.
+        // Time to get below a lowered `maxmemory`. A test build evicts ten times more slowly.
         grace: Duration::from_secs(2),
+        // How long the node runs before it is killed.
         lifetime: Duration::from_secs(7),
         seed: now.map_or(0, |now| now.as_secs()),
         writers: 2,
@@ -27,6 +30,7 @@ fn disk_and_memory_pressure_lose_no_acknowledged_write() {
         "{report}"
     );
     assert!(
+        // The peak excess over `maxmemory`, as a fraction of it: usage must have passed 80%.
         report.memory.used > -0.2,
         "memory was never short: {report}"
     );

@@ -67,7 +67,7 @@ fn idle_traffic_per_node_stays_flat() {
     assert!(many.frames <= few.frames * 1.5, "{few:?} {many:?}");
 }
 
-/// The size is above the one from which voters batch their checks.
+/// Uses 105 nodes: above 100, the failover checks of all shards run once per tick instead of after each message.
 #[test]
 fn grown_cluster_survives_the_loss_of_a_zone() {
     let report = grow_and_lose_zone(105, 1).expect("the scenario passes with seed 1");

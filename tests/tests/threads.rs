@@ -1,4 +1,6 @@
 //! Assignment of connections to threads, and transparent migration between threads.
+//!
+//! A thread hands connections to the next one when its CPU use reaches `thread-busy-limit` percent.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::scope;

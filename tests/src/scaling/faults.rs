@@ -1,4 +1,9 @@
-//! Kills or partitions the source, the target or the Raft leader during the migrations of a durable 3+3 cluster.
+//! Kills or partitions the source, the target or the Raft leader during slot migrations between three primaries with a
+//! replica each.
+//!
+//! In durable mode a write is acknowledged only once all in-sync replicas have it. A job is one migration. In the final
+//! pause, the source holds back writes to the moving slots until the target has confirmed all data and the new owner is
+//! committed.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -16,7 +21,7 @@ use crate::process::LinkFault;
 const MOVING: RangeInclusive<usize> = 0..=4095;
 /// The longest fault. Long ones cause a failover, and short ones do not.
 const FAULT_MAX_MS: usize = 1500;
-/// About the time from the last confirmation until the new owner is committed.
+/// About the time from the target's last confirmation until the new owner is committed.
 const COMMIT_TIME: Duration = Duration::from_millis(4);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Rounds between verifications of the dataset. The writers' keys are verified in every round.
@@ -176,7 +181,8 @@ impl Run {
         pause(window * self.rng.below(100) as u32 / 100);
         let has_ended = cluster.job(source, &id).is_ok_and(|job| job.has_ended());
         if !awaits_pause {
-            // The window settles where one fault in seven comes too late.
+            // Shorten the estimate if the job ended before the fault, else lengthen it. These factors balance when one
+            // fault in seven comes too late.
             self.duration = window.mul_f64(if has_ended { 0.75 } else { 1.05 });
         }
         let moment = match (has_ended, awaits_pause) {

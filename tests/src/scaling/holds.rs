@@ -1,9 +1,10 @@
-//! Holds a migration partway, at the proxy in front of the target's bus port. Established bus links are not affected.
+//! Stalls a slot migration partway, at the proxy in front of the target's bus port. Established bus links are not
+//! affected.
 
 use crate::cluster::Cluster;
 use crate::process::Proxy;
 
-/// More than a bus link carries during a test.
+/// Bytes after which a new connection is stalled. Only a migration sends that much during a test.
 const SNAPSHOT_BYTES: usize = 1 << 20;
 /// The length of a bus frame with a body of one byte; see `docs/formats.md`.
 const SHORT_FRAME_BYTES: usize = 67;
@@ -13,10 +14,11 @@ const SHORT_FRAME_BYTES: usize = 67;
 pub enum Stage {
     /// After the first MiB of keys.
     Snapshot,
-    /// The source has paused writes, and its request for the last confirmation is in transit.
+    /// The source has paused writes, and its request that the target confirm all data is in transit.
     FinalPause,
 }
 
+/// Whether the last frame is that request: a length prefix of 63, the header, and the body `F`.
 fn ends_with_final_request(bytes: &[u8]) -> bool {
     matches!(
         bytes.last_chunk::<SHORT_FRAME_BYTES>(),

@@ -152,7 +152,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until the planner has converged.
+    /// Waits until the cluster has the numbers of shards and replicas that CLUSTER LAYOUT SET has declared.
     ///
     /// # Panics
     /// Unless the cluster then has this shape and evenly divided slots.

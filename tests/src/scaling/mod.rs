@@ -1,4 +1,4 @@
-//! Atomic slot migrations, layout changes and upgrades of real clusters under load.
+//! Atomic slot migrations, CLUSTER LAYOUT changes and upgrades of real clusters under load.
 //!
 //! ```text
 //!   reshape.rs    grows and shrinks a cluster under client libraries

@@ -15,7 +15,9 @@ use crate::resp::{Value, info_field};
 
 /// The slot that each primary always keeps.
 const KEPT: [usize; 2] = [0, SLOTS - 1];
+/// The slots that move to measure the duration.
 const BULK: RangeInclusive<usize> = 1..=SLOTS - 2;
+/// The slots that move to measure the write pause.
 const SMALL: RangeInclusive<usize> = 1..=16;
 const WRITE_INTERVAL: Duration = Duration::from_micros(200);
 /// How long clients write before and after a small migration.

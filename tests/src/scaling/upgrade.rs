@@ -1,4 +1,5 @@
-//! Upgrades a 3+3 cluster under load from a release without atomic migration, rolls it back, and upgrades it again.
+//! Upgrades a cluster of three primaries and three replicas under load from a release without atomic migration, rolls
+//! it back, and upgrades it again.
 
 use std::path::Path;
 use std::time::Instant;
@@ -11,7 +12,7 @@ use super::{Dataset, Writers};
 use crate::cluster::{Cluster, Plan};
 use crate::process::Server;
 
-/// Restarts every node three times, and then migrates slots and declares a layout.
+/// Restarts every node three times, and then migrates slots and runs CLUSTER LAYOUT SET.
 ///
 /// # Panics
 /// If a node exits unexpectedly, a write is lost, or a new feature is accepted while a node runs `old_binary`.

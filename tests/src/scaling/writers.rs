@@ -12,12 +12,14 @@ use crate::resp::Value;
 const INTERVAL: Duration = Duration::from_millis(2);
 /// One batch in this many goes to an arbitrary node first, so that a second owner of a slot would receive writes.
 const MISROUTE_INTERVAL: usize = 7;
+/// The number of acknowledged writes that counts as progress for a writer.
 const PROGRESS_WRITES: usize = 10;
 
 /// Running writers. They stop when this is dropped.
 pub struct Writers {
     ledgers: Vec<Arc<Ledger>>,
     threads: Vec<JoinHandle<()>>,
+    /// The threads hold weak references to this, and stop once it is dropped.
     running: Arc<()>,
 }
 
@@ -45,6 +47,7 @@ impl Writers {
         )
     }
 
+    /// Starts one writer per timeout. `depth` is the number of writes in a pipeline.
     #[track_caller]
     fn spawn(cluster: &Cluster, prefix: &str, depth: usize, timeouts: &[Duration]) -> Writers {
         let mut writers = Writers {

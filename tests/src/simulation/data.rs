@@ -75,6 +75,7 @@ pub(super) struct PendingWrite {
 pub(super) struct Data {
     pub(super) log: Log,
     pub(super) history: Rc<History>,
+    /// Whether the dataset is complete, partial, or flushed for a full resync.
     pub(super) contents: Contents,
     /// Whether the node lost the tail of its AOF and has not synced since.
     pub(super) is_truncated: bool,
@@ -232,7 +233,7 @@ impl Data {
     }
 
     /// Applies the primary's log and returns whether the link is up. A new link starts `resync` unless a partial resync
-    /// is possible; a node that may undo writes drops a diverged suffix instead.
+    /// is possible; with `may_undo_writes`, the node instead drops its last writes if the primary lacks only those.
     pub(super) fn apply_stream(
         &mut self,
         (log, history): (&Log, &Rc<History>),
@@ -243,7 +244,7 @@ impl Data {
         let Some(upstream) = &self.upstream else {
             return Ok(false);
         };
-        // TCP keeps the order, but the packets that waited for a frozen host can be overtaken here.
+        // Ignore an outdated packet. Unlike TCP, the simulator can reorder packets that waited for a frozen host.
         if upstream.is_linked && log.len() < self.log.len() {
             return Ok(false);
         }

@@ -17,6 +17,7 @@ const BEFORE_MS: u64 = 500;
 #[derive(Debug)]
 pub(super) struct Acked {
     pub(super) at: u64,
+    /// The host that acknowledged it.
     pub(super) by: usize,
     pub(super) generation: GenerationId,
     /// If set, only an operator's forced failover may lose the write.

@@ -1,4 +1,7 @@
 //! Fault injection: crashes, freezes, partitions, slow disks and networks, and forced failovers.
+//!
+//! A host's `machine` is its Raft-replicated cluster state machine, absent while the host is down. Its `runtime` is its
+//! failover state machine, clock and dataset.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +38,8 @@ impl World {
         }
     }
 
-    /// Passes a forced failover to the cluster state machine.
+    /// Passes a forced failover to the cluster state machine. `is_in_sync` is whether the host counts as an in-sync
+    /// replica.
     pub(super) fn forward_force(
         &mut self,
         host: usize,
@@ -346,7 +350,8 @@ impl World {
             let Some(runtime) = state.runtime.as_ref().filter(|_| state.machine.is_some()) else {
                 return false;
             };
-            // A node that is joining a replication group still reports on its initial shard, which has the same ID.
+            // A node that is joining a replication group is still in the shard that it created at startup. That has the
+            // ID of the group's shard but not its data, so require that the node has synced or served.
             let mut syncs = self
                 .service
                 .synced

@@ -37,6 +37,7 @@ pub(super) struct Group {
 pub(super) struct GroupNode {
     bootstrap: Bootstrap,
     duplicates: Duplicates,
+    /// Whether the node must first reach its seeds, which may already have a group with data.
     awaits_seeds: bool,
     /// Whether the last applied role is primary.
     is_primary: bool,

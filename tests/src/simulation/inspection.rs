@@ -1,4 +1,7 @@
 //! Safety invariants of nodes that serve clients, and liveness checks after faults stop.
+//!
+//! A host's `machine` is its Raft-replicated cluster state machine, absent while the host is down. Its `runtime` is its
+//! failover state machine, clock and dataset.
 
 use almandine_cluster::failover::LEASE_MS;
 use almandine_cluster::id::{NodeId, ShardId};

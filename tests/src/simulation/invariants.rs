@@ -402,7 +402,8 @@ impl Invariants {
             if let Some((other, _)) = lower.find(|(_, peers)| !have_removed(peers, members)) {
                 return Err(format!("{other:?} has not adopted {generation:?}"));
             }
-            // Otherwise this generation still lists members that ignore it.
+            // A newer generation cannot converge: it still lists the nodes of the older one, which have removed its
+            // members and ignore them.
             if is_oldest_generation {
                 self.check_converged_in(*generation, members, machines)?;
             }

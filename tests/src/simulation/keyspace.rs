@@ -21,7 +21,7 @@ pub(super) fn slot_of(key: usize) -> Slot {
     Slot::try_from((key * SLOTS / KEYS + 500) as u16).expect("the slot is in range")
 }
 
-/// Gives the entries of all replication logs their meaning.
+/// Maps the entries of the simulated replication logs, which are only numbers, to keys and values.
 #[derive(Debug, Default)]
 pub(super) struct Keyspace {
     /// The values on a node whose log ends with this entry.

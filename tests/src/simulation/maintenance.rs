@@ -13,7 +13,8 @@ use super::operators::{Operator, is_complete};
 use super::world::World;
 use super::{converge, failovers};
 
-/// Longer than any recovery, and shorter than the back-off after a step-down.
+/// Longer than any recovery, and shorter than the time for which the successor of an impaired primary refuses to step
+/// down in turn.
 const RECOVERY_MS: u64 = 20_000;
 /// A host that is down for this long does not return within the schedule.
 const FOREVER_MS: u64 = 1_000_000;
@@ -188,7 +189,7 @@ fn impair(world: &mut World, host: usize, impairment: Option<Impairment>) {
     }
 }
 
-/// The primary cannot serve, and may die while it is the only node that keeps up. Then its successor gets the same fault.
+/// The primary cannot serve, and may die before it is replaced. Then its successor gets the same fault.
 fn impaired_primary(seed: u64, rng: &mut Rng) -> Result<World, String> {
     let mut world = World::new(seed, &[Kind::Data; 3]);
     form_cluster(&mut world, 0..3, 0)?;

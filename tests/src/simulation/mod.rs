@@ -7,7 +7,7 @@
 //!   operators.rs    a replication group whose nodes are restored, added, replaced, cloned and removed
 //!     group.rs        group bootstrap and group invariants
 //!   maintenance.rs  replacements, zone outages, impaired primaries and merges, with no operator to repair anything
-//!   reshaping.rs    slot migrations and the planner
+//!   reshaping.rs    slot migrations and CLUSTER LAYOUT
 //!     transfer.rs     the data plane of a migration
 //!     keyspace.rs     keys keep their acknowledged writes when they move
 //!   scale.rs        a large cluster grows and loses a zone
@@ -74,7 +74,7 @@ pub struct Stats {
     /// Acknowledged writes. `lost` counts those whose loss was permitted.
     pub acknowledged: u64,
     pub lost: u64,
-    /// Nodes that operators added, replaced, cloned or removed, and their changes of the declared layout.
+    /// Nodes that operators added, replaced, cloned or removed, and their CLUSTER LAYOUT changes.
     pub operations: u64,
     /// Completed slot migrations.
     pub migrations: u64,
@@ -95,7 +95,7 @@ impl std::ops::AddAssign for Stats {
     }
 }
 
-/// The seeds that are multiples of this run slot migrations and the planner.
+/// The seeds that are multiples of this run slot migrations and CLUSTER LAYOUT.
 pub const RESHAPING_STRIDE: u64 = 23;
 
 /// How long faults are injected. The cluster must then converge within `CONVERGENCE_MS`.

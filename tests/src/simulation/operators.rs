@@ -3,7 +3,7 @@
 //!
 //! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode. Seeds are the
 //! addresses that a node contacts to find its peers (`cluster-seeds`). A schedule is one simulated run, determined by
-//! its seed.
+//! its RNG seed.
 
 use almandine_cluster::failover::Event;
 use almandine_cluster::id::NodeId;

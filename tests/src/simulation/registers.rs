@@ -73,7 +73,7 @@ impl Registers {
         Some(Proposal::Change(match (assign, client % 2) {
             (false, _) => Change::DelSlots { slots },
             (true, 0) => Change::AddSlots { node, slots },
-            // Tools send this to every primary, so it may already have been applied.
+            // Tools send CLUSTER SETSLOT NODE to every primary, so it may already have been applied.
             (true, _) => Change::AssignSlots {
                 by: node,
                 slots,

@@ -47,6 +47,7 @@ impl Clock {
 pub(super) struct NodeRuntime {
     pub(super) clock: Clock,
     pub(super) failover: Option<(NodeId, Failover)>,
+    /// The topology, voters and Raft leader, as last passed to the failover state machine.
     pub(super) log_view: Option<LogView>,
     /// Whether the node may serve as a primary.
     pub(super) authority: Authority,
@@ -77,6 +78,7 @@ pub(super) struct NodeRuntime {
     pub(super) is_busy: bool,
     /// An injected fault that keeps the running node from serving.
     pub(super) impairment: Option<Impairment>,
+    /// The slot migration of which this node is the source. `imports` has those of which it is the target.
     pub(super) export: Option<Export>,
     pub(super) imports: BTreeMap<Attempt, Import>,
 }
@@ -211,6 +213,7 @@ impl NodeRuntime {
             && !must_not_serve;
         let primary_shard = self.primary_shard().filter(|_| is_authorized)?;
         let has_slots = !self.shard(primary_shard)?.slots.is_empty();
+        // This cluster version adds atomic slot migration, in which a shard without slots can be the target.
         (has_slots || self.topology()?.version() >= ClusterVersion::MANAGED)
             .then_some(primary_shard)
     }
@@ -250,7 +253,7 @@ impl NodeRuntime {
     /// Returns the health report that the failover state machine gets on every tick.
     pub(super) fn vitals(&self) -> HealthSample {
         HealthSample {
-            // The simulated keys always belong to a slot.
+            // This matters only for a node that has keys but no slots, which is not simulated.
             holds_keys: false,
             impairment: self.impairment.filter(|_| !self.is_isolated()),
             has_replica_contact: !self.is_isolated(),

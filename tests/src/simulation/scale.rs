@@ -1,7 +1,8 @@
-//! Grows a cluster in three zones by changing its declared layout, measures its bus traffic, and stops one zone.
+//! Grows a cluster in three zones with CLUSTER LAYOUT SET, measures its bus traffic, and stops one zone.
 //!
-//! Every node runs the real state machines. `World` checks too much after each event for a thousand nodes, so this
-//! scenario has a separate network without faults. Times are simulated: they assume that no node runs out of CPU.
+//! Every node runs the real state machines. The main simulator, `World`, checks too much after each event for a
+//! thousand nodes, so this scenario has a separate network without faults. Times are simulated: they assume that no
+//! node runs out of CPU.
 
 mod network;
 mod node;
@@ -19,7 +20,7 @@ const START_INTERVAL_MS: u64 = 10;
 const TIMEOUT_MS: u64 = 120_000;
 /// How long traffic is measured; a multiple of the heartbeat intervals.
 const SAMPLE_MS: u64 = 1_500;
-/// Time for votes to move and replicas to reconnect.
+/// Time for the Raft voter set to settle and replicas to reconnect.
 const REST_MS: u64 = 2_000;
 const ROLES: [&str; 4] = ["leader", "voter", "primary", "replica"];
 
@@ -102,7 +103,7 @@ fn grow(network: &mut Network, nodes: usize) -> Result<(), String> {
     while network.nodes.len() < nodes {
         network.start_node()?;
         network.run_for(START_INTERVAL_MS)?;
-        // Two single nodes may join in either direction.
+        // Either of the first two nodes may end up joining the other, so let them finish before a third starts.
         if network.nodes.len() == 2 {
             network.run_for(500)?;
         }

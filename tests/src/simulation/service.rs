@@ -147,7 +147,8 @@ impl World {
             let is_lost = runtime.data.is_truncated
                 && shard.primary == state.node_id
                 && shard.in_sync.is_empty();
-            // A replication group's shard ID follows from its name, so new nodes know it too.
+            // A replication group's shard ID follows from its name, so a node that has not joined yet uses it too. Such
+            // a node's state must not weaken the checks of the real shard.
             let is_joined = runtime.group.is_none() || machine.topology().members().len() > 1;
             if is_joined && (shard.ack_mode == AckMode::Async || is_lost) {
                 self.service.durability.downgrade(id);

@@ -1,4 +1,7 @@
 //! A model of the data plane of atomic slot migration, and of clients that use the moving keys.
+//!
+//! An attempt is one try at a migration: the source copies the keys, pauses writes, waits for the target's
+//! confirmation, and proposes the result to Raft. A host's runtime is its failover state and dataset.
 
 use almandine_cluster::id::ShardId;
 use almandine_cluster::machine::Proposal;
@@ -42,7 +45,9 @@ pub(super) struct Export {
 enum Stage {
     Copying,
     Paused,
+    /// The target has confirmed, and the source proposes the change of owner.
     Finishing(Confirmed),
+    /// The confirmation has timed out, and the source proposes to abandon the attempt.
     Interrupting,
 }
 
@@ -155,7 +160,7 @@ impl World {
         Ok(())
     }
 
-    /// Journals a change that no client made, and returns its entry.
+    /// Appends a change that no client made to the replication log, and returns its entry.
     fn journal(&mut self, host: usize, values: Values) -> Option<u64> {
         let entry = self.service.next_write();
         self.service.keyspace.as_mut()?.record_state(entry, values);
@@ -163,6 +168,7 @@ impl World {
         Some(entry)
     }
 
+    /// Deletes the keys that migrations have left in slots that `shard` neither owns nor is importing.
     fn delete_copies(&mut self, host: usize, shard: ShardId) -> Option<u64> {
         let migrations = self
             .running_runtime(host)?

@@ -38,6 +38,7 @@ pub(super) struct Host {
 
 /// A scheduled event.
 pub(super) enum SimEvent {
+    /// A timer tick for a host and its incarnation.
     Tick(usize, u64),
     Arrive(usize, Frame),
     /// A replication packet, with its receiver and sender as `(host, incarnation)`.

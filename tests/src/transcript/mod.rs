@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   words.rs    a redis-cli line <-> arguments
-//!   reply_text.rs    a reply as indented lines; exact, unordered and pattern comparison
+//!   reply_text.rs  a reply as indented lines; exact, unordered and pattern comparison
 //!   file.rs     a file -> sections -> steps
 //!   session.rs  runs a section against a server
 //!   rewrite.rs  writes the server's replies back into the file

@@ -74,7 +74,7 @@ impl ReplyText {
         }
     }
 
-    /// Parses one shape from the start of `lines`, which have no `<` prefixes. Also returns the number of lines
+    /// Parses one reply from the start of `lines`, which have no `<` prefixes. Also returns the number of lines
     /// consumed.
     pub fn parse(lines: &[&str]) -> Result<(ReplyText, usize), String> {
         let mut used = 0;
@@ -82,7 +82,7 @@ impl ReplyText {
         Ok((reply_text, used))
     }
 
-    /// The lines of this shape.
+    /// The lines of this reply.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         self.write(0, &mut lines);

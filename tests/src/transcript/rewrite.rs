@@ -13,6 +13,7 @@ use crate::resp::{ClientError, Protocol};
 pub fn rewritten(transcript: &Transcript, server: &ServerProcess) -> Result<String, ClientError> {
     let mut edits = Edits::default();
     for section in &transcript.sections {
+        // `true` also records the replies to requests that have no expected reply yet.
         let result = run_section(section, section.protocol, server, true)?;
         edits.replies(section, &result.replies);
     }

@@ -200,8 +200,8 @@ impl Session<'_> {
         self.clients.get_mut(name).ok_or(ClientError::Closed)
     }
 
-    /// Sends a request. If the reply is `deferred`, waits until the server has replied or blocked the client, so that
-    /// requests execute in file order.
+    /// Sends a request. If the reply is `deferred` (not read by the next step), waits until the server has replied or
+    /// blocked the client, so that requests execute in file order.
     fn send(&mut self, name: &str, request: &[Vec<u8>], deferred: bool) -> Result<(), ClientError> {
         let blocked_before = match deferred {
             true => self.info_number("blocked_clients"),

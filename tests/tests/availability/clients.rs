@@ -16,7 +16,8 @@ fn connect(nodes: &Cluster, number: usize, lines: &[&str]) -> Client {
     client
 }
 
-/// Returns a connection old enough not to be mistaken for a reconnect caused by the failover.
+/// Returns a connection that is a second old. A promoted node keeps younger ones open, because it assumes that they
+/// have reconnected after the failover.
 fn established(nodes: &Cluster, number: usize) -> Client {
     let mut client = nodes.client(number);
     nodes.wait("the connection to be one second old", |_| {
@@ -33,6 +34,7 @@ fn established(nodes: &Cluster, number: usize) -> Client {
 fn promoted_group_node_disconnects_all_but_the_requester() {
     let (group, former) = group(group_plan(&[]), 3);
     let (next, other) = ((former + 1) % 3, (former + 2) % 3);
+    // StackExchange.Redis (SE.Redis) refreshes its cached roles on a message to this channel.
     let mut watcher = connect(&group, other, &["SUBSCRIBE app:__Booksleeve_MasterChanged"]);
     let mut requester = connect(&group, next, &["PING"]);
     let mut idle = established(&group, next);

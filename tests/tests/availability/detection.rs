@@ -115,7 +115,7 @@ fn an_idle_standalone_node_rarely_wakes() {
 
 #[test]
 fn a_command_that_is_still_computing_gets_more_time() {
-    // A script that is never suspended occupies its thread like a slow command.
+    // With a threshold of 0 a script never yields to send BUSY replies, so it occupies its thread like a slow command.
     let (group, former) = group(
         group_plan(&SHORT_STALL_TIMEOUT).args(&["--busy-reply-threshold", "0"]),
         3,

@@ -49,6 +49,7 @@ fn a_restarted_node_is_not_ready_while_the_quorum_needs_every_running_node() {
     });
     assert!(!wait_until(Duration::from_secs(1), || group
         .passes_probe(restarted, "/readyz")));
+    // This field counts the voters that can still fail without a loss of quorum.
     assert_eq!(group.group_field(restarted, "group_spare_voters"), "0");
     group.start_with_seeds(dead);
     group.wait_until_ready();

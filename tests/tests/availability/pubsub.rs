@@ -1,4 +1,6 @@
 //! Pub/sub between nodes: complete, in order, and bounded.
+//!
+//! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
 
 use std::thread;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use almandine_tests::resp::{Client, Value, info_field};
 use crate::{group, group_plan, send};
 
 const LARGE: usize = 64 << 10;
-/// A subscriber's thread may be starved by other tests.
+/// Disables the output buffer limit, which a subscriber could hit when other tests take its CPU time.
 const UNLIMITED: [&str; 2] = ["--client-output-buffer-limit", "pubsub 0 0 0"];
 
 fn connect(node: &ServerProcess) -> Client {

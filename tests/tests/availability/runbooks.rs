@@ -133,7 +133,7 @@ fn a_primary_with_a_full_disk_is_replaced_and_rejoins() {
     let _client = send(&group, former, &["DEL", "large"]);
     assert_serves(&group, group.primary_after(Some(former)));
     group.limit_files(former, u64::MAX);
-    // The probes ignore a fault this short, so they can pass before the write is retried.
+    // The HTTP health probes ignore a fault this short, so they can pass before the failed AOF write is retried.
     group.wait("the retry", |it| {
         it.call_ok(former, "INFO persistence")
             .text()

@@ -126,8 +126,8 @@ fn survives_connection_storm() {
     assert!(wait_until(TIMEOUT, || fixture.node.open_files() <= files));
 }
 
-/// Under io_uring many connections are served at once and the allocator retains part of their buffers, the same for
-/// 20,000 as for 1,000. Leaking the input would cost 200 MB.
+/// Under io_uring many connections are served at once and the allocator retains part of their buffers, as much for
+/// 20,000 connections as for 1,000. Leaking the input would cost 200 MB.
 const RETAINED_AFTER_RESETS_MAX: u64 = 48 * MB;
 
 #[test]

@@ -27,7 +27,8 @@ fn counter(cluster: &Cluster, number: usize, name: &str) -> u64 {
     info_field(&info, name).map_or(0, |value| value.parse().expect("a number"))
 }
 
-/// Waits until the drop counter for `reason` reaches `count`.
+/// Waits until the drop counter for `reason` reaches `count`. Reasons include `tag` (failed authentication), `crowd`
+/// (too many unauthenticated connections), `silence` (timeout) and `stranger` (unexpected node ID).
 #[track_caller]
 fn wait_for_drops(cluster: &Cluster, number: usize, reason: &str, count: u64) {
     let name = format!("cluster_bus_dropped_{reason}");

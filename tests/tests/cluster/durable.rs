@@ -1,4 +1,7 @@
 //! Nodes that wait for their replicas before they acknowledge.
+//!
+//! With `ack-mode durable`, a write waits for every replica in the in-sync set. A replica leaves that set after lagging
+//! for `isr-timeout`. `min-insync` counts the primary too.
 
 use std::time::Duration;
 

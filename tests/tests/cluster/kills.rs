@@ -23,7 +23,8 @@ fn topology_survives_kills() {
     assert!(report.acknowledged > TIMES as u64, "{report}");
 }
 
-/// With a single shard, bumping the epoch changes nothing but must still be committed.
+/// `commit_barrier` waits until the nodes have applied an epoch bump. With a single shard, bumping the epoch changes
+/// nothing but must still be committed.
 #[test]
 fn a_cluster_of_one_shard_settles() {
     let cluster = shard(1, &[]);

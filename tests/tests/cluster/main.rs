@@ -14,11 +14,11 @@
 //!   redis_cli.rs           redis-cli --cluster ...
 //!   redis_migration.rs     in-place migration from a Redis cluster
 //!   redis_rs.rs            the redis crate
-//!   scaling/               atomic slot migration and the declared layout
+//!   scaling/               atomic slot migration and CLUSTER LAYOUT
 //!   scan.rs                CLUSTERSCAN
 //!   settings.rs            cluster-wide users, libraries and parameters
-//!   shards.rs              commands on nodes with several shards
-//!   shards_replication.rs  replication and restarts of nodes with several shards
+//!   shards.rs              commands on nodes with several command threads
+//!   shards_replication.rs  replication and restarts of nodes with several command threads
 //!   slot_stats.rs          CPU and network metrics of CLUSTER SLOT-STATS
 //!   takeover.rs            concurrent takeovers after the quorum is lost
 //! ```

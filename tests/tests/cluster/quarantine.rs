@@ -200,7 +200,7 @@ fn open_snapshot(cluster: &Cluster) -> ServerProcess {
 #[test]
 fn the_only_copy_is_quarantined_when_an_operator_promotes_an_empty_replica() {
     let mut cluster = set_up(&["--appendonly", "yes"]);
-    // With later entries, the replica's disk also records that its role is committed.
+    // Append more Raft entries, so that the commit index on the replica's disk covers the entry that made it a replica.
     cluster.call_ok(0, "CLUSTER DELSLOTS 0");
     cluster.call_ok(0, "CLUSTER ADDSLOTS 0");
     cluster.kill(0);

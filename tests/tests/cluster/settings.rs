@@ -1,4 +1,7 @@
 //! CLUSTER SETTINGS in cluster mode.
+//!
+//! CLUSTER SETTINGS stores ACL users, function libraries and parameters in the Raft log, so that they apply to all
+//! nodes.
 
 use almandine_tests::cluster::{Cluster, Plan};
 use almandine_tests::resp::Value;

@@ -37,6 +37,7 @@ pub(crate) fn info_number(cluster: &Cluster, node: usize, name: &str) -> u64 {
 }
 
 /// Waits until command threads other than the first have executed requests, which shows that slots are distributed.
+/// `shards_batches_of_others` counts their batches of requests.
 #[track_caller]
 pub(crate) fn wait_until_distributed(cluster: &Cluster, node: usize) {
     let mut client = cluster.client(node);

@@ -5,7 +5,7 @@ use almandine_tests::resp::Value;
 
 use crate::shards::{node_with_keys, wait_until_distributed};
 
-/// The slot of `foo`, which the last of three shards holds.
+/// The slot of `foo`, which the last of the node's three command threads holds once slots are distributed across them.
 const SLOT: u16 = 12182;
 
 /// Returns the metrics of [`SLOT`] that follow its key count.

@@ -1,4 +1,6 @@
 //! RDB and AOF persistence, including file compatibility with Redis and Valkey in both directions.
+//!
+//! A peer here is an installed Redis or Valkey server.
 
 mod aof_loading;
 

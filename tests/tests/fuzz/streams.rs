@@ -21,7 +21,7 @@ const NOW_MS: i64 = 1_000_000_000_000;
 
 /// The parts of a replica that touch no socket.
 struct Replica {
-    /// The keyspace of one command thread.
+    /// The keyspace of one command thread; not a shard of a cluster.
     shard: Shard,
     node: Arc<Node>,
     unread: Vec<u8>,

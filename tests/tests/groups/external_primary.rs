@@ -2,6 +2,8 @@
 //! back.
 //!
 //! A (replication) group is a primary and its replicas with Raft-based failover, outside cluster mode.
+//!
+//! A peer here is an installed Redis or Valkey server.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -129,7 +129,7 @@ fn two_empty_nodes_do_not_found_a_second_group_while_the_survivor_is_down() {
         let has_paired = wait_until(TIMEOUT, || field(node, "group_voters") == "2");
         assert!(has_paired, "{}", node.log());
     }
-    // Long enough for a lease, had the group been allowed to serve.
+    // Two seconds would be enough for one of them to start serving as primary, if that were allowed.
     let writes = || {
         nodes
             .iter()

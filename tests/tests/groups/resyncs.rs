@@ -86,7 +86,7 @@ fn a_former_primary_undoes_only_the_writes_that_its_successor_lacks() {
         ]);
         assert_eq!(replies.expect("replies")[2], Value::Integer(2));
         group.isolate(old, LinkFault::Closed);
-        // The lease outlasts the partition by a moment.
+        // The isolated primary accepts these writes, because its lease has not expired yet.
         let lost = [
             vec!["INCR", "n"],
             vec!["SELECT", "0"],
@@ -140,7 +140,7 @@ fn a_slow_or_large_write_keeps_the_replicas_in_sync() {
         vec!["EXEC"],
     ];
     for requests in [slow.to_vec(), vec![vec!["SET", "k", &large]]] {
-        // The replica takes longer than `isr-timeout`, as it would for the same command.
+        // The replica takes longer than `isr-timeout`, as if it were slow to apply this write.
         let mut sleeper = group.client((primary + 1) % 3);
         sleeper
             .send(&["DEBUG", "SLEEP", "3.5"])

@@ -90,6 +90,7 @@ fn wait_for_file(primary: &ServerProcess, replica: &ServerProcess) {
         };
         let number = |name| value(name).map_or(0, |text| text.parse::<u64>().expect("a number"));
         let length = fs::metadata(dir.join(value("file")?)).ok()?.len();
+        // `preamble` counts the bytes at the start of the file that are not part of the replication stream.
         (number("startoffset") + length - number("preamble") == offset).then_some(())
     });
     assert!(

@@ -227,7 +227,8 @@ fn field_ttls_replicate() {
     }
 }
 
-/// Almandine replicas send `version` like Valkey's but store the RDB as a file, so they add `capa rdb-redis`.
+/// Almandine replicas announce a Valkey `version`, which alone selects Valkey's RDB format. They keep the RDB on disk,
+/// so they request Redis's format with `capa rdb-redis`.
 #[test]
 fn rdb_format_matches_replica_capabilities() {
     let ours = TestNode::start();

@@ -18,6 +18,7 @@ fn interrupted_full_resync_loses_nothing() {
         seed: 1,
     };
     let report = run(&plan, |line| eprintln!("{line}")).unwrap_or_else(|error| panic!("{error}"));
+    // The link must have broken both before (`old`) and after (`new`) the snapshot was complete.
     assert!(report.old > 0 && report.new > 0, "{report}");
 }
 

@@ -1,4 +1,8 @@
 //! What must hold once migrations and the planner have had time to finish.
+//!
+//! CLUSTER LAYOUT declares the numbers of shards and replicas. The planner, which runs on the Raft leader, moves slots
+//! and assigns roles until the cluster matches that declaration. `Goal` holds the declaration and its progress. A spare
+//! is a member that no shard needs.
 
 use almandine_cluster::slot::SLOTS;
 use almandine_cluster::topology::{Goal, MigrationPhase, PlanState, Topology};
@@ -35,7 +39,7 @@ pub(super) fn check_settled(world: &World, reference: usize) -> Result<(), Strin
 
 fn has_layout(topology: &Topology, goal: &Goal) -> bool {
     let (report, shards) = (&goal.report, usize::from(goal.layout.primaries));
-    // The few spares may all be in the wrong zone.
+    // Accept a shard with two nodes in one availability zone: there may be no spare in another zone.
     let lacks_zones = report.state == PlanState::Blocked
         && report
             .blockers
@@ -63,6 +67,7 @@ fn is_settled(world: &World, host: usize, topology: &Topology) -> Option<bool> {
         topology.member(node)?.shard,
     );
     let values = world.service.keyspace.as_ref()?.values(&runtime.data.log);
+    // Whether a migration has left the key here although another shard owns its slot.
     let is_copy = |key| {
         topology
             .migrations()

@@ -30,7 +30,8 @@ pub(super) struct Network {
     hosts: BTreeMap<NodeId, usize>,
     /// What each host receives in the next millisecond.
     deliveries: Vec<(usize, Delivery)>,
-    /// The topology that was published last, and its position. Nodes at the same position share it.
+    /// The topology that was last passed to a failover state machine, and its position (cluster and applied index).
+    /// Nodes at the same position share it.
     published: Option<((ClusterId, u64), Arc<Topology>)>,
     rng: Rng,
 }

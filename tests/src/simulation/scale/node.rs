@@ -26,7 +26,7 @@ pub(super) struct Node {
     dataset: Dataset,
     history: History,
     data_state: Option<DataState>,
-    /// The last attempt whose end this node has proposed.
+    /// The last slot migration attempt whose end this node has proposed.
     finished: Option<Attempt>,
 }
 
@@ -115,7 +115,7 @@ impl Node {
         (self.data_state.replace(state) != Some(state)).then_some(state)
     }
 
-    /// Returns the entry that ends this source's running migration, once.
+    /// Returns the Raft proposal that completes the slot migration of which this node is the source, once per attempt.
     pub(super) fn finish_migration(&mut self) -> Option<MigrationChange> {
         let mut active = self.machine.topology().migrations().active().iter();
         let attempt = active

@@ -1,4 +1,7 @@
 //! The migration commands of Redis, Valkey and Garnet.
+//!
+//! A held migration is stalled by a proxy until the test releases it. The hash tags `{b}` (slot 3300) and `{f}` are in
+//! the moving slots, `{c}` stays on the source, and `{a}` is on the target.
 
 use almandine_tests::cluster::Cluster;
 use almandine_tests::resp::{Protocol, Value};
@@ -375,7 +378,7 @@ fn flushslot_and_trimslots_delete_only_their_slots_also_on_replicas() {
     cluster.wait_until_replicas_match();
 }
 
-/// Valkey #3806.
+/// Covers the case reported in Valkey #3806.
 #[test]
 fn flushslot_and_trimslots_need_access_to_the_database() {
     let cluster = two_shards(0, &[]);

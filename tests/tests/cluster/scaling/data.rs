@@ -1,4 +1,8 @@
-//! What arrives on the target, and what stays hidden on either side.
+//! Atomic slot migration: the data that reaches the target, and the keys that a node hides from clients because it does
+//! not own their slot.
+//!
+//! A held migration is stalled by a proxy until the test releases it. The hash tags `{b}` (slot 3300) and `{f}` are in
+//! the moving slots, `{c}` stays on the source, and `{a}` is on the target.
 
 use std::collections::BTreeMap;
 
@@ -169,7 +173,7 @@ fn only_the_owner_of_a_slot_lists_its_keys() {
     }
 }
 
-/// Valkey #2749.
+/// Covers the case reported in Valkey #2749.
 #[test]
 fn key_counts_are_exact_after_slots_move_away_and_back() {
     let cluster = two_shards(1, &[]);

@@ -1,4 +1,4 @@
-//! Two shards, and migrations between them that are held partway.
+//! Two shards, and migrations between them that are held (stalled by a proxy) partway.
 //!
 //! The hash tags `{b}` and `{f}` are in [`MOVING`], `{c}` stays on the source, and `{a}` is on the target.
 

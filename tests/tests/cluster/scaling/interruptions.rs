@@ -1,4 +1,8 @@
 //! Migrations that are cancelled, interrupted or impossible.
+//!
+//! A held migration is stalled by a proxy until the test releases it. In the final pause, the source holds back writes
+//! to the moving slots until the target has confirmed all data and the new owner is committed. The hash tags `{b}`
+//! (slot 3300) and `{f}` are in the moving slots, `{c}` stays on the source, and `{a}` is on the target.
 
 use almandine_tests::cluster::Cluster;
 use almandine_tests::resp::{Value, info_field};
@@ -152,7 +156,7 @@ fn a_failover_of_the_target_during_the_snapshot_restarts_the_migration() {
     cluster.wait_until_replicas_match();
 }
 
-/// Valkey #2724.
+/// Covers the case reported in Valkey #2724.
 #[test]
 fn a_failover_of_the_source_during_the_final_pause_loses_no_write() {
     let cluster = start(1, &[]);

@@ -1,4 +1,8 @@
-//! CLUSTER LAYOUT.
+//! Changing the shape of a cluster.
+//!
+//! CLUSTER LAYOUT declares the numbers of shards and replicas. The planner, which runs on the Raft leader, moves slots
+//! and assigns roles until the cluster matches that declaration. A spare is a member that no shard needs. DRAIN takes a
+//! node out of its shard.
 
 use std::time::Duration;
 
@@ -25,7 +29,7 @@ fn a_plan_can_be_shown_paused_resumed_and_cancelled() {
             ("DRAIN x", "ERR"),
         ],
     );
-    // The planner moves the highest slots of a shard first.
+    // The planner moves the highest slots of a shard first, and these hash tags are among them.
     let datasets = ["{c}", "{a}"].map(|tag| Dataset::write(&cluster, tag, 2));
     cluster.layout("SET SHARDS 3 REPLICAS 0");
     cluster.wait_for_layout("blocked:1 more shard(s) need 1 spare node(s), and there are 0");

@@ -1,4 +1,4 @@
-//! Atomic slot migration and the declared layout. Issue numbers refer to the trackers of the named servers.
+//! Atomic slot migration and CLUSTER LAYOUT. Issue numbers refer to the trackers of the named servers.
 //!
 //! ```text
 //!   commands.rs       the commands of Redis, Valkey and Garnet, and their errors

@@ -1,4 +1,8 @@
 //! What clients see during a migration.
+//!
+//! A held migration is stalled by a proxy until the test releases it. In the final pause, the source holds back writes
+//! to the moving slots until the target has confirmed all data and the new owner is committed. The hash tags `{b}`
+//! (slot 3300) and `{f}` are in the moving slots, `{c}` stays on the source, and `{a}` is on the target.
 
 use almandine_tests::process::{LinkFault, wait_until};
 use almandine_tests::resp::Value;
@@ -23,7 +27,7 @@ fn pipelined_writes_arrive_exactly_once_without_ask_or_tryagain() {
     }
 }
 
-/// Dragonfly #5977.
+/// Covers the case reported in Dragonfly #5977.
 #[test]
 fn the_source_accepts_writes_while_the_snapshot_is_stalled() {
     let cluster = two_shards(0, &[]);
@@ -41,7 +45,7 @@ fn the_source_accepts_writes_while_the_snapshot_is_stalled() {
     }
 }
 
-/// Dragonfly #5648.
+/// Covers the case reported in Dragonfly #5648.
 #[test]
 fn the_target_serves_reads_between_the_parts_of_a_snapshot() {
     let cluster = two_shards(0, &[]);
@@ -73,7 +77,7 @@ fn the_final_pause_holds_only_writes_to_the_moving_slots() {
     cluster.wait_for_success(&id);
 }
 
-/// Valkey #2507.
+/// Covers the case reported in Valkey #2507.
 #[test]
 fn a_write_confirmed_by_wait_moves_only_once_the_targets_replica_has_it() {
     let cluster = two_shards(1, &[]);

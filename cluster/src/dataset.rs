@@ -113,14 +113,18 @@ impl Dataset {
         };
         // A node that has just joined a shard still sees its previous one, while the Raft leader already sees it as a
         // replica. Reporting priority 0 keeps it from being promoted meanwhile.
-        let is_assigned =
+        let is_in_active_shard =
             topology.members().len() > 1 && shard.is_some_and(|(id, _)| topology.holds_data(id));
         let state = DataState {
             position,
             is_linked: observed.activity == Activity::Replicating,
             is_complete: observed.contents == Contents::Complete
                 && (is_valid || test_disables(Rule::ReplicasSyncFirst)),
-            priority: if is_assigned { observed.priority } else { 0 },
+            priority: if is_in_active_shard {
+                observed.priority
+            } else {
+                0
+            },
         };
         (state, changed)
     }
@@ -185,12 +189,12 @@ impl Divergence {
 mod tests {
     use super::*;
     use crate::failover::TwoNodePolicy;
-    use crate::failover::tests::plan::{Plan, build_topology, node, shard};
+    use crate::failover::tests::plan::{ClusterShape, build_topology, node, shard};
     use crate::topology::Change;
 
     /// Node 0 is the primary of nodes 1 and 2; node 3 is the primary of another shard.
     fn topology() -> Topology {
-        let plan = Plan {
+        let plan = ClusterShape {
             shards: vec![3, 1],
             witnesses: 0,
             policy: TwoNodePolicy::Consistent,

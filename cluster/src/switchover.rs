@@ -42,7 +42,7 @@ pub enum SwitchoverRequest {
 
 impl SwitchoverRequest {
     /// Builds the request for a SENTINEL FAILOVER received at Unix time `now_ms`.
-    pub fn without_loss(now_ms: i64) -> SwitchoverRequest {
+    pub fn for_sentinel_failover(now_ms: i64) -> SwitchoverRequest {
         SwitchoverRequest::Start {
             to: None,
             deadline_ms: Some(now_ms.saturating_add_unsigned(2 * HANDOVER_TIMEOUT_MS)),
@@ -151,7 +151,7 @@ impl Switchover {
                 Vec::new()
             }
             Event::Forwarded if is_primary && self.attempt.is_none() => {
-                let request = SwitchoverRequest::without_loss(unix_ms(now));
+                let request = SwitchoverRequest::for_sentinel_failover(unix_ms(now));
                 self.handle(myself, topology, now, Event::Request(request))
             }
             Event::Forwarded => Vec::new(),

@@ -152,7 +152,7 @@ impl<'a> Reply<'a> {
     }
 
     /// Writes a number with four decimals as a bulk string in both versions.
-    pub fn bulk_fixed(&mut self, x: f64) {
+    pub fn bulk_four_decimals(&mut self, x: f64) {
         let mut text = Vec::with_capacity(24);
         number::write_fixed(&mut text, x);
         self.bulk(&text);

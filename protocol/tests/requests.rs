@@ -425,7 +425,7 @@ fn a_parser_that_was_reset_reads_the_same_bytes_again() {
 
 /// A long argument may be moved to the front of the buffer.
 #[test]
-fn put_first_preserves_argument_order() {
+fn moving_argument_to_front_preserves_order() {
     let input = b"*1\r\n$4\r\nPING\r\n*5\r\n$4\r\nMSET\r\n$1\r\na\r\n$12\r\n0123456789ab\r\n$1\r\nb\r\n$3\r\nxyz\r\nPING\r\n";
     let expected = parse_chunks(&[input]);
     assert_eq!(expected.requests.len(), 3);

@@ -353,7 +353,7 @@ impl<R: Record> Tables<R> {
     }
 
     /// Returns whether a table exists for `hash`.
-    pub(crate) fn covers(&self, hash: u64) -> bool {
+    pub(crate) fn has_table_for(&self, hash: u64) -> bool {
         match self {
             Tables::Single(_) => true,
             Tables::BySlot(slots) => slots.has_table(hash),

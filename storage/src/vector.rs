@@ -71,7 +71,7 @@ struct Inner {
     graph: Graph,
     /// Element indexes, sorted by name.
     sorted: Tree<u32>,
-    with_attributes: usize,
+    count_with_attributes: usize,
     /// Total number of insertions.
     added: u64,
     /// Total number of insertions and removals.
@@ -130,8 +130,9 @@ impl VectorSet {
     ///
     /// # Panics
     /// If the shape has no dimensions.
-    pub fn new(shape: Shape, input: Option<usize>, id: u64) -> Self {
-        let projection = input.map(|input| Projection::new(input, shape.dimensions));
+    pub fn new(shape: Shape, input_dimensions: Option<usize>, id: u64) -> Self {
+        let projection = input_dimensions
+            .map(|input_dimensions| Projection::new(input_dimensions, shape.dimensions));
         VectorSet::with_projection(shape, projection, id)
     }
 
@@ -143,7 +144,7 @@ impl VectorSet {
             vectors: Vectors::new(shape),
             graph: Graph::new(shape.links),
             sorted: Tree::default(),
-            with_attributes: 0,
+            count_with_attributes: 0,
             added: 0,
             changes: 0,
             id,
@@ -155,7 +156,7 @@ impl VectorSet {
     }
 
     /// Returns the input dimension, if the set uses a projection.
-    pub fn input(&self) -> Option<usize> {
+    pub fn input_dimensions(&self) -> Option<usize> {
         self.0.projection.as_ref().map(Projection::input)
     }
 
@@ -173,8 +174,8 @@ impl VectorSet {
     }
 
     /// Returns the number of elements with attributes.
-    pub fn with_attributes(&self) -> usize {
-        self.0.with_attributes
+    pub fn count_with_attributes(&self) -> usize {
+        self.0.count_with_attributes
     }
 
     /// Returns the total number of insertions.
@@ -208,7 +209,7 @@ impl VectorSet {
             attributes: previous.and_then(|element| element.attributes),
             norm,
         };
-        inner.with_attributes += usize::from(element.attributes.is_some());
+        inner.count_with_attributes += usize::from(element.attributes.is_some());
         inner.graph.insert(&inner.vectors, effort, rng);
         inner.elements.push([element]);
         (inner.added, inner.changes) = (inner.added + 1, inner.changes + 1);
@@ -244,7 +245,7 @@ impl VectorSet {
         inner.graph.swap_remove(&inner.vectors, index);
         inner.vectors.swap_remove(index);
         let element = inner.elements.swap_remove(index).pop()?;
-        inner.with_attributes -= usize::from(element.attributes.is_some());
+        inner.count_with_attributes -= usize::from(element.attributes.is_some());
         Some(element)
     }
 
@@ -283,8 +284,8 @@ impl VectorSet {
         let element = &mut self.0.elements.get_mut(index)[0];
         let had_attributes = element.attributes.is_some();
         element.attributes = attributes.map(Member::new);
-        self.0.with_attributes -= usize::from(had_attributes);
-        self.0.with_attributes += usize::from(attributes.is_some());
+        self.0.count_with_attributes -= usize::from(had_attributes);
+        self.0.count_with_attributes += usize::from(attributes.is_some());
         true
     }
 

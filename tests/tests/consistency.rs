@@ -29,7 +29,7 @@ struct Shard {
 impl Shard {
     fn start(mode: ClusterMode, args: &[&str]) -> Shard {
         let durable = ["--appendonly", "yes", "--ack-mode", "durable"];
-        let plan = Plan::new().mode(mode).links();
+        let plan = Plan::new().mode(mode).proxies();
         let nodes = plan.args(&durable).args(args).start(3);
         for number in [1, 2] {
             nodes.meet(number, 0);

@@ -14,7 +14,7 @@ fn disk_and_memory_pressure_lose_no_acknowledged_write() {
         disk: Duration::from_secs(4),
         limit: Duration::from_secs(4),
         // Time to get below a lowered `maxmemory`. A test build evicts ten times more slowly.
-        grace: Duration::from_secs(2),
+        eviction_grace: Duration::from_secs(2),
         // How long the node runs before it is killed.
         lifetime: Duration::from_secs(7),
         seed: now.map_or(0, |now| now.as_secs()),

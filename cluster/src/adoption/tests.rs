@@ -1,7 +1,7 @@
 //! Tests adoption, which rebuilds a Redis cluster's topology, from consistent, stale and corrupt `nodes.conf` files.
 
 use super::*;
-use crate::nodes_conf::tests::{REDIS_7, REDIS_8, VALKEY, corrupt, foreign, node};
+use crate::nodes_conf::tests::{REDIS_7, REDIS_8, VALKEY, corrupt, node, parse_redis_file};
 use crate::topology::tests::random::Rng;
 
 const CLUSTER: ClusterId = ClusterId::new([9; 20]);
@@ -19,7 +19,7 @@ pub(crate) fn file(author: u8, lines: &[(u8, &str, u8, u64, &str)]) -> NodesConf
             "{id} 10.0.0.{number}:{port}@{number} {myself}{flags} {primary} 0 0 {epoch} connected {slots}\n"
         )
     };
-    foreign(&lines.iter().map(line).collect::<String>())
+    parse_redis_file(&lines.iter().map(line).collect::<String>())
 }
 
 fn adopt(files: impl IntoIterator<Item = NodesConf>) -> (Topology, BTreeSet<NodeId>) {
@@ -71,7 +71,7 @@ fn consistent_files_preserve_topology() {
 #[test]
 fn one_file_determines_required_nodes() {
     for (text, count) in [(REDIS_7, 6), (REDIS_8, 6), (VALKEY, 6)] {
-        let (topology, required) = adopt([foreign(text)]);
+        let (topology, required) = adopt([parse_redis_file(text)]);
         assert_eq!((topology.members().len(), required.len()), (6, count));
         assert_eq!(topology.current_epoch, 6);
         let slots = topology.shards().values().map(|shard| shard.slots.len());

@@ -119,7 +119,10 @@ impl Failover {
         }
         let serves_alone = self.serves_alone();
         self.verify_restart(serves_alone, now);
-        if self.has_taken_over() || self.awaits_unneeded_data() || self.has_best_partial_data(now) {
+        if self.has_taken_over()
+            || self.awaits_data_of_empty_shard()
+            || self.has_best_partial_data(now)
+        {
             self.accept_own_data();
         }
         let is_accepted = self.is_data_accepted();
@@ -181,7 +184,7 @@ impl Failover {
 
     /// Whether this restarted primary waits for the data of a shard that has no keys, because CLUSTER LAYOUT has not
     /// given it slots yet. Such a shard does not fail over, so the wait would not end.
-    fn awaits_unneeded_data(&self) -> bool {
+    fn awaits_data_of_empty_shard(&self) -> bool {
         let (Some(view), Some(state), Some(data)) =
             (&self.log_view, &self.primary_state, self.data)
         else {

@@ -170,7 +170,7 @@ impl Failover {
             } else {
                 let pong = Pong {
                     ping_seq: pending.seq,
-                    is_extended: true,
+                    is_lease_granted: true,
                     report: self.report(),
                 };
                 self.send(holder, Message::Pong(pong));

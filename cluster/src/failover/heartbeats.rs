@@ -70,7 +70,7 @@ impl Failover {
         let is_extended = is_latest && self.on_claim(from, seq, ping.claim, now.ms);
         let pong = Pong {
             ping_seq: seq,
-            is_extended,
+            is_lease_granted: is_extended,
             report: self.report(),
         };
         self.send_heartbeat(from, Message::Pong(pong));
@@ -83,7 +83,7 @@ impl Failover {
         self.needs_failover_check |= self.has_active_failover();
         let round = pong.ping_seq.number;
         self.detector.record_pong(from, round, pong.report, now);
-        if pong.is_extended {
+        if pong.is_lease_granted {
             self.record_grant(from, round);
         }
     }

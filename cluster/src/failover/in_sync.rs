@@ -313,7 +313,7 @@ impl Failover {
 
     /// Returns whether this primary has left its cluster without its slots since the last call. A node that is replaced
     /// and forgotten during a partition never sees its demotion: it becomes the primary of an empty shard with the same ID.
-    fn take_removal(&mut self, own: Option<&(ShardId, Arc<Topology>)>) -> bool {
+    fn detect_own_removal(&mut self, own: Option<&(ShardId, Arc<Topology>)>) -> bool {
         let with_slots = own.filter(|(id, topology)| topology.holds_data(*id));
         let before = std::mem::replace(
             &mut self.in_sync_tracker.cluster,
@@ -329,7 +329,7 @@ impl Failover {
     pub(super) fn update_in_sync(&mut self, now: u64) {
         let own = self.own_shard();
         let id = own.as_ref().map(|(id, _)| *id);
-        if self.take_removal(own.as_ref())
+        if self.detect_own_removal(own.as_ref())
             || id != self.in_sync_tracker.state.as_ref().map(|state| state.shard)
         {
             if !test_disables(Rule::DemotionAbandonsWrites) {

@@ -83,7 +83,7 @@ pub struct Pong {
     /// The sequence number of the ping.
     pub ping_seq: SeqNo,
     /// The claim was granted.
-    pub is_extended: bool,
+    pub is_lease_granted: bool,
     pub report: Report,
 }
 

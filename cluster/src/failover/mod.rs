@@ -62,7 +62,7 @@ use self::detector::{Detector, Round};
 use self::grants::Grants;
 use self::handover::{Handovers, Requester};
 use self::in_sync::InSyncTracker;
-use self::orphans::Migrations;
+use self::orphans::ReplicaMigrations;
 use self::planning::Planning;
 use self::progress::{Forced, PendingPromotion};
 use self::restart::Restart;
@@ -265,7 +265,7 @@ pub struct Failover {
     decisions: Decisions,
     /// Set when an input of the Raft leader's failover decisions has changed.
     needs_failover_check: bool,
-    migrations: Migrations,
+    migrations: ReplicaMigrations,
     slot_migrations: SlotMigrations,
     planning: Planning,
     handovers: Handovers,
@@ -309,7 +309,7 @@ impl Failover {
             fences: Fences::default(),
             decisions: Decisions::default(),
             needs_failover_check: false,
-            migrations: Migrations::default(),
+            migrations: ReplicaMigrations::default(),
             slot_migrations: SlotMigrations::default(),
             planning: Planning::default(),
             handovers: Handovers::default(),

@@ -17,7 +17,7 @@ const COOLDOWN_MS: u64 = 5000;
 
 /// The Raft leader's replica migration state.
 #[derive(Debug, Default)]
-pub(super) struct Migrations {
+pub(super) struct ReplicaMigrations {
     /// When each shard became orphaned.
     orphaned: BTreeMap<ShardId, u64>,
     /// When the last migration was proposed. They run one at a time, so that each sees the result of the previous one.

@@ -106,7 +106,7 @@ impl Machine {
     }
 
     /// Returns the nodes whose `nodes.conf` is still missing, or `None` if no adoption is in progress.
-    pub fn missing_adoption_nodes(&self) -> Option<BTreeSet<NodeId>> {
+    pub fn nodes_missing_from_import(&self) -> Option<BTreeSet<NodeId>> {
         let adoption = self.adoption.as_ref()?;
         Some(adoption.missing())
     }

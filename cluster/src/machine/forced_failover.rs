@@ -232,7 +232,9 @@ impl Machine {
     /// Completes the failover once this node is the Raft leader of the generation that it started.
     pub(super) fn check_forced_failover(&mut self) {
         let has_started = |failover: &ForcedFailover| failover.stage == Stage::GenerationStarted;
-        if self.forced_failover.as_ref().is_some_and(has_started) && self.engine.commits_alone() {
+        if self.forced_failover.as_ref().is_some_and(has_started)
+            && self.engine.is_established_sole_leader()
+        {
             self.finish_forced_failover(Ok(Applied::Done));
         }
     }

@@ -93,19 +93,19 @@ impl<'a> Placement<'a> {
         // A live voter is demoted only after the promotion, so the fault tolerance never drops.
         match worst.liveness {
             Liveness::Reachable => self.better_placed_learner().map(promote),
-            Liveness::Dispensable | Liveness::Draining => {
-                self.best_learner_before(worst.liveness).map(promote)
-            }
+            Liveness::Dispensable | Liveness::Draining => self
+                .best_learner_healthier_than(worst.liveness)
+                .map(promote),
             Liveness::Suspected | Liveness::Dead => None,
         }
     }
 
     /// Returns the learner to promote next.
     pub(super) fn best_learner(&self) -> Option<RaftId> {
-        self.best_learner_before(Liveness::Suspected)
+        self.best_learner_healthier_than(Liveness::Suspected)
     }
 
-    fn best_learner_before(&self, limit: Liveness) -> Option<RaftId> {
+    fn best_learner_healthier_than(&self, limit: Liveness) -> Option<RaftId> {
         self.eligible(limit)
             .min_by_key(|it| (it.liveness, self.rank(it)))
             .map(Candidate::id)

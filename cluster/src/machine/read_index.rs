@@ -91,7 +91,7 @@ impl Machine {
         let commit_index = self.read_index.commit_index;
         let is_reached = commit_index.is_some_and(|commit_index| applied >= commit_index)
             || (test_disables(Rule::FreshnessNeedsReadIndex) && self.has_log());
-        if !self.read_index.is_current && (is_reached || self.engine.commits_alone()) {
+        if !self.read_index.is_current && (is_reached || self.engine.is_established_sole_leader()) {
             self.read_index.is_current = true;
             self.effects.push(super::Effect::Changed);
         }

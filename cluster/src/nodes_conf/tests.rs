@@ -15,7 +15,7 @@ pub(crate) fn node(number: u8) -> NodeId {
 }
 
 #[track_caller]
-pub(crate) fn foreign(text: &str) -> NodesConf {
+pub(crate) fn parse_redis_file(text: &str) -> NodesConf {
     match read(text) {
         Ok(ParsedFile::Foreign(conf)) => conf,
         other => panic!("{other:?}\n{text}"),
@@ -29,7 +29,7 @@ fn slots(conf: &NodesConf) -> usize {
 #[test]
 fn files_of_redis_and_valkey_are_read() {
     for (text, has_shards) in [(REDIS_7, false), (REDIS_8, true), (VALKEY, true)] {
-        let conf = foreign(text);
+        let conf = parse_redis_file(text);
         assert_eq!(
             (conf.nodes.len(), slots(&conf), conf.current_epoch),
             (6, 16384, 6)
@@ -44,7 +44,7 @@ fn files_of_redis_and_valkey_are_read() {
             assert!(entry.address.ip.is_some());
         }
     }
-    let conf = foreign(REDIS_7);
+    let conf = parse_redis_file(REDIS_7);
     let own = &conf.nodes[&conf.myself];
     assert_eq!((own.epoch, own.slots.ranges()), (1, vec![0..=5460]));
     assert_eq!(own.migrating.len(), 1);
@@ -55,7 +55,7 @@ fn parses_auxiliary_address_fields() {
     let id = node(7);
     let read = |address: &str| {
         let line = format!("{id} {address} myself,master - 0 0 0 connected\n");
-        foreign(&line).nodes[&id].address.clone()
+        parse_redis_file(&line).nodes[&id].address.clone()
     };
     let address = read("::1:7001@7002,a.example,tls-port=0,nodename=x");
     assert_eq!(address.ip, "::1".parse().ok());
@@ -72,7 +72,7 @@ fn recognizes_exported_file() {
         node: node(1),
         join_seq: 0,
         kind: Kind::Data,
-        address: foreign(REDIS_7)
+        address: parse_redis_file(REDIS_7)
             .nodes
             .into_values()
             .next()
@@ -92,7 +92,7 @@ fn recognizes_exported_file() {
     let copy = write(&view);
     assert_eq!(read(&copy), Ok(ParsedFile::Exported));
     // Redis drops the marker when it rewrites the file.
-    let theirs = foreign(&copy.replace(" almandine 1", ""));
+    let theirs = parse_redis_file(&copy.replace(" almandine 1", ""));
     assert_eq!(theirs.myself, node(1));
     assert_eq!(read(""), Ok(ParsedFile::Empty));
     assert_eq!(read("\n\n"), Ok(ParsedFile::Empty));

@@ -31,7 +31,7 @@ impl<'a> Planner<'a> {
             let staying = shard.staying();
             let Some((_, spare)) = self.spares.take(&staying, |_| true) else {
                 let (missing, primary) = (self.shard_size() - staying.len(), shard.primary().label);
-                self.block_on_spares(format!(
+                self.report_spare_shortage(format!(
                     "the shard of {primary} needs {missing} more node(s), and there is no spare"
                 ));
                 continue;
@@ -57,7 +57,7 @@ impl<'a> Planner<'a> {
         );
         if available < needed {
             // Waiting for all nodes gives the best choice of zones, and moves each slot only once.
-            return self.block_on_spares(format!(
+            return self.report_spare_shortage(format!(
                 "{missing} more shard(s) need {needed} spare node(s), and there are {available}"
             ));
         }
@@ -176,7 +176,7 @@ impl<'a> Planner<'a> {
             .collect();
         match self.spares.take(&rest, |overlap| overlap < Overlap::of(worst, &rest)) {
             Some((_, spare)) => self.attach(&spare, shard),
-            None => self.block_on_spares(format!("{} shares its {domain} with another node of its shard, and there is no spare elsewhere", worst.label)),
+            None => self.report_spare_shortage(format!("{} shares its {domain} with another node of its shard, and there is no spare elsewhere", worst.label)),
         }
     }
 

@@ -252,7 +252,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Reports a lack of spares. The plan is not blocked while more of them are starting.
-    fn block_on_spares(&mut self, reason: String) {
+    fn report_spare_shortage(&mut self, reason: String) {
         for label in std::mem::take(&mut self.starting_spares) {
             self.report_step(format!("wait for the spare {label} to start"));
         }

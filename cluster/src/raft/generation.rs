@@ -59,7 +59,7 @@ impl Engine {
         let log = self.log();
         let mut voters: BTreeSet<RaftId> = log.conf().voters.iter().copied().collect();
         visit(&voters);
-        for entry in log.tail() {
+        for entry in log.unapplied_entries() {
             if let TailEntry::Membership(id, kind, _) = read(entry)? {
                 match kind {
                     ConfChangeType::AddNode => voters.insert(id),
@@ -86,7 +86,7 @@ impl Engine {
         let unstable = self.node.raft.raft_log.unstable_entries();
         let versions = self
             .log()
-            .tail()
+            .unapplied_entries()
             .iter()
             .chain(unstable)
             .filter_map(|entry| match read(entry) {
@@ -117,7 +117,7 @@ impl Engine {
             }
         };
         // An unreadable entry stops the node when it is applied.
-        let tail = self.log().tail().iter();
+        let tail = self.log().unapplied_entries().iter();
         tail.filter_map(|entry| failover(read(entry).ok()?))
             .collect()
     }
@@ -146,7 +146,7 @@ impl Engine {
     fn state_at_log_end(&self) -> Result<(State, Vec<RequestResult>), Refusal> {
         let mut state = self.log().state().clone();
         let mut results = Vec::new();
-        for entry in self.log().tail() {
+        for entry in self.log().unapplied_entries() {
             match read(entry)? {
                 TailEntry::Empty => {}
                 TailEntry::Request(request) => results.extend(state.apply_request(&request)),

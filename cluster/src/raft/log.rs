@@ -79,7 +79,7 @@ impl Log {
     }
 
     /// Returns the unapplied entries.
-    pub(super) fn tail(&self) -> &[Entry] {
+    pub(super) fn unapplied_entries(&self) -> &[Entry] {
         let start = self.position(self.applied + 1).unwrap_or(0);
         self.entries.get(start..).unwrap_or_default()
     }

@@ -195,7 +195,7 @@ impl Engine {
     }
 
     /// Returns whether this node is the leader and only voter, and has applied an entry of its current term.
-    pub(crate) fn commits_alone(&self) -> bool {
+    pub(crate) fn is_established_sole_leader(&self) -> bool {
         let raft = &self.node.raft;
         self.is_leader() && self.is_sole_voter() && raft.apply_to_current_term()
     }

@@ -222,7 +222,7 @@ impl State {
     ) -> Result<(), Refusal> {
         self.topology.record_join(node, join_seq);
         if is_takeover {
-            self.topology.suspend_management();
+            self.topology.suspend_resharding();
         }
         if let Some(Role::Replica(shard)) = self.topology.role(node) {
             let expected_epoch = self.topology.shards()[&shard].epoch;

@@ -33,7 +33,7 @@ impl Topology {
 
     /// Stops moving and deleting keys until an operator has checked the cluster. Called when CLUSTER FAILOVER TAKEOVER
     /// without a quorum may have discarded committed entries.
-    pub(crate) fn suspend_management(&mut self) {
+    pub(crate) fn suspend_resharding(&mut self) {
         self.managed.migrations.abandon();
         if let Some(goal) = &mut self.managed.goal {
             goal.is_paused = true;

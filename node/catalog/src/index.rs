@@ -172,7 +172,7 @@ impl CommandIndex {
     ///
     /// # Errors
     /// Fails if the command or subcommand is unknown.
-    pub fn resolve_replayed(&self, args: Args<'_>) -> Result<CommandId, CommandError> {
+    pub fn resolve_with_original_names(&self, args: Args<'_>) -> Result<CommandId, CommandError> {
         self.resolve(args).or_else(|error| {
             let name = args.get(0).unwrap_or_default();
             let id = find_among(&self.hidden, name).ok_or(error)?;

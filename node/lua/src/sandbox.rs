@@ -14,7 +14,7 @@ use mlua_sys as ffi;
 use crate::vm::errors::push_error;
 use crate::vm::exchange::{Dialect, Exchange, ServerInfo};
 use crate::vm::raw;
-use crate::vm::raw::{Function, State, call_guarded};
+use crate::vm::raw::{Function, State, call_wrapped};
 use crate::{api, library};
 
 /// Standard globals that are copied into the sandbox.
@@ -280,7 +280,7 @@ unsafe extern "C-unwind" fn guarded_write(state: State) -> c_int {
             push_error(state, b"Attempt to modify a readonly table", false);
             ffi::lua_error(state);
         }
-        call_guarded(state)
+        call_wrapped(state)
     }
 }
 
@@ -290,7 +290,7 @@ unsafe extern "C-unwind" fn guarded_read(state: State) -> c_int {
         if push_real(state, 1) {
             ffi::lua_replace(state, 1);
         }
-        call_guarded(state)
+        call_wrapped(state)
     }
 }
 

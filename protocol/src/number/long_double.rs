@@ -166,7 +166,7 @@ impl LongDouble {
     }
 
     /// Returns `ceil(self * 1000)`, saturating at the limits of `i64`.
-    pub fn thousandths(self) -> i64 {
+    pub fn ceil_thousandths(self) -> i64 {
         let limit = if self.negative { i64::MIN } else { i64::MAX };
         let (thousand, one) = (BigUint::from(1000_u16), BigUint::from(1_u8));
         let product = thousand * BigUint::from(self.mantissa);

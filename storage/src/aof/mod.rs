@@ -22,6 +22,6 @@ pub use log::{
     BaseFormat, Log, LogError, PartialAppend, Rewrite, StartPosition, Syncer, temporary_base,
 };
 pub use manifest::{FileKind, IdSpan, Manifest, ManifestError, Segment};
-pub use read::{ReadError, RequestReader, Tail, Unit, contains_request};
+pub use read::{CommandOrTransaction, ReadError, RequestReader, Tail, contains_request};
 pub use requests::RequestEncoder;
 pub(crate) use requests::{ELEMENTS_PER_REQUEST, RequestBuilder};

@@ -80,12 +80,12 @@ impl From<io::Error> for Stop {
 #[derive(Debug)]
 pub struct RequestReader<R> {
     source: Source<R>,
-    unit: Unit,
+    unit: CommandOrTransaction,
 }
 
 /// A single request, or all requests of a transaction.
 #[derive(Debug, Default)]
-pub struct Unit {
+pub struct CommandOrTransaction {
     /// File offset of the first request.
     pub offset: u64,
     bytes: Vec<u8>,
@@ -95,8 +95,8 @@ pub struct Unit {
     requests: Vec<Range<usize>>,
 }
 
-impl Unit {
-    /// Iterates over the requests, yielding the ranges of their arguments in [`Unit::bytes`].
+impl CommandOrTransaction {
+    /// Iterates over the requests, yielding the ranges of their arguments in [`CommandOrTransaction::bytes`].
     pub fn requests(&self) -> impl Iterator<Item = &[Range<usize>]> {
         self.requests
             .iter()
@@ -129,13 +129,15 @@ impl<R: Read> RequestReader<R> {
                 file: BufReader::with_capacity(READ_BUFFER, file),
                 at: start,
             },
-            unit: Unit::default(),
+            unit: CommandOrTransaction::default(),
         }
     }
 
     /// Returns the next request or transaction. The inner `Err` is not a failure: it marks the end of the file, and its
     /// [`Tail`] says whether the last write is complete.
-    pub fn next_command_or_transaction(&mut self) -> Result<Result<&Unit, Tail>, ReadError> {
+    pub fn next_command_or_transaction(
+        &mut self,
+    ) -> Result<Result<&CommandOrTransaction, Tail>, ReadError> {
         let (mut in_multi, valid_len) = (false, self.source.at);
         self.unit.clear();
         self.unit.offset = valid_len;
@@ -212,7 +214,7 @@ struct Source<R> {
 
 impl<R: Read> Source<R> {
     /// Appends the next request to `unit`. Returns `false` if it read an annotation (`#...`) instead.
-    fn request(&mut self, unit: &mut Unit) -> Result<bool, Stop> {
+    fn request(&mut self, unit: &mut CommandOrTransaction) -> Result<bool, Stop> {
         match self.first_byte()? {
             None => return Err(Stop::End),
             // Zeros in an annotation are a hole: data that never reached the disk. It may extend into the next

@@ -72,7 +72,7 @@ impl RequestBuilder<'_> {
 
     /// Scans table buckets until the request is full; `bucket` returns the next cursor. Returns `true` when the scan is
     /// complete.
-    pub(crate) fn buckets(
+    pub(crate) fn scan_buckets(
         &mut self,
         at: &mut EncodeCursor,
         bucket: impl Fn(u64, &mut Self) -> u64,

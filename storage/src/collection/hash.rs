@@ -45,7 +45,7 @@ impl Collection for Hash {
     fn listpack(&self) -> Option<Cow<'_, [u8]>> {
         self.packed()
             .map(Cow::from)
-            .or_else(|| self.triples().map(Cow::from))
+            .or_else(|| self.listpackex_bytes().map(Cow::from))
     }
 
     fn rdb_reader<I: Input>(rdb_type: u8, version: Version) -> Option<ReadFn<I>> {
@@ -76,7 +76,7 @@ impl Collection for Hash {
         match self.min_expiry() {
             None if self.packed().is_some() => TYPE_HASH_LISTPACK,
             None => TYPE_HASH,
-            Some(_) if self.has_triples() => TYPE_HASH_LISTPACK_TTL,
+            Some(_) if self.is_listpackex() => TYPE_HASH_LISTPACK_TTL,
             Some(_) => TYPE_HASH_TTL,
         }
     }
@@ -101,7 +101,7 @@ impl Collection for Hash {
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
         let min_expiry = self.min_expiry();
         let encode_expiry = |expiry: Option<i64>| Some(relative_expiry(expiry, min_expiry?));
-        part_writer.buckets(|cursor, visit| {
+        part_writer.write_buckets(|cursor, visit| {
             self.scan_all(cursor, &mut |(field, value, expiry)| {
                 visit(encode_expiry(expiry), field);
                 visit(None, value);
@@ -112,7 +112,7 @@ impl Collection for Hash {
     fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
         let start = at.position;
         builder.begin(&[b"HMSET"]);
-        let is_done = builder.buckets(at, |cursor, builder| {
+        let is_done = builder.scan_buckets(at, |cursor, builder| {
             self.scan_all(cursor, &mut |(field, value, _)| {
                 builder.add(field);
                 builder.add(value);

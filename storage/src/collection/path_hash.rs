@@ -65,7 +65,7 @@ impl Collection for PathHash {
                 part_writer.length(fields.len() as u64);
                 part_writer.at.in_fields = true;
             }
-            let is_written = part_writer.buckets(|cursor, visit| {
+            let is_written = part_writer.write_buckets(|cursor, visit| {
                 fields.scan(cursor, &mut |field, value| {
                     // `None`: no expiry is written with the string.
                     visit(None, field);
@@ -124,7 +124,7 @@ impl<I: Input> Decoder<I> {
     fn path_hash(&mut self) -> Result<Value, DecodeError> {
         let mut hash = PathHash::default();
         for _ in 0..self.count()? {
-            let path = self.owned()?;
+            let path = self.read_owned_string()?;
             if !hash.insert(&path, self.pairs()?) {
                 return Err(DecodeError::Corrupt("duplicate path in path hash"));
             }

@@ -88,7 +88,7 @@ impl Collection for Set {
 
     fn write_rdb(&self, part_writer: &mut PartWriter<'_>) -> bool {
         let min_expiry = self.min_expiry();
-        part_writer.buckets(|cursor, visit| {
+        part_writer.write_buckets(|cursor, visit| {
             self.scan_all(cursor, &mut |member, expiry| {
                 visit(
                     min_expiry.map(|min_expiry| relative_expiry(expiry, min_expiry)),
@@ -101,7 +101,7 @@ impl Collection for Set {
     fn aof_request(&self, builder: &mut RequestBuilder<'_>, at: &mut EncodeCursor) -> bool {
         let start = at.position;
         builder.begin(&[b"SADD"]);
-        let is_done = builder.buckets(at, |cursor, builder| {
+        let is_done = builder.scan_buckets(at, |cursor, builder| {
             self.scan_all(cursor, &mut |member, _| builder.add(member))
         });
         if let Some(members) = self.backing_hash().filter(|_| self.min_expiry().is_some()) {

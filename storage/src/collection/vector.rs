@@ -120,7 +120,7 @@ impl VectorSet {
         } else {
             0
         };
-        let attributes = if self.with_attributes() > 0 {
+        let attributes = if self.count_with_attributes() > 0 {
             ATTRIBUTES
         } else {
             0
@@ -165,7 +165,7 @@ impl VectorSet {
         let (name, attributes) = self.name_and_attributes(id);
         // Each takes two steps: the opcode, then the string.
         while part_writer.at.step < 6 {
-            let is_omitted = part_writer.at.step / 2 == 1 && self.with_attributes() == 0;
+            let is_omitted = part_writer.at.step / 2 == 1 && self.count_with_attributes() == 0;
             if is_omitted {
                 part_writer.at.step += 2;
                 continue;

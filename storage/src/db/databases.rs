@@ -48,7 +48,7 @@ impl Databases {
     }
 
     /// Sets whether lookups update a key's LRU or LFU field (CLIENT NO-TOUCH).
-    pub fn set_touches(&mut self, touches: bool) {
+    pub fn set_updates_lru_lfu(&mut self, touches: bool) {
         self.touches = touches;
     }
 

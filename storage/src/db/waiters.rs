@@ -55,7 +55,7 @@ impl Db {
 
     /// Signals that `key` changed in a way that may unblock its waiters.
     #[inline]
-    pub fn signal_modified(&mut self, key: &[u8]) {
+    pub fn signal_key_ready(&mut self, key: &[u8]) {
         self.signal_ready(key);
     }
 

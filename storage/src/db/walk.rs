@@ -154,10 +154,10 @@ impl SnapshotWalk {
     }
 
     fn is_complete(&self) -> bool {
-        self.pass == Pass::Done && !self.is_urgent()
+        self.pass == Pass::Done && !self.has_large_value_pending()
     }
 
-    fn is_urgent(&self) -> bool {
+    fn has_large_value_pending(&self) -> bool {
         self.current.is_some() || !self.queued.is_empty() || !self.removed.is_empty()
     }
 
@@ -383,7 +383,7 @@ fn find_entry<'a>(
 ) -> Option<&'a mut Entry> {
     let hash = tables.hash(key);
     match detached {
-        Some(detached) if detached.covers(hash) => detached.get_mut_hashed(hash, key),
+        Some(detached) if detached.has_table_for(hash) => detached.get_mut_hashed(hash, key),
         _ => tables.get_mut_hashed(hash, key),
     }
 }
@@ -456,7 +456,9 @@ impl Db {
 
     /// Returns whether a large value is in progress or queued, so writers may be waiting.
     pub fn snapshot_is_urgent(&self) -> bool {
-        self.walk.as_ref().is_some_and(|walk| walk.is_urgent())
+        self.walk
+            .as_ref()
+            .is_some_and(|walk| walk.has_large_value_pending())
     }
 
     /// Returns whether the walk should run soon: the buffered output or the saving done for writers has reached half of
@@ -464,7 +466,9 @@ impl Db {
     pub fn snapshot_is_overdue(&self) -> bool {
         self.walk.as_ref().is_some_and(|walk| {
             let saved = walk.saved.len() + walk.deferred.len();
-            walk.is_urgent() || walk.writer_work > WRITER_BUDGET / 2 || saved > walk.limit / 2
+            walk.has_large_value_pending()
+                || walk.writer_work > WRITER_BUDGET / 2
+                || saved > walk.limit / 2
         })
     }
 

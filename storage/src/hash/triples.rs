@@ -171,7 +171,7 @@ impl Triples {
     }
 
     /// Sets a field and keeps its TTL. Returns whether it is new.
-    pub(super) fn set_value(&mut self, field: &[u8], value: &[u8]) -> bool {
+    pub(super) fn set_keeping_ttl(&mut self, field: &[u8], value: &[u8]) -> bool {
         let (before, found) = self.find(field);
         self.put(before, found, field, value);
         found.is_none()
@@ -408,7 +408,7 @@ mod tests {
                 let value = vec![b'v'; [0, 125, 126, 127, 20_000][rng.below(5)]];
                 match rng.below(12) {
                     0 => drop(triples.set(&field, &value)),
-                    1 => drop(triples.set_value(&field, &value)),
+                    1 => drop(triples.set_keeping_ttl(&field, &value)),
                     2 => drop(triples.remove(&field)),
                     _ => {}
                 }

@@ -73,7 +73,7 @@ impl Hash {
     }
 
     /// Sets a field and keeps its TTL. Returns whether it is new.
-    pub fn set_value(
+    pub fn set_keeping_ttl(
         &mut self,
         field: &[u8],
         value: &[u8],
@@ -82,7 +82,7 @@ impl Hash {
     ) -> bool {
         self.prepare_insert(0, field.len().max(value.len()), limits, rng);
         match self.ttl_hash_mut() {
-            Some(ttl_hash) => ttl_hash.set_value(field, value, limits, rng),
+            Some(ttl_hash) => ttl_hash.set_keeping_ttl(field, value, limits, rng),
             None => self.set(field, value, limits, rng),
         }
     }
@@ -96,14 +96,14 @@ impl Hash {
     }
 
     /// Returns whether the hash is packed and has a field with a TTL.
-    pub(crate) fn has_triples(&self) -> bool {
+    pub(crate) fn is_listpackex(&self) -> bool {
         self.ttl_hash()
             .is_some_and(|ttl_hash| ttl_hash.min_expiry().is_some() && ttl_hash.table().is_none())
     }
 
-    /// Returns the `listpackex` bytes if [`Hash::has_triples`].
-    pub(crate) fn triples(&self) -> Option<Vec<u8>> {
-        let ttl_hash = self.ttl_hash().filter(|_| self.has_triples())?;
+    /// Returns the `listpackex` bytes if [`Hash::is_listpackex`].
+    pub(crate) fn listpackex_bytes(&self) -> Option<Vec<u8>> {
+        let ttl_hash = self.ttl_hash().filter(|_| self.is_listpackex())?;
         Some(ttl_hash.to_listpack()?.as_bytes().to_vec())
     }
 

@@ -208,7 +208,7 @@ impl TtlHash {
     }
 
     /// Sets a field and keeps its TTL. Returns whether it is new.
-    pub(super) fn set_value(
+    pub(super) fn set_keeping_ttl(
         &mut self,
         field: &[u8],
         value: &[u8],
@@ -216,7 +216,7 @@ impl TtlHash {
         rng: &mut Rng,
     ) -> bool {
         let is_new = match self.repr.get_mut() {
-            PackedMut::Pack(pack) => pack.set_value(field, value),
+            PackedMut::Pack(pack) => pack.set_keeping_ttl(field, value),
             PackedMut::Large(fields) => {
                 let expiry = fields.get(field).and_then(|(_, _, expiry)| expiry);
                 fields.set(field, value, expiry)

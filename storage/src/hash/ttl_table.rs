@@ -74,14 +74,14 @@ impl TtlTable {
     }
 
     pub(super) fn get(&self, field: &[u8]) -> Option<Entry<'_>> {
-        let (pair, is_marked) = self.table.get_marked(self.table.hash(field), field)?;
+        let (pair, is_marked) = self.table.get_with_mark(self.table.hash(field), field)?;
         Some(entry(pair, is_marked))
     }
 
     /// Sets a field and its expiry. Returns whether it is new.
     pub(super) fn set(&mut self, field: &[u8], value: &[u8], expiry: Option<i64>) -> bool {
         let hash = self.table.hash(field);
-        let found = self.table.get_marked(hash, field);
+        let found = self.table.get_with_mark(hash, field);
         let old = found.map(|(pair, is_marked)| entry(pair, is_marked).2);
         let value = encode_value(expiry, value);
         match self.table.get_mut_hashed(hash, field) {
@@ -99,7 +99,7 @@ impl TtlTable {
     /// Sets a field's expiry, if the field exists.
     pub(super) fn set_expiry(&mut self, field: &[u8], expiry: Option<i64>) {
         let hash = self.table.hash(field);
-        let Some((pair, is_marked)) = self.table.get_marked(hash, field) else {
+        let Some((pair, is_marked)) = self.table.get_with_mark(hash, field) else {
             return;
         };
         let (old, value) = decode_value(pair, is_marked);
@@ -116,7 +116,7 @@ impl TtlTable {
     /// Removes a field. Returns whether it existed.
     pub(super) fn remove(&mut self, field: &[u8]) -> bool {
         let hash = self.table.hash(field);
-        let Some((pair, is_marked)) = self.table.get_marked(hash, field) else {
+        let Some((pair, is_marked)) = self.table.get_with_mark(hash, field) else {
             return false;
         };
         let (expiry, _) = decode_value(pair, is_marked);

@@ -63,9 +63,9 @@ impl Drop for Lock {
 
 /// A second descriptor of sled's log. Dropping it waits until sled, which must be dropped first, has closed the log.
 #[derive(Debug)]
-pub(super) struct Log(pub(super) File);
+pub(super) struct SledLog(pub(super) File);
 
-impl Drop for Log {
+impl Drop for SledLog {
     fn drop(&mut self) {
         // Errors are ignored: if the log stays locked, the next attempt to open the store fails with `Locked`.
         if wait_for_lock(&self.0).is_ok() {
@@ -247,7 +247,7 @@ fn open_sled(dir: &Path, store_path: &Path) -> Result<SledStore, MetaStoreError>
     let log = log.map_err(|error| MetaStoreError::from_io("open", store_path, error))?;
     Ok(SledStore {
         db,
-        log: Log(log),
+        log: SledLog(log),
         written: 0,
     })
 }

@@ -73,7 +73,7 @@ pub struct MetaStore {
 struct SledStore {
     db: sled::Db,
     /// Declared after `db`, so that it is dropped after it.
-    log: files::Log,
+    log: files::SledLog,
     /// Bytes that were appended to its log since it was opened.
     written: usize,
 }

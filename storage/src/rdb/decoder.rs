@@ -80,7 +80,7 @@ impl<I: Input> Decoder<I> {
     }
 
     /// Reads an owned string.
-    pub(crate) fn owned(&mut self) -> Result<Vec<u8>, DecodeError> {
+    pub(crate) fn read_owned_string(&mut self) -> Result<Vec<u8>, DecodeError> {
         match length::read(&mut self.input)? {
             Length::Plain(length) => self.input.owned(string_len(length)?),
             Length::Int(n) => Ok(itoa::Buffer::new().format(n).as_bytes().to_vec()),
@@ -111,7 +111,7 @@ impl<I: Input> Decoder<I> {
     }
 
     pub(crate) fn string(&mut self) -> Result<Value, DecodeError> {
-        self.owned().map(Value::String)
+        self.read_owned_string().map(Value::String)
     }
 
     /// Reads a compressed string, starting at its two lengths, into `scratch`.

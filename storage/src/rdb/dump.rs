@@ -47,7 +47,7 @@ pub fn restore_functions(payload: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
         if !matches!(decoder.input.byte(), Ok(opcode::FUNCTION)) {
             return Err("ERR given type is not a function");
         }
-        let code = decoder.owned();
+        let code = decoder.read_owned_string();
         codes.push(code.map_err(|_| "ERR failed loading functions payload")?);
     }
     Ok(codes)

@@ -26,7 +26,7 @@ pub(super) fn write_valkey_ttl_hash(hash: &Hash, part_writer: &mut PartWriter<'_
     if !std::mem::replace(&mut part_writer.at.header_written, true) {
         part_writer.length(hash.len() as u64);
     }
-    part_writer.buckets(|cursor, visit| {
+    part_writer.write_buckets(|cursor, visit| {
         hash.scan_all(cursor, &mut |(field, value, expiry)| {
             visit(None, field);
             visit(Some(EncodedExpiry::Suffix(expiry.unwrap_or(-1))), value);

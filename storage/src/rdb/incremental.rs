@@ -166,7 +166,7 @@ impl<'a> PartWriter<'a> {
 
     /// Writes a table's strings with their optional expiries. `bucket` visits one bucket and returns the next cursor.
     /// Returns `true` when done.
-    pub(crate) fn buckets(
+    pub(crate) fn write_buckets(
         &mut self,
         bucket: impl Fn(u64, &mut dyn FnMut(Option<EncodedExpiry>, StrRef<'_>)) -> u64,
     ) -> bool {

@@ -217,7 +217,7 @@ impl<R: Read> Reader<R> {
                 }
                 (_, opcode::AUX) => return self.aux(),
                 (_, opcode::FUNCTION) => {
-                    self.decoder.first_of_pair = self.decoder.owned()?;
+                    self.decoder.first_of_pair = self.decoder.read_owned_string()?;
                     return Ok(Record::Function);
                 }
                 (_, opcode::OLD_FUNCTION) => return Err(DecodeError::unsupported(OLD_FUNCTION)),
@@ -297,7 +297,7 @@ impl<R: Read> Reader<R> {
     }
 
     fn slot_import(&mut self) -> Result<Record, DecodeError> {
-        let job = self.decoder.owned()?;
+        let job = self.decoder.read_owned_string()?;
         let count = length::read_plain(&mut self.decoder.input)?;
         if count > RANGES_MAX {
             return Err(DecodeError::Corrupt(

@@ -85,7 +85,7 @@ impl<I: Input> Decoder<I> {
 
     fn plain_fields(&mut self) -> Result<Fields, DecodeError> {
         let count = length::read_plain(&mut self.input)?;
-        (0..count).map(|_| self.owned()).collect()
+        (0..count).map(|_| self.read_owned_string()).collect()
     }
 
     /// The first element of `pack` is the template ID, which is present even with inline field names.

@@ -296,7 +296,7 @@ impl<I: Input> Decoder<I> {
     }
 
     fn stream_group(&mut self, stream: &mut Stream, rdb_type: u8) -> Result<(), DecodeError> {
-        let (name, last_id) = (self.owned()?, self.id()?);
+        let (name, last_id) = (self.read_owned_string()?, self.id()?);
         let entries_read = match rdb_type >= WITH_COUNTS {
             true => Some(length::read_plain(&mut self.input)?).filter(|read| *read != UNKNOWN),
             false => stream.entries_added_until(last_id),
@@ -330,7 +330,7 @@ impl<I: Input> Decoder<I> {
     }
 
     fn stream_consumer(&mut self, group: &mut Group, rdb_type: u8) -> Result<(), DecodeError> {
-        let name = self.owned()?;
+        let name = self.read_owned_string()?;
         let seen_ms = i64::from_le_bytes(self.input.array()?);
         let active_ms = match rdb_type >= WITH_ACTIVITY {
             true => i64::from_le_bytes(self.input.array()?),
@@ -361,9 +361,9 @@ impl<I: Input> Decoder<I> {
         let mut producers = Producers::default();
         producers.configure(duration_s, max_size);
         for _ in 0..length::read_plain(&mut self.input)? {
-            let producer = self.owned()?;
+            let producer = self.read_owned_string()?;
             for _ in 0..length::read_plain(&mut self.input)? {
-                let iid = self.owned()?;
+                let iid = self.read_owned_string()?;
                 producers.insert(&producer, &iid, self.id()?);
             }
         }

@@ -40,7 +40,7 @@ impl Stream {
     /// Deletes entries from the front and returns their count.
     pub fn trim(&mut self, trim: &Trim) -> u64 {
         let (mut deleted, mut index) = (0, 0);
-        while !self.is_within(trim.to) && index < self.0.nodes.len() {
+        while !self.is_max_len_met(trim.to) && index < self.0.nodes.len() {
             let live = self.0.nodes[index].live() as u64;
             if trim.limit.is_some_and(|limit| deleted + live > limit) {
                 break;
@@ -70,7 +70,7 @@ impl Stream {
     }
 
     /// Returns whether a MAXLEN bound is already met.
-    fn is_within(&self, to: Bound) -> bool {
+    fn is_max_len_met(&self, to: Bound) -> bool {
         matches!(to, Bound::MaxLen(limit) if self.0.len <= limit)
     }
 

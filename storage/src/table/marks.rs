@@ -14,7 +14,7 @@ impl<R: Record> Table<R> {
     }
 
     /// Returns the record for `key` and whether it is marked.
-    pub fn get_marked(&self, hash: u64, key: &[u8]) -> Option<(&R, bool)> {
+    pub fn get_with_mark(&self, hash: u64, key: &[u8]) -> Option<(&R, bool)> {
         let found = self.find(hash, key)?;
         // SAFETY: `find` returns occupied cells, and the borrow of `self` keeps the record alive.
         unsafe {

@@ -98,7 +98,7 @@ impl Loader {
         }
         inner.graph.push(Node::with_links(base, levels.collect()));
         let attributes = Some(&element.attributes).filter(|attributes| !attributes.is_empty());
-        inner.with_attributes += usize::from(attributes.is_some());
+        inner.count_with_attributes += usize::from(attributes.is_some());
         inner.elements.push([Element {
             name: Member::new(&element.name),
             attributes: attributes.map(|attributes| Member::new(attributes)),

@@ -114,7 +114,7 @@ fn matches_map_model() {
     check(&set);
     assert!(set.names_from(b"", true).eq(model.keys()));
     let with_attributes = model.values().filter(|known| known.1.is_some());
-    assert_eq!(set.with_attributes(), with_attributes.count());
+    assert_eq!(set.count_with_attributes(), with_attributes.count());
     for (rank, (name, (vector, attributes))) in model.iter().enumerate() {
         assert_eq!(set.name(rank), Some(name.as_slice()));
         assert_eq!(set.attributes(name), Some(attributes.as_deref()));

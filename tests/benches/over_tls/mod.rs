@@ -34,7 +34,7 @@ fn start(authority: &CertificateAuthority, cpu: Option<usize>) -> Vec<TlsServer>
     let start = |server: Server| {
         let port = free_port().ok()?;
         let start = ServerBuilder::new(server.clone())
-            .default_placement()
+            .production_thread_placement()
             .cpu(cpu);
         let start = start.args(authority.args("server"));
         let running = start

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::Failure;
 use super::case::{fill, value};
-use super::latency::{self, probe};
+use super::latency::{self, measure_latencies};
 use super::servers::{Pinning, ServerSpec};
 use super::table::{Table, median};
 use crate::process::{Directory, ServerProcess, wait_until};
@@ -158,7 +158,7 @@ fn measure_saves(server: &ServerProcess, plan: &latency::Plan) -> Result<Vec<Sav
 
 fn measure_save(server: &ServerProcess, plan: &latency::Plan) -> Result<SaveSample, Failure> {
     // Latency is measured for `plan.time`, and beyond that for as long as the callback returns `true`.
-    let idle = probe(server, plan, || Ok(false))?.all;
+    let idle = measure_latencies(server, plan, || Ok(false))?.all;
     let before = server.resident_bytes();
     let mut client = server.client();
     client.call(&["BGSAVE"])?;
@@ -167,7 +167,7 @@ fn measure_save(server: &ServerProcess, plan: &latency::Plan) -> Result<SaveSamp
         ..plan.clone()
     };
     let mut monitor = SaveMonitor::new(server, client);
-    let during_save = probe(server, &brief, || monitor.poll())?.all;
+    let during_save = measure_latencies(server, &brief, || monitor.poll())?.all;
     let elapsed = monitor
         .elapsed
         .ok_or("timed out waiting for the snapshot")?;

@@ -202,7 +202,7 @@ impl Latencies {
 }
 
 fn measure_idle(instance: &Instance, plan: &Plan) -> Result<Measurement, Failure> {
-    let times = probe(&instance.server, plan, || Ok(false))?;
+    let times = measure_latencies(&instance.server, plan, || Ok(false))?;
     let note = String::new();
     Ok(Measurement { times, note })
 }
@@ -238,7 +238,7 @@ fn measure_expiry(
     })?;
     let early = expiry_start.duration_since(SystemTime::now());
     std::thread::sleep(early.unwrap_or_default());
-    let times = probe(&instance.server, plan, || Ok(false))?;
+    let times = measure_latencies(&instance.server, plan, || Ok(false))?;
     let left = client.call(&["DBSIZE"])?.integer().unwrap_or(-1);
     let note = format!("{} keys not yet removed", left - plan.keys as i64);
     Ok(Measurement { times, note })
@@ -249,7 +249,7 @@ fn measure_expiry(
 fn measure_growth(instance: &Instance, plan: &Plan) -> Result<Measurement, Failure> {
     let start = Instant::now();
     let mut inserter = Inserter::connect(instance.server.address(), plan)?;
-    let times = probe(&instance.server, plan, || inserter.step())?;
+    let times = measure_latencies(&instance.server, plan, || inserter.step())?;
     let note = format!(
         "{} keys in {:.1} s",
         plan.extra_keys,
@@ -331,7 +331,7 @@ fn set(out: &mut Vec<u8>, prefix: &str, number: usize) {
 
 /// Sends half GETs and half SETs at `plan.rate`, for at least `plan.time` and until `keep_running` returns `false`. The
 /// callback runs on every iteration.
-pub(super) fn probe(
+pub(super) fn measure_latencies(
     server: &ServerProcess,
     plan: &Plan,
     mut keep_running: impl FnMut() -> Result<bool, Failure>,

@@ -39,7 +39,7 @@ impl ServerSpec {
     fn new(name: &str, server: Server) -> ServerSpec {
         ServerSpec {
             name: name.to_owned(),
-            builder: ServerBuilder::new(server).default_placement(),
+            builder: ServerBuilder::new(server).production_thread_placement(),
         }
     }
 
@@ -72,7 +72,9 @@ impl FromStr for ServerSpec {
         };
         Ok(ServerSpec {
             name: name.to_owned(),
-            builder: ServerBuilder::new(server).default_placement().args(words),
+            builder: ServerBuilder::new(server)
+                .production_thread_placement()
+                .args(words),
         })
     }
 }

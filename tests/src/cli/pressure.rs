@@ -23,7 +23,7 @@ pub(super) fn run(args: &[String]) -> Result<ExitCode, Failure> {
         time: Duration::from_secs(60 * minutes),
         disk: Duration::from_secs(flags.value("disk-s", 10)?),
         limit: Duration::from_secs(flags.value("limit-s", 5)?),
-        grace: Duration::from_secs(1),
+        eviction_grace: Duration::from_secs(1),
         lifetime: Duration::from_secs(flags.value("life-s", 60)?),
         seed: flags.value("seed", now())?,
         writers: flags.value("writers", 4)?,

@@ -64,7 +64,7 @@ pub struct Plan {
     has_proxies: bool,
     has_file_limits: bool,
     has_tls_ports: bool,
-    default_placement: bool,
+    production_thread_placement: bool,
 }
 
 impl Default for Plan {
@@ -82,7 +82,7 @@ impl Default for Plan {
             has_proxies: false,
             has_file_limits: false,
             has_tls_ports: false,
-            default_placement: false,
+            production_thread_placement: false,
         }
     }
 }
@@ -113,7 +113,7 @@ impl Plan {
     }
 
     /// Puts proxies between the nodes, as [`Cluster::isolate`] requires.
-    pub fn links(mut self) -> Plan {
+    pub fn proxies(mut self) -> Plan {
         self.has_proxies = true;
         self
     }
@@ -131,8 +131,8 @@ impl Plan {
     }
 
     /// Assigns connections to threads as in production, instead of evenly as in other tests.
-    pub fn default_placement(mut self) -> Plan {
-        self.default_placement = true;
+    pub fn production_thread_placement(mut self) -> Plan {
+        self.production_thread_placement = true;
         self
     }
 
@@ -169,7 +169,7 @@ struct Node {
     bus_port: u16,
     http_port: u16,
     /// Present if the plan enables proxies.
-    links: Option<NodeProxies>,
+    proxies: Option<NodeProxies>,
     process: Option<ServerProcess>,
     is_frozen: bool,
 }
@@ -201,9 +201,9 @@ impl Cluster {
         // CONFIG REWRITE needs a config file.
         let config_file = dir.path("server.conf");
         std::fs::write(&config_file, "")?;
-        let links = self.plan.has_proxies;
-        let links = links.then(|| NodeProxies::to(self.nodes.len(), port, bus_port));
-        let links = links.transpose()?;
+        let proxies = self.plan.has_proxies;
+        let proxies = proxies.then(|| NodeProxies::to(self.nodes.len(), port, bus_port));
+        let proxies = proxies.transpose()?;
         let mut builder = ServerBuilder::new(self.plan.server.clone())
             .config_file(config_file)
             .dir(&dir)
@@ -211,10 +211,10 @@ impl Cluster {
             .args(self.plan.mode.args().iter().copied())
             .args(["--cluster-port", &bus_port.to_string()])
             .args(self.plan.args.iter().map(String::as_str))
-            .args(links.iter().flat_map(NodeProxies::args))
+            .args(proxies.iter().flat_map(NodeProxies::args))
             .args(args.iter().copied());
-        if self.plan.default_placement {
-            builder = builder.default_placement();
+        if self.plan.production_thread_placement {
+            builder = builder.production_thread_placement();
         }
         if self.plan.has_tls_ports {
             builder = builder.args(["--tls-port", &free_port()?.to_string()]);
@@ -231,7 +231,7 @@ impl Cluster {
             port,
             bus_port,
             http_port,
-            links,
+            proxies,
             is_frozen: false,
         })
     }
@@ -266,7 +266,7 @@ impl Cluster {
     /// Returns the client address that a node announces.
     pub fn address(&self, number: usize) -> SocketAddr {
         let node = &self.nodes[number];
-        let port = node.links.as_ref().map_or(node.port, NodeProxies::port);
+        let port = node.proxies.as_ref().map_or(node.port, NodeProxies::port);
         SocketAddr::from(([127, 0, 0, 1], port))
     }
 
@@ -331,42 +331,42 @@ impl Cluster {
 
     /// Partitions a node from its peers. Clients can still reach every node.
     pub fn isolate(&self, number: usize, fault: LinkFault) {
-        let links = self.nodes.iter().map(|node| node.links.as_ref());
-        let (mine, peers): (Vec<_>, Vec<_>) = links
+        let proxies = self.nodes.iter().map(|node| node.proxies.as_ref());
+        let (mine, peers): (Vec<_>, Vec<_>) = proxies
             .enumerate()
-            .filter_map(|(other, links)| Some((other, links?)))
+            .filter_map(|(other, proxies)| Some((other, proxies?)))
             .partition(|(other, _)| *other == number);
-        let sources: Vec<_> = peers.iter().map(|(_, links)| links.source()).collect();
-        for (_, links) in mine {
-            links.break_from(&sources, fault);
+        let sources: Vec<_> = peers.iter().map(|(_, proxies)| proxies.source()).collect();
+        for (_, proxies) in mine {
+            proxies.break_from(&sources, fault);
             for (_, other) in &peers {
-                other.break_from(&[links.source()], fault);
+                other.break_from(&[proxies.source()], fault);
             }
         }
     }
 
     /// Blocks peers from a node's client port. The cluster bus still works.
-    pub fn block_data_port(&self, number: usize, fault: LinkFault) {
+    pub fn block_client_port(&self, number: usize, fault: LinkFault) {
         let sources: Vec<_> = self
             .nodes
             .iter()
-            .flat_map(|it| &it.links)
+            .flat_map(|it| &it.proxies)
             .map(NodeProxies::source)
             .collect();
-        if let Some(links) = &self.nodes[number].links {
-            links.block_client_port_from(&sources, fault);
+        if let Some(proxies) = &self.nodes[number].proxies {
+            proxies.block_client_port_from(&sources, fault);
         }
     }
 
-    /// Returns the proxy in front of a node's bus port, if the plan has [`Plan::links`].
+    /// Returns the proxy in front of a node's bus port, if the plan has [`Plan::proxies`].
     pub(crate) fn bus_proxy(&self, number: usize) -> Option<&Proxy> {
-        self.nodes[number].links.as_ref().map(NodeProxies::bus)
+        self.nodes[number].proxies.as_ref().map(NodeProxies::bus)
     }
 
     /// Undoes [`Cluster::isolate`].
     pub fn heal(&self) {
-        for links in self.nodes.iter().filter_map(|node| node.links.as_ref()) {
-            links.heal();
+        for proxies in self.nodes.iter().filter_map(|node| node.proxies.as_ref()) {
+            proxies.heal();
         }
     }
 
@@ -402,7 +402,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if a file cannot be removed.
-    pub fn wipe(&mut self, number: usize) -> Result<(), String> {
+    pub fn delete_dataset(&mut self, number: usize) -> Result<(), String> {
         let dir = &self.nodes[number].dir;
         let removed = [
             std::fs::remove_dir_all(dir.path("appendonlydir")),
@@ -521,7 +521,7 @@ impl Cluster {
     fn announced_ports(&self, number: usize) -> (u16, u16) {
         let node = &self.nodes[number];
         let bus_port = node
-            .links
+            .proxies
             .as_ref()
             .map_or(node.bus_port, NodeProxies::bus_port);
         (self.address(number).port(), bus_port)

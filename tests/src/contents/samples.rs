@@ -42,7 +42,7 @@ pub fn samples() -> Contents {
             (40, Element::Length65),
             (3, Element::Length9000),
         ] {
-            let elements: Vec<_> = (0..count).map(|n| element.number(n)).collect();
+            let elements: Vec<_> = (0..count).map(|n| element.nth_element(n)).collect();
             let name = format!("{kind}:{count}:{element:?}");
             put(0, name.as_bytes(), make(&elements), None);
         }
@@ -97,7 +97,7 @@ enum Element {
 }
 
 impl Element {
-    fn number(self, n: usize) -> Vec<u8> {
+    fn nth_element(self, n: usize) -> Vec<u8> {
         match self {
             Element::Int => (n as i64 * 37 - 400).to_string().into_bytes(),
             Element::Text => format!("element {n}").into_bytes(),

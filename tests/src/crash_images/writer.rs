@@ -44,7 +44,7 @@ pub fn write(dir: &Path, seed: u64, last: u64) -> Result<(), String> {
             store = open(dir)?;
         }
         print_marker("begin", number)?;
-        let done = match is_independent(seed, number) {
+        let done = match is_non_atomic(seed, number) {
             true => store.commit_independent(&changes(seed, number)),
             false => store.commit(&changes(seed, number)),
         };
@@ -71,7 +71,7 @@ fn commit_rng(seed: u64, number: u64) -> Rng {
 
 /// Returns whether commit `number` mimics a Raft log append: it writes a new key and then the `NUMBER` key, without a
 /// transaction, so a crash may keep only the first.
-fn is_independent(seed: u64, number: u64) -> bool {
+fn is_non_atomic(seed: u64, number: u64) -> bool {
     commit_rng(!seed, number).below(2) == 0
 }
 
@@ -79,7 +79,7 @@ fn is_independent(seed: u64, number: u64) -> bool {
 /// commit.
 pub(super) fn matches_commit(seed: u64, number: u64, state: &State, found: &State) -> bool {
     let mut partial = state.clone();
-    if is_independent(seed, number + 1) {
+    if is_non_atomic(seed, number + 1) {
         apply(&mut partial, &changes(seed, number + 1)[..1]);
     }
     found == state || *found == partial
@@ -89,7 +89,7 @@ pub(super) fn matches_commit(seed: u64, number: u64, state: &State, found: &Stat
 pub(super) fn changes(seed: u64, number: u64) -> Vec<Change> {
     let mut rng = commit_rng(seed, number);
     let mut changes = vec![(NUMBER.to_vec(), Some(number.to_le_bytes().to_vec()))];
-    if is_independent(seed, number) {
+    if is_non_atomic(seed, number) {
         let entry = vec![rng.bits() as u8; rng.below(300)];
         changes.insert(0, (format!("entry {number}").into_bytes(), Some(entry)));
         return changes;

@@ -388,7 +388,7 @@ impl ArgGenerator {
         let key = match self.below(100) {
             0..=89 => {
                 self.family = family;
-                self.member_of(family)
+                self.key_name_in(family)
             }
             90..=96 => return self.any_key(),
             97..=98 => self.odd_key(),
@@ -398,7 +398,7 @@ impl ArgGenerator {
         key
     }
 
-    fn member_of(&mut self, family: Family) -> Vec<u8> {
+    fn key_name_in(&mut self, family: Family) -> Vec<u8> {
         let known = FAMILIES.iter().find(|(known, ..)| *known == family);
         let (_, stem, size) = known.expect("every family is listed");
         // Favour low numbers, so that some keys stay unchanged for a long time.
@@ -407,7 +407,7 @@ impl ArgGenerator {
     }
 
     fn plain_key(&mut self, family: Family) -> Vec<u8> {
-        let key = self.member_of(family);
+        let key = self.key_name_in(family);
         self.key.clone_from(&key);
         key
     }
@@ -429,7 +429,7 @@ impl ArgGenerator {
                 // Exclude `Family::Lex`, whose keys are used only by dedicated templates.
                 let (family, ..) = FAMILIES[self.below(FAMILIES.len() - 1)];
                 self.family = family;
-                self.member_of(family)
+                self.key_name_in(family)
             }
         };
         self.key.clone_from(&key);
@@ -438,7 +438,7 @@ impl ArgGenerator {
 
     fn other_key(&mut self) -> Vec<u8> {
         match self.percent(90) {
-            true => self.member_of(self.family),
+            true => self.key_name_in(self.family),
             false => self.any_key(),
         }
     }

@@ -21,7 +21,7 @@ pub(super) fn same(step: &Step, ours: &Value, theirs: &Value) -> bool {
         Check::Random | Check::Pop | Check::Scan | Check::CrossRestore => {
             shape(ours) == shape(theirs)
         }
-        Check::Hello => keys(ours).is_some() && keys(ours) == keys(theirs),
+        Check::Hello => hello_fields(ours).is_some() && hello_fields(ours) == hello_fields(theirs),
     }
 }
 
@@ -99,7 +99,7 @@ fn near(step: &Step, ours: &Value, theirs: &Value) -> bool {
 }
 
 /// Returns the field names and protocol version of a HELLO reply, which do not depend on the server.
-fn keys(value: &Value) -> Option<(Vec<Value>, Option<Value>)> {
+fn hello_fields(value: &Value) -> Option<(Vec<Value>, Option<Value>)> {
     let pairs: Vec<(Value, Value)> = match value {
         Value::Map(pairs) => pairs.clone(),
         Value::Array(elements) => {

@@ -8,7 +8,7 @@ use std::time::Instant;
 use almandine_probe::WriteProgress;
 
 use super::Scenario;
-use super::faults::WRITES_AFTER;
+use super::faults::RECOVERY_WRITES;
 use super::interrupts::info_contains;
 use super::runner::Runner;
 use crate::process::FaultInjector;
@@ -108,7 +108,7 @@ impl Runner<'_> {
             return Ok(vec![primary]);
         }
         let started = Instant::now();
-        self.wait_for_writes(progress, WRITES_AFTER)?;
+        self.wait_for_writes(progress, RECOVERY_WRITES)?;
         self.fixture.wait_until_healthy()?;
         self.report.recovery.add(started.elapsed());
         // The disk fault alone may have caused a failover.

@@ -18,7 +18,7 @@ const FROZEN_MAX_MS: usize = 2000;
 /// Maximum time that a primary stays isolated after the failover.
 const ISOLATED_MAX_MS: usize = 1000;
 /// Writes per shard that count as having recovered.
-pub(super) const WRITES_AFTER: u64 = 100;
+pub(super) const RECOVERY_WRITES: u64 = 100;
 
 impl Runner<'_> {
     /// Returns the shard's primary and records a fault against it.
@@ -75,7 +75,7 @@ impl Runner<'_> {
         let started = Instant::now();
         self.fixture.cluster.restart(victim)?;
         self.wait_for_rejoin(victim, started)?;
-        self.wait_for_writes(progress, WRITES_AFTER)
+        self.wait_for_writes(progress, RECOVERY_WRITES)
     }
 
     /// Waits until the shard accepts writes again, and records the downtime.
@@ -86,7 +86,7 @@ impl Runner<'_> {
     ) -> Result<(), String> {
         let gap = wait_for(TIMEOUT, || progress.first_after_mark(shard));
         self.report.gap.add(gap.ok_or("no node accepts writes")?);
-        self.wait_for_writes(progress, WRITES_AFTER)
+        self.wait_for_writes(progress, RECOVERY_WRITES)
     }
 
     pub(super) fn wait_for_rejoin(
@@ -120,7 +120,7 @@ impl Runner<'_> {
         self.fixture.cluster.thaw(victim);
         self.wait_for_failover(shard, progress)?;
         self.wait_for_rejoin(victim, started)?;
-        self.wait_for_writes(progress, WRITES_AFTER)?;
+        self.wait_for_writes(progress, RECOVERY_WRITES)?;
         Ok(vec![victim])
     }
 
@@ -161,7 +161,7 @@ impl Runner<'_> {
         let started = Instant::now();
         self.fixture.cluster.heal();
         self.wait_for_rejoin(victim, started)?;
-        self.wait_for_writes(progress, WRITES_AFTER)?;
+        self.wait_for_writes(progress, RECOVERY_WRITES)?;
         Ok(vec![victim])
     }
 
@@ -173,12 +173,12 @@ impl Runner<'_> {
         let victim = self.victim(shard)?;
         progress.mark(shard);
         self.fixture.cluster.kill(victim);
-        self.fixture.cluster.wipe(victim)?;
+        self.fixture.cluster.delete_dataset(victim)?;
         let started = Instant::now();
         self.fixture.cluster.restart(victim)?;
         self.wait_for_failover(shard, progress)?;
         self.wait_for_rejoin(victim, started)?;
-        self.wait_for_writes(progress, WRITES_AFTER)?;
+        self.wait_for_writes(progress, RECOVERY_WRITES)?;
         Ok(vec![victim])
     }
 
@@ -206,11 +206,11 @@ impl Runner<'_> {
         for victim in &victims {
             self.wait_for_rejoin(*victim, started)?;
         }
-        self.wait_for_writes(progress, WRITES_AFTER)?;
+        self.wait_for_writes(progress, RECOVERY_WRITES)?;
         Ok(victims)
     }
 
-    pub(super) fn hand_over(
+    pub(super) fn run_planned_failover(
         &mut self,
         shard: usize,
         progress: &WriteProgress,
@@ -222,7 +222,7 @@ impl Runner<'_> {
         let [planned, _] = self.fixture.promotion_commands();
         self.promote(chosen, planned)?;
         self.fixture.wait_until_healthy()?;
-        self.wait_for_writes(progress, WRITES_AFTER)?;
+        self.wait_for_writes(progress, RECOVERY_WRITES)?;
         self.report.gap.add(progress.gap(shard));
         match self.fixture.primary(shard)? {
             now if now == chosen => Ok(Vec::new()),

@@ -67,7 +67,7 @@ impl Fixture {
             setup = setup.args(&files).args(&tls_args).tls_ports();
         }
         if layout.breaks_links {
-            setup = setup.links();
+            setup = setup.proxies();
         }
         if layout.fills_disks {
             setup = setup.file_limits();

@@ -28,7 +28,7 @@ impl Runner<'_> {
         let replica = self.replica(shard, victim);
         self.report.faults += 1;
         self.fixture.cluster.kill(replica);
-        self.fixture.cluster.wipe(replica)?;
+        self.fixture.cluster.delete_dataset(replica)?;
         let pid = self.fixture.cluster.node(victim).pid();
         let mut client = self.fixture.cluster.client(victim);
         let has_synced = AtomicBool::new(false);

@@ -133,7 +133,7 @@ impl Runner<'_> {
         };
         let before = errors();
         let killed = match self.plan.scenario {
-            Scenario::Planned => self.hand_over(shard, progress),
+            Scenario::Planned => self.run_planned_failover(shard, progress),
             Scenario::Frozen => self.freeze(shard, progress),
             Scenario::FrozenReplica => self.freeze_and_kill(shard, progress),
             Scenario::Partition => self.isolate(shard, progress),

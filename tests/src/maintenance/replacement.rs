@@ -74,7 +74,7 @@ pub fn run(mode: ClusterMode, rounds: usize, seed: u64, log: fn(&str)) {
     log(&nodes.members(0).join("\n"));
     // `min-insync 2` requires two copies of each write, which a two-node shard cannot provide with a node down.
     (0..count).for_each(|number| drop(nodes.call_ok(number, "CONFIG SET min-insync 1")));
-    nodes.kill(nodes.primary_after(None));
+    nodes.kill(nodes.wait_for_primary_except(None));
     drop(addresses);
     for (key, writer) in KEYS.into_iter().zip(writers) {
         let acknowledged = writer.join().expect("writer does not panic");

@@ -40,7 +40,7 @@ pub struct Plan {
     /// The interval between `maxmemory` changes.
     pub limit: Duration,
     /// How long memory may take to fall below a limit that was lowered.
-    pub grace: Duration,
+    pub eviction_grace: Duration,
     /// How long a node lives until it is killed.
     pub lifetime: Duration,
     /// Seed for the limits and the requests.
@@ -150,7 +150,7 @@ fn run_until_kill(
     let (address, pid, stop) = (node.address(), node.pid(), AtomicBool::new(false));
     let stop = &stop;
     let (tallies, seen) = thread::scope(|scope| {
-        let watcher = scope.spawn(move || monitor_memory(address, pid, plan.grace, stop));
+        let watcher = scope.spawn(move || monitor_memory(address, pid, plan.eviction_grace, stop));
         let mut threads = Vec::new();
         for writer in writers.iter_mut() {
             let (writer_rng, cache_rng) = (Rng::new(rng.bits()), Rng::new(rng.bits()));

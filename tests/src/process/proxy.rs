@@ -257,7 +257,7 @@ impl Shared {
                 continue;
             }
             // Many tests deliberately stop the target.
-            let _ = self.join(incoming, source);
+            let _ = self.connect_to_target(incoming, source);
         }
     }
 
@@ -265,7 +265,7 @@ impl Shared {
         self.is_closed.load(Ordering::Acquire) || self.faults().refused.contains(&source)
     }
 
-    fn join(self: &Arc<Self>, incoming: TcpStream, source: IpAddr) -> io::Result<()> {
+    fn connect_to_target(self: &Arc<Self>, incoming: TcpStream, source: IpAddr) -> io::Result<()> {
         let outgoing = TcpStream::connect(self.target)?;
         for stream in [&incoming, &outgoing] {
             stream.set_nodelay(true)?;

@@ -71,7 +71,7 @@ pub struct ServerBuilder {
     dir: Option<PathBuf>,
     file_limit: Option<u64>,
     is_service: bool,
-    default_placement: bool,
+    production_thread_placement: bool,
     port: Option<u16>,
     config_file: Option<PathBuf>,
 }
@@ -120,7 +120,7 @@ impl ServerBuilder {
             dir: None,
             file_limit: None,
             is_service: false,
-            default_placement: false,
+            production_thread_placement: false,
             port: None,
             config_file: None,
         }
@@ -140,8 +140,8 @@ impl ServerBuilder {
 
     /// Assigns connections to threads as in production: the thread that executes commands also does their I/O until it
     /// is too busy. Otherwise tests distribute them evenly, to cover requests that cross threads as well.
-    pub fn default_placement(mut self) -> ServerBuilder {
-        self.default_placement = true;
+    pub fn production_thread_placement(mut self) -> ServerBuilder {
+        self.production_thread_placement = true;
         self
     }
 
@@ -227,7 +227,7 @@ impl ServerBuilder {
                 command.env_remove(name);
             }
         }
-        if !self.default_placement {
+        if !self.production_thread_placement {
             command.env(PLACEMENT_VARIABLE, "0");
         }
         if !self.server.is_ours() {

@@ -55,7 +55,7 @@ struct Run {
 pub fn run(times: usize, megabytes: usize, seed: u64, log: fn(&str)) {
     log(&format!("seed {seed}"));
     let plan = Plan::new()
-        .links()
+        .proxies()
         .args(&["--appendonly", "yes", "--ack-mode", "durable"]);
     let mut cluster = plan
         .args(&["--cluster-allow-replica-migration", "no"])

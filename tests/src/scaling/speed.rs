@@ -46,7 +46,7 @@ pub fn run(server: Server, options: &Options, log: fn(&str)) {
     let args = ["--appendonly", if options.has_aof { "yes" } else { "no" }];
     let cluster = Plan::new()
         .server(server)
-        .default_placement()
+        .production_thread_placement()
         .args(&args)
         .assign_shards(2, options.replicas);
     cluster.wait("the replicas to sync", |it| {

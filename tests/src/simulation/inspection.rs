@@ -85,7 +85,7 @@ impl World {
             return Ok(());
         };
         // A former Raft leader that was frozen may propose a stale failover.
-        if !runtime.is_taking_over() && self.has_other_leader(host) {
+        if !runtime.is_planned_promotion_pending() && self.has_other_leader(host) {
             return Ok(());
         }
         let primary = runtime.shard(*shard).map(|shard| shard.primary);

@@ -9,7 +9,7 @@ use almandine_cluster::topology::{Change, Kind};
 use almandine_storage::Rng;
 
 use super::group::SEEDS;
-use super::operators::{Operator, is_complete};
+use super::operators::{Operator, is_group_settled};
 use super::world::World;
 use super::{converge, failovers};
 
@@ -151,7 +151,7 @@ fn rolling_replacement(seed: u64, rng: &mut Rng) -> Result<World, String> {
         }
         operator.install_empty(&mut world, host)?;
     }
-    wait_for(&mut world, "the removal of dead members", is_complete)?;
+    wait_for(&mut world, "the removal of dead members", is_group_settled)?;
     world.heal();
     converge(&mut world)?;
     Ok(world)

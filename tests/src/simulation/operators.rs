@@ -126,8 +126,8 @@ impl Operator {
             .find(|&candidate| world.is_serving(candidate))
             .unwrap_or(host);
         let target = [host, primary][rng.below(2)];
-        let (pause, is_complete) = (rng.below(2_500) as u64, is_complete(world));
-        let is_expendable = is_complete && world.shard_with_other_copy(target).is_some();
+        let (pause, is_group_settled) = (rng.below(2_500) as u64, is_group_settled(world));
+        let is_expendable = is_group_settled && world.shard_with_other_copy(target).is_some();
         match rng.below(16) {
             0..=3 => world.crash(target, pause),
             4 => world.isolate(target, pause),
@@ -138,12 +138,12 @@ impl Operator {
                 world.notify_failover(host, Event::RequestHandover { client });
             }
             9 | 10 if is_expendable => self.install_empty(world, target)?,
-            11 | 12 if is_complete && !has_spare => self.install_empty(world, SPARE)?,
-            13 if is_complete && has_spare && world.shard_with_other_copy(SPARE).is_some() => {
+            11 | 12 if is_group_settled && !has_spare => self.install_empty(world, SPARE)?,
+            13 if is_group_settled && has_spare && world.shard_with_other_copy(SPARE).is_some() => {
                 world.stats.operations += 1;
                 self.retire(world, SPARE, None);
             }
-            14 if is_complete && !has_spare => self.run_clone(world, target, pause)?,
+            14 if is_group_settled && !has_spare => self.run_clone(world, target, pause)?,
             _ => {}
         }
         Ok(())
@@ -204,7 +204,7 @@ impl Operator {
     /// Removes retired nodes, and runs TAKEOVER if the group waits for one of them.
     fn repair(&self, world: &mut World) -> Result<(), String> {
         let (end, mut due) = (world.now() + REPAIR_MS, world.now() + TAKEOVER_DELAY_MS);
-        while !is_complete(world) || world.check_serving().is_err() {
+        while !is_group_settled(world) || world.check_serving().is_err() {
             if world.now() >= end {
                 world.check_converged()?;
                 return Err("the operator cannot repair the group".to_owned());
@@ -251,7 +251,7 @@ fn members(world: &World) -> impl Iterator<Item = (usize, &Machine)> {
 }
 
 /// Whether every installed node runs, and all agree that they are the members and that three of them vote.
-pub(super) fn is_complete(world: &World) -> bool {
+pub(super) fn is_group_settled(world: &World) -> bool {
     let installed = world.hosts.iter().filter(|state| state.runtime.is_some());
     let mut node_ids: Vec<NodeId> = installed.map(|state| state.node_id).collect();
     node_ids.sort_unstable();

@@ -111,7 +111,7 @@ impl World {
 }
 
 /// Returns the running host that has applied the most of the cluster's log.
-fn best_host(world: &World) -> usize {
+fn most_advanced_host(world: &World) -> usize {
     let applied = |&host: &usize| {
         world.hosts[host]
             .machine
@@ -122,7 +122,7 @@ fn best_host(world: &World) -> usize {
 }
 
 fn latest(world: &World) -> Option<&Topology> {
-    world.topology(best_host(world))
+    world.topology(most_advanced_host(world))
 }
 
 fn change_goal(world: &mut World, host: usize, change: GoalChange) {
@@ -227,7 +227,7 @@ fn hand_over(world: &mut World, host: usize) {
 
 fn disturb(world: &mut World, rng: &mut Rng) {
     let (other, pause) = (rng.below(world.len()), rng.below(2_000) as u64);
-    let leader = world.hosts[best_host(world)]
+    let leader = world.hosts[most_advanced_host(world)]
         .machine
         .as_ref()
         .and_then(|it| world.host_of(it.leader()?));
@@ -283,7 +283,7 @@ fn lose_node(world: &mut World, rng: &mut Rng) -> Result<(), String> {
 fn settle(world: &mut World) -> Result<(), String> {
     let (end, mut was_settled) = (world.now() + SETTLE_MS, false);
     loop {
-        was_settled = match check_settled(world, best_host(world)) {
+        was_settled = match check_settled(world, most_advanced_host(world)) {
             Ok(()) if was_settled => return Ok(()),
             Err(reason) if world.now() >= end => return Err(format!("at {end} ms: {reason}")),
             outcome => outcome.is_ok(),
@@ -291,7 +291,7 @@ fn settle(world: &mut World) -> Result<(), String> {
         if let Some(host) = (0..world.len()).find(|&host| world.member_count(host) == 1) {
             let client = world.next_client();
             world.exchange_announcements(host);
-            world.meet(host, best_host(world), client);
+            world.meet(host, most_advanced_host(world), client);
         }
         world.run_for(STABLE_MS)?;
     }

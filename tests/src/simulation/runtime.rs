@@ -54,7 +54,7 @@ pub(super) struct NodeRuntime {
     /// Whether the node has been allowed to serve since its promotion.
     pub(super) has_served: bool,
     data_state: Option<DataState>,
-    dataset: Dataset,
+    provenance_tracker: Dataset,
     /// The shard and primary that the node's data now comes from, until the cluster state machine is told to persist
     /// it.
     pub(super) lineage: Option<Lineage>,
@@ -92,7 +92,7 @@ impl NodeRuntime {
             authority: Authority::Denied(Reason::NotPrimary),
             has_served: false,
             data_state: None,
-            dataset: Dataset::new(Provenance::Unsynced),
+            provenance_tracker: Dataset::new(Provenance::Unsynced),
             lineage: None,
             group: None,
             data,
@@ -130,7 +130,7 @@ impl NodeRuntime {
             .is_none_or(|(node, _)| *node != myself)
         {
             self.data_state = None;
-            self.dataset = Dataset::new(machine.provenance());
+            self.provenance_tracker = Dataset::new(machine.provenance());
             let now = self.clock.now(true_ms);
             let failover = Failover::new(myself, identity.incarnation, settings, now);
             self.failover = Some((myself, failover));
@@ -191,7 +191,7 @@ impl NodeRuntime {
     }
 
     /// Returns whether the node has proposed its own promotion as part of a planned failover.
-    pub(super) fn is_taking_over(&self) -> bool {
+    pub(super) fn is_planned_promotion_pending(&self) -> bool {
         let failover = self.failover.as_ref();
         failover.is_some_and(|(_, failover)| failover.handover_state() == "failover-in-progress")
     }
@@ -251,7 +251,7 @@ impl NodeRuntime {
     }
 
     /// Returns the health report that the failover state machine gets on every tick.
-    pub(super) fn vitals(&self) -> HealthSample {
+    pub(super) fn health_sample(&self) -> HealthSample {
         HealthSample {
             // This matters only for a node that has keys but no slots, which is not simulated.
             holds_keys: false,
@@ -291,9 +291,9 @@ impl NodeRuntime {
             offset: self.data.log.len() as u64,
             priority: 100,
         };
-        let (data_state, lineage) = self
-            .dataset
-            .observe(*myself, &log_view.topology, observation);
+        let (data_state, lineage) =
+            self.provenance_tracker
+                .observe(*myself, &log_view.topology, observation);
         self.lineage = lineage.or(self.lineage);
         if self.data_state != Some(data_state) {
             self.data_state = Some(data_state);

@@ -339,7 +339,9 @@ impl World {
         };
         runtime.refresh_data_state(now);
         runtime.inbox.push_back(Event::Tick);
-        runtime.inbox.push_back(Event::Observed(runtime.vitals()));
+        runtime
+            .inbox
+            .push_back(Event::Observed(runtime.health_sample()));
         if let Some(lineage) = runtime.lineage.take() {
             self.event(host, machine::Event::Synced(lineage))?;
         }

@@ -122,7 +122,7 @@ impl World {
 
     /// Reads every key of `shard`, which the host serves, and writes one.
     pub(super) fn use_keys(&mut self, host: usize, shard: ShardId) -> Result<(), String> {
-        self.delete_copies(host, shard);
+        self.delete_stale_copies(host, shard);
         let (Some(keyspace), Some(runtime)) = (&self.service.keyspace, self.running_runtime(host))
         else {
             return Ok(());
@@ -161,7 +161,7 @@ impl World {
     }
 
     /// Appends a change that no client made to the replication log, and returns its entry.
-    fn journal(&mut self, host: usize, values: Values) -> Option<u64> {
+    fn append_internal_write(&mut self, host: usize, values: Values) -> Option<u64> {
         let entry = self.service.next_write();
         self.service.keyspace.as_mut()?.record_state(entry, values);
         self.runtime(host)?.data.append(entry);
@@ -169,7 +169,7 @@ impl World {
     }
 
     /// Deletes the keys that migrations have left in slots that `shard` neither owns nor is importing.
-    fn delete_copies(&mut self, host: usize, shard: ShardId) -> Option<u64> {
+    fn delete_stale_copies(&mut self, host: usize, shard: ShardId) -> Option<u64> {
         let migrations = self
             .running_runtime(host)?
             .log_view
@@ -189,7 +189,7 @@ impl World {
         keys_in(migrations.copied_slots(shard)?)
             .filter(|&key| !is_imported(key))
             .for_each(|key| values[key] = 0);
-        (values != before).then(|| self.journal(host, values))?
+        (values != before).then(|| self.append_internal_write(host, values))?
     }
 
     /// Returns the target's host if `host` is about to propose that its migration has finished, or has done so.
@@ -317,7 +317,9 @@ impl World {
             .filter(|it| runtime.served_shard(self.now) == Some(it.target.shard))?;
         let mut values = self.values(host);
         keys_in(&migration.slots).for_each(|key| values[key] = theirs[key]);
-        let entry = self.journal(host, values).filter(|_| is_last)?;
+        let entry = self
+            .append_internal_write(host, values)
+            .filter(|_| is_last)?;
         let runtime = self.runtime(host)?;
         runtime.imports.insert(
             attempt,

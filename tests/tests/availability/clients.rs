@@ -80,7 +80,7 @@ fn a_promoted_cluster_node_disconnects_only_clients_that_cache_roles() {
     let cluster = Plan::new()
         .args(&["--cluster-primaries", "1"])
         .start_seeded(2);
-    let next = 1 - cluster.primary_after(None);
+    let next = 1 - cluster.wait_for_primary_except(None);
     let mut caching = connect(&cluster, next, &["CLIENT SETINFO lib-name SE.Redis"]);
     let mut other = established(&cluster, next);
     cluster.call_ok(next, "CLUSTER FAILOVER");
@@ -107,7 +107,7 @@ fn a_demoted_primary_refuses_at_most_one_write_before_it_disconnects() {
 
 #[test]
 fn isolated_primary_releases_blocked_subscribed_and_caching_clients() {
-    let (group, former) = group(group_plan(&[]).links(), 3);
+    let (group, former) = group(group_plan(&[]).proxies(), 3);
     let mut blocked = send(&group, former, &["BLPOP", "jobs", "0"]);
     let mut subscribed = connect(&group, former, &["SUBSCRIBE news"]);
     let mut caching = connect(

@@ -19,7 +19,7 @@ fn a_primary_with_a_stuck_command_thread_is_replaced_and_fails_its_probes() {
         3,
     );
     let _client = send(&group, former, &["DEBUG", "SLEEP", "600"]);
-    assert_serves(&group, group.primary_after(Some(former)));
+    assert_serves(&group, group.wait_for_primary_except(Some(former)));
     group.wait("failing probes", |it| {
         ["/healthz", "/readyz", "/primary", "/replica"]
             .iter()
@@ -44,9 +44,9 @@ fn a_manual_failover_does_not_need_the_stalled_primary() {
 
 #[test]
 fn a_primary_whose_data_port_is_cut_off_is_replaced() {
-    let (group, former) = group(group_plan(&DURABLE).args(&SHORT_STALL_TIMEOUT).links(), 3);
-    group.block_data_port(former, LinkFault::Silent);
-    assert_serves(&group, group.primary_after(Some(former)));
+    let (group, former) = group(group_plan(&DURABLE).args(&SHORT_STALL_TIMEOUT).proxies(), 3);
+    group.block_client_port(former, LinkFault::Silent);
+    assert_serves(&group, group.wait_for_primary_except(Some(former)));
 }
 
 #[test]
@@ -54,15 +54,15 @@ fn fails_over_when_all_replicas_lag() {
     let (mut group, former) = group(
         group_plan(&DURABLE)
             .args(&["--cluster-stall-timeout", "0"])
-            .links(),
+            .proxies(),
         3,
     );
-    group.block_data_port(former, LinkFault::Closed);
+    group.block_client_port(former, LinkFault::Closed);
     group.wait("both replicas to lag", |it| {
         it.group_field(former, "group_state") == "impaired"
     });
     group.kill(former);
-    assert_serves(&group, group.primary_after(None));
+    assert_serves(&group, group.wait_for_primary_except(None));
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn node_timeout_applies_to_frozen_but_not_killed_primary() {
     group.thaw(primary);
     assert_serves(&group, primary);
     group.kill(primary);
-    assert_serves(&group, group.primary_after(None));
+    assert_serves(&group, group.wait_for_primary_except(None));
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn a_command_that_is_still_computing_gets_more_time() {
     );
     let started = Instant::now();
     let _client = send(&group, former, &["EVAL", ENDLESS, "0"]);
-    assert_serves(&group, group.primary_after(Some(former)));
+    assert_serves(&group, group.wait_for_primary_except(Some(former)));
     assert!(
         started.elapsed() > Duration::from_secs(6),
         "{}",

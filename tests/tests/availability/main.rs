@@ -33,10 +33,10 @@ fn group(plan: Plan, count: usize) -> (Cluster, usize) {
         group.allow_warning(warning);
     }
     group.wait("a write", |it| {
-        it.try_call(it.primary_after(None), "SET kept 1") == Ok(Value::ok())
+        it.try_call(it.wait_for_primary_except(None), "SET kept 1") == Ok(Value::ok())
     });
     (0..count).for_each(|number| wait_for_reply(&group, number, "GET kept", &Value::bulk("1")));
-    let primary = group.primary_after(None);
+    let primary = group.wait_for_primary_except(None);
     (group, primary)
 }
 

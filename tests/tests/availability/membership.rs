@@ -35,7 +35,7 @@ fn a_group_that_shrinks_from_five_to_three_survives_another_failure() {
             .all(|&number| count_members(it, number, "learner failed") == 2)
     });
     group.kill(primary);
-    assert_serves(&group, group.primary_after(None));
+    assert_serves(&group, group.wait_for_primary_except(None));
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn a_removed_primary_returns_as_a_replica() {
     let (mut group, former) = group(group_plan(&[]), 4);
     let id = group.id(former);
     group.kill(former);
-    let primary = group.primary_after(None);
+    let primary = group.wait_for_primary_except(None);
     wait_for_reply(
         &group,
         primary,
@@ -72,7 +72,7 @@ fn a_removed_primary_returns_as_a_replica() {
     group.wait("the former primary to rejoin", |it| {
         it.members(primary).len() == 4 && it.passes_probe(former, "/replica")
     });
-    assert_serves(&group, group.primary_after(None));
+    assert_serves(&group, group.wait_for_primary_except(None));
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn a_seed_that_has_lost_its_disk_and_knows_no_other_node_rejoins() {
     let mut cluster = Plan::new()
         .args(&["--cluster-primaries", "1", "--cluster-replicas", "2"])
         .start_seeded(3);
-    let seed = (cluster.primary_after(None) + 1) % 3;
+    let seed = (cluster.wait_for_primary_except(None) + 1) % 3;
     let seeds = cluster.seeds();
     let itself = seeds.split(',').nth(seed).expect("every node is a seed");
     cluster.kill(seed);

@@ -133,7 +133,7 @@ fn subscribers_miss_nothing_during_a_planned_switchover() {
     let cluster = Plan::new()
         .args(&["--cluster-primaries", "1"])
         .start_seeded(2);
-    let former = cluster.primary_after(None);
+    let former = cluster.wait_for_primary_except(None);
     let (group, primary) = group(group_plan(&[]), 3);
     // Outside cluster mode a demoted primary disconnects its clients.
     for (nodes, next, listening) in [

@@ -102,7 +102,7 @@ fn split_groups_are_reunited() {
 fn the_writes_of_an_endless_script_are_found_in_quarantine() {
     let (group, former) = group(group_plan(&["--cluster-stall-timeout", "2000"]), 3);
     let _client = send(&group, former, &["EVAL", ENDLESS, "0"]);
-    assert_serves(&group, group.primary_after(Some(former)));
+    assert_serves(&group, group.wait_for_primary_except(Some(former)));
     group.wait("the former primary to rejoin", |it| {
         it.passes_probe(former, "/replica")
     });
@@ -131,7 +131,7 @@ fn a_primary_with_a_full_disk_is_replaced_and_rejoins() {
         .expect("a reply");
     group.limit_files(former, group.aof_size(former).expect("an AOF"));
     let _client = send(&group, former, &["DEL", "large"]);
-    assert_serves(&group, group.primary_after(Some(former)));
+    assert_serves(&group, group.wait_for_primary_except(Some(former)));
     group.limit_files(former, u64::MAX);
     // The HTTP health probes ignore a fault this short, so they can pass before the failed AOF write is retried.
     group.wait("the retry", |it| {

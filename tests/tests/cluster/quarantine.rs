@@ -205,7 +205,7 @@ fn the_only_copy_is_quarantined_when_an_operator_promotes_an_empty_replica() {
     cluster.call_ok(0, "CLUSTER ADDSLOTS 0");
     cluster.kill(0);
     cluster.kill(1);
-    cluster.wipe(1).expect("the files are removed");
+    cluster.delete_dataset(1).expect("the files are removed");
     cluster.restart(1).expect("the server starts");
     let refused = cluster.call(1, "CLUSTER FAILOVER FORCE");
     assert!(refused.is_error(), "{refused:?}");

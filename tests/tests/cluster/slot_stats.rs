@@ -24,7 +24,7 @@ fn metrics(cluster: &Cluster) -> Vec<Value> {
 }
 
 #[test]
-fn slot_metrics_cover_all_shards_and_are_reset() {
+fn slot_metrics_cover_all_command_threads_and_are_reset() {
     let cluster = node_with_keys(&[]);
     assert_eq!(metrics(&cluster), []);
     cluster.call_ok(0, "CONFIG SET cluster-slot-stats-enabled yes");

@@ -71,7 +71,7 @@ fn restarting_all_nodes_at_once_needs_no_full_resync() {
 
 #[test]
 fn a_former_primary_undoes_only_the_writes_that_its_successor_lacks() {
-    let plan = Plan::new().mode(ClusterMode::Group).links();
+    let plan = Plan::new().mode(ClusterMode::Group).proxies();
     let mut group = plan.args(&["--appendonly", "yes"]).start(3);
     group.meet(1, 0);
     group.meet(2, 0);

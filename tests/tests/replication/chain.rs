@@ -5,7 +5,9 @@ use almandine_tests::load::Load;
 use almandine_tests::process::{Server, ServerBuilder, TestNode, wait_until};
 use almandine_tests::resp::Client;
 
-use crate::fixture::{TIMEOUT, assert_same, field, replicate_from, syncs, wait_for_link};
+use crate::fixture::{
+    TIMEOUT, assert_same, field, full_and_partial_syncs, replicate_from, wait_for_link,
+};
 
 /// The last server in the chain is Redis, if it is installed.
 #[test]
@@ -41,5 +43,9 @@ fn chain_resyncs_partially_after_middle_is_promoted() {
     second.client().call(&["SET", "both", "hear"]).expect("OK");
     assert_same(&second, &first);
     assert_same(&second, &third);
-    assert_eq!(syncs(&second), (1, 2), "unexpected full resync");
+    assert_eq!(
+        full_and_partial_syncs(&second),
+        (1, 2),
+        "unexpected full resync"
+    );
 }

@@ -9,7 +9,8 @@ use almandine_tests::process::{
 use almandine_tests::resp::Client;
 
 use crate::fixture::{
-    TIMEOUT, assert_same, field, replicate_from, syncs, wait_for_link, wait_for_offset,
+    TIMEOUT, assert_same, field, full_and_partial_syncs, replicate_from, wait_for_link,
+    wait_for_offset,
 };
 
 /// Arguments for replicas with an AOF and a small backlog.
@@ -132,16 +133,30 @@ fn check_selected_database(more: &[&str]) {
     wait_for_file(&primary, &replica);
     proxy.open();
     assert_same(&primary, &sub_replica);
-    assert_eq!(syncs(&replica), (1, 1), "{}", replica.log());
+    assert_eq!(
+        full_and_partial_syncs(&replica),
+        (1, 1),
+        "{}",
+        replica.log()
+    );
 
     let replicaof = format!("{} {}", address.ip(), address.port());
     replica.restart(&["--replicaof", &replicaof]);
     wait_for_link(&replica);
-    assert_eq!(syncs(&primary), (1, 1), "expected a partial resync");
+    assert_eq!(
+        full_and_partial_syncs(&primary),
+        (1, 1),
+        "expected a partial resync"
+    );
     write(&mut client, "restarted");
     assert_same(&primary, &replica);
     assert_same(&primary, &sub_replica);
-    assert_eq!(syncs(&replica), (0, 1), "{}", replica.log());
+    assert_eq!(
+        full_and_partial_syncs(&replica),
+        (0, 1),
+        "{}",
+        replica.log()
+    );
     for node in [&replica, &sub_replica] {
         wait_for_file(&primary, node);
         assert_file_holds(node, &primary);

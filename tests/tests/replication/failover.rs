@@ -12,8 +12,8 @@ use almandine_tests::process::{Server, ServerBuilder, ServerProcess, TestNode, w
 use almandine_tests::resp::{Client, Value};
 
 use crate::fixture::{
-    TIMEOUT, assert_same, field, info_number, replicate_from, replicate_through_proxy, syncs,
-    wait_for_link,
+    TIMEOUT, assert_same, field, full_and_partial_syncs, info_number, replicate_from,
+    replicate_through_proxy, wait_for_link,
 };
 
 const WRITERS: usize = 4;
@@ -142,7 +142,11 @@ fn hand_over(old: &ServerProcess, new: &ServerProcess, command: &str, name: &str
     writers.join_and_verify(new);
     call(new, "SET next term");
     assert_same(new, old);
-    assert_eq!(syncs(new).0, 0, "{name}: unexpected full resync");
+    assert_eq!(
+        full_and_partial_syncs(new).0,
+        0,
+        "{name}: unexpected full resync"
+    );
 }
 
 #[test]
@@ -153,7 +157,7 @@ fn switchover_and_back_loses_no_write() {
     fill(&mut one.client(), &samples());
     replicate_from(&other, one.address());
     wait_for_replica(&one, &other);
-    let full = syncs(&one).0;
+    let full = full_and_partial_syncs(&one).0;
     assert_eq!(full, 1);
     hand_over(&one, &other, "FAILOVER", "first");
     // `hand_over` cannot be reused here: it expects no full resync, and the first node has already served one.
@@ -169,7 +173,11 @@ fn switchover_and_back_loses_no_write() {
     wait_for_replica(&one, &other);
     writers.join_and_verify(&one);
     assert_same(&one, &other);
-    assert_eq!(syncs(&one).0, full, "unexpected full resync");
+    assert_eq!(
+        full_and_partial_syncs(&one).0,
+        full,
+        "unexpected full resync"
+    );
     let parameter = other.client().line("CONFIG GET replicaof");
     let parameter = parameter.expect("a pair");
     let value = parameter.elements().expect("a pair")[1].text();
@@ -197,7 +205,7 @@ fn other_replicas_need_no_full_resync() {
     );
     call(&two, "SET all hear");
     assert_same(&two, &three);
-    assert_eq!(syncs(&one).0, 2, "unexpected full resync");
+    assert_eq!(full_and_partial_syncs(&one).0, 2, "unexpected full resync");
 }
 
 #[test]
@@ -221,7 +229,11 @@ fn switchover_to_peers_and_back() {
         wait_for_replica(&ours, &theirs);
         writers.join_and_verify(&ours);
         assert_same(&ours, &theirs);
-        assert_eq!(syncs(&ours).0, 1, "only the initial full resync");
+        assert_eq!(
+            full_and_partial_syncs(&ours).0,
+            1,
+            "only the initial full resync"
+        );
     }
 }
 
@@ -297,7 +309,7 @@ fn forced_failover_promotes_lagging_replica() {
     assert_same(&replica, &primary);
     assert_eq!(call(&primary, "EXISTS lost"), "Integer(0)");
     assert_eq!(
-        syncs(&replica),
+        full_and_partial_syncs(&replica),
         (1, 0),
         "the diverged primary needs a full resync"
     );

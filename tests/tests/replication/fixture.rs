@@ -26,7 +26,7 @@ pub(crate) fn info_number(client: &mut Client, name: &str) -> i64 {
 }
 
 /// Returns the numbers of full and partial resyncs that a primary has served.
-pub(crate) fn syncs(server: &ServerProcess) -> (i64, i64) {
+pub(crate) fn full_and_partial_syncs(server: &ServerProcess) -> (i64, i64) {
     let mut client = server.client();
     (
         info_number(&mut client, "sync_full"),

@@ -9,7 +9,7 @@ use almandine_tests::process::{Server, ServerBuilder, ServerProcess, TestNode, w
 use almandine_tests::resp::{Client, Value};
 
 use crate::fixture::{
-    TIMEOUT, assert_same, field, info_number, replicate_from, syncs, wait_for_link,
+    TIMEOUT, assert_same, field, full_and_partial_syncs, info_number, replicate_from, wait_for_link,
 };
 
 const LIBRARY: &str = "#!lua name=mylib\n\
@@ -77,7 +77,11 @@ fn scripts_and_functions_replicate_from_peers() {
         write(&primary);
         assert_same(&primary, &replica);
         assert_same_functions(&primary, &replica);
-        assert_eq!(syncs(&primary), (1, 0), "the link must stay up");
+        assert_eq!(
+            full_and_partial_syncs(&primary),
+            (1, 0),
+            "the link must stay up"
+        );
         let refused = info_number(&mut replica.client(), "unexpected_error_replies");
         assert_eq!(refused, 0, "{}", replica.log());
         // Functions are stored in the AOF too.
@@ -86,7 +90,12 @@ fn scripts_and_functions_replicate_from_peers() {
         replica.restart(&["--replicaof", &replicaof]);
         assert_same(&primary, &replica);
         assert_same_functions(&primary, &replica);
-        assert_eq!(syncs(&primary), (1, 1), "{}", replica.log());
+        assert_eq!(
+            full_and_partial_syncs(&primary),
+            (1, 1),
+            "{}",
+            replica.log()
+        );
         // They are also part of a full resync.
         let late = TestNode::start();
         replicate_from(&late, primary.address());
@@ -144,7 +153,10 @@ fn unknown_command_stops_link_until_full_resync() {
         assert_eq!(field(&mut replica_client, "master_link_status"), "down");
         client.line("DEL text").expect("1");
         assert_same(&primary, &replica);
-        assert!(syncs(&primary).0 > 1, "recovery needs a full resync");
+        assert!(
+            full_and_partial_syncs(&primary).0 > 1,
+            "recovery needs a full resync"
+        );
     }
 }
 
@@ -185,9 +197,9 @@ fn unsupported_key_keeps_old_dataset() {
         };
         ours(&replica);
         // Repeating REPLICAOF retries immediately.
-        let before = syncs(&primary).0;
+        let before = full_and_partial_syncs(&primary).0;
         replicate_from(&replica, primary.address());
-        let is_tried = wait_until(TIMEOUT, || syncs(&primary).0 > before);
+        let is_tried = wait_until(TIMEOUT, || full_and_partial_syncs(&primary).0 > before);
         assert!(is_tried, "{}", replica.log());
         replica.restart(&[]);
         ours(&replica);

@@ -7,7 +7,7 @@ use almandine_tests::process::{
 };
 
 use crate::fixture::{
-    TIMEOUT, assert_same, field, info_number, replicate_from, syncs, wait_for_link,
+    TIMEOUT, assert_same, field, full_and_partial_syncs, info_number, replicate_from, wait_for_link,
 };
 
 /// Number of disconnects for the first Redis or Valkey server, and for each further one.
@@ -47,7 +47,7 @@ fn replicate_with_disconnects(
         });
         assert!(keeps_up, "the replica does not keep up");
         proxy.disconnect();
-        let is_back = wait_until(TIMEOUT, || syncs(primary).1 >= round);
+        let is_back = wait_until(TIMEOUT, || full_and_partial_syncs(primary).1 >= round);
         assert!(
             is_back,
             "no partial resync; replica log:\n{}",
@@ -60,7 +60,7 @@ fn replicate_with_disconnects(
     let acknowledged = client.call(&["WAIT", "1", "20000"]);
     assert_eq!(acknowledged.expect("a number").integer(), Some(1));
     assert_same(primary, replica);
-    let (full, partial) = syncs(primary);
+    let (full, partial) = full_and_partial_syncs(primary);
     assert_eq!(
         full,
         1,

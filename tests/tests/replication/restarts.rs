@@ -9,8 +9,8 @@ use almandine_tests::resp::Value;
 use almandine_tests::sys;
 
 use crate::fixture::{
-    TIMEOUT, assert_same, field, replicate_from, replicate_through_proxy, syncs, wait_for_link,
-    wait_for_offset,
+    TIMEOUT, assert_same, field, full_and_partial_syncs, replicate_from, replicate_through_proxy,
+    wait_for_link, wait_for_offset,
 };
 
 const WITH_AOF: [&str; 2] = ["--appendonly", "yes"];
@@ -43,7 +43,7 @@ fn killed_replica_resumes_from_its_aof() {
         assert!(load.stop() > 0);
         assert_same(&primary, &replica);
         assert_eq!(
-            syncs(&primary),
+            full_and_partial_syncs(&primary),
             (1, round as i64),
             "expected a partial resync"
         );
@@ -72,7 +72,7 @@ fn killed_primary_accepts_partial_resync() {
         primary.client().call(&["SET", "next", "1"]).expect("OK");
         assert_same(&primary, &replica);
         assert_eq!(
-            syncs(&primary),
+            full_and_partial_syncs(&primary),
             (0, 1),
             "round {round}: unexpected full resync"
         );
@@ -93,7 +93,7 @@ fn lagging_replica_catches_up_after_primary_is_killed() {
     primary.client().call(&["SET", "next", "1"]).expect("OK");
     proxy.open();
     assert_same(&primary, &replica);
-    assert_eq!(syncs(&primary), (0, 1));
+    assert_eq!(full_and_partial_syncs(&primary), (0, 1));
 }
 
 /// Returns the time from now until replication has resumed.
@@ -103,7 +103,7 @@ fn time_to_resume(primary: &ServerProcess, replica: &ServerProcess, syncs_before
     let has_resumed = wait_until(TIMEOUT, || {
         field(&mut replica_client, "master_link_status") == "up"
             && field(&mut primary_client, "slave0").contains("state=online")
-            && syncs(primary).1 > syncs_before
+            && full_and_partial_syncs(primary).1 > syncs_before
     });
     assert!(has_resumed, "replica log:\n{}", replica.log());
     started.elapsed()
@@ -123,15 +123,15 @@ fn replication_resumes_quickly_after_kill() {
     let replicaof = format!("{} {}", address.ip(), address.port());
     for round in 0..5 {
         wait_for_offset(&primary, &replica);
-        let (full, partial) = syncs(&primary);
+        let (full, partial) = full_and_partial_syncs(&primary);
         assert_eq!(full, i64::from(round == 0), "unexpected full resync");
         replica.restart(&["--replicaof", &replicaof]);
         let replica_time = time_to_resume(&primary, &replica, partial);
-        assert_eq!(syncs(&primary), (full, partial + 1));
+        assert_eq!(full_and_partial_syncs(&primary), (full, partial + 1));
         wait_for_offset(&primary, &replica);
         primary.restart(&[]);
         let primary_time = time_to_resume(&primary, &replica, 0);
-        assert_eq!(syncs(&primary), (0, 1));
+        assert_eq!(full_and_partial_syncs(&primary), (0, 1));
         eprintln!("killed: the replica {replica_time:?}, the primary {primary_time:?}");
         for took in [replica_time, primary_time] {
             assert!(took < Duration::from_secs(15), "{took:?}");
@@ -161,7 +161,7 @@ fn aof_enabled_at_runtime_allows_partial_resync() {
     wait_for_offset(&primary, &replica);
     primary.restart(&WITH_AOF);
     assert_same(&primary, &replica);
-    assert_eq!(syncs(&primary), (0, 1));
+    assert_eq!(full_and_partial_syncs(&primary), (0, 1));
 }
 
 /// Sends SIGTERM to a primary whose replica is frozen and lagging.
@@ -237,5 +237,5 @@ fn a_primary_with_only_snapshots_lets_a_lagging_replica_resume_after_a_clean_res
         keys.starts_with("keys=1,expires=0")
     }));
     assert_same(&primary, &replica);
-    assert_eq!(syncs(&primary), (0, 1));
+    assert_eq!(full_and_partial_syncs(&primary), (0, 1));
 }

@@ -9,7 +9,7 @@ use almandine_tests::process::{Proxy, Server, ServerBuilder, ServerProcess, Test
 use almandine_tests::resp::{Client, Value};
 
 use crate::fixture::{
-    TIMEOUT, assert_same, field, info_number, replicate_from, syncs, wait_for_link,
+    TIMEOUT, assert_same, field, full_and_partial_syncs, info_number, replicate_from, wait_for_link,
 };
 
 fn call(client: &mut Client, line: &str) -> String {
@@ -175,7 +175,7 @@ fn published_messages_reach_replicas() {
     wait_for_link(&replica);
     assert_messages_replicate(&primary, &replica);
     assert_eq!(
-        syncs(&primary),
+        full_and_partial_syncs(&primary),
         (1, 1),
         "messages count towards the replication offset"
     );

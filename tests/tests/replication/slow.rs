@@ -7,8 +7,8 @@ use almandine_tests::contents::{fill, samples};
 use almandine_tests::process::{Proxy, Server, ServerBuilder, ServerProcess, TestNode, wait_until};
 
 use crate::fixture::{
-    TIMEOUT, assert_same, field, info_number, replicate_from, replicate_through_proxy, syncs,
-    wait_for_link, wait_for_offset,
+    TIMEOUT, assert_same, field, full_and_partial_syncs, info_number, replicate_from,
+    replicate_through_proxy, wait_for_link, wait_for_offset,
 };
 
 /// A primary with a small backlog, which would disconnect lagging replicas if it had no AOF.
@@ -71,7 +71,7 @@ fn check_catch_up(primary: &ServerProcess, replica: &ServerProcess) {
     write(primary, 1);
     proxy.open();
     assert_same(primary, replica);
-    assert_eq!(syncs(primary), (1, 1), "{}", primary.log());
+    assert_eq!(full_and_partial_syncs(primary), (1, 1), "{}", primary.log());
     // Connected but stalled, beyond its output buffer limit.
     proxy.pause();
     for round in 2..5 {
@@ -83,7 +83,11 @@ fn check_catch_up(primary: &ServerProcess, replica: &ServerProcess) {
     write(primary, 6);
     proxy.resume();
     assert_same(primary, replica);
-    assert_eq!(syncs(primary), (1, 1), "the link was never lost");
+    assert_eq!(
+        full_and_partial_syncs(primary),
+        (1, 1),
+        "the link was never lost"
+    );
     let has_caught_up = wait_until(TIMEOUT, || {
         primary
             .log()
@@ -128,7 +132,7 @@ fn restarted_primary_serves_entire_aof() {
     write(&primary, 3);
     proxy.open();
     assert_same(&primary, &replica);
-    assert_eq!(syncs(&primary), (0, 1));
+    assert_eq!(full_and_partial_syncs(&primary), (0, 1));
 }
 
 /// Keeps the snapshot too large for the socket buffers of a stalled link, and the backlog small.
@@ -190,7 +194,7 @@ fn stalled_full_resync_restarts_at_buffer_limit() {
     assert!(is_aborted, "{}", primary.log());
     proxy.resume();
     assert_same(&primary, &replica);
-    assert_eq!(syncs(&primary), (2, 0));
+    assert_eq!(full_and_partial_syncs(&primary), (2, 0));
 }
 
 /// Starts a full resync whose link stalls after [`STALL_AFTER`] bytes.
@@ -221,7 +225,7 @@ fn a_stalled_full_resync_finishes_without_an_aof() {
     }
     proxy.resume();
     assert_same(&primary, &replica);
-    assert_eq!(syncs(&primary), (1, 0));
+    assert_eq!(full_and_partial_syncs(&primary), (1, 0));
 }
 
 #[test]
@@ -244,7 +248,7 @@ fn a_stalled_full_resync_delays_no_write() {
         }
         proxy.resume();
         assert_same(&primary, &replica);
-        assert_eq!(syncs(&primary), (1, 0));
+        assert_eq!(full_and_partial_syncs(&primary), (1, 0));
     }
 }
 
@@ -262,7 +266,7 @@ fn a_replica_that_was_away_during_a_rewrite_resumes() {
     rewrite(&primary);
     proxy.open();
     assert_same(&primary, &replica);
-    assert_eq!(syncs(&primary), (1, 1));
+    assert_eq!(full_and_partial_syncs(&primary), (1, 1));
 }
 
 #[test]
@@ -279,7 +283,7 @@ fn writes_during_stalled_resync_are_served_from_aof() {
     proxy.resume();
     assert_same(&primary, &replica);
     assert_eq!(
-        syncs(&primary),
+        full_and_partial_syncs(&primary),
         (1, 0),
         "the first full resync must complete"
     );

@@ -189,7 +189,7 @@ fn messages_round_trip() {
         }),
         Message::Pong(Pong {
             ping_seq: round,
-            is_extended: true,
+            is_lease_granted: true,
             report,
         }),
         Message::Fence(fence),

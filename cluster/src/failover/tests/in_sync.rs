@@ -6,7 +6,7 @@ mod lost_data;
 mod mode_changes;
 
 use super::super::*;
-use super::plan::{Plan, build_topology, node, shard};
+use super::plan::{ClusterShape, build_topology, node, shard};
 use crate::topology::{AckMode, Applied, InSync};
 
 /// A primary (node 0) with two replicas. Proposals are committed only when the test calls `commit`.
@@ -49,14 +49,14 @@ fn data_state(is_complete: bool) -> DataState {
 fn pong(ping_seq: SeqNo, report: Report) -> Message {
     Message::Pong(Pong {
         ping_seq,
-        is_extended: false,
+        is_lease_granted: false,
         report,
     })
 }
 
 impl Fixture {
     fn new(settings: Settings) -> Fixture {
-        let plan = Plan {
+        let plan = ClusterShape {
             shards: vec![3],
             witnesses: 0,
             policy: TwoNodePolicy::PrimarySurvives,

@@ -248,7 +248,7 @@ fn grants_pending_claim_on_release() {
             Effect::Send {
                 to,
                 message: Message::Pong(pong),
-            } => *to == node(2) && pong.is_extended,
+            } => *to == node(2) && pong.is_lease_granted,
             _ => false,
         })
     };

@@ -14,7 +14,7 @@ mod schedules;
 mod shutdown;
 mod world;
 
-use self::plan::Plan;
+use self::plan::ClusterShape;
 use self::world::World;
 use super::TwoNodePolicy;
 
@@ -25,7 +25,7 @@ fn healthy_cluster(shards: &[usize], witnesses: usize) -> World {
 }
 
 fn with_policy(shards: &[usize], witnesses: usize, policy: TwoNodePolicy) -> World {
-    let plan = Plan {
+    let plan = ClusterShape {
         shards: shards.to_vec(),
         witnesses,
         policy,

@@ -9,7 +9,7 @@ use crate::topology::{Address, Admission, Kind};
 
 /// The number of members of each shard, and the number of witnesses (voters without data).
 #[derive(Debug, Clone)]
-pub(crate) struct Plan {
+pub(crate) struct ClusterShape {
     pub(crate) shards: Vec<usize>,
     pub(crate) witnesses: usize,
     pub(crate) policy: TwoNodePolicy,
@@ -39,7 +39,7 @@ fn admission(number: usize, kind: Kind) -> Admission {
 }
 
 /// Builds the topology. The members of a shard are numbered consecutively, starting with its primary.
-pub(crate) fn build_topology(plan: &Plan) -> (Topology, Vec<Kind>) {
+pub(crate) fn build_topology(plan: &ClusterShape) -> (Topology, Vec<Kind>) {
     let mut topology =
         Topology::single_node(ClusterId::new([9; 20]), shard(0), admission(0, Kind::Data));
     let mut kinds = Vec::new();

@@ -2,15 +2,15 @@
 //!
 //! Voters *fence* a failed primary by promising not to renew its lease.
 
-use super::plan::{Plan, shard};
+use super::plan::{ClusterShape, shard};
 use super::world::*;
 use crate::failover::*;
 
 const SEEDS: u64 = 2000;
 /// Upper bound on the failover time when a quorum and a replica are available.
-const REPLACED_MS: u64 = 2000;
+const FAILOVER_MAX_MS: u64 = 2000;
 
-fn plan(seed: u64) -> Plan {
+fn plan(seed: u64) -> ClusterShape {
     let (shards, witnesses) = match seed % 6 {
         0 => (vec![3], 0),
         1 => (vec![2], 1),
@@ -19,7 +19,7 @@ fn plan(seed: u64) -> Plan {
         4 => (vec![3, 2], 0),
         _ => (vec![2, 2, 2], 0),
     };
-    Plan {
+    ClusterShape {
         shards,
         witnesses,
         policy: TwoNodePolicy::PrimarySurvives,
@@ -129,7 +129,7 @@ fn run_schedule(seed: u64, mutant: Option<Mutant>) -> Result<(Stats, Vec<u64>), 
     world.kill(victim);
     let killed_at = world.now;
     world.proposed_at.clear();
-    world.run(killed_at + REPLACED_MS);
+    world.run(killed_at + FAILOVER_MAX_MS);
     let new_primary = world.primary(0);
     let is_replaced = new_primary != victim && world.serves(new_primary) == Some(shard(0));
     if !is_replaced && mutant.is_none() {

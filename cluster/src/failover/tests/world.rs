@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::super::*;
-use super::plan::{Plan, build_topology, node, shard};
+use super::plan::{ClusterShape, build_topology, node, shard};
 use crate::topology::Kind;
 use crate::topology::tests::random::Rng;
 
@@ -143,7 +143,7 @@ pub(super) const ABORT_CLIENT: u64 = 2;
 const STEP_MS: u64 = 20;
 
 impl World {
-    pub(super) fn new(seed: u64, plan: &Plan, mutant: Option<Mutant>) -> World {
+    pub(super) fn new(seed: u64, plan: &ClusterShape, mutant: Option<Mutant>) -> World {
         let mut rng = Rng(seed);
         let (topology, kinds) = build_topology(plan);
         let count = kinds.len().min(5);
@@ -381,7 +381,7 @@ impl World {
         }
         let is_grant = match &message {
             Message::Fenced(_) => true,
-            Message::Pong(pong) => pong.is_extended,
+            Message::Pong(pong) => pong.is_lease_granted,
             _ => false,
         };
         if self.mutant == Some(Mutant::NoMajority) && is_grant {

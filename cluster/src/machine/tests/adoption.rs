@@ -33,7 +33,7 @@ impl Net {
 
     fn has_adopted(&self, number: u8) -> bool {
         let machine = self.machine(number);
-        machine.missing_adoption_nodes().is_none() && machine.is_current()
+        machine.nodes_missing_from_import().is_none() && machine.is_current()
     }
 
     #[track_caller]
@@ -82,7 +82,7 @@ fn waits_for_all_nodes() {
         );
     }
     assert_eq!(
-        net.machine(1).missing_adoption_nodes(),
+        net.machine(1).nodes_missing_from_import(),
         Some(BTreeSet::from([node(4)]))
     );
     net.adopt(4, &FOUR_NODES);

@@ -158,7 +158,7 @@ fn emptied_source_stays_a_primary() {
 #[test]
 fn takeover_without_quorum_keeps_all_copies() {
     let mut topology = running(9);
-    topology.suspend_management();
+    topology.suspend_resharding();
     assert!(topology.migrations().active().is_empty());
     assert_eq!(topology.migrations().copied_slots(shard(2)), None);
 }
@@ -175,7 +175,7 @@ fn encoding_is_that_of_version_one_until_a_feature_is_used() {
         &topology.departed,
     );
     let released = rmp_serde::to_vec(&fields).unwrap();
-    topology.suspend_management();
+    topology.suspend_resharding();
     assert_eq!(rmp_serde::to_vec(&topology).unwrap(), released);
     // `MANAGED` is version 2 of the format, which adds atomic slot migrations.
     topology.raise_version(crate::version::ClusterVersion::MANAGED);

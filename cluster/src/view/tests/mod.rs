@@ -94,7 +94,7 @@ fn three() -> Topology {
 }
 
 /// Extends [`three`] with a hostname for C.
-fn named() -> Topology {
+fn with_hostname() -> Topology {
     let mut topology = three();
     let mut address = admission(C, 20).address;
     address.hostname = "c.example".to_owned();
@@ -102,9 +102,9 @@ fn named() -> Topology {
     topology
 }
 
-/// Extends [`named`]: slot 7 has moved from A to C, 5 and 6 are migrating there, and A is importing 16000.
+/// Extends [`with_hostname`]: slot 7 has moved from A to C, 5 and 6 are migrating there, and A is importing 16000.
 fn with_migrations() -> Topology {
-    let mut topology = named();
+    let mut topology = with_hostname();
     for number in [5, 6] {
         let mark = Change::MarkMigrating {
             node: A,

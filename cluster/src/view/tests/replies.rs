@@ -136,7 +136,7 @@ fn endpoint_types_match_redis_and_valkey() {
         (EndpointType::Hostname, "hostname"),
         (EndpointType::Unknown, "unknown-endpoint"),
     ];
-    let (three, named) = (three(), named());
+    let (three, named) = (three(), with_hostname());
     for server in [REDIS, VALKEY] {
         let peers = healthy(server.offset);
         for (endpoint_type, name) in kinds {

@@ -51,7 +51,7 @@ fn route(routing: &Routing, slots: &[Slot], call: Call, keys: Presence) -> Strin
 #[test]
 fn moved_uses_preferred_endpoint_type() {
     let peers = healthy(1);
-    let (three, named) = (three(), named());
+    let (three, named) = (three(), with_hostname());
     let text = |topology, myself, endpoint_type, key| {
         let view = View {
             endpoint_type,

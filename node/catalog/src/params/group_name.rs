@@ -52,7 +52,7 @@ impl Params {
     }
 
     /// Returns whether the node runs Raft, in either a cluster or a replication group.
-    pub fn has_peers(&self) -> bool {
+    pub fn runs_raft(&self) -> bool {
         self.cluster_enabled || self.is_in_group()
     }
 }

@@ -146,7 +146,7 @@ impl Params {
             ));
         }
         self.check_sentinel_port()?;
-        match self.has_peers() {
+        match self.runs_raft() {
             true => self.check_peer_settings()?,
             false if self.ack_mode == "durable" => {
                 return Err(ParamError::new(
@@ -215,7 +215,7 @@ impl Params {
         TABLE.iter().filter_map(|param| match param.support {
             Support::Inert(reason) if !param.is_default(self) => Some((param.name, reason)),
             _ if NEED_PEERS.contains(&param.name)
-                && !self.has_peers()
+                && !self.runs_raft()
                 && !param.is_default(self) =>
             {
                 Some((

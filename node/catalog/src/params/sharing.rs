@@ -23,7 +23,7 @@ const NODE_SPECIFIC: &[&str] = &[
 
 impl Param {
     /// Returns the reason that the parameter cannot be cluster-wide, or `None` if it can.
-    pub fn sharing_obstacle(&self) -> Option<&'static str> {
+    pub fn reason_not_cluster_wide(&self) -> Option<&'static str> {
         match self.change {
             Change::Startup => Some("it can be set only at startup"),
             Change::Protected => Some("it is protected"),

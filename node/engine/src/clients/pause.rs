@@ -43,7 +43,7 @@ pub struct Pause {
     writers_until_ms: AtomicI64,
     all_until_ms: AtomicI64,
     /// Number of calls to `wake`, which include every pause that was ended before its deadline.
-    ended: AtomicU64,
+    wake_count: AtomicU64,
     /// Waiting clients by ID.
     waiting: Mutex<BTreeMap<u64, Waker>>,
 }
@@ -58,7 +58,7 @@ struct ActivePause {
 pub struct Paused {
     pause: Arc<Pause>,
     client: u64,
-    ended: u64,
+    wake_count: u64,
     /// The earliest pause deadline, in Unix milliseconds.
     until_ms: i64,
 }
@@ -82,7 +82,7 @@ impl Pause {
 
     /// Makes all waiting clients retry.
     pub fn wake(&self) {
-        self.ended.fetch_add(1, Ordering::AcqRel);
+        self.wake_count.fetch_add(1, Ordering::AcqRel);
         lock(&self.waiting).values().for_each(Waker::wake_by_ref);
     }
 
@@ -136,12 +136,12 @@ impl Paused {
     pub fn new(pause: Arc<Pause>, client: u64, waker: Waker, now_ms: i64) -> Self {
         // Register before reading the counter, so that no wakeup is lost.
         lock(&pause.waiting).insert(client, waker);
-        let ended = pause.ended.load(Ordering::Acquire);
+        let wake_count = pause.wake_count.load(Ordering::Acquire);
         let until_ms = pause.next_end_ms(now_ms);
         Paused {
             pause,
             client,
-            ended,
+            wake_count,
             until_ms,
         }
     }
@@ -152,8 +152,8 @@ impl Paused {
     }
 
     /// Returns whether a pause was ended early, even if another has started since.
-    pub fn was_ended(&self) -> bool {
-        self.pause.ended.load(Ordering::Acquire) != self.ended
+    pub fn was_woken_early(&self) -> bool {
+        self.pause.wake_count.load(Ordering::Acquire) != self.wake_count
     }
 }
 

@@ -19,7 +19,7 @@ pub struct ClusterState {
     /// The view at the start of the current batch of requests, or `None` on a standalone node.
     cluster_view: Option<Arc<ClusterView>>,
     /// The same view in cluster mode; `None` in a replication group or on a standalone node.
-    pub(crate) slots: Option<Arc<ClusterView>>,
+    pub(crate) cluster_mode_view: Option<Arc<ClusterView>>,
     /// The topology with the current command's changes applied, or `None` if it has requested none.
     draft: Option<Topology>,
     changes: Vec<ClusterChange>,
@@ -48,14 +48,14 @@ impl ClusterState {
         is_cluster: bool,
     ) -> Option<Arc<ClusterView>> {
         let cluster_view = cluster.map(Cluster::cluster_view);
-        self.slots = cluster_view.clone().filter(|_| is_cluster);
+        self.cluster_mode_view = cluster_view.clone().filter(|_| is_cluster);
         std::mem::replace(&mut self.cluster_view, cluster_view)
     }
 
     /// Whether the node is in cluster mode, rather than in a replication group or standalone.
     #[inline]
     pub(crate) fn is_cluster(&self) -> bool {
-        self.slots.is_some()
+        self.cluster_mode_view.is_some()
     }
 
     /// Returns whether the node lacks the lease that it would need to act as primary.
@@ -69,8 +69,8 @@ impl ClusterState {
     }
 
     /// Returns the view for this batch, or `None` outside cluster mode.
-    pub fn slots(&self) -> Option<&Arc<ClusterView>> {
-        self.slots.as_ref()
+    pub fn cluster_mode_view(&self) -> Option<&Arc<ClusterView>> {
+        self.cluster_mode_view.as_ref()
     }
 
     /// Returns whether a newer view has been published.

@@ -43,10 +43,10 @@ pub(super) type Assignment<'a> = (&'static Param, &'static str, &'a [u8]);
 /// Handles CONFIG SET atomically.
 pub fn set(call: &mut Call<'_>) -> CommandResult {
     let chosen = parse_assignments(call, call.args)?;
-    if settings::propagates(call)
+    if settings::changes_all_nodes(call)
         && chosen
             .iter()
-            .any(|(param, ..)| param.sharing_obstacle().is_none())
+            .any(|(param, ..)| param.reason_not_cluster_wide().is_none())
     {
         return settings::change(call, call.command.name, call.args);
     }
@@ -131,7 +131,7 @@ pub(super) fn assign(call: &Call<'_>, chosen: &[Assignment<'_>]) -> CommandResul
         let tls_param = changed.iter().find(|name| name.starts_with("tls-"));
         let credentials = tls_param.map(load).transpose()?;
         // No later step may fail: this releases the locks on the old RDB and AOF paths, which is not rolled back.
-        switch_files(call, &after, &changed)?;
+        switch_file_locks(call, &after, &changed)?;
         if let Some(credentials) = credentials {
             call.services.replace_credentials(credentials);
         }
@@ -145,7 +145,7 @@ pub(super) fn assign(call: &Call<'_>, chosen: &[Assignment<'_>]) -> CommandResul
 
 /// Locks the RDB and AOF paths of the new configuration `after` against other processes. `changed` lists the modified
 /// parameters.
-fn switch_files(call: &Call<'_>, after: &Params, changed: &[String]) -> CommandResult {
+fn switch_file_locks(call: &Call<'_>, after: &Params, changed: &[String]) -> CommandResult {
     let first_of = |names: &[&str]| changed.iter().find(|name| names.contains(&name.as_str()));
     if let Some(name) = first_of(&["dir", "dbfilename"])
         && call.services.persistence().is_loading()

@@ -201,7 +201,7 @@ fn reset(call: &mut Call<'_>) -> CommandResult {
     call.session.replies = ReplyMode::On;
     (call.session.no_touch, call.session.no_evict) = (false, false);
     (call.session.is_readonly, call.session.is_asking) = (false, false);
-    call.dbs.set_touches(true);
+    call.dbs.set_updates_lru_lfu(true);
     call.session.login = Login::new(call.services.accounts());
     call.session.db = 0;
     {

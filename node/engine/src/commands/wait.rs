@@ -37,7 +37,7 @@ fn millis(seconds: &[u8]) -> Option<i64> {
         let is_negative = seconds.starts_with(b"-");
         return Some(if is_negative { i64::MIN } else { i64::MAX });
     }
-    LongDouble::parse(seconds).map(LongDouble::thousandths)
+    LongDouble::parse(seconds).map(LongDouble::ceil_thousandths)
 }
 
 /// Blocks the client until one of `keys` holds a value of `kind`. `in_exec` is the null reply sent instead inside a

@@ -251,7 +251,7 @@ impl Changes {
     }
 
     /// Returns the type of `key` for [`Changes::overwritten`], or `None` if those events are disabled.
-    pub fn kind_before(&self, keys: &mut Db, key: &[u8]) -> Option<Kind> {
+    pub fn kind_before_overwrite(&self, keys: &mut Db, key: &[u8]) -> Option<Kind> {
         match self.notifies_overwrites() {
             true => keys.kind(key),
             false => None,

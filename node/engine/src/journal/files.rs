@@ -180,7 +180,7 @@ impl FileCursor {
         max: usize,
         into: &mut Vec<u8>,
     ) -> io::Result<()> {
-        let (written, _) = journal.watermarks();
+        let (written, _) = journal.aof_written_and_synced();
         self.refresh(journal)?;
         let next = self
             .open_segments

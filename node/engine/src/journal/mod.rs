@@ -248,7 +248,7 @@ impl Journal {
 
     /// Returns the number of bytes not yet written to the AOF.
     pub fn unwritten_len(&self) -> usize {
-        let (written, _) = self.watermarks();
+        let (written, _) = self.aof_written_and_synced();
         match self.has_aof() {
             true => self.offset().saturating_sub(written) as usize,
             false => 0,
@@ -262,7 +262,7 @@ impl Journal {
         let exempt =
             inner.unwritten.capacity() + inner.writer_capacity + inner.backlog.excess_bytes();
         // `charged` is the size of the replication buffers outside the journal.
-        let (used, charged) = Account::Replication.with_used();
+        let (used, charged) = Account::Replication.process_used_and_total();
         (used, exempt + charged)
     }
 
@@ -344,7 +344,7 @@ impl Journal {
     }
 
     /// Returns the written and fsynced offsets of the AOF.
-    pub fn watermarks(&self) -> (u64, u64) {
+    pub fn aof_written_and_synced(&self) -> (u64, u64) {
         (
             self.written.load(Ordering::Acquire),
             self.synced.load(Ordering::Acquire),

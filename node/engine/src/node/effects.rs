@@ -126,7 +126,7 @@ pub struct Migrate {
     /// The encoded requests: AUTH, SELECT, and one RESTORE per key.
     pub requests: Vec<u8>,
     /// Number of requests before the first RESTORE.
-    pub prelude: usize,
+    pub setup_request_count: usize,
     /// Number of keys.
     pub keys: usize,
 }

@@ -83,7 +83,7 @@ impl Node {
 
     /// Whether a command has outlasted `cluster-stall-timeout` but is still using the CPU. Such a command finishes
     /// eventually, so the node does not count as stuck: a failover would lose the command's work.
-    pub fn is_finishing_command(&self) -> bool {
+    pub fn is_slow_command_computing(&self) -> bool {
         let (timeout, now) = (self.params().cluster_stall_timeout, self.uptime_ms());
         self.progress
             .command_threads_ms
@@ -131,6 +131,6 @@ impl Node {
         self.cluster.is_some()
             && timeout > 0
             && self.impairment(timeout) == Some(Impairment::Stalled)
-            && !self.is_finishing_command()
+            && !self.is_slow_command_computing()
     }
 }

@@ -31,7 +31,7 @@ impl Account {
     /// Returns the bytes allocated by the process ([`memory::used`]) and the total of this account. The total is read
     /// before and after, and the larger value is returned, so that a buffer that another thread allocates or frees
     /// meanwhile is not counted as key data.
-    pub fn with_used(self) -> (usize, usize) {
+    pub fn process_used_and_total(self) -> (usize, usize) {
         let before = self.total();
         (memory::used(), before.max(self.total()))
     }

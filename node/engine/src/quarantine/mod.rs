@@ -24,7 +24,7 @@ use crate::journal::Id;
 
 /// The end of this node's replication stream, from the point where it diverges from its primary's.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Suffix {
+pub struct DivergentRange {
     /// The node's ID: 40 hex digits.
     pub node: String,
     /// The stream's last replication ID.
@@ -38,7 +38,7 @@ pub struct Suffix {
 /// Metadata of a quarantine file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuarantineFile {
-    pub suffix: Suffix,
+    pub divergent_range: DivergentRange,
     pub format: FileFormat,
     /// Creation time in Unix milliseconds.
     pub time_ms: u64,
@@ -78,12 +78,12 @@ const NODE_ID_LEN: usize = 40;
 impl QuarantineFile {
     /// The name of the file.
     pub fn name(&self) -> String {
-        let Suffix {
+        let DivergentRange {
             node,
             replid,
             from,
             to,
-        } = &self.suffix;
+        } = &self.divergent_range;
         let (time_ms, extension) = (self.time_ms, self.format.extension());
         format!("{node}-{replid}-{from}-{to}-{time_ms}.{extension}")
     }
@@ -100,7 +100,7 @@ impl QuarantineFile {
         let replid = parts.next()?.parse().ok()?;
         let mut number = || parts.next()?.parse::<u64>().ok();
         let file = QuarantineFile {
-            suffix: Suffix {
+            divergent_range: DivergentRange {
                 node: node.to_owned(),
                 replid,
                 from: number()?,

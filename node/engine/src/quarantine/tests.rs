@@ -23,8 +23,8 @@ impl Fixture {
     /// Quarantines `stream`, which starts at offset `from`, reading `step` bytes at a time. `;` stands for CRLF.
     fn save(&self, stream: &str, from: u64, time_ms: u64, step: usize) -> Outcome {
         let stream = stream.replace(';', "\r\n").into_bytes();
-        let suffix = suffix(from, from + stream.len() as u64);
-        let saved = self.quarantine.save(suffix, time_ms, |at, into| {
+        let divergent_range = divergent_range(from, from + stream.len() as u64);
+        let saved = self.quarantine.save(divergent_range, time_ms, |at, into| {
             let rest = &stream[(at - from) as usize..];
             into.extend_from_slice(&rest[..rest.len().min(step)]);
             Ok(())
@@ -51,8 +51,8 @@ impl Drop for Fixture {
     }
 }
 
-fn suffix(from: u64, to: u64) -> Suffix {
-    Suffix {
+fn divergent_range(from: u64, to: u64) -> DivergentRange {
+    DivergentRange {
         node: "0a".repeat(20),
         replid: Id::new(3),
         from,
@@ -95,7 +95,7 @@ fn saves_writes_verbatim_and_pages_through_them() {
 }
 
 #[test]
-fn skips_duplicate_and_keepalive_only_suffixes() {
+fn skips_duplicate_and_keepalive_only_ranges() {
     let fixture = Fixture::new("once");
     let first = fixture.save(STREAM, 100, 5000, 1000);
     let Outcome::Saved(saved, _) = first else {
@@ -116,7 +116,7 @@ fn skips_duplicate_and_keepalive_only_suffixes() {
 fn read_error_leaves_no_file() {
     let fixture = Fixture::new("broken");
     let lost = |_: u64, _: &mut Vec<u8>| Err(ErrorKind::NotFound.into());
-    let error = fixture.quarantine.save(suffix(1, 9), 1, lost);
+    let error = fixture.quarantine.save(divergent_range(1, 9), 1, lost);
     assert_eq!(error.expect_err("lost").kind(), ErrorKind::NotFound);
     assert_eq!(fixture.names(), Vec::<String>::new());
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use almandine_storage::disk::{Disk, RealDisk, sync_parent};
 
 use super::requests::{Next, RequestSplitter};
-use super::{FileFormat, Quarantine, QuarantineFile, Suffix};
+use super::{DivergentRange, FileFormat, Quarantine, QuarantineFile};
 
 /// The result of quarantining a divergent range.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,19 +33,19 @@ impl Quarantine {
     /// Returns any error from `read` or the file system.
     pub fn save(
         &self,
-        suffix: Suffix,
+        divergent_range: DivergentRange,
         time_ms: u64,
         read: impl FnMut(u64, &mut Vec<u8>) -> io::Result<()>,
     ) -> io::Result<Outcome> {
-        if let Some(saved) = self.find_suffix(&suffix)? {
+        if let Some(saved) = self.find_range(&divergent_range)? {
             return Ok(Outcome::AlreadySaved(saved));
         }
         let mut pending = self.create()?;
-        let requests = pending.fill(&suffix, read)?;
+        let requests = pending.fill(&divergent_range, read)?;
         if requests == 0 {
             return Ok(Outcome::NoWrites);
         }
-        let saved = self.commit(pending, suffix, FileFormat::Commands, time_ms)?;
+        let saved = self.commit(pending, divergent_range, FileFormat::Commands, time_ms)?;
         Ok(Outcome::Saved(saved, requests))
     }
 
@@ -53,11 +53,14 @@ impl Quarantine {
     ///
     /// # Errors
     /// The directory cannot be read.
-    pub fn find_suffix(&self, suffix: &Suffix) -> io::Result<Option<QuarantineFile>> {
+    pub fn find_range(
+        &self,
+        divergent_range: &DivergentRange,
+    ) -> io::Result<Option<QuarantineFile>> {
         Ok(self
             .list()?
             .into_iter()
-            .find(|saved| saved.suffix == *suffix))
+            .find(|saved| saved.divergent_range == *divergent_range))
     }
 
     /// Creates a temporary file, and the directory if necessary.
@@ -76,13 +79,13 @@ impl Quarantine {
     pub fn commit(
         &self,
         pending: PendingFile,
-        suffix: Suffix,
+        divergent_range: DivergentRange,
         format: FileFormat,
         time_ms: u64,
     ) -> io::Result<QuarantineFile> {
         pending.file.sync_all()?;
         let saved = QuarantineFile {
-            suffix,
+            divergent_range,
             format,
             time_ms,
             bytes: pending.file.metadata()?.len(),
@@ -122,16 +125,16 @@ impl PendingFile {
     /// Copies the range without its keepalives and returns the number of write requests.
     fn fill(
         &mut self,
-        suffix: &Suffix,
+        divergent_range: &DivergentRange,
         mut read: impl FnMut(u64, &mut Vec<u8>) -> io::Result<()>,
     ) -> io::Result<u64> {
         let mut requests = 0;
         let (mut splitter, mut chunk) = (RequestSplitter::default(), Vec::new());
-        let (mut at, mut is_parseable) = (suffix.from, true);
-        while at < suffix.to {
+        let (mut at, mut is_parseable) = (divergent_range.from, true);
+        while at < divergent_range.to {
             chunk.clear();
             read(at, &mut chunk)?;
-            let left = usize::try_from(suffix.to - at).unwrap_or(usize::MAX);
+            let left = usize::try_from(divergent_range.to - at).unwrap_or(usize::MAX);
             chunk.truncate(left);
             at += chunk.len() as u64;
             if !is_parseable {
@@ -149,7 +152,7 @@ impl PendingFile {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => is_parseable = false,
                 result => drop(result?),
             }
-            if !is_parseable || at == suffix.to {
+            if !is_parseable || at == divergent_range.to {
                 // Preserve unparseable bytes and an incomplete last request verbatim.
                 let rest = splitter.rest();
                 requests += u64::from(!rest.is_empty());

@@ -85,7 +85,7 @@ impl Waiter {
     pub fn stop_waiting(&self, dbs: &mut Databases) {
         let db = &mut dbs[self.session.db];
         for key in &self.command.wait.keys {
-            if self.command.wait.needs_group() {
+            if self.command.wait.wakes_on_delete() {
                 db.remove_delete_waiter(key);
             }
             db.remove_waiter(key);

@@ -17,7 +17,7 @@ pub struct Migration {
     /// The keys, in the order of the target's replies.
     pub keys: Vec<Vec<u8>>,
     /// COPY: keep the local keys.
-    pub copies: bool,
+    pub keeps_local_keys: bool,
 }
 
 impl Migrations {

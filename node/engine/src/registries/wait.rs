@@ -50,13 +50,13 @@ impl Wait {
 
     /// Returns whether to retry the command now that a key has type `kind`, or was deleted (`None`).
     pub fn should_retry(&self, kind: Option<Kind>) -> bool {
-        kind == Some(self.kind) || self.needs_group()
+        kind == Some(self.kind) || self.wakes_on_delete()
     }
 
     /// Whether deleting a key wakes the client, as it does for XREADGROUP.
-    pub fn needs_group(&self) -> bool {
+    pub fn wakes_on_delete(&self) -> bool {
         let stream = self.stream.as_ref();
-        stream.is_some_and(|stream| stream.needs_group)
+        stream.is_some_and(|stream| stream.wakes_on_delete)
     }
 
     /// Returns the time at which to retry the command even if no key has changed.
@@ -71,7 +71,7 @@ pub struct StreamWait {
     /// For each stream, the ID to read after, with `$` and `+` resolved at blocking time. Empty for XREADGROUP.
     pub after: Vec<Id>,
     /// Whether to wake the reader when a stream is deleted, since its consumer group is deleted too.
-    pub needs_group: bool,
+    pub wakes_on_delete: bool,
     /// Unix time in milliseconds at which a pending entry becomes idle enough to claim.
     pub retry_ms: Option<i64>,
 }

@@ -22,7 +22,7 @@ const PERIOD_MAX: Duration = Duration::from_secs(60);
 /// The current grace period. Command threads write it on their ticks; the failure detector and the code that holds
 /// replies until writes are durable read it.
 #[derive(Debug, Default)]
-pub struct Grace(Mutex<State>);
+pub struct AckGracePeriod(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -75,7 +75,7 @@ impl Period {
     }
 }
 
-impl Grace {
+impl AckGracePeriod {
     /// Starts or extends a period if a command thread was slow between two ticks.
     pub fn record_tick(&self, previous: Tick, tick: Tick, journal: &Journal) {
         let allowance = tick.allowance_since(previous);

@@ -26,7 +26,7 @@ use almandine_cluster::id::NodeId;
 use almandine_protocol::Limits;
 
 pub use failover::{Failover, Plan, Step};
-pub use grace::{Grace, Tick};
+pub use grace::{AckGracePeriod, Tick};
 pub use rdb_framing::RdbFraming;
 pub use replica::{ReplconfOptions, Replica, ReplicaState, SyncKind, SyncRequest};
 pub use upstream::{Incompatibility, LinkState, Upstream};
@@ -66,7 +66,7 @@ pub struct Replication {
     /// When a replica last disconnected, or this node was promoted.
     last_disconnect: Mutex<Option<Instant>>,
     /// Extra time for replicas after a slow write.
-    pub grace: Grace,
+    pub grace: AckGracePeriod,
     /// INFO stats.
     pub counters: Counters,
 }

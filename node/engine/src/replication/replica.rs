@@ -56,16 +56,16 @@ pub struct ReplconfOptions {
     /// `rdb-only`: wants the snapshot without the stream.
     pub rdb_only: bool,
     /// `version`: can load RDB files of Valkey 9 or later.
-    pub reads_valkey: bool,
+    pub reads_valkey_rdb: bool,
     /// `capa rdb-redis`: can also load Redis RDB files. Sent only by Almandine.
-    pub reads_redis: bool,
+    pub reads_redis_rdb: bool,
 }
 
 impl ReplconfOptions {
     /// Returns the RDB format to send. Prefers that of Redis if the replica loads both, because the replica stores the
     /// file on disk, where another server may load it later.
     pub fn rdb_family(&self) -> Family {
-        match self.reads_valkey && !self.reads_redis {
+        match self.reads_valkey_rdb && !self.reads_redis_rdb {
             true => Family::Valkey,
             false => Family::Redis,
         }

@@ -23,7 +23,7 @@ impl Progress {
         let (node, journal) = (shared.node, &shared.node.journal);
         // Read the other offsets first, so that none exceeds `appended`.
         let (marks, confirmed, safe) = (
-            journal.watermarks(),
+            journal.aof_written_and_synced(),
             journal.confirmed(),
             node.locally_durable_offset(),
         );

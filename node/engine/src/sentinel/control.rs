@@ -28,12 +28,14 @@ pub(super) fn failover(context: &PortContext<'_>, call: &mut Call<'_>) -> Comman
         return Err(CommandError::new("INPROG Failover already in progress"));
     }
     let mut replicas = context.records.group_view.replicas.iter();
-    if !replicas.any(|replica| !replica.is_down() && replica.is_linked && replica.priority > 0) {
+    if !replicas
+        .any(|replica| !replica.is_down() && replica.is_primary_link_up && replica.priority > 0)
+    {
         return Err(CommandError::new(
             "NOGOODSLAVE No suitable replica to promote",
         ));
     }
-    let request = SwitchoverRequest::without_loss(context.records.now_ms);
+    let request = SwitchoverRequest::for_sentinel_failover(context.records.now_ms);
     context.data_node.effects.emit(Effect::Switchover(request));
     call.reply.ok();
     Ok(())

@@ -172,7 +172,7 @@ impl EventWriter<'_> {
             (true, false) => self.emit("-sdown", message.clone()),
             _ => {}
         }
-        if known.is_some_and(|known| !known.is_linked) && replica.is_linked {
+        if known.is_some_and(|known| !known.is_primary_link_up) && replica.is_primary_link_up {
             self.emit("+slave-reconf-done", message);
         }
     }

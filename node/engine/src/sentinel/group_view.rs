@@ -46,7 +46,7 @@ pub(super) struct Instance {
     /// Replication offset.
     pub(super) offset: u64,
     /// For a replica, whether its link to the primary is up.
-    pub(super) is_linked: bool,
+    pub(super) is_primary_link_up: bool,
     /// `replica-priority`.
     pub(super) priority: u32,
 }
@@ -55,7 +55,7 @@ pub(super) struct Instance {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LocalState {
     pub(super) offset: u64,
-    pub(super) is_linked: bool,
+    pub(super) is_primary_link_up: bool,
     pub(super) priority: u32,
     /// Whether the port's clients use TLS.
     pub(super) over_tls: bool,
@@ -200,14 +200,14 @@ impl Observer<'_> {
         }
         let LocalState {
             offset,
-            is_linked,
+            is_primary_link_up,
             priority,
             ..
         } = self.local;
         Peer {
             is_connected: true,
             offset,
-            is_linked,
+            is_linked: is_primary_link_up,
             priority,
             ..Peer::default()
         }
@@ -240,7 +240,7 @@ impl Observer<'_> {
             down_since_ms: is_down.then_some(self.now_ms),
             role_since_ms: self.now_ms,
             offset: peer.offset,
-            is_linked: peer.is_linked,
+            is_primary_link_up: peer.is_linked,
             priority: peer.priority,
         }
     }

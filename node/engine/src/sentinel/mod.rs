@@ -152,7 +152,7 @@ impl Port {
         let cluster_view = cluster.cluster_view();
         let local = LocalState {
             offset: self.data_node.journal.offset(),
-            is_linked: {
+            is_primary_link_up: {
                 let upstream = self.data_node.replication.upstream();
                 let state = upstream.as_ref().map(|upstream| upstream.state);
                 state == Some(LinkState::Connected)

@@ -81,7 +81,7 @@ impl RecordBuilder<'_> {
         let name = format!("{}:{}", replica.host(self.local_ip), replica.port);
         let mut record = self.common_fields(replica, "slave", name);
         self.add_role_fields(&mut record, replica, "slave");
-        let (status, down_ms) = match replica.is_linked {
+        let (status, down_ms) = match replica.is_primary_link_up {
             true => ("ok", 0),
             false => (
                 "err",

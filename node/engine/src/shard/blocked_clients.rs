@@ -20,7 +20,7 @@ impl Shard {
         let db = &mut self.dbs[session.db];
         for key in &blocked.wait.keys {
             db.add_waiter(key);
-            if blocked.wait.needs_group() {
+            if blocked.wait.wakes_on_delete() {
                 db.add_delete_waiter(key);
             }
         }

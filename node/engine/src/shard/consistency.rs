@@ -59,7 +59,7 @@ pub(super) struct Consistency {
     /// confirm pending writes, because it is demoted or has too few replicas.
     ack_epoch: u64,
     /// Whether the output of the batch depends on the dataset.
-    has_observed: bool,
+    output_depends_on_data: bool,
 }
 
 impl Consistency {
@@ -71,7 +71,7 @@ impl Consistency {
     /// Records whether a command's output depends on the dataset.
     #[inline]
     pub(super) fn observe(&mut self, reveals_data: bool) {
-        self.has_observed |= reveals_data;
+        self.output_depends_on_data |= reveals_data;
     }
 
     /// Whether expired keys are kept: their `expired` events would describe data that this primary may not show.
@@ -146,8 +146,8 @@ impl Shard {
         let is_joining = self.joins_durable_shard() && !self.cluster.is_cluster();
         let (journal, state) = (&self.node.journal, &mut self.consistency);
         let is_durable = view.in_sync_count.is_some();
-        let is_named_primary = view.topology.is_primary(view.myself);
-        if is_durable && is_named_primary {
+        let is_primary_in_topology = view.topology.is_primary(view.myself);
+        if is_durable && is_primary_in_topology {
             state.has_recorded_writes = true;
         } else if view.is_current && std::mem::take(&mut state.has_recorded_writes) {
             journal.clear_last_write();
@@ -156,12 +156,13 @@ impl Shard {
         state.lacks_replicas = view.in_sync_count.is_some_and(|count| count < min_insync);
         state.is_durable_primary = is_durable && !self.role.is_replica();
         // In a failover the topology changes first, so ignore a remaining lease once it lists another primary.
-        let has_lease = is_named_primary && !self.cluster.lacks_lease;
+        let has_lease = is_primary_in_topology && !self.cluster.lacks_lease;
         let has_no_slots =
-            is_named_primary && self.cluster.is_cluster() && !view.routing.owns_slots();
+            is_primary_in_topology && self.cluster.is_cluster() && !view.routing.owns_slots();
         let barrier = if !(is_durable || is_joining) || has_no_slots {
             None
-        } else if self.role.is_replica() && (!is_named_primary || view.replicates_external()) {
+        } else if self.role.is_replica() && (!is_primary_in_topology || view.replicates_external())
+        {
             (!self.cluster.is_cluster()).then_some(ReadBarrier::GroupReplica)
         } else if !has_lease {
             Some(ReadBarrier::NoLease)
@@ -231,13 +232,13 @@ impl Shard {
     /// Returns `None` if the batch accessed no data or the shard is not durable. Call at the end of the batch, with the
     /// result of the journal flush.
     #[inline]
-    pub fn take_observed(&mut self, journalled: Option<Journalled>) -> Option<WriteBarrier> {
-        let has_observed = std::mem::take(&mut self.consistency.has_observed);
+    pub fn take_output_barrier(&mut self, journalled: Option<Journalled>) -> Option<WriteBarrier> {
+        let output_depends_on_data = std::mem::take(&mut self.consistency.output_depends_on_data);
         let (journal, ack_epoch) = (&self.node.journal, self.consistency.ack_epoch);
         let must_wait = match self.consistency.is_durable_primary {
-            true => has_observed || journalled.is_some(),
+            true => output_depends_on_data || journalled.is_some(),
             // A shard that is becoming durable waits for its replicas even before that change is committed.
-            false => has_observed && journal.awaits_replicas(),
+            false => output_depends_on_data && journal.awaits_replicas(),
         };
         if !must_wait {
             return None;

@@ -61,7 +61,7 @@ impl Shard {
         out: &mut Vec<u8>,
     ) -> Progress {
         self.authorizer().refresh_auth(session);
-        self.dbs.set_touches(!session.no_touch);
+        self.dbs.set_updates_lru_lfu(!session.no_touch);
         if session.subscriptions > 0 && self.cluster.is_cluster() {
             self.refresh_subscription_count(session);
         }
@@ -110,7 +110,7 @@ impl Shard {
             }
             self.prefetcher.advance(&self.dbs[session.db], requests, i);
             if self.cluster.is_cluster() {
-                self.hint_hash(requests, i);
+                self.cache_prefetched_hash(requests, i);
             }
             let stop = self.run_request(requests, i, session, out);
             if self.cluster.is_cluster() {
@@ -146,7 +146,7 @@ impl Shard {
     /// Caches the prefetcher's key hash for request `i`. In a cluster the key is looked up more than once, and
     /// computing its slot costs more than hashing it.
     #[inline]
-    fn hint_hash(&mut self, requests: Requests<'_>, i: usize) {
+    fn cache_prefetched_hash(&mut self, requests: Requests<'_>, i: usize) {
         if let (Some(hash), Some(key)) = (
             self.prefetcher.hash(i),
             likely_key(|at| requests.args(i).get(at)),

@@ -22,7 +22,7 @@ use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
 use almandine_protocol::Span;
 use almandine_storage::aof::{
-    Log, LogError, Manifest, ReadError, RequestReader, Tail, Unit, contains_request,
+    CommandOrTransaction, Log, LogError, Manifest, ReadError, RequestReader, Tail, contains_request,
 };
 use almandine_storage::disk::{Disk, RealDisk};
 use almandine_storage::{Rng, Thresholds, rdb};
@@ -178,7 +178,7 @@ impl Loader {
             false => (None, snapshot_file(params)),
         };
         let paths = files.iter().map(|segment| segment.path.as_path());
-        let needs_fingerprint = params.has_peers() && !files.is_empty();
+        let needs_fingerprint = params.runs_raft() && !files.is_empty();
         Ok(Loader {
             appendonly: params.appendonly,
             total_bytes: paths.clone().map(size_of_file).sum(),
@@ -278,12 +278,12 @@ impl Loader {
     fn read_next(&mut self, shard: &mut Shard) -> Result<(), LoadError> {
         match self.current.take() {
             None => Ok(()),
-            Some((path, Contents::Requests(requests))) => self.read_unit(path, requests, shard),
+            Some((path, Contents::Requests(requests))) => self.replay_next(path, requests, shard),
             Some((path, Contents::Snapshot(file))) => self.read_snapshot_batch(path, file, shard),
         }
     }
 
-    fn read_unit(
+    fn replay_next(
         &mut self,
         path: PathBuf,
         mut requests: RequestReader<Remainder>,
@@ -460,7 +460,7 @@ fn snapshot_file(params: &Params) -> VecDeque<Segment> {
 /// Describes the first command that fails.
 fn apply(
     shard: &mut Shard,
-    unit: &Unit,
+    unit: &CommandOrTransaction,
     session: &mut Session,
     spans: &mut Vec<Span>,
     out: &mut Vec<u8>,

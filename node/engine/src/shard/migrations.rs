@@ -53,11 +53,11 @@ impl Shard {
             .filter(|(_, accepted)| *accepted)
             .map(|(key, _)| key.as_slice())
             .collect();
-        if has_changed && !migrated.is_empty() && !migration.copies {
+        if has_changed && !migrated.is_empty() && !migration.keeps_local_keys {
             let reason =
                 "ERR a key was modified during the migration and now exists on both servers";
             error.get_or_insert_with(|| reason.to_owned());
-        } else if !migrated.is_empty() && !migration.copies {
+        } else if !migrated.is_empty() && !migration.keeps_local_keys {
             self.delete_migrated(migration.db, &migrated);
         }
         let mut out = Vec::new();

@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn light_commands_have_no_keys() {
+    fn commands_without_keyspace_access_have_no_keys() {
         let commands = table::index().ids().map(table::entry);
         for command in
             commands.filter(|command| command.traits.contains(Traits::NO_KEYSPACE_ACCESS))

@@ -102,7 +102,7 @@ impl Shard {
 
 /// Looks up the command and checks its arity.
 fn resolve(args: Args<'_>) -> Result<&'static Command, CommandError> {
-    let command = table::entry(table::index().resolve_replayed(args)?);
+    let command = table::entry(table::index().resolve_with_original_names(args)?);
     index::check_arity(command, args.len())?;
     Ok(command)
 }

@@ -210,7 +210,7 @@ impl Shard {
         self.abort_script();
         self.node.persistence.set_loading(true);
         self.node.replication.set_flushed_for_resync(true);
-        self.set_complete(false);
+        self.set_dataset_complete(false);
         self.phase = Phase::Loading;
         let empty = self.node.empty_databases(self.rng.bits());
         self.replace_databases(empty);
@@ -219,7 +219,7 @@ impl Shard {
 
     /// Serves the data that was loaded after [`Shard::unload`].
     pub fn finish_reload(&mut self, is_complete: bool) {
-        self.set_complete(is_complete);
+        self.set_dataset_complete(is_complete);
         self.node.replication.set_flushed_for_resync(false);
         self.node.persistence.set_loading(false);
         self.phase = Phase::Serving;
@@ -248,7 +248,7 @@ impl Shard {
             cluster_view.is_some_and(|cluster_view| cluster_view.replicates_external());
         self.node.replication.set_flushed_for_resync(true);
         if !is_discarded {
-            self.set_complete(false);
+            self.set_dataset_complete(false);
         }
         self.phase = Phase::Emptied;
         let empty = self.node.empty_databases(self.rng.bits());
@@ -270,7 +270,7 @@ impl Shard {
         self.reset_stream(db);
         self.node.journal.restart(history, offset);
         self.node.journal.enable();
-        self.set_complete(true);
+        self.set_dataset_complete(true);
         self.node.replication.set_flushed_for_resync(false);
         self.phase = Phase::Serving;
         self.serve_ready();
@@ -304,7 +304,7 @@ impl Shard {
     }
 
     /// Publishes whether the node has all of its data: the cluster promotes only such nodes.
-    pub fn set_complete(&self, is_complete: bool) {
+    pub fn set_dataset_complete(&self, is_complete: bool) {
         if let Some(cluster) = &self.node.cluster {
             cluster.set_complete(is_complete);
         }

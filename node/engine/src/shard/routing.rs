@@ -138,7 +138,7 @@ impl Shard {
         args: Args<'_>,
         session: &mut Session,
     ) -> Result<(), CommandError> {
-        let Some(cluster_view) = &self.cluster.slots else {
+        let Some(cluster_view) = &self.cluster.cluster_mode_view else {
             return Ok(());
         };
         if command.has_one_key()
@@ -171,7 +171,7 @@ impl Shard {
         if command.keys.is_empty() && queued.is_none() {
             return Ok(());
         }
-        let Some(cluster_view) = &self.cluster.slots else {
+        let Some(cluster_view) = &self.cluster.cluster_mode_view else {
             return Ok(());
         };
         let (mut slots, mut flags) = (Slots::default(), command.flags);
@@ -289,10 +289,10 @@ impl Shard {
             // Only the first command thread cleans up, after reclaiming all slots. A group has nothing to clean up.
             return;
         }
-        if let Some(view) = self.cluster.slots.clone() {
+        if let Some(view) = self.cluster.cluster_mode_view.clone() {
             self.refresh_slot_transfers(&view);
         }
-        if let (Some(before), Some(current)) = (before, &self.cluster.slots)
+        if let (Some(before), Some(current)) = (before, &self.cluster.cluster_mode_view)
             && !Arc::ptr_eq(&before.topology, &current.topology)
 // The count drops if a forced failover has discarded a migration's Raft entry. The slots then return to the source, but
 // only the target has their keys, so it must not delete them.
@@ -310,7 +310,8 @@ impl Shard {
         self.purge_lost_slots();
         self.redirect_blocked();
         self.close_channels();
-        if let (Some(stats), Some(view)) = (&mut self.stats.slots, &self.cluster.slots) {
+        if let (Some(stats), Some(view)) = (&mut self.stats.slots, &self.cluster.cluster_mode_view)
+        {
             let shard = view.own_shard();
             stats.retain(|slot| shard.is_some_and(|shard| shard.slots.contains(slot)));
         }
@@ -333,7 +334,7 @@ impl Shard {
             return;
         }
         let lost = std::mem::take(&mut self.cluster.lost_slots);
-        let Some(cluster_view) = self.cluster.slots.clone() else {
+        let Some(cluster_view) = self.cluster.cluster_mode_view.clone() else {
             return;
         };
         if self.role.is_replica() || !cluster_view.topology.is_primary(cluster_view.myself) {
@@ -366,7 +367,7 @@ impl Shard {
 
     /// Redirects clients that are blocked on keys this node no longer serves.
     fn redirect_blocked(&mut self) {
-        let Some(cluster_view) = self.cluster.slots.clone() else {
+        let Some(cluster_view) = self.cluster.cluster_mode_view.clone() else {
             return;
         };
         for client in self.registries.blocked.cancellable_clients() {
@@ -398,7 +399,7 @@ impl Shard {
 
     /// Unsubscribes clients from the shard channels of lost slots.
     fn close_channels(&mut self) {
-        let Some(cluster_view) = &self.cluster.slots else {
+        let Some(cluster_view) = &self.cluster.cluster_mode_view else {
             return;
         };
         let mut pubsub = self.registries.pubsub.borrow_mut();

@@ -37,7 +37,7 @@ pub struct HotKeys {
     /// Stop time, or `None` while running.
     pub ended_ms: Option<i64>,
     /// Process CPU time: the reading at the start while running, and the amount used once stopped.
-    pub process: CpuTime,
+    pub process_cpu_time: CpuTime,
     /// Microseconds of all commands.
     pub micros: u64,
     /// Bytes of all commands.
@@ -56,7 +56,7 @@ impl HotKeys {
     /// Starts a session.
     pub fn new(plan: Plan, now_ms: i64) -> Self {
         HotKeys {
-            process: CpuTime::of_process(),
+            process_cpu_time: CpuTime::of_process(),
             ..HotKeys::for_secondary_thread(plan, now_ms)
         }
     }
@@ -96,9 +96,9 @@ impl HotKeys {
         if self.ended_ms.is_none() {
             self.ended_ms = Some(end);
             let now = CpuTime::of_process();
-            self.process = CpuTime {
-                user: now.user.saturating_sub(self.process.user),
-                system: now.system.saturating_sub(self.process.system),
+            self.process_cpu_time = CpuTime {
+                user: now.user.saturating_sub(self.process_cpu_time.user),
+                system: now.system.saturating_sub(self.process_cpu_time.system),
             };
         }
     }

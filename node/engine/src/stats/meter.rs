@@ -28,7 +28,7 @@ pub struct Meter {
     /// Size of the current batch.
     bytes: usize,
     /// Fast path: every quick command joins the run, because no request can be too large and the meter is not paused.
-    all_join: bool,
+    skips_size_check: bool,
     /// Indexed by command ID.
     cells: Box<[Cell]>,
     /// The distinct commands in the open run.
@@ -113,7 +113,7 @@ impl Meter {
             since: now,
             is_paused: false,
             bytes: usize::MAX,
-            all_join: false,
+            skips_size_check: false,
             cells: vec![idle; index.count()].into(),
             ids: Vec::new(),
             first: 0,
@@ -127,7 +127,7 @@ impl Meter {
     /// Applies new limits.
     pub fn configure(&mut self, limits: Limits) {
         self.limits = limits;
-        self.all_join = false;
+        self.skips_size_check = false;
         for id in self.index.ids() {
             self.cells[id.index()].is_quick =
                 !limits.time_each_command && is_quick(&self.index[id]);
@@ -139,7 +139,7 @@ impl Meter {
         debug_assert!(self.is_empty(), "the previous batch left a run open");
         (self.since, self.is_paused, self.first) = (now, false, first);
         (self.bytes, self.batch_start) = (bytes, now);
-        self.all_join = bytes <= self.limits.request;
+        self.skips_size_check = bytes <= self.limits.request;
     }
 
     /// Records the end of the batch.
@@ -152,7 +152,7 @@ impl Meter {
     /// Excludes the time until the next command. No run may be open.
     pub fn pause(&mut self) {
         debug_assert!(self.is_empty(), "the open run must be closed first");
-        (self.is_paused, self.all_join) = (true, false);
+        (self.is_paused, self.skips_size_check) = (true, false);
     }
 
     /// Returns whether [`Meter::resume`] must be called before the next command.
@@ -164,7 +164,7 @@ impl Meter {
     /// Restarts timing at `now`.
     pub fn resume(&mut self, now: Instant) {
         (self.since, self.is_paused) = (now, false);
-        self.all_join = self.bytes <= self.limits.request;
+        self.skips_size_check = self.bytes <= self.limits.request;
     }
 
     /// Returns whether a command may join a run. None may while the meter is paused, because the clock must be read
@@ -172,7 +172,8 @@ impl Meter {
     #[inline]
     pub fn can_join(&self, id: CommandId, request_bytes: impl FnOnce() -> usize) -> bool {
         self.cells[id.index()].is_quick
-            && (self.all_join || (!self.is_paused && request_bytes() <= self.limits.request))
+            && (self.skips_size_check
+                || (!self.is_paused && request_bytes() <= self.limits.request))
     }
 
     /// Adds the executed request `i` to the open run.

@@ -10,7 +10,7 @@ use mlua_sys as ffi;
 use crate::vm::exchange::Exchange;
 use crate::vm::heap::Heap;
 use crate::vm::raw;
-use crate::vm::raw::{Function, State, call_guarded};
+use crate::vm::raw::{Function, State, call_wrapped};
 
 /// First byte of precompiled Lua bytecode.
 pub(crate) const BYTECODE_MARKER: u8 = 0x1b;
@@ -77,7 +77,7 @@ unsafe extern "C-unwind" fn collectgarbage(state: State) -> c_int {
                 ffi::lua_pushnumber(state, 0.0);
                 1
             }
-            _ => call_guarded(state),
+            _ => call_wrapped(state),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::ffi::c_int;
 
 use mlua_sys as ffi;
 
-use crate::vm::exchange::{Exchange, seeded, set_function};
+use crate::vm::exchange::{Exchange, rng_state_for_seed, set_function};
 use crate::vm::raw;
 use crate::vm::raw::State;
 
@@ -34,7 +34,7 @@ unsafe extern "C-unwind" fn randomseed(state: State) -> c_int {
     // SAFETY: nothing needs dropping if the argument check raises an error.
     unsafe {
         let seed = ffi::luaL_checknumber(state, 1);
-        Exchange::of(state).rng = seeded(raw::to_integer(seed));
+        Exchange::of(state).rng = rng_state_for_seed(raw::to_integer(seed));
     }
     0
 }

@@ -196,7 +196,7 @@ impl Exchange {
             name: Vec::new(),
             is_killed: false,
             deadline: None,
-            rng: seeded(0),
+            rng: rng_state_for_seed(0),
             scratch: Scratch::default(),
             choices: Vec::new(),
             registered: None,
@@ -288,7 +288,7 @@ pub(crate) enum ChoicePoint {
 }
 
 /// Returns the `math.random` state for a seed, as POSIX `srand48` does.
-pub(crate) fn seeded(seed: i64) -> u64 {
+pub(crate) fn rng_state_for_seed(seed: i64) -> u64 {
     ((seed as u64) & 0xFFFF_FFFF) << 16 | 0x330E
 }
 

@@ -188,7 +188,7 @@ pub(crate) fn format_general(x: f64, precision: c_int, text: &mut [u8; 64]) -> &
 ///
 /// # Safety
 /// The running function's first upvalue must be the wrapped function, which must not use upvalues.
-pub(crate) unsafe fn call_guarded(state: State) -> c_int {
+pub(crate) unsafe fn call_wrapped(state: State) -> c_int {
     // SAFETY: guaranteed by the caller.
     unsafe {
         match ffi::lua_tocfunction(state, ffi::lua_upvalueindex(1)) {

@@ -22,7 +22,7 @@ pub(super) fn build(
     let preferred = preferred_endpoint_type(params);
     let voters = machine.voters();
     // A cluster imported from Redis is down until its other nodes have joined.
-    let awaits_import = machine.missing_adoption_nodes().is_some();
+    let awaits_import = machine.nodes_missing_from_import().is_some();
     let has_quorum = voters.voters.len() < QUORUM_MIN_VOTERS || observations.has_quorum;
     let quorum_side = match has_quorum && !awaits_import {
         true => QuorumSide::Majority,

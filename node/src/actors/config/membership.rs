@@ -38,7 +38,7 @@ impl Membership {
     /// # Errors
     /// Fails if the metadata store is locked, corrupt or inconsistent with the parameters, or a socket cannot be bound.
     pub fn open(params: &Params, seed: u64) -> Result<Option<Membership>, String> {
-        if !params.has_peers() {
+        if !params.runs_raft() {
             return Ok(None);
         }
         let sockets = listener::bind_all(params, params.bus_port())?;
@@ -53,7 +53,7 @@ impl Membership {
             false => {
                 let recovered = Machine::recover(&records, address(params), seed);
                 let (mut machine, effects) = recovered.map_err(|error| error.to_string())?;
-                let effects = replay(&mut machine, effects, &mut meta_store)
+                let effects = persist_initial_writes(&mut machine, effects, &mut meta_store)
                     .map_err(|error| describe(&error))?;
                 legacy::set_aside_unless_newer(
                     &config_file(params),
@@ -115,7 +115,7 @@ impl Membership {
 ///
 /// Until these writes are durable, a recovered state machine shows only the topology of its last Raft snapshot, which
 /// may list just the founding node. It then applies the rest of the log, so call this before reading the topology.
-fn replay(
+fn persist_initial_writes(
     machine: &mut Machine,
     effects: Vec<Effect>,
     meta_store: &mut MetaStore,

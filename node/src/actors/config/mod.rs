@@ -364,7 +364,7 @@ impl Handler<SwitchPrimary> for ConfigActor {
     type Result = ();
 
     fn handle(&mut self, SwitchPrimary(request): SwitchPrimary, _: &mut Context<Self>) {
-        self.with_driver(|driver| driver.switch(request));
+        self.with_driver(|driver| driver.request_switchover(request));
     }
 }
 

@@ -42,7 +42,7 @@ impl ConnectionActor {
 async fn wait_for_unpause(node: Arc<Node>, client: u64) {
     let waker = poll_fn(|task| Poll::Ready(task.waker().clone())).await;
     let paused = Paused::new(node.pause.clone(), client, waker, now_ms());
-    let ended = poll_fn(|_| match paused.was_ended() {
+    let ended = poll_fn(|_| match paused.was_woken_early() {
         true => Poll::Ready(()),
         false => Poll::Pending,
     });

@@ -10,7 +10,7 @@ use almandine_storage::SharedBytes;
 use almandine_tls::Session;
 
 use super::epoll::EpollSocket;
-use super::io_uring::{EpollRegistration, RecvChunk, RingSocket};
+use super::io_uring::{EpollQuotaPermit, RecvChunk, RingSocket};
 use super::tls::TlsSocket;
 
 /// Maximum bytes per read, which bounds the delay for other connections.
@@ -21,7 +21,7 @@ pub struct Socket {
     backend: Backend,
     /// Input that the ring had received before the fallback to epoll.
     unread: Vec<u8>,
-    _epoll_registration: Option<EpollRegistration>,
+    _epoll_quota_permit: Option<EpollQuotaPermit>,
 }
 
 enum Backend {
@@ -86,7 +86,7 @@ impl Socket {
             Some(session) => Socket {
                 backend: Backend::Tls(Box::new(TlsSocket::new(plain, session))),
                 unread: Vec::new(),
-                _epoll_registration: None,
+                _epoll_quota_permit: None,
             },
         })
     }
@@ -96,7 +96,7 @@ impl Socket {
         Socket {
             backend,
             unread: Vec::new(),
-            _epoll_registration: uses_epoll.then(EpollRegistration::take).flatten(),
+            _epoll_quota_permit: uses_epoll.then(EpollQuotaPermit::take).flatten(),
         }
     }
 

@@ -52,7 +52,7 @@ pub(super) fn health_sample(node: &Node) -> HealthSample {
             || now_ms() - replica.last_io_ms() < CONTACT_TIMEOUT_MS
     });
     // A slow command is not a loss of contact, although it blocks the thread that reads the replicas' acknowledgements.
-    let is_finishing = node.is_finishing_command();
+    let is_finishing = node.is_slow_command_computing();
     HealthSample {
         impairment: node
             .impairment(STALL_THRESHOLD_MS)

@@ -69,7 +69,7 @@ pub struct FailureDetectorActor {
     myself: Option<NodeId>,
     log_view: Option<LogView>,
     data_state: Option<DataState>,
-    dataset: Dataset,
+    provenance_tracker: Dataset,
     /// Nodes whose process has exited and that have not connected since.
     exited: BTreeSet<NodeId>,
     authority: Authority,
@@ -95,7 +95,7 @@ impl FailureDetectorActor {
             myself: None,
             log_view: None,
             data_state: None,
-            dataset: Dataset::new(Provenance::Unsynced),
+            provenance_tracker: Dataset::new(Provenance::Unsynced),
             exited: BTreeSet::new(),
             authority: Authority::Denied(almandine_cluster::failover::Reason::NotPrimary),
             pending_shutdown: None,
@@ -385,9 +385,9 @@ impl FailureDetectorActor {
                 false => params.replica_priority,
             },
         };
-        let (data_state, lineage) = self
-            .dataset
-            .observe(myself, &log_view.topology, observation);
+        let (data_state, lineage) =
+            self.provenance_tracker
+                .observe(myself, &log_view.topology, observation);
         if let Some(lineage) = lineage {
             self.config.do_send(DetectorReport::Synced(lineage));
         }
@@ -429,7 +429,7 @@ impl Handler<Reconfigured> for FailureDetectorActor {
         if self.myself != Some(myself) {
             self.myself = Some(myself);
             self.data_state = None;
-            self.dataset = Dataset::new(provenance);
+            self.provenance_tracker = Dataset::new(provenance);
             let (settings, now) = (inputs::settings(&self.node.params()), self.now());
             // A node with a new ID has no replicas to wait for.
             self.await_replicas(BTreeSet::new());

@@ -65,7 +65,7 @@ impl NodeActor {
 
     /// Returns the number of replicas that have acknowledged every write, fsynced or not, and the number of all
     /// replicas.
-    fn count_in_sync(&self) -> (usize, usize) {
+    fn count_caught_up_replicas(&self) -> (usize, usize) {
         let (replication, offset) = (&self.node.replication, self.node.journal.offset());
         let in_sync = replication.count_acknowledged(offset, false);
         (in_sync, replication.replicas().len())
@@ -101,7 +101,7 @@ impl NodeActor {
 
     /// Waits until the replicas have received every acknowledged write.
     fn catch_up(&mut self, ctx: &mut Context<Self>) {
-        let (in_sync, count) = self.count_in_sync();
+        let (in_sync, count) = self.count_caught_up_replicas();
         if in_sync == count {
             return self.save(ctx);
         }
@@ -115,7 +115,7 @@ impl NodeActor {
     }
 
     fn check_replicas(&mut self, ctx: &mut Context<Self>) {
-        let (in_sync, count) = self.count_in_sync();
+        let (in_sync, count) = self.count_caught_up_replicas();
         let timed_out = self
             .shutdown_deadline
             .is_none_or(|deadline| Instant::now() >= deadline);

@@ -38,7 +38,7 @@ impl DirectWriter {
 
 impl Persistence {
     fn write_directly(&mut self) -> bool {
-        let written = |me: &Self| me.node.journal.watermarks().0;
+        let written = |me: &Self| me.node.journal.aof_written_and_synced().0;
         let end = self.node.journal.offset();
         if !self.is_idle() || end.saturating_sub(written(self)) > DIRECT_MAX {
             return false;

@@ -295,7 +295,7 @@ impl Persistence {
     }
 
     fn start_fsync(&mut self) {
-        let (written, synced) = self.node.journal.watermarks();
+        let (written, synced) = self.node.journal.aof_written_and_synced();
         let params = self.node.params();
         let is_deferred = params.no_appendfsync_on_rewrite && self.saves.running.is_some();
         let is_wanted = params.appendfsync == Fsync::EverySecond && !is_deferred;
@@ -418,7 +418,7 @@ impl Persistence {
             if let Err(error) = aof.sync() {
                 fatal(&error);
             }
-            let (written, _) = self.node.journal.watermarks();
+            let (written, _) = self.node.journal.aof_written_and_synced();
             self.node.journal.advance(written, true);
         }
         self.run_due_jobs();

@@ -14,7 +14,7 @@ use almandine_storage::disk::{Disk, RealDisk};
 use tracing::warn;
 
 use super::messages::{Replace, Resume, Suspend};
-use super::rewrite::remove_history;
+use super::rewrite::remove_obsolete_files;
 use super::{Persistence, PersistenceActor, fatal};
 
 impl Persistence {
@@ -177,7 +177,7 @@ impl Persistence {
         if let Some(aof) = &mut self.aof {
             match aof.replace(&base, start, id_spans(&self.node.journal.history())) {
                 Ok(()) => {
-                    remove_history(aof);
+                    remove_obsolete_files(aof);
                     // The new base must not count as growth that triggers a rewrite.
                     if let Some(status) = &mut self.node.persistence.lock().aof {
                         (status.size, status.base_size) = (aof.size(), aof.size());

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use actix::{Context, Handler};
 
 use super::messages::{SuspendForRewind, Truncate};
-use super::rewrite::remove_history;
+use super::rewrite::remove_obsolete_files;
 use super::{Persistence, PersistenceActor, fatal, replace};
 use crate::actors::shard::messages::Undone;
 
@@ -53,7 +53,7 @@ impl Handler<Truncate> for PersistenceActor {
             if let Err(error) = aof.truncate(offset) {
                 fatal(&error);
             }
-            remove_history(aof);
+            remove_obsolete_files(aof);
         }
         replace::publish_files(&me.node, me.aof.as_ref());
         me.publish_aof_status();

@@ -147,7 +147,7 @@ impl Persistence {
             return self.rewrite_failed(&io::Error::other(message));
         }
         let size = aof.size();
-        remove_history(aof);
+        remove_obsolete_files(aof);
         publish_files(&self.node, self.aof.as_ref());
         self.link_base();
         let mut state = self.node.persistence.lock();
@@ -245,7 +245,7 @@ impl Persistence {
 }
 
 /// Removes obsolete AOF files. A failure is retried after the next rewrite.
-pub(super) fn remove_history(aof: &mut Log<RealDisk>) {
+pub(super) fn remove_obsolete_files(aof: &mut Log<RealDisk>) {
     if let Err(error) = aof.remove_history() {
         if error.is_fatal() {
             fatal(&error);

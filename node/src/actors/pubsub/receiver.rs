@@ -15,7 +15,7 @@ use crate::actors::bus::relay::{Incoming, Reader, Writer};
 const ACK_INTERVAL: Duration = Duration::from_millis(500);
 /// Lower bound for the message size limit, because the sender may use the default `proto-max-bulk-len` even if this
 /// node's is lower.
-const LENGTH_MAX: u64 = 512 << 20;
+const LENGTH_LIMIT_FLOOR: u64 = 512 << 20;
 /// The buffer shrinks to this after a large message.
 const BUFFER_MAX: usize = 1 << 20;
 
@@ -35,7 +35,7 @@ async fn deliver(
     let mut unread = Vec::new();
     loop {
         reader.read(&mut unread).await?;
-        let length_max = LENGTH_MAX.max(links.node.params().proto_max_bulk_len);
+        let length_max = LENGTH_LIMIT_FLOOR.max(links.node.params().proto_max_bulk_len);
         let (messages, used) = records::decode(&unread, length_max)?;
         if messages.is_empty() {
             continue;
@@ -48,8 +48,8 @@ async fn deliver(
             .observations()
             .traffic
             .add(Direction::From, "publish", count);
-        if let Some(shard) = links.command_thread.get() {
-            shard
+        if let Some(command_thread) = links.command_thread.get() {
+            command_thread
                 .send(Published(messages))
                 .await
                 .map_err(io::Error::other)?;

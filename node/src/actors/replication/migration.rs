@@ -132,7 +132,7 @@ async fn exchange(
             .map_err(|_| Failure::Writing)?;
     }
     let mut unread = Vec::new();
-    while replies.seen < request.prelude + request.keys {
+    while replies.seen < request.setup_request_count + request.keys {
         let Some(end) = unread.iter().position(|byte| *byte == b'\n') else {
             let read = timeout(time_limit, stream.read_buf(&mut unread)).await;
             match read {
@@ -141,7 +141,7 @@ async fn exchange(
             }
         };
         let line: Vec<u8> = unread.drain(..=end).collect();
-        replies.add(&line, request.prelude);
+        replies.add(&line, request.setup_request_count);
     }
     Ok(stream)
 }

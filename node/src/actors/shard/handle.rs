@@ -286,7 +286,7 @@ impl LocalShard {
         let (deliveries, broadcasts) = (shard.take_deliveries(), shard.take_broadcasts());
         let (evicts, ack_epoch) = (shard.take_eviction_request(), shard.ack_epoch());
         let journalled = shard.flush_journal();
-        let observed = shard.take_observed(journalled);
+        let observed = shard.take_output_barrier(journalled);
         drop(shard);
         std::mem::forget(guard);
         if evicts && !self.0.is_evicting.get() {

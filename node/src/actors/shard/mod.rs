@@ -283,7 +283,7 @@ impl Handler<Serve> for ShardActor {
             );
         }
         let (changes, _) = self.shard.with(|shard| {
-            shard.set_complete(is_complete);
+            shard.set_dataset_complete(is_complete);
             shard.serve_clients();
             shard.change_count()
         });

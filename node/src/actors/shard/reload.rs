@@ -25,7 +25,7 @@ impl ShardActor {
     fn wait_for_writer(&self) -> bool {
         self.node.wake_journal_consumers();
         let started = Instant::now();
-        while self.node.journal.watermarks().0 < self.node.journal.offset() {
+        while self.node.journal.aof_written_and_synced().0 < self.node.journal.offset() {
             if started.elapsed() > TIMEOUT {
                 return false;
             }

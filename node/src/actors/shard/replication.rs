@@ -70,7 +70,7 @@ impl Handler<AcceptData> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, _: AcceptData, _: &mut Context<Self>) {
-        self.shard.with(|shard| shard.set_complete(true));
+        self.shard.with(|shard| shard.set_dataset_complete(true));
     }
 }
 

@@ -156,7 +156,7 @@ fn thousandths_are_rounded_up() {
         ("-1e4932", i64::MIN),
     ] {
         let number = LongDouble::parse(text.as_bytes()).unwrap();
-        assert_eq!(number.thousandths(), thousandths, "{text}");
+        assert_eq!(number.ceil_thousandths(), thousandths, "{text}");
     }
 }
 

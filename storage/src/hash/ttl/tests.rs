@@ -69,7 +69,7 @@ fn matches_map_in_all_encodings() {
                 3 => {
                     let expiry = model.get(&field).and_then(|(_, expiry)| *expiry);
                     let old = model.insert(field.clone(), (value.clone(), expiry));
-                    let is_new = hash.set_value(&field, &value, &limits, &mut rng);
+                    let is_new = hash.set_keeping_ttl(&field, &value, &limits, &mut rng);
                     assert_eq!(is_new, old.is_none());
                 }
                 4 | 5 => {
@@ -123,7 +123,7 @@ fn packed_fields_are_ordered_by_expiry() {
     hash.set(b"c", b"w", &limits, &mut rng);
     assert_eq!(order(&hash), "eabdc");
     hash.set(b"b", b"w", &limits, &mut rng);
-    hash.set_value(b"a", b"w", &limits, &mut rng);
+    hash.set_keeping_ttl(b"a", b"w", &limits, &mut rng);
     assert_eq!(order(&hash), "eabdc");
     hash.set_expiry(b"e", None);
     assert_eq!(order(&hash), "abdce");

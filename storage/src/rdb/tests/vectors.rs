@@ -86,7 +86,7 @@ fn loads_redis_payloads_exactly() {
     assert_eq!(set.shape(), shape);
     let set = set_of(REDUCED).expect("a set");
     assert_eq!(set.vector(b"a"), Some(vec![3.464_101_6, 1.145_608_3]));
-    assert_eq!(set.input(), Some(3));
+    assert_eq!(set.input_dimensions(), Some(3));
     let reduced = set.reduce(vec![1.0, 2.0, 3.0]);
     assert!((reduced[0] - 3.464_102).abs() < 1e-5 && (reduced[1] - 1.154_700_5).abs() < 1e-5);
 }
@@ -120,8 +120,8 @@ fn round_trips_vectors_attributes_and_links() {
         let restored = set_of(&payload).expect("restore payload");
         assert_eq!(vectors(&restored), vectors(&set));
         assert_eq!(
-            (restored.shape(), restored.input()),
-            (set.shape(), set.input())
+            (restored.shape(), restored.input_dimensions()),
+            (set.shape(), set.input_dimensions())
         );
         for name in set.names_from(b"", true) {
             assert_eq!(restored.attributes(name), set.attributes(name));

@@ -92,7 +92,7 @@ impl Cluster {
     /// # Panics
     /// If none does.
     #[track_caller]
-    pub fn primary_after(&self, former: Option<usize>) -> usize {
+    pub fn wait_for_primary_except(&self, former: Option<usize>) -> usize {
         let is_primary =
             |&number: &usize| Some(number) != former && self.passes_probe(number, "/primary");
         let found = wait_for(TIMEOUT, || self.running().into_iter().find(is_primary));

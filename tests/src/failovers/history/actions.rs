@@ -307,7 +307,7 @@ impl Operator<'_> {
 
     fn wipe(&mut self, number: usize) -> Result<(), String> {
         self.kill(number);
-        self.deployment.nodes().wipe(number)?;
+        self.deployment.nodes().delete_dataset(number)?;
         self.pause_randomly(PAUSE_MAX_MS / 2);
         self.start(number)
     }

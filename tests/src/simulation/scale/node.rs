@@ -23,7 +23,7 @@ pub(super) struct Node {
     pub(super) has_changed: bool,
     /// The hosts to which a bus link is open.
     pub(super) links: BTreeSet<usize>,
-    dataset: Dataset,
+    provenance_tracker: Dataset,
     history: History,
     data_state: Option<DataState>,
     /// The last slot migration attempt whose end this node has proposed.
@@ -66,7 +66,7 @@ impl Node {
             is_running: true,
             has_changed: true,
             links: BTreeSet::new(),
-            dataset: Dataset::new(Provenance::Unsynced),
+            provenance_tracker: Dataset::new(Provenance::Unsynced),
             history: History::new(Id::new(1)),
             data_state: None,
             finished: None,
@@ -109,9 +109,9 @@ impl Node {
             offset: 0,
             priority: 100,
         };
-        let (state, _) = self
-            .dataset
-            .observe(self.id, self.machine.topology(), observation);
+        let (state, _) =
+            self.provenance_tracker
+                .observe(self.id, self.machine.topology(), observation);
         (self.data_state.replace(state) != Some(state)).then_some(state)
     }
 

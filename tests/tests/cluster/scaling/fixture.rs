@@ -27,7 +27,7 @@ const DATASET_MEGABYTES: usize = 8;
 #[track_caller]
 pub(super) fn two_shards(replicas: usize, args: &[&str]) -> Cluster {
     Plan::new()
-        .links()
+        .proxies()
         .args(&SLOW_DETECTION)
         .args(args)
         .start_shards(2, replicas)

@@ -84,7 +84,7 @@ fn a_write_confirmed_by_wait_moves_only_once_the_targets_replica_has_it() {
     let mut client = cluster.client(SOURCE);
     client.line("SET b 1").expect("the node replies");
     assert_eq!(client.line("WAIT 1 0").ok(), Some(Value::Integer(1)));
-    cluster.block_data_port(TARGET, LinkFault::Silent);
+    cluster.block_client_port(TARGET, LinkFault::Silent);
     let id = cluster.import(TARGET, MOVING);
     let writers = Writers::start(&cluster, "{f}");
     (0..10).for_each(|_| writers.wait_for_progress(&cluster));

@@ -26,7 +26,7 @@ fn does_not_accept_data_loss_during_log_replay() {
     let mut fixture = Fixture::durable();
     let latest = fixture.topology.clone();
     // It replays its log from when it was a single-node cluster.
-    let alone = Plan {
+    let alone = ClusterShape {
         shards: vec![1],
         witnesses: 0,
         policy: TwoNodePolicy::PrimarySurvives,

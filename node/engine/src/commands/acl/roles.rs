@@ -8,7 +8,7 @@ use crate::acl::{AclSnapshot, Defaults};
 use crate::commands::{Call, CommandResult, settings, table};
 
 pub(super) fn setrole(call: &mut Call<'_>) -> CommandResult {
-    if settings::propagates(call) {
+    if settings::changes_all_nodes(call) {
         return settings::change(call, call.command.name, call.args);
     }
     let (args, defaults) = (
@@ -27,7 +27,7 @@ pub(super) fn setrole(call: &mut Call<'_>) -> CommandResult {
 
 /// Deletes the roles atomically: on error, none is deleted.
 pub(super) fn delrole(call: &mut Call<'_>) -> CommandResult {
-    if settings::propagates(call) {
+    if settings::changes_all_nodes(call) {
         return settings::change(call, call.command.name, call.args);
     }
     let (args, mut removed) = (call.args, 0);

@@ -8,7 +8,7 @@ use crate::acl::{AclSnapshot, DEFAULT_USER, Defaults, RuleFormat, Selector};
 use crate::commands::{Call, CommandResult, settings, table};
 
 pub(super) fn setuser(call: &mut Call<'_>) -> CommandResult {
-    if settings::propagates(call) {
+    if settings::changes_all_nodes(call) {
         return settings::change(call, call.command.name, call.args);
     }
     let (args, defaults) = (
@@ -26,7 +26,7 @@ pub(super) fn setuser(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn deluser(call: &mut Call<'_>) -> CommandResult {
-    if settings::propagates(call) {
+    if settings::changes_all_nodes(call) {
         return settings::change(call, call.command.name, call.args);
     }
     let (args, mut removed) = (call.args, 0);

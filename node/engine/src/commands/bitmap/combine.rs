@@ -53,7 +53,7 @@ pub(super) fn bitop(call: &mut Call<'_>) -> CommandResult {
     let result = combine(operation, &sources);
     let len = result.len();
     // Operations added in Redis 8.2 are propagated as their result, so that older servers can apply them.
-    let portable = is_portable(operation);
+    let portable = predates_redis_8_2(operation);
     if len > 0 {
         if !portable {
             call.changes.journal(&[b"SET", target, &result]);
@@ -74,7 +74,7 @@ pub(super) fn bitop(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
-fn is_portable(operation: Operation) -> bool {
+fn predates_redis_8_2(operation: Operation) -> bool {
     use Operation::{And, Not, Or, Xor};
     matches!(operation, And | Or | Xor | Not)
 }

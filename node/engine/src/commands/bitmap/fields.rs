@@ -22,7 +22,7 @@ struct Step {
 
 pub(super) fn bitfield(call: &mut Call<'_>) -> CommandResult {
     let steps = parse(call)?;
-    match bytes_to_write(&steps) {
+    match required_string_len(&steps) {
         Some(len) => write(call, &steps, len),
         None => read(call, &steps),
     }
@@ -30,7 +30,7 @@ pub(super) fn bitfield(call: &mut Call<'_>) -> CommandResult {
 
 pub(super) fn bitfield_ro(call: &mut Call<'_>) -> CommandResult {
     let steps = parse(call)?;
-    match bytes_to_write(&steps) {
+    match required_string_len(&steps) {
         Some(_) => Err(CommandError::new(
             "ERR BITFIELD_RO only supports the GET subcommand",
         )),
@@ -39,7 +39,7 @@ pub(super) fn bitfield_ro(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// Returns the string length that the writes require, or `None` if there are no writes.
-fn bytes_to_write(steps: &[Step]) -> Option<usize> {
+fn required_string_len(steps: &[Step]) -> Option<usize> {
     let writes = steps
         .iter()
         .filter(|step| !matches!(step.action, Action::Get));

@@ -144,7 +144,7 @@ pub(in crate::commands) fn no_evict(call: &mut Call<'_>) -> CommandResult {
 pub(in crate::commands) fn no_touch(call: &mut Call<'_>) -> CommandResult {
     call.session.no_touch = on_or_off(call.args)?;
     call.session.client.profile().no_touch = call.session.no_touch;
-    call.dbs.set_touches(!call.session.no_touch);
+    call.dbs.set_updates_lru_lfu(!call.session.no_touch);
     call.reply.ok();
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! READONLY, READWRITE and ASKING, which affect how a connection's commands are routed.
 
-use super::myself;
+use super::require_cluster_mode;
 use crate::commands::{Call, CommandResult};
 
 pub(super) fn readonly(call: &mut Call<'_>) -> CommandResult {
@@ -14,7 +14,7 @@ pub(super) fn readwrite(call: &mut Call<'_>) -> CommandResult {
 fn allow_replica(call: &mut Call<'_>, is_readonly: bool) -> CommandResult {
     // As in Valkey, clients with the `redirect` capability may use this outside cluster mode.
     if !call.session.follows_redirects {
-        myself(call)?;
+        require_cluster_mode(call)?;
     }
     call.session.is_readonly = is_readonly;
     call.session.client.profile().is_readonly = is_readonly;
@@ -23,7 +23,7 @@ fn allow_replica(call: &mut Call<'_>, is_readonly: bool) -> CommandResult {
 }
 
 pub(super) fn asking(call: &mut Call<'_>) -> CommandResult {
-    myself(call)?;
+    require_cluster_mode(call)?;
     call.session.is_asking = true;
     call.reply.ok();
     Ok(())

@@ -11,7 +11,7 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{AckMode, Change, Goal, GoalChange, Layout, Role, Topology};
 
 use super::entries::{MUTATION, entry};
-use super::{myself, parse_node_id, propose, topology, unknown_node};
+use super::{parse_node_id, propose, require_cluster_mode, topology, unknown_node};
 use crate::commands::{Call, Command, CommandResult};
 
 pub(super) const LAYOUT: Command = Command {
@@ -25,7 +25,7 @@ pub(super) const LAYOUT: Command = Command {
 };
 
 fn layout(call: &mut Call<'_>) -> CommandResult {
-    myself(call)?;
+    require_cluster_mode(call)?;
     let args = call.args;
     let nodes = || {
         (3..args.len())
@@ -126,7 +126,7 @@ fn show(call: &mut Call<'_>) -> CommandResult {
     let topology = topology(call)?;
     let voters = call
         .cluster
-        .slots()
+        .cluster_mode_view()
         .map_or(&[][..], |view| &view.voters.voters);
     let lines = topology.goal().map_or_else(
         || vec!["state:none".to_owned()],

@@ -9,7 +9,8 @@ use almandine_cluster::topology::Change;
 use almandine_protocol::number;
 
 use super::{
-    DISABLED, member_id, myself, parse_node_id, propose, refusal_error, topology, unknown_node,
+    DISABLED, parse_node_id, propose, refusal_error, require_cluster_mode, require_raft_member,
+    topology, unknown_node,
 };
 use crate::cluster::change::{ClusterChange, Force};
 use crate::commands::{Call, CommandResult};
@@ -17,7 +18,7 @@ use crate::commands::{Call, CommandResult};
 /// Requests a join. It needs both nodes' agreement, so later commands in the same transaction do not see the other
 /// node.
 pub(super) fn meet(call: &mut Call<'_>) -> CommandResult {
-    member_id(call)?;
+    require_raft_member(call)?;
     let args = call.args;
     if args.len() > 5 {
         return Err(wrong_subcommand_syntax(args));
@@ -57,7 +58,7 @@ pub(super) fn meet(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn forget(call: &mut Call<'_>) -> CommandResult {
-    let by = member_id(call)?;
+    let by = require_raft_member(call)?;
     let node = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
     call.cluster.forget(by, node).map_err(refusal_error)?;
     call.reply.ok();
@@ -65,7 +66,7 @@ pub(super) fn forget(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn replicate(call: &mut Call<'_>) -> CommandResult {
-    let node = myself(call)?;
+    let node = require_cluster_mode(call)?;
     let primary = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
     let topology = topology(call)?;
     let is_other_primary = node != primary && topology.is_primary(primary);
@@ -79,7 +80,7 @@ pub(super) fn replicate(call: &mut Call<'_>) -> CommandResult {
 
 /// Resets the node. Rejected in a transaction, which could not continue after the node has left its cluster.
 pub(super) fn reset(call: &mut Call<'_>) -> CommandResult {
-    let node = member_id(call)?;
+    let node = require_raft_member(call)?;
     let args = call.args;
     let is_hard = match args.len() {
         2 => false,
@@ -116,7 +117,7 @@ pub(super) fn reset(call: &mut Call<'_>) -> CommandResult {
 
 /// Replies only after completion: `+OK` means that this node is now the primary.
 pub(super) fn failover(call: &mut Call<'_>) -> CommandResult {
-    let node = member_id(call)?;
+    let node = require_raft_member(call)?;
     let args = call.args;
     let force = match args.len() {
         2 => Force::None,
@@ -147,7 +148,7 @@ pub(super) fn failover(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn set_config_epoch(call: &mut Call<'_>) -> CommandResult {
-    let node = myself(call)?;
+    let node = require_cluster_mode(call)?;
     let epoch = call.args.integer(2)?;
     let Ok(epoch) = u64::try_from(epoch) else {
         return Err(CommandError::text(format!(
@@ -158,12 +159,12 @@ pub(super) fn set_config_epoch(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn bumpepoch(call: &mut Call<'_>) -> CommandResult {
-    let node = myself(call)?;
+    let node = require_cluster_mode(call)?;
     propose(call, Change::BumpEpoch { node })
 }
 
 pub(super) fn saveconfig(call: &mut Call<'_>) -> CommandResult {
-    member_id(call)?;
+    require_raft_member(call)?;
     call.cluster.request(ClusterChange::Save);
     call.reply.ok();
     Ok(())

@@ -43,20 +43,20 @@ const DISABLED: CommandError = CommandError::new("ERR This instance has cluster 
 const NOT_A_SLOT: CommandError = CommandError::new("ERR Invalid or out of range slot");
 
 /// Returns this node's ID, or an error outside cluster mode.
-fn myself(call: &Call<'_>) -> Result<NodeId, CommandError> {
-    let cluster_view = call.cluster.slots().ok_or(DISABLED)?;
+fn require_cluster_mode(call: &Call<'_>) -> Result<NodeId, CommandError> {
+    let cluster_view = call.cluster.cluster_mode_view().ok_or(DISABLED)?;
     Ok(cluster_view.myself)
 }
 
 /// Returns this node's ID, for the administrative subcommands that work in both a cluster and a replication group (a
 /// primary and its replicas that fail over through Raft, without cluster mode).
-fn member_id(call: &Call<'_>) -> Result<NodeId, CommandError> {
+fn require_raft_member(call: &Call<'_>) -> Result<NodeId, CommandError> {
     Ok(call.cluster.cluster_view().ok_or(DISABLED)?.myself)
 }
 
 /// Returns the topology, including the current transaction's uncommitted changes.
 fn topology<'a>(call: &'a Call<'_>) -> Result<&'a Topology, CommandError> {
-    myself(call)?;
+    require_cluster_mode(call)?;
     call.cluster.topology().ok_or(DISABLED)
 }
 

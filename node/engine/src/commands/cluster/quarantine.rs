@@ -7,7 +7,7 @@ use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Args, CommandError};
 use almandine_cluster::view::ReplyValue;
 
-use super::member_id;
+use super::require_raft_member;
 use super::show::write;
 use crate::commands::{Call, CommandResult};
 use crate::quarantine::{FileFormat, Quarantine, QuarantineFile};
@@ -16,7 +16,7 @@ use crate::quarantine::{FileFormat, Quarantine, QuarantineFile};
 const DEFAULT_COUNT: usize = 100;
 
 pub(super) fn quarantine(call: &mut Call<'_>) -> CommandResult {
-    member_id(call)?;
+    require_raft_member(call)?;
     let args = call.args;
     match args.len() {
         3 if args.is(2, "list") => list(call),
@@ -36,7 +36,7 @@ fn list(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn describe(file: &QuarantineFile) -> ReplyValue {
-    let suffix = &file.suffix;
+    let suffix = &file.divergent_range;
     ReplyValue::Map(vec![
         ("file", file.name().into()),
         ("node", suffix.node.clone().into()),

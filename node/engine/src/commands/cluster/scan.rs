@@ -107,7 +107,7 @@ fn skip_to(slot: Option<Slot>, db: &Db, reply: &mut Reply<'_>) -> CommandResult 
 }
 
 fn clusterscan(call: &mut Call<'_>) -> CommandResult {
-    let routing = &call.cluster.slots().ok_or(DISABLED)?.routing;
+    let routing = &call.cluster.cluster_mode_view().ok_or(DISABLED)?.routing;
     let (options, explicit_slot) = options(call.args)?;
     let pattern_slot = options.pattern().and_then(slot_of_pattern);
     let (only, db, reply) = (

@@ -9,7 +9,7 @@ use almandine_cluster::topology::Role;
 use almandine_cluster::view::{ReplyValue, State, Verdict, View};
 use almandine_protocol::Reply;
 
-use super::{DISABLED, myself, parse_node_id, refusal_error, unknown_node};
+use super::{DISABLED, parse_node_id, refusal_error, require_cluster_mode, unknown_node};
 use crate::cluster::ClusterView;
 use crate::cluster::Observations;
 use crate::commands::help::help;
@@ -21,7 +21,7 @@ pub(super) fn with_view<T>(
     call: &Call<'_>,
     show: impl FnOnce(&View<'_>, &Observations) -> T,
 ) -> Result<T, CommandError> {
-    let (cluster, cluster_view) = (call.services.cluster(), call.cluster.slots());
+    let (cluster, cluster_view) = (call.services.cluster(), call.cluster.cluster_mode_view());
     let (cluster, cluster_view) = cluster.zip(cluster_view).ok_or(DISABLED)?;
     let observations = cluster.observations();
     let mut peers = observations.peers.clone();
@@ -90,7 +90,7 @@ pub(super) fn links(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn info(call: &mut Call<'_>) -> CommandResult {
-    let cluster_view = call.cluster.slots().ok_or(DISABLED)?;
+    let cluster_view = call.cluster.cluster_mode_view().ok_or(DISABLED)?;
     // Clients and tools start sending requests once they see "ok", but a primary without a lease (the Raft voters'
     // time-limited permission to serve) would reject them.
     let is_primary = cluster_view.topology.is_primary(cluster_view.myself);
@@ -106,7 +106,7 @@ pub(super) fn info(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn replicas(call: &mut Call<'_>) -> CommandResult {
-    myself(call)?;
+    require_cluster_mode(call)?;
     let primary = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
     let lines = with_view(call, |view, _| view.replicas(primary))?.map_err(refusal_error)?;
     call.reply.array(lines.len());
@@ -117,7 +117,7 @@ pub(super) fn replicas(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn myid(call: &mut Call<'_>) -> CommandResult {
-    let name = myself(call)?.to_hex();
+    let name = require_cluster_mode(call)?.to_hex();
     call.reply.bulk(name.as_bytes());
     Ok(())
 }
@@ -131,7 +131,7 @@ pub(super) fn myshardid(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn keyslot(call: &mut Call<'_>) -> CommandResult {
-    myself(call)?;
+    require_cluster_mode(call)?;
     let slot = u16::from(Slot::of(call.args.at(2)));
     call.reply.integer(slot.into());
     Ok(())
@@ -139,7 +139,7 @@ pub(super) fn keyslot(call: &mut Call<'_>) -> CommandResult {
 
 /// Nodes do not exchange failure reports, so the count is 1 if this node cannot reach the given node and 0 otherwise.
 pub(super) fn count_failure_reports(call: &mut Call<'_>) -> CommandResult {
-    myself(call)?;
+    require_cluster_mode(call)?;
     let node = parse_node_id(call.args, 2).ok_or_else(|| unknown_node(call.args, 2))?;
     let count = with_view(call, |view, observations| {
         view.topology.member(node)?;
@@ -222,7 +222,7 @@ fn failover(shard: ShardId, last: &FailoverRecord) -> ReplyValue {
 }
 
 pub(super) fn show_help(call: &mut Call<'_>) -> CommandResult {
-    myself(call)?;
+    require_cluster_mode(call)?;
     help(&mut call.reply, "CLUSTER", HELP);
     Ok(())
 }

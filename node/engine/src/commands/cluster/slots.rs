@@ -5,7 +5,9 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{Change, EmptyShardPolicy, SlotOperation};
 
-use super::{myself, parse_node_id, propose, refusal_error, slot, topology, unknown_node};
+use super::{
+    parse_node_id, propose, refusal_error, require_cluster_mode, slot, topology, unknown_node,
+};
 use crate::commands::{Call, CommandResult};
 
 pub(super) fn addslots(call: &mut Call<'_>) -> CommandResult {
@@ -29,7 +31,7 @@ pub(super) fn delslotsrange(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn add(call: &mut Call<'_>, requested: Vec<Slot>) -> CommandResult {
-    let node = myself(call)?;
+    let node = require_cluster_mode(call)?;
     let slots = topology(call)?.collect_slots(SlotOperation::Add, requested);
     let slots = slots.map_err(refusal_error)?;
     propose(call, Change::AddSlots { node, slots })
@@ -42,13 +44,13 @@ fn delete(call: &mut Call<'_>, requested: Vec<Slot>) -> CommandResult {
 }
 
 fn parse_slots(call: &Call<'_>) -> Result<Vec<Slot>, CommandError> {
-    myself(call)?;
+    require_cluster_mode(call)?;
     (2..call.args.len()).map(|i| slot(call.args, i)).collect()
 }
 
 /// Expands the range arguments in order. Duplicates are kept so that the caller can report them.
 fn parse_ranges(call: &Call<'_>) -> Result<Vec<Slot>, CommandError> {
-    myself(call)?;
+    require_cluster_mode(call)?;
     if call.args.len() % 2 == 1 {
         return Err(call.command.wrong_arity());
     }
@@ -73,7 +75,7 @@ fn parse_ranges(call: &Call<'_>) -> Result<Vec<Slot>, CommandError> {
 }
 
 pub(super) fn flushslots(call: &mut Call<'_>) -> CommandResult {
-    let node = myself(call)?;
+    let node = require_cluster_mode(call)?;
     if call.dbs[0].visible_len() > 0 {
         let text = "ERR DB must be empty to perform CLUSTER FLUSHSLOTS.";
         return Err(CommandError::new(text));
@@ -82,7 +84,7 @@ pub(super) fn flushslots(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn setslot(call: &mut Call<'_>) -> CommandResult {
-    let node = myself(call)?;
+    let node = require_cluster_mode(call)?;
     if !topology(call)?.is_primary(node) {
         return Err(CommandError::new(
             "ERR Please use SETSLOT only with masters.",

@@ -6,7 +6,7 @@ use almandine_cluster::slot::Slot;
 use almandine_cluster::view::{Metric, SlotUsage, SortOrder};
 
 use super::show::{with_view, write};
-use super::{myself, slot};
+use super::{require_cluster_mode, slot};
 use crate::commands::{Call, CommandResult};
 
 fn valid_slot(number: i64) -> Option<Slot> {
@@ -14,14 +14,14 @@ fn valid_slot(number: i64) -> Option<Slot> {
 }
 
 pub(super) fn countkeysinslot(call: &mut Call<'_>) -> CommandResult {
-    myself(call)?;
+    require_cluster_mode(call)?;
     let slot = valid_slot(call.args.integer(2)?).ok_or(CommandError::new("ERR Invalid slot"))?;
     call.reply.length(call.dbs[0].count_in_slot(slot.into()));
     Ok(())
 }
 
 pub(super) fn getkeysinslot(call: &mut Call<'_>) -> CommandResult {
-    myself(call)?;
+    require_cluster_mode(call)?;
     let (number, count) = (call.args.integer(2)?, call.args.integer(3)?);
     let slot = valid_slot(number).filter(|_| count >= 0);
     let slot = slot.ok_or(CommandError::new("ERR Invalid slot or number of keys"))?;
@@ -35,7 +35,7 @@ pub(super) fn getkeysinslot(call: &mut Call<'_>) -> CommandResult {
 }
 
 pub(super) fn slot_stats(call: &mut Call<'_>) -> CommandResult {
-    myself(call)?;
+    require_cluster_mode(call)?;
     let args = call.args;
     let stats = call.stats.slots.as_ref();
     let metrics: &[Metric] = match stats {

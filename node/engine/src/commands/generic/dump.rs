@@ -123,7 +123,7 @@ fn put(call: &mut Call<'_>, value: Value, expire_at: Option<i64>, options: Optio
     let db = &mut call.dbs[call.db];
     // Delete the old key so that its LRU/LFU data is discarded too.
     let no_evict = db.is_no_evict(key) == Some(true);
-    let (old, new) = (call.changes.kind_before(db, key), value.kind());
+    let (old, new) = (call.changes.kind_before_overwrite(db, key), value.kind());
     db.delete(key);
     db.insert(key, value, expire_at);
     db.set_no_evict(key, no_evict);

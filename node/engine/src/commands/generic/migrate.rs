@@ -25,7 +25,7 @@ const DEFAULT_TIMEOUT_MS: u64 = 1000;
 /// The options of MIGRATE.
 #[derive(Debug, Default)]
 struct Options<'a> {
-    copies: bool,
+    keeps_local_keys: bool,
     replaces: bool,
     auth: Option<Vec<&'a [u8]>>,
     /// The argument index of SLOTS or SLOTSRANGE, which move entire slots, as in Microsoft's Garnet server.
@@ -38,7 +38,7 @@ impl<'a> Options<'a> {
         while let Some(word) = args.get(i) {
             let more = args.len() - i - 1;
             if word.eq_ignore_ascii_case(b"copy") {
-                options.copies = true;
+                options.keeps_local_keys = true;
             } else if word.eq_ignore_ascii_case(b"replace") {
                 options.replaces = true;
             } else if word.eq_ignore_ascii_case(b"auth") && more > 0 {
@@ -72,7 +72,7 @@ fn migrate(call: &mut Call<'_>) -> CommandResult {
     let target_db = call.args.integer(4)?;
     match options.slots_at {
         Some(_) if !call.cluster.is_cluster() => return Err(CommandError::SYNTAX),
-        Some(_) if options.copies => {
+        Some(_) if options.keeps_local_keys => {
             return Err(CommandError::new(
                 "ERR COPY is not supported with SLOTS or SLOTSRANGE",
             ));
@@ -107,7 +107,7 @@ fn migrate(call: &mut Call<'_>) -> CommandResult {
         client: call.session.id(),
         db,
         keys: names,
-        copies: options.copies,
+        keeps_local_keys: options.keeps_local_keys,
     });
     let started = call.services.effects().emit(Effect::Migrate(Migrate {
         ticket,
@@ -118,7 +118,7 @@ fn migrate(call: &mut Call<'_>) -> CommandResult {
             .filter(|ms| *ms > 0)
             .unwrap_or(DEFAULT_TIMEOUT_MS),
         requests,
-        prelude: 1 + usize::from(auth.is_some()),
+        setup_request_count: 1 + usize::from(auth.is_some()),
         keys: count,
     }));
     if !started {

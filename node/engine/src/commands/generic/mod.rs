@@ -43,7 +43,9 @@ fn copy(call: &mut Call<'_>) -> CommandResult {
     if is_possible && found == Some(Kind::VectorSet) {
         return Err(COPY_UNSUPPORTED);
     }
-    let old = call.changes.kind_before(&mut call.dbs[target_db], target);
+    let old = call
+        .changes
+        .kind_before_overwrite(&mut call.dbs[target_db], target);
     if is_possible && !is_target_missing {
         // Delete first, so that the copy starts with fresh LRU/LFU data.
         call.dbs[target_db].delete(target);
@@ -133,12 +135,12 @@ fn exists(call: &mut Call<'_>) -> CommandResult {
 
 fn touch(call: &mut Call<'_>) -> CommandResult {
     // TOUCH updates the access time even under CLIENT NO-TOUCH.
-    call.dbs.set_touches(true);
+    call.dbs.set_updates_lru_lfu(true);
     let mut count = 0;
     call.for_keys(1, 1, |call, key, _| {
         count += usize::from(call.dbs[call.db].get(key).is_some());
     });
-    call.dbs.set_touches(!call.session.no_touch);
+    call.dbs.set_updates_lru_lfu(!call.session.no_touch);
     call.reply.length(count);
     Ok(())
 }
@@ -193,7 +195,7 @@ fn rename_key(call: &mut Call<'_>, replaces: bool) -> Result<bool, CommandError>
     if source == target {
         return Ok(replaces);
     }
-    let old = call.changes.kind_before(db, target);
+    let old = call.changes.kind_before_overwrite(db, target);
     if db.touch(target) {
         if !replaces {
             return Ok(false);

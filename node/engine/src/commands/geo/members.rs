@@ -97,7 +97,7 @@ pub(super) fn geodist(call: &mut Call<'_>) -> CommandResult {
     let zset = call.dbs[call.db].zset(args.at(1))?;
     let point = |i: usize| Some(Point::from_score(zset?.score(args.at(i))?));
     match (point(2), point(3)) {
-        (Some(from), Some(to)) => call.reply.bulk_fixed(from.distance_to(to) / unit_m),
+        (Some(from), Some(to)) => call.reply.bulk_four_decimals(from.distance_to(to) / unit_m),
         _ => call.reply.null(),
     }
     Ok(())

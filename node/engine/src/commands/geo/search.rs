@@ -156,7 +156,7 @@ fn write_match(reply: &mut Reply<'_>, found: &Match<'_>, query: &Query<'_>, unit
     }
     bulk(reply, found.member);
     if query.with_distance {
-        reply.bulk_fixed(found.distance / unit_m);
+        reply.bulk_four_decimals(found.distance / unit_m);
     }
     if query.with_score {
         reply.integer(found.score as i64);

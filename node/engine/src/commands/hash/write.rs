@@ -74,7 +74,7 @@ pub(super) fn hincrby(call: &mut Call<'_>) -> CommandResult {
     let new = old
         .checked_add(increment)
         .ok_or(CommandError::INCREMENT_OVERFLOW)?;
-    hash.set_value(
+    hash.set_keeping_ttl(
         field,
         Itoa::new().format(new).as_bytes(),
         call.thresholds,
@@ -108,7 +108,7 @@ pub(super) fn hincrbyfloat(call: &mut Call<'_>) -> CommandResult {
         }
     };
     let new = sum.to_string();
-    hash.set_value(field, new.as_bytes(), call.thresholds, call.rng);
+    hash.set_keeping_ttl(field, new.as_bytes(), call.thresholds, call.rng);
     let has_ttl = hash.expiry(field).flatten().is_some();
     call.changes
         .modified(call.db, key, Class::HASH, "hincrbyfloat");

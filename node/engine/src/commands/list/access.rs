@@ -105,7 +105,7 @@ fn linsert(call: &mut Call<'_>) -> CommandResult {
     }
     let length = list.len();
     call.changes.modified(call.db, key, Class::LIST, "linsert");
-    call.dbs[call.db].signal_modified(key);
+    call.dbs[call.db].signal_key_ready(key);
     call.reply.length(length);
     Ok(())
 }

@@ -24,7 +24,7 @@ use super::Call;
 fn record_push(call: &mut Call<'_>, key: &[u8], end: End) {
     let event = if end == End::Left { "lpush" } else { "rpush" };
     call.changes.modified(call.db, key, Class::LIST, event);
-    call.dbs[call.db].signal_modified(key);
+    call.dbs[call.db].signal_key_ready(key);
 }
 
 /// Records a pop and deletes the key if the list is now empty.

@@ -92,7 +92,7 @@ fn record_option(call: &mut Call<'_>, i: usize) -> CommandResult {
         // Ignore unknown capabilities, which newer versions may send.
         options.capa_eof |= value.eq_ignore_ascii_case(b"eof");
         options.capa_psync2 |= value.eq_ignore_ascii_case(b"psync2");
-        options.reads_redis |= value.eq_ignore_ascii_case(b"rdb-redis");
+        options.reads_redis_rdb |= value.eq_ignore_ascii_case(b"rdb-redis");
     } else if args.is(i, "node-id") && call.services.cluster().is_some() {
         let name = std::str::from_utf8(value).ok();
         let name = name.and_then(|name| name.parse::<NodeId>().ok());
@@ -107,7 +107,7 @@ fn record_option(call: &mut Call<'_>, i: usize) -> CommandResult {
         options.rdb_only = flag == 1;
     } else if args.is(i, "version") {
         let major = value.split(|byte| *byte == b'.').next();
-        options.reads_valkey = major.and_then(number::parse_i64) >= Some(9);
+        options.reads_valkey_rdb = major.and_then(number::parse_i64) >= Some(9);
     } else {
         let quoted = String::from_utf8_lossy(args.at(i));
         return Err(CommandError::text(format!(

@@ -142,7 +142,7 @@ fn get(call: &mut Call<'_>) -> CommandResult {
         call.services.slot_distribution().set_hot_keys_plan(None);
     }
     let ended = tracker.ended_ms.unwrap_or(now_ms);
-    let mut process = tracker.process;
+    let mut process = tracker.process_cpu_time;
     if is_active {
         let now = crate::stats::process::CpuTime::of_process();
         process.user = now.user.saturating_sub(process.user);

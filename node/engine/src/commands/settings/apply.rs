@@ -34,7 +34,7 @@ fn assignment<'a>(
     value: &'a SettingValue,
 ) -> Result<Assignment<'a>, CommandError> {
     match (Params::find(&key.name), value.definition()) {
-        (Some((param, name)), Some(value)) if param.sharing_obstacle().is_none() => {
+        (Some((param, name)), Some(value)) if param.reason_not_cluster_wide().is_none() => {
             Ok((param, name, value))
         }
         _ => Err(CommandError::new(

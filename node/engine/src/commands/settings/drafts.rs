@@ -37,7 +37,7 @@ fn tombstones(kind: SettingKind, args: Args<'_>) -> SettingsUpdate {
 pub(super) fn set_parameters(call: &mut Call<'_>, args: Args<'_>, _: &Settings) -> Draft {
     let chosen = config::parse_assignments(call, args)?;
     for (param, name, _) in &chosen {
-        if let Some(reason) = param.sharing_obstacle() {
+        if let Some(reason) = param.reason_not_cluster_wide() {
             return Err(CommandError::text(format!(
                 "ERR '{name}' cannot be cluster-wide because {reason}; set it with a separate CONFIG SET"
             )));
@@ -124,7 +124,11 @@ fn check_primary(call: &Call<'_>) -> Result<(), CommandError> {
             "READONLY You can't write against a read only replica.",
         ));
     }
-    if call.cluster.slots().is_some_and(|view| !view.serves_keys()) {
+    if call
+        .cluster
+        .cluster_mode_view()
+        .is_some_and(|view| !view.serves_keys())
+    {
         return Err(CommandError::new(
             "ERR Send this command to a primary that has slots",
         ));

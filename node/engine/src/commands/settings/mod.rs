@@ -92,7 +92,7 @@ fn propagation_key() -> SettingKey {
 }
 
 /// Whether the running command must change all nodes. It must not when it is nested in CLUSTER SETTINGS LOCAL.
-pub(super) fn propagates(call: &Call<'_>) -> bool {
+pub(super) fn changes_all_nodes(call: &Call<'_>) -> bool {
     PROPAGATED.contains(&call.command.name)
         && stored(call).is_ok_and(|stored| stored.get(&propagation_key()).is_some())
 }

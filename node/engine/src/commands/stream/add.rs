@@ -73,7 +73,7 @@ fn xadd(call: &mut Call<'_>) -> CommandResult {
         let tracked = producers(stream, call.params);
         tracked.record(producer, name, id, now_ms);
     }
-    db.signal_modified(key);
+    db.signal_key_ready(key);
     entries::id(&mut call.reply, id);
     call.changes.modified(call.db, key, Class::STREAM, "xadd");
     options.trim(call, key)?;

@@ -8,7 +8,7 @@ use almandine_storage::stream::{ConsumerId, Id, Pending};
 use super::super::{Call, Command, CommandResult, Run};
 use super::propagation::{CreatesPending, Deliveries, GroupConsumer};
 use super::read::{increment_deliveries, touch_consumer};
-use super::{entries, ids, is_replayed, no_such_key_or_group, seen_ms, with_group};
+use super::{entries, ids, is_replayed, no_such_key_or_group, seen_ms, stream_with_group};
 
 /// XAUTOCLAIM scans at most COUNT times this many pending entries.
 const SCAN_FACTOR: usize = 10;
@@ -73,7 +73,7 @@ fn xclaim(call: &mut Call<'_>) -> CommandResult {
         group: args.at(2),
         consumer: args.at(3),
     };
-    if with_group(call, reader.key, reader.group)?.is_none() {
+    if stream_with_group(call, reader.key, reader.group)?.is_none() {
         return Err(no_such_key_or_group(reader.key, reader.group, ""));
     }
     let idle_ms = args

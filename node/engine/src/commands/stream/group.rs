@@ -144,7 +144,7 @@ fn destroy(call: &mut Call<'_>) -> CommandResult {
     if existed {
         metadata_changed(call.changes, call.db, key, "xgroup-destroy");
         // Wake the group's blocked readers so that they get an error.
-        call.dbs[call.db].signal_modified(key);
+        call.dbs[call.db].signal_key_ready(key);
     }
     call.reply.length(usize::from(existed));
     Ok(())

@@ -63,7 +63,7 @@ fn metadata_changed(changes: &mut Changes, db: usize, key: &[u8], event: &'stati
 }
 
 /// Looks up the stream for writing, provided that it has the given group.
-fn with_group<'a>(
+fn stream_with_group<'a>(
     call: &'a mut Call<'_>,
     key: &[u8],
     group: &[u8],

@@ -5,11 +5,11 @@ use almandine_protocol::Reply;
 use almandine_storage::stream::{self, Id};
 
 use super::super::{Call, Command, CommandResult, Run};
-use super::{entries, ids, no_such_key_or_group, with_group};
+use super::{entries, ids, no_such_key_or_group, stream_with_group};
 
 fn xack(call: &mut Call<'_>) -> CommandResult {
     let (args, key, name) = (call.args, call.args.at(1), call.args.at(2));
-    let stream = with_group(call, key, name)?;
+    let stream = stream_with_group(call, key, name)?;
     let Some(group) = stream.and_then(|stream| stream.group_mut(name)) else {
         call.reply.integer(0);
         return Ok(());
@@ -38,7 +38,7 @@ enum NackMode {
 
 /// `SILENT|FAIL|FATAL IDS numids id ... [RETRYCOUNT count] [FORCE]`
 #[derive(Debug)]
-struct Release {
+struct NackRequest {
     mode: NackMode,
     ids: Vec<Id>,
     deliveries: Option<u64>,
@@ -46,7 +46,7 @@ struct Release {
     is_forced: bool,
 }
 
-impl Release {
+impl NackRequest {
     fn parse(args: Args<'_>) -> Result<Self, CommandError> {
         let modes = [
             ("silent", NackMode::Silent),
@@ -55,7 +55,7 @@ impl Release {
         ];
         let mode = modes.into_iter().find(|(word, _)| args.is(3, word));
         let (_, mode) = mode.ok_or(CommandError::new("ERR mode must be SILENT, FAIL, or FATAL"))?;
-        let mut release = Release {
+        let mut release = NackRequest {
             mode,
             ids: Vec::new(),
             deliveries: None,
@@ -117,10 +117,10 @@ impl Release {
 
 fn xnack(call: &mut Call<'_>) -> CommandResult {
     let (args, key, name) = (call.args, call.args.at(1), call.args.at(2));
-    let Some(stream) = with_group(call, key, name)? else {
+    let Some(stream) = stream_with_group(call, key, name)? else {
         return Err(no_such_key_or_group(key, name, ""));
     };
-    let release = Release::parse(args)?;
+    let release = NackRequest::parse(args)?;
     let mut released = 0;
     for id in &release.ids {
         let exists = stream.get(*id).is_some();

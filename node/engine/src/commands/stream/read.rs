@@ -109,7 +109,7 @@ fn xread(call: &mut Call<'_>) -> CommandResult {
     }
     let stream_wait = StreamWait {
         after,
-        needs_group: false,
+        wakes_on_delete: false,
         retry_ms: None,
     };
     wait(call, query, stream_wait)
@@ -207,7 +207,7 @@ fn xreadgroup(call: &mut Call<'_>) -> CommandResult {
     });
     let stream_wait = StreamWait {
         after: Vec::new(),
-        needs_group: true,
+        wakes_on_delete: true,
         retry_ms,
     };
     wait(call, query, stream_wait)

@@ -15,7 +15,7 @@ use super::is_replayed;
 /// Upper bound on the default LIMIT of an approximate trim.
 const LIMIT_MAX: u64 = 1_000_000;
 /// Default LIMIT if `stream-node-max-entries` is 0.
-const LIMIT_UNBOUNDED: u64 = 10_000;
+const LIMIT_FOR_UNCAPPED_NODES: u64 = 10_000;
 /// Default LIMIT of an approximate trim, in stream nodes.
 const LIMIT_NODES: u64 = 100;
 
@@ -183,7 +183,7 @@ impl<'a> Options<'a> {
             return Ok(0);
         };
         let default_limit = match call.thresholds.stream_node_max_entries as u64 {
-            0 => LIMIT_UNBOUNDED,
+            0 => LIMIT_FOR_UNCAPPED_NODES,
             entries => entries.saturating_mul(LIMIT_NODES).min(LIMIT_MAX),
         };
         let max_entries = match self.limit {

@@ -90,10 +90,13 @@ pub(super) fn vinfo(call: &mut Call<'_>) -> CommandResult {
     for (name, value) in [
         ("hnsw-m", shape.links as i64),
         ("vector-dim", shape.dimensions as i64),
-        ("projection-input-dim", set.input().unwrap_or(0) as i64),
+        (
+            "projection-input-dim",
+            set.input_dimensions().unwrap_or(0) as i64,
+        ),
         ("size", set.len() as i64),
         ("max-level", set.level() as i64),
-        ("attributes-count", set.with_attributes() as i64),
+        ("attributes-count", set.count_with_attributes() as i64),
         ("vset-uid", uid),
         ("hnsw-max-node-uid", added),
     ] {

@@ -160,7 +160,7 @@ pub(super) fn vsim(call: &mut Call<'_>) -> CommandResult {
 fn query_vector(args: Args<'_>, set: &VectorSet) -> Result<(Vec<f32>, usize), CommandError> {
     let (mut vector, i) = vector(args, 2)?;
     let dimensions = set.shape().dimensions;
-    if let Some(input) = set.input()
+    if let Some(input) = set.input_dimensions()
         && vector.len() != dimensions
     {
         if vector.len() != input {

@@ -121,14 +121,14 @@ fn check_compatible(
             "ERR asked M value mismatch with existing vector set",
         ));
     }
-    let dimensions = match set.input() {
+    let dimensions = match set.input_dimensions() {
         Some(_) => reduced,
         None => Some(vector.len()),
     };
     if dimensions != Some(shape.dimensions) {
         return Err(wrong_dimensions(vector.len(), set));
     }
-    match set.input() {
+    match set.input_dimensions() {
         Some(input) if input != vector.len() => Err(wrong_input_dimensions(vector.len(), input)),
         None if reduced.is_some() => {
             const NO_PROJECTION: &str =

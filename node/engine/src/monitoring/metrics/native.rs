@@ -26,7 +26,7 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
         out.series(name, &[("group", group)], 1.0);
     }
     if let Some(age) = age {
-        let help = "Age of the metrics collected on the shard thread.";
+        let help = "Age of the metrics collected on the command thread.";
         let name = "almandine_report_age_seconds";
         out.single(name, Kind::Gauge, help, age.as_secs_f64());
     }

@@ -105,7 +105,7 @@ fn observations(verdicts: &[(u8, Verdict)]) -> Observations {
 fn group_view(topology: Topology, verdicts: &[(u8, Verdict)]) -> GroupView {
     let cluster_view = cluster_view_of(3, topology, State::Ok);
     let local = LocalState {
-        is_linked: true,
+        is_primary_link_up: true,
         ..LocalState::default()
     };
     GroupView::new(

@@ -38,7 +38,7 @@ fn hash(items: impl Iterator<Item = impl AsRef<[u8]>>) -> u64 {
 /// parameters computes the same hash.
 fn hash_parameters(params: &Params) -> u64 {
     let compared = TABLE.iter().filter(|param| {
-        param.sharing_obstacle().is_none()
+        param.reason_not_cluster_wide().is_none()
             && param.support == Support::Works
             && !param.is_default(params)
     });

@@ -97,7 +97,7 @@ impl Export {
 
     /// Returns whether the target needs this write.
     fn record(&mut self, db: &Db, args: Args<'_>) -> Option<bool> {
-        let command = table::entry(table::index().resolve_replayed(args).ok()?);
+        let command = table::entry(table::index().resolve_with_original_names(args).ok()?);
         let mut names = Vec::new();
         keys::for_each(command, args, |key| names.extend(args.get(key.at))).ok()?;
         let Some(slot) = names

@@ -123,7 +123,7 @@ impl Shard {
     ) -> TransferStep<()> {
         let imported = self.import(attempt)?.bytes;
         if !self.may_write_migrated_keys()
-            || self.is_import_ahead()
+            || self.are_replicas_or_aof_lagging()
             || !self.evict_for_import(requests.buffer.len(), imported)?
         {
             return Ok(None);
@@ -201,7 +201,7 @@ impl Shard {
             .collect()
     }
 
-    fn is_import_ahead(&self) -> bool {
+    fn are_replicas_or_aof_lagging(&self) -> bool {
         let journal = &self.node.journal;
         journal.unwritten_len() as u64 > LAG_MAX
             || self
@@ -275,7 +275,7 @@ impl Shard {
     /// Returns which replicas have reached `offset`, or `None` while a reachable one is behind. This waits even with
     /// `ack-mode async`: the source's shard is about to delete the keys, so a failover here would lose them.
     fn replicas_at(&self, offset: u64) -> Option<Confirmed> {
-        let (view, reached) = (self.cluster.slots()?, self.replica_offsets());
+        let (view, reached) = (self.cluster.cluster_mode_view()?, self.replica_offsets());
         let observations = self.node.cluster.as_ref()?.observations();
         let mut confirmed = Confirmed::AllReplicas;
         for (node, _) in view

@@ -142,7 +142,7 @@ impl Shard {
     fn slots_of(&self, attempt: Attempt) -> Result<SlotSet, TransferError> {
         let migration = self
             .cluster
-            .slots()
+            .cluster_mode_view()
             .and_then(|view| view.topology.migrations().running(attempt));
         Ok(migration.ok_or_else(TransferError::ended)?.slots.clone())
     }

@@ -56,7 +56,7 @@ impl ClusterDriver {
 
     /// Exports the topology if it has changed. A file written by Redis or Valkey is kept until its import is complete.
     fn export_if_changed(&mut self) {
-        if self.config_export.delay > 0 || self.machine.missing_adoption_nodes().is_some() {
+        if self.config_export.delay > 0 || self.machine.nodes_missing_from_import().is_some() {
             return;
         }
         let Some(cluster) = self.shared() else {

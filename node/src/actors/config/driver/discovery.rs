@@ -37,7 +37,7 @@ pub(super) struct Discovery {
 impl ClusterDriver {
     /// Returns whether peers may be missing, so that `cluster-seeds` should be dialled.
     pub(in super::super) fn needs_seeds(&self) -> bool {
-        let awaits = self.machine.missing_adoption_nodes();
+        let awaits = self.machine.nodes_missing_from_import();
         self.machine.is_unattached()
             || self.is_in_group()
             || self.is_among_forgotten_nodes()

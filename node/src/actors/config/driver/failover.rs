@@ -33,15 +33,17 @@ pub(super) struct Demotion {
 
 impl ClusterDriver {
     /// Handles FAILOVER or SENTINEL FAILOVER from a client of this node.
-    pub(in super::super) fn switch(&mut self, switch: SwitchoverRequest) {
-        if let SwitchoverRequest::Start { to, is_forced, .. } = switch {
+    pub(in super::super) fn request_switchover(&mut self, request_switchover: SwitchoverRequest) {
+        if let SwitchoverRequest::Start { to, is_forced, .. } = request_switchover {
             info!(
                 to = to.map(|node| self.topology.label(node).to_string()),
                 is_forced, "FAILOVER requested"
             );
         }
-        self.step_switchover(Event::Request(switch));
-        if let (SwitchoverRequest::Start { .. }, Some(cluster)) = (switch, self.shared()) {
+        self.step_switchover(Event::Request(request_switchover));
+        if let (SwitchoverRequest::Start { .. }, Some(cluster)) =
+            (request_switchover, self.shared())
+        {
             cluster.observations().switchovers_received += 1;
         }
         self.tick_switchover();

@@ -20,7 +20,7 @@ pub(super) struct ImportWait {
 
 impl ClusterDriver {
     pub(super) fn log_import_wait(&mut self, ticks: u32) {
-        let awaited = self.machine.missing_adoption_nodes();
+        let awaited = self.machine.nodes_missing_from_import();
         self.import_wait.age = self.import_wait.age.saturating_add(ticks);
         let is_logged = self.import_wait.logged == awaited && self.import_wait.age < REPEAT_TICKS;
         let Some(missing) = awaited.filter(|_| !is_logged) else {

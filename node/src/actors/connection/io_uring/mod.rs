@@ -213,23 +213,23 @@ pub(super) fn for_next_client() -> Option<Ring> {
 }
 
 /// Counts a connection against [`EPOLL_QUOTA`].
-pub(super) struct EpollRegistration {
+pub(super) struct EpollQuotaPermit {
     /// The quota is thread-local.
     _not_send: PhantomData<*const ()>,
 }
 
-impl EpollRegistration {
+impl EpollQuotaPermit {
     /// Returns `None` if the quota is used up or the thread has no ring.
     pub(super) fn take() -> Option<Self> {
         let free = EPOLL_QUOTA_LEFT.get().checked_sub(1)?;
         EPOLL_QUOTA_LEFT.set(free);
-        Some(EpollRegistration {
+        Some(EpollQuotaPermit {
             _not_send: PhantomData,
         })
     }
 }
 
-impl Drop for EpollRegistration {
+impl Drop for EpollQuotaPermit {
     fn drop(&mut self) {
         EPOLL_QUOTA_LEFT.set(EPOLL_QUOTA_LEFT.get() + 1);
     }

@@ -357,7 +357,7 @@ impl Link {
     /// be promoted, because after a restart its files can lack writes that it had acknowledged.
     fn complete_sync(&self) -> Result<(), LinkError> {
         self.local.if_role_unchanged(self.role_epoch, |shard| {
-            shard.set_complete(true);
+            shard.set_dataset_complete(true);
             Ok(())
         })?;
         self.set_state(LinkState::Connected);

@@ -14,7 +14,7 @@ use almandine_cluster::dataset::Divergence;
 use almandine_engine::journal::{FileCursor, History};
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
-use almandine_engine::quarantine::{FileFormat, Outcome, Quarantine, Suffix};
+use almandine_engine::quarantine::{DivergentRange, FileFormat, Outcome, Quarantine};
 use almandine_engine::shard::snapshot::Purpose;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
@@ -40,7 +40,7 @@ pub(super) async fn preserve(
     };
     let journal = &link.node.journal;
     let (id_changes, history, to) = (journal.id_changes(), journal.history(), journal.offset());
-    let suffix = |from| Suffix {
+    let suffix = |from| DivergentRange {
         node: view.myself.to_hex(),
         replid: history.id(),
         from,
@@ -109,7 +109,7 @@ async fn on_thread<T: Send + 'static>(
 /// nor the AOF has them any more.
 fn save_commands(
     node: &Arc<Node>,
-    suffix: Suffix,
+    suffix: DivergentRange,
     id_changes: u64,
     history: &History,
 ) -> io::Result<bool> {
@@ -145,18 +145,18 @@ fn save_commands(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         Err(error) => return Err(error),
     }
-    shrink(node, FileFormat::Commands)?;
+    enforce_quarantine_limit(node, FileFormat::Commands)?;
     Ok(true)
 }
 
 /// Saves all keys and functions as an RDB file.
-async fn save_snapshot(link: &Link, suffix: Suffix) -> Result<(), LinkError> {
+async fn save_snapshot(link: &Link, suffix: DivergentRange) -> Result<(), LinkError> {
     if link.node.params().quarantine_max_bytes == 0 {
         warn!("Discarding data that the primary may not have, because quarantine-max-bytes is 0");
         return Ok(());
     }
     let wanted = suffix.clone();
-    if on_thread(move || Quarantine::default().find_suffix(&wanted))
+    if on_thread(move || Quarantine::default().find_range(&wanted))
         .await?
         .is_some()
     {
@@ -176,7 +176,7 @@ async fn save_snapshot(link: &Link, suffix: Suffix) -> Result<(), LinkError> {
     on_thread(move || {
         let written = write_snapshot(&shard, id, pieces, suffix);
         shard.do_send(AbortSnapshot { id });
-        written.and_then(|()| shrink(&node, FileFormat::Snapshot))
+        written.and_then(|()| enforce_quarantine_limit(&node, FileFormat::Snapshot))
     })
     .await
 }
@@ -185,7 +185,7 @@ fn write_snapshot(
     shard: &Addr<ShardActor>,
     id: u64,
     mut pieces: mpsc::UnboundedReceiver<SnapshotPiece>,
-    suffix: Suffix,
+    suffix: DivergentRange,
 ) -> io::Result<()> {
     let quarantine = Quarantine::default();
     let mut file = quarantine.create()?;
@@ -230,7 +230,7 @@ impl Handler<SnapshotPart> for SnapshotRelay {
     }
 }
 
-fn shrink(node: &Node, format: FileFormat) -> io::Result<()> {
+fn enforce_quarantine_limit(node: &Node, format: FileFormat) -> io::Result<()> {
     for saved in Quarantine::default().shrink(format, node.params().quarantine_max_bytes)? {
         warn!(
             file = saved.name(),

@@ -76,7 +76,7 @@ pub(super) async fn send(link: &mut Link) -> Result<(u64, StreamSource), LinkErr
             return Err(LinkError::SnapshotSent);
         }
     }
-    Ok((sync.offset, std::mem::take(&mut sync.lag)))
+    Ok((sync.offset, std::mem::take(&mut sync.stream_source)))
 }
 
 /// The command thread's progress with the snapshot.
@@ -114,7 +114,7 @@ struct FullSync {
     /// The replication offset of the snapshot.
     offset: u64,
     /// Buffers the writes made since the snapshot started.
-    lag: StreamSource,
+    stream_source: StreamSource,
 }
 
 impl FullSync {
@@ -143,7 +143,7 @@ impl FullSync {
             clock,
             last_io: Instant::now(),
             offset: 0,
-            lag: StreamSource::default(),
+            stream_source: StreamSource::default(),
         }
     }
 
@@ -231,8 +231,8 @@ impl FullSync {
 
     /// Handles one event. Returns how many of `bytes` were sent.
     async fn step(&mut self, link: &mut Link, bytes: &[u8]) -> Result<usize, LinkError> {
-        self.lag.spill(link, self.offset).await?;
-        let spill_after = self.lag.spill_after(link, self.offset);
+        self.stream_source.spill(link, self.offset).await?;
+        let spill_after = self.stream_source.spill_after(link, self.offset);
         tokio::select! {
             part = link.parts.recv() => self.accept(link, part.ok_or(LinkError::NoSnapshot)?)?,
             ready = link.socket.ready(!bytes.is_empty()) => {
@@ -261,7 +261,7 @@ impl FullSync {
             _ if part.id != self.snapshot => {}
             SnapshotPiece::Started { offset, .. } => {
                 (self.stage, self.offset) = (Stage::Running, offset);
-                self.lag = StreamSource::spilling(link);
+                self.stream_source = StreamSource::spilling(link);
             }
             SnapshotPiece::Bytes(bytes) => self.parts.push_back(Arc::new(bytes)),
             SnapshotPiece::Urgent if self.spilling == Spilling::NotYet => {
@@ -280,7 +280,7 @@ impl FullSync {
         match self.stage {
             Stage::Queued => Ok(()),
             _ if self.last_io.elapsed() > timeout => Err(LinkError::Timeout),
-            _ => self.lag.check_limits(link, self.offset),
+            _ => self.stream_source.check_limits(link, self.offset),
         }
     }
 }

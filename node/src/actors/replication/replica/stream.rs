@@ -146,12 +146,12 @@ pub(super) async fn wait_for_journal(node: &Node, offset: Option<u64>) {
 /// Waits until the AOF extends past `offset`.
 async fn wait_for_aof(node: &Node, offset: u64) {
     let journal = &node.journal;
-    poll_fn(
-        |task| match journal.poll_aof(task.waker(), || journal.watermarks().0 > offset) {
+    poll_fn(|task| {
+        match journal.poll_aof(task.waker(), || journal.aof_written_and_synced().0 > offset) {
             true => Poll::Ready(()),
             false => Poll::Pending,
-        },
-    )
+        }
+    })
     .await;
 }
 

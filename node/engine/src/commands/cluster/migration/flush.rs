@@ -9,7 +9,7 @@ use almandine_storage::Removed;
 use super::parse_ranges;
 use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::entries::entry;
-use crate::commands::cluster::{myself, slot, topology};
+use crate::commands::cluster::{require_cluster_mode, slot, topology};
 use crate::commands::{Call, Command, CommandResult};
 
 /// Keys per propagated UNLINK.
@@ -44,7 +44,7 @@ pub(in crate::commands::cluster) const TRIMSLOTS: Command = Command {
 };
 
 fn flushslot(call: &mut Call<'_>) -> CommandResult {
-    myself(call)?;
+    require_cluster_mode(call)?;
     let (args, slot) = (call.args, slot(call.args, 2)?);
     let is_lazy = match args.len() {
         3 => call.params.lazyfree_lazy_user_flush,
@@ -59,7 +59,7 @@ fn flushslot(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn trimslots(call: &mut Call<'_>) -> CommandResult {
-    myself(call)?;
+    require_cluster_mode(call)?;
     if !call.args.is(1, "ranges") {
         return Err(CommandError::new("ERR missing ranges argument"));
     }
@@ -71,7 +71,7 @@ fn trimslots(call: &mut Call<'_>) -> CommandResult {
     // has since regained.
     let view = call
         .cluster
-        .slots()
+        .cluster_mode_view()
         .filter(|_| !call.services.persistence().is_loading());
     if let Some(slot) = view.and_then(|view| slots.iter().find(|&slot| view.routing.owns(slot))) {
         return Err(CommandError::text(format!(
@@ -85,7 +85,10 @@ fn trimslots(call: &mut Call<'_>) -> CommandResult {
 
 /// Empties the slots and replies. Returns their keys and how many there were.
 fn delete(call: &mut Call<'_>, slots: &SlotSet) -> Result<(Removed, u64), CommandError> {
-    let (myself, active) = (myself(call)?, topology(call)?.migrations().active());
+    let (myself, active) = (
+        require_cluster_mode(call)?,
+        topology(call)?.migrations().active(),
+    );
     let imports = active
         .iter()
         .filter(|it| it.target.primary == myself && !call.services.persistence().is_loading());

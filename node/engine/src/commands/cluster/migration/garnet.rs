@@ -10,7 +10,7 @@ use super::{new_request, slots_in, submit};
 use crate::acl::{Access, Request};
 use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::entries::{ADMIN, entry};
-use crate::commands::cluster::{myself, slot, topology};
+use crate::commands::cluster::{require_cluster_mode, slot, topology};
 use crate::commands::{Call, Command, CommandResult, table};
 
 pub(in crate::commands::cluster) const MTASKS: Command = Command {
@@ -28,7 +28,7 @@ pub(in crate::commands::cluster) const SLOTSTATE: Command = Command {
 
 /// Runs MIGRATE for the slots that follow the keyword at argument `keyword`.
 pub(in crate::commands) fn migrate_slots(call: &mut Call<'_>, keyword: usize) -> CommandResult {
-    let myself = myself(call)?;
+    let myself = require_cluster_mode(call)?;
     if !call.args.at(3).is_empty() {
         return Err(CommandError::SYNTAX);
     }
@@ -54,7 +54,7 @@ pub(in crate::commands) fn migrate_slots(call: &mut Call<'_>, keyword: usize) ->
 fn check_migrateslots_permission(call: &Call<'_>) -> CommandResult {
     let equivalent = OwnedRequest::new([b"cluster".as_slice(), b"migrateslots"].into_iter());
     let (args, login) = (equivalent.args(), &call.session.login);
-    let id = table::index().resolve_replayed(args)?;
+    let id = table::index().resolve_with_original_names(args)?;
     match login.access() {
         Access::Full => Ok(()),
         Access::Limited | Access::None => {
@@ -131,7 +131,10 @@ fn find_target(call: &Call<'_>) -> Result<NodeId, CommandError> {
 }
 
 fn mtasks(call: &mut Call<'_>) -> CommandResult {
-    let (myself, active) = (myself(call)?, topology(call)?.migrations().active());
+    let (myself, active) = (
+        require_cluster_mode(call)?,
+        topology(call)?.migrations().active(),
+    );
     let count = active
         .iter()
         .filter(|it| it.source.primary == myself)
@@ -141,7 +144,11 @@ fn mtasks(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn slotstate(call: &mut Call<'_>) -> CommandResult {
-    let (myself, topology, slot) = (myself(call)?, topology(call)?, slot(call.args, 2)?);
+    let (myself, topology, slot) = (
+        require_cluster_mode(call)?,
+        topology(call)?,
+        slot(call.args, 2)?,
+    );
     let mut atomic = topology
         .migrations()
         .active()
@@ -150,7 +157,7 @@ fn slotstate(call: &mut Call<'_>) -> CommandResult {
     let is_moving = atomic.any(|it| [it.source.primary, it.target.primary].contains(&myself))
         || call
             .cluster
-            .slots()
+            .cluster_mode_view()
             .is_some_and(|view| view.routing.is_migrating_or_importing(slot));
     // Garnet's notation: `x` unassigned, `=` stable, `>` migrating, `<` importing.
     let state = match topology.owner(slot).map(|(_, shard)| shard.primary) {

@@ -9,7 +9,7 @@ use almandine_protocol::Reply;
 use super::{new_request, parse_ranges, submit};
 use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::entries::{MUTATION, entry};
-use crate::commands::cluster::{myself, topology};
+use crate::commands::cluster::{require_cluster_mode, topology};
 use crate::commands::{Call, Command, CommandResult};
 
 pub(in crate::commands::cluster) const MIGRATION: Command = Command {
@@ -23,7 +23,7 @@ pub(in crate::commands::cluster) const MIGRATION: Command = Command {
 const UNKNOWN_ARGUMENT: CommandError = CommandError::new("ERR unknown argument");
 
 fn migration(call: &mut Call<'_>) -> CommandResult {
-    let myself = myself(call)?;
+    let myself = require_cluster_mode(call)?;
     if call.args.is(2, "import") {
         import(call, myself)
     } else if call.args.is(2, "status") {

@@ -13,7 +13,7 @@ use almandine_protocol::number::parse_i64;
 use super::{new_request, slots_in, submit};
 use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::entries::{MUTATION, entry};
-use crate::commands::cluster::{myself, show, slot, topology};
+use crate::commands::cluster::{require_cluster_mode, show, slot, topology};
 use crate::commands::{Call, Command, CommandResult};
 
 pub(in crate::commands::cluster) const MIGRATESLOTS: Command = Command {
@@ -44,7 +44,7 @@ pub(in crate::commands::cluster) const CANCELSLOTMIGRATIONS: Command = Command {
 };
 
 fn migrateslots(call: &mut Call<'_>) -> CommandResult {
-    let (myself, args) = (myself(call)?, call.args);
+    let (myself, args) = (require_cluster_mode(call)?, call.args);
     if !topology(call)?.is_primary(myself) {
         return Err(CommandError::new(
             "ERR Slot migration can only be used on primary nodes.",
@@ -135,7 +135,9 @@ fn error(refusal: Refusal) -> CommandError {
 
 fn getslotmigrations(call: &mut Call<'_>) -> CommandResult {
     let topology = topology(call)?;
-    let shard = topology.member(myself(call)?).map(|member| member.shard);
+    let shard = topology
+        .member(require_cluster_mode(call)?)
+        .map(|member| member.shard);
     let own = topology
         .migrations()
         .all()
@@ -179,7 +181,10 @@ fn describe(job: &Migration, is_source: bool) -> ReplyValue {
 }
 
 fn cancelslotmigrations(call: &mut Call<'_>) -> CommandResult {
-    let (myself, active) = (myself(call)?, topology(call)?.migrations().active());
+    let (myself, active) = (
+        require_cluster_mode(call)?,
+        topology(call)?.migrations().active(),
+    );
     let ids: Vec<_> = active
         .iter()
         .filter(|it| it.source.primary == myself)

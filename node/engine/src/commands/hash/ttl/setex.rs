@@ -42,7 +42,7 @@ fn set<'a>(
     let has_passed = matches!(ttl, Some(TtlUpdate::ExpireAt(at)) if at <= call.now_ms);
     for (field, value) in pairs.clone() {
         match ttl {
-            Some(TtlUpdate::Keep) => hash.set_value(field, value, limits, call.rng),
+            Some(TtlUpdate::Keep) => hash.set_keeping_ttl(field, value, limits, call.rng),
             _ => hash.set(field, value, limits, call.rng),
         };
         if let (Some(TtlUpdate::ExpireAt(at)), false) = (ttl, has_passed) {

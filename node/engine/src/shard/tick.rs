@@ -22,6 +22,9 @@ impl Shard {
             return self.resume_script(SCRIPT_SLICE);
         }
         self.tick_settings();
+        for client in self.registries.blocked.due_retries(self.now_ms) {
+            self.retry_blocked(client);
+        }
         self.resume_searches();
         self.start_expiry_cycle();
         // Client and replica buffers can grow without any write.
@@ -65,9 +68,6 @@ impl Shard {
     fn time_out_waiters(&mut self) {
         for client in self.registries.blocked.timed_out(self.now_ms) {
             self.finish_wait(client);
-        }
-        for client in self.registries.blocked.due_retries(self.now_ms) {
-            self.retry_blocked(client);
         }
     }
 

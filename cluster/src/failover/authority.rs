@@ -236,14 +236,14 @@ impl Failover {
         let Some(state) = self.primary_state.as_mut().filter(|it| !it.is_accepted) else {
             return false;
         };
-        let was_waiting = matches!(
+        let was_awaiting_replicas = matches!(
             state.blocked_by,
             Some(Reason::Incomplete | Reason::Unverified)
         );
         state.is_accepted = true;
         self.restart.is_verified = true;
         self.repeat_acceptance();
-        was_waiting
+        was_awaiting_replicas
     }
 
     /// Accepts the data again if needed: a full resync that started before the promotion can flush it after it was

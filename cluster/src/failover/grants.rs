@@ -2,6 +2,8 @@
 //! while a quorum has granted it.
 //!
 //! Grants are not persisted, so a restarted voter waits one grant period before it grants a lease.
+//!
+//! A *fence* is a voter's promise not to renew a primary's lease, given once that lease has expired.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -125,10 +125,10 @@ impl Failover {
             false => Cause::Forced,
         };
         self.forced = Some(Forced { cause, at: now });
-        let was_waiting = is_takeover && self.accept_own_data();
+        let was_awaiting_replicas = is_takeover && self.accept_own_data();
         let is_current = self.log_view.as_ref().is_some_and(|view| view.is_current);
-        self.effects
-            .push(match was_waiting && is_current && self.reaches_quorum() {
+        self.effects.push(
+            match was_awaiting_replicas && is_current && self.reaches_quorum() {
                 true => Effect::Reply {
                     client,
                     outcome: Ok(()),
@@ -138,7 +138,8 @@ impl Failover {
                     is_takeover,
                     is_in_sync: self.advertised_data().is_some_and(|data| data.is_complete),
                 },
-            });
+            },
+        );
     }
 
     /// Whether an operator's TAKEOVER has just promoted this node.

@@ -70,7 +70,7 @@ pub enum Event {
         node: NodeId,
         version: ClusterVersion,
     },
-    /// Persist where the node's data comes from.
+    /// This node has the data of this primary, after a sync or as that primary. Persist which one.
     Synced(Lineage),
 }
 

@@ -61,7 +61,7 @@ pub enum Run<H: 'static> {
     /// With the node's shared state; needs no key.
     Node(H),
     /// On every command thread, with the replies merged. Equivalent to `Keyspace` if there is only one.
-    EveryKeyspace(H),
+    AllKeys(H),
     /// Dispatches to the subcommand named by the second argument.
     Container(&'static [Command<H>]),
     /// Like `Container`, with a handler (run as `Node`) for calls without a subcommand. Used by COMMAND.
@@ -168,7 +168,7 @@ impl<H: Copy> Command<H> {
     pub fn subcommands(&self) -> &'static [Command<H>] {
         match self.run {
             Run::Container(subcommands) | Run::ContainerOr(_, subcommands) => subcommands,
-            Run::Keyspace(_) | Run::Session(_) | Run::Node(_) | Run::EveryKeyspace(_) => &[],
+            Run::Keyspace(_) | Run::Session(_) | Run::Node(_) | Run::AllKeys(_) => &[],
         }
     }
 
@@ -179,7 +179,7 @@ impl<H: Copy> Command<H> {
             Run::Keyspace(handler)
             | Run::Session(handler)
             | Run::Node(handler)
-            | Run::EveryKeyspace(handler)
+            | Run::AllKeys(handler)
             | Run::ContainerOr(handler, _) => Some(handler),
         }
     }

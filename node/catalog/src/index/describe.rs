@@ -30,7 +30,7 @@ impl<H: Copy> Command<H> {
                 Run::Keyspace(_) => Run::Keyspace(()),
                 Run::Session(_) => Run::Session(()),
                 Run::Node(_) => Run::Node(()),
-                Run::EveryKeyspace(_) => Run::EveryKeyspace(()),
+                Run::AllKeys(_) => Run::AllKeys(()),
                 Run::Container(_) => Run::Container(subcommands()),
                 Run::ContainerOr(..) => Run::ContainerOr((), subcommands()),
             },

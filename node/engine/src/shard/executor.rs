@@ -60,7 +60,7 @@ pub(crate) fn execute(call: &mut Call<'_>) -> bool {
         Run::Keyspace(run)
         | Run::Session(run)
         | Run::Node(run)
-        | Run::EveryKeyspace(run)
+        | Run::AllKeys(run)
         | Run::ContainerOr(run, _) => run(call),
         Run::Container(_) => Err(call.command.wrong_arity()),
     };

@@ -171,6 +171,6 @@ pub(super) const CLUSTERSCAN: Command = Command {
         "request_policy:special",
         "response_policy:special",
     ],
-    run: Run::EveryKeyspace(clusterscan),
+    run: Run::AllKeys(clusterscan),
     ..Command::DEFAULTS
 };

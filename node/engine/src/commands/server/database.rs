@@ -183,7 +183,7 @@ pub(super) const DBSIZE: Command = Command {
     summary: "Returns the number of keys in the selected database.",
     complexity: "O(1)",
     tips: &["request_policy:all_shards", "response_policy:agg_sum"],
-    run: Run::EveryKeyspace(dbsize),
+    run: Run::AllKeys(dbsize),
     ..Command::DEFAULTS
 };
 
@@ -203,7 +203,7 @@ pub(super) const FLUSHALL: Command = Command {
         ArgNote::on("flush-type/async").since("4.0.0"),
         ArgNote::on("flush-type/sync").since("6.2.0"),
     ],
-    run: Run::EveryKeyspace(flushall),
+    run: Run::AllKeys(flushall),
     ..Command::DEFAULTS
 };
 
@@ -222,7 +222,7 @@ pub(super) const FLUSHDB: Command = Command {
         ArgNote::on("flush-type/async").since("4.0.0"),
         ArgNote::on("flush-type/sync").since("6.2.0"),
     ],
-    run: Run::EveryKeyspace(flushdb),
+    run: Run::AllKeys(flushdb),
     ..Command::DEFAULTS
 };
 
@@ -237,6 +237,6 @@ pub(super) const SWAPDB: Command = Command {
     summary: "Exchanges the contents of two databases.",
     complexity: "O(N) where N is the number of clients watching or blocked on keys in the two databases",
     args: "index1:integer index2:integer",
-    run: Run::EveryKeyspace(swapdb),
+    run: Run::AllKeys(swapdb),
     ..Command::DEFAULTS
 };

@@ -161,7 +161,7 @@ pub(super) const INFO: Command = Command {
         "request_policy:all_shards",
         "response_policy:special",
     ],
-    run: Run::EveryKeyspace(info),
+    run: Run::AllKeys(info),
     ..Command::DEFAULTS
 };
 

@@ -91,7 +91,7 @@ pub(super) const MEMORY: Command = Command {
                 "request_policy:all_shards",
                 "response_policy:special",
             ],
-            run: Run::EveryKeyspace(memory_doctor),
+            run: Run::AllKeys(memory_doctor),
             ..Command::DEFAULTS
         },
         Command {
@@ -146,7 +146,7 @@ pub(super) const MEMORY: Command = Command {
                 "request_policy:all_shards",
                 "response_policy:special",
             ],
-            run: Run::EveryKeyspace(memory_stats),
+            run: Run::AllKeys(memory_stats),
             ..Command::DEFAULTS
         },
         Command {

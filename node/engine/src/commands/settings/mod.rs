@@ -142,7 +142,7 @@ fn run_locally(call: &mut Call<'_>) -> CommandResult {
     let outer = call.args;
     let command = rights::admit(call, outer.tail(3))?;
     match command.run {
-        Run::Node(run) | Run::Session(run) | Run::EveryKeyspace(run)
+        Run::Node(run) | Run::Session(run) | Run::AllKeys(run)
             if PROPAGATED.contains(&command.name) =>
         {
             call.args = outer.tail(3);

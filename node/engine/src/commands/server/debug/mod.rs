@@ -198,7 +198,7 @@ pub(super) const DEBUG: Command = Command {
     summary: "Groups the subcommands for testing and debugging the server.",
     complexity: "Depends on the subcommand.",
     traits: Traits::SYSTEM.union(Traits::PROTECTED),
-    run: Run::EveryKeyspace(debug),
+    run: Run::AllKeys(debug),
     ..Command::DEFAULTS
 };
 

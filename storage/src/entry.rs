@@ -72,24 +72,24 @@ macro_rules! reprs {
         }
 
         impl Entry {
-            pub(crate) fn new(key: &[u8], value: Value, expire_at: Option<i64>, access: u32) -> Self {
+            pub(crate) fn new(key: &[u8], value: Value, expire_at: Option<i64>, header_bits: u32) -> Self {
                 // SAFETY: each payload's type matches its `Repr`.
                 unsafe {
                     match value {
                         Value::String(bytes) if bytes.len() > INLINE_MAX => {
-                            Entry::with_payload(key, Repr::Big, LongString::Owned(bytes), expire_at, access)
+                            Entry::with_payload(key, Repr::Big, LongString::Owned(bytes), expire_at, header_bits)
                         }
-                        Value::String(bytes) => Entry::string(key, &bytes, expire_at, access),
-                        Value::Text(bytes) => Entry::text(key, &bytes, expire_at, access),
-                        Value::Edited(bytes) => Entry::raw(key, bytes, expire_at, access),
+                        Value::String(bytes) => Entry::string(key, &bytes, expire_at, header_bits),
+                        Value::Text(bytes) => Entry::text(key, &bytes, expire_at, header_bits),
+                        Value::Edited(bytes) => Entry::raw(key, bytes, expire_at, header_bits),
                         Value::Shared(bytes) if bytes.len() <= INLINE_MAX => {
-                            Entry::string(key, &bytes, expire_at, access)
+                            Entry::string(key, &bytes, expire_at, header_bits)
                         }
                         Value::Shared(bytes) => {
-                            Entry::with_payload(key, Repr::Big, LongString::Shared(bytes), expire_at, access)
+                            Entry::with_payload(key, Repr::Big, LongString::Shared(bytes), expire_at, header_bits)
                         }
                         $(Value::$name(value) => {
-                            Entry::with_payload(key, Repr::$name, value, expire_at, access)
+                            Entry::with_payload(key, Repr::$name, value, expire_at, header_bits)
                         })*
                     }
                 }
@@ -183,41 +183,57 @@ unsafe impl Record for Entry {
 
 impl Entry {
     /// Creates a string entry, integer-encoded if `bytes` is a canonical decimal.
-    pub(crate) fn string(key: &[u8], bytes: &[u8], expire_at: Option<i64>, access: u32) -> Self {
+    pub(crate) fn string(
+        key: &[u8],
+        bytes: &[u8],
+        expire_at: Option<i64>,
+        header_bits: u32,
+    ) -> Self {
         match canonical_int(bytes) {
-            Some(n) => Entry::int(key, n, expire_at, access),
-            None => Entry::text(key, bytes, expire_at, access),
+            Some(n) => Entry::int(key, n, expire_at, header_bits),
+            None => Entry::text(key, bytes, expire_at, header_bits),
         }
     }
 
     /// Creates a string entry that is never integer-encoded.
-    pub(crate) fn text(key: &[u8], bytes: &[u8], expire_at: Option<i64>, access: u32) -> Self {
+    pub(crate) fn text(key: &[u8], bytes: &[u8], expire_at: Option<i64>, header_bits: u32) -> Self {
         if bytes.len() > INLINE_MAX {
-            Entry::new(key, Value::String(bytes.to_vec()), expire_at, access)
+            Entry::new(key, Value::String(bytes.to_vec()), expire_at, header_bits)
         } else {
-            Entry::inline(key, bytes, bytes.len() > EMBSTR_MAX, expire_at, access)
+            Entry::inline(key, bytes, bytes.len() > EMBSTR_MAX, expire_at, header_bits)
         }
     }
 
-    pub(crate) fn int(key: &[u8], n: i64, expire_at: Option<i64>, access: u32) -> Self {
-        let entry = Entry::allocate(key, Repr::Int, 0, expire_at, access);
+    pub(crate) fn int(key: &[u8], n: i64, expire_at: Option<i64>, header_bits: u32) -> Self {
+        let entry = Entry::allocate(key, Repr::Int, 0, expire_at, header_bits);
         // SAFETY: the payload of `Repr::Int` is an i64.
         unsafe { entry.payload().cast::<i64>().write(n) };
         entry
     }
 
     /// Creates a string entry with the `raw` encoding, as after an in-place edit.
-    pub(crate) fn raw(key: &[u8], bytes: Vec<u8>, expire_at: Option<i64>, access: u32) -> Self {
+    pub(crate) fn raw(
+        key: &[u8],
+        bytes: Vec<u8>,
+        expire_at: Option<i64>,
+        header_bits: u32,
+    ) -> Self {
         if bytes.len() > INLINE_MAX {
-            Entry::new(key, Value::String(bytes), expire_at, access)
+            Entry::new(key, Value::String(bytes), expire_at, header_bits)
         } else {
-            Entry::inline(key, &bytes, true, expire_at, access)
+            Entry::inline(key, &bytes, true, expire_at, header_bits)
         }
     }
 
-    fn inline(key: &[u8], bytes: &[u8], raw: bool, expire_at: Option<i64>, access: u32) -> Self {
+    fn inline(
+        key: &[u8],
+        bytes: &[u8],
+        raw: bool,
+        expire_at: Option<i64>,
+        header_bits: u32,
+    ) -> Self {
         let repr = if raw { Repr::Raw } else { Repr::Embstr };
-        let entry = Entry::allocate(key, repr, bytes.len(), expire_at, access);
+        let entry = Entry::allocate(key, repr, bytes.len(), expire_at, header_bits);
         // SAFETY: the block has space for the value after the key.
         unsafe {
             entry
@@ -234,10 +250,10 @@ impl Entry {
         repr: Repr,
         value: T,
         expire_at: Option<i64>,
-        access: u32,
+        header_bits: u32,
     ) -> Self {
         debug_assert_eq!(repr.payload_size(), size_of::<T>());
-        let entry = Entry::allocate(key, repr, 0, expire_at, access);
+        let entry = Entry::allocate(key, repr, 0, expire_at, header_bits);
         // SAFETY: the caller guarantees the payload type.
         unsafe { entry.payload().cast::<T>().write(value) };
         entry
@@ -249,7 +265,7 @@ impl Entry {
         repr: Repr,
         inline: usize,
         expire_at: Option<i64>,
-        access: u32,
+        header_bits: u32,
     ) -> Self {
         let key_len = u32::try_from(key.len()).expect("the protocol limits keys to 512 MiB");
         let layout = layout(repr, key.len(), inline, expire_at.is_some());
@@ -261,7 +277,7 @@ impl Entry {
             };
             block
                 .cast::<u32>()
-                .write((access & INHERITED) | u32::from(repr as u8) << REPR_SHIFT | has_ttl);
+                .write((header_bits & INHERITED) | u32::from(repr as u8) << REPR_SHIFT | has_ttl);
             block.cast::<u32>().add(1).write(key_len);
             if let Some(at) = expire_at {
                 block.cast::<i64>().add(1).write(at);

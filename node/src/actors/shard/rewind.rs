@@ -30,6 +30,7 @@ impl Handler<Rewind> for ShardActor {
             // The undone writes must have been copied to the `quarantine/` directory.
             self.check_preserved(Some(rewind.preserved))?;
             shard.start_batch(Moment::now());
+            // If only heartbeats are undone, the keys stay.
             if rewind.undone == Undone::Writes {
                 shard.unload();
             }

@@ -75,6 +75,11 @@ impl Slot {
         (0..SLOTS as u16).map(Slot)
     }
 
+    /// Returns the slots of `range` in ascending order.
+    pub fn in_range(range: RangeInclusive<Slot>) -> impl Iterator<Item = Slot> {
+        (range.start().0..=range.end().0).map(Slot)
+    }
+
     /// Returns the slot as an index into an array of length [`SLOTS`].
     #[inline]
     pub fn index(self) -> usize {

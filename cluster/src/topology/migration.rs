@@ -135,6 +135,11 @@ impl Migration {
         self.source.shard == shard || self.target.shard == shard
     }
 
+    /// Whether `node` is the primary of the source or of the target.
+    pub fn has_primary(&self, node: NodeId) -> bool {
+        self.source.primary == node || self.target.primary == node
+    }
+
     /// Whether the migration has not ended.
     pub fn is_active(&self) -> bool {
         matches!(
@@ -176,6 +181,11 @@ impl Migrations {
     /// Returns the active migrations and then the past ones, each newest first.
     pub fn all(&self) -> impl Iterator<Item = &Migration> {
         self.active.iter().rev().chain(&self.history)
+    }
+
+    /// Returns the active or past migration `id`.
+    pub fn get(&self, id: MigrationId) -> Option<&Migration> {
+        self.all().find(|it| it.id == id)
     }
 
     /// Returns the migration of `attempt`, if that attempt is running.
@@ -325,7 +335,7 @@ impl Topology {
             ref slots,
             target,
         } = *request;
-        if self.migrations().all().any(|it| it.id == id) {
+        if self.migrations().get(id).is_some() {
             return Ok(());
         }
         let source = self.sole_owner(slots)?;

@@ -126,8 +126,7 @@ impl View<'_> {
             info_fields.push((name(""), counts.iter().map(|(_, count)| count).sum()));
         }
         let migrations = self.topology.migrations().active().iter();
-        let own =
-            migrations.filter(|it| [it.source.primary, it.target.primary].contains(&self.myself));
+        let own = migrations.filter(|it| it.has_primary(self.myself));
         let dropped = traffic.links_dropped;
         info_fields.push(("total_cluster_links_buffer_limit_exceeded".into(), dropped));
         info_fields.push((

@@ -14,6 +14,13 @@ impl CommandError {
     /// The key holds another type.
     pub const WRONG_TYPE: CommandError =
         CommandError::new("WRONGTYPE Operation against a key holding the wrong kind of value");
+    /// A write on a replica, or on a primary without a lease (the Raft voters' time-limited permission to act as
+    /// primary).
+    pub const READ_ONLY: CommandError =
+        CommandError::new("READONLY You can't write against a read only replica.");
+    /// The node is still loading its dataset.
+    pub const LOADING: CommandError =
+        CommandError::new("LOADING Redis is loading the dataset in memory");
     /// Unknown or conflicting options.
     pub const SYNTAX: CommandError = CommandError::new("ERR syntax error");
     /// Not a 64-bit integer.

@@ -24,11 +24,6 @@ use crate::commands::{Command, table};
 use crate::replication::Upstream;
 use crate::scripting::busy_text;
 
-/// The reply to a write on a replica, or on a primary without a lease (the Raft voters' time-limited permission to act
-/// as primary).
-pub(super) const READONLY: CommandError =
-    CommandError::new("READONLY You can't write against a read only replica.");
-
 impl Shard {
     /// Checks whether the client may run this command now.
     ///
@@ -90,9 +85,7 @@ impl Shard {
             return Err(CommandError::new(busy_text(running.dialect)));
         }
         if self.phase != Phase::Serving && !flags.contains(Flags::LOADING) {
-            return Err(CommandError::new(
-                "LOADING Redis is loading the dataset in memory",
-            ));
+            return Err(CommandError::LOADING);
         }
         // A barrier is a reason why the node cannot serve linearizable reads at the moment.
         match self.consistency.barrier {
@@ -166,7 +159,7 @@ impl Shard {
         }
         let is_readonly = self.role.is_replica() && self.params.replica_read_only;
         if is_readonly || self.cluster.rejects_writes {
-            return Err(READONLY);
+            return Err(CommandError::READ_ONLY);
         }
         Ok(())
     }

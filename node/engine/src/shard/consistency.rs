@@ -12,7 +12,7 @@
 use almandine_catalog::{Args, CommandError, Flags, Traits};
 use almandine_cluster::view::{Down, Redirection};
 
-use super::admission::{READONLY, has_any_flag};
+use super::admission::has_any_flag;
 use super::{Journalled, Shard};
 use crate::clients::session::Session;
 use crate::cluster::ClusterView;
@@ -206,7 +206,7 @@ impl Shard {
                 Err(redirection_error(Redirection::Down(Down::Cluster), false))
             }
             // Client libraries look for another primary when they see this error.
-            ReadBarrier::NoLease if may_write => Err(READONLY),
+            ReadBarrier::NoLease if may_write => Err(CommandError::READ_ONLY),
             ReadBarrier::NoLease => Err(NO_LEASE),
             ReadBarrier::UnconfirmedWrites => Err(UNCONFIRMED),
             ReadBarrier::GroupReplica if session.is_readonly => Ok(()),
@@ -216,7 +216,11 @@ impl Shard {
             ReadBarrier::GroupReplica if session.has_seen_primary => {
                 // Close the connection, or the client would assume that later replies also come from the primary.
                 session.closing = true;
-                Err(if may_write { READONLY } else { NOT_PRIMARY })
+                Err(if may_write {
+                    CommandError::READ_ONLY
+                } else {
+                    NOT_PRIMARY
+                })
             }
             ReadBarrier::GroupReplica => Ok(()),
         }

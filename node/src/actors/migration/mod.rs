@@ -195,7 +195,7 @@ impl Transfers {
 
     fn log(&self, attempt: Attempt) {
         let topology = self.views.borrow().topology.clone();
-        let Some(it) = topology.migrations().all().find(|it| it.id == attempt.id) else {
+        let Some(it) = topology.migrations().get(attempt.id) else {
             return;
         };
         let (source, target) = (

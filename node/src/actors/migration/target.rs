@@ -97,8 +97,8 @@ fn save_imported_keys(transfers: &Transfers, attempt: Attempt) {
     );
     let is_completed = topology
         .migrations()
-        .all()
-        .any(|it| it.id == attempt.id && matches!(it.phase, MigrationPhase::Completed { .. }));
+        .get(attempt.id)
+        .is_some_and(|it| matches!(it.phase, MigrationPhase::Completed { .. }));
     if is_completed && !params.appendonly && !params.save.is_empty() {
         transfers
             .node

@@ -29,6 +29,8 @@ mod slots;
 mod tests;
 mod usage;
 
+use std::ops::RangeInclusive;
+
 use almandine_catalog::{Args, CommandError};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::Slot;
@@ -39,7 +41,8 @@ pub use self::entries::COMMANDS;
 use super::{Call, CommandResult};
 use crate::cluster::errors::refusal_error;
 
-const DISABLED: CommandError = CommandError::new("ERR This instance has cluster support disabled");
+pub(super) const DISABLED: CommandError =
+    CommandError::new("ERR This instance has cluster support disabled");
 const NOT_A_SLOT: CommandError = CommandError::new("ERR Invalid or out of range slot");
 
 /// Returns this node's ID, or an error outside cluster mode.
@@ -87,4 +90,15 @@ fn slot(args: Args<'_>, i: usize) -> Result<Slot, CommandError> {
     number
         .and_then(|number| Slot::try_from(number).ok())
         .ok_or(NOT_A_SLOT)
+}
+
+/// Parses arguments `i` and `i + 1` as the first and the last slot of a range.
+fn slot_range(args: Args<'_>, i: usize) -> Result<RangeInclusive<Slot>, CommandError> {
+    let (from, to) = (slot(args, i)?, slot(args, i + 1)?);
+    if from > to {
+        return Err(CommandError::text(format!(
+            "ERR start slot number {from} is greater than end slot number {to}"
+        )));
+    }
+    Ok(from..=to)
 }

@@ -6,7 +6,8 @@ use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{Change, EmptyShardPolicy, SlotOperation};
 
 use super::{
-    parse_node_id, propose, refusal_error, require_cluster_mode, slot, topology, unknown_node,
+    parse_node_id, propose, refusal_error, require_cluster_mode, slot, slot_range, topology,
+    unknown_node,
 };
 use crate::commands::{Call, CommandResult};
 
@@ -56,20 +57,12 @@ fn parse_ranges(call: &Call<'_>) -> Result<Vec<Slot>, CommandError> {
     }
     let mut bounds = Vec::new();
     for i in (2..call.args.len()).step_by(2) {
-        let (from, to) = (slot(call.args, i)?, slot(call.args, i + 1)?);
-        if from > to {
-            return Err(CommandError::text(format!(
-                "ERR start slot number {from} is greater than end slot number {to}"
-            )));
-        }
-        bounds.push(from..=to);
+        bounds.push(slot_range(call.args, i)?);
     }
-    let within =
-        |range| Slot::all().filter(move |slot| std::ops::RangeInclusive::contains(&range, slot));
     // Bound the allocation: a list with more entries than there are slots already contains a duplicate to report.
     Ok(bounds
         .into_iter()
-        .flat_map(within)
+        .flat_map(Slot::in_range)
         .take(almandine_cluster::slot::SLOTS + 1)
         .collect())
 }

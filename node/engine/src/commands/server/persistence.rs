@@ -25,9 +25,7 @@ fn save(call: &mut Call<'_>) -> CommandResult {
 /// are not.
 pub(super) fn require_dataset(call: &Call<'_>) -> CommandResult {
     match call.services.lacks_dataset() {
-        true => Err(CommandError::new(
-            "LOADING Redis is loading the dataset in memory",
-        )),
+        true => Err(CommandError::LOADING),
         false => Ok(()),
     }
 }

@@ -120,9 +120,7 @@ pub(super) fn delete_roles(call: &mut Call<'_>, args: Args<'_>, stored: &Setting
 /// taken effect locally; a replica, for example, receives libraries through replication.
 fn check_primary(call: &Call<'_>) -> Result<(), CommandError> {
     if call.cluster.lacks_lease() {
-        return Err(CommandError::new(
-            "READONLY You can't write against a read only replica.",
-        ));
+        return Err(CommandError::READ_ONLY);
     }
     if call
         .cluster

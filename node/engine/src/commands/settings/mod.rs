@@ -23,10 +23,10 @@ use almandine_cluster::topology::{
 pub use self::apply::apply_at_startup;
 pub(super) use self::apply::overlay_acl_file;
 pub(crate) use self::apply::{apply_accounts, apply_parameter};
+use super::cluster::DISABLED;
 use super::{Call, Command, CommandResult, Run};
 use crate::cluster::errors::refusal_error;
 
-const DISABLED: CommandError = CommandError::new("ERR This instance has cluster support disabled");
 const UNSUPPORTED: CommandError =
     CommandError::new("ERR This command cannot be used with CLUSTER SETTINGS. Try CLUSTER HELP.");
 
@@ -117,9 +117,7 @@ pub(super) fn change(call: &mut Call<'_>, command: &str, args: Args<'_>) -> Comm
 fn propose(call: &mut Call<'_>, update: SettingsUpdate) -> CommandResult {
     // The command thread receives no results of Raft proposals while it loads the dataset, so fail instead of waiting.
     if call.services.persistence().is_loading() {
-        return Err(CommandError::new(
-            "LOADING Redis is loading the dataset in memory",
-        ));
+        return Err(CommandError::LOADING);
     }
     call.cluster
         .propose(Change::Settings(update))

@@ -6,7 +6,7 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{Address, MigrationChange};
 
-use super::{new_request, slots_in, submit};
+use super::{new_request, submit};
 use crate::acl::{Access, Request};
 use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::entries::{ADMIN, entry};
@@ -88,7 +88,7 @@ fn parse_slots(call: &Call<'_>, keyword: usize) -> Result<SlotSet, CommandError>
         if range.is_empty() {
             return Err(CommandError::SYNTAX);
         }
-        if let Some(slot) = slots_in(&range).find(|&slot| !slots.insert(slot)) {
+        if let Some(slot) = Slot::in_range(range).find(|&slot| !slots.insert(slot)) {
             return Err(CommandError::text(format!(
                 "ERR Slot {slot} specified multiple times."
             )));
@@ -154,7 +154,7 @@ fn slotstate(call: &mut Call<'_>) -> CommandResult {
         .active()
         .iter()
         .filter(|it| it.slots.contains(slot));
-    let is_moving = atomic.any(|it| [it.source.primary, it.target.primary].contains(&myself))
+    let is_moving = atomic.any(|it| it.has_primary(myself))
         || call
             .cluster
             .cluster_mode_view()

@@ -6,8 +6,6 @@ pub(in crate::commands) mod garnet;
 mod redis;
 mod valkey;
 
-use std::ops::RangeInclusive;
-
 use almandine_catalog::CommandError;
 use almandine_cluster::id::{MigrationId, NodeId};
 use almandine_cluster::refusal::Refusal;
@@ -18,7 +16,7 @@ pub(super) use self::flush::{FLUSHSLOT, TRIMSLOTS};
 pub(super) use self::garnet::{MTASKS, SLOTSTATE};
 pub(super) use self::redis::MIGRATION;
 pub(super) use self::valkey::{CANCELSLOTMIGRATIONS, GETSLOTMIGRATIONS, MIGRATESLOTS};
-use super::slot;
+use super::slot_range;
 use crate::cluster::errors::refusal_error;
 use crate::commands::Call;
 
@@ -35,22 +33,12 @@ fn submit(call: &mut Call<'_>, change: MigrationChange) -> Result<(), Refusal> {
         .map(drop)
 }
 
-fn slots_in(range: &RangeInclusive<Slot>) -> impl Iterator<Item = Slot> {
-    (u16::from(*range.start())..=u16::from(*range.end()))
-        .filter_map(|slot| Slot::try_from(slot).ok())
-}
-
 /// Parses the pairs of slots from argument `first` on, with Redis's errors. Their number must be even.
 fn parse_ranges(call: &Call<'_>, first: usize) -> Result<SlotSet, CommandError> {
     let mut slots = SlotSet::default();
     for i in (first..call.args.len()).step_by(2) {
-        let (from, to) = (slot(call.args, i)?, slot(call.args, i + 1)?);
-        if from > to {
-            return Err(CommandError::text(format!(
-                "ERR start slot number {from} is greater than end slot number {to}"
-            )));
-        }
-        if let Some(repeated) = slots_in(&(from..=to)).find(|&slot| !slots.insert(slot)) {
+        let range = slot_range(call.args, i)?;
+        if let Some(repeated) = Slot::in_range(range).find(|&slot| !slots.insert(slot)) {
             return Err(refusal_error(Refusal::SlotRepeated(repeated)));
         }
     }

@@ -76,10 +76,7 @@ fn import(call: &mut Call<'_>, myself: NodeId) -> CommandResult {
 fn select(call: &Call<'_>, myself: NodeId) -> Result<Vec<Migration>, CommandError> {
     let (args, all) = (call.args, topology(call)?.migrations().all());
     match args.len() {
-        4 if args.is(3, "all") => Ok(all
-            .filter(|it| [it.source.primary, it.target.primary].contains(&myself))
-            .cloned()
-            .collect()),
+        4 if args.is(3, "all") => Ok(all.filter(|it| it.has_primary(myself)).cloned().collect()),
         5 if args.is(3, "id") => Ok(all
             .filter(|it| it.id.to_hex().as_bytes() == args.at(4))
             .cloned()

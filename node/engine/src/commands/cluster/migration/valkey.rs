@@ -10,7 +10,7 @@ use almandine_cluster::topology::{Migration, MigrationChange, MigrationPhase};
 use almandine_cluster::view::ReplyValue;
 use almandine_protocol::number::parse_i64;
 
-use super::{new_request, slots_in, submit};
+use super::{new_request, submit};
 use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::entries::{MUTATION, entry};
 use crate::commands::cluster::{require_cluster_mode, show, slot, topology};
@@ -85,7 +85,7 @@ fn parse_slotsrange(args: Args<'_>, i: &mut usize) -> Result<SlotSet, CommandErr
                 "ERR Start slot number {from} is greater than end slot number {to}."
             )));
         }
-        let repeated = slots_in(&(from..=to)).find(|&slot| !slots.insert(slot));
+        let repeated = Slot::in_range(from..=to).find(|&slot| !slots.insert(slot));
         if let Some(previous) =
             repeated.and_then(|slot| ranges.iter().find(|range| range.contains(&slot)))
         {

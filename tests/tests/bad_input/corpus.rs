@@ -392,7 +392,7 @@ fn hello() -> Vec<Case> {
         ),
     ]);
     cases.extend([
-        stays_open(&b"AUTH a b\r\n"[..], WRONG_PASSWORD).except(DROPS_AUTH_ERROR),
+        stays_open(&b"AUTH a b\r\n"[..], WRONG_PASSWORD),
         case(
             request(&[b"AUTH", &[b'a'; 100_000], b"b"]),
             WRONG_PASSWORD.as_bytes(),
@@ -401,7 +401,7 @@ fn hello() -> Vec<Case> {
         case(&b"QUIT\r\nPING\r\n"[..], &b"+OK\r\n"[..], EndState::Closes),
         case(&b"QUIT now\r\n"[..], &b"+OK\r\n"[..], EndState::Closes),
     ]);
-    cases
+    exempt_auth_errors(cases)
 }
 
 /// Empty requests before and after regular ones (CVE-2026-27623).
@@ -489,6 +489,11 @@ pub(crate) fn unauthenticated() -> Vec<Case> {
         case(&b"QUIT\r\n"[..], &b"+OK\r\n"[..], EndState::Closes),
         case(&b"POST /\r\n"[..], &b""[..], EndState::Dropped),
     ]);
+    exempt_auth_errors(cases)
+}
+
+/// Redis 8 drops WRONGPASS if it reads the request together with the preceding PING, which depends on scheduling.
+fn exempt_auth_errors(mut cases: Vec<Case>) -> Vec<Case> {
     for case in &mut cases {
         if case.reply == WRONG_PASSWORD.as_bytes() {
             case.except = DROPS_AUTH_ERROR;

@@ -97,8 +97,8 @@ impl Machine {
         self.engine.is_leader()
     }
 
-    /// Maps a Raft ID to its node. The topology is ignored before the first snapshot, because its Raft IDs belong to
-    /// the previous log.
+    /// Maps a Raft ID to its node. A node that joins another cluster discards its log, but keeps its old topology until
+    /// the leader's snapshot arrives. The Raft IDs in that topology are obsolete, so it is ignored meanwhile.
     pub(super) fn node_of(&self, id: RaftId) -> Option<NodeId> {
         let member = self.topology().member_by_raft_id(id);
         let node = member.map(|(node, _)| node);

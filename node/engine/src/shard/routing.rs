@@ -286,7 +286,7 @@ impl Shard {
             .cluster
             .refresh(self.node.cluster.as_ref(), self.node.mode().is_cluster());
         if !self.partition.is_first() || !self.cluster.is_cluster() {
-            // Only the first command thread cleans up, after reclaiming all slots. A group has nothing to clean up.
+            // Keys of lost slots are deleted by the first command thread only. A group never loses slots.
             return;
         }
         if let Some(view) = self.cluster.cluster_mode_view.clone() {
@@ -294,9 +294,9 @@ impl Shard {
         }
         if let (Some(before), Some(current)) = (before, &self.cluster.cluster_mode_view)
             && !Arc::ptr_eq(&before.topology, &current.topology)
-// The count drops if a forced failover has discarded a migration's Raft entry. The slots then return to the source, but
-// only the target has their keys, so it must not delete them.
-&& before.topology.migrations().completed() <= current.topology.migrations().completed()
+            // CLUSTER FAILOVER TAKEOVER restarts the Raft log from one node's state, which may lack a completed
+            // migration. The count then drops and the slots return to the source, but only the target has their keys.
+            && before.topology.migrations().completed() <= current.topology.migrations().completed()
         {
             let mut lost = std::mem::take(&mut self.cluster.lost_slots);
             lost.union_with(before.routing.owned_slots());

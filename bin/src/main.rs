@@ -20,6 +20,7 @@ mod manual;
 mod pid_file;
 mod signals;
 mod supervisor;
+mod tasks;
 
 use std::hash::{BuildHasher, RandomState};
 use std::panic;
@@ -62,6 +63,8 @@ fn main() -> ExitCode {
         return dev::run(args);
     } else if let Some(name) = args.next_if(|word| manual::NAMES.iter().any(|name| word == name)) {
         return manual::print(&name, args);
+    } else if args.peek().is_some_and(|word| tasks::exists(word)) {
+        return tasks::run();
     }
     match cli::parse(args, environment) {
         Ok(config) => run(config),

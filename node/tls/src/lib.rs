@@ -7,12 +7,14 @@
 //!                    ├── algorithms.rs     versions, ciphers and groups by OpenSSL name
 //!                    ├── peers.rs          certificate verification and selection
 //!                    └── session_cache.rs  session resumption
+//!   client.rs: TLS for the operator subcommands
 //! ```
 //!
 //! Architecture invariant: no sockets, threads or timers. The owner of the connection performs all I/O.
 
 mod algorithms;
 mod certificate;
+mod client;
 mod credentials;
 mod files;
 mod peers;
@@ -22,6 +24,7 @@ mod session_cache;
 use std::fmt;
 
 pub use self::certificate::{CertificateInfo, SubjectNames};
+pub use self::client::{ClientFiles, ClientTls};
 pub use self::credentials::{Credentials, Tls};
 pub use self::session::{Received, Session};
 

@@ -29,6 +29,7 @@ const DEPENDENCIES: &[Dependency] = &[
         "actix_rt",
         &["node/src/actors/", "node/src/lib.rs", "bin/src/signals.rs"],
     ),
+    dependency("anyhow", &["node/admin/src/"]),
     dependency(
         "arc_swap",
         &[
@@ -52,6 +53,8 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "bin/src/cli.rs",
             "bin/src/garnet.rs",
+            "bin/src/tasks.rs",
+            "node/admin/src/",
             "bin/src/manual.rs",
             "bin/src/dev/flags.rs",
             "bin/src/drill/flags.rs",
@@ -59,6 +62,9 @@ const DEPENDENCIES: &[Dependency] = &[
     ),
     dependency("clap_complete", &["bin/src/manual.rs"]),
     dependency("clap_mangen", &["bin/src/manual.rs"]),
+    dependency("comfy_table", &["node/admin/src/output.rs"]),
+    dependency("indicatif", &["node/admin/src/"]),
+    dependency("ratatui", &["node/admin/src/top/"]),
     dependency(
         "crc",
         &[
@@ -90,6 +96,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "sha2",
         &[
+            "node/admin/src/",
             "node/src/actors/bus/",
             "node/catalog/src/params/password.rs",
             "node/engine/src/monitoring/page.rs",
@@ -160,8 +167,19 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("rmp_serde", &["cluster/src/raft/state.rs"]),
     // TLS is confined to one package.
     dependency("rustls", &["node/tls/src/"]),
-    dependency("serde", &["cluster/src/", "node/engine/src/monitoring/"]),
-    dependency("serde_json", &["node/engine/src/monitoring/"]),
+    dependency("rustls_native_certs", &["node/tls/src/client.rs"]),
+    dependency(
+        "serde",
+        &[
+            "node/admin/src/",
+            "cluster/src/",
+            "node/engine/src/monitoring/",
+        ],
+    ),
+    dependency(
+        "serde_json",
+        &["node/admin/src/", "node/engine/src/monitoring/"],
+    ),
     dependency(
         "sha1_smol",
         &[
@@ -297,6 +315,7 @@ const PACKAGES: &[&str] = &[
     "bin",
     "cluster",
     "node",
+    "node/admin",
     "node/catalog",
     "node/engine",
     "node/lua",

@@ -202,7 +202,14 @@ pub(super) fn voters(call: &mut Call<'_>) -> CommandResult {
             "spare-voters",
             (observations.availability.spare_voters as u64).into(),
         ),
-        ("members", members(cluster_view, &observations)),
+        (
+            "members",
+            members(
+                cluster_view,
+                &observations,
+                call.session.client.tls.is_some(),
+            ),
+        ),
     ]);
     write(&mut call.reply, &value);
     Ok(())
@@ -401,14 +408,14 @@ const HELP: &[(&str, &[&str])] = &[
 
 /// Describes each member on one line. Operators of a replication group (Raft failover without cluster mode), which has
 /// no CLUSTER NODES, find node IDs here.
-fn members(view: &ClusterView, observations: &Observations) -> ReplyValue {
+fn members(view: &ClusterView, observations: &Observations, over_tls: bool) -> ReplyValue {
     let lines = view.topology.members().iter().map(|(node, member)| {
         let ip = member
             .address
             .ip
             .map(|ip| ip.to_string())
             .unwrap_or_default();
-        let port = member.address.port_for(false);
+        let port = member.address.port_for(over_tls);
         let role = match view.topology.role(*node) {
             Some(Role::Primary(_)) => "primary",
             Some(Role::Replica(_)) => "replica",

@@ -1,0 +1,171 @@
+//! A blocking RESP2 connection.
+
+use std::fmt;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use almandine_protocol::{Value, write_request};
+use almandine_tls::ClientTls;
+use anyhow::{Context, Error, Result, anyhow};
+
+use super::{Address, Fields};
+
+const READ_SIZE: usize = 64 * 1024;
+const LINE_MAX: u64 = 64 * 1024;
+const DEPTH_MAX: usize = 16;
+
+/// The text of an error reply.
+#[derive(Debug)]
+pub(crate) struct ErrorReply(pub(crate) String);
+
+impl ErrorReply {
+    /// Returns the reply that caused `error`, or `None` if the server did not reply.
+    pub(crate) fn of(error: &Error) -> Option<&str> {
+        error
+            .downcast_ref::<ErrorReply>()
+            .map(|reply| reply.0.as_str())
+    }
+}
+
+impl fmt::Display for ErrorReply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0.starts_with("NOAUTH") {
+            true => write!(f, "{} Set REDISCLI_AUTH or pass --password.", self.0),
+            false => f.write_str(&self.0),
+        }
+    }
+}
+
+impl std::error::Error for ErrorReply {}
+
+trait Stream: Read + Write + Send {}
+
+impl<S: Read + Write + Send> Stream for S {}
+
+/// A connection to one node. It is unusable after any failure other than an [`ErrorReply`].
+pub(crate) struct Connection {
+    stream: BufReader<Box<dyn Stream>>,
+    /// The socket under `stream`, for setting timeouts.
+    socket: TcpStream,
+    address: Address,
+}
+
+impl Connection {
+    pub(super) fn new(
+        socket: TcpStream,
+        address: &Address,
+        tls: Option<&ClientTls>,
+    ) -> io::Result<Connection> {
+        socket.set_nodelay(true)?;
+        let stream: Box<dyn Stream> = match tls {
+            Some(tls) => Box::new(tls.wrap(socket.try_clone()?, &address.host)?),
+            None => Box::new(socket.try_clone()?),
+        };
+        Ok(Connection {
+            stream: BufReader::with_capacity(READ_SIZE, stream),
+            socket,
+            address: address.clone(),
+        })
+    }
+
+    pub(crate) fn address(&self) -> &Address {
+        &self.address
+    }
+
+    /// Sets how long a read or a write may make no progress.
+    pub(crate) fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
+        self.socket.set_read_timeout(Some(timeout))?;
+        self.socket.set_write_timeout(Some(timeout))
+    }
+
+    /// Runs a command. An error reply becomes an [`ErrorReply`].
+    pub(crate) fn call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<Value> {
+        let mut request = Vec::new();
+        write_request(args.iter().map(AsRef::as_ref), &mut request);
+        self.send(&request)?;
+        match self.receive()? {
+            Value::Error(text) => Err(Error::new(ErrorReply(
+                String::from_utf8_lossy(&text).into_owned(),
+            ))
+            .context(format!("{} replied", self.address))),
+            reply => Ok(reply),
+        }
+    }
+
+    /// Runs a command that returns a string.
+    pub(crate) fn text(&mut self, args: &[&str]) -> Result<String> {
+        self.call(args)?.text().with_context(|| {
+            format!(
+                "{} sent an unexpected reply to {}",
+                self.address,
+                args.join(" ")
+            )
+        })
+    }
+
+    /// Runs a command that returns `name:value` lines.
+    pub(crate) fn fields(&mut self, args: &[&str]) -> Result<Fields> {
+        Ok(Fields::parse(&self.text(args)?))
+    }
+
+    /// Sends encoded requests.
+    pub(crate) fn send(&mut self, requests: &[u8]) -> Result<()> {
+        let stream = self.stream.get_mut();
+        stream
+            .write_all(requests)
+            .and_then(|()| stream.flush())
+            .map_err(|error| self.describe(&error))
+    }
+
+    /// Reads the next reply, which may be an error reply.
+    pub(crate) fn receive(&mut self) -> Result<Value> {
+        read_reply(&mut self.stream, 0).map_err(|error| self.describe(&error))
+    }
+
+    fn describe(&self, error: &io::Error) -> Error {
+        let address = &self.address;
+        match error.kind() {
+            ErrorKind::WouldBlock | ErrorKind::TimedOut => {
+                anyhow!("{address} did not reply in time")
+            }
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
+                anyhow!("{address} closed the connection")
+            }
+            _ => anyhow!("{address}: {error}"),
+        }
+    }
+}
+
+/// Decodes while reading. `almandine_protocol::decode` would start over after each read, which is too slow for large
+/// replies.
+fn read_reply(input: &mut impl BufRead, depth: usize) -> io::Result<Value> {
+    let invalid = || io::Error::other("the reply is not RESP; check the port and the TLS flags");
+    let mut line = Vec::new();
+    if input.take(LINE_MAX).read_until(b'\n', &mut line)? == 0 {
+        return Err(ErrorKind::UnexpectedEof.into());
+    }
+    let [kind, text @ .., b'\r', b'\n'] = line.as_slice() else {
+        return Err(invalid());
+    };
+    match (kind, almandine_protocol::number::parse_i64(text)) {
+        (b'+', _) => Ok(Value::Simple(text.to_vec())),
+        (b'-', _) => Ok(Value::Error(text.to_vec())),
+        (b':', Some(number)) => Ok(Value::Integer(number)),
+        (b'$', Some(-1)) => Ok(Value::NilBulk),
+        (b'*', Some(-1)) => Ok(Value::NilArray),
+        (b'$', Some(length @ 0..)) => {
+            let (mut bytes, mut end) = (Vec::with_capacity(READ_SIZE.min(length as usize)), [0; 2]);
+            input.take(length.unsigned_abs()).read_to_end(&mut bytes)?;
+            input.read_exact(&mut end)?;
+            (end == *b"\r\n")
+                .then_some(Value::Bulk(bytes))
+                .ok_or_else(invalid)
+        }
+        (b'*', Some(length @ 0..)) if depth < DEPTH_MAX => (0..length)
+            .map(|_| read_reply(input, depth + 1))
+            .collect::<io::Result<_>>()
+            .map(Value::Array),
+        _ => Err(invalid()),
+    }
+}

@@ -1,0 +1,266 @@
+//! Finds all nodes from the address of one.
+
+use std::collections::BTreeMap;
+use std::thread;
+
+use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_protocol::Value;
+use anyhow::{Context, Result, ensure};
+
+use super::{Deployment, Mode, Node, Role, Vote};
+use crate::client::{Address, Connection, Connector, Fields, field};
+
+/// Bounds the threads and file descriptors of a survey.
+const PARALLEL_MAX: usize = 128;
+/// Bounds the walk over standalone nodes, which can replicate in a cycle.
+const STANDALONE_MAX: usize = 128;
+
+impl Deployment {
+    /// Reads the members from `seed`, and then INFO from each of them. Only `seed` has to be reachable.
+    pub(crate) fn discover(connector: &Connector, seed: &Address) -> Result<Deployment> {
+        let mut connection = connector.connect(seed)?;
+        let info = connection.fields(&["INFO"])?;
+        ensure!(
+            info.get("redis_mode") != Some("sentinel"),
+            "{seed} is a Sentinel port; give the data port of a node"
+        );
+        ensure!(
+            info.get("almandine_version").is_some(),
+            "{seed} is not an Almandine node"
+        );
+        let (mode, mut nodes) = if info.number("cluster_enabled") == Some(1) {
+            (Mode::Cluster, cluster(&mut connection)?)
+        } else if info.get("replication_group").is_some() {
+            (Mode::Group, group(&mut connection)?)
+        } else {
+            return Ok(Deployment {
+                mode: Mode::Standalone,
+                nodes: standalone(connector, seed, info),
+            });
+        };
+        for chunk in nodes.chunks_mut(PARALLEL_MAX) {
+            thread::scope(|scope| {
+                for node in chunk {
+                    scope.spawn(|| {
+                        node.info =
+                            member_info(connector, node, mode).map_err(|error| format!("{error:#}"))
+                    });
+                }
+            });
+        }
+        sort(&mut nodes);
+        Ok(Deployment { mode, nodes })
+    }
+
+    /// Reads the current state from the first known node that replies, starting with the Raft leader.
+    pub(crate) fn refresh(&self, connector: &Connector) -> Result<Deployment> {
+        let mut seeds: Vec<&Node> = self.nodes.iter().collect();
+        seeds.sort_by_key(|node| (node.info.is_err(), node.vote != Some(Vote::Leader)));
+        let mut result = Err(anyhow::anyhow!("no node is known"));
+        for seed in seeds {
+            result = result.or_else(|_| Deployment::discover(connector, &seed.address));
+        }
+        result
+    }
+}
+
+/// Checks the node's ID too, because a new node may have taken the address of a dead member.
+fn member_info(connector: &Connector, node: &Node, mode: Mode) -> Result<Fields> {
+    let mut connection = connector.connect(&node.address)?;
+    let info = connection.fields(&["INFO"])?;
+    let id = match mode {
+        Mode::Cluster => connection.text(&["CLUSTER", "MYID"])?,
+        _ => info.get("group_node_id").unwrap_or_default().to_owned(),
+    };
+    ensure!(
+        id == node.id,
+        "a different node now listens on {}",
+        node.address
+    );
+    Ok(info)
+}
+
+fn new_node(id: &str, address: Address, role: Role) -> Node {
+    Node {
+        id: id.to_owned(),
+        address,
+        role,
+        primary: None,
+        slots: SlotSet::default(),
+        zone: None,
+        vote: None,
+        is_suspected: false,
+        info: Err("not contacted".to_owned()),
+    }
+}
+
+/// Reads the members of a group or a cluster, including witnesses.
+fn members(connection: &mut Connection) -> Result<Vec<Node>> {
+    let reply = connection.call(&["CLUSTER", "VOTERS"])?;
+    let seed = connection.address();
+    let leader = field(&reply, "leader").and_then(Value::text);
+    let lines = field(&reply, "members")
+        .cloned()
+        .and_then(Value::elements)
+        .with_context(|| {
+            format!("{seed} is too old to list its members; give the address of an upgraded node")
+        })?;
+    let parse = |line: &Value| {
+        let line = line.text()?;
+        let (words, zone) = line.split_once(" zone=")?;
+        let [id, address, role, vote, state] = words.split(' ').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let role = match role {
+            "primary" => Role::Primary,
+            "replica" => Role::Replica,
+            _ => Role::Witness,
+        };
+        Some(Node {
+            zone: (!zone.is_empty()).then(|| zone.to_owned()),
+            vote: Some(match vote {
+                _ if leader.as_deref() == Some(id) => Vote::Leader,
+                "voter" => Vote::Voter,
+                _ => Vote::Learner,
+            }),
+            is_suspected: state != "up",
+            ..new_node(id, Address::announced(address, seed).ok()?, role)
+        })
+    };
+    lines
+        .iter()
+        .map(parse)
+        .collect::<Option<_>>()
+        .with_context(|| format!("{seed} sent an unexpected reply to CLUSTER VOTERS"))
+}
+
+fn group(connection: &mut Connection) -> Result<Vec<Node>> {
+    let mut nodes = members(connection)?;
+    let primary = nodes
+        .iter()
+        .find(|node| node.role == Role::Primary)
+        .map(|node| node.id.clone());
+    for node in &mut nodes {
+        match node.role {
+            Role::Primary => node.slots = SlotSet::full(),
+            Role::Replica => node.primary.clone_from(&primary),
+            Role::Spare | Role::Witness => {}
+        }
+    }
+    Ok(nodes)
+}
+
+fn cluster(connection: &mut Connection) -> Result<Vec<Node>> {
+    let mut nodes = members(connection)?;
+    let text = connection.text(&["CLUSTER", "NODES"])?;
+    let lines: Vec<Vec<&str>> = text.lines().map(|line| line.split(' ').collect()).collect();
+    for node in nodes.iter_mut().filter(|node| node.role != Role::Witness) {
+        // A member may have left between the two requests.
+        let Some([_, _, _, primary, _, _, _, _, ranges @ ..]) = lines
+            .iter()
+            .find(|words| words[0] == node.id)
+            .map(Vec::as_slice)
+        else {
+            continue;
+        };
+        node.primary = (*primary != "-").then(|| (*primary).to_owned());
+        // Entries in brackets describe key-by-key migrations and are not ranges.
+        node.slots = ranges
+            .iter()
+            .filter_map(|range| slot_range(range))
+            .flatten()
+            .collect();
+        let has_replica = lines
+            .iter()
+            .any(|words| words.get(3) == Some(&node.id.as_str()));
+        node.role = match node.primary {
+            Some(_) => Role::Replica,
+            None if node.slots.is_empty() && !has_replica => Role::Spare,
+            None => Role::Primary,
+        };
+    }
+    Ok(nodes)
+}
+
+fn slot_range(text: &str) -> Option<impl Iterator<Item = Slot>> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let slot = |text: &str| Slot::try_from(text.parse::<u16>().ok()?).ok();
+    Some(Slot::in_range(slot(first)?..=slot(last)?))
+}
+
+/// Follows the replication links up to the primary, and from there down to all replicas.
+fn standalone(connector: &Connector, seed: &Address, info: Fields) -> Vec<Node> {
+    let visit = |address: Address| Node {
+        info: connector
+            .connect(&address)
+            .and_then(|mut connection| connection.fields(&["INFO"]))
+            .map_err(|error| format!("{error:#}")),
+        ..new_node(&address.to_string(), address, Role::Replica)
+    };
+    let address = |host: Option<&str>, port: Option<u64>| {
+        Some(Address {
+            host: host?.to_owned(),
+            port: port?.try_into().ok().filter(|port| *port > 0)?,
+        })
+    };
+    let mut nodes = vec![Node {
+        info: Ok(info),
+        ..new_node(&seed.to_string(), seed.clone(), Role::Replica)
+    }];
+    while nodes.len() < STANDALONE_MAX
+        && let Some(upstream) = address(nodes[0].get("master_host"), nodes[0].number("master_port"))
+        && nodes.iter().all(|node| node.address != upstream)
+    {
+        let mut primary = visit(upstream);
+        primary.is_suspected =
+            primary.info.is_err() && nodes[0].get("master_link_status") != Some("up");
+        nodes[0].primary = Some(primary.id.clone());
+        nodes.insert(0, primary);
+    }
+    (nodes[0].role, nodes[0].slots) = (Role::Primary, SlotSet::full());
+    for index in 0..STANDALONE_MAX {
+        let Some(parent) = nodes.get(index).cloned() else {
+            break;
+        };
+        let links = parent.info.iter().flat_map(|info| info.numbered("slave"));
+        for replica in links
+            .filter_map(|(_, link)| address(link.get("ip"), link.number("port")))
+            .map(visit)
+        {
+            let is_same = |known: &Node| {
+                known.address == replica.address
+                    || (replica.info.is_ok() && known.get("run_id") == replica.get("run_id"))
+            };
+            if !nodes.iter().any(is_same) {
+                nodes.push(Node {
+                    primary: Some(parent.id.clone()),
+                    ..replica
+                });
+            }
+        }
+    }
+    nodes
+}
+
+fn sort(nodes: &mut [Node]) {
+    let ranks: BTreeMap<String, _> = nodes
+        .iter()
+        .map(|node| {
+            (
+                node.id.clone(),
+                (
+                    node.slots.is_empty(),
+                    node.slots.iter().next(),
+                    node.address.clone(),
+                ),
+            )
+        })
+        .collect();
+    nodes.sort_by_cached_key(|node| {
+        (
+            ranks.get(node.primary.as_ref().unwrap_or(&node.id)),
+            node.primary.is_some(),
+            node.address.clone(),
+        )
+    });
+}

@@ -1,0 +1,113 @@
+//! The nodes of a deployment and their state at one moment.
+
+mod discovery;
+
+use std::fmt;
+
+use almandine_cluster::slot::SlotSet;
+use serde::Serialize;
+
+use crate::client::{Address, Fields};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Mode {
+    /// A primary, and the replicas that follow it through REPLICAOF.
+    Standalone,
+    Group,
+    Cluster,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Role {
+    Primary,
+    Replica,
+    /// A cluster node with no slots, primary or replicas.
+    Spare,
+    /// A voter that holds no data.
+    Witness,
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// A member's part in Raft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Vote {
+    Leader,
+    Voter,
+    Learner,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Node {
+    /// The node ID. A standalone node has none, so its address is used.
+    pub(crate) id: String,
+    pub(crate) address: Address,
+    pub(crate) role: Role,
+    /// The ID of a replica's primary.
+    pub(crate) primary: Option<String>,
+    /// The slots of a primary. Outside a cluster it has all of them.
+    pub(crate) slots: SlotSet,
+    pub(crate) zone: Option<String>,
+    /// `None` on a standalone node.
+    pub(crate) vote: Option<Vote>,
+    /// Whether its peers consider the node to be down.
+    pub(crate) is_suspected: bool,
+    /// The node's reply to INFO, or why there is none.
+    pub(crate) info: Result<Fields, String>,
+}
+
+impl Node {
+    /// Returns an INFO field.
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.info.as_ref().ok()?.get(name)
+    }
+
+    /// Returns a numeric INFO field.
+    pub(crate) fn number(&self, name: &str) -> Option<u64> {
+        self.info.as_ref().ok()?.number(name)
+    }
+
+    /// Returns the number of keys in all databases.
+    pub(crate) fn keys(&self) -> Option<u64> {
+        Some(
+            self.info
+                .as_ref()
+                .ok()?
+                .numbered("db")
+                .filter_map(|(_, db)| db.number("keys"))
+                .sum(),
+        )
+    }
+}
+
+/// Created by [`Deployment::discover`].
+#[derive(Debug, Clone)]
+pub(crate) struct Deployment {
+    pub(crate) mode: Mode,
+    /// In slot order, each primary followed by its replicas; then the nodes without data.
+    pub(crate) nodes: Vec<Node>,
+}
+
+impl Deployment {
+    /// Returns the primaries that own keys.
+    pub(crate) fn primaries(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| !node.slots.is_empty())
+    }
+
+    pub(crate) fn replicas_of(&self, primary: &Node) -> impl Iterator<Item = &Node> {
+        self.nodes
+            .iter()
+            .filter(|node| node.primary.as_ref() == Some(&primary.id))
+    }
+
+    pub(crate) fn by_id(&self, id: &str) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+}

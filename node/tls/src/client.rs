@@ -1,0 +1,97 @@
+//! TLS for blocking clients that are not nodes.
+
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+
+use crate::TlsConfigError;
+use crate::files::PemReader;
+use crate::peers::CaVerifier;
+
+/// The paths of a client's PEM files.
+#[derive(Debug, Clone, Copy)]
+pub struct ClientFiles<'a> {
+    /// The trusted CAs. `None` selects those of the operating system.
+    pub ca: Option<&'a str>,
+    /// The client's certificate and private key.
+    pub identity: Option<(&'a str, &'a str)>,
+}
+
+/// Opens TLS connections to servers.
+#[derive(Debug, Clone)]
+pub struct ClientTls {
+    config: Arc<ClientConfig>,
+    server_name: Option<ServerName<'static>>,
+}
+
+impl ClientTls {
+    /// Loads the files. A server's certificate must match `server_name` if one is given. Otherwise any certificate of
+    /// a private CA is accepted, as between nodes, while one of a public CA must match the host.
+    ///
+    /// # Errors
+    /// Identifies the invalid file or name.
+    pub fn load(files: ClientFiles<'_>, server_name: Option<&str>) -> Result<Self, TlsConfigError> {
+        let server_name = server_name
+            .map(|name| {
+                ServerName::try_from(name.to_owned())
+                    .map_err(|error| TlsConfigError::new(name, error))
+            })
+            .transpose()?;
+        let mut reader = PemReader::default();
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(match files.ca {
+            Some(path) => reader.certificates(path)?,
+            None => rustls_native_certs::load_native_certs().certs,
+        });
+        if roots.is_empty() {
+            return Err(TlsConfigError::new(
+                files.ca.unwrap_or("system trust store"),
+                "no valid CA certificate found",
+            ));
+        }
+        let builder = ClientConfig::builder();
+        let builder = match files.ca {
+            None => builder.with_root_certificates(roots),
+            Some(_) => {
+                let verifier = CaVerifier {
+                    roots: Arc::new(roots),
+                    algorithms: builder.crypto_provider().signature_verification_algorithms,
+                    name: server_name.clone(),
+                };
+                builder
+                    .dangerous()
+                    .with_custom_certificate_verifier(Arc::new(verifier))
+            }
+        };
+        let config = match files.identity {
+            None => builder.with_no_client_auth(),
+            Some((certificate, key)) => builder
+                .with_client_auth_cert(reader.certificates(certificate)?, reader.key(key, b"")?)
+                .map_err(|error| TlsConfigError::new(key, error))?,
+        };
+        Ok(ClientTls {
+            config: Arc::new(config),
+            server_name,
+        })
+    }
+
+    /// Encrypts a connection to `host`. The handshake runs on first use.
+    ///
+    /// # Errors
+    /// Fails if `host` is neither a DNS name nor an IP address.
+    pub fn wrap<S: Read + Write>(
+        &self,
+        stream: S,
+        host: &str,
+    ) -> io::Result<impl Read + Write + use<S>> {
+        let name = match &self.server_name {
+            Some(name) => name.clone(),
+            None => ServerName::try_from(host.to_owned()).map_err(io::Error::other)?,
+        };
+        let connection =
+            ClientConnection::new(self.config.clone(), name).map_err(io::Error::other)?;
+        Ok(StreamOwned::new(connection, stream))
+    }
+}

@@ -3,6 +3,7 @@
 //! ```text
 //!   client/       addresses, credentials and blocking connections
 //!   deployment/   finds all nodes from the address of one
+//!   loader/       writes keys into a deployment
 //!   output.rs     tables, progress bars and confirmation
 //!
 //!   status/       health, nodes and warnings
@@ -13,6 +14,7 @@
 
 mod client;
 mod deployment;
+mod loader;
 mod output;
 
 mod status;

@@ -109,6 +109,14 @@ impl Connection {
         Ok(Fields::parse(&self.text(args)?))
     }
 
+    /// Returns the value of a configuration parameter.
+    pub(crate) fn parameter(&mut self, name: &str) -> Result<String> {
+        let reply = self.call(&["CONFIG", "GET", name])?;
+        super::field(&reply, name)
+            .and_then(Value::text)
+            .with_context(|| format!("{} has no parameter {name}", self.address))
+    }
+
     /// Sends encoded requests.
     pub(crate) fn send(&mut self, requests: &[u8]) -> Result<()> {
         let stream = self.stream.get_mut();

@@ -1,12 +1,15 @@
 //! The nodes of a deployment and their state at one moment.
 
 mod discovery;
+mod retry;
 
 use std::fmt;
 
-use almandine_cluster::slot::SlotSet;
+use almandine_cluster::slot::{SLOTS, SlotSet};
+use anyhow::{Result, bail, ensure};
 use serde::Serialize;
 
+pub(crate) use self::retry::Retry;
 use crate::client::{Address, Fields};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -99,6 +102,26 @@ impl Deployment {
     /// Returns the primaries that own keys.
     pub(crate) fn primaries(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| !node.slots.is_empty())
+    }
+
+    /// Fails unless every slot belongs to a reachable node that acts as a primary.
+    pub(crate) fn check_all_slots_served(&self) -> Result<()> {
+        for primary in self.primaries() {
+            if let Err(reason) = &primary.info {
+                bail!("a primary is unreachable: {reason}");
+            }
+            ensure!(
+                primary.get("role") == Some("master"),
+                "{} is not acting as a primary",
+                primary.address
+            );
+        }
+        let served: usize = self.primaries().map(|node| node.slots.len()).sum();
+        ensure!(
+            served == SLOTS,
+            "only {served} of {SLOTS} slots have a primary"
+        );
+        Ok(())
     }
 
     pub(crate) fn replicas_of(&self, primary: &Node) -> impl Iterator<Item = &Node> {

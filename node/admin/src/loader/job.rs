@@ -1,0 +1,71 @@
+//! The requests for one key.
+
+use almandine_protocol::write_request;
+
+/// The requests that write or read one key.
+///
+/// After a redirect or a failover, a job is sent again from its first request. A write must therefore replace the key,
+/// or start by deleting it.
+#[derive(Debug, Clone)]
+pub(crate) struct Job {
+    pub(crate) db: u32,
+    pub(crate) key: Vec<u8>,
+    encoded: Vec<u8>,
+    /// The end of each request in `encoded`.
+    ends: Vec<usize>,
+    longest_argument: usize,
+}
+
+impl Job {
+    pub(crate) fn new(db: u32, key: &[u8]) -> Job {
+        Job {
+            db,
+            key: key.to_vec(),
+            encoded: Vec::new(),
+            ends: Vec::new(),
+            longest_argument: 0,
+        }
+    }
+
+    /// Appends a request. `args` includes the command and the key.
+    pub(crate) fn push(&mut self, args: &[&[u8]]) {
+        write_request(args.iter().copied(), &mut self.encoded);
+        self.ends.push(self.encoded.len());
+        self.longest_argument = args
+            .iter()
+            .map(|arg| arg.len())
+            .fold(self.longest_argument, usize::max);
+    }
+
+    /// Returns the size of all requests in bytes.
+    pub(crate) fn size(&self) -> usize {
+        self.encoded.len()
+    }
+
+    pub(super) fn longest_argument(&self) -> usize {
+        self.longest_argument
+    }
+
+    pub(super) fn requests(&self) -> impl Iterator<Item = &[u8]> {
+        let starts = std::iter::once(&0).chain(&self.ends);
+        starts
+            .zip(&self.ends)
+            .map(|(&start, &end)| &self.encoded[start..end])
+    }
+
+    /// Names the key in a message.
+    pub(crate) fn label(&self) -> String {
+        const SHOWN_MAX: usize = 200;
+        let shown = &self.key[..self.key.len().min(SHOWN_MAX)];
+        let ellipsis = if self.key.len() > SHOWN_MAX {
+            "..."
+        } else {
+            ""
+        };
+        format!(
+            "key \"{}{ellipsis}\" in database {}",
+            shown.escape_ascii(),
+            self.db
+        )
+    }
+}

@@ -1,0 +1,64 @@
+//! The settings of a target that decide which keys it accepts.
+
+use anyhow::{Context, Result, ensure};
+
+use super::Job;
+use crate::client::Connector;
+use crate::deployment::{Deployment, Mode};
+
+/// Space in the query buffer for the rest of a request that has one long argument.
+const REQUEST_OVERHEAD: usize = 64 << 10;
+
+/// The lowest limits among the primaries.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) databases: usize,
+    /// The longest argument of a request, in bytes.
+    pub(crate) argument_max: usize,
+}
+
+impl Limits {
+    pub(super) fn read(connector: &Connector, deployment: &Deployment) -> Result<Limits> {
+        let mut limits = Limits {
+            databases: if deployment.mode == Mode::Cluster {
+                1
+            } else {
+                usize::MAX
+            },
+            argument_max: usize::MAX,
+        };
+        for primary in deployment.primaries() {
+            let mut connection = connector.connect(&primary.address)?;
+            let mut number = |name: &str| {
+                connection
+                    .parameter(name)?
+                    .parse::<usize>()
+                    .with_context(|| format!("{} has an invalid {name}", primary.address))
+            };
+            limits.databases = limits.databases.min(number("databases")?);
+            limits.argument_max = limits
+                .argument_max
+                .min(number("proto-max-bulk-len")?)
+                .min(number("client-query-buffer-limit")?.saturating_sub(REQUEST_OVERHEAD));
+        }
+        Ok(limits)
+    }
+
+    /// Fails if the target cannot accept `job`.
+    pub(crate) fn check(&self, job: &Job) -> Result<()> {
+        ensure!(
+            (job.db as usize) < self.databases,
+            "cannot write {}: the last database of the target is {}",
+            job.label(),
+            self.databases.saturating_sub(1)
+        );
+        ensure!(
+            job.longest_argument() <= self.argument_max,
+            "{} is too large for the target; raise proto-max-bulk-len and \
+             client-query-buffer-limit to at least {}",
+            job.label(),
+            job.longest_argument() + REQUEST_OVERHEAD
+        );
+        Ok(())
+    }
+}

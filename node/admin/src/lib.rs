@@ -5,8 +5,11 @@
 //!   deployment/   finds all nodes from the address of one
 //!   loader/       writes keys into a deployment
 //!   output.rs     tables, progress bars and confirmation
+//!   operation.rs  dry runs, timeouts and waiting for a change
 //!
 //!   status/       health, nodes and warnings
+//!   layout/       scale, rebalance and drain
+//!   failover.rs, remove.rs, recover.rs
 //! ```
 //!
 //! Architecture invariant: this crate is a RESP client. It holds no state that the deployment depends on, so a
@@ -15,8 +18,13 @@
 mod client;
 mod deployment;
 mod loader;
+mod operation;
 mod output;
 
+mod failover;
+mod layout;
+mod recover;
+mod remove;
 mod status;
 
 use std::process::ExitCode;
@@ -26,13 +34,31 @@ use std::process::ExitCode;
 pub enum Task {
     /// Show the health of a deployment and all of its nodes
     Status(status::Flags),
+    /// Promote a replica without losing writes
+    Failover(failover::Flags),
+    /// Change the number of shards or replicas
+    Scale(layout::ScaleFlags),
+    /// Divide the slots evenly, and give spares to shards that lack replicas
+    Rebalance(layout::RebalanceFlags),
+    /// Move all work off nodes, so that they can be stopped
+    Drain(layout::DrainFlags),
+    /// Drain nodes, shut them down and remove them from the deployment
+    Remove(remove::Flags),
+    /// Continue after the quorum or a primary is lost for good
+    Recover(recover::Flags),
 }
 
 impl Task {
     /// Runs the task, and prints the reason if it fails.
     pub fn run(self) -> ExitCode {
-        let result: anyhow::Result<()> = match self {
-            Task::Status(flags) => status::run(&flags),
+        let result = match self {
+            Task::Status(flags) => return status::run(&flags),
+            Task::Failover(flags) => failover::run(&flags),
+            Task::Scale(flags) => layout::scale(&flags),
+            Task::Rebalance(flags) => layout::rebalance(&flags),
+            Task::Drain(flags) => layout::drain(&flags),
+            Task::Remove(flags) => remove::run(&flags),
+            Task::Recover(flags) => recover::run(&flags),
         };
         match result {
             Ok(()) => ExitCode::SUCCESS,

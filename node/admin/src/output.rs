@@ -30,6 +30,12 @@ pub(crate) fn line(text: impl Display) {
     write_lines(io::stdout(), &text.to_string());
 }
 
+/// Prints a result for scripts.
+pub(crate) fn json(value: &impl serde::Serialize) {
+    let _ = serde_json::to_writer_pretty(io::stdout(), value);
+    line("");
+}
+
 pub(crate) fn error(error: &anyhow::Error) {
     write_lines(io::stderr(), &format!("error: {error:#}"));
 }
@@ -62,6 +68,22 @@ pub(crate) fn count(number: impl TryInto<u64>, noun: &str) -> String {
         indicatif::HumanCount(number),
         if number == 1 { "" } else { "s" }
     )
+}
+
+/// Joins the first few items with commas.
+pub(crate) fn list(items: impl IntoIterator<Item = impl Display>) -> String {
+    const SHOWN: usize = 6;
+    let mut items = items.into_iter();
+    let shown = items
+        .by_ref()
+        .take(SHOWN)
+        .map(|item| item.to_string())
+        .collect::<Vec<_>>()
+        .join(", ");
+    match items.count() {
+        0 => shown,
+        rest => format!("{shown} and {rest} more"),
+    }
 }
 
 /// What a progress bar counts.

@@ -51,7 +51,11 @@ impl ClientTls {
                 "no valid CA certificate found",
             ));
         }
-        let builder = ClientConfig::builder();
+        let builder = ClientConfig::builder_with_provider(Arc::new(
+            rustls::crypto::aws_lc_rs::default_provider(),
+        ))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| TlsConfigError::new("TLS", error))?;
         let builder = match files.ca {
             None => builder.with_root_certificates(roots),
             Some(_) => {

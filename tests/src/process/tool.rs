@@ -46,6 +46,14 @@ impl Drop for BackgroundProcess {
 }
 
 impl Tool {
+    /// The `almandine` binary, for running its subcommands.
+    pub fn almandine() -> Tool {
+        Tool {
+            program: build::almandine().into(),
+            args: Vec::new(),
+        }
+    }
+
     /// The program called `name` in PATH.
     pub fn find(name: &str) -> Option<Tool> {
         let program = find_in_path(name)?;

@@ -26,6 +26,17 @@ impl Fields {
         )
     }
 
+    /// Converts an array of alternating names and values, as CONFIG GET returns.
+    pub(crate) fn from_pairs(reply: Value) -> Fields {
+        let elements = reply.elements().unwrap_or_default();
+        Fields(
+            elements
+                .chunks_exact(2)
+                .filter_map(|pair| pair[0].text().zip(pair[1].text()))
+                .collect(),
+        )
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0
             .iter()

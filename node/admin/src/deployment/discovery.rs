@@ -7,13 +7,23 @@ use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_protocol::Value;
 use anyhow::{Context, Result, ensure};
 
-use super::{Deployment, Mode, Node, Role, Vote};
-use crate::client::{Address, Connection, Connector, Fields, field};
+use super::{Deployment, Mode, Node, Role, State, Vote};
+use crate::client::{Address, Connection, Connector, ErrorReply, Fields, field};
 
 /// Bounds the threads and file descriptors of a survey.
 const PARALLEL_MAX: usize = 128;
 /// Bounds the walk over standalone nodes, which can replicate in a cycle.
 const STANDALONE_MAX: usize = 128;
+const CONFIG_GET: &[&str] = &[
+    "CONFIG",
+    "GET",
+    "min-insync",
+    "min-replicas-to-write",
+    "cluster-replica-no-failover",
+    "cluster-primaries",
+    "cluster-replicas",
+    "save",
+];
 
 impl Deployment {
     /// Reads the members from `seed`, and then INFO from each of them. Only `seed` has to be reachable.
@@ -28,34 +38,59 @@ impl Deployment {
             info.get("almandine_version").is_some(),
             "{seed} is not an Almandine node"
         );
+        let mut layout = None;
         let (mode, mut nodes) = if info.number("cluster_enabled") == Some(1) {
+            // Read first, so that the nodes are at least as recent as a plan that reports completion.
+            layout = optional(connection.fields(&["CLUSTER", "LAYOUT", "SHOW"]))?
+                .filter(|it| it.get("state") != Some("none"));
             (Mode::Cluster, cluster(&mut connection)?)
         } else if info.get("replication_group").is_some() {
             (Mode::Group, group(&mut connection)?)
         } else {
             return Ok(Deployment {
                 mode: Mode::Standalone,
-                nodes: standalone(connector, seed, info),
+                nodes: standalone(connector, seed),
+                layout: None,
             });
         };
         for chunk in nodes.chunks_mut(PARALLEL_MAX) {
             thread::scope(|scope| {
                 for node in chunk {
-                    scope.spawn(|| {
-                        node.info =
-                            member_info(connector, node, mode).map_err(|error| format!("{error:#}"))
-                    });
+                    scope.spawn(|| query(connector, node, mode));
                 }
             });
         }
         sort(&mut nodes);
-        Ok(Deployment { mode, nodes })
+        Ok(Deployment {
+            mode,
+            nodes,
+            layout,
+        })
+    }
+
+    /// Like [`Deployment::discover`], but does not rely on a seed that may be cut off from the others.
+    pub(crate) fn survey(connector: &Connector, seed: &Address) -> Result<Deployment> {
+        let deployment = Deployment::discover(connector, seed)?;
+        match deployment
+            .nodes
+            .iter()
+            .any(|node| node.is_suspected && node.info.is_ok())
+        {
+            true => deployment.refresh(connector),
+            false => Ok(deployment),
+        }
     }
 
     /// Reads the current state from the first known node that replies, starting with the Raft leader.
     pub(crate) fn refresh(&self, connector: &Connector) -> Result<Deployment> {
         let mut seeds: Vec<&Node> = self.nodes.iter().collect();
-        seeds.sort_by_key(|node| (node.info.is_err(), node.vote != Some(Vote::Leader)));
+        seeds.sort_by_key(|node| {
+            (
+                node.info.is_err(),
+                self.state(node) == State::NoQuorum,
+                node.vote != Some(Vote::Leader),
+            )
+        });
         let mut result = Err(anyhow::anyhow!("no node is known"));
         for seed in seeds {
             result = result.or_else(|_| Deployment::discover(connector, &seed.address));
@@ -64,20 +99,38 @@ impl Deployment {
     }
 }
 
-/// Checks the node's ID too, because a new node may have taken the address of a dead member.
-fn member_info(connector: &Connector, node: &Node, mode: Mode) -> Result<Fields> {
-    let mut connection = connector.connect(&node.address)?;
-    let info = connection.fields(&["INFO"])?;
-    let id = match mode {
-        Mode::Cluster => connection.text(&["CLUSTER", "MYID"])?,
-        _ => info.get("group_node_id").unwrap_or_default().to_owned(),
+/// Accepts an error reply to a command that an ACL may deny, or that an older release lacks.
+fn optional<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if ErrorReply::of(&error).is_some() => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Adds what the node reports about itself.
+fn query(connector: &Connector, node: &mut Node, mode: Mode) {
+    let mut read = || {
+        let mut connection = connector.connect(&node.address)?;
+        let info = connection.fields(&["INFO"])?;
+        let id = match mode {
+            Mode::Cluster => optional(connection.text(&["CLUSTER", "MYID"]))?,
+            Mode::Group | Mode::Standalone => info.get("group_node_id").map(str::to_owned),
+        };
+        if mode != Mode::Standalone {
+            // A new node may have taken the address of a dead member.
+            ensure!(
+                id.is_none_or(|id| id == node.id),
+                "a different node now listens on {}",
+                node.address
+            );
+            node.quarantined = optional(connection.call(&["CLUSTER", "QUARANTINE", "LIST"]))?
+                .and_then(Value::elements)
+                .map(|files| files.len());
+        }
+        node.config = optional(connection.call(CONFIG_GET))?.map(Fields::from_pairs);
+        Ok(info)
     };
-    ensure!(
-        id == node.id,
-        "a different node now listens on {}",
-        node.address
-    );
-    Ok(info)
+    node.info = read().map_err(|error| format!("{error:#}"));
 }
 
 fn new_node(id: &str, address: Address, role: Role) -> Node {
@@ -90,6 +143,8 @@ fn new_node(id: &str, address: Address, role: Role) -> Node {
         zone: None,
         vote: None,
         is_suspected: false,
+        config: None,
+        quarantined: None,
         info: Err("not contacted".to_owned()),
     }
 }
@@ -189,13 +244,11 @@ fn slot_range(text: &str) -> Option<impl Iterator<Item = Slot>> {
 }
 
 /// Follows the replication links up to the primary, and from there down to all replicas.
-fn standalone(connector: &Connector, seed: &Address, info: Fields) -> Vec<Node> {
-    let visit = |address: Address| Node {
-        info: connector
-            .connect(&address)
-            .and_then(|mut connection| connection.fields(&["INFO"]))
-            .map_err(|error| format!("{error:#}")),
-        ..new_node(&address.to_string(), address, Role::Replica)
+fn standalone(connector: &Connector, seed: &Address) -> Vec<Node> {
+    let visit = |address: Address| {
+        let mut node = new_node(&address.to_string(), address, Role::Replica);
+        query(connector, &mut node, Mode::Standalone);
+        node
     };
     let address = |host: Option<&str>, port: Option<u64>| {
         Some(Address {
@@ -203,10 +256,7 @@ fn standalone(connector: &Connector, seed: &Address, info: Fields) -> Vec<Node> 
             port: port?.try_into().ok().filter(|port| *port > 0)?,
         })
     };
-    let mut nodes = vec![Node {
-        info: Ok(info),
-        ..new_node(&seed.to_string(), seed.clone(), Role::Replica)
-    }];
+    let mut nodes = vec![visit(seed.clone())];
     while nodes.len() < STANDALONE_MAX
         && let Some(upstream) = address(nodes[0].get("master_host"), nodes[0].number("master_port"))
         && nodes.iter().all(|node| node.address != upstream)

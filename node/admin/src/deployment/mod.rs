@@ -1,7 +1,9 @@
 //! The nodes of a deployment and their state at one moment.
 
 mod discovery;
+mod lookup;
 mod retry;
+mod state;
 
 use std::fmt;
 
@@ -10,6 +12,7 @@ use anyhow::{Result, bail, ensure};
 use serde::Serialize;
 
 pub(crate) use self::retry::Retry;
+pub(crate) use self::state::State;
 use crate::client::{Address, Fields};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -47,6 +50,12 @@ pub(crate) enum Vote {
     Learner,
 }
 
+impl fmt::Display for Vote {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
     /// The node ID. A standalone node has none, so its address is used.
@@ -64,6 +73,22 @@ pub(crate) struct Node {
     pub(crate) is_suspected: bool,
     /// The node's reply to INFO, or why there is none.
     pub(crate) info: Result<Fields, String>,
+    /// The parameters that affect availability, if the user may read them.
+    pub(crate) config: Option<Fields>,
+    /// The number of quarantine files, if the user may list them.
+    pub(crate) quarantined: Option<usize>,
+}
+
+impl fmt::Display for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.address.fmt(f)
+    }
+}
+
+impl PartialEq for Node {
+    fn eq(&self, other: &Node) -> bool {
+        self.id == other.id
+    }
 }
 
 impl Node {
@@ -75,6 +100,22 @@ impl Node {
     /// Returns a numeric INFO field.
     pub(crate) fn number(&self, name: &str) -> Option<u64> {
         self.info.as_ref().ok()?.number(name)
+    }
+
+    pub(crate) fn param(&self, name: &str) -> Option<&str> {
+        self.config.as_ref()?.get(name)
+    }
+
+    pub(crate) fn numeric_param(&self, name: &str) -> Option<usize> {
+        self.param(name)?.parse().ok()
+    }
+
+    pub(crate) fn is_voter(&self) -> bool {
+        matches!(self.vote, Some(Vote::Leader | Vote::Voter))
+    }
+
+    pub(crate) fn is_in_shard(&self) -> bool {
+        matches!(self.role, Role::Primary | Role::Replica)
     }
 
     /// Returns the number of keys in all databases.
@@ -96,6 +137,8 @@ pub(crate) struct Deployment {
     pub(crate) mode: Mode,
     /// In slot order, each primary followed by its replicas; then the nodes without data.
     pub(crate) nodes: Vec<Node>,
+    /// The reply to CLUSTER LAYOUT SHOW, if a layout is declared and the user may read it.
+    pub(crate) layout: Option<Fields>,
 }
 
 impl Deployment {
@@ -128,6 +171,17 @@ impl Deployment {
         self.nodes
             .iter()
             .filter(|node| node.primary.as_ref() == Some(&primary.id))
+    }
+
+    /// Returns the values of a field of CLUSTER LAYOUT SHOW.
+    pub(crate) fn plan(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.layout.iter().flat_map(|layout| layout.all(name))
+    }
+
+    pub(crate) fn is_draining(&self, node: &Node) -> bool {
+        self.plan("draining")
+            .chain(self.plan("drained"))
+            .any(|line| line.starts_with(&node.id))
     }
 
     pub(crate) fn by_id(&self, id: &str) -> Option<&Node> {

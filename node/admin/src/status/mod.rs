@@ -1,21 +1,114 @@
 //! `almandine status`.
 
+mod report;
+mod tolerance;
+mod warnings;
+
+use std::process::ExitCode;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+
+pub(crate) use self::report::{Health, NodeRow, Report};
 use crate::client::Target;
 use crate::deployment::Deployment;
+use crate::operation::POLL_INTERVAL;
 use crate::output;
 
+/// The exit code when the state cannot be read, as in Nagios plugins.
+const UNKNOWN: u8 = 3;
+
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Exit code: 0 healthy, 1 degraded, 2 unavailable, 3 unknown.")]
 pub struct Flags {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    /// Wait up to this long for the deployment to be healthy
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    wait: u32,
     #[command(flatten)]
     target: Target,
 }
 
-pub(crate) fn run(flags: &Flags) -> anyhow::Result<()> {
-    let deployment = Deployment::discover(&flags.target.connector()?, &flags.target.node)?;
-    let rows = deployment
-        .nodes
-        .iter()
-        .map(|node| vec![node.address.to_string(), node.role.to_string()]);
-    output::line(output::table(&["ADDRESS", "ROLE"], rows));
-    Ok(())
+pub(crate) fn run(flags: &Flags) -> ExitCode {
+    let result = read(flags);
+    match (&result, flags.json) {
+        (Ok(report), false) => print(report),
+        (Ok(report), true) => output::json(report),
+        (Err(error), false) => output::error(error),
+        (Err(error), true) => output::json(
+            &serde_json::json!({ "health": "unknown", "summary": format!("{error:#}") }),
+        ),
+    }
+    ExitCode::from(result.map_or(UNKNOWN, |report| report.health as u8))
+}
+
+fn read(flags: &Flags) -> Result<Report> {
+    let connector = flags.target.connector()?;
+    let deadline = Instant::now() + Duration::from_secs(flags.wait.into());
+    loop {
+        let result = Deployment::survey(&connector, &flags.target.node)
+            .map(|deployment| Report::new(&deployment));
+        if Instant::now() >= deadline
+            || result
+                .as_ref()
+                .is_ok_and(|report| report.health == Health::Healthy)
+        {
+            return result;
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn print(report: &Report) {
+    const HEADER: [&str; 11] = [
+        "ADDRESS", "ID", "ROLE", "STATE", "SLOTS", "ZONE", "VERSION", "LAG", "KEYS", "MEMORY",
+        "VOTE",
+    ];
+    output::line(format_args!("{}: {}\n", report.health, report.summary));
+    output::line(output::table(&HEADER, report.nodes.iter().map(cells)));
+    output::line(format_args!("\n{}", report.tolerance));
+    for step in &report.activity {
+        output::line(format_args!("In progress: {step}"));
+    }
+    for warning in &report.warnings {
+        output::line(format_args!(
+            "\n{}: {}\n  {}",
+            warning.severity, warning.message, warning.remedy
+        ));
+    }
+}
+
+fn cells(row: &NodeRow) -> Vec<String> {
+    let memory = |used| match row.max_memory_bytes {
+        Some(limit) => format!(
+            "{} ({}%)",
+            output::bytes(used),
+            used.saturating_mul(100) / limit
+        ),
+        None => output::bytes(used),
+    };
+    let indent = if row.primary.is_some() { "  " } else { "" };
+    let cells = [
+        Some(format!("{indent}{}", row.address)),
+        row.id.as_ref().map(|id| format!("{id:.8}")),
+        Some(format!(
+            "{}{}",
+            row.role,
+            if row.is_draining { ", draining" } else { "" }
+        )),
+        Some(row.state.to_string()),
+        row.slots.map(|slots| slots.to_string()),
+        row.zone.clone(),
+        row.version.clone(),
+        row.lag_bytes.map(output::bytes),
+        row.keys.map(|keys| keys.to_string()),
+        row.memory_bytes.map(memory),
+        row.vote.map(|vote| vote.to_string()),
+    ];
+    cells
+        .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
+        .into()
 }

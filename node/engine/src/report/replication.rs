@@ -31,6 +31,8 @@ pub struct Replication {
     pub last_failover: Option<FailoverRecord>,
     /// The replication group of the node, if it is in one.
     pub group: Option<Group>,
+    /// In cluster mode, the equivalent of [`Group::state`].
+    pub shard_state: Option<&'static str>,
     pub stream: Stream,
     /// `replica-priority`
     pub priority: u32,
@@ -138,6 +140,9 @@ impl Replication {
             group: cluster_view
                 .filter(|_| node.mode().is_in_group())
                 .and_then(|cluster_view| Group::new(node, cluster_view)),
+            shard_state: cluster_view
+                .filter(|_| node.mode().is_cluster())
+                .and_then(|view| member_state(node, view)),
             stream: Stream::new(&node.journal, params.repl_backlog_size),
             priority: params.replica_priority,
             is_read_only: params.replica_read_only,
@@ -154,6 +159,9 @@ impl Replication {
         out.number("connected_slaves", self.replicas.len() as u64);
         if let Some(good) = self.good_replicas {
             out.number("min_slaves_good_slaves", good);
+        }
+        if let Some(state) = self.shard_state {
+            out.text("shard_state", state);
         }
         if let Some(shard) = self.shard {
             out.text("ack_mode", shard.mode);
@@ -244,37 +252,42 @@ impl Replication {
     }
 }
 
+fn member_state(node: &Node, cluster_view: &ClusterView) -> Option<&'static str> {
+    let cluster = node.cluster.as_ref()?;
+    let voters = &cluster_view.voters;
+    let lacks_majority = voters.voters.len() > 2 && !cluster.observations().has_quorum;
+    let availability = cluster.observations().availability;
+    let lacks_replicas = cluster_view
+        .in_sync_count
+        .is_some_and(|count| count < node.params().min_insync as usize);
+    let shard = cluster_view.own_shard();
+    Some(match cluster_view.topology.role(cluster_view.myself) {
+        Some(Role::Witness) => "witness",
+        _ if lacks_majority => "no-majority",
+        // Running but unable to serve.
+        _ if node.reported_impairment().is_some() => "impaired",
+        Some(Role::Replica(_)) if availability.lacks_primary => "no-primary",
+        // Waiting for the Raft voters' permission to act as primary.
+        Some(Role::Primary(_))
+            if !cluster.may_act_as_primary(node.uptime_ms())
+                && !cluster_view.replicates_external() =>
+        {
+            "waiting"
+        }
+        // The group replicates from a server outside it.
+        _ if shard.is_some_and(|shard| shard.external_primary.is_some()) => "following",
+        _ if lacks_replicas => "no-replicas",
+        _ => "ok",
+    })
+}
+
 impl Group {
     fn new(node: &Node, cluster_view: &ClusterView) -> Option<Group> {
-        let cluster = node.cluster.as_ref()?;
-        let voters = &cluster_view.voters;
-        let lacks_majority = voters.voters.len() > 2 && !cluster.observations().has_quorum;
-        let availability = cluster.observations().availability;
-        let lacks_replicas = cluster_view
-            .in_sync_count
-            .is_some_and(|count| count < node.params().min_insync as usize);
-        let shard = cluster_view.own_shard();
-        let state = match cluster_view.topology.role(cluster_view.myself) {
-            Some(Role::Witness) => "witness",
-            _ if lacks_majority => "no-majority",
-            // Running but unable to serve.
-            _ if node.reported_impairment().is_some() => "impaired",
-            Some(Role::Replica(_)) if availability.lacks_primary => "no-primary",
-            // Waiting for the Raft voters' permission to act as primary.
-            Some(Role::Primary(_))
-                if !cluster.may_act_as_primary(node.uptime_ms())
-                    && !cluster_view.replicates_external() =>
-            {
-                "waiting"
-            }
-            // The group replicates from a server outside it.
-            _ if shard.is_some_and(|shard| shard.external_primary.is_some()) => "following",
-            _ if lacks_replicas => "no-replicas",
-            _ => "ok",
-        };
+        let availability = node.cluster.as_ref()?.observations().availability;
+        let (voters, shard) = (&cluster_view.voters, cluster_view.own_shard());
         Some(Group {
             name: node.params().replication_group.clone(),
-            state,
+            state: member_state(node, cluster_view)?,
             node: cluster_view.myself,
             leader: voters.leader,
             epoch: shard.map_or(0, |shard| shard.epoch),

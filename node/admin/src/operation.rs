@@ -1,0 +1,135 @@
+//! What the tasks that change roles or members have in common: flags, a deadline, and waiting for the result.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::client::{Connector, ErrorReply, Target};
+use crate::deployment::{Deployment, Node, Vote};
+use crate::output;
+
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a change is retried, which covers the election of a Raft leader and the agreement on a cluster version.
+const RETRY_PERIOD: Duration = Duration::from_secs(10);
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct CommonFlags {
+    /// Show the plan, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Stop waiting after this long
+    #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
+    timeout: u32,
+    #[command(flatten)]
+    target: Target,
+}
+
+impl CommonFlags {
+    /// Returns whether the task must end after printing its plan, and says so.
+    pub(crate) fn stops_after_plan(&self) -> bool {
+        if self.dry_run {
+            output::line("Dry run: nothing was changed.");
+        }
+        self.dry_run
+    }
+}
+
+/// A task in progress, with its latest view of the deployment.
+pub(crate) struct Operation {
+    pub(crate) deployment: Deployment,
+    pub(crate) connector: Connector,
+    deadline: Instant,
+}
+
+impl Operation {
+    pub(crate) fn start(flags: &CommonFlags) -> Result<Operation> {
+        let connector = flags.target.connector()?;
+        Ok(Operation {
+            deployment: Deployment::survey(&connector, &flags.target.node)?,
+            connector,
+            deadline: Instant::now() + Duration::from_secs(flags.timeout.into()),
+        })
+    }
+
+    pub(crate) fn require_quorum(&self) -> Result<()> {
+        ensure!(
+            !self.deployment.lacks_quorum(),
+            "the Raft quorum is lost; start the missing voters, or run `almandine recover`"
+        );
+        Ok(())
+    }
+
+    pub(crate) fn refresh(&mut self) -> Result<()> {
+        self.deployment = self.deployment.refresh(&self.connector)?;
+        Ok(())
+    }
+
+    /// Runs a command that may take until the deadline.
+    pub(crate) fn call(&self, node: &Node, args: &[&str]) -> Result<()> {
+        let mut connection = self.connector.connect(&node.address)?;
+        connection.set_timeout(
+            self.deadline
+                .saturating_duration_since(Instant::now())
+                .max(RETRY_PERIOD),
+        )?;
+        connection.call(args).map(drop)
+    }
+
+    /// Commits an idempotent change through Raft. It prefers the leader, from which the next view is read.
+    pub(crate) fn commit(&mut self, args: &[&str]) -> Result<()> {
+        let began = Instant::now();
+        loop {
+            // A node cannot forget itself.
+            let nodes = self
+                .deployment
+                .nodes
+                .iter()
+                .filter(|node| node.info.is_ok() && args != ["CLUSTER", "FORGET", &node.id]);
+            let node = nodes
+                .min_by_key(|node| (node.is_suspected, node.vote != Some(Vote::Leader)))
+                .context("no other node is reachable")?;
+            match self.call(node, args) {
+                Err(error)
+                    if began.elapsed() < RETRY_PERIOD
+                        && !ErrorReply::of(&error)
+                            .is_some_and(|reply| reply.starts_with("NOPERM")) =>
+                {
+                    thread::sleep(POLL_INTERVAL)
+                }
+                result => return result,
+            }
+            self.refresh()?;
+        }
+    }
+
+    /// Refreshes the view until `is_done`. `goal` completes the phrase "waiting for".
+    pub(crate) fn poll(
+        &mut self,
+        goal: &str,
+        mut is_done: impl FnMut(&Deployment) -> Result<bool>,
+    ) -> Result<()> {
+        loop {
+            self.refresh()
+                .with_context(|| format!("lost contact while waiting for {goal}"))?;
+            if is_done(&self.deployment)? {
+                return Ok(());
+            }
+            ensure!(
+                Instant::now() < self.deadline,
+                "timed out waiting for {goal}; the change is not undone, see `almandine status`"
+            );
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Like [`Operation::poll`], with a spinner.
+    pub(crate) fn wait_for(
+        &mut self,
+        goal: &str,
+        is_done: impl FnMut(&Deployment) -> Result<bool>,
+    ) -> Result<()> {
+        let _spinner = output::spinner(&format!("Waiting for {goal}"));
+        self.poll(goal, is_done)
+    }
+}

@@ -1,0 +1,157 @@
+//! `almandine remove`: takes nodes out of a deployment for good. Their files are not deleted.
+
+use anyhow::{Result, bail, ensure};
+
+use crate::client::ErrorReply;
+use crate::deployment::{Deployment, Mode, Node, Role, State};
+use crate::layout::{Evacuation, Keep, Size};
+use crate::operation::{CommonFlags, Operation};
+use crate::output::{self, list};
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// The nodes, by address or ID
+    #[arg(
+        value_name = "NODE",
+        required_unless_present = "keep",
+        conflicts_with = "keep"
+    )]
+    nodes: Vec<String>,
+    #[command(flatten)]
+    keep: Keep,
+    #[command(flatten)]
+    size: Size,
+    /// Do not ask before leaving too few nodes for automatic failover
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    common: CommonFlags,
+}
+
+pub(crate) fn run(flags: &Flags) -> Result<()> {
+    let mut operation = Operation::start(&flags.common)?;
+    operation.require_quorum()?;
+    operation.refresh()?;
+    let deployment = &operation.deployment;
+    let mut leaving = [
+        deployment.find_all(&flags.nodes)?,
+        flags.keep.split(deployment)?.1,
+    ]
+    .concat();
+    if leaving.is_empty() {
+        output::line("Nothing to do: no node leaves.");
+        return Ok(());
+    }
+    ensure!(
+        leaving.len() < deployment.nodes.len(),
+        "no node would remain; to stop a deployment, run SHUTDOWN on its nodes"
+    );
+    leaving
+        .iter()
+        .try_for_each(|node| check(deployment, node))?;
+    // Dead members go first, which can only help the quorum.
+    leaving.sort_by_key(|node| node.info.is_ok());
+    let running: Vec<Node> = leaving
+        .iter()
+        .filter(|node| node.info.is_ok())
+        .cloned()
+        .collect();
+    // Draining a dead replica gives its place to a spare. Without one it is only forgotten.
+    let evacuation = Evacuation::plan(deployment, flags.size, &leaving)
+        .or_else(|_| Evacuation::plan(deployment, flags.size, &running))?;
+    evacuation.print(deployment);
+    output::line(format_args!(
+        "Plan: {} {}.",
+        if running.is_empty() {
+            "remove"
+        } else {
+            "shut down and remove"
+        },
+        list(&leaving)
+    ));
+    let ends_failover = deployment.mode != Mode::Standalone
+        && deployment.nodes.len() >= 3
+        && deployment.nodes.len() - leaving.len() < 3;
+    if ends_failover {
+        output::line("  Fewer than three nodes remain, so failover will not be automatic.");
+    }
+    if flags.common.stops_after_plan() {
+        return Ok(());
+    }
+    if ends_failover && !flags.yes {
+        output::confirm("Remove the nodes?")?;
+    }
+    evacuation.run(&mut operation)?;
+    for node in &leaving {
+        remove(&mut operation, node)?;
+        output::line(format_args!("Removed {node}."));
+    }
+    output::line("A removed node joins again if it is started with the same configuration.");
+    Ok(())
+}
+
+/// Refuses a node that may have the only copy of some data.
+fn check(deployment: &Deployment, node: &Node) -> Result<()> {
+    match (
+        deployment.state(node),
+        &node.info,
+        deployment.primary_of(node),
+    ) {
+        (State::Unreachable, Err(reason), _) => {
+            bail!("{node} seems to be running, but cannot be shut down: {reason}")
+        }
+        (State::Down, ..) if !node.slots.is_empty() => {
+            bail!("{node} is down, and no replica has taken over; run `almandine recover` first")
+        }
+        (.., Some(primary))
+            if !matches!(deployment.state(primary), State::Up | State::NoReplicas) =>
+        {
+            bail!("the data of {node} may be needed, because its primary {primary} is not serving")
+        }
+        _ => Ok(()),
+    }
+}
+
+fn remove(operation: &mut Operation, node: &Node) -> Result<()> {
+    operation.refresh()?;
+    let deployment = &operation.deployment;
+    // The planner forgets drained nodes that are down. A standalone node can be listed under a new name by now.
+    let is_same = |other: &&Node| {
+        *other == node || (node.info.is_ok() && other.get("run_id") == node.get("run_id"))
+    };
+    let Some(node) = &deployment.nodes.iter().find(is_same).cloned() else {
+        return Ok(());
+    };
+    check(deployment, node)?;
+    ensure!(
+        node.role != Role::Primary,
+        "{node} has become a primary; run the command again"
+    );
+    let forget = ["CLUSTER", "FORGET", &node.id];
+    let (is_member, is_needed) = (
+        deployment.mode != Mode::Standalone,
+        deployment.spare_voters(|other| other == node).is_none(),
+    );
+    // A forgotten node soon joins again, so it is stopped first unless the quorum needs its vote for its own removal.
+    if is_member && is_needed {
+        operation.commit(&forget)?;
+    }
+    if node.info.is_ok() {
+        shut_down(operation, node)?;
+    }
+    operation.deployment.nodes.retain(|other| other != node);
+    if is_member && !is_needed {
+        operation.commit(&forget)?;
+    }
+    operation.wait_for(&format!("{node} to leave"), |deployment| {
+        Ok(deployment.by_id(&node.id).is_none())
+    })
+}
+
+fn shut_down(operation: &Operation, node: &Node) -> Result<()> {
+    // SHUTDOWN replies only if it fails.
+    match operation.call(node, &["SHUTDOWN"]) {
+        Err(error) if ErrorReply::of(&error).is_some() => Err(error),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,145 @@
+//! The assessment of a deployment. Its serialized form is the output of `status --json`.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use super::tolerance::Tolerance;
+use super::warnings::{self, Severity, Warning};
+use crate::client::Address;
+use crate::deployment::{Deployment, Mode, Node, Role, State, Vote};
+use crate::output::count;
+
+/// The values are exit codes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Health {
+    Healthy = 0,
+    /// All keys are served, but something needs attention.
+    Degraded = 1,
+    /// Some keys cannot be written.
+    Unavailable = 2,
+}
+
+impl fmt::Display for Health {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Report {
+    pub(crate) health: Health,
+    /// The size of the deployment, preceded by its worst problem.
+    pub(crate) summary: String,
+    pub(crate) mode: Mode,
+    pub(crate) tolerance: Tolerance,
+    /// The planner's current steps.
+    pub(crate) activity: Vec<String>,
+    /// The most severe first.
+    pub(crate) warnings: Vec<Warning>,
+    /// In the order of [`Deployment::nodes`].
+    pub(crate) nodes: Vec<NodeRow>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct NodeRow {
+    pub(crate) address: Address,
+    pub(crate) id: Option<String>,
+    pub(crate) role: Role,
+    pub(crate) state: State,
+    #[serde(rename = "draining")]
+    pub(crate) is_draining: bool,
+    pub(crate) primary: Option<Address>,
+    pub(crate) slots: Option<usize>,
+    pub(crate) zone: Option<String>,
+    pub(crate) version: Option<String>,
+    pub(crate) lag_bytes: Option<u64>,
+    pub(crate) keys: Option<u64>,
+    pub(crate) memory_bytes: Option<u64>,
+    pub(crate) max_memory_bytes: Option<u64>,
+    pub(crate) vote: Option<Vote>,
+}
+
+impl Report {
+    pub(crate) fn new(deployment: &Deployment) -> Report {
+        let warnings = warnings::collect(deployment);
+        let size = size(deployment);
+        let (health, summary) = match warnings
+            .first()
+            .map(|worst| (worst.severity, &worst.message))
+        {
+            Some((Severity::Critical, message)) => {
+                (Health::Unavailable, format!("{message} ({size})"))
+            }
+            Some((Severity::Warning, message)) => (Health::Degraded, format!("{message} ({size})")),
+            Some((Severity::Note, _)) | None => (Health::Healthy, size),
+        };
+        let is_paused = deployment.plan("paused").eq(["1"]);
+        Report {
+            health,
+            summary,
+            mode: deployment.mode,
+            tolerance: Tolerance::of(deployment),
+            activity: deployment
+                .plan("step")
+                .filter(|_| !is_paused)
+                .map(str::to_owned)
+                .collect(),
+            warnings,
+            nodes: deployment
+                .nodes
+                .iter()
+                .map(|node| row(deployment, node))
+                .collect(),
+        }
+    }
+}
+
+fn size(deployment: &Deployment) -> String {
+    let kind = match deployment.mode {
+        Mode::Standalone => "standalone".to_owned(),
+        Mode::Group => "replication group".to_owned(),
+        Mode::Cluster => format!(
+            "cluster of {}",
+            count(deployment.primaries().count(), "shard")
+        ),
+    };
+    let running = deployment
+        .nodes
+        .iter()
+        .filter(|node| node.info.is_ok())
+        .count();
+    let keys = deployment
+        .primaries()
+        .map(Node::keys)
+        .sum::<Option<u64>>()
+        .map(|keys| format!(", {}", count(keys, "key")));
+    format!(
+        "{kind}, {running} of {} running{}",
+        count(deployment.nodes.len(), "node"),
+        keys.unwrap_or_default()
+    )
+}
+
+fn row(deployment: &Deployment, node: &Node) -> NodeRow {
+    NodeRow {
+        address: node.address.clone(),
+        id: node.vote.map(|_| node.id.clone()),
+        role: node.role,
+        state: deployment.state(node),
+        is_draining: deployment.is_draining(node),
+        primary: deployment
+            .primary_of(node)
+            .map(|primary| primary.address.clone()),
+        slots: (deployment.mode == Mode::Cluster && node.role == Role::Primary)
+            .then(|| node.slots.len()),
+        zone: node.zone.clone(),
+        version: node.get("almandine_version").map(str::to_owned),
+        lag_bytes: deployment.lag(node),
+        keys: node.keys(),
+        memory_bytes: node.number("used_memory"),
+        max_memory_bytes: node.number("maxmemory").filter(|limit| *limit > 0),
+        vote: node.vote,
+    }
+}

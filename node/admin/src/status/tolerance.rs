@@ -1,0 +1,144 @@
+//! Computes the failures after which all keys would still be writable, without an operator.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::deployment::{Deployment, Mode, Node};
+use crate::output::count;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Tolerance {
+    /// How many nodes can fail at once, whichever they are.
+    nodes: usize,
+    /// Why that number is not higher.
+    limit: String,
+    /// Whether all nodes with one IP address can fail.
+    host: bool,
+    /// Whether any one zone can fail; `None` without zones.
+    zone: Option<bool>,
+    /// Whether a failover keeps all acknowledged writes.
+    durable: bool,
+}
+
+impl Tolerance {
+    pub(super) fn of(deployment: &Deployment) -> Tolerance {
+        let (nodes, limit) = node_limit(deployment);
+        let has_zones = deployment.nodes.iter().any(|node| node.zone.is_some());
+        Tolerance {
+            nodes,
+            limit,
+            host: nodes > 0 && survives_any(deployment, |node| Some(&node.address.host)),
+            zone: has_zones
+                .then(|| nodes > 0 && survives_any(deployment, |node| node.zone.as_ref())),
+            durable: deployment.primaries().map(Node::is_durable).min() == Some(true),
+        }
+    }
+}
+
+fn node_limit(deployment: &Deployment) -> (usize, String) {
+    if deployment.mode == Mode::Standalone {
+        return (
+            0,
+            "standalone nodes do not fail over automatically".to_owned(),
+        );
+    }
+    let running = deployment
+        .voters()
+        .filter(|node| !node.is_suspected)
+        .count();
+    let quorum = (
+        deployment.spare_voters(|_| false).unwrap_or(0),
+        format!(
+            "the quorum needs {} of {}, and has {running}",
+            deployment.voters().count() / 2 + 1,
+            count(deployment.voters().count(), "voter")
+        ),
+    );
+    let shards = deployment
+        .primaries()
+        .map(|primary| shard_limit(deployment, primary))
+        .min_by_key(|(nodes, _)| *nodes);
+    std::cmp::min_by_key(
+        shards.unwrap_or((0, "no node has slots".to_owned())),
+        quorum,
+        |(nodes, _)| *nodes,
+    )
+}
+
+fn shard_limit(deployment: &Deployment, primary: &Node) -> (usize, String) {
+    let synced = || deployment.synced_replicas(primary);
+    let (promotable, required) = (
+        synced().filter(|replica| replica.is_promotable()).count(),
+        primary.required_replicas(),
+    );
+    match synced().count().saturating_sub(required) {
+        _ if !deployment.is_up(primary) => (0, format!("{primary} is not serving")),
+        surplus if surplus < promotable => (
+            surplus,
+            format!(
+                "{primary} needs {} to accept writes",
+                count(required, "replica")
+            ),
+        ),
+        _ => (
+            promotable,
+            format!(
+                "{primary} has {} that can take over",
+                count(promotable, "replica")
+            ),
+        ),
+    }
+}
+
+/// Tries the loss of each failure domain.
+fn survives_any(deployment: &Deployment, domain_of: fn(&Node) -> Option<&String>) -> bool {
+    let shards: Vec<(&Node, Vec<&Node>)> = deployment
+        .primaries()
+        .map(|primary| {
+            (
+                primary,
+                deployment
+                    .synced_replicas(primary)
+                    .chain([primary])
+                    .collect(),
+            )
+        })
+        .collect();
+    let domains: BTreeSet<_> = deployment.nodes.iter().map(domain_of).collect();
+    domains.into_iter().all(|domain| {
+        let is_lost = |node: &Node| domain_of(node) == domain;
+        deployment.spare_voters(is_lost).is_some()
+            && shards.iter().all(|(primary, copies)| {
+                let left = || copies.iter().filter(|node| !is_lost(node));
+                left().count() > primary.required_replicas()
+                    && left().any(|node| node == primary || node.is_promotable())
+            })
+    })
+}
+
+impl fmt::Display for Tolerance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.nodes == 0 {
+            return write!(f, "One more failure can stop writes: {}.", self.limit);
+        }
+        let domains = match (self.host, self.zone) {
+            (true, Some(true)) => ", any host or any zone",
+            (true, Some(false)) => " or any host, but not of every zone",
+            (true, None) => " or any host",
+            (false, Some(true)) => " or any zone, but not of every host",
+            (false, Some(false)) => ", but not of every host or zone",
+            (false, None) => ", but not of every host",
+        };
+        write!(
+            f,
+            "Survives the loss of any {}{domains}. ",
+            count(self.nodes, "node")
+        )?;
+        f.write_str(match self.durable {
+            true => "Failover keeps acknowledged writes.",
+            false => "Failover can lose the latest writes.",
+        })
+    }
+}

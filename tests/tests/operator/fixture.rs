@@ -1,0 +1,91 @@
+//! Starts deployments and runs subcommands.
+
+use almandine_tests::cluster::{Cluster, ClusterMode, Plan};
+use almandine_tests::process::{Output, Tool, wait_for};
+use serde_json::Value as Json;
+
+pub(crate) const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
+
+/// Runs `almandine` with the words of `line` against the node on `port`.
+pub(crate) fn run(port: u16, line: &str) -> Output {
+    Tool::almandine()
+        .args(line.split_whitespace())
+        .args(["--node", &port.to_string(), "--connect-timeout", "20"])
+        .run(b"")
+}
+
+/// Asserts that the subcommand fails with a message that contains `reason`.
+#[track_caller]
+pub(crate) fn assert_refused(port: u16, line: &str, reason: &str) {
+    let output = run(port, line);
+    assert!(
+        exit_code(&output) != Some(0) && output.err.contains(reason),
+        "{line}: {output:?}"
+    );
+}
+
+pub(crate) fn exit_code(output: &Output) -> Option<i32> {
+    output.status?.code()
+}
+
+/// Waits until the output of `status --json` meets the condition, and returns it.
+#[track_caller]
+pub(crate) fn wait_for_status(port: u16, condition: impl Fn(&Json) -> bool) -> Json {
+    let read =
+        || serde_json::from_str::<Json>(&run(port, "status --json").out).expect("valid JSON");
+    let Some(status) = wait_for(TIMEOUT, || Some(read()).filter(&condition)) else {
+        panic!("{:#}", read())
+    };
+    status
+}
+
+#[track_caller]
+pub(crate) fn wait_until_healthy(port: u16, nodes: usize) -> Json {
+    wait_for_status(port, |status| {
+        status["health"] == "healthy" && status["nodes"].as_array().map(Vec::len) == Some(nodes)
+    })
+}
+
+/// Starts a node that joins through node `seed`.
+pub(crate) fn join(nodes: &mut Cluster, seed: usize, args: &[&str]) -> usize {
+    let seed = format!("{}@{}", nodes.host_port(seed), nodes.bus(seed).port());
+    nodes.add(&[&["--cluster-seeds", &seed], args].concat())
+}
+
+fn start(plan: Plan, count: usize) -> Cluster {
+    // A fixed timeout keeps a busy host from causing failovers. Killed nodes are still detected at once.
+    let mut nodes = plan.args(&["--cluster-node-timeout", "2000"]).start(1);
+    for _ in 1..count {
+        join(&mut nodes, 0, &[]);
+    }
+    wait_until_healthy(nodes.port(0), count);
+    nodes
+}
+
+/// Starts a healthy cluster.
+pub(crate) fn start_cluster(shards: usize, replicas: usize, args: &[&str]) -> Cluster {
+    let layout = [
+        "--cluster-primaries",
+        &shards.to_string(),
+        "--cluster-replicas",
+        &replicas.to_string(),
+    ];
+    start(
+        Plan::new().args(&layout).args(args),
+        shards * (replicas + 1),
+    )
+}
+
+/// Starts a healthy replication group.
+pub(crate) fn start_group(count: usize, args: &[&str]) -> Cluster {
+    start(Plan::new().mode(ClusterMode::Group).args(args), count)
+}
+
+/// Returns the running nodes whose `role` in INFO is `master` or `slave`.
+pub(crate) fn with_role(nodes: &Cluster, role: &str) -> Vec<usize> {
+    nodes
+        .running()
+        .into_iter()
+        .filter(|&node| nodes.group_field(node, "role") == role)
+        .collect()
+}

@@ -33,7 +33,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     operation.require_quorum()?;
     operation.refresh()?;
     let deployment = &operation.deployment;
-    let mut leaving = [
+    let leaving = [
         deployment.find_all(&flags.nodes)?,
         flags.keep.split(deployment)?.1,
     ]
@@ -49,16 +49,13 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     leaving
         .iter()
         .try_for_each(|node| check(deployment, node))?;
-    // Dead members go first, which can only help the quorum.
-    leaving.sort_by_key(|node| node.info.is_ok());
-    let running: Vec<Node> = leaving
-        .iter()
-        .filter(|node| node.info.is_ok())
-        .cloned()
-        .collect();
-    // Draining a dead replica gives its place to a spare. Without one it is only forgotten.
-    let evacuation = Evacuation::plan(deployment, flags.size, &leaving)
-        .or_else(|_| Evacuation::plan(deployment, flags.size, &running))?;
+    let (running, dead): (Vec<Node>, Vec<Node>) =
+        leaving.iter().cloned().partition(|node| node.info.is_ok());
+    let evacuation = Evacuation::plan(deployment, flags.size, &running)?;
+    let refills = refills(deployment, &leaving);
+    for (spare, primary) in &refills {
+        output::line(format_args!("Plan: make {spare} a replica of {primary}."));
+    }
     evacuation.print(deployment);
     output::line(format_args!(
         "Plan: {} {}.",
@@ -81,12 +78,47 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     if ends_failover && !flags.yes {
         output::confirm("Remove the nodes?")?;
     }
+    // Dead members go first, because the first declaration of a layout needs all members to be up.
+    remove_all(&mut operation, &dead)?;
+    for (spare, primary) in &refills {
+        operation.call(spare, &["CLUSTER", "REPLICATE", &primary.id])?;
+    }
     evacuation.run(&mut operation)?;
-    for node in &leaving {
-        remove(&mut operation, node)?;
+    remove_all(&mut operation, &running)?;
+    output::line("A removed node joins again if it is started with the same configuration.");
+    Ok(())
+}
+
+/// Pairs empty spares with the primaries of dead replicas. Under a declared layout the planner does this.
+fn refills(deployment: &Deployment, leaving: &[Node]) -> Vec<(Node, Node)> {
+    let spares = deployment.nodes.iter().filter(|node| {
+        deployment.layout.is_none()
+            && node.role == Role::Spare
+            && node.keys() == Some(0)
+            && !leaving.contains(node)
+    });
+    let is_short = |primary: &&Node| {
+        deployment.wanted_replicas().is_none_or(|wanted| {
+            deployment
+                .replicas_of(primary)
+                .filter(|node| node.info.is_ok())
+                .count()
+                < wanted
+        })
+    };
+    let primaries = leaving
+        .iter()
+        .filter(|node| node.info.is_err())
+        .filter_map(|node| deployment.primary_of(node))
+        .filter(is_short);
+    spares.cloned().zip(primaries.cloned()).collect()
+}
+
+fn remove_all(operation: &mut Operation, nodes: &[Node]) -> Result<()> {
+    for node in nodes {
+        remove(operation, node)?;
         output::line(format_args!("Removed {node}."));
     }
-    output::line("A removed node joins again if it is started with the same configuration.");
     Ok(())
 }
 

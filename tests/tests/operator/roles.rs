@@ -90,3 +90,22 @@ fn cluster_changes_only_when_the_plan_can_be_completed() {
     wait_for_status(port, |status| status["nodes"][3]["draining"] == false);
     cluster.assert_filled("key", 0..300);
 }
+
+#[test]
+fn spare_takes_the_place_of_a_removed_dead_replica() {
+    let mut cluster = start_cluster(1, 2, &[]);
+    let (port, dead) = (
+        cluster.port(with_role(&cluster, "master")[0]),
+        with_role(&cluster, "slave")[0],
+    );
+    let id = cluster.id(dead);
+    let spare = join(&mut cluster, 0, &["--cluster-primaries", "0"]);
+    wait_until_healthy(port, 4);
+    cluster.kill(dead);
+    wait_for_status(port, |status| {
+        status["summary"].to_string().contains("is down")
+    });
+    run(port, &format!("remove {id:.8}")).success();
+    wait_until_healthy(port, 3);
+    assert!(with_role(&cluster, "slave").contains(&spare));
+}

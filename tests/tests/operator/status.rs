@@ -101,6 +101,8 @@ fn reaches_all_nodes_with_tls_and_a_password() {
         )
     };
     let trusted = flags(&authority);
+    let stranger = CertificateAuthority::new();
+    group.allow_warning("Error accepting a client connection");
     let text = run(port, &format!("status --wait 60 {trusted} -a secret")).success();
     assert!(
         text.contains("2 of 2 nodes running") && text.contains(&format!(":{port} ")),
@@ -115,7 +117,7 @@ fn reaches_all_nodes_with_tls_and_a_password() {
     );
     assert_refused(
         port,
-        &format!("status {} -a secret", flags(&CertificateAuthority::new())),
+        &format!("status {} -a secret", flags(&stranger)),
         "certificate",
     );
 }

@@ -177,3 +177,29 @@ fn read_reply(input: &mut impl BufRead, depth: usize) -> io::Result<Value> {
         _ => Err(invalid()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use almandine_protocol::decode;
+
+    use super::*;
+
+    #[test]
+    fn truncated_or_altered_replies_are_never_misread() {
+        let reply = b"*5\r\n+OK\r\n:-12\r\n$4\r\na\r\nb\r\n*2\r\n$-1\r\n*-1\r\n-ERR no\r\n";
+        assert!(read_reply(&mut &reply[..], 0).is_ok());
+        for at in 0..reply.len() {
+            assert!(read_reply(&mut &reply[..at], 0).is_err(), "cut at {at}");
+            for byte in 0..=u8::MAX {
+                let mut altered = *reply;
+                altered[at] = byte;
+                if let (Ok(value), Ok(Some((expected, _)))) =
+                    (read_reply(&mut &altered[..], 0), decode(&altered))
+                {
+                    assert_eq!(value, expected, "byte {at} is {byte}");
+                }
+            }
+        }
+        assert!(read_reply(&mut &b"*1\r\n".repeat(100_000)[..], 0).is_err());
+    }
+}

@@ -8,6 +8,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::thread;
+use std::time::Duration;
 
 use almandine_tests::process::{Directory, Output, Tool, build, report_if_missing};
 
@@ -26,6 +27,9 @@ unset "${!ALMANDINE_@}"
 redis-cli() { command redis-cli -e "$@"; }
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 "#;
+
+const PAGE_TIMEOUT: Duration = Duration::from_secs(240);
+const LOAD: &str = include_str!("../data/manual_load.sh");
 
 /// The shell commands of one page.
 #[derive(Default)]
@@ -81,12 +85,16 @@ fn run_page(unshare: &Tool, page: &Path) {
     let dir = Directory::new();
     fs::create_dir(dir.path(".bin")).expect("a new directory");
     symlink(build::almandine(), dir.path(".bin/almandine")).expect("a link to the binary");
-    fs::write(dir.path(".page"), PRELUDE.to_owned() + &commands(page).run).expect("a new file");
+    fs::write(
+        dir.path(".page"),
+        PRELUDE.to_owned() + LOAD + &commands(page).run,
+    )
+    .expect("a new file");
     let run = unshare
         .clone()
         .args(["bash", "-e"])
         .args([dir.path(".page"), dir.path("")])
-        .run(b"");
+        .run_for(PAGE_TIMEOUT);
     assert!(succeeded(&run), "{page:?}\n{}\n{}", run.out, run.err);
 }
 

@@ -76,6 +76,17 @@ impl Operation {
         connection.call(args).map(drop)
     }
 
+    /// Makes a spare a replica. A spare that has just joined may not know the primary yet.
+    pub(crate) fn attach(&mut self, spare: &Node, primary: &Node) -> Result<()> {
+        let mut connection = self.connector.connect(&spare.address)?;
+        self.wait_for(&format!("{spare} to join"), |_| {
+            Ok(connection
+                .text(&["CLUSTER", "NODES"])?
+                .contains(&primary.id))
+        })?;
+        self.call(spare, &["CLUSTER", "REPLICATE", &primary.id])
+    }
+
     /// Commits an idempotent change through Raft. It prefers the leader, from which the next view is read.
     pub(crate) fn commit(&mut self, args: &[&str]) -> Result<()> {
         let began = Instant::now();

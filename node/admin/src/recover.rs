@@ -304,7 +304,7 @@ impl Repair {
         operation.refresh()?;
         if serving(&operation.deployment).is_none() {
             if self.promoted().is_none() {
-                operation.call(node, &["CLUSTER", "REPLICATE", &self.primary.id])?;
+                operation.attach(node, &self.primary)?;
             }
             operation.call(
                 node,

@@ -81,7 +81,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     // Dead members go first, because the first declaration of a layout needs all members to be up.
     remove_all(&mut operation, &dead)?;
     for (spare, primary) in &refills {
-        operation.call(spare, &["CLUSTER", "REPLICATE", &primary.id])?;
+        operation.attach(spare, primary)?;
     }
     evacuation.run(&mut operation)?;
     remove_all(&mut operation, &running)?;

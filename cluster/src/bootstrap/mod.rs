@@ -9,16 +9,20 @@
 //! - **A cluster** with `cluster-primaries` has a *layout*: a size at which it assigns slots and replicas
 //!   automatically. It forms around the first seed, so that it does not start as several multi-node clusters. A node
 //!   with keys but no slots stays out, since the layout might make it a replica.
+//! - **A restored cluster** forms in the same way from nodes whose backups name their slots; see `restore.rs`.
 //!
 //! [`Bootstrap`] decides which *greetings* reach the Raft and membership state machine, [`Machine`]: `Hello` introduces
 //! a node, `Dataset` adds its replication history, and `Disband` asks the members of a group to leave it.
 
+mod restore;
 mod seeds;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+pub use self::restore::BackupSlots;
+use self::restore::Restore;
 pub use self::seeds::Seeds;
 use crate::dataset::Provenance;
 use crate::frame::{Body, Frame, Hello};
@@ -26,7 +30,9 @@ use crate::history::History;
 use crate::id::{ClusterId, NodeId};
 use crate::machine::{self, Machine};
 use crate::refusal::Obstacle;
+use crate::slot::SlotSet;
 use crate::switches::{Rule, test_disables};
+use crate::topology::Change;
 
 /// Ticks for which an empty node collects greetings before it joins another empty node (200 ms).
 const COLLECT_TICKS: u32 = 8;
@@ -116,6 +122,7 @@ pub struct Bootstrap {
     collected: Vec<Greeting>,
     /// Incompatible peers, with the ticks until each is reported (`None` once it has been).
     incompatible_peers: BTreeMap<NodeId, (IncompatiblePeer, Option<u32>)>,
+    restore: Option<Restore>,
 }
 
 impl Bootstrap {
@@ -161,6 +168,26 @@ impl Bootstrap {
             Some(data) => !Self::has_stray_keys(machine, data),
             None => machine.identity().group.is_none() && !is_new_cluster(machine),
         }
+    }
+
+    /// Makes a new node claim the slots of the backup that it has loaded.
+    pub fn start_restore(&mut self, machine: &Machine, slots: SlotSet) {
+        self.restore = machine
+            .topology()
+            .layout()
+            .map(|layout| Restore::new(slots, layout));
+    }
+
+    /// Returns the next change that a restore needs. Called on every tick.
+    pub fn tick_restore(&mut self, machine: &Machine) -> Option<Change> {
+        self.restore.take_if(|restore| restore.is_done(machine));
+        self.restore.as_mut()?.tick(machine)
+    }
+
+    /// Whether a lone node may greet this seed. An empty node joins any node that has slots, so a restored node greets
+    /// only the first seed; otherwise several clusters would form.
+    pub fn may_greet(&self, machine: &Machine, seed: SocketAddr) -> bool {
+        self.restore.is_none() || (!is_new_cluster(machine) && self.seeds.is_first(seed))
     }
 
     /// Whether this node has keys that keep it out of the cluster that is forming.
@@ -297,7 +324,13 @@ impl Bootstrap {
         hello: &Hello,
         source_ip: Option<IpAddr>,
     ) -> bool {
-        if !is_new_cluster(machine) || hello.summary.members > 1 || hello.summary.holds_data {
+        let is_forming = match self.restore {
+            // The node has yet to claim its slots.
+            Some(_) if is_new_cluster(machine) => return false,
+            Some(_) => machine.topology().members().len() == 1,
+            None => is_new_cluster(machine) && !hello.summary.holds_data,
+        };
+        if !is_forming || hello.summary.members > 1 {
             return true;
         }
         let is_first = |ip: Option<IpAddr>, bus_port: u16| {

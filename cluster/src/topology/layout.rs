@@ -5,9 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{EPOCH_MAX, Kind, RaftId, Role, Topology};
+use super::{Change, EPOCH_MAX, Kind, RaftId, Role, Topology};
 use crate::id::{NodeId, ShardId};
-use crate::slot::{Slot, SlotSet};
+use crate::slot::{SLOTS, Slot, SlotSet};
 
 /// The intended size of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +78,41 @@ impl Topology {
                 self.merge_shard(own, shard);
             }
         }
+    }
+
+    /// Whether every slot has an owner.
+    pub(crate) fn has_all_slots(&self) -> bool {
+        self.shards
+            .values()
+            .map(|shard| shard.slots.len())
+            .sum::<usize>()
+            == SLOTS
+    }
+
+    /// Whether a shard with slots has fewer replicas than `layout` calls for.
+    pub(crate) fn lacks_replicas(&self, layout: Layout) -> bool {
+        self.slot_owners()
+            .any(|(_, shard)| self.replicas(shard).count() < usize::from(layout.replicas))
+    }
+
+    /// Returns the change that makes the earliest primary without slots a replica, as a layout would.
+    pub(crate) fn next_replica(&self) -> Option<Change> {
+        let unused = self
+            .shards
+            .values()
+            .filter(|shard| shard.slots.is_empty())
+            .map(|shard| shard.primary);
+        let node = unused.min_by_key(|&node| self.member(node).map(|member| member.raft_id))?;
+        let shard = self.shard_for(node, &self.slot_owners().collect::<Vec<_>>())?;
+        let primary = self.shards.get(&shard)?.primary;
+        Some(Change::Replicate { node, primary })
+    }
+
+    fn slot_owners(&self) -> impl Iterator<Item = (NodeId, ShardId)> {
+        self.shards
+            .iter()
+            .filter(|(_, shard)| !shard.slots.is_empty())
+            .map(|(&id, shard)| (shard.primary, id))
     }
 
     /// Returns the shard with the fewest replicas, preferring one with no member on the node's host.

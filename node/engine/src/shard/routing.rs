@@ -349,7 +349,8 @@ impl Shard {
         }
     }
 
-    fn delete_slot_keys(&mut self, slot: Slot) {
+    /// Deletes the keys of a slot, and journals the deletions.
+    pub fn delete_slot_keys(&mut self, slot: Slot) {
         let mut session = Session::internal();
         loop {
             let keys = self.dbs[0].keys_in_slot(slot.into(), KEYS_PER_DEL);

@@ -35,6 +35,7 @@ use almandine_cluster::frame::{Body, Frame};
 use almandine_cluster::id::{ClusterId, NodeId};
 use almandine_cluster::machine::{Effect, Event, Machine, TICK_MS, Voters};
 use almandine_cluster::record::Generation;
+use almandine_cluster::slot::SlotSet;
 use almandine_cluster::switchover::Switchover;
 use almandine_cluster::topology::{PlanState, SettingsDigest, Topology};
 use almandine_cluster::view::Direction;
@@ -179,10 +180,17 @@ impl ClusterDriver {
     }
 
     /// Starts assigning roles to a command thread that has loaded its data.
-    pub(super) fn attach_command_thread(&mut self, shard: Addr<ShardActor>) {
+    pub(super) fn attach_command_thread(
+        &mut self,
+        shard: Addr<ShardActor>,
+        restored: Option<SlotSet>,
+    ) {
         self.shard = Some(shard);
         self.publish_seed_wait();
-        self.warn_of_keys_without_slots();
+        match restored {
+            Some(slots) => self.start_restore(slots),
+            None => self.warn_of_keys_without_slots(),
+        }
         self.detector.do_send(DataChanged);
         self.update_role();
     }
@@ -198,6 +206,7 @@ impl ClusterDriver {
         for _ in 0..due.min(CATCH_UP_TICKS_MAX) {
             self.handle(Event::Tick);
             self.step_bootstrap(BootstrapEvent::Tick);
+            self.tick_restore();
             self.warn_of_lost_quorum();
         }
         if due > 0 {

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use actix::{Addr, Message};
+use almandine_cluster::slot::SlotSet;
 use almandine_engine::node::effects::{ClusterRequest, SwitchoverRequest};
 
 use crate::actors::shard::ShardActor;
@@ -48,7 +49,11 @@ pub struct SwitchPrimary(pub SwitchoverRequest);
 /// The command thread has loaded its data and is ready for a role. Sent by `NodeActor`.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
-pub struct KeyspaceLoaded(pub Addr<ShardActor>);
+pub struct KeyspaceLoaded {
+    pub shard: Addr<ShardActor>,
+    /// The slots to claim, if a new cluster node has loaded a backup.
+    pub restored: Option<SlotSet>,
+}
 
 /// The result of resolving `cluster-seeds`. Sent by the actor to itself.
 #[derive(Debug, Clone, Default, Message)]

@@ -323,7 +323,8 @@ impl Handler<ParametersChanged> for ConfigActor {
 impl Handler<KeyspaceLoaded> for ConfigActor {
     type Result = ();
 
-    fn handle(&mut self, KeyspaceLoaded(shard): KeyspaceLoaded, ctx: &mut Context<Self>) {
+    fn handle(&mut self, loaded: KeyspaceLoaded, ctx: &mut Context<Self>) {
+        let KeyspaceLoaded { shard, restored } = loaded;
         let was_waiting = self
             .driver
             .as_ref()
@@ -332,7 +333,7 @@ impl Handler<KeyspaceLoaded> for ConfigActor {
             pubsub.do_send(DeliverTo(shard.clone().recipient()));
         }
         self.start_migrations(shard.clone());
-        self.with_driver(|driver| driver.attach_command_thread(shard));
+        self.with_driver(|driver| driver.attach_command_thread(shard, restored));
         if was_waiting {
             self.resolve_seeds(ctx.address());
         }

@@ -39,7 +39,7 @@ use super::failure_detector::DetectorAddress;
 use super::handshake::Handshakes;
 use super::http::{self, HttpActor};
 use super::listener::{ListenerActor, Sockets};
-use super::persistence::PersistenceActor;
+use super::persistence::{PersistenceActor, restored_slots};
 use super::replication::ReplicationActor;
 use super::reply_gate::{ReplyGate, ReplyGateActor, ReplyGates, WaiterFlag};
 use super::sentinel::SentinelActor;
@@ -443,17 +443,27 @@ impl Handler<Recovered> for NodeActor {
 
     fn handle(&mut self, Recovered(loaded): Recovered, ctx: &mut Context<Self>) {
         let is_complete = self.is_complete(&loaded);
+        // Opening the AOF rewrites its manifest without the slots, so they are used only once.
+        let (restored, copies) = loaded
+            .manifest
+            .as_ref()
+            .and_then(|_| restored_slots(&self.node))
+            .map(|slots| (slots.owned, slots.copies))
+            .unzip();
         self.start_persistence(loaded, &ctx.address());
         self.start_replication(&ctx.address());
         let Some(shard) = self.shards.first() else {
             return;
         };
 
-        let served = shard.send(Serve { is_complete });
+        let served = shard.send(Serve {
+            is_complete,
+            copies,
+        });
         let (config, shard) = (self.config.clone(), shard.clone());
         actix_rt::spawn(async move {
             if let (Ok(()), Some(config)) = (served.await, config) {
-                config.do_send(KeyspaceLoaded(shard));
+                config.do_send(KeyspaceLoaded { shard, restored });
             }
         });
         self.report_when_ready(ctx);

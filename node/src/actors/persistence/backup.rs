@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use almandine_catalog::params::Params;
+use almandine_cluster::bootstrap::BackupSlots;
+use almandine_engine::node::Node;
 use almandine_engine::node::file_locks::{BACKUP_AOF_NAME, DataFile};
 use almandine_engine::node::persistence::{Backup, Stage};
 use almandine_engine::process::moment::now_ms;
@@ -90,6 +92,7 @@ impl Persistence {
             return self.reply(client, FAILED);
         }
         self.sealing_client = Some(client);
+        self.sealing_slots = current_slots(&self.node).unwrap_or_default();
         self.shard.do_send(RotateAof);
     }
 
@@ -125,6 +128,12 @@ impl Persistence {
 
     /// Links all incremental files except the newly opened one, and writes the manifest.
     fn link_increments(&self, mut manifest: Manifest) -> io::Result<Vec<PathBuf>> {
+        let mut slots = current_slots(&self.node).unwrap_or_default();
+        if slots.owned != self.sealing_slots.owned {
+            return Err(io::Error::other("slots moved while the backup was sealed"));
+        }
+        slots.copies.union_with(&self.sealing_slots.copies);
+        slots.copies.subtract(&slots.owned);
         manifest.increments.pop();
         manifest.history.clear();
         let params = self.node.params();
@@ -132,9 +141,9 @@ impl Persistence {
         let increments = manifest.increments.iter();
         let mut files = self.link(increments.map(|segment| from.join(&segment.file)).collect())?;
         let dir = Path::new(&params.backupdirname);
-        let path = dir.join(format!("{}.manifest", params.appendfilename));
+        let path = manifest_path(dir, &params);
         let file = RealDisk.create(&path)?;
-        file.write_all(manifest.to_text().as_bytes())?;
+        file.write_all((manifest.to_text() + &slots.to_comments()).as_bytes())?;
         file.sync()?;
         RealDisk.open_dir(dir)?.sync_entries()?;
         files.push(std::path::absolute(path)?);
@@ -286,6 +295,39 @@ impl Persistence {
     fn reply(&self, client: u64, reply: &'static [u8]) {
         self.shard.do_send(UnblockClient { client, reply });
     }
+}
+
+fn manifest_path(dir: &Path, params: &Params) -> PathBuf {
+    dir.join(format!("{}.manifest", params.appendfilename))
+}
+
+/// Returns the slots of this node's shard, in a cluster.
+fn current_slots(node: &Node) -> Option<BackupSlots> {
+    let view = node
+        .cluster
+        .as_ref()
+        .filter(|_| node.mode().is_cluster())?
+        .cluster_view();
+    let shard = view.topology.member(view.myself)?.shard;
+    Some(BackupSlots {
+        owned: view.own_shard()?.slots.clone(),
+        copies: view
+            .topology
+            .migrations()
+            .copied_slots(shard)
+            .cloned()
+            .unwrap_or_default(),
+    })
+}
+
+/// Returns the slots in the AOF manifest, if it comes from a backup and this node waits to form a new cluster.
+pub(in crate::actors) fn restored_slots(node: &Node) -> Option<BackupSlots> {
+    let (view, params) = (node.cluster.as_ref()?.cluster_view(), node.params());
+    if view.topology.layout().is_none() || view.topology.members().len() > 1 {
+        return None;
+    }
+    let path = manifest_path(Path::new(&params.appenddirname), &params);
+    BackupSlots::parse(&fs::read_to_string(path).ok()?)
 }
 
 fn describe(error: &LogError) -> String {

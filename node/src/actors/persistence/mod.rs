@@ -41,6 +41,7 @@ use std::time::{Duration, Instant};
 
 use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler};
 use almandine_catalog::params::{AofDurability, Fsync, Params};
+use almandine_cluster::bootstrap::BackupSlots;
 use almandine_engine::journal::AofChunk;
 use almandine_engine::node::persistence::AofState;
 use almandine_engine::node::{Node, PersistenceFailure};
@@ -50,6 +51,7 @@ use almandine_storage::aof::{Log, LogError, Manifest, Rewrite, StartPosition};
 use almandine_storage::disk::RealDisk;
 use tracing::{error, info, warn};
 
+pub(super) use self::backup::restored_slots;
 pub use self::direct::DirectWriter;
 use self::messages::{Finish, Replace, Synced, WritePending};
 use self::saves::Saves;
@@ -94,6 +96,8 @@ struct Persistence {
     rewrite: Option<Rewrite>,
     /// The client that is waiting for BACKUP SEAL.
     sealing_client: Option<u64>,
+    /// The shard's slots when that client's request arrived.
+    sealing_slots: BackupSlots,
     shard: Addr<ShardActor>,
     snapshot_files: Option<Addr<SnapshotFileActor>>,
     /// Whether all files are about to be replaced.
@@ -163,6 +167,7 @@ impl PersistenceActor {
             saves: Saves::default(),
             rewrite: None,
             sealing_client: None,
+            sealing_slots: BackupSlots::default(),
             shard,
             snapshot_files: None,
             is_suspended: false,

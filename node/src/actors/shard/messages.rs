@@ -11,6 +11,7 @@ use std::sync::mpsc::Sender;
 use actix::{Message, Recipient};
 use almandine_cluster::failover::SeqNo;
 use almandine_cluster::refusal::Refusal;
+use almandine_cluster::slot::SlotSet;
 use almandine_cluster::topology::Applied;
 use almandine_engine::clients::session::Session;
 use almandine_engine::journal::{History, Id, WriteBarrier};
@@ -94,9 +95,11 @@ pub struct ClientClosed(pub u64);
 pub struct Load;
 
 /// Starts serving requests, now that persistence is ready. Sent by `NodeActor`.
-#[derive(Debug, Clone, Copy, Message)]
+#[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct Serve {
+    /// The slots whose keys in a restored backup belong to other shards.
+    pub copies: Option<SlotSet>,
     /// Whether the files held every write that the node had acknowledged.
     pub is_complete: bool,
 }

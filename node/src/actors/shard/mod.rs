@@ -272,7 +272,7 @@ const STARTUP_MS: i64 = 5000;
 impl Handler<Serve> for ShardActor {
     type Result = ();
 
-    fn handle(&mut self, Serve { is_complete }: Serve, _: &mut Context<Self>) {
+    fn handle(&mut self, serve: Serve, _: &mut Context<Self>) {
         if self.node.cluster.is_some() {
             let now_ms = Moment::now().ms;
             self.node.pause.start(
@@ -283,8 +283,11 @@ impl Handler<Serve> for ShardActor {
             );
         }
         let (changes, _) = self.shard.with(|shard| {
-            shard.set_dataset_complete(is_complete);
+            shard.set_dataset_complete(serve.is_complete);
             shard.serve_clients();
+            for slot in serve.copies.unwrap_or_default().iter() {
+                shard.delete_slot_keys(slot);
+            }
             shard.change_count()
         });
         // Loaded keys do not count as unsaved changes.

@@ -10,6 +10,7 @@ use almandine_cluster::bootstrap::{Bootstrap, Effect, Event, IncompatiblePeer, L
 use almandine_cluster::failover::SeqNo;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine;
+use almandine_cluster::slot::SlotSet;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::LinkState;
 use tracing::{info, warn};
@@ -113,6 +114,21 @@ impl ClusterDriver {
     /// Whether the node may dial `cluster-seeds`.
     pub(in super::super) fn is_ready_to_meet(&self) -> bool {
         Bootstrap::may_dial_seeds(&self.machine, self.local_data().as_ref())
+    }
+
+    pub(super) fn start_restore(&mut self, slots: SlotSet) {
+        info!(%slots, "Claiming the slots of the restored backup");
+        self.bootstrap.start_restore(&self.machine, slots);
+    }
+
+    pub(super) fn tick_restore(&mut self) {
+        if let Some(change) = self.bootstrap.tick_restore(&self.machine) {
+            let (client, proposal) = (
+                self.requests.internal_id(),
+                machine::Proposal::Change(change),
+            );
+            self.handle(machine::Event::Propose { client, proposal });
+        }
     }
 
     pub(super) fn warn_of_keys_without_slots(&self) {

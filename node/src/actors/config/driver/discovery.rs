@@ -61,6 +61,9 @@ impl ClusterDriver {
     pub(super) fn meet_seeds(&mut self, seeds: BTreeSet<SocketAddr>) {
         let is_alone = self.machine.is_unattached();
         for seed in seeds {
+            if is_alone && !self.bootstrap.may_greet(&self.machine, seed) {
+                continue;
+            }
             let (ip, bus_port) = (seed.ip(), seed.port());
             if is_alone || self.should_meet(ip, bus_port) {
                 let client = self.requests.internal_id();

@@ -7,6 +7,8 @@
 //!   output.rs     tables, progress bars and confirmation
 //!   operation.rs  dry runs, timeouts and waiting for a change
 //!
+//!   backup/       copies snapshots into a directory
+//!   restore/      loads a backup or RDB files
 //!   status/       health, nodes and warnings
 //!   layout/       scale, rebalance and drain
 //!   failover.rs, remove.rs, recover.rs
@@ -21,10 +23,12 @@ mod loader;
 mod operation;
 mod output;
 
+mod backup;
 mod failover;
 mod layout;
 mod recover;
 mod remove;
+mod restore;
 mod status;
 
 use std::process::ExitCode;
@@ -46,6 +50,10 @@ pub enum Task {
     Remove(remove::Flags),
     /// Continue after the quorum or a primary is lost for good
     Recover(recover::Flags),
+    /// Copy the data of a whole deployment into a directory
+    Backup(backup::Flags),
+    /// Load a backup or RDB files into a running deployment
+    Restore(restore::Flags),
 }
 
 impl Task {
@@ -59,6 +67,8 @@ impl Task {
             Task::Drain(flags) => layout::drain(&flags),
             Task::Remove(flags) => remove::run(&flags),
             Task::Recover(flags) => recover::run(&flags),
+            Task::Backup(flags) => backup::run(&flags),
+            Task::Restore(flags) => restore::run(&flags),
         };
         match result {
             Ok(()) => ExitCode::SUCCESS,

@@ -131,6 +131,14 @@ impl Connection {
         read_reply(&mut self.stream, 0).map_err(|error| self.describe(&error))
     }
 
+    /// Reads at least one byte of data that is not RESP, such as a snapshot. Returns how many.
+    pub(crate) fn read_raw(&mut self, buffer: &mut [u8]) -> Result<usize> {
+        match self.stream.read(buffer) {
+            Ok(0) => Err(self.describe(&ErrorKind::UnexpectedEof.into())),
+            result => result.map_err(|error| self.describe(&error)),
+        }
+    }
+
     fn describe(&self, error: &io::Error) -> Error {
         let address = &self.address;
         match error.kind() {

@@ -237,7 +237,8 @@ fn cluster(connection: &mut Connection) -> Result<Vec<Node>> {
     Ok(nodes)
 }
 
-fn slot_range(text: &str) -> Option<impl Iterator<Item = Slot>> {
+/// Parses `5` or `5-9`, as in CLUSTER NODES.
+pub(crate) fn slot_range(text: &str) -> Option<impl Iterator<Item = Slot>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let slot = |text: &str| Slot::try_from(text.parse::<u16>().ok()?).ok();
     Some(Slot::in_range(slot(first)?..=slot(last)?))

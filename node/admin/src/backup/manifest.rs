@@ -1,0 +1,138 @@
+//! `manifest.json`, which lists the files of a backup. A directory without it is not a complete backup.
+
+use std::fs::{self, File};
+use std::io::{ErrorKind, Read, Write};
+use std::path::Path;
+
+use almandine_cluster::slot::{SLOTS, SlotSet};
+use anyhow::{Context, Result, bail, ensure};
+use serde::{Deserialize, Serialize};
+
+const NAME: &str = "manifest.json";
+const VERSION: u32 = 1;
+/// Enough for one file per slot.
+const SIZE_MAX: u64 = 16 << 20;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    format_version: u32,
+    /// When the backup started, in Unix seconds.
+    pub(crate) started_at: u64,
+    pub(crate) files: Vec<ShardFile>,
+}
+
+/// The snapshot of one primary.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ShardFile {
+    pub(crate) name: String,
+    /// The address of the primary, for operators.
+    pub(crate) source: String,
+    pub(crate) bytes: u64,
+    pub(crate) sha256: String,
+    /// The number of keys in `slots`.
+    pub(crate) keys: u64,
+    /// The slots to take from this file. Any other key in it is a copy that may be stale or incomplete.
+    pub(crate) slots: SlotSet,
+}
+
+impl Manifest {
+    pub(super) fn new(started_at: u64, files: Vec<ShardFile>) -> Manifest {
+        Manifest {
+            format_version: VERSION,
+            started_at,
+            files,
+        }
+    }
+
+    /// Completes a backup whose files are fsynced.
+    pub(super) fn write(&self, dir: &Path) -> Result<()> {
+        let temporary = dir.join(format!("{NAME}.tmp"));
+        let mut file = super::create_private(&temporary)?;
+        writeln!(file, "{}", serde_json::to_string_pretty(self)?)?;
+        file.sync_all()?;
+        File::open(dir)?.sync_all()?;
+        fs::rename(temporary, dir.join(NAME))?;
+        Ok(File::open(dir)?.sync_all()?)
+    }
+
+    pub(crate) fn read(dir: &Path) -> Result<Manifest> {
+        let (path, mut text) = (dir.join(NAME), Vec::new());
+        match File::open(&path).and_then(|file| file.take(SIZE_MAX).read_to_end(&mut text)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => bail!(
+                "{} has no {NAME}: it is incomplete, or not from `almandine backup`",
+                dir.display()
+            ),
+            result => result.with_context(|| format!("cannot read {}", path.display()))?,
+        };
+        Manifest::parse(&text).with_context(|| format!("cannot use {}", path.display()))
+    }
+
+    fn parse(text: &[u8]) -> Result<Manifest> {
+        #[derive(Deserialize)]
+        struct Header {
+            format_version: u32,
+        }
+        let Header { format_version } = serde_json::from_slice(text)?;
+        ensure!(
+            format_version == VERSION,
+            "it has format version {format_version}, and this release reads version {VERSION}"
+        );
+        let manifest: Manifest = serde_json::from_slice(text)?;
+        let mut covered = SlotSet::default();
+        for ShardFile { name, slots, .. } in &manifest.files {
+            ensure!(
+                Path::new(name).file_name() == Some(name.as_ref()),
+                "'{name}' is not a plain file name"
+            );
+            ensure!(
+                covered.is_disjoint(slots),
+                "{name} repeats the slots of another file"
+            );
+            covered.union_with(slots);
+        }
+        ensure!(
+            covered.len() == SLOTS,
+            "its files cover only {} of {SLOTS} slots",
+            covered.len()
+        );
+        Ok(manifest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use almandine_storage::Rng;
+
+    use super::*;
+
+    const VALID: &str = r#"{"format_version":1,"started_at":5,"files":[
+        {"name":"a.rdb","source":"","bytes":1,"sha256":"","keys":1,"slots":[[0,99]]},
+        {"name":"b.rdb","source":"","bytes":1,"sha256":"","keys":1,"slots":[[100,16383]]}]}"#;
+
+    #[test]
+    fn rejects_newer_versions_paths_gaps_and_overlaps() {
+        for (from, to, reason) in [
+            (":1,\"started_at\"", ":2,\"x\"", "format version 2"),
+            ("a.rdb", "../a.rdb", "plain file name"),
+            ("99", "98", "only 16383"),
+            ("99", "100", "repeats"),
+        ] {
+            let error = Manifest::parse(VALID.replace(from, to).as_bytes()).expect_err(reason);
+            assert!(error.to_string().contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_changed_byte_never_reassigns_slots() {
+        let slots =
+            |manifest: Manifest| Vec::from_iter(manifest.files.into_iter().map(|file| file.slots));
+        let expected = slots(Manifest::parse(VALID.as_bytes()).expect("it is valid"));
+        for seed in 0..3000 {
+            let (mut rng, mut text) = (Rng::new(seed), VALID.as_bytes().to_vec());
+            text[rng.bits() as usize % VALID.len()] ^= 1 << (rng.bits() % 8);
+            if let Ok(manifest) = Manifest::parse(&text) {
+                assert_eq!(slots(manifest), expected, "seed {seed}");
+            }
+        }
+    }
+}

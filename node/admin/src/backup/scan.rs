@@ -1,0 +1,80 @@
+//! Reads an RDB file one key at a time, and computes its checksum on the way.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_storage::rdb::{Item, Reader, Verify};
+use almandine_storage::{Rng, Thresholds};
+use anyhow::{Context, Result, ensure};
+use indicatif::ProgressBar;
+use sha2::{Digest, Sha256};
+
+/// What identifies the contents of a file.
+#[derive(Debug)]
+pub(crate) struct Scanned {
+    pub(crate) bytes: u64,
+    pub(crate) sha256: String,
+    /// The number of keys that were visited.
+    pub(crate) keys: u64,
+}
+
+struct Hashing<R>(R, Sha256);
+
+impl<R: Read> Read for Hashing<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read(buffer)?;
+        self.1.update(&buffer[..count]);
+        Ok(count)
+    }
+}
+
+/// Visits every item except the keys outside `slots`, and advances `bar` by the bytes read.
+pub(crate) fn scan(
+    path: &Path,
+    slots: &SlotSet,
+    bar: &ProgressBar,
+    mut visit: impl FnMut(Item<'_>) -> Result<()>,
+) -> Result<Scanned> {
+    let unreadable = || format!("cannot read {}", path.display());
+    let file = File::open(path).with_context(unreadable)?;
+    let bytes = file.metadata().with_context(unreadable)?.len();
+    let source = Hashing(bar.wrap_read(file), Sha256::new());
+    let mut reader = Reader::new(
+        source,
+        &Thresholds::default(),
+        &mut Rng::new(bytes),
+        Verify::Yes,
+    )
+    .with_context(unreadable)?;
+    let (mut slots, mut keys) = (slots.clone(), 0);
+    while let Some(item) = reader.next_item().with_context(unreadable)? {
+        match &item {
+            Item::Entry(entry) if !slots.contains(Slot::of(entry.key)) => continue,
+            Item::Entry(_) => keys += 1,
+            // Valkey was still importing these slots, so their complete keys are in the file of another node.
+            Item::SlotImport { ranges, .. } => {
+                let is_importing = |slot: Slot| {
+                    ranges
+                        .iter()
+                        .any(|&(first, last)| (first..=last).contains(&(slot.index() as u64)))
+                };
+                slots = slots.iter().filter(|&slot| !is_importing(slot)).collect();
+            }
+            _ => {}
+        }
+        visit(item)?;
+    }
+    ensure!(
+        reader.offset() == bytes,
+        "{} continues after its snapshot: it is damaged, or an AOF",
+        path.display()
+    );
+    let (_, Hashing(_, hasher)) = reader.into_rest();
+    Ok(Scanned {
+        bytes,
+        sha256: format!("{:x}", hasher.finalize()),
+        keys,
+    })
+}

@@ -1,0 +1,126 @@
+//! Reads all files before the first write, to find whatever would stop a restore halfway.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::SystemTime;
+
+use almandine_cluster::slot::{SLOTS, Slot, SlotSet};
+use almandine_storage::rdb::{self, Compression, Entry, Item};
+use anyhow::{Result, bail};
+use sha2::{Digest, Sha256};
+
+use super::requests::job_for;
+use super::source::Source;
+use crate::loader::Limits;
+use crate::output;
+
+/// The contents of valid files.
+#[derive(Debug, Default)]
+pub(super) struct Inventory {
+    /// Keys that have not expired, by this host's clock.
+    pub(super) live: u64,
+    pub(super) expired: u64,
+    /// Keys that cannot expire, and so must all be in the target afterwards.
+    pub(super) permanent: u64,
+    /// The serialized size of the live keys in each slot. They need at least about as much memory.
+    pub(super) slot_bytes: Vec<u64>,
+    /// The code of each function library, by name.
+    pub(super) libraries: BTreeMap<String, Vec<u8>>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Inventory {
+    pub(super) fn take(source: &Source, limits: Limits) -> Result<Inventory> {
+        let now_ms = i64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_millis())?;
+        let mut inventory = Inventory {
+            slot_bytes: vec![0; SLOTS],
+            ..Inventory::default()
+        };
+        let (mut first_file, mut shared) = (vec![None; SLOTS], SlotSet::default());
+        source.read("Checking", |file, item| {
+            let warning = match item {
+                Item::Entry(entry) => {
+                    let slot = Slot::of(entry.key);
+                    if *first_file[slot.index()].get_or_insert(file) != file {
+                        shared.insert(slot);
+                    }
+                    job_for(&entry, limits)?;
+                    inventory.add_key(&entry, slot, now_ms);
+                    None
+                }
+                Item::Function(code) => inventory.add_library(code),
+                Item::SlotImport { .. } => {
+                    Some("skipping the slots that its node was still importing".to_owned())
+                }
+                Item::Dropped(dropped) => Some(format!(
+                    "skipping the module metadata of {}",
+                    output::count(dropped.metadata, "key")
+                )),
+                Item::Aux { .. } | Item::Sizes { .. } => None,
+            };
+            inventory.warnings.extend(
+                warning.map(|text| format!("{}: {text}", source.files[file].path.display())),
+            );
+            Ok(())
+        })?;
+        if !shared.is_empty() {
+            check_distinct(source, &shared)?;
+        }
+        Ok(inventory)
+    }
+
+    fn add_key(&mut self, entry: &Entry<'_>, slot: Slot, now_ms: i64) {
+        if entry.expire_at.is_some_and(|at| at <= now_ms) {
+            self.expired += 1;
+            return;
+        }
+        let mut payload = Vec::new();
+        rdb::dump(entry.value.as_value_ref(), Compression::None, &mut payload);
+        self.live += 1;
+        // Only later RDB versions have elements that expire, and take their key with them.
+        self.permanent += u64::from(
+            entry.expire_at.is_none() && rdb::payload_version(&payload) == Some(rdb::VERSION),
+        );
+        self.slot_bytes[slot.index()] += (entry.key.len() + payload.len()) as u64;
+    }
+
+    /// Returns a warning if an earlier file has other code under the same name.
+    fn add_library(&mut self, code: &[u8]) -> Option<String> {
+        let text = String::from_utf8_lossy(code);
+        let header = text.lines().next().unwrap_or_default();
+        let name = header
+            .split_whitespace()
+            .find_map(|word| word.strip_prefix("name="))
+            .unwrap_or(header);
+        let kept = self
+            .libraries
+            .entry(name.to_owned())
+            .or_insert_with(|| code.to_vec());
+        (kept != code)
+            .then(|| format!("library {name} differs from that of an earlier file, which is used"))
+    }
+}
+
+/// Fails if two files have the same key. Only the `shared` slots, which have keys in several files, take memory.
+fn check_distinct(source: &Source, shared: &SlotSet) -> Result<()> {
+    let mut seen = HashMap::new();
+    source.read("Comparing", |file, item| {
+        if let Item::Entry(Entry { db, key, .. }) = item
+            && shared.contains(Slot::of(key))
+            && let Some(other) = seen.insert(
+                Sha256::new_with_prefix(db.to_le_bytes())
+                    .chain_update(key)
+                    .finalize(),
+                file,
+            )
+        {
+            bail!(
+                "key \"{}\" is in both {} and {}; give one file per shard, or \
+                 restore the files one at a time with --replace",
+                key.escape_ascii(),
+                source.files[other].path.display(),
+                source.files[file].path.display()
+            );
+        }
+        Ok(())
+    })
+}

@@ -199,7 +199,7 @@ fn all_databases_and_libraries_are_copied_with_tls_and_a_password() {
     assert_eq!(line("DEBUG DIGEST"), before);
     assert_eq!(line("FCALL one 0"), Value::Integer(1));
 
-    let cluster = plan().start_shards(1, 0);
+    let cluster = plan().start_shards(2, 0);
     assert_refused(
         cluster.port(0),
         &format!("restore {}", path(&dir, "b")),

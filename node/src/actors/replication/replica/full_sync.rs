@@ -71,7 +71,15 @@ pub(super) async fn send(link: &mut Link) -> Result<(u64, StreamSource), LinkErr
         false => sync.send_sized(link).await?,
     }
     while rdb_only || (supports_eof && !sync.is_acknowledged) {
-        sync.step(link, &[]).await?;
+        let stepped = sync.step(link, &[]).await;
+        // A client that wanted only the snapshot closes the connection once it has it.
+        stepped.map_err(|error| {
+            if rdb_only {
+                LinkError::SnapshotSent
+            } else {
+                error
+            }
+        })?;
         if rdb_only && link.unread.is_empty() && sync.last_io.elapsed() > KEEPALIVE_INTERVAL {
             return Err(LinkError::SnapshotSent);
         }

@@ -55,9 +55,7 @@ pub fn run<S: Future<Output = ()> + 'static>(
         },
         node.params().port,
     );
-    let credentials = Credentials::load(&node.params());
-    let credentials = credentials.map_err(|reason| format!("Failed to configure TLS. {reason}"))?;
-    node.tls.replace(credentials);
+    load_certificates(&node)?;
     let transport = Transport::choose(&node.params())?;
     node.uses_io_uring
         .store(transport.is_io_uring(), Ordering::Relaxed);
@@ -79,4 +77,15 @@ pub fn run<S: Future<Output = ()> + 'static>(
             ExitCode::FAILURE
         }
     })
+}
+
+/// Loads the TLS certificates and keys, if the node uses any.
+///
+/// # Errors
+/// Fails if a file is unreadable or invalid.
+pub fn load_certificates(node: &Node) -> Result<(), String> {
+    let credentials = Credentials::load(&node.params());
+    let credentials = credentials.map_err(|reason| format!("Failed to configure TLS. {reason}"))?;
+    node.tls.replace(credentials);
+    Ok(())
 }

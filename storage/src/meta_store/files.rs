@@ -122,6 +122,21 @@ pub fn archive(dir: &Path, stamp: &str) -> Result<Option<PathBuf>, MetaStoreErro
     Ok(Some(archived))
 }
 
+/// Copies the store at `dir`, if there is one, without locking or changing it. The copy of a store that is in use is
+/// equivalent to the result of a crash.
+///
+/// # Errors
+/// I/O fails, which includes the store being replaced meanwhile.
+pub fn copy(dir: &Path, to: &Path) -> Result<(), MetaStoreError> {
+    let to_error = |error| MetaStoreError::from_io("copy", dir, error);
+    for source in [dir, &with_suffix(dir, "last")] {
+        if source.try_exists().map_err(to_error)? {
+            return copy_all(source, to).map_err(to_error);
+        }
+    }
+    Ok(())
+}
+
 /// Reads all chunks from a copy of the closed database at `dir`.
 fn read(dir: &Path) -> Result<Vec<Chunk>, MetaStoreError> {
     let copy = with_suffix(dir, "copy");

@@ -37,7 +37,7 @@ use sled::transaction::{ConflictableTransactionError, TransactionError};
 use self::chunks::Chunk;
 pub use self::error::{Corruption, MetaStoreError};
 pub use self::export::export;
-pub use self::files::archive;
+pub use self::files::{archive, copy};
 use self::frame::{deframe, frame};
 use crate::disk::spare;
 

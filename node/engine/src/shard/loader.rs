@@ -6,12 +6,13 @@
 //! A `Shard` is the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and the
 //! replicas. A replication group is a primary and its replicas with automatic failover, outside cluster mode.
 
+mod check;
 mod fingerprint;
 mod snapshot;
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Chain, Cursor, Read, Seek, SeekFrom};
+use std::io::{BufRead, BufReader, Chain, Cursor, Read, Seek, SeekFrom, Take};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -28,6 +29,7 @@ use almandine_storage::disk::{Disk, RealDisk};
 use almandine_storage::{Rng, Thresholds, rdb};
 use tracing::{error, info, warn};
 
+pub use self::check::{Checked, check};
 use self::snapshot::SnapshotFile;
 use super::Shard;
 use crate::clients::session::Session;
@@ -43,6 +45,7 @@ const UNITS_PER_CLOCK_CHECK: usize = 64;
 /// Loads the AOF, or otherwise the RDB file, into the keyspace.
 #[derive(Debug)]
 pub struct Loader {
+    access: Access,
     /// `appendonly` when loading started.
     appendonly: bool,
     manifest: Option<Manifest>,
@@ -51,6 +54,10 @@ pub struct Loader {
     current: Option<(PathBuf, Contents)>,
     session: Session,
     truncates_torn_tail: bool,
+    /// Length of the torn tail, once it has been found.
+    torn_bytes: u64,
+    /// Bytes of the current file that may be read.
+    read_limit: u64,
     /// The replication offset after the files read so far.
     offset: u64,
     /// Leading bytes of the current file that do not count toward the replication offset.
@@ -74,6 +81,15 @@ pub struct Loader {
     spans: Vec<Span>,
 }
 
+/// Whether the loader may change the files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Access {
+    /// It truncates a torn tail and moves a legacy AOF into the AOF directory.
+    Exclusive,
+    /// It changes nothing, and a running node may append to the files.
+    ReadOnly,
+}
+
 /// A file to be read.
 #[derive(Debug)]
 struct Segment {
@@ -90,7 +106,8 @@ enum Contents {
 }
 
 /// The bytes that were read ahead, followed by the rest of the file.
-type Remainder = Chain<Cursor<Vec<u8>>, BufReader<File>>;
+type Remainder = Chain<Cursor<Vec<u8>>, Source>;
+type Source = Take<BufReader<File>>;
 
 /// The result of loading.
 #[derive(Debug)]
@@ -173,13 +190,23 @@ impl Loader {
     /// Locates the files to load. `session` is the internal session that replays their commands, and `seed` seeds the
     /// RNG.
     pub fn new(params: &Params, session: Session, seed: u64) -> Result<Self, LoadError> {
+        Loader::with_access(params, session, seed, Access::Exclusive)
+    }
+
+    fn with_access(
+        params: &Params,
+        session: Session,
+        seed: u64,
+        access: Access,
+    ) -> Result<Self, LoadError> {
         let (manifest, files) = match params.appendonly {
-            true => append_only_files(params)?,
+            true => append_only_files(params, access)?,
             false => (None, snapshot_file(params)),
         };
         let paths = files.iter().map(|segment| segment.path.as_path());
         let needs_fingerprint = params.runs_raft() && !files.is_empty();
         Ok(Loader {
+            access,
             appendonly: params.appendonly,
             total_bytes: paths.clone().map(size_of_file).sum(),
             opened_bytes: 0..0,
@@ -191,6 +218,8 @@ impl Loader {
             current: None,
             session,
             truncates_torn_tail: params.aof_load_truncated,
+            torn_bytes: 0,
+            read_limit: u64::MAX,
             offset: 0,
             preamble: 0,
             started: Instant::now(),
@@ -259,7 +288,11 @@ impl Loader {
             preamble,
         } = segment;
         let io_error = |error| LoadError::File(path.clone(), ReadError::Io(error));
-        let mut file = RealDisk.read(&path).map_err(io_error)?;
+        let file = RealDisk.read(&path).map_err(io_error)?;
+        if self.access == Access::ReadOnly {
+            self.read_limit = file.get_ref().metadata().map_err(io_error)?.len();
+        }
+        let mut file = file.take(self.read_limit);
         let start = file.fill_buf().map_err(io_error)?;
         let is_snapshot = rdb::has_magic(start);
         self.offset = start_offset.unwrap_or(self.offset);
@@ -293,6 +326,10 @@ impl Loader {
             Err(error) => return Err(LoadError::File(path, error)),
             // The end of the file; `tail` shows whether the last command was complete.
             Ok(Err(tail)) => return self.finish_file(path, tail, requests.position()),
+            Ok(Ok(unit)) if self.access == Access::ReadOnly && check::may_write_files(unit) => {
+                let reason = "an administrative command cannot be checked, as it may write files";
+                return Err(LoadError::Replay(path, unit.offset, reason.to_owned()));
+            }
             Ok(Ok(unit)) => {
                 let Self {
                     session,
@@ -328,7 +365,7 @@ impl Loader {
     /// Truncates the file to `valid_len`, provided that only one partly written request or transaction follows. The
     /// incomplete request starts at `torn_at`.
     fn truncate_torn_tail(
-        &self,
+        &mut self,
         path: &Path,
         valid_len: u64,
         torn_at: u64,
@@ -343,15 +380,18 @@ impl Loader {
         let io_error = |error| LoadError::File(path.to_owned(), ReadError::Io(error));
         let (mut file, mut end) = (RealDisk.read(path).map_err(io_error)?, Vec::new());
         let read = file.seek(SeekFrom::Start(torn_at));
-        read.and_then(|_| file.read_to_end(&mut end))
+        read.and_then(|_| file.take(self.read_limit - torn_at).read_to_end(&mut end))
             .map_err(io_error)?;
         if contains_request(&end) {
             return fail("complete commands follow it");
         }
-        let discarded = torn_at + end.len() as u64 - valid_len;
+        self.torn_bytes = torn_at + end.len() as u64 - valid_len;
+        if self.access == Access::ReadOnly {
+            return Ok(());
+        }
         warn!(
             file = %path.display(),
-            bytes = discarded,
+            bytes = self.torn_bytes,
             "The AOF ends with an incomplete command; truncating it to {valid_len} bytes"
         );
         RealDisk.truncate(path, valid_len).map_err(io_error)
@@ -393,10 +433,17 @@ fn size_of_file(path: &Path) -> u64 {
     RealDisk.length(path).unwrap_or(0)
 }
 
-/// Lists the files of the AOF directory, after moving a legacy single-file AOF into it.
-fn append_only_files(params: &Params) -> Result<(Option<Manifest>, VecDeque<Segment>), LoadError> {
+/// Lists the files of the AOF directory, after moving a legacy single-file AOF into it if `access` allows.
+fn append_only_files(
+    params: &Params,
+    access: Access,
+) -> Result<(Option<Manifest>, VecDeque<Segment>), LoadError> {
     let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
-    if Log::upgrade(&RealDisk, dir, name).map_err(LoadError::Aof)? {
+    if access == Access::ReadOnly {
+        if let Some(manifest) = Log::plan_upgrade(&RealDisk, dir, name).map_err(LoadError::Aof)? {
+            return Ok(with_segments(manifest, Path::new("")));
+        }
+    } else if Log::upgrade(&RealDisk, dir, name).map_err(LoadError::Aof)? {
         info!(
             "Moved the legacy AOF '{name}' into '{}' as its base file",
             dir.display()
@@ -405,6 +452,11 @@ fn append_only_files(params: &Params) -> Result<(Option<Manifest>, VecDeque<Segm
     let Some(manifest) = Log::find(&RealDisk, dir, name).map_err(LoadError::Aof)? else {
         return Ok(without_manifest(params));
     };
+    Ok(with_segments(manifest, dir))
+}
+
+/// Lists the files of `manifest`, which are in `dir`.
+fn with_segments(manifest: Manifest, dir: &Path) -> (Option<Manifest>, VecDeque<Segment>) {
     let segments = manifest.base.iter().chain(&manifest.increments);
     let files = segments.map(|segment| Segment {
         path: dir.join(&segment.file),
@@ -412,7 +464,7 @@ fn append_only_files(params: &Params) -> Result<(Option<Manifest>, VecDeque<Segm
         preamble: segment.preamble,
     });
     let files = files.collect();
-    Ok((Some(manifest), files))
+    (Some(manifest), files)
 }
 
 /// Plans a new AOF whose base is the RDB file, if there is one.

@@ -4,11 +4,11 @@
 //! that votes in Raft but stores no keys.
 
 use std::collections::VecDeque;
-use std::io;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
+use std::{fs, io};
 
 use almandine_catalog::params::Params;
 use almandine_cluster::id::NodeId;
@@ -42,6 +42,42 @@ impl Membership {
             return Ok(None);
         }
         let sockets = listener::bind_all(params, params.bus_port())?;
+        let membership = Membership::recover(params, seed, sockets)?;
+        membership.verify_mode(params)?;
+        let machine = &membership.machine;
+        info!(
+            node = %machine.identity().node,
+            cluster = %machine.identity().cluster,
+            starts = machine.identity().incarnation,
+            epoch = machine.topology().current_epoch,
+            members = machine.topology().members().len(),
+            "Opened the cluster state"
+        );
+        Ok(Some(membership))
+    }
+
+    /// Recovers the state from a copy, which it makes in the empty directory `scratch`. Binds no socket and changes
+    /// nothing in `dir`.
+    ///
+    /// # Errors
+    /// Fails if the state is unreadable or corrupt.
+    pub fn open_copy(params: &Params, scratch: &str, seed: u64) -> Result<Membership, String> {
+        let copy = Params {
+            dir: scratch.to_owned(),
+            ..params.clone()
+        };
+        meta_store::copy(&meta_store_dir(params), &meta_store_dir(&copy))
+            .map_err(|error| describe(&error))?;
+        if let Err(error) = fs::copy(config_file(params), config_file(&copy))
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            return Err(format!("{}: {error}", config_file(params).display()));
+        }
+        Membership::recover(&copy, seed, Vec::new())
+            .map_err(|reason| reason.replace(scratch, &params.dir))
+    }
+
+    fn recover(params: &Params, seed: u64, sockets: Vec<TcpListener>) -> Result<Self, String> {
         let dir = meta_store_dir(params);
         if params.clean_cluster_config {
             set_aside(&dir)?;
@@ -63,6 +99,20 @@ impl Membership {
                 (machine, effects)
             }
         };
+        Ok(Membership {
+            meta_store,
+            machine,
+            effects,
+            sockets,
+        })
+    }
+
+    /// Checks that the node is configured as the kind of member that it was.
+    ///
+    /// # Errors
+    /// Fails if `cluster-enabled`, `replication-group` or `witness` has changed.
+    pub fn verify_mode(&self, params: &Params) -> Result<(), String> {
+        let machine = &self.machine;
         if machine.identity().group.as_deref() != group(params) {
             let previous = match &machine.identity().group {
                 Some(group) => format!("the replication group '{group}'"),
@@ -78,20 +128,25 @@ impl Membership {
                 if params.witness { "yes" } else { "no" }
             ));
         }
-        info!(
-            node = %machine.identity().node,
-            cluster = %machine.identity().cluster,
-            starts = machine.identity().incarnation,
-            epoch = machine.topology().current_epoch,
-            members = machine.topology().members().len(),
-            "Opened the cluster state"
-        );
-        Ok(Some(Membership {
-            meta_store,
-            machine,
-            effects,
-            sockets,
-        }))
+        Ok(())
+    }
+
+    /// Returns the node's replication group, or `None` in cluster mode.
+    pub fn group(&self) -> Option<&str> {
+        self.machine.identity().group.as_deref()
+    }
+
+    /// Describes the state in one line.
+    pub fn summary(&self) -> String {
+        let topology = self.machine.topology();
+        let (epoch, members) = (topology.current_epoch, topology.members().len());
+        match self.is_new() {
+            true => format!("new node, members: {members}"),
+            false => format!(
+                "node {}, epoch: {epoch}, members: {members}",
+                self.machine.identity().node
+            ),
+        }
     }
 
     /// Returns whether this is the node's first start.

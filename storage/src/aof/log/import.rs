@@ -41,17 +41,15 @@ impl<D: Disk> AofDir<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Moves the pre-Redis 7 AOF `name` from the working directory into `dir` as its base. Returns `false` if there is
-    /// no such file or `dir` already holds an AOF.
-    pub fn upgrade(disk: &D, dir: &Path, name: &str) -> Result<bool, LogError> {
+    /// Returns the manifest that [`Log::upgrade`] would write, or `None` if it would do nothing. Writes nothing.
+    pub fn plan_upgrade(disk: &D, dir: &Path, name: &str) -> Result<Option<Manifest>, LogError> {
         let aof_dir = AofDir {
             disk: disk.clone(),
             dir: dir.to_owned(),
             name: name.to_owned(),
         };
-        let old = Path::new(name);
-        if !disk.exists(old) || disk.exists(&aof_dir.path(name)) {
-            return Ok(false);
+        if !disk.exists(Path::new(name)) || disk.exists(&aof_dir.path(name)) {
+            return Ok(None);
         }
         let base = Segment {
             file: name.to_owned(),
@@ -64,15 +62,28 @@ impl<D: Disk> Log<D> {
             base: Some(base),
             ..Manifest::default()
         };
+        let has_other_aof =
+            disk.exists(&aof_dir.manifest_path()) && aof_dir.read_manifest()? != manifest;
+        Ok((!has_other_aof).then_some(manifest))
+    }
+
+    /// Moves the pre-Redis 7 AOF `name` from the working directory into `dir` as its base. Returns `false` if there is
+    /// no such file or `dir` already holds an AOF.
+    pub fn upgrade(disk: &D, dir: &Path, name: &str) -> Result<bool, LogError> {
+        let Some(manifest) = Log::plan_upgrade(disk, dir, name)? else {
+            return Ok(false);
+        };
+        let aof_dir = AofDir {
+            disk: disk.clone(),
+            dir: dir.to_owned(),
+            name: name.to_owned(),
+        };
+        let old = Path::new(name);
         // Write the manifest first, so that after a crash the next startup can complete the rename.
-        match disk.exists(&aof_dir.manifest_path()) {
-            true if aof_dir.read_manifest()? != manifest => return Ok(false),
-            true => {}
-            false => {
-                let created = disk.create_dir(dir);
-                created.map_err(|error| LogError::Io("create", dir.to_owned(), error))?;
-                aof_dir.write_manifest(&manifest)?;
-            }
+        if !disk.exists(&aof_dir.manifest_path()) {
+            let created = disk.create_dir(dir);
+            created.map_err(|error| LogError::Io("create", dir.to_owned(), error))?;
+            aof_dir.write_manifest(&manifest)?;
         }
         let dir_handle = aof_dir.open_dir()?;
         let renamed = disk.rename(old, &aof_dir.path(name));

@@ -2,15 +2,14 @@
 //!
 //! A `Shard` is the keyspace of one command thread.
 
-use std::fs::File;
-use std::io::{BufReader, Cursor, Read};
+use std::io::{Cursor, Read};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Receiver;
 
 use almandine_storage::aof::{ReadError, RequestReader};
 use almandine_storage::rdb::{Decoded, Reader};
 
-use super::{Contents, LoadError, Loader};
+use super::{Contents, LoadError, Loader, Source};
 use crate::journal::import::RdbImport;
 use crate::scripting::functions::RestorePolicy;
 use crate::shard::Shard;
@@ -18,7 +17,7 @@ use crate::shard::Shard;
 /// An RDB file that a background thread is decoding.
 #[derive(Debug)]
 pub(super) struct SnapshotFile {
-    decoded: Receiver<Decoded<BufReader<File>>>,
+    decoded: Receiver<Decoded<Source>>,
     import: Box<RdbImport>,
     /// The file offset up to which keys have been inserted.
     pub(super) position: u64,
@@ -29,7 +28,7 @@ impl Loader {
     pub(super) fn open_snapshot(
         &mut self,
         path: &Path,
-        file: BufReader<File>,
+        file: Source,
     ) -> Result<SnapshotFile, LoadError> {
         let reader = Reader::new(file, &self.thresholds, &mut self.rng, self.load_checks);
         // Keep expired keys in an AOF base (there is a manifest), because later commands may refer to them. Keep them

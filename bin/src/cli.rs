@@ -12,9 +12,10 @@ use almandine_catalog::params::{Param, Params, Support, TABLE};
 use almandine_engine::commands::table;
 use clap::builder::OsStringValueParser;
 use clap::error::ErrorKind;
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{Arg, ArgAction, ArgMatches, Command, Subcommand as _};
 
 use crate::garnet;
+use crate::subcommands::Subcommand;
 
 /// The configuration that a node starts with.
 #[derive(Debug)]
@@ -29,6 +30,8 @@ pub(crate) struct StartupConfig {
     pub(crate) warnings: Vec<String>,
     /// The file that CONFIG REWRITE updates.
     pub(crate) config_file: Option<PathBuf>,
+    /// `--check-config` was given, so no node starts.
+    pub(crate) is_check_only: bool,
 }
 
 /// A message to print instead of starting a node.
@@ -50,11 +53,15 @@ impl From<clap::Error> for EarlyExit {
 ///
 /// # Errors
 /// Returns the message to print if help or the version was requested, or the configuration is invalid.
-pub(crate) fn parse(
-    args: impl Iterator<Item = OsString>,
-    environment: impl Iterator<Item = (String, String)>,
-) -> Result<StartupConfig, EarlyExit> {
-    let matches = command().try_get_matches_from(join_flag_values(args))?;
+pub(crate) fn parse(args: impl Iterator<Item = OsString>) -> Result<StartupConfig, EarlyExit> {
+    let args = join_flag_values(args);
+    // Only the help needs the subcommands. With them, clap would report any stray word as a subcommand.
+    let matches = match node_command().try_get_matches_from(&args) {
+        Err(error) if error.kind() == ErrorKind::DisplayHelp => {
+            command().try_get_matches_from(&args)?
+        }
+        parsed => parsed?,
+    };
     let config_file = config_file(&matches)?;
     let mut layers = Layers::new(table::named);
     let config_error = |error: &dyn std::fmt::Display| EarlyExit::Configuration(error.to_string());
@@ -72,6 +79,8 @@ pub(crate) fn parse(
     if matches.get_flag(STDIN) {
         layers.stdin().map_err(|error| config_error(&error))?;
     }
+    let environment = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     layers
         .environment(environment)
         .map_err(|error| config_error(&error))?;
@@ -85,13 +94,22 @@ pub(crate) fn parse(
         accounts,
         warnings,
         config_file: config_file.map(|path| path.canonicalize().unwrap_or(path)),
+        is_check_only: matches.get_flag(CHECK_CONFIG),
     })
+}
+
+/// Returns whether `args` are syntactically valid arguments of a node.
+pub(crate) fn accepts(args: impl Iterator<Item = OsString>) -> bool {
+    node_command()
+        .try_get_matches_from(join_flag_values(args))
+        .is_ok()
 }
 
 /// Argument IDs that do not correspond to parameters.
 const FILE: &str = "FILE";
 const STDIN: &str = "stdin";
 const QUIET: &str = "quiet";
+const CHECK_CONFIG: &str = "check-config";
 
 /// Delimiter that [`join_flag_values`] puts between a flag's values. NUL cannot occur in an argument.
 const SEPARATOR: char = '\0';
@@ -106,6 +124,11 @@ fn join_flag_values(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
         match arg.as_bytes() {
             b"-" => {
                 joined.push("--stdin".into());
+                in_flag = false;
+            }
+            // This flag has no value, so FILE may follow it.
+            b"--check-config" => {
+                joined.push(arg);
                 in_flag = false;
             }
             [b'-', b'-', _, ..] => {
@@ -130,17 +153,41 @@ fn join_flag_values(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
     joined
 }
 
+const USAGE: &str = "almandine [FILE] [--PARAMETER VALUE...]... [-]\n       almandine COMMAND ...";
+const FILE_HELP: &str = "Configuration file in redis.conf syntax. Pass `-` as the last argument to read more \
+    configuration from standard input";
+const AFTER_HELP: &str = "\
+Flags override environment variables (ALMANDINE_MAXMEMORY=1gb), which override FILE.
+Sizes accept k, kb, m, mb, g, gb. `-h` lists common parameters; `--help` lists all.";
+
 /// Builds the clap definition of the command line.
 pub(crate) fn command() -> Command {
-    let mut command = Command::new("almandine")
-        .version(almandine_catalog::VERSION)
+    with_subcommands(node_command())
+}
+
+/// Defines the subcommands and flags, so that a first word can only be a subcommand.
+pub(crate) fn command_without_file() -> Command {
+    with_subcommands(node_flags())
+}
+
+fn with_subcommands(command: Command) -> Command {
+    Subcommand::augment_subcommands(command)
+        .args_conflicts_with_subcommands(true)
         .about("A Redis-protocol server with built-in automatic failover.")
-        .override_usage("almandine [FILE] [--PARAMETER VALUE...]... [-]\n       almandine dev [--help]\n       almandine drill [--help]")
-        .after_help(
-            "Flags override environment variables (ALMANDINE_MAXMEMORY=1gb), which override FILE.\nSizes accept k, kb, \
-             m, mb, g, gb. `-h` lists common parameters; `--help` lists all.\n`almandine \
-             dev` starts a local replication group. `almandine drill` tests failover on a temporary cluster.",
-        )
+        .long_about(None)
+}
+
+fn node_command() -> Command {
+    let file = Arg::new(FILE).value_parser(OsStringValueParser::new());
+    node_flags().arg(file.help(FILE_HELP))
+}
+
+fn node_flags() -> Command {
+    let switch = |name| Arg::new(name).long(name).action(ArgAction::SetTrue);
+    Command::new("almandine")
+        .version(almandine_catalog::VERSION)
+        .override_usage(USAGE)
+        .after_help(AFTER_HELP)
         .disable_version_flag(true)
         .arg(
             Arg::new("version")
@@ -150,19 +197,15 @@ pub(crate) fn command() -> Command {
                 .action(ArgAction::Version)
                 .help("Print the version"),
         )
-        .arg(
-            Arg::new(FILE)
-                .value_parser(OsStringValueParser::new())
-                .help("Configuration file in redis.conf syntax. Pass `-` as the last argument to read more configuration from standard input"),
-        )
-        .arg(Arg::new(STDIN).long(STDIN).hide(true).action(ArgAction::SetTrue))
-        .arg(Arg::new(QUIET).long(QUIET).hide(true).action(ArgAction::SetTrue))
+        .arg(switch(CHECK_CONFIG).help("Check FILE, the environment and the flags, and exit"))
+        .args([STDIN, QUIET].map(|name| switch(name).hide(true)))
         .args(garnet::args())
-        .args(DIRECTIVES.iter().map(|(name, _)| multi_value_flag(name).hide(true)));
-    for param in TABLE {
-        command = command.arg(flag(param));
-    }
-    command
+        .args(
+            DIRECTIVES
+                .iter()
+                .map(|(name, _)| multi_value_flag(name).hide(true)),
+        )
+        .args(TABLE.iter().map(flag))
 }
 
 /// The parameters that `-h` lists.

@@ -6,10 +6,12 @@
 //!   daemon.rs     daemonization              supervisor.rs  systemd and Upstart notifications
 //!   signals.rs    shutdown, log reopening    allocator.rs   mimalloc and huge page settings
 //!   drill/        failover test under load   dev/           local nodes for development
-//!   manual.rs     man page and shell completions
+//!   manual.rs     man pages and completions  check/         offline checks of a node's files
+//!   startup.rs    steps that check shares    subcommands.rs the list of subcommands
 //! ```
 
 mod allocator;
+mod check;
 mod cli;
 mod daemon;
 mod dev;
@@ -19,18 +21,19 @@ mod logging;
 mod manual;
 mod pid_file;
 mod signals;
+mod startup;
+mod subcommands;
 mod supervisor;
-mod tasks;
+mod temp_dir;
 
-use std::hash::{BuildHasher, RandomState};
+use std::ffi::OsString;
+use std::io::{self, Write};
 use std::panic;
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use almandine_catalog::params::Params;
-use almandine_engine::acl;
-use almandine_engine::commands::{settings, table};
 use almandine_engine::node::{Node, ProcessContext};
 use almandine_engine::process::memory::Counting;
 use almandine_engine::process::open_files;
@@ -51,22 +54,15 @@ const CANNOT_SERVE: u8 = 3;
 static ALLOCATOR: Counting<allocator::Mimalloc> = Counting(allocator::Mimalloc);
 
 fn main() -> ExitCode {
-    let environment = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let mut args = std::env::args_os().skip(1).peekable();
-    if args.next_if(|word| word == drill::NAME).is_some() {
-        if args.next_if(|word| word == drill::NODE).is_none() {
-            return drill::run(args);
-        }
+    let mut args: Vec<OsString> = std::env::args_os().skip(1).collect();
+    if args.iter().take(2).eq(drill::CHILD_NODE) {
+        args.drain(..2);
         drill::exit_with_parent();
-    } else if args.next_if(|word| word == dev::NAME).is_some() {
-        return dev::run(args);
-    } else if let Some(name) = args.next_if(|word| manual::NAMES.iter().any(|name| word == name)) {
-        return manual::print(&name, args);
-    } else if args.peek().is_some_and(|word| tasks::exists(word)) {
-        return tasks::run();
+    } else if let Some(code) = subcommands::dispatch(&args) {
+        return code;
     }
-    match cli::parse(args, environment) {
+    match cli::parse(args.into_iter()) {
+        Ok(config) if config.is_check_only => check::run_for_config(config),
         Ok(config) => run(config),
         Err(EarlyExit::Usage(error)) => error.exit(),
         Err(EarlyExit::Configuration(error)) => fail(&error),
@@ -80,30 +76,20 @@ fn run(config: StartupConfig) -> ExitCode {
         accounts,
         warnings,
         config_file,
+        ..
     } = config;
-    let renamed = table::rename(&renames);
-    assert!(renamed, "renames must precede the first lookup");
     let (supervisor, supervisor_warning) = Supervisor::detect(params.supervised);
     let daemon = match maybe_daemonize(&mut params, &supervisor) {
         Ok(daemon) => daemon,
         Err(code) => return code,
     };
-    if let Err(error) = std::env::set_current_dir(&params.dir) {
-        return fail(&format!("Can't chdir to '{}': {error}", params.dir));
-    }
-    let (mut users, warning) = match acl::file::load_at_startup(&params, table::index(), &accounts)
-    {
+    let (users, warning) = match startup::prepare(&params, &renames, &accounts) {
         Ok(loaded) => loaded,
         Err(reason) => return fail(&reason),
     };
     let log = match Log::start(&params) {
         Ok(log) => log,
-        Err(error) => {
-            return fail(&format!(
-                "Can't open the log file '{}': {error}",
-                params.logfile
-            ));
-        }
+        Err(error) => return fail(&startup::log_file_error(&params, &error)),
     };
     log_panics();
     let logs_to_terminal = log.is_on_terminal();
@@ -132,37 +118,16 @@ fn run(config: StartupConfig) -> ExitCode {
         report_stage: Box::new(move |stage| supervisor.notify(stage)),
         allocator: allocator::mimalloc(),
     };
-    let seed = init_seeds();
+    let seed = startup::init_seeds();
     let result = Membership::open(&params, seed).and_then(|membership| {
-        if let Some(membership) = &membership {
-            settings::apply_at_startup(membership.settings(), &mut params, &mut users);
-            signal_log.set_level(params.loglevel);
+        let node = startup::build_node(params, users, seed, membership.as_ref());
+        if membership.is_some() {
+            signal_log.set_level(node.params().loglevel);
         }
-        let node = build_node(params, seed, membership.as_ref());
-        let node = Arc::new(node.with_process(context).with_users(users));
+        let node = Arc::new(node.with_process(context));
         serve(node, membership, signal_log, (&pid_file, daemon))
     });
     result.unwrap_or_else(|reason| fatal(&reason, ExitCode::from(CANNOT_SERVE)))
-}
-
-/// Seeds table hashing, and returns the seed of everything else that is random.
-fn init_seeds() -> u64 {
-    // SipHash under a key from the operating system: no output reveals another.
-    let random = RandomState::new();
-    almandine_storage::table::seed_hashing([random.hash_one(1), random.hash_one(2)]);
-    random.hash_one(0)
-}
-
-fn build_node(params: Params, seed: u64, membership: Option<&Membership>) -> Node {
-    let cluster_state = membership.map(|member| (member.cluster_view(&params), member.is_new()));
-    let is_in_group = params.is_in_group();
-    let node = Node::new(params, table::index(), seed);
-    // A replication group is a single shard that clients use like a standalone server.
-    match cluster_state {
-        Some((cluster_view, is_new)) if is_in_group => node.in_group(cluster_view, is_new),
-        Some((cluster_view, is_new)) => node.in_cluster(cluster_view, is_new),
-        None => node,
-    }
 }
 
 /// Daemonizes if `daemonize` is set and there is no supervisor. `Err` holds the code that this process must exit with.
@@ -239,4 +204,10 @@ fn fail(reason: &str) -> ExitCode {
 #[expect(clippy::print_stderr, reason = "the operator may not see the log")]
 fn print_error(reason: &str) {
     eprintln!("{reason}");
+}
+
+/// Prints a line of a subcommand's output.
+fn print_line(line: &str) {
+    // A closed pipe must not interrupt the work or change the exit code.
+    let _ = writeln!(io::stdout(), "{line}");
 }

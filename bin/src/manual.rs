@@ -1,43 +1,48 @@
 //! `almandine man` and `almandine completions SHELL`, generated from the clap definition for packaging.
 
-use std::ffi::OsString;
+use std::fs;
 use std::io::{self, Write};
+use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{Arg, Command, value_parser};
 use clap_complete::Shell;
 
-use crate::{cli, print_error};
+use crate::{cli, fail};
 
-/// The subcommand names.
-pub(crate) const NAMES: [&str; 2] = ["man", "completions"];
+#[derive(Debug, clap::Args)]
+pub(crate) struct Completions {
+    /// The shell that will read the script
+    shell: Shell,
+}
 
-/// Runs the subcommand `name`, which must be one of [`NAMES`].
-pub(crate) fn print(name: &OsString, args: impl Iterator<Item = OsString>) -> ExitCode {
-    let mut text = Vec::new();
-    let written = if name == NAMES[0] {
-        Command::new("almandine man")
-            .about("Print the manual page in roff format.")
-            .get_matches_from(std::iter::once(name.clone()).chain(args));
-        clap_mangen::Man::new(cli::command()).render(&mut text)
-    } else {
-        let shell = Arg::new("SHELL")
-            .required(true)
-            .value_parser(value_parser!(Shell));
-        let matches = Command::new("almandine completions")
-            .about("Print a shell completion script.")
-            .arg(shell)
-            .get_matches_from(std::iter::once(name.clone()).chain(args));
-        if let Some(shell) = matches.get_one::<Shell>("SHELL") {
-            clap_complete::generate(*shell, &mut cli::command(), "almandine", &mut text);
-        }
-        Ok(())
-    };
-    match written.and_then(|()| io::stdout().write_all(&text)) {
+impl Completions {
+    pub(crate) fn print(&self) -> ExitCode {
+        let mut command = match self.shell {
+            // The zsh script would offer subcommands only after FILE.
+            Shell::Zsh => cli::command_without_file(),
+            _ => cli::command(),
+        };
+        // The generator panics on a write error.
+        let mut script = Vec::new();
+        clap_complete::generate(self.shell, &mut command, "almandine", &mut script);
+        exit_code(io::stdout().write_all(&script), "standard output")
+    }
+}
+
+pub(crate) fn print_page() -> ExitCode {
+    let page = clap_mangen::Man::new(cli::command().disable_help_subcommand(true));
+    exit_code(page.render(&mut io::stdout()), "standard output")
+}
+
+pub(crate) fn write_pages(dir: &Path) -> ExitCode {
+    let written =
+        fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(cli::command(), dir));
+    exit_code(written, &dir.to_string_lossy())
+}
+
+fn exit_code(written: io::Result<()>, destination: &str) -> ExitCode {
+    match written {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            print_error(&format!("Failed to write to standard output: {error}"));
-            ExitCode::FAILURE
-        }
+        Err(error) => fail(&format!("Failed to write to {destination}: {error}")),
     }
 }

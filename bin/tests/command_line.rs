@@ -1,6 +1,8 @@
 //! End-to-end tests of the binary: output, exit codes, configuration sources and signals.
 
 #[cfg(test)]
+mod check;
+#[cfg(test)]
 mod dev;
 #[cfg(test)]
 mod drill;
@@ -8,6 +10,8 @@ mod drill;
 mod process;
 #[cfg(test)]
 mod shipped;
+#[cfg(test)]
+mod subcommands;
 #[cfg(test)]
 mod supervisors;
 
@@ -31,7 +35,9 @@ fn prints_version_and_help() {
         );
     }
     assert!(long.out.contains("--maxmemory-policy <volatile-lru|"));
-    assert!(short.out.lines().count() <= 80, "{}", short.out);
+    let sections = short.out.split_inclusive("\n\n");
+    let flags = sections.filter(|section| !section.starts_with("Commands:"));
+    assert!(flags.flat_map(str::lines).count() <= 80, "{}", short.out);
     assert!(!short.out.contains("--activedefrag ") && long.out.contains("--activedefrag "));
 }
 

@@ -1,201 +1,158 @@
-//! `almandine dev`: runs a local replication group or cluster for development until Ctrl-C.
+//! `almandine dev`: runs a local replication group or cluster for development until Ctrl-C, and prints its failovers.
 //!
 //! A *replication group* is a single shard that clients use like a standalone server.
 
 mod flags;
+mod node;
+mod ports;
 
-use std::ffi::OsString;
-use std::fs;
-use std::io::{self, Write};
-use std::net::SocketAddr;
+use std::convert::Infallible;
 use std::path::Path;
 use std::process::{self, ExitCode};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, io, thread};
 
-use almandine_catalog::params::BUS_OFFSET;
-use almandine_catalog::params::group_name;
-use almandine_probe::{Client, Value, wait_until};
+use almandine_catalog::params::{BUS_OFFSET, group_name};
+use almandine_probe::wait_for;
 
-use self::flags::Options;
-use crate::drill::{Processes, node_command};
-use crate::{print_error, signals};
-
-/// The subcommand name.
-pub(crate) const NAME: &str = "dev";
+pub(crate) use self::flags::Options;
+use self::node::{DevNode, State};
+use self::ports::Ports;
+use crate::drill::{Processes, last_log_line, node_command};
+use crate::temp_dir::create_temp_dir;
+use crate::{fail, print_line, signals};
 
 /// Time allowed for the nodes to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of shards with `--cluster`. Each has one replica.
-const SHARDS: usize = 3;
+const SHARDS: u16 = 3;
 
 /// Starts the nodes and runs until SIGINT or SIGTERM.
-pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
-    let result = match flags::parse(args) {
-        Ok(options) => run_nodes(&options),
-        Err(error) => error.exit(),
-    };
-    match result {
-        Ok(never) => match never {},
-        Err(reason) => {
-            print_error(&reason);
-            ExitCode::FAILURE
-        }
-    }
+pub(crate) fn run(options: &Options) -> ExitCode {
+    let Err(reason) = run_nodes(options);
+    fail(&reason)
 }
 
-/// Starts the nodes and blocks. Returns only on error.
-fn run_nodes(options: &Options) -> Result<std::convert::Infallible, String> {
+/// Returns only on error: otherwise the signal handler exits the process.
+fn run_nodes(options: &Options) -> Result<Infallible, String> {
     let started_at = Instant::now();
-    let (dir, is_temporary) = match &options.dir {
-        Some(dir) => (dir.clone(), false),
-        None => {
-            let name = format!("almandine-dev-{}", process::id());
-            (std::env::temp_dir().join(name), true)
-        }
+    ports(options).ensure_free()?;
+    let dir = match &options.dir {
+        Some(dir) => dir.clone(),
+        None => create_temp_dir("dev")?,
     };
     let describe_error = |error: io::Error| format!("{}: {error}", dir.display());
     fs::create_dir_all(&dir).map_err(describe_error)?;
     let dir = dir.canonicalize().map_err(describe_error)?;
     let processes = Processes::default();
-    let (running, cleanup_dir) = (processes.clone(), dir.clone());
+    let (running, temporary_dir) = (
+        processes.clone(),
+        options.dir.is_none().then(|| dir.clone()),
+    );
     let installed = signals::on_exit_signal(move || {
         let _spawn_guard = running.kill_all();
-        if is_temporary {
-            // Best-effort cleanup of the temporary directory.
-            let _ = fs::remove_dir_all(cleanup_dir);
+        if let Some(dir) = temporary_dir {
+            // Cleanup is best effort.
+            let _ = fs::remove_dir_all(dir);
         }
         process::exit(0);
     });
     installed.map_err(|error| format!("cannot install signal handlers: {error}"))?;
-    let ready = start(options, &dir, &processes);
-    if let Err(reason) = ready {
-        drop(processes.kill_all());
-        return Err(format!("{reason}; see the logs in {}", dir.display()));
-    }
-    print_summary(options, &dir, started_at.elapsed());
-    loop {
-        // The signal handler exits the process.
-        thread::park();
-    }
-}
-
-fn ports(options: &Options) -> impl Iterator<Item = u16> + use<> {
-    let count = match options.is_cluster {
-        true => 2 * SHARDS as u16,
-        false => 3,
-    };
-    options.port..options.port + count
-}
-
-/// Returns the HTTP port of the status page.
-fn http_port(options: &Options) -> u16 {
-    options.port + ports(options).count() as u16
-}
-
-fn start(options: &Options, dir: &Path, processes: &Processes) -> Result<(), String> {
-    let seeds: Vec<String> = ports(options)
-        .map(|port| format!("127.0.0.1:{port}"))
-        .collect();
-    for port in ports(options) {
-        let node_dir = dir.join(port.to_string());
-        let describe_error =
-            |error: io::Error| format!("cannot start the node on port {port}: {error}");
-        fs::create_dir_all(&node_dir).map_err(describe_error)?;
-        let mut command =
-            node_command(&node_dir, port, port + BUS_OFFSET).map_err(describe_error)?;
-        match options.is_cluster {
-            true => command
-                .args(["--cluster-enabled", "yes"])
-                .args(["--cluster-primaries", &SHARDS.to_string()]),
-            false => command.arg("--replication-group"),
-        };
-        command.arg("--cluster-seeds").args(&seeds);
-        if port == options.port {
-            let page = http_port(options).to_string();
-            command.args(["--http-port", &page]);
+    let reason = match start(options, &dir, &processes) {
+        Ok(nodes) => {
+            print_summary(options, &nodes, &dir, started_at.elapsed());
+            thread::scope(|scope| {
+                for node in nodes {
+                    scope.spawn(|| node.watch(&processes, started_at));
+                }
+            });
+            "all nodes have exited".to_owned()
         }
-        processes.start(&mut command).map_err(describe_error)?;
-    }
-    let (primaries, description) = match options.is_cluster {
-        true => (SHARDS, "every primary has a connected replica"),
-        false => (1, "the group has a primary and two connected replicas"),
+        Err(reason) => reason,
     };
-    wait(processes, description, || {
-        let roles: Vec<String> = ports(options).map(role).collect();
-        all_replicas_connected(&roles, primaries)
-            && (!options.is_cluster || ports(options).all(is_cluster_ok))
-    })
+    drop(processes.kill_all());
+    Err(format!("{reason}; see the logs in {}", dir.display()))
 }
 
-/// Waits for `condition`. Fails on timeout or if a node exits.
-fn wait(
-    processes: &Processes,
-    description: &str,
-    mut condition: impl FnMut() -> bool,
-) -> Result<(), String> {
-    let mut has_exited = false;
-    let in_time = wait_until(READY_TIMEOUT, || {
-        has_exited = processes.has_any_exited();
-        has_exited || condition()
+fn ports(options: &Options) -> Ports {
+    Ports {
+        first: options.port,
+        node_count: if options.is_cluster { 2 * SHARDS } else { 3 },
+    }
+}
+
+/// Starts the nodes and waits until they are ready.
+fn start(options: &Options, dir: &Path, processes: &Processes) -> Result<Vec<DevNode>, String> {
+    let node_dir = |port: u16| dir.join(port.to_string());
+    let mut nodes = Vec::new();
+    for port in ports(options).nodes() {
+        let node = spawn(options, port, &node_dir(port), processes);
+        nodes.push(node.map_err(|error| format!("cannot start the node on port {port}: {error}"))?);
+    }
+    let outcome = wait_for(READY_TIMEOUT, || {
+        for node in &mut nodes {
+            node.poll(processes);
+            if node.state == State::Exited {
+                let reason = last_log_line(&node_dir(node.address.port()));
+                return Some(Err(format!(
+                    "{} exited during startup: {reason}",
+                    node.address
+                )));
+            }
+        }
+        are_ready(options, &mut nodes).then_some(Ok(()))
     });
-    match (has_exited, in_time) {
-        (true, _) => Err(
-            "a node exited during startup (if its port is in use, choose another with --port)"
-                .to_owned(),
-        ),
-        (false, true) => Ok(()),
-        (false, false) => Err(format!("timed out waiting until {description}")),
+    outcome.ok_or("timed out waiting for the replicas to connect")??;
+    Ok(nodes)
+}
+
+fn spawn(options: &Options, port: u16, dir: &Path, processes: &Processes) -> io::Result<DevNode> {
+    fs::create_dir_all(dir)?;
+    let mut command = node_command(dir, port, port + BUS_OFFSET)?;
+    match options.is_cluster {
+        true => command
+            .args(["--cluster-enabled", "yes"])
+            .args(["--cluster-primaries", &SHARDS.to_string()]),
+        false => command.arg("--replication-group"),
+    };
+    let ports = ports(options);
+    let seeds = ports.nodes().map(|port| format!("127.0.0.1:{port}"));
+    command.arg("--cluster-seeds").args(seeds);
+    if port == ports.first {
+        command.args(["--http-port", &ports.http().to_string()]);
     }
+    Ok(DevNode::new(port, processes.start(&mut command)?))
 }
 
-fn call(port: u16, words: &[&str]) -> Option<Value> {
-    let mut client = Client::connect(SocketAddr::from(([127, 0, 0, 1], port))).ok()?;
-    let reply = client.call(words).ok()?;
-    (!reply.is_error()).then_some(reply)
-}
-
-/// Returns `master` for a primary, the link state (such as `connected`) for a replica, or an empty string if ROLE
-/// fails.
-fn role(port: u16) -> String {
-    let role = call(port, &["ROLE"]).and_then(Value::elements);
-    let role = role.unwrap_or_default();
-    let word = |at: usize| role.get(at).and_then(Value::text).unwrap_or_default();
-    match word(0).as_str() {
-        "slave" => word(3),
-        other => other.to_owned(),
-    }
-}
-
-fn all_replicas_connected(roles: &[String], primaries: usize) -> bool {
-    let count = |wanted: &str| roles.iter().filter(|role| *role == wanted).count();
-    count("master") == primaries && count("connected") == roles.len() - primaries
-}
-
-/// Returns whether the node reports `cluster_state:ok`.
-fn is_cluster_ok(port: u16) -> bool {
-    let info = call(port, &["CLUSTER", "INFO"]).and_then(|info| info.text());
-    info.is_some_and(|info| info.lines().any(|line| line.trim() == "cluster_state:ok"))
+fn are_ready(options: &Options, nodes: &mut [DevNode]) -> bool {
+    let shards = if options.is_cluster { SHARDS } else { 1 };
+    let primaries = nodes.iter().filter(|node| node.state == State::Primary);
+    primaries.count() == usize::from(shards)
+        && nodes.iter_mut().all(|node| {
+            // Another server may have taken the port since it was found free.
+            let identity = format!("process_id:{}", node.pid);
+            matches!(node.state, State::Primary | State::Replica(_))
+                && node.reports("INFO server", &identity)
+                && (!options.is_cluster || node.reports("CLUSTER INFO", "cluster_state:ok"))
+        })
 }
 
 /// Prints connection instructions.
-fn print_summary(options: &Options, dir: &Path, elapsed: Duration) {
-    let addresses: Vec<String> = ports(options)
-        .map(|port| format!("127.0.0.1:{port}"))
-        .collect();
-    let primary = ports(options).find(|port| role(*port) == "master");
-    let primary = primary.unwrap_or(options.port);
-    let (description, connect_command) = match options.is_cluster {
+fn print_summary(options: &Options, nodes: &[DevNode], dir: &Path, elapsed: Duration) {
+    let addresses: Vec<String> = nodes.iter().map(|node| node.address.to_string()).collect();
+    let primary = nodes.iter().find(|node| node.state == State::Primary);
+    let primary = primary.expect("ready nodes include a primary");
+    let (description, client) = match options.is_cluster {
         true => (
             "Cluster (3 primaries, 3 replicas)".to_owned(),
-            format!("redis-cli -c -p {primary}"),
+            "redis-cli -c",
         ),
         false => (
             format!(
                 "Replication group '{}' (1 primary, 2 replicas)",
                 group_name::DEFAULT
             ),
-            format!("redis-cli -p {primary}"),
+            "redis-cli",
         ),
     };
     let lines = [
@@ -203,12 +160,12 @@ fn print_summary(options: &Options, dir: &Path, elapsed: Duration) {
             "{description} is ready after {:.1} s.",
             elapsed.as_secs_f64()
         ),
-        format!("  connect    {connect_command}"),
+        format!("  connect    {client} -p {}", primary.address.port()),
         format!("  nodes      {}", addresses.join(" ")),
-        format!("  page       http://127.0.0.1:{}/", http_port(options)),
+        format!("  page       http://127.0.0.1:{}/", ports(options).http()),
+        format!("  fail over  kill -9 {}", primary.pid),
         format!("  data, logs {}", dir.display()),
-        "Ctrl-C stops all nodes.".to_owned(),
+        "Ctrl-C stops all nodes. Failovers are shown below.".to_owned(),
     ];
-    // The nodes remain usable if stdout is closed.
-    let _ = writeln!(io::stdout().lock(), "{}", lines.join("\n"));
+    print_line(&lines.join("\n"));
 }

@@ -15,32 +15,25 @@ mod nodes;
 mod report;
 mod scenario;
 
-use std::ffi::OsString;
 use std::fs;
-use std::path::PathBuf;
 use std::process::{self, ExitCode};
 
-use self::flags::Options;
-pub(crate) use self::nodes::{Processes, exit_with_parent, node_command};
+pub(crate) use self::flags::Options;
+pub(crate) use self::nodes::{Processes, exit_with_parent, last_log_line, node_command};
 use self::report::Report;
 use crate::signals;
+use crate::temp_dir::create_temp_dir;
 
-/// The subcommand name.
-pub(crate) const NAME: &str = "drill";
-/// Hidden subcommand (`drill node`) that runs a child node.
-pub(crate) const NODE: &str = "node";
+/// The arguments that precede the flags of a node that `drill` or `dev` starts.
+pub(crate) const CHILD_NODE: [&str; 2] = ["drill", "node"];
 
 /// Conventional exit code after SIGINT.
 const INTERRUPTED: i32 = 130;
 
 /// Runs the drill and returns its exit code.
-pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
-    let options = match flags::parse(args) {
-        Ok(options) => options,
-        Err(error) => error.exit(),
-    };
+pub(crate) fn run(options: &Options) -> ExitCode {
     let mut report = Report::new();
-    match run_drill(&options, &mut report) {
+    match run_drill(options, &mut report) {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {
             report.print_failure(&reason);
@@ -50,7 +43,7 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 fn run_drill(options: &Options, report: &mut Report) -> Result<(), String> {
-    let dir = create_temp_dir()?;
+    let dir = create_temp_dir("drill")?;
     let processes = Processes::default();
     let (running, cleanup_dir, keep_dir) = (processes.clone(), dir.clone(), options.keep_dir);
     let installed = signals::on_exit_signal(move || {
@@ -78,17 +71,4 @@ fn run_drill(options: &Options, report: &mut Report) -> Result<(), String> {
         Ok(()) | Err(_) => report.print_kept_dir(&dir),
     }
     outcome
-}
-
-fn create_temp_dir() -> Result<PathBuf, String> {
-    let parent = std::env::temp_dir();
-    let candidate =
-        |number: u32| parent.join(format!("almandine-drill-{}-{number}", process::id()));
-    // An earlier process with the same PID may have left a directory behind.
-    let dir = (0..).map(candidate).find(|dir| !dir.exists());
-    let dir = dir.unwrap_or(parent);
-    match fs::create_dir(&dir) {
-        Ok(()) => Ok(dir),
-        Err(error) => Err(format!("{}: {error}", dir.display())),
-    }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use almandine_probe::{Client, Value, free_port, wait_for};
 
-use super::{NAME, NODE};
+use super::CHILD_NODE;
 
 /// Time allowed for a new node to reply to PING.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -55,14 +55,7 @@ impl Processes {
         }
     }
 
-    /// Returns whether any child has exited unexpectedly.
-    pub(crate) fn has_any_exited(&self) -> bool {
-        let mut children = self.lock();
-        let mut children = children.iter_mut();
-        children.any(|child| matches!(child.try_wait(), Ok(Some(_))))
-    }
-
-    fn has_exited(&self, pid: u32) -> bool {
+    pub(crate) fn has_exited(&self, pid: u32) -> bool {
         let mut children = self.lock();
         let child = children.iter_mut().find(|child| child.id() == pid);
         child.is_none_or(|child| matches!(child.try_wait(), Ok(Some(_))))
@@ -103,7 +96,8 @@ pub(crate) fn node_command(dir: &Path, port: u16, bus_port: u16) -> io::Result<C
         command.env_remove(name);
     });
     command
-        .args([NAME, NODE, "--dir"])
+        .args(CHILD_NODE)
+        .arg("--dir")
         .arg(dir)
         .args(["--port", &port.to_string()])
         .args(["--cluster-port", &bus_port.to_string()])
@@ -115,6 +109,13 @@ pub(crate) fn node_command(dir: &Path, port: u16, bus_port: u16) -> io::Result<C
         .stderr(output)
         .process_group(0);
     Ok(command)
+}
+
+/// Returns the last message of a node that [`node_command`] started in `dir`.
+pub(crate) fn last_log_line(dir: &Path) -> String {
+    let logs = ["output", "log"].map(|name| fs::read_to_string(dir.join(name)).unwrap_or_default());
+    let lines = logs.iter().flat_map(|text| text.lines());
+    lines.last().unwrap_or("no output").to_owned()
 }
 
 /// Distinguishes data nodes from witnesses, which only vote.
@@ -195,11 +196,11 @@ impl Nodes {
             Some(true) => Ok(()),
             Some(false) => Err(format!(
                 "{name} exited during startup: {}",
-                self.last_line(index)
+                last_log_line(&self.nodes[index].dir)
             )),
             None => Err(format!(
                 "{name} is not responding: {}",
-                self.last_line(index)
+                last_log_line(&self.nodes[index].dir)
             )),
         }
     }
@@ -216,14 +217,6 @@ impl Nodes {
 
     fn responds_to_ping(&self, index: usize) -> bool {
         matches!(self.call(index, &["PING"]), Ok(Value::Simple(_)))
-    }
-
-    fn last_line(&self, index: usize) -> String {
-        let dir = &self.nodes[index].dir;
-        let logs =
-            ["output", "log"].map(|name| fs::read_to_string(dir.join(name)).unwrap_or_default());
-        let lines = logs.iter().flat_map(|text| text.lines());
-        lines.last().unwrap_or("no output").to_owned()
     }
 
     /// Kills a node with SIGKILL.

@@ -85,7 +85,7 @@ pub(super) fn run(
     report: &mut Report,
 ) -> Result<(), String> {
     let mut rng = Rng::new(options.seed);
-    for scenario in &options.scenarios {
+    for scenario in options.scenarios() {
         let description = scenario.description(options.has_witness);
         report.heading(&format!("{}: {description}", scenario.name()));
         let dir = dir.join(scenario.name());

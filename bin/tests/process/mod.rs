@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -31,7 +31,15 @@ pub(crate) fn almandine_with(
     input: &str,
 ) -> RunOutput {
     let child = spawn(environment, args, input, Stdio::piped());
-    let output = child.wait_with_output().unwrap();
+    decode(child.wait_with_output().unwrap())
+}
+
+/// Runs the binary to completion with `dir` as its working directory.
+pub(crate) fn almandine_in(dir: &TempDir, args: &[&str]) -> RunOutput {
+    decode(command().args(args).current_dir(&dir.0).output().unwrap())
+}
+
+fn decode(output: Output) -> RunOutput {
     RunOutput {
         code: output.status.code().unwrap_or(-1),
         out: String::from_utf8(output.stdout).unwrap(),
@@ -44,12 +52,16 @@ pub(crate) fn run(environment: &[(&str, &str)], args: &[&str]) -> Child {
     spawn(environment, args, "", Stdio::null())
 }
 
-fn spawn(environment: &[(&str, &str)], args: &[&str], input: &str, out: Stdio) -> Child {
+fn command() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_almandine"));
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("ALMANDINE_")) {
         command.env_remove(name);
     }
-    let mut child = command
+    command
+}
+
+fn spawn(environment: &[(&str, &str)], args: &[&str], input: &str, out: Stdio) -> Child {
+    let mut child = command()
         .args(args)
         .envs(environment.iter().copied())
         .env_remove("RUST_LOG")

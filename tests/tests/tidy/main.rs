@@ -53,7 +53,8 @@ const DEPENDENCIES: &[Dependency] = &[
         &[
             "bin/src/cli.rs",
             "bin/src/garnet.rs",
-            "bin/src/tasks.rs",
+            "bin/src/subcommands.rs",
+            "bin/src/check/",
             "node/admin/src/",
             "bin/src/manual.rs",
             "bin/src/dev/flags.rs",
@@ -122,6 +123,7 @@ const DEPENDENCIES: &[Dependency] = &[
         "libc",
         &[
             "bin/src/allocator.rs",
+            "bin/src/check/configuration.rs",
             "bin/src/daemon.rs",
             "bin/src/supervisor.rs",
             "node/src/actors/connection/io_uring/",

@@ -1,0 +1,102 @@
+//! Checks a configuration and the files that it refers to.
+
+use std::ffi::CString;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::{io, iter};
+
+use almandine_catalog::params::Params;
+use almandine_engine::acl;
+use almandine_engine::commands::table;
+use almandine_storage::disk;
+
+use super::data::{self, StateCopy};
+use super::warn;
+use crate::cli::{self, EarlyExit, StartupConfig};
+use crate::startup;
+
+pub(super) fn check_file(path: &Path, loads_data: bool) -> Result<String, String> {
+    // The prefix keeps the name from being parsed as a flag.
+    match cli::parse(iter::once(Path::new(".").join(path).into())) {
+        Ok(config) => check(path, config, loads_data),
+        Err(EarlyExit::Configuration(reason)) => Err(reason),
+        Err(EarlyExit::Usage(error)) => Err(error.to_string()),
+    }
+}
+
+/// Takes the steps of startup in order, except those that need ports, locks or resource limits.
+pub(super) fn check(
+    subject: &Path,
+    config: StartupConfig,
+    loads_data: bool,
+) -> Result<String, String> {
+    let params = config.params;
+    let (users, warning) = startup::prepare(&params, &config.renames, &config.accounts)?;
+    for warning in config.warnings.iter().chain(&warning) {
+        warn(subject, warning);
+    }
+    check_permissions(&params)?;
+    let seed = startup::init_seeds();
+    let state = params
+        .runs_raft()
+        .then(|| StateCopy::open(&params, seed))
+        .transpose()?;
+    let membership = state.as_ref().map(|state| &state.membership);
+    if let Some(membership) = membership {
+        membership.verify_mode(&params)?;
+    }
+    let mut parts = vec!["configuration"];
+    parts.extend((!params.aclfile.is_empty()).then_some("ACL file"));
+    parts.extend(params.uses_tls().then_some("certificates"));
+    parts.extend(membership.map(|_| "cluster state"));
+    let parts = parts.join(", ");
+    let node = startup::build_node(params, users, seed, membership);
+    almandine_node::load_certificates(&node)?;
+    Ok(match loads_data {
+        true => format!("{parts}, dataset with {}", data::load(subject, node)?),
+        false => format!("{parts} (dataset not checked)"),
+    })
+}
+
+pub(super) fn check_acl_file(path: &Path) -> Result<String, String> {
+    let params = Params {
+        aclfile: data::utf8(path)?,
+        ..Params::default()
+    };
+    acl::file::read(&params, table::index()).map(|_| "ACL file".to_owned())
+}
+
+/// Checks that this user may write where startup does.
+fn check_permissions(params: &Params) -> Result<(), String> {
+    if !params.logfile.is_empty() {
+        let path = Path::new(&params.logfile);
+        let result = match path.is_dir() {
+            true => Err(io::ErrorKind::IsADirectory.into()),
+            false => may_write(path),
+        };
+        result.map_err(|error| startup::log_file_error(params, &error))?;
+    }
+    let dir = Path::new(&params.dir);
+    let state_dir = params.runs_raft().then(|| dir.to_owned());
+    let aof_dir = params.appendonly.then(|| dir.join(&params.appenddirname));
+    for dir in state_dir.iter().chain(&aof_dir) {
+        may_write(dir).map_err(|error| format!("cannot write to {}: {error}", dir.display()))?;
+    }
+    Ok(())
+}
+
+/// Succeeds if `path` could be written, or created if it does not exist.
+#[expect(unsafe_code, reason = "std has no wrapper for access(2)")]
+fn may_write(path: &Path) -> io::Result<()> {
+    let path = if path.try_exists()? {
+        path
+    } else {
+        disk::parent(path)
+    };
+    let path = CString::new(path.as_os_str().as_bytes())?;
+    // SAFETY: `path` is NUL-terminated and outlives the call.
+    match unsafe { libc::access(path.as_ptr(), libc::W_OK) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}

@@ -1,0 +1,54 @@
+//! The ports that `almandine dev` listens on.
+
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, TcpListener};
+use std::ops::Range;
+
+use almandine_catalog::params::BUS_OFFSET;
+
+use super::flags::PORT_MAX;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Ports {
+    pub(super) first: u16,
+    pub(super) node_count: u16,
+}
+
+impl Ports {
+    /// Returns the client ports.
+    pub(super) fn nodes(self) -> Range<u16> {
+        self.first..self.http()
+    }
+
+    /// Returns the port of the status page.
+    pub(super) fn http(self) -> u16 {
+        self.first + self.node_count
+    }
+
+    /// Fails with the ports that are in use, and suggests a free range.
+    pub(super) fn ensure_free(self) -> Result<(), String> {
+        let taken: Vec<String> = self.taken().map(|port| port.to_string()).collect();
+        let subject = match &taken[..] {
+            [] => return Ok(()),
+            [port] => format!("Port {port} is"),
+            ports => format!("Ports {} are", ports.join(", ")),
+        };
+        let mut candidates = (self.first..=PORT_MAX).step_by(10);
+        let free = candidates.find(|&first| Ports { first, ..self }.taken().next().is_none());
+        let flag = free.map_or("another --port".to_owned(), |port| format!("--port {port}"));
+        Err(format!(
+            "{subject} in use, perhaps by another `almandine dev`. Stop that process, or use {flag}"
+        ))
+    }
+
+    fn taken(self) -> impl Iterator<Item = u16> {
+        let bus = self.nodes().map(|port| port + BUS_OFFSET);
+        self.nodes()
+            .chain([self.http()])
+            .chain(bus)
+            .filter(|&port| {
+                let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+                bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+            })
+    }
+}

@@ -1,0 +1,63 @@
+//! The steps of startup that `almandine check` takes too. None of them writes a file.
+
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+
+use almandine_catalog::Renames;
+use almandine_catalog::params::Params;
+use almandine_catalog::params::layers::Account;
+use almandine_engine::acl::{self, AclSnapshot};
+use almandine_engine::commands::{settings, table};
+use almandine_engine::node::Node;
+use almandine_node::actors::config::membership::Membership;
+
+/// Renames commands, enters `dir` and loads the users. Also returns a warning, if any. A process can call this once.
+pub(crate) fn prepare(
+    params: &Params,
+    renames: &Renames,
+    accounts: &[Account],
+) -> Result<(AclSnapshot, Option<String>), String> {
+    let renamed = table::rename(renames);
+    assert!(renamed, "renames must precede the first lookup");
+    enter_dir(params)?;
+    acl::file::load_at_startup(params, table::index(), accounts)
+}
+
+pub(crate) fn enter_dir(params: &Params) -> Result<(), String> {
+    std::env::set_current_dir(&params.dir)
+        .map_err(|error| format!("Can't chdir to '{}': {error}", params.dir))
+}
+
+pub(crate) fn log_file_error(params: &Params, error: &io::Error) -> String {
+    format!("Can't open the log file '{}': {error}", params.logfile)
+}
+
+/// Seeds table hashing, and returns the seed of everything else that is random.
+pub(crate) fn init_seeds() -> u64 {
+    // SipHash under a key from the operating system: no output reveals another.
+    let random = RandomState::new();
+    almandine_storage::table::seed_hashing([random.hash_one(1), random.hash_one(2)]);
+    random.hash_one(0)
+}
+
+/// Creates the node. Cluster-wide settings override `params` and `users`.
+pub(crate) fn build_node(
+    mut params: Params,
+    mut users: AclSnapshot,
+    seed: u64,
+    membership: Option<&Membership>,
+) -> Node {
+    if let Some(membership) = membership {
+        settings::apply_at_startup(membership.settings(), &mut params, &mut users);
+    }
+    let cluster_state = membership.map(|member| (member.cluster_view(&params), member.is_new()));
+    let is_in_group = params.is_in_group();
+    let node = Node::new(params, table::index(), seed);
+    // A replication group is a single shard that clients use like a standalone server.
+    let node = match cluster_state {
+        Some((cluster_view, is_new)) if is_in_group => node.in_group(cluster_view, is_new),
+        Some((cluster_view, is_new)) => node.in_cluster(cluster_view, is_new),
+        None => node,
+    };
+    node.with_users(users)
+}

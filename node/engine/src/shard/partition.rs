@@ -255,6 +255,7 @@ impl Shard {
         self.start_expiry_cycle();
         self.record_expired();
         self.notify_changes();
+        self.stats.expire_hot_keys(self.now_ms, &self.params);
         self.dbs.iter().any(|db| !db.is_empty())
     }
 

@@ -41,6 +41,9 @@ impl Shard {
         self.record_expired();
         self.notify_changes();
         self.merge_secondary_stats();
+        if self.stats.expire_hot_keys(self.now_ms, &self.params) {
+            self.node.slot_distribution.set_hot_keys_plan(None);
+        }
         self.stats.tick(&self.node.traffic, self.now_ms);
         self.node.persistence.set_changes(self.changes.total);
     }

@@ -72,7 +72,10 @@ impl HotKeys {
 
     /// Returns the counts and resets them.
     pub fn take(&mut self) -> Self {
-        let fresh = HotKeys::for_secondary_thread(self.plan, self.started_ms);
+        let fresh = HotKeys {
+            ended_ms: self.ended_ms,
+            ..HotKeys::for_secondary_thread(self.plan, self.started_ms)
+        };
         std::mem::replace(self, fresh)
     }
 
@@ -177,6 +180,23 @@ impl Ranking {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_expired_session_stops_timing_each_command() {
+        let (params, index) = (Default::default(), crate::commands::table::index());
+        let get = index.find(b"get").expect("GET exists");
+        let mut stats = crate::stats::Stats::new(&params, index);
+        let plan = Plan {
+            until_ms: Some(10),
+            ..Plan::default()
+        };
+        stats.sync_hot_keys(Some(HotKeys::new(plan, 0)), &params);
+        for (now_ms, has_expired) in [(9, false), (10, true)] {
+            assert_eq!(stats.expire_hot_keys(now_ms, &params), has_expired);
+            stats.meter.start_batch(stats.now(), 0, 0);
+            assert_eq!(stats.meter.can_join(get, || 0), has_expired);
+        }
+    }
 
     #[test]
     fn merges_counts_from_several_threads() {

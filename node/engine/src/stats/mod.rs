@@ -189,6 +189,17 @@ impl Stats {
         }
     }
 
+    /// Ends a HOTKEYS session whose DURATION has passed, so that commands are no longer timed individually. Returns
+    /// whether it did.
+    pub fn expire_hot_keys(&mut self, now_ms: i64, params: &Params) -> bool {
+        match &mut self.hot_keys {
+            Some(keys) if keys.ended_ms.is_none() && !keys.is_running(now_ms) => keys.end(now_ms),
+            _ => return false,
+        }
+        self.configure(params);
+        true
+    }
+
     /// Reads the clock used for timing.
     #[inline]
     pub fn now(&self) -> Instant {

@@ -131,16 +131,15 @@ fn reset(call: &mut Call<'_>) -> CommandResult {
 }
 
 fn get(call: &mut Call<'_>) -> CommandResult {
+    if call.stats.expire_hot_keys(call.now_ms, call.params) {
+        call.services.slot_distribution().set_hot_keys_plan(None);
+    }
     let (reply, now_ms) = (&mut call.reply, call.now_ms);
-    let Some(tracker) = &mut call.stats.hot_keys else {
+    let Some(tracker) = &call.stats.hot_keys else {
         reply.null();
         return Ok(());
     };
     let is_active = tracker.is_running(now_ms);
-    if !is_active {
-        tracker.end(now_ms);
-        call.services.slot_distribution().set_hot_keys_plan(None);
-    }
     let ended = tracker.ended_ms.unwrap_or(now_ms);
     let mut process = tracker.process_cpu_time;
     if is_active {

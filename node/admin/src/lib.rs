@@ -10,6 +10,8 @@
 //!   backup/       copies snapshots into a directory
 //!   restore/      loads a backup or RDB files
 //!   status/       health, nodes and warnings
+//!   top/          the same, live in the terminal
+//!   import/       copies another server with read commands
 //!   layout/       scale, rebalance and drain
 //!   failover.rs, remove.rs, recover.rs
 //! ```
@@ -25,11 +27,13 @@ mod output;
 
 mod backup;
 mod failover;
+mod import;
 mod layout;
 mod recover;
 mod remove;
 mod restore;
 mod status;
+mod top;
 
 use std::process::ExitCode;
 
@@ -38,6 +42,10 @@ use std::process::ExitCode;
 pub enum Task {
     /// Show the health of a deployment and all of its nodes
     Status(status::Flags),
+    /// Watch health, request rates, latency, slow commands and hot keys
+    Top(top::Flags),
+    /// Copy the keys of a running server or cluster that offers no replication
+    Import(import::Flags),
     /// Promote a replica without losing writes
     Failover(failover::Flags),
     /// Change the number of shards or replicas
@@ -61,6 +69,8 @@ impl Task {
     pub fn run(self) -> ExitCode {
         let result = match self {
             Task::Status(flags) => return status::run(&flags),
+            Task::Top(flags) => top::run(&flags),
+            Task::Import(flags) => import::run(&flags),
             Task::Failover(flags) => failover::run(&flags),
             Task::Scale(flags) => layout::scale(&flags),
             Task::Rebalance(flags) => layout::rebalance(&flags),

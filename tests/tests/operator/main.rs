@@ -2,6 +2,8 @@
 
 mod backup;
 mod fixture;
+mod import;
 mod recover;
 mod roles;
 mod status;
+mod top;

@@ -66,6 +66,7 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("comfy_table", &["node/admin/src/output.rs"]),
     dependency("indicatif", &["node/admin/src/"]),
     dependency("ratatui", &["node/admin/src/top/"]),
+    dependency("signal_hook", &["node/admin/src/top/"]),
     dependency(
         "crc",
         &[

@@ -117,6 +117,29 @@ impl Connection {
             .with_context(|| format!("{} has no parameter {name}", self.address))
     }
 
+    /// Runs encoded requests, and reads the replies after every `window_bytes`. They may be error replies.
+    pub(crate) fn pipeline<'a>(
+        &mut self,
+        requests: impl Iterator<Item = &'a [u8]>,
+        window_bytes: usize,
+    ) -> Result<Vec<Value>> {
+        let (mut window, mut replies) = (Vec::new(), Vec::new());
+        let mut requests = requests.enumerate().peekable();
+        while let Some((index, request)) = requests.next() {
+            if window.len() + request.len() < window_bytes && requests.peek().is_some() {
+                window.extend_from_slice(request);
+                continue;
+            }
+            self.send(&window)?;
+            self.send(request)?;
+            window.clear();
+            while replies.len() <= index {
+                replies.push(self.receive()?);
+            }
+        }
+        Ok(replies)
+    }
+
     /// Sends encoded requests.
     pub(crate) fn send(&mut self, requests: &[u8]) -> Result<()> {
         let stream = self.stream.get_mut();

@@ -46,7 +46,7 @@ impl Job {
         self.longest_argument
     }
 
-    pub(super) fn requests(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn requests(&self) -> impl Iterator<Item = &[u8]> {
         let starts = std::iter::once(&0).chain(&self.ends);
         starts
             .zip(&self.ends)

@@ -37,7 +37,8 @@ impl Link {
                 self.db = jobs[0].db;
             }
             let mut all = self
-                .pipeline(jobs.iter().flat_map(|job| job.requests()))?
+                .connection
+                .pipeline(jobs.iter().flat_map(|job| job.requests()), WINDOW_BYTES)?
                 .into_iter();
             replies.extend(
                 jobs.iter()
@@ -45,24 +46,6 @@ impl Link {
             );
         }
         self.await_replicas()?;
-        Ok(replies)
-    }
-
-    fn pipeline<'a>(&mut self, requests: impl Iterator<Item = &'a [u8]>) -> Result<Vec<Value>> {
-        let (mut window, mut replies) = (Vec::new(), Vec::new());
-        let mut requests = requests.enumerate().peekable();
-        while let Some((index, request)) = requests.next() {
-            if window.len() + request.len() < WINDOW_BYTES && requests.peek().is_some() {
-                window.extend_from_slice(request);
-                continue;
-            }
-            self.connection.send(&window)?;
-            self.connection.send(request)?;
-            window.clear();
-            while replies.len() <= index {
-                replies.push(self.connection.receive()?);
-            }
-        }
         Ok(replies)
     }
 

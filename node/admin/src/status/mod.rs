@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 pub(crate) use self::report::{Health, NodeRow, Report};
+pub(crate) use self::warnings::Severity;
 use crate::client::Target;
 use crate::deployment::Deployment;
 use crate::operation::POLL_INTERVAL;

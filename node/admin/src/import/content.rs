@@ -1,0 +1,350 @@
+//! Values as ordinary commands read and write them, in parts.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use almandine_protocol::Value;
+
+use super::reader::{
+    Bytes, Expiry, Outcome, Request, error_text, is_unknown_command, push, scan_page, string,
+    strings,
+};
+use super::stream::Stream;
+use crate::loader::Job;
+
+/// The number of elements in one request or reply.
+pub(super) const PART: usize = 512;
+/// A write request ends with the element that makes it this large.
+const PART_BYTES: usize = 256 << 10;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Kind {
+    String,
+    List,
+    Table(Table),
+    Stream,
+    /// A type that only DUMP or JSON.GET can read.
+    Other(String),
+}
+
+/// A collection of named members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Table {
+    Hash,
+    Set,
+    Zset,
+}
+
+impl Kind {
+    pub(super) fn named(name: &str) -> Kind {
+        let tables = [Table::Hash, Table::Set, Table::Zset].map(Kind::Table);
+        let mut known = [Kind::String, Kind::List, Kind::Stream]
+            .into_iter()
+            .chain(tables);
+        known
+            .find(|kind| kind.name() == name)
+            .unwrap_or_else(|| Kind::Other(name.to_owned()))
+    }
+
+    pub(super) fn name(&self) -> &str {
+        match self {
+            Kind::String => "string",
+            Kind::List => "list",
+            Kind::Table(Table::Hash) => "hash",
+            Kind::Table(Table::Set) => "set",
+            Kind::Table(Table::Zset) => "zset",
+            Kind::Stream => "stream",
+            Kind::Other(name) => name,
+        }
+    }
+
+    pub(super) fn length_command(&self) -> &'static str {
+        match self {
+            Kind::String => "STRLEN",
+            Kind::List => "LLEN",
+            Kind::Table(Table::Hash) => "HLEN",
+            Kind::Table(Table::Set) => "SCARD",
+            Kind::Table(Table::Zset) => "ZCARD",
+            Kind::Stream => "XLEN",
+            Kind::Other(_) => "EXISTS",
+        }
+    }
+}
+
+impl Table {
+    fn scan(self, cursor: &str) -> Request {
+        let command = match self {
+            Table::Hash => "HSCAN",
+            Table::Set => "SSCAN",
+            Table::Zset => "ZSCAN",
+        };
+        Request::new(command, &[cursor, "COUNT", &PART.to_string()])
+    }
+
+    /// Requests the TTLs of the next members, if any are left.
+    fn expiries(self, members: &Members, from: Bound<&Bytes>) -> Option<Request> {
+        let (command, keyword) = match self {
+            Table::Hash => ("HPEXPIRETIME", "FIELDS"),
+            Table::Set => ("SPEXPIRETIME", "MEMBERS"),
+            Table::Zset => ("ZPEXPIRETIME", "MEMBERS"),
+        };
+        let names = members
+            .range::<Bytes, _>((from, Bound::Unbounded))
+            .take(PART);
+        let count = names.clone().count();
+        let mut request = Request::new(command, &[keyword, &count.to_string()]);
+        request.args.extend(names.map(|(name, _)| name.clone()));
+        (count > 0).then_some(request)
+    }
+
+    /// Stores the reply to `request`, and sets the request that follows it. Returns `None` for an invalid reply.
+    fn accept(
+        self,
+        members: &mut Members,
+        request: &Request,
+        reply: Value,
+        next: &mut Option<Request>,
+    ) -> Option<()> {
+        if reads_expiries(request) {
+            let names = &request.args[2..];
+            let times = reply
+                .elements()
+                .filter(|times| times.len() == names.len())?;
+            for (name, time) in names.iter().zip(times) {
+                match time.integer()? {
+                    -1 => {}
+                    -2 => drop(members.remove(name)),
+                    unix_ms => members.get_mut(name)?.expires_ms = Some(unix_ms),
+                }
+            }
+            *next = self.expiries(members, Bound::Excluded(names.last()?));
+            return Some(());
+        }
+        let (cursor, elements) = scan_page(reply)?;
+        let mut elements = elements.into_iter();
+        while let Some(name) = elements.next() {
+            let value = match self {
+                Table::Hash => elements.next()?,
+                Table::Set => Vec::new(),
+                Table::Zset => canonical_score(&elements.next()?)?,
+            };
+            members.insert(
+                name,
+                Member {
+                    value,
+                    expires_ms: None,
+                },
+            );
+        }
+        *next = cursor
+            .map(|cursor| self.scan(&cursor))
+            .or_else(|| self.expiries(members, Bound::Unbounded));
+        Some(())
+    }
+
+    fn write(self, members: &Members, job: &mut Job) -> Outcome<()> {
+        let pairs = members.iter().map(|(name, member)| (name, &member.value));
+        match self {
+            Table::Hash => push_parts(job, "HSET", pairs.map(|(name, value)| [name, value])),
+            Table::Set => push_parts(job, "SADD", pairs.map(|(name, _)| [name])),
+            Table::Zset => push_parts(job, "ZADD", pairs.map(|(name, score)| [score, name])),
+        }
+        for (name, member) in members {
+            let Some(unix_ms) = member.expires_ms else {
+                continue;
+            };
+            let (command, keyword) = match self {
+                Table::Hash => ("HPEXPIREAT", "FIELDS"),
+                Table::Set => ("SPEXPIREAT", "MEMBERS"),
+                Table::Zset => {
+                    return Err("TTLs of sorted set members are not supported".to_owned());
+                }
+            };
+            push(
+                job,
+                command,
+                &[
+                    unix_ms.to_string().as_bytes(),
+                    keyword.as_bytes(),
+                    b"1",
+                    name,
+                ],
+            );
+        }
+        Ok(())
+    }
+}
+
+fn reads_expiries(request: &Request) -> bool {
+    request.command.ends_with("EXPIRETIME")
+}
+
+/// Servers print the same score with different digits, and only some keep the sign of zero.
+fn canonical_score(text: &[u8]) -> Option<Bytes> {
+    let score: f64 = str::from_utf8(text).ok()?.parse().ok()?;
+    Some(format!("{:?}", score + 0.0).into_bytes())
+}
+
+fn push_parts<'a, const N: usize>(
+    job: &mut Job,
+    command: &str,
+    elements: impl Iterator<Item = [&'a Bytes; N]>,
+) {
+    let (mut elements, mut part, mut size) = (elements.peekable(), Vec::new(), 0);
+    while let Some(element) = elements.next() {
+        size += element.iter().map(|arg| arg.len()).sum::<usize>();
+        part.extend(element);
+        if part.len() == PART * N || size >= PART_BYTES || elements.peek().is_none() {
+            push(job, command, &part);
+            part.clear();
+            size = 0;
+        }
+    }
+}
+
+#[derive(PartialEq)]
+pub(super) struct Member {
+    /// A field's value or a score.
+    value: Bytes,
+    expires_ms: Option<i64>,
+}
+
+type Members = BTreeMap<Bytes, Member>;
+
+#[derive(PartialEq)]
+pub(super) enum Content {
+    String(Bytes),
+    List(Vec<Bytes>),
+    Table(Table, Members),
+    Stream(Stream),
+}
+
+impl Content {
+    /// Appends the requests that replace the job's key with this value.
+    pub(super) fn write(&self, expiry: Option<Expiry>, job: &mut Job) -> Outcome<()> {
+        push::<&str>(job, "UNLINK", &[]);
+        match self {
+            Content::String(bytes) => push(job, "SET", &[bytes]),
+            Content::List(elements) => {
+                push_parts(job, "RPUSH", elements.iter().map(|element| [element]))
+            }
+            Content::Table(table, members) => table.write(members, job)?,
+            Content::Stream(stream) => stream.write(job),
+        }
+        if let Some(expiry) = expiry {
+            push(job, "PEXPIREAT", &[expiry.unix_ms.to_string()]);
+        }
+        Ok(())
+    }
+}
+
+/// A value that is being read.
+pub(super) struct Fetch {
+    content: Outcome<Option<Content>>,
+    /// `None` once the read has ended.
+    pub(super) next: Option<Request>,
+}
+
+impl Fetch {
+    pub(super) fn new(kind: &Kind) -> Fetch {
+        let (content, request) = match kind {
+            Kind::String => (Content::String(Vec::new()), Request::new("GET", &[])),
+            Kind::Other(_) => (Content::String(Vec::new()), Request::new("JSON.GET", &[])),
+            Kind::List => (Content::List(Vec::new()), list_part(0)),
+            Kind::Table(table) => (Content::Table(*table, Members::new()), table.scan("0")),
+            Kind::Stream => (
+                Content::Stream(Stream::default()),
+                Stream::entries_from("-"),
+            ),
+        };
+        Fetch {
+            content: Ok(Some(content)),
+            next: Some(request),
+        }
+    }
+
+    pub(super) fn accept(&mut self, request: &Request, reply: Value) {
+        let command = request.command;
+        match error_text(&reply) {
+            // A server without the command has no such TTLs.
+            Some(error) if reads_expiries(request) && is_unknown_command(&error) => {}
+            Some(error) if error == "ERR no such key" => self.content = Ok(None),
+            Some(error) => self.content = Err(format!("{command} failed: {error}")),
+            None if reply.is_null() && command == "GET" => self.content = Ok(None),
+            None => {
+                if self.store(request, reply).is_none() {
+                    self.content = Err(format!("unexpected reply to {command}"));
+                }
+            }
+        }
+    }
+
+    fn store(&mut self, request: &Request, reply: Value) -> Option<()> {
+        match self.content.as_mut().ok()?.as_mut()? {
+            Content::String(bytes) => *bytes = string(reply)?,
+            Content::List(elements) => {
+                let part = strings(reply)?;
+                self.next = (part.len() == PART).then(|| list_part(elements.len() + PART));
+                elements.extend(part);
+            }
+            Content::Table(table, members) => {
+                table.accept(members, request, reply, &mut self.next)?
+            }
+            Content::Stream(stream) => stream.accept(request, reply, &mut self.next)?,
+        }
+        Some(())
+    }
+
+    pub(super) fn finish(self) -> Outcome<Option<Content>> {
+        Ok(self.content?.filter(|content| match content {
+            Content::List(elements) => !elements.is_empty(),
+            Content::Table(_, members) => !members.is_empty(),
+            Content::String(_) | Content::Stream(_) => true,
+        }))
+    }
+}
+
+fn list_part(first: usize) -> Request {
+    Request::new(
+        "LRANGE",
+        &[&first.to_string(), &(first + PART - 1).to_string()],
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use almandine_storage::Rng;
+
+    use super::*;
+
+    fn random_reply(rng: &mut Rng, depth: u32) -> Value {
+        const WORDS: [&str; 7] = ["0", "1", "1-1", "nan", "", "groups", "last-generated-id"];
+        match rng.bits() % 8 {
+            0 => Value::NilBulk,
+            1 => Value::Integer((rng.bits() % 4) as i64 - 2),
+            2..=5 if depth < 3 => Value::Array(
+                (0..rng.bits() % 4)
+                    .map(|_| random_reply(rng, depth + 1))
+                    .collect(),
+            ),
+            _ => Value::bulk(WORDS[rng.bits() as usize % WORDS.len()]),
+        }
+    }
+
+    #[test]
+    fn a_malformed_reply_fails_only_its_key() {
+        for seed in 0..5000 {
+            let mut rng = Rng::new(seed);
+            for kind in ["string", "list", "hash", "set", "zset", "stream", "module"] {
+                let mut fetch = Fetch::new(&Kind::named(kind));
+                while let Some(request) = fetch.next.take() {
+                    fetch.accept(&request, random_reply(&mut rng, 0));
+                    assert!(fetch.content.is_ok() || fetch.next.is_none(), "seed {seed}");
+                }
+                if let Err(reason) = fetch.finish() {
+                    assert!(reason.starts_with("unexpected reply"), "seed {seed}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! `almandine import`: copies a running server or cluster that offers no replication.
+//!
+//! ```text
+//!   source.rs       finds and scans the source's primaries
+//!   reader.rs       pipelined reads from the source or the target
+//!   content.rs      values as ordinary commands read and write them; stream.rs for streams
+//!   copy.rs         the first pass
+//!   verify.rs       the second pass
+//!   functions.rs    function libraries
+//!   checkpoint.rs   the position to resume from
+//! ```
+
+mod checkpoint;
+mod content;
+mod copy;
+mod functions;
+mod reader;
+mod source;
+mod stream;
+mod verify;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, ensure};
+
+use self::checkpoint::Checkpoint;
+use self::functions::Libraries;
+use self::source::{Cursor, Shard, SourceFlags, key_count};
+use crate::client::Target;
+use crate::deployment::Node;
+use crate::loader::{Job, Loader};
+use crate::output::{self, Unit, count, line};
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// Overwrite keys and function libraries that the target already has
+    #[arg(long)]
+    replace: bool,
+    /// Show what would be copied, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Where to record the progress, so that an interrupted import resumes
+    #[arg(long, value_name = "FILE", default_value = "almandine-import.json")]
+    checkpoint: PathBuf,
+    #[command(flatten)]
+    source: SourceFlags,
+    #[command(flatten)]
+    target: Target,
+}
+
+impl Flags {
+    /// Finds the source's shards, and checks that the target can take their keys.
+    fn shards(&self, loader: &Loader) -> Result<Vec<Shard>> {
+        let shards = self
+            .source
+            .discover(self.target.connect_timeout)
+            .context("cannot read the source")?;
+        for shard in &shards {
+            let mut run_ids = loader
+                .deployment()
+                .nodes
+                .iter()
+                .filter_map(|node| node.get("run_id"));
+            ensure!(
+                run_ids.all(|id| shard.info.get("run_id") != Some(id)),
+                "the source is part of the target; name the target with --node"
+            );
+            let available = loader.limits().databases;
+            for &db in shard.databases.keys() {
+                ensure!(
+                    (db as usize) < available,
+                    "the source has keys in database {db}, but the target has only {}; \
+                     choose the databases to copy with --db",
+                    count(available, "database")
+                );
+            }
+        }
+        Ok(shards)
+    }
+}
+
+pub(crate) fn run(flags: &Flags) -> Result<()> {
+    let mut loader = Loader::connect(&flags.target.connector()?, &flags.target.node)
+        .context("cannot use the target")?;
+    let shards = flags.shards(&loader)?;
+    line(format!(
+        "Source: {}, {} in {}",
+        flags.source.from,
+        count(key_count(&shards), "key"),
+        count(shards.len(), "shard")
+    ));
+    line(format!(
+        "Target: {}, {} in {}",
+        flags.target.node,
+        count(target_keys(&loader), "key"),
+        count(loader.deployment().primaries().count(), "shard")
+    ));
+    line("Writes to the source during the copy may be missed. Stop them for an exact copy.");
+    let libraries = functions::read(&shards)?;
+    if flags.dry_run {
+        return preview(flags, &shards, &libraries, &mut loader);
+    }
+    let mut checkpoint =
+        Checkpoint::open(&flags.checkpoint, &flags.source.from, loader.deployment())?;
+    if !checkpoint.scans.is_empty() || !checkpoint.unfinished.is_empty() {
+        line(format!(
+            "Resuming from {}; rewriting {}.",
+            flags.checkpoint.display(),
+            count(checkpoint.unfinished.len(), "unfinished key")
+        ));
+    }
+    let failed = transfer(flags, &shards, &libraries, &mut loader, &mut checkpoint)
+        .context("the import stopped (run the same command to resume)")?;
+    checkpoint.remove()?;
+    ensure!(
+        failed == 0,
+        "the import is incomplete, with {}. To overwrite what differs, stop writes to the \
+         source and run it again with --replace",
+        count(failed, "failure")
+    );
+    Ok(())
+}
+
+fn target_keys(loader: &Loader) -> u64 {
+    loader.deployment().primaries().filter_map(Node::keys).sum()
+}
+
+/// Copies and verifies. Returns the number of keys and libraries that failed.
+fn transfer(
+    flags: &Flags,
+    shards: &[Shard],
+    libraries: &Libraries,
+    loader: &mut Loader,
+    checkpoint: &mut Checkpoint,
+) -> Result<u64> {
+    let failed_libraries = functions::copy(libraries, loader, flags.replace)?;
+    let copied = copy::run(shards, loader, checkpoint, flags.replace)?;
+    loader.finish()?;
+    line(format!(
+        "Copied {} with DUMP and {} with read commands.",
+        count(copied.dumped, "key"),
+        count(copied.rebuilt, "key")
+    ));
+    if copied.kept > 0 {
+        line(format!(
+            "Kept {} that the target already had.",
+            count(copied.kept, "key")
+        ));
+    }
+
+    // A database may have received its first key meanwhile.
+    let verified = verify::run(&flags.shards(loader)?, loader, &copied.reasons)?;
+    let latest = flags.shards(loader)?;
+    ensure!(
+        latest
+            .iter()
+            .map(Shard::identity)
+            .eq(shards.iter().map(Shard::identity)),
+        "the source restarted, failed over or moved slots"
+    );
+    line(format!("Verified {}.", count(verified.equal, "key")));
+    if verified.opaque > 0 {
+        line(format!(
+            "warning: only the type and TTL of {} could be verified",
+            count(verified.opaque, "more key")
+        ));
+    }
+    if verified.json > 0 {
+        line(format!(
+            "warning: stored {} as text; use GET instead of JSON.GET",
+            count(verified.json, "JSON document")
+        ));
+    }
+    if let extra @ 1.. = target_keys(loader).saturating_sub(key_count(&latest)) {
+        line(format!(
+            "warning: the target has {} than the source; deletions are not copied",
+            count(extra, "more key")
+        ));
+    }
+    Ok(failed_libraries + verified.failed)
+}
+
+fn preview(
+    flags: &Flags,
+    shards: &[Shard],
+    libraries: &Libraries,
+    loader: &mut Loader,
+) -> Result<()> {
+    let bar = output::progress("Scanning", key_count(shards), Unit::Keys);
+    let (mut kinds, mut existing) = (BTreeMap::<_, u64>::new(), 0);
+    for shard in shards {
+        for &db in shard.databases.keys() {
+            let mut scan = shard.scan(db, Cursor::Start)?;
+            while let Some(names) = scan.next_page()? {
+                let described = scan.reader.describe(&names)?;
+                for key in described.keys {
+                    *kinds.entry((db, key.kind.name().to_owned())).or_default() += 1;
+                }
+                for (name, reason) in described.failures {
+                    let label = Job::new(db, &name).label();
+                    bar.suspend(|| line(format!("would fail: {label}: {reason}")));
+                }
+                bar.inc(names.len() as u64);
+                existing += names.len() - copy::absent(loader, db, names)?.len();
+            }
+        }
+    }
+    drop(bar);
+    let rows = kinds
+        .into_iter()
+        .map(|((db, kind), keys)| vec![db.to_string(), kind, keys.to_string()]);
+    line(format!(
+        "\n{}\n",
+        output::table(&["DATABASE", "TYPE", "KEYS"], rows)
+    ));
+    for name in libraries.keys() {
+        line(format!("Would copy function library {name}."));
+    }
+    let action = if flags.replace { "overwrite" } else { "keep" };
+    line(format!(
+        "Would {action} {} that the target already has. Nothing was changed.",
+        count(existing, "key")
+    ));
+    Ok(())
+}

@@ -1,0 +1,281 @@
+//! The server or cluster that is copied. It receives only read commands.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use almandine_cluster::slot::{Slot, SlotSet};
+use almandine_protocol::Value;
+use anyhow::{Context, Result, bail, ensure};
+
+use super::reader::{Bytes, Reader, Server, scan_page};
+use crate::client::{Address, Connection, Connector, ErrorReply, Fields, Target};
+use crate::deployment::Retry;
+use crate::loader::Job;
+
+const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
+/// Fits into the socket buffers, so that sending cannot block on a server that waits for its replies to be read.
+const WINDOW_BYTES: usize = 32 << 10;
+/// Garnet's maximum.
+const PROBED_DATABASES: u32 = 256;
+
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Source")]
+pub(super) struct SourceFlags {
+    /// The server to copy, or any node of the cluster to copy
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(super) from: Address,
+    /// Copy only these databases [default: all]
+    #[arg(long, value_name = "N,...", value_delimiter = ',')]
+    db: Vec<u32>,
+    /// ACL user name
+    #[arg(long, value_name = "USER", requires = "from_password")]
+    from_user: Option<String>,
+    /// Password
+    #[arg(
+        long,
+        value_name = "PASSWORD",
+        env = "FROM_REDISCLI_AUTH",
+        hide_env_values = true
+    )]
+    from_password: Option<String>,
+    /// Connect with TLS. The other TLS flags imply this
+    #[arg(long)]
+    from_tls: bool,
+    /// Trusted CA certificates [default: those of the system]
+    #[arg(long, value_name = "FILE")]
+    from_cacert: Option<String>,
+    /// Client certificate
+    #[arg(long, value_name = "FILE", requires = "from_key")]
+    from_cert: Option<String>,
+    /// Private key of the client certificate
+    #[arg(long, value_name = "FILE", requires = "from_cert")]
+    from_key: Option<String>,
+    /// Name that the servers' certificates must have
+    #[arg(long, value_name = "NAME")]
+    from_sni: Option<String>,
+}
+
+impl SourceFlags {
+    /// Finds the source's primaries and their databases.
+    pub(super) fn discover(&self, connect_timeout: u64) -> Result<Vec<Shard>> {
+        let access = Target {
+            node: self.from.clone(),
+            user: self.from_user.clone(),
+            password: self.from_password.clone(),
+            tls: self.from_tls,
+            cacert: self.from_cacert.clone(),
+            cert: self.from_cert.clone(),
+            key: self.from_key.clone(),
+            sni: self.from_sni.clone(),
+            connect_timeout,
+        };
+        let connector = access.connector()?;
+        let mut seed = connector.connect(&self.from)?;
+        let info = match seed.fields(&["INFO"]) {
+            Err(error)
+                if ErrorReply::of(&error).is_some_and(|reply| reply.starts_with("NOAUTH")) =>
+            {
+                bail!(
+                    "{} needs a password; set FROM_REDISCLI_AUTH or pass --from-password",
+                    self.from
+                )
+            }
+            info => info?,
+        };
+        ensure!(
+            info.get("sentinel_masters").is_none(),
+            "{} is a Sentinel; give the address of its primary",
+            self.from
+        );
+        let primaries = match info.number("cluster_enabled") {
+            Some(1) => primaries(&mut seed)?,
+            _ => BTreeMap::from([(self.from.clone(), Vec::new())]),
+        };
+        let survey = |(address, mut slots): (Address, Ranges)| {
+            let mut connection = connector.connect(&address)?;
+            connection.set_timeout(REPLY_TIMEOUT)?;
+            let info = connection.fields(&["INFO"])?;
+            ensure!(
+                info.get("master_link_status") != Some("down"),
+                "{address} is a replica that is not in sync"
+            );
+            let mut databases = databases(&mut connection, !slots.is_empty())?;
+            databases.retain(|db, _| self.db.is_empty() || self.db.contains(db));
+            slots.sort_unstable();
+            Ok(Shard {
+                connector: connector.clone(),
+                address,
+                slots,
+                info,
+                databases,
+            })
+        };
+        primaries.into_iter().map(survey).collect()
+    }
+}
+
+type Ranges = Vec<(u16, u16)>;
+
+fn primaries(seed: &mut Connection) -> Result<BTreeMap<Address, Ranges>> {
+    let reply = seed.call(&["CLUSTER", "SLOTS"])?;
+    let (mut primaries, mut served) = (BTreeMap::<_, Ranges>::new(), Vec::new());
+    let add = |range: Value| {
+        let [
+            Value::Integer(first),
+            Value::Integer(last),
+            Value::Array(node),
+            ..,
+        ] = &range.elements()?[..]
+        else {
+            return None;
+        };
+        let (first, last) = (u16::try_from(*first).ok()?, u16::try_from(*last).ok()?);
+        served.push(Slot::try_from(first).ok()?..=Slot::try_from(last).ok()?);
+        let address = format!(
+            "{}:{}",
+            node.first()?.text().unwrap_or_default(),
+            node.get(1)?.integer()?
+        );
+        primaries
+            .entry(Address::announced(&address, seed.address()).ok()?)
+            .or_default()
+            .push((first, last));
+        Some(())
+    };
+    reply
+        .elements()
+        .and_then(|ranges| ranges.into_iter().try_for_each(add))
+        .context("unexpected reply to CLUSTER SLOTS")?;
+    let served: SlotSet = served.into_iter().flat_map(Slot::in_range).collect();
+    ensure!(served == SlotSet::full(), "some slots have no primary");
+    Ok(primaries)
+}
+
+/// Returns the number of keys in each database that has any.
+fn databases(connection: &mut Connection, is_cluster: bool) -> Result<BTreeMap<u32, u64>> {
+    let keyspace = connection.fields(&["INFO", "keyspace"])?;
+    let mut sizes: BTreeMap<_, _> = keyspace
+        .numbered("db")
+        .filter_map(|(db, fields)| Some((db, fields.number("keys")?)))
+        .collect();
+    // Not every server fills in that section.
+    if sizes.is_empty() {
+        for db in 0..if is_cluster { 1 } else { PROBED_DATABASES } {
+            match select(connection, db) {
+                Err(error)
+                    if ErrorReply::of(&error).is_some_and(|reply| reply.starts_with("ERR")) =>
+                {
+                    break;
+                }
+                selected => selected?,
+            }
+            let size = connection
+                .call(&["DBSIZE"])?
+                .integer()
+                .context("unexpected reply to DBSIZE")?;
+            sizes.insert(db, size.unsigned_abs());
+        }
+    }
+    sizes.retain(|_, keys| *keys > 0);
+    Ok(sizes)
+}
+
+/// Connections start in database 0, and some servers reject even SELECT 0.
+fn select(connection: &mut Connection, db: u32) -> Result<()> {
+    if db != 0 {
+        connection.call(&["SELECT", &db.to_string()])?;
+    }
+    Ok(())
+}
+
+/// A standalone source, or one primary of a cluster.
+pub(super) struct Shard {
+    connector: Connector,
+    address: Address,
+    slots: Ranges,
+    pub(super) info: Fields,
+    pub(super) databases: BTreeMap<u32, u64>,
+}
+
+impl Shard {
+    /// Changes when a restart, a failover or a slot migration invalidates the shard's SCAN cursors.
+    pub(super) fn identity(&self) -> String {
+        format!(
+            "{} {} {:?}",
+            self.address,
+            self.info.get("run_id").unwrap_or_default(),
+            self.slots
+        )
+    }
+
+    pub(super) fn connect(&self) -> Result<Connection> {
+        let mut connection = self.connector.connect(&self.address)?;
+        connection.set_timeout(REPLY_TIMEOUT)?;
+        Ok(connection)
+    }
+
+    /// Starts or resumes the scan of a database.
+    pub(super) fn scan(&self, db: u32, cursor: Cursor) -> Result<Scan> {
+        let mut connection = self.connect()?;
+        select(&mut connection, db)?;
+        Ok(Scan {
+            reader: Reader::new(connection, db),
+            cursor,
+        })
+    }
+}
+
+pub(super) fn key_count(shards: &[Shard]) -> u64 {
+    shards
+        .iter()
+        .flat_map(|shard| shard.databases.values().copied())
+        .fold(0, u64::saturating_add)
+}
+
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Cursor {
+    #[default]
+    Start,
+    At(String),
+    End,
+}
+
+pub(super) struct Scan {
+    pub(super) reader: Reader<Connection>,
+    pub(super) cursor: Cursor,
+}
+
+impl Scan {
+    pub(super) fn next_page(&mut self) -> Result<Option<Vec<Bytes>>> {
+        let cursor = match &self.cursor {
+            Cursor::Start => "0",
+            Cursor::At(cursor) => cursor,
+            Cursor::End => return Ok(None),
+        };
+        let reply = self
+            .reader
+            .server
+            .call(&["SCAN", cursor, "COUNT", "1000"])?;
+        let (next, mut keys) = scan_page(reply).context("unexpected reply to SCAN")?;
+        self.cursor = next.map_or(Cursor::End, Cursor::At);
+        keys.sort_unstable();
+        keys.dedup();
+        Ok(Some(keys))
+    }
+}
+
+impl Server for Connection {
+    fn run(&mut self, jobs: &[Job]) -> Result<Vec<Value>> {
+        let replies = self.pipeline(jobs.iter().flat_map(Job::requests), WINDOW_BYTES)?;
+        let mut errors = replies
+            .iter()
+            .filter(|reply| reply.is_error())
+            .filter_map(Value::text);
+        // These describe the server, not a key.
+        if let Some(reply) = errors.find(|reply| Retry::is_transient(reply)) {
+            bail!("{} replied: {reply}", self.address());
+        }
+        Ok(replies)
+    }
+}

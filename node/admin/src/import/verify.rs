@@ -1,0 +1,143 @@
+//! The second pass, which compares every key of the source with the target. It alone decides whether the import
+//! succeeded, so it also covers what an earlier, interrupted run has copied.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+
+use super::content::{Content, Kind};
+use super::copy::Reasons;
+use super::reader::{Bytes, Key, Outcome, Reader, groups};
+use super::source::{Cursor, Shard, key_count};
+use crate::client::Connection;
+use crate::loader::{Job, Loader};
+use crate::output::{self, Unit};
+
+/// Allows for the delay between PTTL and reading the local clock.
+const TTL_TOLERANCE_MS: u64 = 10_000;
+
+#[derive(Default)]
+pub(super) struct Summary {
+    pub(super) equal: u64,
+    /// The equal keys that are JSON documents on the source and strings on the target.
+    pub(super) json: u64,
+    /// Keys whose type and TTL are equal, and whose values cannot be compared.
+    pub(super) opaque: u64,
+    pub(super) failed: u64,
+}
+
+/// Prints each key that is missing or different.
+pub(super) fn run(shards: &[Shard], loader: &mut Loader, reasons: &Reasons) -> Result<Summary> {
+    let bar = output::progress("Verifying", key_count(shards), Unit::Keys);
+    let mut summary = Summary::default();
+    for shard in shards {
+        for &db in shard.databases.keys() {
+            let mut scan = shard.scan(db, Cursor::Start)?;
+            let mut verifier = Verifier {
+                target: Reader::new(&mut *loader, db),
+                is_garnet: shard.info.get("garnet_version").is_some(),
+                reasons,
+                summary: &mut summary,
+            };
+            while let Some(names) = scan.next_page()? {
+                // A key or a field may expire between the two reads, so a difference has to show twice.
+                let suspects = verifier.differences(&mut scan.reader, &names)?;
+                let suspects: Vec<_> = suspects.into_iter().map(|(name, _)| name).collect();
+                for (name, difference) in verifier.differences(&mut scan.reader, &suspects)? {
+                    let label = Job::new(db, &name).label();
+                    let reason = output::printable(reasons.get(&(db, name)).unwrap_or(&difference));
+                    bar.suspend(|| output::line(format!("failed: {label}: {reason}")));
+                    verifier.summary.failed += 1;
+                }
+                bar.inc(names.len() as u64);
+            }
+        }
+    }
+    Ok(summary)
+}
+
+struct Verifier<'a> {
+    target: Reader<&'a mut Loader>,
+    is_garnet: bool,
+    reasons: &'a Reasons,
+    summary: &'a mut Summary,
+}
+
+type Read<'a> = (&'a Key, Outcome<Option<Content>>);
+
+impl Verifier<'_> {
+    fn differences(
+        &mut self,
+        source: &mut Reader<Connection>,
+        names: &[Bytes],
+    ) -> Result<Vec<(Bytes, String)>> {
+        let (originals, copies) = (source.measure(names)?, self.target.describe(names)?);
+        let unreadable: BTreeMap<_, _> = copies.failures.into_iter().collect();
+        let copies: BTreeMap<_, _> = copies.keys.iter().map(|key| (&key.name, key)).collect();
+        let mut differences = originals.failures;
+        for group in groups(&originals.keys) {
+            let present: Vec<&Key> = group
+                .iter()
+                .filter_map(|key| copies.get(&key.name).copied())
+                .collect();
+            let mut copied = present
+                .iter()
+                .copied()
+                .zip(self.target.contents(&present)?)
+                .peekable();
+            for (key, content) in group.iter().zip(source.contents(&group)?) {
+                let copy = copied.next_if(|(copy, _)| copy.name == key.name);
+                if let Err(difference) = self.compare((key, content), copy) {
+                    differences.push((
+                        key.name.clone(),
+                        unreadable.get(&key.name).cloned().unwrap_or(difference),
+                    ));
+                }
+            }
+        }
+        Ok(differences)
+    }
+
+    fn compare(&mut self, (key, content): Read<'_>, copy: Option<Read<'_>>) -> Outcome<()> {
+        if matches!(content, Ok(None)) {
+            return Ok(());
+        }
+        let (copy, copied) = copy.ok_or("missing on the target")?;
+        let has_same_expiry = match (key.expiry, copy.expiry) {
+            (Some(a), Some(b)) if a.is_exact && b.is_exact => a.unix_ms == b.unix_ms,
+            (Some(a), Some(b)) => a.unix_ms.abs_diff(b.unix_ms) <= TTL_TOLERANCE_MS,
+            (a, b) => a.is_none() && b.is_none(),
+        };
+        if !has_same_expiry {
+            return Err("the target has a different TTL".to_owned());
+        }
+        let is_other = matches!(key.kind, Kind::Other(_));
+        if key.kind != copy.kind && !(is_other && content.is_ok()) {
+            return Err("the target has a different type".to_owned());
+        }
+        if is_other && key.kind == copy.kind {
+            if let Some(reason) = self.reasons.get(&(self.target.db, key.name.clone())) {
+                return Err(reason.clone());
+            }
+            self.summary.opaque += 1;
+            return Ok(());
+        }
+        let content = content.map_err(|error| format!("on the source, {error}"))?;
+        if content != copied.map_err(|error| format!("on the target, {error}"))? {
+            return Err("the target has a different value".to_owned());
+        }
+        if self.is_garnet
+            && matches!(&content, Some(Content::String(bytes)) if is_garnet_hyperloglog(bytes))
+        {
+            return Err("copied, but PFCOUNT cannot read Garnet's HyperLogLog format".to_owned());
+        }
+        self.summary.equal += 1;
+        self.summary.json += u64::from(is_other);
+        Ok(())
+    }
+}
+
+/// Garnet derives its registers from the elements differently, so a converted value would count them again.
+fn is_garnet_hyperloglog(bytes: &[u8]) -> bool {
+    matches!(bytes, [0, 0, 0, 0 | 1, b'L', b'L', b'Y', b'H', ..])
+}

@@ -1,0 +1,169 @@
+//! Polls one node.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use almandine_protocol::Value;
+use anyhow::Result;
+
+use super::activity::{Activity, Counters};
+use super::hot_keys::Tracker;
+use crate::client::{Address, Connection, Connector, ErrorReply};
+use crate::deployment::Node;
+
+/// Commands that monitoring tools, including this one, and replicas send. They would dominate an idle node's metrics.
+const OVERHEAD: [&str; 10] = [
+    "acl", "auth", "cluster", "config", "hotkeys", "info", "latency", "psync", "replconf",
+    "slowlog",
+];
+/// The commands in a replication stream, apart from writes.
+const REPLICATED: [&str; 4] = ["exec", "multi", "ping", "select"];
+const HISTORY_MAX: usize = 256;
+
+/// Recent values of a metric, newest first.
+#[derive(Debug, Clone, Default)]
+pub(super) struct History(pub(super) VecDeque<u64>);
+
+impl History {
+    pub(super) fn push(&mut self, value: f64) {
+        self.0.push_front(value.ceil() as u64);
+        self.0.truncate(HISTORY_MAX);
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct SlowCommand {
+    pub(super) age_seconds: u64,
+    pub(super) micros: u64,
+    pub(super) text: String,
+}
+
+impl SlowCommand {
+    fn parse(entry: Value, now_seconds: u64) -> Option<SlowCommand> {
+        let [
+            _,
+            Value::Integer(time),
+            Value::Integer(micros),
+            Value::Array(args),
+            ..,
+        ] = &entry.elements()?[..]
+        else {
+            return None;
+        };
+        Some(SlowCommand {
+            age_seconds: now_seconds.saturating_sub(time.unsigned_abs()),
+            micros: micros.unsigned_abs(),
+            text: args
+                .iter()
+                .filter_map(Value::text)
+                .collect::<Vec<_>>()
+                .join(" "),
+        })
+    }
+}
+
+/// The latest measurements of one node.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Reading {
+    pub(super) activity: Option<Activity>,
+    pub(super) rates: History,
+    pub(super) slow: Vec<SlowCommand>,
+    pub(super) hot: Tracker,
+    /// Why a measurement is missing although the node is reachable.
+    pub(super) problem: Option<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Probe {
+    connection: Option<Connection>,
+    counters: Option<Counters>,
+    write_commands: BTreeSet<String>,
+    pub(super) reading: Reading,
+}
+
+impl Probe {
+    pub(super) fn poll(&mut self, connector: &Connector, node: &Node, wants_hot_keys: bool) {
+        (self.reading.activity, self.reading.problem) = (None, None);
+        self.reading.hot.keys.clear();
+        if node.info.is_err() {
+            (self.connection, self.counters) = (None, None);
+            self.reading.slow.clear();
+        } else if let Err(error) = self.measure(connector, node, wants_hot_keys) {
+            self.reading.problem = Some(format!("{error:#}"));
+        }
+        let activity = self.reading.activity.as_ref();
+        self.reading
+            .rates
+            .push(activity.map_or(0.0, |it| it.all.per_second));
+    }
+
+    /// Removes this probe's HOTKEYS session.
+    pub(super) fn close(&mut self, connector: &Connector, address: &Address) -> Result<()> {
+        if self.reading.hot.has_session() {
+            self.reading
+                .hot
+                .poll(&mut connector.connect(address)?, false)?;
+        }
+        Ok(())
+    }
+
+    fn measure(&mut self, connector: &Connector, node: &Node, wants_hot_keys: bool) -> Result<()> {
+        let mut connection = self
+            .connection
+            .take()
+            .map_or_else(|| connector.connect(&node.address), Ok)?;
+        let is_replica = node.primary.is_some();
+        if is_replica && self.write_commands.is_empty() {
+            let names = self.unless_refused(connection.call(&["ACL", "CAT", "write"]))?;
+            self.write_commands = names
+                .and_then(Value::elements)
+                .iter()
+                .flatten()
+                .filter_map(Value::text)
+                .collect();
+        }
+        let counters = Counters {
+            info: connection.fields(&["INFO", "server", "stats", "cpu", "commandstats"])?,
+            latency: self
+                .unless_refused(connection.call(&["LATENCY", "HISTOGRAM"]))?
+                .unwrap_or(Value::NilArray),
+        };
+        let is_from_client = |command: &str| {
+            let container = command.split('|').next().unwrap_or(command);
+            let is_replicated = is_replica
+                && (REPLICATED.contains(&command) || self.write_commands.contains(command));
+            !is_replicated && !OVERHEAD.contains(&container)
+        };
+        self.reading.activity = self
+            .counters
+            .as_ref()
+            .and_then(|earlier| counters.since(earlier, is_from_client));
+        let now_seconds = counters.info.number("server_time_usec").unwrap_or(0) / 1_000_000;
+        self.counters = Some(counters);
+
+        let slow = self.unless_refused(connection.call(&["SLOWLOG", "GET", "10"]))?;
+        self.reading.slow = slow
+            .and_then(Value::elements)
+            .into_iter()
+            .flatten()
+            .filter_map(|entry| SlowCommand::parse(entry, now_seconds))
+            .collect();
+        // Polling is also what removes a session that is no longer wanted.
+        if wants_hot_keys || self.reading.hot.has_session() {
+            let polled = self.reading.hot.poll(&mut connection, wants_hot_keys);
+            self.unless_refused(polled)?;
+        }
+        self.connection = Some(connection);
+        Ok(())
+    }
+
+    /// Records an error reply, so that a command that an ACL denies leaves only its own panel empty.
+    fn unless_refused<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
+        match result {
+            Err(error) if ErrorReply::of(&error).is_some() => {
+                self.reading.problem = Some(format!("{error:#}"));
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+}

@@ -285,8 +285,10 @@ impl Handler<Serve> for ShardActor {
         let (changes, _) = self.shard.with(|shard| {
             shard.set_dataset_complete(serve.is_complete);
             shard.serve_clients();
-            for slot in serve.copies.unwrap_or_default().iter() {
-                shard.delete_slot_keys(slot);
+            if let Some(copies) = serve.copies {
+                // Only writes in a batch are journalled.
+                shard.start_batch(Moment::now());
+                copies.iter().for_each(|slot| shard.delete_slot_keys(slot));
             }
             shard.change_count()
         });

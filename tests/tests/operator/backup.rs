@@ -390,6 +390,8 @@ fn sealed_files_form_a_cluster_with_their_slots() {
     let mut new = plan()
         .args(&["--cluster-primaries", "2", "--appendonly", "yes"])
         .start(4);
+    // A replica can connect before its primary has learned of its own admission.
+    new.allow_warning("-WRONGNODE");
     let seeds = new.seeds();
     for node in 0..4 {
         new.kill(node);
@@ -427,4 +429,21 @@ fn sealed_files_form_a_cluster_with_their_slots() {
     );
     let reloaded = TestNode::start_in(&dir, &["--appendonly", "yes"]);
     assert_eq!(call(&reloaded, &["DBSIZE"]), new.call_ok(2, "DBSIZE"));
+}
+
+#[test]
+fn sealed_files_without_an_rdb_preamble_keep_libraries() {
+    let (node, dir) = (
+        start_node(&["--aof-use-rdb-preamble", "no"]),
+        Directory::new(),
+    );
+    call(&node, &["FUNCTION", "LOAD", LIBRARY]);
+    call(&node, &["BACKUP", "START"]);
+    assert!(wait_until(TIMEOUT, || node
+        .client()
+        .line("BACKUP SEAL")
+        .is_ok_and(|reply| reply == Value::ok())));
+    copy_files(&node.dir().join("backupdir"), &dir.path("appendonlydir"));
+    let restored = TestNode::start_in(&dir, &["--appendonly", "yes"]);
+    assert_eq!(call(&restored, &["FCALL", "one", "0"]), Value::Integer(1));
 }

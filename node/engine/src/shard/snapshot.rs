@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use almandine_catalog::REDIS_VERSION;
 use almandine_catalog::params::Params;
+use almandine_protocol::write_request;
 use almandine_storage::aof::{BaseFormat, RequestEncoder};
 use almandine_storage::rdb::{Family, RdbBuilder, RdbKeyEncoder, SaveUsage};
 use almandine_storage::{Databases, KeyEncoder};
@@ -89,10 +90,19 @@ impl Shard {
         };
         let version = target_family.version_for(self.dbs.rdb_version());
         let file = match purpose {
-            Purpose::Base(BaseFormat::Requests) => Output::Requests {
-                out: Vec::new(),
-                selected: None,
-            },
+            Purpose::Base(BaseFormat::Requests) => {
+                let mut out = Vec::new();
+                for code in self.scripting.functions.codes() {
+                    write_request(
+                        [b"FUNCTION".as_slice(), b"LOAD", code].into_iter(),
+                        &mut out,
+                    );
+                }
+                Output::Requests {
+                    out,
+                    selected: None,
+                }
+            }
             _ => {
                 let mut file = RdbBuilder::new(version, params.rdb_checksum());
                 self.write_rdb_header(&mut file, purpose, offset, now_ms);

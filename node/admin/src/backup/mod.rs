@@ -9,10 +9,10 @@ mod ownership;
 mod scan;
 
 use std::fs::{self, File, OpenOptions};
+use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
-use std::{io, panic, thread};
 
 use almandine_cluster::slot::SlotSet;
 use anyhow::{Context, Result, ensure};
@@ -22,7 +22,7 @@ use self::download::{CannotWrite, Download};
 pub(crate) use self::manifest::{Manifest, ShardFile};
 use self::ownership::Ownership;
 pub(crate) use self::scan::scan;
-use crate::client::{Address, Connector, Target};
+use crate::client::{Address, Connector, Target, in_parallel};
 use crate::deployment::{Deployment, Retry, Role};
 use crate::output::{self, Unit};
 
@@ -148,24 +148,12 @@ impl Backup<'_> {
     fn round(&mut self) -> Result<()> {
         self.deployment = self.deployment.refresh(&self.connector)?;
         let owners = self.owners()?;
-        let results: Vec<_> = thread::scope(|scope| {
-            let this = &*self;
-            let threads: Vec<_> = owners
-                .iter()
-                .zip(self.started + 1..)
-                .map(|((address, before), number)| {
-                    scope.spawn(move || this.fetch(address, before, format!("shard-{number}.rdb")))
-                })
-                .collect();
-            threads
-                .into_iter()
-                .map(|thread| {
-                    thread
-                        .join()
-                        .unwrap_or_else(|cause| panic::resume_unwind(cause))
-                })
-                .collect()
-        });
+        let results = in_parallel(
+            owners.iter().zip(self.started + 1..),
+            |((address, before), number)| {
+                self.fetch(address, before, format!("shard-{number}.rdb"))
+            },
+        );
         self.started += results.len();
         let mut outcome = Ok(());
         for result in results {

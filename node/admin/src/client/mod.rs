@@ -3,6 +3,7 @@
 mod address;
 mod connection;
 mod fields;
+mod parallel;
 
 use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -14,6 +15,7 @@ use anyhow::{Context, Result};
 pub(crate) use self::address::Address;
 pub(crate) use self::connection::{Connection, ErrorReply};
 pub(crate) use self::fields::{Fields, field};
+pub(crate) use self::parallel::in_parallel;
 
 /// The flags that name a deployment and give access to it.
 #[derive(Debug, Clone, clap::Args)]

@@ -9,7 +9,7 @@ mod limits;
 mod link;
 
 use std::collections::BTreeMap;
-use std::{mem, panic, thread};
+use std::mem;
 
 use almandine_cluster::slot::Slot;
 use almandine_protocol::Value;
@@ -18,7 +18,7 @@ use anyhow::{Error, Result, anyhow, bail, ensure};
 pub(crate) use self::job::Job;
 pub(crate) use self::limits::Limits;
 use self::link::Link;
-use crate::client::{Address, Connection, Connector};
+use crate::client::{Address, Connection, Connector, in_parallel};
 use crate::deployment::{Deployment, Node, Retry};
 
 /// [`Loader::write`] sends a batch once it has this many bytes.
@@ -109,47 +109,36 @@ impl Loader {
             routes.entry(&owner.address).or_default().push(index);
         }
         let (connector, links) = (&self.connector, &mut self.links);
-        thread::scope(|scope| {
-            let mut threads = Vec::new();
-            for (address, mut indexes) in routes {
-                indexes.sort_by_key(|&index| jobs[index].db);
-                let link = links.remove(address);
-                threads.push(scope.spawn(move || {
-                    let mut link = link.map_or_else(|| Link::open(connector, address), Ok)?;
-                    let replies = link.execute(
-                        &indexes
-                            .iter()
-                            .map(|&index| &jobs[index])
-                            .collect::<Vec<_>>(),
-                    )?;
-                    Ok::<_, Error>((address, link, indexes.into_iter().zip(replies)))
-                }));
-            }
-            let mut outcome = Ok(());
-            for thread in threads {
-                let (address, link, replies) = match thread
-                    .join()
-                    .unwrap_or_else(|cause| panic::resume_unwind(cause))
-                {
-                    Ok(done) => done,
-                    Err(error) => {
-                        outcome = Err(error);
-                        continue;
+        let routes = routes
+            .into_iter()
+            .map(|(address, indexes)| (address, links.remove(address), indexes));
+        let batches = in_parallel(routes, |(address, link, mut indexes)| {
+            indexes.sort_by_key(|&index| jobs[index].db);
+            let mut link = link.map_or_else(|| Link::open(connector, address), Ok)?;
+            let replies =
+                link.execute(&Vec::from_iter(indexes.iter().map(|&index| &jobs[index])))?;
+            Ok::<_, Error>((address, link, indexes.into_iter().zip(replies)))
+        });
+        let mut outcome = Ok(());
+        for batch in batches {
+            let (address, link, replies) = match batch {
+                Ok(done) => done,
+                Err(error) => {
+                    outcome = Err(error);
+                    continue;
+                }
+            };
+            links.insert(address.clone(), link);
+            for (index, replies) in replies {
+                match first_error(&replies).filter(|reply| Retry::is_transient(reply)) {
+                    Some(reply) => {
+                        outcome = outcome.and_then(|()| Err(anyhow!("{address} replied: {reply}")))
                     }
-                };
-                links.insert(address.clone(), link);
-                for (index, replies) in replies {
-                    match first_error(&replies).filter(|reply| Retry::is_transient(reply)) {
-                        Some(reply) => {
-                            outcome =
-                                outcome.and_then(|()| Err(anyhow!("{address} replied: {reply}")))
-                        }
-                        None => results[index] = Some(replies),
-                    }
+                    None => results[index] = Some(replies),
                 }
             }
-            outcome
-        })
+        }
+        outcome
     }
 
     /// Loads a function library on every primary, replacing one of the same name.
@@ -177,20 +166,9 @@ impl Loader {
                 link.await_replicas().map(|()| result)
             };
             let results = deployment.check_all_slots_served().and_then(|()| {
-                thread::scope(|scope| {
-                    let threads: Vec<_> = deployment
-                        .primaries()
-                        .map(|primary| scope.spawn(|| run(primary)))
-                        .collect();
-                    threads
-                        .into_iter()
-                        .map(|thread| {
-                            thread
-                                .join()
-                                .unwrap_or_else(|cause| panic::resume_unwind(cause))
-                        })
-                        .collect()
-                })
+                in_parallel(deployment.primaries(), run)
+                    .into_iter()
+                    .collect()
             });
             match results {
                 Ok(results) => return Ok(results),

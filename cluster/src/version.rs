@@ -17,8 +17,10 @@ impl ClusterVersion {
     pub const BASE: ClusterVersion = ClusterVersion(1);
     /// Adds atomic slot migration, CLUSTER LAYOUT and cluster-wide settings.
     pub const MANAGED: ClusterVersion = ClusterVersion(2);
+    /// Adds the console's bus connections. It has no log entries, so it never becomes the version of a cluster.
+    pub const CONSOLE: ClusterVersion = ClusterVersion(3);
     /// The highest version that this release supports.
-    pub const SUPPORTED: ClusterVersion = ClusterVersion::MANAGED;
+    pub const SUPPORTED: ClusterVersion = ClusterVersion::CONSOLE;
 }
 
 impl Default for ClusterVersion {

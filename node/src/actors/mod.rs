@@ -8,7 +8,7 @@
 //! | `NodeActor` | control | the supervision tree | the process exits |
 //! | `ConfigActor` | config | the cluster state machine | the process exits |
 //! | `ListenerActor` | control | listening sockets | it is restarted |
-//! | `HttpActor` | http | HTTP connections | it is restarted |
+//! | `HttpActor` | http | HTTP connections, and the console's bus connections | it is restarted |
 //! | `ConnectionActor` | worker k | a client's socket and session | the client is disconnected |
 //! | `ShardActor` | worker 0 | the keyspace | the process exits |
 //! | `PersistenceActor`, its `SyncActor` | disk, sync | the AOF | the process exits |

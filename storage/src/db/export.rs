@@ -98,6 +98,11 @@ impl SlotExport {
         }
     }
 
+    /// Returns the number of slots that still have keys to send.
+    pub fn remaining_slots(&self) -> usize {
+        self.slots.len()
+    }
+
     /// Whether every key is synced.
     pub fn is_complete(&self) -> bool {
         self.slots.is_empty()

@@ -92,6 +92,13 @@ impl Browser {
         self.call("Emulation.setDeviceMetricsOverride", size);
     }
 
+    /// Selects the `light` or `dark` colour scheme.
+    #[track_caller]
+    pub fn set_color_scheme(&mut self, scheme: &str) {
+        let features = json!({"features": [{"name": "prefers-color-scheme", "value": scheme}]});
+        self.call("Emulation.setEmulatedMedia", features);
+    }
+
     /// Evaluates a JavaScript expression in the page.
     #[track_caller]
     pub fn value(&mut self, expression: &str) -> Value {

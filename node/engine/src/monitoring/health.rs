@@ -9,6 +9,9 @@ use crate::replication::{LinkState, Upstream};
 use crate::report::NodeReport;
 use crate::report::members::Members;
 
+const LOADING: &str = "the node is loading its dataset";
+const OUT_OF_SYNC: &str = "this replica is not in the in-sync set";
+
 /// A health check endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HealthCheck {
@@ -80,7 +83,7 @@ impl HealthCheck {
             };
         }
         if phase == Phase::Loading {
-            return fail("the node is loading its dataset");
+            return fail(LOADING);
         }
         if phase == Phase::ShuttingDown && self == HealthCheck::Ready {
             return fail("the node is shutting down");
@@ -96,9 +99,7 @@ impl HealthCheck {
             .filter(|_| result.ok && self == HealthCheck::Ready)
         {
             // The in-sync set is the replicas that have every acknowledged write.
-            Some(members) if members.is_out_of_sync => {
-                fail("this replica is not in the in-sync set")
-            }
+            Some(members) if members.is_out_of_sync => fail(OUT_OF_SYNC),
             // A rolling restart stops the next node once this one is ready. So after startup, readiness fails until the
             // cluster can first tolerate losing another node.
             Some(members) if !members.availability.has_been_redundant => {
@@ -133,6 +134,26 @@ impl HealthCheck {
             (_, EffectiveRole::Alone) => fail("this cluster node has no peers and no slots"),
         }
     }
+}
+
+/// Returns why the node cannot do the work of its role. Unlike readiness, this ignores whether a peer may be stopped.
+pub(super) fn problem(phase: Phase, report: &NodeReport) -> Option<String> {
+    let members = report.members.as_ref();
+    let role = HealthCheck::Ready.evaluate_role(report);
+    let reason = match report.impairment {
+        _ if phase == Phase::Loading => LOADING,
+        Some(impairment) => impairment.describe(),
+        None if !role.ok => &role.reason,
+        None if report.progress.refuses_writes => {
+            "writes are refused because files cannot be written"
+        }
+        None if members.is_some_and(|it| it.lacks_replicas) => {
+            "writes are refused because fewer than min-insync nodes are in sync"
+        }
+        None if members.is_some_and(|it| it.is_out_of_sync) => OUT_OF_SYNC,
+        None => return None,
+    };
+    Some(reason.to_owned())
 }
 
 impl HealthResult {
@@ -242,7 +263,7 @@ pub(super) fn address(address: &Address) -> String {
         (_, Some(ip)) => ip.to_string(),
         (_, None) => String::new(),
     };
-    format!("{host}:{}", address.port)
+    format!("{host}:{}", address.port_for(false))
 }
 
 fn one_line(text: &str) -> String {

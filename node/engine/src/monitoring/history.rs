@@ -1,10 +1,10 @@
-//! Command rate and memory usage over the last few minutes, sampled once per second for the status page.
+//! Command rate and memory usage over the last few minutes, sampled once per second for the console.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 /// Number of samples retained.
-const SAMPLES: usize = 300;
+pub(super) const SAMPLES: usize = 300;
 
 #[derive(Debug, Default)]
 pub struct History {
@@ -15,6 +15,7 @@ pub struct History {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sample {
+    pub at: Instant,
     /// Commands per second since the previous sample.
     pub commands: u64,
     /// Bytes in use.
@@ -32,13 +33,26 @@ impl History {
         let seconds = now.saturating_duration_since(then).as_secs_f64();
         // CONFIG RESETSTAT resets the count to zero.
         let ran = commands.checked_sub(before).unwrap_or(commands);
-        if self.samples.len() == SAMPLES {
-            self.samples.pop_front();
-        }
-        self.samples.push_back(Sample {
+        self.push(Sample {
+            at: now,
             commands: (ran as f64 / seconds.max(1e-3)).round() as u64,
             memory,
         });
+    }
+
+    /// Appends a sample that is newer than all earlier ones.
+    pub(super) fn push(&mut self, sample: Sample) {
+        if self.samples.len() == SAMPLES {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(sample);
+    }
+
+    /// Returns the last sample up to `time`, unless it was older than `max_age` by then.
+    pub(super) fn at(&self, time: Instant, max_age: Duration) -> Option<&Sample> {
+        let end = self.samples.partition_point(|sample| sample.at <= time);
+        let sample = self.samples.get(end.checked_sub(1)?)?;
+        (time - sample.at <= max_age).then_some(sample)
     }
 
     /// Returns the samples, oldest first.
@@ -65,6 +79,7 @@ mod tests {
         assert_eq!(history.samples().len(), SAMPLES);
         let last = history.samples().next_back().copied();
         let expected = Sample {
+            at: at(399),
             commands: 0,
             memory: 399,
         };

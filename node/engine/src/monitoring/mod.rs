@@ -4,15 +4,20 @@
 //!   access.rs   Host header validation and authentication
 //!   health.rs   /primary  /replica  /healthz  /readyz      health checks, with a reason
 //!   metrics/    /metrics                                   compatible with redis_exporter
-//!   status.rs   /status.json                               data for the status page; history.rs holds recent samples
-//!   page.rs     /                                          the status page: page.html, page.css, page.js
+//!   status.rs   /status.json                               data for the console; history.rs holds recent samples
+//!   shards.rs, usage.rs                                    its parts: the nodes by shard; load, memory and keys
+//!   console/                                               health, events and the metrics of all nodes
+//!   page.rs     /                                          the console: page.html, page.css and the scripts
 //! ```
 //!
 //! The HTTP actor owns the sockets.
 
 pub mod access;
+pub mod console;
 pub mod health;
 pub mod history;
 pub mod metrics;
 pub mod page;
+mod shards;
 pub mod status;
+mod usage;

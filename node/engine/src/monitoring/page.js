@@ -1,214 +1,261 @@
-'use strict';
-(() => {
-  const POLL_MS = 1000, TIMEOUT_MS = 4000, SAMPLES = 300;
-  const LAG_WARNING_BYTES = 1 << 20; // A replica with less lag is shown as up to date.
-  const byId = (id) => document.getElementById(id);
-  const integerFormat = new Intl.NumberFormat('en');
-  const compactFormat = new Intl.NumberFormat('en', { notation: 'compact', maximumFractionDigits: 1 });
-  const formatCount = (n) => (n < 100000 ? integerFormat : compactFormat).format(n);
-  const formatTime = (ms) => {
-    const at = new Date(ms), isToday = at.toDateString() === new Date().toDateString();
-    const time = at.toLocaleTimeString('en-GB');
-    return isToday ? time : `${at.toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })} ${time}`;
-  };
-  const formatBytes = (bytes) => {
-    let unit = 0, n = bytes;
-    while (n >= 999.5 && unit < 5) { n /= 1024; unit += 1; }
-    return `${n >= 99.5 || Number.isInteger(n) ? Math.round(n) : n.toFixed(1)} ${['B', 'KB', 'MB', 'GB', 'TB', 'PB'][unit]}`;
-  };
-  const formatDuration = (ms) => {
-    if (ms < 1) return `${Math.round(ms * 1000)} µs`;
-    if (ms < 1000) return `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms`;
-    const s = ms / 1000;
-    if (s < 120) return `${s < 10 ? s.toFixed(2) : Math.round(s)} s`;
-    if (s < 7200) return `${Math.round(s / 60)} minutes`;
-    return s < 172800 ? `${Math.round(s / 3600)} hours` : `${Math.round(s / 86400)} days`;
-  };
-  const pluralize = (n, noun) => `${integerFormat.format(n)} ${noun}${n === 1 ? '' : 's'}`;
-  const formatAddress = (address) => (address.startsWith(':') ? location.hostname + address : address);
+// Polls /status.json and renders the sections of the console.
 
-  /** Creates an element. `append` inserts strings as text nodes, so user input is never parsed as HTML. */
-  const create = (tag, className, ...children) => {
-    const element = document.createElement(tag);
-    if (className) element.className = className;
-    element.append(...children);
-    return element;
-  };
-  /** Last data rendered in each section. Unchanged sections are skipped to preserve the user's text selection. */
-  const rendered = new Map();
-  const renderSection = (id, data, draw) => {
-    const key = JSON.stringify(data);
-    if (rendered.get(id) === key) return;
-    rendered.set(id, key);
-    byId(id).replaceChildren(...draw(data));
-  };
+const POLL_MS = 1000, TIMEOUT_MS = 4000, SLOTS = 16384, SHARD_COLORS = 6, PROBLEMS_MAX = 4;
+/** A replica with more lag, or a command thread whose report is older, is highlighted. */
+const LAG_WARNING_BYTES = 1 << 20, BUSY_MS = 3000;
+const HEALTH = { healthy: ['good', 'Healthy'], degraded: ['warn', 'Degraded'], unavailable: ['bad', 'Unavailable'] };
 
-  const chart = (id, roundUp, format) => {
-    const figure = byId(id), svg = figure.querySelector('svg');
-    const addShape = (tag, className) => {
-      const element = document.createElementNS('http://www.w3.org/2000/svg', tag);
-      element.setAttribute('class', className);
-      svg.append(element);
-      return element;
-    };
-    const setAttributes = (element, values) => Object.entries(values).forEach(([key, value]) => element.setAttribute(key, value));
-    const lines = [0, 1, 2].map(() => [addShape('line', 'grid'), addShape('text', 'scale')]);
-    const [limitLine, area, curve] = [addShape('line', 'limit'), addShape('path', 'area'), addShape('path', 'curve')];
-    const [cursor, dot] = [addShape('line', 'cursor'), addShape('circle', 'dot')];
-    const [from, to] = [addShape('text', 'from'), addShape('text', 'to')];
-    from.textContent = '5 minutes ago';
-    to.textContent = 'now';
-    let values = [], limit = null, pointer = null, detail = '';
-    const draw = () => {
-      const { width, height } = svg.getBoundingClientRect(), plotBottom = height - 20, plotTop = 14;
-      const top = roundUp(Math.max(1, ...values));
-      const x = (i) => ((i + SAMPLES - values.length) / (SAMPLES - 1)) * width;
-      const y = (value) => plotBottom - (value / top) * (plotBottom - plotTop);
-      lines.forEach(([line, label], i) => {
-        const value = (top * i) / 2;
-        setAttributes(line, { x1: 0, x2: width, y1: y(value), y2: y(value) });
-        setAttributes(label, { x: 0, y: y(value) - 4 });
-        label.textContent = i === 0 ? '' : format(value);
-      });
-      const path = values.map((value, i) => `${i === 0 ? 'M' : 'L'}${x(i).toFixed(1)} ${y(value).toFixed(1)}`).join('');
-      setAttributes(curve, { d: path });
-      setAttributes(area, { d: path && `${path}L${width} ${plotBottom}L${x(0).toFixed(1)} ${plotBottom}Z` });
-      const hasLimit = limit !== null && limit <= top;
-      setAttributes(limitLine, { x1: 0, x2: hasLimit ? width : 0, y1: y(hasLimit ? limit : 0), y2: y(hasLimit ? limit : 0) });
-      setAttributes(from, { x: 0, y: height - 4 });
-      setAttributes(to, { x: width, y: height - 4, 'text-anchor': 'end' });
-      const at = pointer === null ? values.length - 1 : Math.round((pointer / width) * (SAMPLES - 1)) - SAMPLES + values.length;
-      const value = values[at];
-      const hasValue = value !== undefined;
-      setAttributes(dot, { r: hasValue ? 3 : 0, cx: hasValue ? Math.min(x(at), width - 3) : 0, cy: hasValue ? y(value) : 0 });
-      setAttributes(cursor, { x1: hasValue ? x(at) : 0, x2: hasValue ? x(at) : 0, y1: plotTop, y2: hasValue && pointer !== null ? plotBottom : plotTop });
-      figure.querySelector('.now').textContent = hasValue ? format(value) : '–';
-      const ago = values.length - 1 - at;
-      figure.querySelector('.detail').textContent = hasValue && pointer !== null && ago > 0 ? `${formatDuration(ago * 1000)} ago` : detail;
-    };
-    svg.addEventListener('pointermove', (event) => { pointer = event.clientX - svg.getBoundingClientRect().left; draw(); });
-    svg.addEventListener('pointerleave', () => { pointer = null; draw(); });
-    new ResizeObserver(draw).observe(svg);
-    return (next, nextLimit, nextDetail) => { [values, limit, detail] = [next, nextLimit, nextDetail]; draw(); };
-  };
-  /** Rounds an axis maximum up to a value that also gives a readable midpoint label. */
-  const axisMax = (base) => (max) => {
-    const unit = base ** Math.floor(Math.log(max) / Math.log(base));
-    return [1, 2, 4, 6, 10, 20, 40, 60, 100, 200, 400, 600, base].map((n) => n * unit).find((top) => top >= max);
-  };
-  const charts = { commands: chart('commands', axisMax(10), formatCount), memory: chart('memory', axisMax(1024), formatBytes) };
+const sum = (items, value) => items.reduce((total, it) => total + (value(it) ?? 0), 0);
+const percent = (share) => `${(share * 100).toFixed(3)}%`;
+const isReachable = (node) => node.state === 'up' || node.state === 'copying';
+const isServing = (node) => isReachable(node) && !node.summary?.problem;
+const roleOf = (node) => (node.shard === null ? 'witness' : node.is_primary ? 'primary' : 'replica');
+const shardColor = (index) => `shard${index % SHARD_COLORS}`;
+const listOr = (items, placeholder) => (items.length > 0 ? items : [create('li', 'empty', placeholder)]);
+const progressBar = (share, className) => withAttributes(create('progress', className), share === null ? {} : { value: share });
 
-  const memberStatus = (member) => {
-    if (member.state === 'down') return ['bad', 'down'];
-    if (member.state === 'suspected') return ['bad', 'unreachable'];
-    if (member.state === 'copying') return ['warn', 'in full resync'];
-    if (member.is_primary) return ['good', 'primary'];
-    if (member.lag === null) return ['good', 'replica'];
-    return member.lag < LAG_WARNING_BYTES ? ['good', 'up to date'] : ['warn', `${formatBytes(member.lag)} behind`];
-  };
-  const row = (member) => {
-    const [severity, label] = memberStatus(member);
-    const name = create('b', '', formatAddress(member.address));
-    if (member.is_self) name.append(' ', create('i', '', 'this node'));
-    return create('div', member.is_primary ? 'member primary' : 'member', name, create('span', severity, label));
-  };
-  const topology = ({ shards, witnesses }) => {
-    const title = (shard) => (shard.slots === null ? 'all keys' : shard.slots === 0 ? 'no slots' : pluralize(shard.slots, 'slot'));
-    const cards = shards.map((shard) => create('div', shard.is_own && shards.length > 1 ? 'shard own' : 'shard', create('h3', '', title(shard)), ...shard.members.map(row)));
-    if (witnesses.length > 0) {
-      const rows = witnesses.map((witness) => row({ ...witness, is_primary: true }));
-      rows.forEach((element) => { const last = element.lastChild; if (last.textContent === 'primary') last.textContent = 'witness'; });
-      cards.push(create('div', 'shard', create('h3', '', 'witnesses (no data)'), ...rows));
-    }
-    return cards;
-  };
-  const summary = ({ node, ready, shards }) => {
-    if (!ready.ok) return `Not ready: ${ready.reason}.`;
-    const shard = shards.find((it) => it.is_own);
-    const ownNode = shard && shard.members.find((it) => it.is_self);
-    if (!ownNode) return 'Witness: takes part in Raft but stores no data.';
-    const group = node.group === null ? '' : ` in group ${node.group}`;
-    if (!ownNode.is_primary) return `Replica of ${formatAddress(shard.members[0].address)}${group}, ${memberStatus(ownNode)[1] === 'replica' ? 'link up' : memberStatus(ownNode)[1]}.`;
-    const replicas = shard.members.filter((it) => !it.is_primary);
-    if (replicas.length === 0) return `Primary${group} with no replicas. This node holds the only copy of its data.`;
-    const unhealthy = replicas.filter((it) => memberStatus(it)[0] !== 'good');
-    const role = `Primary${group} with ${pluralize(replicas.length, 'replica')}`;
-    if (unhealthy.length === 0) return `${role}, up to date.`;
-    return `${role}: ${unhealthy.map((it) => `${formatAddress(it.address)} is ${memberStatus(it)[1]}`).join(', ')}.`;
-  };
-  const causes = {
-    automatic: 'primary unreachable', planned: 'planned switchover', shutdown: 'primary shutdown',
-    forced: 'forced by an operator', takeover: 'takeover without a quorum',
-  };
-  const placeholder = (label) => [create('li', 'empty', label)];
-  const failovers = (list) => (list.length === 0 ? placeholder('None since this node started.') : list.map((it) => create(
-    'li', '', create('time', '', formatTime(it.at_ms)),
-    create('span', 'description', `${formatAddress(it.from)} → ${formatAddress(it.to)}: ${causes[it.cause] || it.cause}`),
-    create('span', 'meta', `took ${formatDuration(it.took_ms)}`),
-  )));
-  const slow = (list) => (list.length === 0 ? placeholder('None.') : list.map((it) => create(
-    'li', '', create('time', '', formatTime(it.at_s * 1000)), create('span', '', formatDuration(it.micros / 1000)),
-    create('code', '', it.command), create('span', 'meta', it.name ? `${it.name} (${it.client})` : it.client),
-  )));
-  const metrics = ({ load, keys }) => {
-    const metric = (name, value, note) => create('div', '', create('dt', '', name), create('dd', '', value, ...(note ? [' ', create('small', '', note)] : [])));
-    if (!load) return [metric('Metrics', 'not available yet')];
+const renderHealth = (severity, label, summary) => {
+  byId('overview').className = `card ${severity}`;
+  setText(byId('health'), label);
+  setText(byId('summary'), summary);
+  document.title = `${label} · Almandine`;
+};
+
+const describeDeployment = ({ node, shards, deployment: { nodes, health } }) => {
+  const serving = shards.filter((shard) => shard.slots !== 0), size = pluralize(nodes.length, 'node');
+  const single = serving.filter((shard) => shard.members.length === 1).length;
+  if (node.mode === 'cluster') {
+    const risk = single > 0 ? ` ${pluralize(single, 'shard')} ${single === 1 ? 'has' : 'have'} no replica.` : '';
+    return `Cluster of ${size} in ${pluralize(serving.length, 'shard')}.${health === 'unavailable' ? '' : ' All slots are served.'}${risk}`;
+  }
+  const risk = single > 0 ? ' The primary holds the only copy of the data.' : '';
+  if (node.group !== null) return `Replication group ${node.group} of ${size}.${risk}`;
+  return nodes.length > 1 ? `Standalone replication with ${size} and no automatic failover.` : `Standalone node.${risk}`;
+};
+
+const renderOverview = (status) => {
+  const { health, problems } = status.deployment;
+  renderHealth(...HEALTH[health], describeDeployment(status));
+  const items = problems.slice(0, PROBLEMS_MAX).map((it, i) => create(
+    'li', HEALTH[it.health][0], create('b', 'dot', `${withHost(it.text)}. `), it.remedy !== problems[i - 1]?.remedy && it.remedy,
+  ));
+  if (problems.length > PROBLEMS_MAX) items.push(create('li', '', `${problems.length - PROBLEMS_MAX} more: sort the nodes by status.`));
+  patch(byId('problems'), items);
+};
+
+const renderTotals = ({ shards, deployment: { nodes } }) => {
+  const tile = (id, name, value, note) => withAttributes(create('div', '', create('dt', '', name), create('dd', '', value), create('dd', 'note', note)), { id: `total-${id}` });
+  const reporting = nodes.filter((node) => node.summary?.load);
+  const total = (value) => sum(reporting, (node) => value(node.summary));
+  // Each shard's keys count once: those of the primary or, if it does not report, of a replica.
+  const owners = [...shards.keys()].filter((i) => shards[i].slots !== 0);
+  const copies = owners.map((i) => reporting.find((node) => node.shard === i)?.summary.keys).filter(Boolean);
+  const voters = nodes.filter((node) => node.vote && node.vote !== 'learner');
+  const reachable = (list) => `${list.filter(isReachable).length} of ${list.length}`;
+  const rate = (field) => `${formatBytes(total((it) => it.load[field]))}/s`;
+  const keysNote = copies.length < owners.length ? `in ${copies.length} of ${pluralize(owners.length, 'shard')}` : `${formatCount(sum(copies, (it) => it.expiring))} with a TTL`;
+  patch(byId('totals'), [
+    tile('nodes', 'Nodes up', reachable(nodes), voters.length > 0 ? `voters: ${reachable(voters)}` : 'no voters'),
+    tile('keys', 'Keys', formatCount(sum(copies, (it) => it.all)), keysNote),
+    tile('clients', 'Clients', formatCount(total((it) => it.load.clients)), `${formatCount(total((it) => it.load.blocked))} blocked`),
+    tile('network', 'Network in', rate('bytes_in'), `${rate('bytes_out')} out`),
+    tile('evicted', 'Evicted keys', formatCount(total((it) => it.keys.evicted)), 'since startup'),
+    tile('errors', 'Error replies', formatCount(total((it) => it.load.errors)), 'since startup'),
+  ]);
+};
+
+const charts = {
+  commands: chart('commands', 10, formatCount), latency: chart('latency', 10, formatMicros), memory: chart('memory', 1024, formatBytes),
+};
+const renderCharts = ({ node, deployment }) => {
+  const { history, latency, nodes } = deployment;
+  const events = deployment.events.map((it) => ({ ...it, text: withHost(it.text), age: Math.max(0, node.time_ms - it.at_ms) }));
+  const span = Math.min(5, Math.ceil((history[0]?.[0] || 1) / 60000)) * 60000;
+  const limits = nodes.filter((it) => it.summary?.memory).map((it) => it.summary.memory.limit);
+  const limit = limits.length > 0 && limits.every(Boolean) ? `of ${formatBytes(sum(limits, (it) => it))} ` : '';
+  const peak = formatCount(Math.max(0, ...history.map(([, commands]) => commands)));
+  charts.commands({ span, events, points: history.map(([age, commands]) => [age, commands]), describe: () => `peak ${peak}` });
+  charts.memory({ span, events, points: history.map(([age, , memory]) => [age, memory]), describe: () => `${limit}on ${pluralize(limits.length, 'node')}` });
+  charts.latency({
+    span, events, points: latency.map(([age, it]) => [age, it.p99, it.p50, it.p999]),
+    describe: ([, , p50, p999]) => `p99 · ${formatMicros(p50)} p50 · ${formatMicros(p999)} p99.9`,
+  });
+};
+
+const renderSlots = ({ node, shards, deployment: { nodes, migrations } }) => {
+  byId('slots-section').hidden = node.mode !== 'cluster';
+  if (node.mode !== 'cluster') return;
+  const width = byId('slots').clientWidth, primaries = nodes.filter((it) => it.is_primary);
+  const pixels = ([first, last]) => ((last - first + 1) / SLOTS) * width;
+  const block = ([first, last], attributes, title) => shape(
+    'rect', { x: percent(first / SLOTS), width: percent((last - first + 1) / SLOTS), ...attributes }, shape('title', {}, `Slots ${first}–${last}: ${title}`),
+  );
+  const owned = primaries.flatMap((primary) => shards[primary.shard].ranges.flatMap((range) => {
+    const number = `${primary.shard + 1}`, down = isServing(primary) ? '' : ' · down';
+    const className = `${down ? 'bad' : shardColor(primary.shard)} ${pixels(range) > 6 ? 'wide' : ''}`;
+    const label = [`Shard ${number} · ${range.join('–')}${down}`, `Shard ${number}${down}`, number].find((text) => text.length * 7.5 + 4 < pixels(range));
     return [
-      metric('Keys', formatCount(keys.all), keys.expiring > 0 ? `${formatCount(keys.expiring)} with TTL` : ''),
-      metric('Clients', formatCount(load.clients), load.blocked > 0 ? `${formatCount(load.blocked)} blocked` : `of ${formatCount(load.clients_max)}`),
-      metric('Hit rate', load.hits === null ? '–' : `${(load.hits * 100).toFixed(1)} %`),
-      metric('Network in', `${formatBytes(load.bytes_in)}/s`), metric('Network out', `${formatBytes(load.bytes_out)}/s`),
-      metric('Evicted', formatCount(keys.evicted), 'keys'), metric('Errors', formatCount(load.errors), 'replies'),
+      block(range, { class: className, height: 34 }, `shard ${number}, ${withHost(primary.address)}${down}`),
+      ...(label ? [shape('text', { x: percent((range[0] + range[1] + 1) / 2 / SLOTS), y: 21 }, label)] : []),
     ];
-  };
+  }));
+  const moving = migrations.flatMap((it) => it.ranges.map((range) => block(range, { class: 'warn moving', y: 37, height: 5 }, `moving to ${it.to}`)));
+  patch(byId('slots'), [block([0, SLOTS - 1], { class: 'unassigned wide', height: 34 }, 'unassigned'), ...owned, ...moving]);
+  const count = (items) => integerFormat.format(sum(items, (it) => it.slots));
+  setText(byId('slots-note'), `${count(primaries.filter(isServing))} of ${integerFormat.format(SLOTS)} have a working primary${moving.length > 0 ? `, ${count(migrations)} moving (underlined)` : ''}`);
+};
 
-  const render = (status) => {
-    const { node, memory, load, keys, history } = status;
-    const address = formatAddress(node.address);
-    document.title = `${address} · Almandine`;
-    byId('address').textContent = address;
-    byId('version').textContent = node.version;
-    byId('summary').textContent = summary(status);
-    byId('summary').className = status.ready.ok ? '' : 'bad';
-    byId('uptime').textContent = `Up for ${formatDuration(node.uptime_s * 1000)}`;
-    const peak = history.commands.length > 0 ? `peak ${formatCount(Math.max(...history.commands))}` : '';
-    charts.commands(history.commands, null, peak);
-    const limit = memory && memory.limit;
-    charts.memory(history.memory, limit, memory ? (limit ? `of ${formatBytes(limit)}` : 'no limit') : '');
-    renderSection('figures', { load, keys }, metrics);
-    byId('topology').className = status.shards.length + status.witnesses.length > 1 ? '' : 'single';
-    renderSection('topology', { shards: status.shards, witnesses: status.witnesses }, topology);
-    byId('failovers-section').hidden = status.failovers === null;
-    renderSection('failovers', status.failovers || [], failovers);
-    renderSection('slow', status.slow, slow);
+const renderTransfers = ({ shards, deployment: { nodes, migrations } }) => {
+  const item = (name, from, to, share, note) => create(
+    'li', '', create('span', '', create('b', '', name), ` ${withHost(from)} → ${withHost(to)}`), progressBar(share), create('span', 'meta', note),
+  );
+  const stage = ({ is_running: isRunning, last_error: error, slots, slots_sent: sent }) => {
+    if (!isRunning) return error ? `retrying: ${error}` : 'queued';
+    if (sent === null) return 'running';
+    return sent < slots ? `${integerFormat.format(sent)} of ${pluralize(slots, 'slot')} sent` : 'all slots sent, waiting for the target';
   };
+  const moves = [...migrations].sort((a, b) => b.is_running - a.is_running).map((it) => item(
+    `Migration of ${pluralize(it.slots, 'slot')}`, it.from, it.to, (it.slots_sent ?? 0) / it.slots, stage(it),
+  ));
+  const resyncs = nodes.filter((it) => it.state === 'copying').map(({ address, shard, summary }) => item(
+    'Full resync', shards[shard].members[0].address, address, summary?.resync?.progress ?? null,
+    summary?.resync ? `${formatBytes(summary.resync.bytes)} received` : 'running',
+  ));
+  byId('transfers-section').hidden = moves.length + resyncs.length === 0;
+  patch(byId('transfers'), [...resyncs, ...moves]);
+};
 
-  let lastResponseAt = Date.now();
-  const setLinkState = (state, label) => {
-    document.body.dataset.link = state;
-    if (byId('link').textContent !== label) byId('link').textContent = label;
-  };
-  const refresh = async () => {
-    try {
-      const response = await fetch('status.json', { signal: AbortSignal.timeout(TIMEOUT_MS), cache: 'no-store' });
-      if (response.status === 401 || response.status === 403) {
-        setLinkState('lost', 'Authentication required: reload the page');
-        return;
-      }
-      if (!response.ok) throw new Error(response.statusText);
-      const status = await response.json();
-      render(status);
-      lastResponseAt = Date.now();
-      const isBusy = status.age_ms !== null && status.age_ms > 3000;
-      setLinkState('live', isBusy ? `busy for ${formatDuration(status.age_ms)}` : 'live');
-    } catch (error) {
-      setLinkState('lost', `no response since ${formatTime(lastResponseAt)}, retrying`);
+/** Returns a node's severity and status label. */
+const statusOf = (node) => {
+  if (!isReachable(node)) return ['bad', node.state === 'down' ? 'down' : node.is_self ? 'link down' : 'unreachable'];
+  if (node.state === 'copying') return ['warn', 'resyncing'];
+  if (node.summary?.problem) return node.is_primary ? ['bad', 'not serving'] : ['warn', 'not ready'];
+  if (node.summary?.age_ms > BUSY_MS) return ['warn', 'busy'];
+  return node.lag >= LAG_WARNING_BYTES ? ['warn', 'lagging'] : ['good', 'up'];
+};
+const addressCell = (address, { summary, is_self: isSelf, id }) => {
+  const host = address.slice(0, address.lastIndexOf(':'));
+  const hasConsole = !isSelf && summary?.http_port && (!summary.is_http_local || /^(127\.|\[::1\]$|localhost$)/.test(host));
+  const name = hasConsole ? withAttributes(create('a', '', address), { href: `http://${host}:${summary.http_port}/` }) : address;
+  return withAttributes(create('span', '', name, isSelf && create('small', '', ' this node')), { title: id ?? '' });
+};
+const statusCell = (_, node) => {
+  const [severity, label] = statusOf(node);
+  return withAttributes(create('span', `badge ${severity}`, label), { title: node.summary?.problem ?? '' });
+};
+const memoryCell = (used, { summary: { memory: { limit } } }) => create(
+  'span', '', formatBytes(used), limit && withAttributes(progressBar(used / limit, used > 0.9 * limit ? 'warn' : ''), { title: `of ${formatBytes(limit)}` }),
+);
+/** `value` is what a column sorts by. A column without any value is hidden unless it is pinned. */
+const COLUMNS = [
+  { name: 'Node', value: (it) => withHost(it.address), cell: addressCell },
+  { name: 'Status', value: (it) => ['bad', 'warn', 'good'].indexOf(statusOf(it)[0]), cell: statusCell },
+  { name: 'Role', value: roleOf },
+  { name: 'Shard', value: (it) => (it.slots === null ? null : it.shard), cell: (i) => create('span', `dot ${shardColor(i)}`, `${i + 1}`) },
+  { name: 'Zone', value: (it) => it.zone },
+  { name: 'Raft', value: (it) => it.vote },
+  ...[
+    { name: 'Slots', value: (it) => (it.is_primary ? it.slots : null), cell: formatCount },
+    { name: 'Keys', value: (it) => it.summary?.keys?.all, cell: formatCount },
+    { name: 'Memory', value: (it) => it.summary?.memory?.used, cell: memoryCell },
+    { name: 'Cmd/s', value: (it) => it.commands, cell: formatCount },
+    { name: 'p99', value: (it) => it.latency?.p99, cell: formatMicros, isPinned: true },
+    { name: 'Hits', value: (it) => it.summary?.load?.hits, cell: (share) => `${Math.round(share * 100)} %` },
+    { name: 'Clients', value: (it) => it.summary?.load?.clients, cell: formatCount },
+    { name: 'Lag', value: (it) => (it.state === 'up' ? it.lag : null), cell: formatBytes },
+    { name: 'Uptime', value: (it) => it.summary?.uptime_s, cell: (s) => (s < 120 ? `${s} s` : formatDuration(s * 1000)) },
+  ].map((column) => ({ ...column, className: 'number' })),
+  { name: 'Version', value: (it) => it.summary?.version ?? (it.is_older_release ? 'older release' : null) },
+];
+const collator = new Intl.Collator('en', { numeric: true });
+/** The selected column and its direction, or null for the order of the shards. */
+let order = null;
+const compareNodes = (...pair) => {
+  const [a, b] = pair.map((node) => order.column.value(node) ?? null);
+  if (a === null || b === null) return (a === null) - (b === null);
+  return order.sign * (typeof a === 'number' ? a - b : collator.compare(a, b));
+};
+
+const renderNodes = ({ deployment: { nodes } }) => {
+  const columns = COLUMNS.filter((column) => column.isPinned || nodes.some((node) => (column.value(node) ?? null) !== null));
+  patch(byId('columns'), columns.map((column) => withAttributes(
+    create('th', column.className, create('button', '', column.name)),
+    order?.column === column ? { 'aria-sort': order.sign > 0 ? 'ascending' : 'descending' } : {},
+  )));
+  const words = byId('filter').value.toLowerCase().split(/\s+/);
+  const shown = nodes.filter((node) => {
+    const text = [withHost(node.address), roleOf(node), statusOf(node)[1], node.zone, node.vote].join(' ').toLowerCase();
+    return words.every((word) => text.includes(word));
+  });
+  if (order) shown.sort(compareNodes);
+  patch(byId('nodes'), shown.map((node) => create('tr', roleOf(node), ...columns.map(({ value, cell = String, className = '' }) => {
+    const it = value(node) ?? null;
+    return it === null ? create('td', `${className} empty`, '–') : create('td', className, cell(it, node));
+  }))));
+  const silent = nodes.filter((node) => !node.summary).length;
+  const count = shown.length < nodes.length ? `${shown.length} of ${nodes.length} match` : `${nodes.length}`;
+  setText(byId('nodes-note'), silent > 0 ? `${count} · totals exclude ${silent} without metrics` : count);
+};
+
+const renderLogs = ({ slow, deployment: { events } }) => {
+  patch(byId('events'), listOr(events.map((it) => create(
+    'li', '', create('time', `dot ${it.severity}`, formatTime(it.at_ms)), create('span', '', withHost(it.text)),
+  )), 'None since this node started.'));
+  patch(byId('slow'), listOr(slow.map((it) => create(
+    'li', '', create('time', '', formatTime(it.at_s * 1000)),
+    create('span', '', create('code', '', it.command), create('span', 'meta', it.name ? `${it.name} (${it.client})` : it.client)),
+    create('strong', '', formatMicros(it.micros)),
+  )), 'The slow log is empty.'));
+};
+
+/** The last response, and when it arrived. */
+let latest = null, lastResponseAt = Date.now();
+const render = (status) => {
+  const { node, ready } = status;
+  setText(byId('address'), `Served by ${withHost(node.address)}`);
+  setText(byId('version'), node.version);
+  setText(byId('readiness'), ready.ok ? `This node is ready: ${ready.reason}` : `This node is not ready: ${ready.reason}`);
+  for (const section of [renderOverview, renderTotals, renderTransfers, renderCharts, renderSlots, renderNodes, renderLogs]) section(status);
+};
+const setLinkState = (state, label) => {
+  document.body.dataset.link = state;
+  setText(byId('link'), label);
+  if (state === 'lost') renderHealth('', 'Unknown', 'The data below is out of date. Try the console of another node.');
+};
+const refresh = async () => {
+  try {
+    const response = await fetch('status.json', { signal: AbortSignal.timeout(TIMEOUT_MS), cache: 'no-store' });
+    if (response.status === 401 || response.status === 403) {
+      setLinkState('lost', 'Authentication required: reload the page');
+      return;
     }
-  };
-  const poll = async () => {
+    if (!response.ok) throw new Error(response.statusText);
+    latest = await response.json();
+  } catch (error) {
+    setLinkState('lost', `no response since ${formatTime(lastResponseAt)}, retrying`);
+    return;
+  }
+  lastResponseAt = Date.now();
+  render(latest);
+  setLinkState('live', latest.age_ms > BUSY_MS ? `busy for ${formatDuration(latest.age_ms)}` : 'updated every second');
+};
+const poll = async () => {
+  try {
     if (!document.hidden) await refresh();
+  } finally {
     setTimeout(poll, POLL_MS);
-  };
-  document.addEventListener('visibilitychange', () => { if (!document.hidden) refresh(); });
-  poll();
-})();
+  }
+};
+
+byId('filter').addEventListener('input', () => latest && renderNodes(latest));
+// Clicks on a heading cycle through both directions and the default order.
+byId('columns').addEventListener('click', ({ target }) => {
+  const column = COLUMNS.find((it) => it.name === target.textContent);
+  if (!column) return;
+  const sign = column.className === 'number' ? -1 : 1;
+  if (order?.column !== column) order = { column, sign };
+  else order = order.sign === sign ? { column, sign: -sign } : null;
+  renderNodes(latest);
+});
+document.addEventListener('visibilitychange', () => { if (!document.hidden) refresh(); });
+poll();

@@ -1,4 +1,4 @@
-//! The status page: a self-contained HTML document that polls the node for its data.
+//! The console: a self-contained HTML document that polls the node for its data.
 
 use std::sync::LazyLock;
 
@@ -7,7 +7,11 @@ use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest, Sha256};
 
 const STYLE: &str = include_str!("page.css");
-const SCRIPT: &str = include_str!("page.js");
+const SCRIPT: &str = concat!(
+    include_str!("format.js"),
+    include_str!("chart.js"),
+    include_str!("page.js")
+);
 
 /// The page with its CSS and JavaScript inlined.
 pub static HTML: LazyLock<String> = LazyLock::new(|| {

@@ -1,10 +1,13 @@
 //! Cluster membership, roles, replication lag and bus drop counters.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use almandine_cluster::failover::{Availability, FailoverRecord};
 use almandine_cluster::id::{NodeId, ShardId};
-use almandine_cluster::topology::{self, Address, Kind, Shard};
+use almandine_cluster::machine::Voters;
+use almandine_cluster::topology::{self, Address, Kind, Shard, Topology};
 use almandine_cluster::view::{State, Verdict};
 
 use super::Shared;
@@ -36,6 +39,12 @@ pub struct Members {
     pub witnesses: Vec<Member>,
     /// Failovers observed since this node started.
     pub failovers: Failovers,
+    /// Whether this node is a durable primary that refuses writes, because fewer than `min-insync` nodes are in sync.
+    pub lacks_replicas: bool,
+    pub topology: Arc<Topology>,
+    pub voters: Voters,
+    /// The availability zones that linked nodes have announced.
+    pub zones: BTreeMap<NodeId, String>,
 }
 
 /// A shard of the cluster.
@@ -107,6 +116,14 @@ impl Members {
                 .collect(),
             witnesses: witnesses.collect(),
             failovers: observations.failovers,
+            zones: observations.zones,
+            lacks_replicas: is_primary
+                && cluster_view.serves_keys()
+                && cluster_view
+                    .in_sync_count
+                    .is_some_and(|count| count < shared.params.min_insync as usize),
+            topology: cluster_view.topology.clone(),
+            voters: cluster_view.voters.clone(),
         })
     }
 

@@ -28,6 +28,7 @@ use std::sync::Arc;
 
 use almandine_catalog::params::Params;
 use almandine_cluster::failover::Impairment;
+use almandine_cluster::id::MigrationId;
 use almandine_storage::{Databases, Rng};
 
 use self::clients::Clients;
@@ -96,6 +97,8 @@ pub struct CommandThreadReport {
     pub slow: SlowLog,
     /// CPU time of the command thread.
     pub thread: Option<CpuTime>,
+    /// The migration that this node is sending, and how many of its slots are sent.
+    pub export: Option<(MigrationId, usize)>,
 }
 
 /// The sections that any thread can collect.
@@ -132,7 +135,11 @@ pub enum Detail {
 }
 
 impl CommandThreadReport {
-    pub fn collect(source: &mut Source<'_>, detail: Detail) -> CommandThreadReport {
+    pub fn collect(
+        source: &mut Source<'_>,
+        detail: Detail,
+        export: Option<(MigrationId, usize)>,
+    ) -> CommandThreadReport {
         CommandThreadReport {
             clients: Clients::collect(source),
             memory: Memory::collect(source),
@@ -144,6 +151,7 @@ impl CommandThreadReport {
             events: Events::collect(source),
             slow: SlowLog::collect(source),
             thread: CpuTime::of_thread(),
+            export,
         }
     }
 }

@@ -19,6 +19,6 @@ impl Shard {
             stats: &mut self.stats,
             now_ms: self.now_ms,
         };
-        CommandThreadReport::collect(&mut source, detail)
+        CommandThreadReport::collect(&mut source, detail, self.slot_transfers.export_progress())
     }
 }

@@ -132,6 +132,7 @@ impl Handler<Authenticated> for BusActor {
         };
         link.up = Some((peer, Instant::now()));
         link.process = identity.process;
+        link.version = identity.version;
         link.auth = identity.auth.clone();
         self.exited.remove(&peer);
         let dialled = link.target.clone();

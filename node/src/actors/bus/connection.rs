@@ -6,6 +6,7 @@
 use std::io;
 use std::net::SocketAddr;
 
+use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::bus_counters::DropReason;
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
@@ -104,12 +105,11 @@ impl Shared {
     async fn connect(&self, origin: Origin) -> Result<Connected, LinkError> {
         let settings = &self.settings;
         let purpose = match origin {
-            Origin::Relay(_) => Purpose::Relay,
-            Origin::Slots(_) => Purpose::Slots,
+            Origin::Dedicated(_, purpose) => purpose,
             _ => Purpose::Control,
         };
         Ok(match origin {
-            Origin::Dial(target) | Origin::Relay(target) | Origin::Slots(target) => {
+            Origin::Dial(target) | Origin::Dedicated(target, _) => {
                 let (host, port) = target.host_and_port()?;
                 Connected {
                     stream: connect_from((host, port), |to| settings.source_for(to)).await?,
@@ -171,11 +171,13 @@ impl Shared {
             .read_exact(&mut theirs)
             .await
             .map_err(greeting_error)?;
-        // A greeting without a process ID comes from an earlier release, which has no `Relay` connections.
-        if purpose == Purpose::Relay
-            && parse_greeting(&theirs).is_ok()
-            && parse_process_id(&theirs).is_none()
-        {
+        let is_supported = match purpose {
+            // A greeting without a process ID comes from an earlier release, which has no `Relay` connections.
+            Purpose::Relay => parse_process_id(&theirs).is_some(),
+            Purpose::Console => parse_cluster_version(&theirs) >= ClusterVersion::CONSOLE,
+            Purpose::Control | Purpose::Watch | Purpose::Slots => true,
+        };
+        if !is_supported && parse_greeting(&theirs).is_ok() {
             return Err(LinkError::Rejected(DropReason::Version));
         }
         if parse_greeting(&theirs)?.0 != node {

@@ -24,6 +24,7 @@ const MAGIC: [u8; 4] = *b"ALMB";
 const WATCH_MAGIC: [u8; 4] = *b"ALMW";
 const RELAY_MAGIC: [u8; 4] = *b"ALMP";
 const SLOTS_MAGIC: [u8; 4] = *b"ALMS";
+const CONSOLE_MAGIC: [u8; 4] = *b"ALMC";
 const NONCE_LEN: usize = 32;
 /// The prefix of a nonce that contains a process ID.
 const PROCESS_MARKER: [u8; 8] = *b"process:";
@@ -50,6 +51,8 @@ pub(super) enum Purpose {
     Relay,
     /// Carries the keys of a slot migration from the dialler.
     Slots,
+    /// Carries the listener's metrics to the dialler's console.
+    Console,
 }
 
 /// Builds a greeting with a fresh nonce.
@@ -66,6 +69,7 @@ pub(super) fn greeting(
         Purpose::Watch => &WATCH_MAGIC,
         Purpose::Relay => &RELAY_MAGIC,
         Purpose::Slots => &SLOTS_MAGIC,
+        Purpose::Console => &CONSOLE_MAGIC,
     });
     rest[0] = VERSION;
     rest[1..].copy_from_slice(&node);
@@ -108,6 +112,7 @@ pub(super) fn parse_greeting(
         magic if magic == WATCH_MAGIC => Purpose::Watch,
         magic if magic == RELAY_MAGIC => Purpose::Relay,
         magic if magic == SLOTS_MAGIC => Purpose::Slots,
+        magic if magic == CONSOLE_MAGIC => Purpose::Console,
         _ => return Err(LinkError::Rejected(DropReason::Greeting)),
     };
     if version != [VERSION] {
@@ -175,7 +180,7 @@ mod tests {
 
     #[test]
     fn parses_and_validates_greetings() {
-        for purpose in [Purpose::Watch, Purpose::Control] {
+        for purpose in [Purpose::Watch, Purpose::Control, Purpose::Console] {
             let bytes = greeting([3; 20], ProcessId([7; 8]), purpose).unwrap();
             assert_eq!(parse_process_id(&bytes), Some(ProcessId([7; 8])));
             assert_eq!(parse_greeting(&bytes).unwrap(), ([3; 20], purpose));

@@ -69,10 +69,8 @@ pub(super) enum Origin {
     Dial(Target),
     /// An outbound connection that detects the exit of the peer's process.
     Watch { peer: NodeId, addr: SocketAddr },
-    /// An outbound connection from the pub/sub thread.
-    Relay(Target),
-    /// An outbound connection of a slot migration.
-    Slots(Target),
+    /// An outbound connection that belongs to another thread.
+    Dedicated(Target, Purpose),
     /// An inbound connection.
     Accepted(TcpStream),
 }
@@ -179,7 +177,10 @@ impl LinkTask {
             Ok(Err(error)) => return error,
             Err(_) => return LinkError::Rejected(DropReason::IdleTimeout),
         };
-        if matches!(stream.purpose, Purpose::Relay | Purpose::Slots) {
+        if matches!(
+            stream.purpose,
+            Purpose::Relay | Purpose::Slots | Purpose::Console
+        ) {
             return match Incoming::new(stream, self.shared) {
                 Ok(incoming) => {
                     self.bus.do_send(incoming);

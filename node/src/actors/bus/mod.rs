@@ -13,7 +13,7 @@
 //!     ├── access.rs         access control
 //!     ├── admission.rs      rejects duplicate node IDs
 //!     ├── auth_failures.rs  logs failed authentication
-//!     ├── relay.rs          connections for pub/sub and slot migration
+//!     ├── relay.rs          connections for pub/sub, slot migration and the console
 //!     └── watch.rs          distinguishes a process exit from a lost link
 //! ```
 //!
@@ -46,6 +46,7 @@ use actix::{
     Actor, Addr, AsyncContext, Context, Handler, Message, Recipient, SpawnHandle, WrapFuture,
 };
 use almandine_cluster::duplicates::ProcessId;
+use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::bus_counters::{BusCounters, DropReason};
 use bytes::Bytes;
 use tokio::net::{TcpListener, TcpStream};
@@ -142,6 +143,8 @@ pub struct BusActor {
     relays: Option<Recipient<relay::Incoming>>,
     /// Takes the connections of slot migrations.
     migrations: Option<Recipient<relay::Incoming>>,
+    /// Takes the connections of other nodes' consoles.
+    consoles: Option<Recipient<relay::Incoming>>,
     next_link: u64,
     _exit_guard: ExitGuard,
 }
@@ -166,6 +169,8 @@ struct Link {
     up: Option<(NodeId, Instant)>,
     /// The peer's process, unless it runs an earlier release.
     process: Option<ProcessId>,
+    /// The highest cluster version that the peer supports.
+    version: ClusterVersion,
     /// The credentials that the peer presented.
     auth: PeerAuth,
     /// Set if the connection carries no frames and only detects a process exit.
@@ -208,6 +213,7 @@ impl BusActor {
             auth_failures: AuthFailureLog::default(),
             relays: None,
             migrations: None,
+            consoles: None,
             next_link: 0,
             _exit_guard: exit_guard,
         }
@@ -241,16 +247,12 @@ impl BusActor {
         let link_id = self.next_link;
         self.next_link += 1;
         let remote = match &origin {
-            Origin::Dial(target) | Origin::Relay(target) | Origin::Slots(target) => {
-                target.address.parse().ok()
-            }
+            Origin::Dial(target) | Origin::Dedicated(target, _) => target.address.parse().ok(),
             Origin::Watch { addr, .. } => Some(*addr),
             Origin::Accepted(stream) => stream.peer_addr().ok(),
         };
         let (target, watch) = match &origin {
-            Origin::Dial(target) | Origin::Relay(target) | Origin::Slots(target) => {
-                (Some(target.clone()), None)
-            }
+            Origin::Dial(target) | Origin::Dedicated(target, _) => (Some(target.clone()), None),
             &Origin::Watch { peer, addr } => {
                 let addr = Some(addr);
                 (None, Some(Watch { peer, addr }))
@@ -272,6 +274,7 @@ impl BusActor {
             target,
             up: None,
             process: None,
+            version: ClusterVersion::BASE,
             auth: PeerAuth::default(),
             watch,
         };

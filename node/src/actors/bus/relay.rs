@@ -1,4 +1,5 @@
-//! Connections for pub/sub and slot migration. They use the port, authentication and framing of the bus, but belong to the pub/sub thread.
+//! Connections for pub/sub, slot migration and the console. They use the port, authentication and framing of the bus,
+//! but belong to other threads.
 //!
 //! A relay is a connection that carries pub/sub messages.
 
@@ -6,7 +7,8 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use actix::{AsyncContext, Context, Handler, Message, Recipient};
+use actix::{AsyncContext, Context, Handler, Message, MessageResult, Recipient};
+use almandine_cluster::version::ClusterVersion;
 use almandine_engine::cluster::bus_counters::DropReason;
 use almandine_tls::Session;
 use bytes::{Bytes, BytesMut};
@@ -40,7 +42,7 @@ pub struct Writer {
     shared: Arc<Shared>,
 }
 
-/// An authenticated connection on its way from a link, through `BusActor`, to the pub/sub thread.
+/// An authenticated connection on its way from a link, through `BusActor`, to the thread that serves it.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Incoming {
@@ -63,6 +65,16 @@ pub struct AcceptRelays(pub Recipient<Incoming>);
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct AcceptMigrations(pub Recipient<Incoming>);
+
+/// Registers the recipient of [`Incoming`] console connections. Sent by `HttpActor`.
+#[derive(Message)]
+#[rtype(result = "Dialer")]
+pub struct AcceptConsoles(pub Recipient<Incoming>);
+
+/// Queries the highest cluster version that a peer supports. Replies `None` if there is no link to it.
+#[derive(Message)]
+#[rtype(result = "Option<ClusterVersion>")]
+pub struct PeerVersion(pub NodeId);
 
 /// Sends pub/sub data over the ordinary bus link, to a node whose release has no relay connections. Such a node is
 /// recognized by its lack of a process ID. Replies false if the node is disconnected, in which case it is dialled, or
@@ -107,35 +119,34 @@ impl Dialer {
     ///
     /// # Errors
     /// Fails if the node is unreachable or cannot authenticate.
-    pub async fn dial(
-        &self,
-        DialOnce { peer, address }: DialOnce,
-    ) -> io::Result<Option<(Reader, Writer)>> {
-        self.connect(Origin::Relay(Target {
-            address,
-            peer: Some(peer),
-        }))
-        .await
+    pub async fn dial(&self, to: DialOnce) -> io::Result<Option<(Reader, Writer)>> {
+        self.connect(to, Purpose::Relay).await
+    }
+
+    /// Connects to a node to read its metrics. Returns `None` if its release has no console connections.
+    ///
+    /// # Errors
+    /// Fails if the node is unreachable or cannot authenticate.
+    pub async fn dial_for_console(&self, to: DialOnce) -> io::Result<Option<(Reader, Writer)>> {
+        self.connect(to, Purpose::Console).await
     }
 
     /// Connects to the target of a slot migration.
     ///
     /// # Errors
     /// Fails if the node is unreachable or cannot authenticate.
-    pub async fn dial_for_slots(
-        &self,
-        DialOnce { peer, address }: DialOnce,
-    ) -> io::Result<(Reader, Writer)> {
-        let halves = self
-            .connect(Origin::Slots(Target {
-                address,
-                peer: Some(peer),
-            }))
-            .await?;
+    pub async fn dial_for_slots(&self, to: DialOnce) -> io::Result<(Reader, Writer)> {
+        let halves = self.connect(to, Purpose::Slots).await?;
         halves.ok_or(io::ErrorKind::Unsupported.into())
     }
 
-    async fn connect(&self, origin: Origin) -> io::Result<Option<(Reader, Writer)>> {
+    async fn connect(
+        &self,
+        DialOnce { peer, address }: DialOnce,
+        purpose: Purpose,
+    ) -> io::Result<Option<(Reader, Writer)>> {
+        let peer = Some(peer);
+        let origin = Origin::Dedicated(Target { address, peer }, purpose);
         match timeout(
             self.0.settings.handshake_timeout,
             self.0.establish(0, origin),
@@ -265,6 +276,27 @@ impl Handler<AcceptMigrations> for BusActor {
     }
 }
 
+impl Handler<AcceptConsoles> for BusActor {
+    type Result = MessageResult<AcceptConsoles>;
+
+    fn handle(
+        &mut self,
+        AcceptConsoles(recipient): AcceptConsoles,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
+        self.consoles = Some(recipient);
+        MessageResult(self.dialer())
+    }
+}
+
+impl Handler<PeerVersion> for BusActor {
+    type Result = Option<ClusterVersion>;
+
+    fn handle(&mut self, PeerVersion(peer): PeerVersion, _: &mut Context<Self>) -> Self::Result {
+        self.links_to(peer).next().map(|link| link.version)
+    }
+}
+
 impl Handler<Incoming> for BusActor {
     type Result = ();
 
@@ -272,10 +304,10 @@ impl Handler<Incoming> for BusActor {
         let is_duplicate = self
             .links_to(incoming.peer())
             .any(|link| link.process != incoming.identity.process);
-        let recipient = if incoming.purpose == Purpose::Slots {
-            &self.migrations
-        } else {
-            &self.relays
+        let recipient = match incoming.purpose {
+            Purpose::Slots => &self.migrations,
+            Purpose::Console => &self.consoles,
+            _ => &self.relays,
         };
         match recipient {
             _ if is_duplicate => self.shared.counters.record_drop(DropReason::Duplicate),

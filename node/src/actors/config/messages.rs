@@ -11,6 +11,7 @@ use actix::{Addr, Message};
 use almandine_cluster::slot::SlotSet;
 use almandine_engine::node::effects::{ClusterRequest, SwitchoverRequest};
 
+use crate::actors::bus::BusActor;
 use crate::actors::shard::ShardActor;
 
 /// CONFIG SET has published new values of these parameters. Sent by the command thread that ran it.
@@ -66,3 +67,8 @@ pub(super) struct SeedsResolved {
     /// Seeds that could not be resolved, with their errors.
     pub(super) unresolved: BTreeMap<String, String>,
 }
+
+/// Queries the address of the bus, which a standalone node lacks. Sent by `HttpActor` when it starts.
+#[derive(Debug, Message)]
+#[rtype(result = "Option<Addr<BusActor>>")]
+pub struct GetBus;

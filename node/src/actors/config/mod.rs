@@ -52,7 +52,7 @@ use almandine_engine::node::effects::{Effect, PersistenceRequest};
 use self::driver::{ClusterDriver, TICK};
 use self::membership::Membership;
 use self::messages::{
-    ChangeCluster, KeyspaceLoaded, ParametersChanged, SeedsResolved, SwitchPrimary,
+    ChangeCluster, GetBus, KeyspaceLoaded, ParametersChanged, SeedsResolved, SwitchPrimary,
 };
 use super::bus::access::{Access, is_local};
 use super::bus::messages::BusReport;
@@ -87,6 +87,7 @@ pub struct ConfigActor {
     /// Taken when the actor starts.
     membership: Option<Membership>,
     driver: Option<ClusterDriver>,
+    bus: Option<Addr<BusActor>>,
     meta_store_arbiter: Option<Arbiter>,
     /// In cluster mode, what `MigrationActor` needs once the data is loaded: its thread and the bus.
     migration_setup: Option<(Arbiter, Dialer, Addr<BusActor>)>,
@@ -117,6 +118,7 @@ impl ConfigActor {
             pubsub,
             membership,
             driver: None,
+            bus: None,
             meta_store_arbiter: None,
             migration_setup: None,
             has_remote_peers: false,
@@ -169,6 +171,7 @@ impl ConfigActor {
             exit_guard,
         );
         let (dialer, bus) = (bus.dialer(), bus.start());
+        self.bus = Some(bus.clone());
         if self.node.mode().is_cluster() {
             let arbiter = Arbiter::new();
             self.start_pubsub(&arbiter, dialer.clone(), &bus);
@@ -422,5 +425,13 @@ impl Handler<PrepareShutdown> for ConfigActor {
 
     fn handle(&mut self, message: PrepareShutdown, _: &mut Context<Self>) {
         self.with_driver(|driver| driver.prepare_shutdown(message));
+    }
+}
+
+impl Handler<GetBus> for ConfigActor {
+    type Result = Option<Addr<BusActor>>;
+
+    fn handle(&mut self, _: GetBus, _: &mut Context<Self>) -> Self::Result {
+        self.bus.clone()
     }
 }

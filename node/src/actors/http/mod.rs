@@ -1,7 +1,8 @@
 //! The HTTP server for load balancers, Prometheus and browsers. The engine's `monitoring` module renders the content.
 //!
-//! `NodeActor` starts `HttpActor` on a dedicated thread if `http-port` is set. It owns the HTTP sockets and accepts no
-//! messages. If it stops, `NodeActor` restarts it.
+//! `NodeActor` starts `HttpActor` on a dedicated thread if `http-port` is set or the node is in a cluster or group. It
+//! owns the HTTP sockets and the console's bus connections (`peers.rs`), and accepts `Incoming`. If it stops,
+//! `NodeActor` restarts it.
 //!
 //! ```text
 //!   accept ──▶ connection.rs: one task each ── request.rs ──▶ routes.rs ──▶ response.rs
@@ -13,6 +14,7 @@
 
 mod connection;
 mod connection_table;
+mod peers;
 mod reports;
 mod request;
 mod response;
@@ -27,16 +29,20 @@ use std::time::{Duration, Instant};
 
 use actix::{Actor, ActorContext, Addr, AsyncContext, Context, WrapFuture};
 use almandine_catalog::params::Params;
+use almandine_engine::monitoring::console::Console;
 use almandine_engine::monitoring::history::History;
 use almandine_engine::node::Node;
 use almandine_engine::process::memory;
+use almandine_engine::report::{Detail, NodeReport};
 use almandine_engine::stats::process;
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 
 use self::connection_table::ConnectionTable;
+use self::peers::Pollers;
 use self::reports::Reports;
 use self::routes::Rendered;
+use super::config::ConfigActor;
 use super::exit_guard::ExitGuard;
 use super::listener::bind_all;
 use super::shard::ShardActor;
@@ -52,6 +58,9 @@ pub struct Sockets(Vec<std::net::TcpListener>);
 /// Accepts and serves HTTP connections.
 pub struct HttpActor {
     sockets: Sockets,
+    config: Addr<ConfigActor>,
+    /// `None` on a standalone node.
+    pollers: Option<Pollers>,
     context: Rc<HttpContext>,
     _exit_guard: ExitGuard,
 }
@@ -62,7 +71,7 @@ struct HttpContext {
     shards: Arc<shard::Shared>,
     reports: Reports,
     rendered: RefCell<Option<Rendered>>,
-    history: RefCell<History>,
+    console: RefCell<Console>,
     connection_table: ConnectionTable,
 }
 
@@ -103,20 +112,45 @@ impl HttpActor {
         node: Arc<Node>,
         shards: Arc<shard::Shared>,
         shard: Addr<ShardActor>,
+        config: Addr<ConfigActor>,
         sockets: Sockets,
         exit_guard: ExitGuard,
     ) -> Self {
         HttpActor {
             sockets,
+            config,
+            pollers: None,
             context: Rc::new(HttpContext {
                 node,
                 shards,
                 reports: Reports::new(shard),
                 rendered: RefCell::default(),
-                history: RefCell::default(),
+                console: RefCell::default(),
                 connection_table: ConnectionTable::default(),
             }),
             _exit_guard: exit_guard,
+        }
+    }
+
+    /// Records events and, while the console is in use, keeps the metrics of all nodes current.
+    fn refresh_console(&mut self, ctx: &mut Context<Self>) {
+        let (context, now) = (self.context.clone(), Instant::now());
+        let report = NodeReport::collect(&context.node);
+        context
+            .console
+            .borrow_mut()
+            .tick(now, context.phase(), &report);
+        let is_in_use = context.console.borrow().is_in_use(now);
+        if let Some(pollers) = &mut self.pollers {
+            pollers.reconcile(&context, report.members.as_ref().filter(|_| is_in_use));
+        }
+        if is_in_use {
+            let measure = async move {
+                if let Some((report, _)) = context.reports.latest(Detail::Latencies).await {
+                    context.console.borrow_mut().record_latency(now, &report);
+                }
+            };
+            ctx.spawn(measure.into_actor(self));
         }
     }
 }
@@ -126,6 +160,10 @@ impl Actor for HttpActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         process::disable_wakeup_preemption();
+        self.attach_to_bus(ctx);
+        if !self.sockets.is_empty() {
+            ctx.run_interval(History::INTERVAL, Self::refresh_console);
+        }
         for socket in std::mem::take(&mut self.sockets).0 {
             let address = socket.local_addr().map(|address| address.to_string());
             match TcpListener::from_std(socket) {
@@ -152,7 +190,7 @@ impl HttpContext {
     fn sample(&self) {
         let commands = self.node.traffic.commands.load(Ordering::Relaxed);
         let used = memory::used() as u64;
-        let mut history = self.history.borrow_mut();
+        let history = &mut self.console.borrow_mut().history;
         history.sample(Instant::now(), commands, used);
     }
 }

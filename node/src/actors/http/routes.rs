@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use almandine_engine::monitoring::access::{self, Access};
 use almandine_engine::monitoring::health::{HealthCheck, HealthResult, Phase};
@@ -115,12 +115,9 @@ async fn render(context: &HttpContext, request: &Request, endpoint: Endpoint) ->
     let thread_report = latest.as_ref().map(|(report, age)| (&**report, *age));
     if let Endpoint::Status = endpoint {
         let node = NodeReport::collect(&context.node);
-        let text = status::render(
-            context.phase(),
-            &node,
-            thread_report,
-            &context.history.borrow(),
-        );
+        let (mut console, now) = (context.console.borrow_mut(), Instant::now());
+        console.mark_in_use(now);
+        let text = status::render(now, context.phase(), &node, thread_report, &console);
         return Response::text(Status::OK, JSON, text);
     }
     let style = match request.prefers("application/openmetrics-text", PLAIN) {
@@ -167,7 +164,7 @@ impl HttpContext {
         last.map(|last| last.text.clone())
     }
 
-    fn phase(&self) -> Phase {
+    pub(super) fn phase(&self) -> Phase {
         match self.shards.is_served.get() {
             None => Phase::Loading,
             Some(()) if self.node.is_shutting_down() => Phase::ShuttingDown,

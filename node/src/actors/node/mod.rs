@@ -331,7 +331,12 @@ impl NodeActor {
 
     /// Starts the HTTP server on a thread that runs no commands, so that slow commands do not delay it.
     fn start_http(&mut self, me: &Addr<Self>) {
-        let Some(shard) = self.shards.first().filter(|_| !self.http.is_empty()) else {
+        // A member without an HTTP port still reports to the consoles of its peers.
+        let is_needed = !self.http.is_empty() || self.node.cluster.is_some();
+        let (Some(shard), Some(config)) = (
+            self.shards.first().filter(|_| is_needed),
+            self.config.clone(),
+        ) else {
             return;
         };
         let sockets = match self.http.try_clone() {
@@ -352,7 +357,7 @@ impl NodeActor {
         let shared = self.connections.shards.clone();
         let exit_guard = ExitGuard::new(Child::Http, me.clone().recipient());
         HttpActor::start_in_arbiter(thread, move |_| {
-            HttpActor::new(node, shared, shard, sockets, exit_guard)
+            HttpActor::new(node, shared, shard, config, sockets, exit_guard)
         });
     }
 

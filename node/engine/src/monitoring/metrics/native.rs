@@ -45,6 +45,7 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, out: &mut Expositi
             lags(shard, out);
         }
         reachable(members, out);
+        availability(members, out);
     }
     if let Some(settings) = node.settings {
         let help = "Nodes whose users, function libraries or parameters differ from this node's.";
@@ -149,4 +150,19 @@ fn reachable(members: &Members, out: &mut Exposition) {
         let labels = [("node", node.as_str()), ("address", &address)];
         out.series(name, &labels, is_reachable);
     }
+}
+
+fn availability(members: &Members, out: &mut Exposition) {
+    let has_quorum = f64::from(u8::from(members.has_quorum));
+    let help = "Whether this node reaches a majority of the voters.";
+    out.single("almandine_quorum_reachable", Kind::Gauge, help, has_quorum);
+    if members.own_shard().is_some_and(|shard| shard.slots > 0) {
+        let is_serving = !members.availability.lacks_primary && !members.lacks_replicas;
+        let is_serving = f64::from(u8::from(is_serving));
+        let help = "Whether this node's shard has a primary that can serve.";
+        out.single("almandine_shard_serving", Kind::Gauge, help, is_serving);
+    }
+    let active = members.topology.migrations().active().len() as f64;
+    let help = "Slot migrations that are queued or running in the cluster.";
+    out.single("almandine_slot_migrations", Kind::Gauge, help, active);
 }

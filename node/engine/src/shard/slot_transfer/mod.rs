@@ -20,7 +20,7 @@ mod trim;
 
 use std::collections::BTreeMap;
 
-use almandine_cluster::id::{ClusterId, ShardId};
+use almandine_cluster::id::{ClusterId, MigrationId, ShardId};
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{Attempt, MigrationPhase};
 
@@ -78,6 +78,18 @@ impl SlotTransfers {
     /// Whether no slots are being moved or deleted.
     pub(super) fn is_idle(&self) -> bool {
         !self.is_running && self.trim.is_done()
+    }
+
+    /// Returns the migration that this node is sending, and how many of its slots are sent.
+    pub(super) fn export_progress(&self) -> Option<(MigrationId, usize)> {
+        let export = self.export.as_ref()?;
+        Some((
+            export.attempt.id,
+            export
+                .slots
+                .len()
+                .saturating_sub(export.keys.remaining_slots()),
+        ))
     }
 
     pub(super) fn hidden(&self) -> &SlotSet {

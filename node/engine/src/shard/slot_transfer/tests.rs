@@ -193,6 +193,20 @@ fn random_write(rng: &mut Rng) -> String {
 }
 
 #[test]
+fn the_source_reports_the_slots_that_it_has_sent() {
+    let mut pair = Pair::new(1);
+    let sent = |pair: &mut Pair| Some(pair.shard(SOURCE).slot_transfers.export_progress()?.1);
+    for key in 0..300 {
+        pair.run(SOURCE, &format!("SET {{bar}}{key} {}", "x".repeat(1000)));
+    }
+    assert_eq!(sent(&mut pair), None);
+    assert!(!pair.step(ExportStage::Copying));
+    let halfway = sent(&mut pair);
+    assert!(pair.step(ExportStage::Copying));
+    assert!(halfway.is_some() && halfway < sent(&mut pair));
+}
+
+#[test]
 fn the_target_ends_up_identical_under_random_writes() {
     for seed in 0..6 {
         eprintln!("seed {seed}");

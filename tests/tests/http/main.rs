@@ -1,4 +1,7 @@
-//! The `--http-port` server: health probes, Prometheus metrics, the status page and bad requests.
+//! The `--http-port` server: health probes, Prometheus metrics, the console and bad requests.
+
+mod console;
+mod rules;
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -8,7 +11,7 @@ use std::time::{Duration, Instant};
 use almandine_probe::free_port;
 use almandine_tests::cluster::{Cluster, Plan};
 use almandine_tests::exposition::Exposition;
-use almandine_tests::process::{Browser, TestNode, wait_until};
+use almandine_tests::process::{TestNode, wait_until};
 use almandine_tests::resp::Value;
 
 /// Generous enough for a busy host.
@@ -371,66 +374,4 @@ fn cluster() -> (Cluster, Vec<u16>) {
         assert!(wait_until(TIMEOUT, passes), "{path}\n{}", cluster.logs());
     }
     (cluster, ports)
-}
-
-#[test]
-fn status_page_tracks_failover() {
-    let Some(mut browser) = Browser::if_installed() else {
-        return;
-    };
-    let (mut cluster, ports) = cluster();
-    browser.resize(1400);
-    browser.visit(&format!("http://127.0.0.1:{}/", ports[1]));
-    browser.wait_until("document.querySelector('#summary').innerText.startsWith('Replica of')");
-    let key_count = "[...document.querySelectorAll('#figures div')].find((it) => it.innerText.startsWith('Keys'))?.innerText";
-    browser.wait_until(&format!("{key_count} === 'Keys\\n0'"));
-    let mut client = cluster.client(0);
-    for n in 0..7 {
-        client.line(&format!("SET k{n} v")).expect("a reply");
-    }
-    browser.wait_until(&format!("{key_count} === 'Keys\\n7'"));
-
-    // User input is rendered as text, never as HTML.
-    let mut client = cluster.client(1);
-    client
-        .line("CONFIG SET slowlog-log-slower-than 0")
-        .expect("a reply");
-    client
-        .call(&["CLIENT", "SETNAME", "<b>x</b>"])
-        .expect("a reply");
-    client
-        .call(&[
-            "ECHO",
-            "<img src=x onerror=alert(1)><script>alert(2)</script>",
-        ])
-        .expect("a reply");
-    browser.wait_until("document.querySelector('#slow').innerText.includes('<img src=x onerror=alert(1)><script>')");
-    browser.wait_until("document.querySelector('#slow').innerText.includes('<b>x</b>')");
-    assert_eq!(
-        browser.value("document.querySelectorAll('#slow img, #slow script, #slow b').length"),
-        0
-    );
-    for width in [400, 1400] {
-        browser.resize(width);
-        browser.wait_until(&format!("innerWidth === {width}"));
-        let widest = browser.value("document.documentElement.scrollWidth");
-        assert!(widest.as_u64() <= Some(width.into()), "{widest} at {width}");
-    }
-
-    cluster.kill(0);
-    browser.wait_until(
-        "document.querySelector('#failovers').innerText.includes('primary unreachable')",
-    );
-    browser.wait_until("document.querySelector('#topology').innerText.includes('down')");
-    assert_eq!(browser.console_errors(), [""; 0]);
-
-    // Restart the node that serves the page.
-    cluster.kill(1);
-    browser.wait_until("document.body.dataset.link === 'lost'");
-    cluster.restart(1).expect("the node starts again");
-    browser.wait_until("document.body.dataset.link === 'live'");
-    let metrics = get(localhost(ports[2]), "/metrics", "").body;
-    let metrics = Exposition::read(&metrics).unwrap_or_else(|error| panic!("{error}"));
-    let failovers = metrics.series[r#"almandine_failovers_total{cause="automatic"}"#];
-    assert!(failovers >= 1.0, "{failovers}");
 }

@@ -1,0 +1,186 @@
+# Run with: promtool test rules alerts.test.yml
+# In each test the series are normal for 30 minutes, and then show the fault.
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="db",instance="a"}', values: 1+0x29 0+0x30 }
+      - { series: 'almandine_build_info{job="db",instance="a"}', values: 1+0x29 stale }
+      - { series: 'up{job="unrelated",instance="x"}', values: 0+0x60 }
+    alert_rule_test:
+      - { alertname: AlmandineNodeDown, eval_time: 30m, exp_alerts: [] }
+      - alertname: AlmandineNodeDown
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, instance: "a" }
+            exp_annotations:
+              summary: a cannot be scraped.
+              description: Check the process, http-bind and the scrape credentials.
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="db",instance="a"}', values: 1+0x29 0+0x30 }
+      - { series: 'almandine_build_info{job="db",instance="a"}', values: 1+0x29 stale }
+      - { series: 'up{job="unrelated",instance="x"}', values: 0+0x60 }
+    alert_rule_test:
+      - { alertname: AlmandineDeploymentDown, eval_time: 30m, exp_alerts: [] }
+      - alertname: AlmandineDeploymentDown
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db }
+            exp_annotations:
+              summary: No node of db can be scraped.
+              description: Check the hosts and the network.
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_quorum_reachable{job="db",instance="a"}', values: 1+0x29 0+0x30 }
+    alert_rule_test:
+      - { alertname: AlmandineQuorumLost, eval_time: 30m, exp_alerts: [] }
+      - alertname: AlmandineQuorumLost
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db }
+            exp_annotations:
+              summary: No node of db reaches a quorum.
+              description: Restart or reconnect the voters. If they are lost for good, run almandine recover.
+  - interval: 1m
+    input_series:
+      - { series: 'redis_cluster_slots_ok{job="db",instance="a"}', values: 16384+0x29 10923+0x30 }
+      - { series: 'almandine_quorum_reachable{job="db",instance="a"}', values: 1+0x60 }
+    alert_rule_test:
+      - { alertname: AlmandineSlotsDown, eval_time: 30m, exp_alerts: [] }
+      - alertname: AlmandineSlotsDown
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db }
+            exp_annotations:
+              summary: Some slots of db are not served.
+              description: Run almandine status to find the shard, and restart its nodes.
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_shard_serving{job="db",instance="a"}', values: 1+0x29 0+0x30 }
+      - { series: 'almandine_quorum_reachable{job="db",instance="a"}', values: 1+0x60 }
+    alert_rule_test:
+      - { alertname: AlmandineShardNotServing, eval_time: 30m, exp_alerts: [] }
+      - alertname: AlmandineShardNotServing
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db, instance: "a" }
+            exp_annotations:
+              summary: The shard of a has no primary that can serve.
+              description: Restart the primary, or the replicas that min-insync requires.
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_writes_refused{job="db",instance="a"}', values: 0+0x29 1+0x30 }
+    alert_rule_test:
+      - { alertname: AlmandineWritesRefused, eval_time: 30m, exp_alerts: [] }
+      - alertname: AlmandineWritesRefused
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db, instance: "a" }
+            exp_annotations:
+              summary: a cannot persist writes.
+              description: Free disk space, or repair the disk.
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_member_reachable{job="db",instance="a",address="b:6379"}', values: 1+0x29 0+0x30 }
+    alert_rule_test:
+      - { alertname: AlmandineMemberUnreachable, eval_time: 31m, exp_alerts: [] }
+      - alertname: AlmandineMemberUnreachable
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, address: "b:6379" }
+            exp_annotations:
+              summary: b:6379 is unreachable for its peers.
+              description: Restart or reconnect the node. If it is lost for good, run almandine remove.
+  - interval: 1m
+    input_series:
+      - { series: 'redis_master_link_up{job="db",instance="a"}', values: 1+0x29 0+0x30 }
+      - { series: 'almandine_build_info{job="db",instance="a"}', values: 1+0x60 }
+    alert_rule_test:
+      - { alertname: AlmandineReplicaLinkDown, eval_time: 34m, exp_alerts: [] }
+      - alertname: AlmandineReplicaLinkDown
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, instance: "a" }
+            exp_annotations:
+              summary: a is not in sync with its primary.
+              description: Check the progress of the resync in the console, and the log of the replica.
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_replica_lag_bytes{job="db",instance="a",address="b:6379"}', values: 1000+0x29 99000000+0x30 }
+    alert_rule_test:
+      - { alertname: AlmandineReplicaLagging, eval_time: 34m, exp_alerts: [] }
+      - alertname: AlmandineReplicaLagging
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, address: "b:6379" }
+            exp_annotations:
+              summary: b:6379 is more than 64 MB behind its primary.
+              description: Check the network, CPU and disk of the replica.
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_failovers_total{job="db",instance="a",cause="automatic"}', values: 0+0x29 1+0x30 }
+      - { series: 'almandine_failovers_total{job="db",instance="a",cause="planned"}', values: 0+1x60 }
+    alert_rule_test:
+      - { alertname: AlmandineFailover, eval_time: 29m, exp_alerts: [] }
+      - alertname: AlmandineFailover
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db }
+            exp_annotations:
+              summary: db had an unplanned failover.
+              description: Find the cause in the log of the former primary, and check for quarantined writes.
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_report_age_seconds{job="db",instance="a"}', values: 1+0x29 60+0x30 }
+    alert_rule_test:
+      - { alertname: AlmandineCommandThreadBlocked, eval_time: 30m, exp_alerts: [] }
+      - alertname: AlmandineCommandThreadBlocked
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db, instance: "a" }
+            exp_annotations:
+              summary: The command thread of a does not respond.
+              description: Look for a slow command, a script or a stalled disk.
+  - interval: 1m
+    input_series:
+      - { series: 'redis_memory_used_bytes{job="db",instance="a"}', values: 95+0x60 }
+      - { series: 'redis_memory_max_bytes{job="db",instance="a"}', values: 0+0x29 100+0x30 }
+      - { series: 'redis_instance_info{job="db",instance="a",maxmemory_policy="noeviction"}', values: 1+0x60 }
+      - { series: 'almandine_build_info{job="db",instance="a"}', values: 1+0x60 }
+    alert_rule_test:
+      - { alertname: AlmandineMemoryNearLimit, eval_time: 34m, exp_alerts: [] }
+      - alertname: AlmandineMemoryNearLimit
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, instance: "a" }
+            exp_annotations:
+              summary: a uses over 90 % of maxmemory and cannot evict.
+              description: Raise maxmemory, delete keys or add shards.
+  - interval: 1m
+    input_series:
+      - { series: 'redis_connected_clients{job="db",instance="a"}', values: 50+0x29 95+0x30 }
+      - { series: 'redis_max_clients{job="db",instance="a"}', values: 100+0x60 }
+      - { series: 'almandine_build_info{job="db",instance="a"}', values: 1+0x60 }
+    alert_rule_test:
+      - { alertname: AlmandineClientsNearLimit, eval_time: 34m, exp_alerts: [] }
+      - alertname: AlmandineClientsNearLimit
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, instance: "a" }
+            exp_annotations:
+              summary: a uses over 90 % of maxclients.
+              description: Look for leaked connections with CLIENT LIST, or raise maxclients.
+  - interval: 1m
+    input_series:
+      - { series: 'almandine_settings_differing_nodes{job="db",instance="a"}', values: 0+0x29 1+0x30 }
+      - { series: 'almandine_settings_unapplied{job="db",instance="a"}', values: 0+0x60 }
+    alert_rule_test:
+      - { alertname: AlmandineSettingsDiffer, eval_time: 44m, exp_alerts: [] }
+      - alertname: AlmandineSettingsDiffer
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db }
+            exp_annotations:
+              summary: The nodes of db have different users, libraries or parameters.
+              description: Compare them with CLUSTER SETTINGS.

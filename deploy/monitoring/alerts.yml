@@ -1,0 +1,108 @@
+# Prometheus alert rules for Almandine. Give each deployment a separate job (within its namespace, on Kubernetes).
+# The joins with almandine_build_info keep the rules from matching other targets, such as redis_exporter.
+groups:
+  - name: almandine
+    rules:
+      - alert: AlmandineNodeDown
+        expr: up == 0 and on (namespace, job) max_over_time(almandine_build_info[1d])
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped."
+          description: Check the process, http-bind and the scrape credentials.
+      - alert: AlmandineDeploymentDown
+        expr: max by (namespace, job) (up) == 0 and on (namespace, job) max_over_time(almandine_build_info[1d])
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of {{ $labels.job }} can be scraped."
+          description: Check the hosts and the network.
+      - alert: AlmandineQuorumLost
+        expr: max by (namespace, job) (almandine_quorum_reachable) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of {{ $labels.job }} reaches a quorum."
+          description: Restart or reconnect the voters. If they are lost for good, run almandine recover.
+      - alert: AlmandineSlotsDown
+        expr: |
+          min by (namespace, job) (redis_cluster_slots_ok
+            and on (job, instance) almandine_quorum_reachable == 1) < 16384
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Some slots of {{ $labels.job }} are not served."
+          description: Run almandine status to find the shard, and restart its nodes.
+      - alert: AlmandineShardNotServing
+        expr: almandine_shard_serving == 0 and almandine_quorum_reachable == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The shard of {{ $labels.instance }} has no primary that can serve."
+          description: Restart the primary, or the replicas that min-insync requires.
+      - alert: AlmandineWritesRefused
+        expr: almandine_writes_refused == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot persist writes."
+          description: Free disk space, or repair the disk.
+      - alert: AlmandineMemberUnreachable
+        expr: avg by (namespace, job, address) (almandine_member_reachable) <= 0.5
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.address }} is unreachable for its peers."
+          description: Restart or reconnect the node. If it is lost for good, run almandine remove.
+      - alert: AlmandineReplicaLinkDown
+        expr: redis_master_link_up == 0 and on (job, instance) almandine_build_info
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is not in sync with its primary."
+          description: Check the progress of the resync in the console, and the log of the replica.
+      - alert: AlmandineReplicaLagging
+        expr: max by (namespace, job, address) (almandine_replica_lag_bytes) > 64 * 1024 * 1024
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.address }} is more than 64 MB behind its primary."
+          description: Check the network, CPU and disk of the replica.
+      - alert: AlmandineFailover
+        expr: |
+          max by (namespace, job) (increase(almandine_failovers_total{cause=~"automatic|forced|takeover"}[10m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} had an unplanned failover."
+          description: Find the cause in the log of the former primary, and check for quarantined writes.
+      - alert: AlmandineCommandThreadBlocked
+        expr: almandine_report_age_seconds > 10
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The command thread of {{ $labels.instance }} does not respond."
+          description: Look for a slow command, a script or a stalled disk.
+      - alert: AlmandineMemoryNearLimit
+        expr: |
+          redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
+            and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
+            and on (job, instance) almandine_build_info
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90 % of maxmemory and cannot evict."
+          description: Raise maxmemory, delete keys or add shards.
+      - alert: AlmandineClientsNearLimit
+        expr: redis_connected_clients / redis_max_clients > 0.9 and on (job, instance) almandine_build_info
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90 % of maxclients."
+          description: Look for leaked connections with CLIENT LIST, or raise maxclients.
+      - alert: AlmandineSettingsDiffer
+        expr: max by (namespace, job) (almandine_settings_differing_nodes + almandine_settings_unapplied) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The nodes of {{ $labels.job }} have different users, libraries or parameters."
+          description: Compare them with CLUSTER SETTINGS.

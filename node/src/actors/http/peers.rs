@@ -1,0 +1,190 @@
+//! Exchanges the console's metrics with the other members.
+//!
+//! While its console is in use, a node keeps one bus connection to each reachable member and requests a summary once
+//! a second, however many browsers there are. Both ends run on the HTTP thread: the config thread only accepts the
+//! connection.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use actix::{ActorFutureExt, Addr, AsyncContext, Context, Handler, WrapFuture};
+use almandine_cluster::id::NodeId;
+use almandine_cluster::version::ClusterVersion;
+use almandine_cluster::view::Verdict;
+use almandine_engine::monitoring::console::summary::{Reply, Request, Summary};
+use almandine_engine::monitoring::history::History;
+use almandine_engine::report::members::Members;
+use almandine_engine::report::{Detail, NodeReport};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use tracing::debug;
+
+use super::{HttpActor, HttpContext};
+use crate::actors::bus::BusActor;
+use crate::actors::bus::messages::DialOnce;
+use crate::actors::bus::relay::{AcceptConsoles, Dialer, Incoming, PeerVersion};
+use crate::actors::config::messages::GetBus;
+
+/// A connection is closed if a read or write takes longer.
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay before dialling again after an error.
+const RETRY: Duration = Duration::from_secs(2);
+/// The delay before checking whether a peer with an older release has been upgraded.
+const UPGRADE_RETRY: Duration = Duration::from_secs(60);
+
+/// The tasks that poll peers, by node and bus address.
+pub(super) struct Pollers {
+    bus: Bus,
+    tasks: BTreeMap<(NodeId, SocketAddr), Task>,
+}
+
+#[derive(Clone)]
+struct Bus {
+    actor: Addr<BusActor>,
+    dialer: Dialer,
+}
+
+/// A task that is cancelled when dropped.
+struct Task(JoinHandle<()>);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Pollers {
+    /// Polls the reachable peers among `members`, and no other nodes.
+    pub(super) fn reconcile(&mut self, context: &Rc<HttpContext>, members: Option<&Members>) {
+        let wanted = members.map(reachable_peers).unwrap_or_default();
+        self.tasks.retain(|peer, _| wanted.contains(peer));
+        for (peer, address) in wanted {
+            self.tasks.entry((peer, address)).or_insert_with(|| {
+                let poller = Poller {
+                    context: context.clone(),
+                    bus: self.bus.clone(),
+                    peer,
+                    address,
+                };
+                Task(actix_rt::spawn(poller.run()))
+            });
+        }
+    }
+}
+
+fn reachable_peers(members: &Members) -> BTreeSet<(NodeId, SocketAddr)> {
+    let data = members.shards.iter().flat_map(|shard| &shard.members);
+    data.chain(&members.witnesses)
+        .filter(|it| it.id != members.myself && it.verdict == Verdict::Reachable)
+        .filter_map(|it| Some((it.id, SocketAddr::new(it.address.ip?, it.address.bus_port))))
+        .collect()
+}
+
+struct Poller {
+    context: Rc<HttpContext>,
+    bus: Bus,
+    peer: NodeId,
+    address: SocketAddr,
+}
+
+impl Poller {
+    async fn run(self) {
+        loop {
+            let Err(error) = self.poll().await;
+            debug!(%error, address = %self.address, "Cannot read the metrics of a peer");
+            if error.kind() == io::ErrorKind::Unsupported {
+                self.context
+                    .console
+                    .borrow_mut()
+                    .record_older_release(self.peer);
+                sleep(UPGRADE_RETRY).await;
+            } else {
+                sleep(RETRY).await;
+            }
+        }
+    }
+
+    async fn poll(&self) -> io::Result<Infallible> {
+        let (console, peer) = (&self.context.console, self.peer.bytes());
+        // An older release would count the connection as a bad greeting.
+        let version = self.bus.actor.send(PeerVersion(peer)).await;
+        if version
+            .map_err(io::Error::other)?
+            .is_some_and(|it| it < ClusterVersion::CONSOLE)
+        {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        let address = self.address.to_string();
+        let halves = self.bus.dialer.dial_for_console(DialOnce { peer, address });
+        let (mut reader, mut writer) = halves.await?.ok_or(io::ErrorKind::Unsupported)?;
+        loop {
+            let request = console.borrow().request(Instant::now(), self.peer);
+            timeout(IO_TIMEOUT, writer.write(request.encode()?)).await??;
+            let mut body = Vec::new();
+            timeout(IO_TIMEOUT, reader.read(&mut body)).await??;
+            console
+                .borrow_mut()
+                .record_reply(Instant::now(), self.peer, Reply::decode(&body)?);
+            sleep(History::INTERVAL).await;
+        }
+    }
+}
+
+/// Replies to the requests of another node's console.
+async fn serve(context: &HttpContext, incoming: Incoming) -> io::Result<Infallible> {
+    let (mut reader, mut writer) = incoming.open()?;
+    loop {
+        let mut body = Vec::new();
+        timeout(IO_TIMEOUT, reader.read(&mut body)).await??;
+        let request = Request::decode(&body)?;
+        let latest = context.reports.latest(Detail::Latencies).await;
+        let latest = latest.as_ref().map(|(report, age)| (&**report, *age));
+        let summary = Summary::new(context.phase(), &NodeReport::collect(&context.node), latest);
+        let reply = Reply::new(
+            Instant::now(),
+            request,
+            summary,
+            latest.map(|(report, _)| report),
+            &context.console.borrow().history,
+        );
+        timeout(IO_TIMEOUT, writer.write(reply.encode()?)).await??;
+    }
+}
+
+impl HttpActor {
+    /// Registers this actor with the bus, if the node has one.
+    pub(super) fn attach_to_bus(&mut self, ctx: &mut Context<Self>) {
+        let (config, me) = (self.config.clone(), ctx.address().recipient());
+        // These sends can only fail during shutdown.
+        let attach = async move {
+            let actor = config.send(GetBus).await.ok()??;
+            let dialer = actor.send(AcceptConsoles(me)).await.ok()?;
+            Some(Pollers {
+                bus: Bus { actor, dialer },
+                tasks: BTreeMap::new(),
+            })
+        };
+        ctx.spawn(
+            attach
+                .into_actor(self)
+                .map(|pollers, me, _| me.pollers = pollers),
+        );
+    }
+}
+
+impl Handler<Incoming> for HttpActor {
+    type Result = ();
+
+    fn handle(&mut self, incoming: Incoming, ctx: &mut Context<Self>) {
+        let context = self.context.clone();
+        let serving = async move {
+            let Err(error) = serve(&context, incoming).await;
+            debug!(%error, "Console connection closed");
+        };
+        ctx.spawn(serving.into_actor(self));
+    }
+}

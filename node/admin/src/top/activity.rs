@@ -86,12 +86,33 @@ impl Activity {
 }
 
 /// A node's replies to INFO and LATENCY HISTOGRAM at one moment.
+#[derive(Default)]
 pub(super) struct Counters {
-    pub(super) info: Fields,
-    pub(super) latency: Value,
+    info: Fields,
+    latency: BTreeMap<String, Histogram>,
 }
 
 impl Counters {
+    /// Returns the commands that have been called between these counters and `info`.
+    pub(super) fn changed<'a>(&self, info: &'a Fields) -> impl Iterator<Item = &'a str> {
+        info.iter().filter_map(|(name, stats)| {
+            name.strip_prefix("cmdstat_")
+                .filter(|_| self.info.get(name) != Some(stats))
+        })
+    }
+
+    /// Returns the next counters. `histograms` needs to have only the changed commands.
+    pub(super) fn updated(&self, info: Fields, histograms: &[Value]) -> Counters {
+        let mut latency = self.latency.clone();
+        latency.retain(|command, _| info.get(&format!("cmdstat_{command}")).is_some());
+        latency.extend(
+            histograms
+                .chunks_exact(2)
+                .filter_map(|pair| pair[0].text().zip(Histogram::parse(&pair[1]))),
+        );
+        Counters { info, latency }
+    }
+
     /// Returns `None` if the counters started over, after a restart or CONFIG RESETSTAT.
     pub(super) fn since(
         &self,
@@ -113,11 +134,10 @@ impl Counters {
             cpu: (increase("used_cpu_sys")? + increase("used_cpu_user")?) / seconds,
             ..Activity::default()
         };
-        let commands = self
-            .info
-            .iter()
-            .filter_map(|(name, _)| name.strip_prefix("cmdstat_"));
-        for command in commands.filter(|command| is_counted(command)) {
+        for command in earlier
+            .changed(&self.info)
+            .filter(|command| is_counted(command))
+        {
             let calls = self.calls(command).checked_sub(earlier.calls(command))?;
             if calls > 0 {
                 let requests = Requests {
@@ -139,9 +159,7 @@ impl Counters {
     }
 
     fn histogram(&self, command: &str) -> Histogram {
-        field(&self.latency, command)
-            .and_then(Histogram::parse)
-            .unwrap_or_default()
+        self.latency.get(command).cloned().unwrap_or_default()
     }
 }
 
@@ -157,10 +175,7 @@ mod tests {
         );
         let steps = Value::Array(steps.iter().copied().map(Value::Integer).collect());
         let entry = Value::Array(vec![Value::bulk("histogram_usec"), steps]);
-        Counters {
-            info: Fields::parse(&info),
-            latency: Value::Array(vec![Value::bulk("get"), entry]),
-        }
+        Counters::default().updated(Fields::parse(&info), &[Value::bulk("get"), entry])
     }
 
     #[test]

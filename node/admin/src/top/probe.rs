@@ -19,6 +19,10 @@ const OVERHEAD: [&str; 10] = [
 const REPLICATED: [&str; 4] = ["exec", "multi", "ping", "select"];
 const HISTORY_MAX: usize = 256;
 
+fn is_overhead(command: &str) -> bool {
+    OVERHEAD.contains(&command.split('|').next().unwrap_or(command))
+}
+
 /// Recent values of a metric, newest first.
 #[derive(Debug, Clone, Default)]
 pub(super) struct History(pub(super) VecDeque<u64>);
@@ -75,7 +79,7 @@ pub(super) struct Reading {
 #[derive(Default)]
 pub(super) struct Probe {
     connection: Option<Connection>,
-    counters: Option<Counters>,
+    counters: Counters,
     write_commands: BTreeSet<String>,
     pub(super) reading: Reading,
 }
@@ -85,7 +89,7 @@ impl Probe {
         (self.reading.activity, self.reading.problem) = (None, None);
         self.reading.hot.keys.clear();
         if node.info.is_err() {
-            (self.connection, self.counters) = (None, None);
+            (self.connection, self.counters) = (None, Counters::default());
             self.reading.slow.clear();
         } else if let Err(error) = self.measure(connector, node, wants_hot_keys) {
             self.reading.problem = Some(format!("{error:#}"));
@@ -121,24 +125,30 @@ impl Probe {
                 .filter_map(Value::text)
                 .collect();
         }
-        let counters = Counters {
-            info: connection.fields(&["INFO", "server", "stats", "cpu", "commandstats"])?,
-            latency: self
-                .unless_refused(connection.call(&["LATENCY", "HISTOGRAM"]))?
-                .unwrap_or(Value::NilArray),
+        let info = connection.fields(&["INFO", "server", "stats", "cpu", "commandstats"])?;
+        let now_seconds = info.number("server_time_usec").unwrap_or(0) / 1_000_000;
+        // Each histogram occupies the command thread for tens of microseconds, so unchanged ones are not requested.
+        let changed: Vec<&str> = self
+            .counters
+            .changed(&info)
+            .filter(|command| !is_overhead(command))
+            .collect();
+        let histograms = match changed.is_empty() {
+            true => None,
+            false => self.unless_refused(
+                connection.call(&[&["LATENCY", "HISTOGRAM"], &changed[..]].concat()),
+            )?,
         };
-        let is_from_client = |command: &str| {
-            let container = command.split('|').next().unwrap_or(command);
+        let counters = self.counters.updated(
+            info,
+            &histograms.and_then(Value::elements).unwrap_or_default(),
+        );
+        self.reading.activity = counters.since(&self.counters, |command| {
             let is_replicated = is_replica
                 && (REPLICATED.contains(&command) || self.write_commands.contains(command));
-            !is_replicated && !OVERHEAD.contains(&container)
-        };
-        self.reading.activity = self
-            .counters
-            .as_ref()
-            .and_then(|earlier| counters.since(earlier, is_from_client));
-        let now_seconds = counters.info.number("server_time_usec").unwrap_or(0) / 1_000_000;
-        self.counters = Some(counters);
+            !is_replicated && !is_overhead(command)
+        });
+        self.counters = counters;
 
         let slow = self.unless_refused(connection.call(&["SLOWLOG", "GET", "10"]))?;
         self.reading.slow = slow

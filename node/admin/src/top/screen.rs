@@ -12,6 +12,7 @@ use ratatui::style::{Color, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Paragraph, RenderDirection, Sparkline, TableState, Wrap};
 
+use super::probe::History;
 use super::sampler::Snapshot;
 use super::style::{
     LATENCY, REQUESTS, TRAFFIC, age, amount, bandwidth, duration, or_dash, panel, text,
@@ -33,6 +34,9 @@ enum Detail {
     Slow,
     HotKeys,
 }
+
+/// A title, the current values, their history, a colour, and the label for the peak.
+type Chart<'a> = (&'a str, Line<'a>, &'a History, Color, fn(u64) -> String);
 
 pub(super) struct Screen {
     snapshot: Snapshot,
@@ -208,7 +212,7 @@ impl Screen {
             + bandwidth(total.input).bold()
             + "  out ".dim()
             + bandwidth(total.output).bold();
-        let charts: [(_, Line<'_>, _, _, fn(u64) -> String); 3] = [
+        let charts: [Chart<'_>; 3] = [
             ("Requests", requests, &trends.requests, REQUESTS, |peak| {
                 format!(" peak {}/s ", amount(peak as f64))
             }),

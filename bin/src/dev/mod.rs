@@ -118,9 +118,7 @@ fn spawn(options: &Options, port: u16, dir: &Path, processes: &Processes) -> io:
     let ports = ports(options);
     let seeds = ports.nodes().map(|port| format!("127.0.0.1:{port}"));
     command.arg("--cluster-seeds").args(seeds);
-    if port == ports.first {
-        command.args(["--http-port", &ports.http().to_string()]);
-    }
+    command.args(["--http-port", &ports.http(port).to_string()]);
     Ok(DevNode::new(port, processes.start(&mut command)?))
 }
 
@@ -142,6 +140,9 @@ fn print_summary(options: &Options, nodes: &[DevNode], dir: &Path, elapsed: Dura
     let addresses: Vec<String> = nodes.iter().map(|node| node.address.to_string()).collect();
     let primary = nodes.iter().find(|node| node.state == State::Primary);
     let primary = primary.expect("ready nodes include a primary");
+    // A replica's page stays available when the primary is killed.
+    let replica = nodes.iter().find(|node| node.state != State::Primary);
+    let page = ports(options).http(replica.unwrap_or(primary).address.port());
     let (description, client) = match options.is_cluster {
         true => (
             "Cluster (3 primaries, 3 replicas)".to_owned(),
@@ -162,7 +163,7 @@ fn print_summary(options: &Options, nodes: &[DevNode], dir: &Path, elapsed: Dura
         ),
         format!("  connect    {client} -p {}", primary.address.port()),
         format!("  nodes      {}", addresses.join(" ")),
-        format!("  page       http://127.0.0.1:{}/", ports(options).http()),
+        format!("  page       http://127.0.0.1:{page}/"),
         format!("  fail over  kill -9 {}", primary.pid),
         format!("  data, logs {}", dir.display()),
         "Ctrl-C stops all nodes. Failovers are shown below.".to_owned(),

@@ -17,12 +17,12 @@ pub(super) struct Ports {
 impl Ports {
     /// Returns the client ports.
     pub(super) fn nodes(self) -> Range<u16> {
-        self.first..self.http()
+        self.first..self.first + self.node_count
     }
 
-    /// Returns the port of the status page.
-    pub(super) fn http(self) -> u16 {
-        self.first + self.node_count
+    /// Returns the HTTP port of the node with this client port.
+    pub(super) fn http(self, port: u16) -> u16 {
+        port + self.node_count
     }
 
     /// Fails with the ports that are in use, and suggests a free range.
@@ -42,13 +42,11 @@ impl Ports {
     }
 
     fn taken(self) -> impl Iterator<Item = u16> {
+        let http = self.nodes().map(move |port| self.http(port));
         let bus = self.nodes().map(|port| port + BUS_OFFSET);
-        self.nodes()
-            .chain([self.http()])
-            .chain(bus)
-            .filter(|&port| {
-                let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-                bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
-            })
+        self.nodes().chain(http).chain(bus).filter(|&port| {
+            let bound = TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+            bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+        })
     }
 }

@@ -36,8 +36,8 @@ pub(crate) fn free_ports(count: u16) -> u16 {
 
 impl Dev {
     fn start(dir: &TempDir, args: &[&str], nodes: u16) -> Dev {
-        // One extra port for the status page.
-        let port = free_ports(nodes + 1);
+        // Each node also has an HTTP port.
+        let port = free_ports(2 * nodes);
         let mut child = Command::new(env!("CARGO_BIN_EXE_almandine"))
             .args(["dev", "--port", &port.to_string(), "--dir"])
             .arg(dir.path("nodes"))
@@ -165,7 +165,7 @@ fn shows_a_failover_and_an_exit() {
 fn reports_a_taken_client_http_or_bus_port() {
     let dir = TempDir::new("dev-taken");
     for offset in [1, 3, 10_002] {
-        let first = free_ports(4);
+        let first = free_ports(6);
         let mut listener = None;
         // A child that another test is spawning may briefly hold a copy of the socket that probed this port.
         wait_until("the port is bound", || {

@@ -32,12 +32,9 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     let mut operation = Operation::start(&flags.common)?;
     operation.require_quorum()?;
     operation.refresh()?;
+    let selection = flags.keep.select(&mut operation)?;
     let deployment = &operation.deployment;
-    let leaving = [
-        deployment.find_all(&flags.nodes)?,
-        flags.keep.split(deployment)?.1,
-    ]
-    .concat();
+    let leaving = [deployment.find_all(&flags.nodes)?, selection.leaving].concat();
     if leaving.is_empty() {
         output::line("Nothing to do: no node leaves.");
         return Ok(());

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 pub(crate) use self::change::{LayoutChange, Size};
 pub(crate) use self::selection::Keep;
+use self::selection::Selection;
 use crate::deployment::{Deployment, Mode, Node};
 use crate::failover::Switchover;
 use crate::operation::{CommonFlags, Operation};
@@ -49,25 +50,27 @@ pub struct DrainFlags {
 pub(crate) fn scale(flags: &ScaleFlags) -> Result<()> {
     let mut operation = Operation::start(&flags.common)?;
     operation.require_quorum()?;
+    let Selection { kept, leaving } = flags.keep.select(&mut operation)?;
     let deployment = &operation.deployment;
     if deployment.mode != Mode::Cluster {
-        return scale_one_shard(&mut operation, flags);
+        return scale_one_shard(&mut operation, flags, &leaving);
     }
-    let (kept, leaving) = flags.keep.split(deployment)?;
+    // The missing nodes may be started only after this command has returned.
+    let no_wait = flags.no_wait || (flags.keep.ignore_missing && leaving.is_empty());
     let change = LayoutChange::new(deployment, flags.size, leaving, kept)?;
     change.print(deployment);
     if flags.common.stops_after_plan() {
         return Ok(());
     }
     change.declare(&mut operation)?;
-    match flags.no_wait {
+    match no_wait {
         true => Ok(()),
         false => change.wait(&mut operation),
     }
 }
 
 /// Outside a cluster every node is a replica, so scaling means starting or removing nodes.
-fn scale_one_shard(operation: &mut Operation, flags: &ScaleFlags) -> Result<()> {
+fn scale_one_shard(operation: &mut Operation, flags: &ScaleFlags, leaving: &[Node]) -> Result<()> {
     ensure!(
         flags.size.shards.is_none_or(|shards| shards == 1),
         "only a cluster has several shards; move the data to one with `almandine backup` and `restore`"
@@ -80,7 +83,7 @@ fn scale_one_shard(operation: &mut Operation, flags: &ScaleFlags) -> Result<()> 
         .count();
     let wanted = flags.size.replicas.map_or(current, usize::from);
     ensure!(
-        wanted >= current && flags.keep.split(deployment)?.1.is_empty(),
+        wanted >= current && leaving.is_empty(),
         "only a cluster has spares; choose the nodes to stop with `almandine remove`"
     );
     if wanted > current {

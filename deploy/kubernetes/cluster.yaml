@@ -1,6 +1,31 @@
-# A cluster of three primaries with one replica each, for cluster-aware clients. See docs/containers.md for the settings to
-# adapt. Create the Secret first:
-#   kubectl create secret generic almandine-cluster --from-literal=password=... --from-literal=cluster-secret=...
+# Generated; see docs/kubernetes.md.
+# helm template almandine-cluster --no-hooks --set=auth.existingSecret=almandine-cluster --set=mode=cluster deploy/helm/almandine
+---
+# Source: almandine/templates/statefulset.yaml
+# Host drains evict at most one pod at a time.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: almandine-cluster
+  labels: {app.kubernetes.io/name: almandine-cluster}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: almandine-cluster}
+---
+# Source: almandine/templates/statefulset.yaml
+# The size at which a new cluster forms. It is outside the pod template, so that a change restarts no pod.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: almandine-cluster-layout
+  labels: {app.kubernetes.io/name: almandine-cluster}
+data:
+  shards: "3"
+  replicas: "1"
+
+---
+# Source: almandine/templates/services.yaml
 apiVersion: v1
 kind: Service
 metadata:
@@ -14,8 +39,10 @@ spec:
   ports:
     - {name: redis, port: 6379}
     - {name: nodes, port: 16379}
+    - {name: http-metrics, port: 9121}
 ---
-# Entry point for clients, which discover the topology from any ready node.
+# Source: almandine/templates/services.yaml
+# Routes to any ready node.
 apiVersion: v1
 kind: Service
 metadata:
@@ -25,46 +52,41 @@ spec:
   selector: {app.kubernetes.io/name: almandine-cluster}
   ports:
     - {name: redis, port: 6379}
+
 ---
-# Host drains evict at most one pod at a time.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: almandine-cluster
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: almandine-cluster}
----
+# Source: almandine/templates/statefulset.yaml
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: almandine-cluster
   labels: {app.kubernetes.io/name: almandine-cluster}
+  annotations:
+    almandine/fixed-values: cluster
+    almandine/pod-checksum: "e0bb2512cda5140630ff592206aeb94ab1e8b087d6757cd989fe184af5e379eb"
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6
   # Start all pods at once: after a full outage, no node becomes ready until there is a quorum.
   podManagementPolicy: Parallel
-  # Gives a restarted replica time to get back in sync before the next pod is replaced.
-  minReadySeconds: 5
   selector:
     matchLabels: {app.kubernetes.io/name: almandine-cluster}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: almandine-cluster}
+      labels:
+        app.kubernetes.io/name: almandine-cluster
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # Time for the switchover and the final flush to disk after SIGTERM.
-      terminationGracePeriodSeconds: 60
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      # Leaves a minute after SIGTERM for the switchover and the final fsync.
+      terminationGracePeriodSeconds: 180
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -75,63 +97,83 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine-cluster}
       containers:
         - name: almandine
-          # Build this image from deploy/Containerfile and push it to your registry.
-          image: almandine:latest
+          image: "almandine:latest"
           imagePullPolicy: IfNotPresent
           args:
+            - --ack-mode
+            - durable
+            - --appendonly
+            - "yes"
             - --cluster-enabled
             - "yes"
-            - --cluster-primaries
-            - "3"
-            - --cluster-replicas
-            - "1"
             - --cluster-seeds
             - almandine-cluster-0.almandine-cluster-nodes:6379
             - almandine-cluster-1.almandine-cluster-nodes:6379
             - almandine-cluster-2.almandine-cluster-nodes:6379
-            - almandine-cluster-3.almandine-cluster-nodes:6379
-            - almandine-cluster-4.almandine-cluster-nodes:6379
-            - almandine-cluster-5.almandine-cluster-nodes:6379
-            - --appendonly
-            - "yes"
-            # The AOF holds all data, so disable RDB snapshots, including the one at shutdown.
-            - --save
-            - ""
-            - --ack-mode
-            - durable
+            - --http-bind
+            - '*'
             - --http-port
             - "9121"
-            - --http-bind
-            - "*"
+            - --save
+            - ""
           env:
             - name: ALMANDINE_REQUIREPASS
-              valueFrom: {secretKeyRef: {name: almandine-cluster, key: password}}
-            - name: ALMANDINE_MASTERAUTH
-              valueFrom: {secretKeyRef: {name: almandine-cluster, key: password}}
-            - name: ALMANDINE_CLUSTER_SECRET
-              valueFrom: {secretKeyRef: {name: almandine-cluster, key: cluster-secret}}
-            # maxmemory is the memory request below; the headroom up to the limit is for buffers and full resyncs.
+              valueFrom: {secretKeyRef: {name: "almandine-cluster", key: "password"}}
+            # For the preStop hook, and for subcommands run with kubectl exec.
+            - name: REDISCLI_AUTH
+              valueFrom: {secretKeyRef: {name: "almandine-cluster", key: "password"}}
             - name: ALMANDINE_MAXMEMORY
               valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory}}
+            - name: ALMANDINE_MASTERAUTH
+              valueFrom: {secretKeyRef: {name: "almandine-cluster", key: "password"}}
+            - name: ALMANDINE_CLUSTER_SECRET
+              valueFrom: {secretKeyRef: {name: "almandine-cluster", key: "cluster-secret"}}
+            # Behind a sidecar, peers see the proxy's address instead of the pod's.
+            - name: ALMANDINE_CLUSTER_ANNOUNCE_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: ALMANDINE_REPLICA_ANNOUNCE_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: ALMANDINE_CLUSTER_PRIMARIES
+              valueFrom: {configMapKeyRef: {name: almandine-cluster-layout, key: shards}}
+            - name: ALMANDINE_CLUSTER_REPLICAS
+              valueFrom: {configMapKeyRef: {name: almandine-cluster-layout, key: replicas}}
           ports:
             - {name: redis, containerPort: 6379}
             - {name: nodes, containerPort: 16379}
             - {name: http, containerPort: 9121}
-          readinessProbe:
-            httpGet: {path: /readyz, port: http}
+          # Unlike /readyz, /healthz passes while the node loads or syncs, however long that takes.
+          startupProbe:
+            httpGet: {path: /healthz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2
+            failureThreshold: 150
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            # A stuck node must not wait for the deployment to become healthy.
+            terminationGracePeriodSeconds: 10
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            # Takes the role of minReadySeconds, which Kubernetes before 1.34 ignores for Parallel pods.
+            successThreshold: 3
           lifecycle:
-            # Keep serving until the pod has been removed from the Service endpoints.
-            preStop: {sleep: {seconds: 3}}
+            # A rolling update of Parallel pods may delete this one while another is down. Keep serving until it is back.
+            preStop:
+              exec:
+                command:
+                  - /usr/local/bin/almandine
+                  - status
+                  - --wait=120
           resources:
-            requests: {cpu: 500m, memory: 1Gi}
-            limits: {memory: 1536Mi}
+            limits:
+              memory: 1536Mi
+            requests:
+              cpu: 500m
+              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -142,4 +184,4 @@ spec:
     - metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: 10Gi}}
+        resources: {requests: {storage: "10Gi"}}

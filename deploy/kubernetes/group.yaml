@@ -1,6 +1,20 @@
-# A replication group: one primary and two replicas, with automatic failover. See docs/containers.md for how clients
-# find the primary and which settings to adapt. Create the Secret first:
-#   kubectl create secret generic almandine --from-literal=password=... --from-literal=cluster-secret=...
+# Generated; see docs/kubernetes.md.
+# helm template almandine --no-hooks --set=auth.existingSecret=almandine --set=proxy.enabled=false deploy/helm/almandine
+---
+# Source: almandine/templates/statefulset.yaml
+# Host drains evict at most one pod at a time.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: almandine
+  labels: {app.kubernetes.io/name: almandine}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: almandine}
+
+---
+# Source: almandine/templates/services.yaml
 apiVersion: v1
 kind: Service
 metadata:
@@ -14,8 +28,10 @@ spec:
   ports:
     - {name: redis, port: 6379}
     - {name: nodes, port: 16379}
+    - {name: http-metrics, port: 9121}
 ---
-# Routes to any ready node, for reads and for discovering the primary.
+# Source: almandine/templates/services.yaml
+# Routes to any ready node.
 apiVersion: v1
 kind: Service
 metadata:
@@ -26,46 +42,41 @@ spec:
   ports:
     - {name: redis, port: 6379}
     - {name: sentinel, port: 26379}
+
 ---
-# Host drains evict at most one pod at a time.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: almandine
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: almandine}
----
+# Source: almandine/templates/statefulset.yaml
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: almandine
   labels: {app.kubernetes.io/name: almandine}
+  annotations:
+    almandine/fixed-values: group mymaster
+    almandine/pod-checksum: "632e4bf7962f21b803196d59af16eef6385d08e216a20f9516608ae1aab4b6eb"
 spec:
   serviceName: almandine-nodes
   replicas: 3
   # Start all pods at once: after a full outage, no node becomes ready until there is a quorum.
   podManagementPolicy: Parallel
-  # Gives a restarted replica time to get back in sync before the next pod is replaced.
-  minReadySeconds: 5
   selector:
     matchLabels: {app.kubernetes.io/name: almandine}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: almandine}
+      labels:
+        app.kubernetes.io/name: almandine
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # Time for the switchover and the final flush to disk after SIGTERM.
-      terminationGracePeriodSeconds: 60
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      # Leaves a minute after SIGTERM for the switchover and the final fsync.
+      terminationGracePeriodSeconds: 180
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -76,61 +87,84 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine}
       containers:
         - name: almandine
-          # Build this image from deploy/Containerfile and push it to your registry.
-          image: almandine:latest
+          image: "almandine:latest"
           imagePullPolicy: IfNotPresent
           args:
-            - --replication-group
-            - mymaster
+            - --ack-mode
+            - durable
+            - --appendonly
+            - "yes"
             - --cluster-seeds
             - almandine-0.almandine-nodes:6379
             - almandine-1.almandine-nodes:6379
             - almandine-2.almandine-nodes:6379
-            - --appendonly
-            - "yes"
-            # The AOF holds all data, so disable RDB snapshots, including the one at shutdown.
-            - --save
-            - ""
-            - --ack-mode
-            - durable
-            - --min-insync
-            - "2"
-            - --sentinel-port
-            - "26379"
+            - --http-bind
+            - '*'
             - --http-port
             - "9121"
-            - --http-bind
-            - "*"
+            - --min-insync
+            - "2"
+            - --replication-group
+            - mymaster
+            - --save
+            - ""
+            - --sentinel-port
+            - "26379"
           env:
             - name: ALMANDINE_REQUIREPASS
-              valueFrom: {secretKeyRef: {name: almandine, key: password}}
-            - name: ALMANDINE_MASTERAUTH
-              valueFrom: {secretKeyRef: {name: almandine, key: password}}
-            - name: ALMANDINE_CLUSTER_SECRET
-              valueFrom: {secretKeyRef: {name: almandine, key: cluster-secret}}
-            # maxmemory is the memory request below; the headroom up to the limit is for buffers and full resyncs.
+              valueFrom: {secretKeyRef: {name: "almandine", key: "password"}}
+            # For the preStop hook, and for subcommands run with kubectl exec.
+            - name: REDISCLI_AUTH
+              valueFrom: {secretKeyRef: {name: "almandine", key: "password"}}
             - name: ALMANDINE_MAXMEMORY
               valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory}}
+            - name: ALMANDINE_MASTERAUTH
+              valueFrom: {secretKeyRef: {name: "almandine", key: "password"}}
+            - name: ALMANDINE_CLUSTER_SECRET
+              valueFrom: {secretKeyRef: {name: "almandine", key: "cluster-secret"}}
+            # Behind a sidecar, peers see the proxy's address instead of the pod's.
+            - name: ALMANDINE_CLUSTER_ANNOUNCE_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: ALMANDINE_REPLICA_ANNOUNCE_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
           ports:
             - {name: redis, containerPort: 6379}
             - {name: nodes, containerPort: 16379}
             - {name: sentinel, containerPort: 26379}
             - {name: http, containerPort: 9121}
-          readinessProbe:
-            httpGet: {path: /readyz, port: http}
+          # Unlike /readyz, /healthz passes while the node loads or syncs, however long that takes.
+          startupProbe:
+            httpGet: {path: /healthz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2
+            failureThreshold: 150
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            # A stuck node must not wait for the deployment to become healthy.
+            terminationGracePeriodSeconds: 10
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            # Takes the role of minReadySeconds, which Kubernetes before 1.34 ignores for Parallel pods.
+            successThreshold: 3
           lifecycle:
-            # Keep serving until the pod has been removed from the Service endpoints.
-            preStop: {sleep: {seconds: 3}}
+            # A rolling update of Parallel pods may delete this one while another is down. Keep serving until it is back.
+            preStop:
+              exec:
+                command:
+                  - /usr/local/bin/almandine
+                  - status
+                  - --wait=120
           resources:
-            requests: {cpu: 500m, memory: 1Gi}
-            limits: {memory: 1536Mi}
+            limits:
+              memory: 1536Mi
+            requests:
+              cpu: 500m
+              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -141,4 +175,4 @@ spec:
     - metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: 10Gi}}
+        resources: {requests: {storage: "10Gi"}}

@@ -1,9 +1,23 @@
-# A stable address for the primary of group.yaml, for clients without failover support. HAProxy polls /primary on each node.
-# Clients connect to almandine-primary:6379.
+# Generated; see docs/kubernetes.md.
+# helm template almandine --no-hooks --set=auth.existingSecret=almandine --show-only=templates/proxy.yaml deploy/helm/almandine
+---
+# Source: almandine/templates/proxy.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: almandine-primary
+  labels: {app.kubernetes.io/name: almandine}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: almandine-primary}
+---
+# Source: almandine/templates/proxy.yaml
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: almandine-primary
+  labels: {app.kubernetes.io/name: almandine}
 data:
   haproxy.cfg: |
     global
@@ -16,33 +30,101 @@ data:
       timeout server 1h
       option clitcpka
       option srvtcpka
-    resolvers pods
-      parse-resolv-conf
-      timeout resolve 500ms
-      timeout retry 500ms
-      hold valid 500ms
     listen primary
       bind :6379
       option httpchk GET /primary
       # Close the connections to a demoted primary, so that its clients reconnect.
-      default-server check port 9121 inter 250ms fall 1 rise 1 on-marked-down shutdown-sessions resolvers pods resolve-prefer ipv4 init-addr none
-      server almandine-0 "almandine-0.almandine-nodes.${NAMESPACE}.svc.cluster.local:6379"
-      server almandine-1 "almandine-1.almandine-nodes.${NAMESPACE}.svc.cluster.local:6379"
-      server almandine-2 "almandine-2.almandine-nodes.${NAMESPACE}.svc.cluster.local:6379"
+      default-server check port 9121 inter 250ms fall 1 rise 1 on-marked-down shutdown-sessions
+      # Each name is the Service of one pod. Its address outlives the pod, so DNS caching cannot delay a failover.
+      server almandine-0 almandine-pod-0:6379
+      server almandine-1 almandine-pod-1:6379
+      server almandine-2 almandine-pod-2:6379
+      server almandine-3 almandine-pod-3:6379
+      server almandine-4 almandine-pod-4:6379
 ---
+# Source: almandine/templates/proxy.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: almandine-pod-0
+  labels: {app.kubernetes.io/name: almandine}
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: almandine-0}
+  ports:
+    - {name: redis, port: 6379}
+    - {name: tcp-health, port: 9121}
+---
+# Source: almandine/templates/proxy.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: almandine-pod-1
+  labels: {app.kubernetes.io/name: almandine}
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: almandine-1}
+  ports:
+    - {name: redis, port: 6379}
+    - {name: tcp-health, port: 9121}
+---
+# Source: almandine/templates/proxy.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: almandine-pod-2
+  labels: {app.kubernetes.io/name: almandine}
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: almandine-2}
+  ports:
+    - {name: redis, port: 6379}
+    - {name: tcp-health, port: 9121}
+---
+# Source: almandine/templates/proxy.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: almandine-pod-3
+  labels: {app.kubernetes.io/name: almandine}
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: almandine-3}
+  ports:
+    - {name: redis, port: 6379}
+    - {name: tcp-health, port: 9121}
+---
+# Source: almandine/templates/proxy.yaml
+apiVersion: v1
+kind: Service
+metadata:
+  name: almandine-pod-4
+  labels: {app.kubernetes.io/name: almandine}
+spec:
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: almandine-4}
+  ports:
+    - {name: redis, port: 6379}
+    - {name: tcp-health, port: 9121}
+---
+# Source: almandine/templates/proxy.yaml
 apiVersion: v1
 kind: Service
 metadata:
   name: almandine-primary
+  labels: {app.kubernetes.io/name: almandine}
 spec:
+  type: ClusterIP
   selector: {app.kubernetes.io/name: almandine-primary}
   ports:
     - {name: redis, port: 6379}
 ---
+# Source: almandine/templates/proxy.yaml
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: almandine-primary
+  labels: {app.kubernetes.io/name: almandine}
 spec:
   replicas: 2
   selector:
@@ -50,25 +132,32 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: almandine-primary}
+      annotations:
+        almandine/config-checksum: "b75ee5d76f9c69a1b9a9b4f5a5e621d964c2e5962e3bfe81a0765aa33a856b65"
     spec:
       automountServiceAccountToken: false
+      enableServiceLinks: false
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
-        runAsUser: 99
-        seccompProfile: {type: RuntimeDefault}
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
       containers:
         - name: haproxy
-          image: docker.io/library/haproxy:lts
-          env:
-            - name: NAMESPACE
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+          image: "docker.io/library/haproxy:lts"
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:
             tcpSocket: {port: redis}
           resources:
-            requests: {cpu: 100m, memory: 64Mi}
-            limits: {memory: 256Mi}
+            limits:
+              memory: 256Mi
+            requests:
+              cpu: 100m
+              memory: 64Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -9,7 +9,7 @@
 //!   differential/    sends random commands to Almandine and a reference server, and compares them
 //!   kills/           kills a node under load and checks that acknowledged writes survive
 //!   resync_faults.rs interrupts full resyncs and checks the replica's data
-//!   pods/            emulates Kubernetes for our manifests, using network namespaces
+//!   pods/            emulates Kubernetes for the Helm chart, using network namespaces
 //!   pressure/        repeated disk-full and out-of-memory conditions
 //!   cluster/         starts, kills, freezes and queries a cluster of real nodes
 //!   failovers/       planned and unplanned failovers under load, checked for lost writes

@@ -1,36 +1,156 @@
-//! The manifests in `deploy/kubernetes`: schema validation, internal consistency, and runs with local processes as
-//! pods.
+//! The Helm chart: its output, its acceptance by a kube-apiserver, and runs with local processes as pods.
 
-use almandine_tests::pods::{Manifest, Plan, deploy_dir, run_plan};
-use almandine_tests::process::Tool;
-use serde_json::Value;
+use std::fs;
+use std::time::Duration;
 
-const STATEFUL_SETS: [&str; 2] = ["group", "cluster"];
+use almandine_tests::pods::{ApiServer, Chart, Plan, Step, deploy_dir, run_plan};
+use serde_json::{Value, json};
+
+const MODES: [&str; 3] = ["standalone", "group", "cluster"];
+/// Values that enable the optional parts of the templates.
+const OPTIONS: &str = "tls.existingSecret=tls,auth.existingSecret=auth,serviceMonitor.enabled=true,\
+    failureDomain=zone,persistence.storageClass=fast,podLabels.a=b,podAnnotations.a=b,nodeSelector.a=b,\
+    tolerations[0].operator=Exists,imagePullSecrets[0].name=registry,priorityClassName=high,\
+    hooks.podAnnotations.a=b,proxy.serviceAnnotations.a=b,serviceMonitor.labels.a=b";
+/// A stand-in for the Prometheus Operator's definition, without its schema.
+const SERVICE_MONITOR_CRD: &str = "
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: servicemonitors.monitoring.coreos.com}
+spec:
+  group: monitoring.coreos.com
+  scope: Namespaced
+  names: {kind: ServiceMonitor, plural: servicemonitors}
+  versions:
+    - name: v1
+      served: true
+      storage: true
+      schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
+";
 
 #[test]
-fn manifests_are_valid_by_the_schemas_of_kubernetes() {
-    let Some(python) = Tool::python_with("kubernetes_validate") else {
+fn chart_passes_helm_lint() {
+    let Some(chart) = Chart::if_installed() else {
         return;
     };
-    for name in STATEFUL_SETS.into_iter().chain(["primary"]) {
-        let path = deploy_dir()
-            .join("kubernetes")
-            .join(name)
-            .with_extension("yaml");
-        let args = ["-m", "kubernetes_validate", "--strict", "--quiet"];
-        let run = python.clone().args(args).args([path]).run(b"");
-        let is_valid = run.status.is_some_and(|status| status.success());
-        assert!(is_valid, "{name}: {}{}", run.out, run.err);
+    for mode in MODES {
+        let values = format!("mode={mode},{OPTIONS}");
+        chart
+            .helm(&["lint", "--strict", "--set", &values])
+            .success();
+    }
+    let version = format!("appVersion: {}\n", env!("CARGO_PKG_VERSION"));
+    assert!(chart.helm(&["show", "chart"]).success().contains(&version));
+}
+
+/// `UPDATE_EXPECT=1` rewrites the files.
+#[test]
+fn plain_manifests_are_the_output_of_the_chart() {
+    let Some(chart) = Chart::if_installed() else {
+        return;
+    };
+    for (file, release, flag) in [
+        ("group", "almandine", "--set=proxy.enabled=false"),
+        ("primary", "almandine", "--show-only=templates/proxy.yaml"),
+        ("cluster", "almandine-cluster", "--set=mode=cluster"),
+    ] {
+        let secret = format!("--set=auth.existingSecret={release}");
+        let args = ["template", release, "--no-hooks", &secret, flag];
+        let header = "# Generated; see docs/kubernetes.md.";
+        let command = format!("# helm {} deploy/helm/almandine", args.join(" "));
+        let expected = format!(
+            "{header}\n{command}\n{}\n",
+            chart.helm(&args).success().trim_end()
+        );
+        let path = deploy_dir().join(format!("kubernetes/{file}.yaml"));
+        if std::env::var_os("UPDATE_EXPECT").is_some() {
+            fs::write(&path, &expected).expect("write the manifest");
+        }
+        let found = fs::read_to_string(&path).expect("read the manifest");
+        // Helm versions differ in the empty lines between objects.
+        let [found, expected] =
+            [&found, &expected].map(|text| text.lines().filter(|line| !line.is_empty()));
+        assert!(
+            found.eq(expected),
+            "{file}.yaml is stale; run this test with UPDATE_EXPECT=1"
+        );
+    }
+}
+
+#[test]
+fn invalid_values_are_rejected() {
+    let Some(chart) = Chart::if_installed() else {
+        return;
+    };
+    for (values, reason) in [
+        ("shards=4", "shards"),
+        ("group.replicas=1", "replicas"),
+        ("group.replicas=5", "replicas"),
+        ("mode=cluster,cluster.shards=1", "at least three pods"),
+        ("mode=cluster,config.min-insync=3", "every write would fail"),
+        ("config.port=7000", "managed by the chart"),
+        ("fullnameOverride=a.b", "DNS label"),
+    ] {
+        let error = chart.helm(&["template", "--set", values]).err;
+        assert!(error.contains(reason), "{values}: {error}");
+    }
+}
+
+#[test]
+fn config_values_become_flags() {
+    let Some(chart) = Chart::if_installed() else {
+        return;
+    };
+    let config = json!({"appendonly": false, "maxmemory": 2_000_000_000, "save": [60, 1], "dbfilename": "$(A)"});
+    let yaml = chart
+        .helm(&["template", "--set-json", &format!("config={config}")])
+        .success();
+    let words: Vec<&str> = yaml
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("- "))
+        .collect();
+    let flags = words.join(" ").replace('"', "");
+    for flag in [
+        "--appendonly no",
+        "--maxmemory 2000000000",
+        "--save 60 1",
+        "--dbfilename $$(A)",
+    ] {
+        assert!(flags.contains(flag), "{flag}: {flags}");
+    }
+}
+
+#[test]
+fn scaling_restarts_no_pod() {
+    let Some(chart) = Chart::if_installed() else {
+        return;
+    };
+    let templates = |values: String| -> Vec<Value> {
+        let manifest = chart.render(&values);
+        let owners = manifest
+            .all("StatefulSet")
+            .chain(manifest.all("Deployment"));
+        owners
+            .map(|owner| owner["spec"]["template"].clone())
+            .collect()
+    };
+    let larger = "group.replicas=4,cluster.shards=5,cluster.replicas=2";
+    for mode in ["group", "cluster"] {
+        assert_eq!(
+            templates(format!("mode={mode}")),
+            templates(format!("mode={mode},{larger}"))
+        );
     }
 }
 
 /// The services, disruption budget and StatefulSet must agree on labels and ports, which no schema checks.
 #[test]
 fn selectors_and_ports_are_consistent() {
-    for name in STATEFUL_SETS {
-        let Some(manifest) = Manifest::read(name) else {
-            return;
-        };
+    let Some(chart) = Chart::if_installed() else {
+        return;
+    };
+    for name in ["group", "cluster"] {
+        let manifest = chart.render(&format!("mode={name},proxy.enabled=false"));
         let set = manifest.one("StatefulSet");
         let labels = &set["spec"]["template"]["metadata"]["labels"];
         assert_eq!(&set["spec"]["selector"]["matchLabels"], labels);
@@ -56,24 +176,116 @@ fn selectors_and_ports_are_consistent() {
     }
 }
 
-fn run_manifest(manifest: &str) {
-    let plan = Plan {
-        manifest: manifest.to_owned(),
-        rounds: 1,
+#[test]
+fn api_server_accepts_the_chart_and_unsafe_upgrades_are_refused() {
+    let (Some(chart), Some(server)) = (Chart::if_installed(), ApiServer::start()) else {
+        return;
     };
-    match run_plan(&plan, &|line| eprintln!("{manifest}: {line}")) {
-        Ok(Some(report)) => eprintln!("{manifest}: {report}"),
+    server.kubectl("create -f -", SERVICE_MONITOR_CRD).success();
+    // A violation of the policy is then a warning on stderr, which fails the test.
+    let restrict = "label namespace default pod-security.kubernetes.io/warn=restricted";
+    server.kubectl(restrict, "").success();
+
+    let upgrade = |values: &str| {
+        let config = server.kubeconfig_flag();
+        chart.helm(&[
+            "upgrade",
+            "--install",
+            "almandine",
+            "--no-hooks",
+            &config,
+            "--set",
+            values,
+        ])
+    };
+    let secret = || {
+        server
+            .kubectl("get secret almandine -o jsonpath={.data}", "")
+            .success()
+    };
+    upgrade("group.replicas=4").success();
+    let generated = secret();
+    for (values, reason) in [
+        ("mode=cluster", "cannot change"),
+        ("tls.existingSecret=tls", "cannot change"),
+        ("group.replicas=2,image.tag=next", "separate upgrade"),
+    ] {
+        let error = upgrade(values).err;
+        assert!(error.contains(reason), "{values}: {error}");
+    }
+    upgrade("group.replicas=2").success();
+    assert_eq!(secret(), generated);
+
+    server
+        .kubectl("wait --for=condition=Established crd --all", "")
+        .success();
+    let mut objects = String::new();
+    for mode in MODES {
+        for values in [format!("mode={mode}"), format!("mode={mode},{OPTIONS}")] {
+            objects += &chart.helm(&["template", "--set", &values]).success();
+        }
+    }
+    server
+        .kubectl("create --dry-run=server --validate=strict -f -", &objects)
+        .success();
+}
+
+fn run_release(values: &str, steps: &[Step]) {
+    let plan = Plan {
+        values: values.to_owned(),
+        dns_ttl: Duration::from_secs(2),
+        steps: steps.to_vec(),
+    };
+    match run_plan(&plan, &|line| eprintln!("{values}: {line}")) {
+        Ok(Some(report)) => eprintln!("{values}: {report}"),
         Ok(None) => {}
         Err(reason) => panic!("{reason}"),
     }
 }
 
+/// The second scale-up reuses the volume of a removed member.
 #[test]
-fn group_survives_pod_address_changes() {
-    run_manifest("group");
+fn a_group_keeps_its_writes_through_restarts_and_scaling() {
+    run_release(
+        "mode=group",
+        &[
+            Step::RollingUpdate,
+            Step::Scale("group.replicas=4"),
+            Step::Rollback,
+            Step::StopWhileDegraded,
+            Step::Scale("group.replicas=3"),
+            Step::Outage,
+        ],
+    );
+}
+
+/// The scale-down follows the restarts at once, while DNS still returns old addresses. The rollback reuses volumes.
+#[test]
+fn a_cluster_keeps_its_writes_through_restarts_and_scaling() {
+    run_release(
+        "mode=cluster,cluster.shards=2,failureDomain=host",
+        &[
+            Step::Scale("cluster.shards=3"),
+            Step::RollingUpdate,
+            Step::Scale("cluster.shards=1,cluster.replicas=2"),
+            Step::Rollback,
+            Step::Outage,
+        ],
+    );
 }
 
 #[test]
-fn cluster_forms_and_survives_pod_address_changes() {
-    run_manifest("cluster");
+fn standalone_node_keeps_its_writes_through_restarts() {
+    run_release("mode=standalone", &[Step::RollingUpdate, Step::Outage]);
+}
+
+#[test]
+fn pods_and_hooks_work_with_mutual_tls() {
+    let tls = "tls.existingSecret=tls,tls.requireClientCertificates=true";
+    for mode in [
+        "mode=group",
+        "mode=cluster,cluster.shards=1,cluster.replicas=2",
+    ] {
+        run_release(&format!("{mode},{tls}"), &[Step::StopWhileDegraded]);
+    }
 }

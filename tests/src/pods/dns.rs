@@ -1,10 +1,10 @@
-//! A minimal DNS server for pod names: A records over UDP only.
+//! A minimal DNS server: A records over UDP only. Like CoreDNS, it caches both addresses and unknown names.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const HEADER_LEN: usize = 12;
 const TYPE_A: u16 = 1;
@@ -12,6 +12,15 @@ const CLASS_IN: u16 = 1;
 const NXDOMAIN: u8 = 3;
 /// How often the server thread checks whether the table was dropped.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The DNS suffix of the `default` namespace.
+pub(super) const DOMAIN: &str = "default.svc.cluster.local";
+
+/// Repeats the result of a lookup until its TTL has passed.
+struct Cache {
+    ttl: Duration,
+    entries: BTreeMap<String, (Instant, Option<Ipv4Addr>)>,
+}
 
 /// Maps names to addresses. The server stops when the last clone is dropped.
 #[derive(Debug, Clone, Default)]
@@ -22,16 +31,16 @@ impl NameTable {
     ///
     /// # Errors
     /// Fails if the port cannot be bound.
-    pub(super) fn serve(address: Ipv4Addr) -> io::Result<NameTable> {
+    pub(super) fn serve(address: Ipv4Addr, ttl: Duration) -> io::Result<NameTable> {
         let socket = UdpSocket::bind((address, 53))?;
         socket.set_read_timeout(Some(POLL_INTERVAL))?;
         let names = NameTable::default();
         let known = Arc::downgrade(&names.0);
         std::thread::spawn(move || {
-            let mut message = [0; 512];
+            let (mut message, mut cache) = ([0; 512], Cache::new(ttl));
             while let Some(table) = known.upgrade() {
                 if let Ok((length, from)) = socket.recv_from(&mut message)
-                    && let Some(response) = NameTable(table).response(&message[..length])
+                    && let Some(response) = cache.response(&NameTable(table), &message[..length])
                 {
                     // The resolver retries if the response is lost.
                     let _ = socket.send_to(&response, from);
@@ -52,14 +61,28 @@ impl NameTable {
     pub(super) fn remove(&self, name: &str) {
         self.table().remove(name);
     }
+}
 
-    /// Returns all registered addresses.
-    pub(super) fn addresses(&self) -> Vec<Ipv4Addr> {
-        self.table().values().copied().collect()
+impl Cache {
+    fn new(ttl: Duration) -> Cache {
+        Cache {
+            ttl,
+            entries: BTreeMap::new(),
+        }
+    }
+
+    fn lookup(&mut self, names: &NameTable, name: String) -> Option<Ipv4Addr> {
+        self.entries
+            .retain(|_, (since, _)| since.elapsed() < self.ttl);
+        let current = names.table().get(&name).copied();
+        self.entries
+            .entry(name)
+            .or_insert((Instant::now(), current))
+            .1
     }
 
     /// Builds the response to a query, or returns `None` if the query is malformed.
-    fn response(&self, message: &[u8]) -> Option<Vec<u8>> {
+    fn response(&mut self, names: &NameTable, message: &[u8]) -> Option<Vec<u8>> {
         let (name, end) = name(message)?;
         let number = |at: usize| {
             Some(u16::from_be_bytes([
@@ -68,7 +91,7 @@ impl NameTable {
             ]))
         };
         let (kind, class) = (number(end)?, number(end + 2)?);
-        let found = self.table().get(&name).copied();
+        let found = self.lookup(names, name);
         let address = found.filter(|_| (kind, class) == (TYPE_A, CLASS_IN));
         let error = if found.is_none() { NXDOMAIN } else { 0 };
         // Header: authoritative response, one question.
@@ -122,18 +145,30 @@ mod tests {
     }
 
     #[test]
+    fn cache_hides_changed_and_new_names() {
+        let (names, mut cache) = (NameTable::default(), Cache::new(Duration::MAX));
+        let mut lookup = || ["old", "new"].map(|name| cache.lookup(&names, name.to_owned()));
+        names.set("old", Ipv4Addr::LOCALHOST);
+        assert_eq!(lookup(), [Some(Ipv4Addr::LOCALHOST), None]);
+        names.remove("old");
+        names.set("new", Ipv4Addr::LOCALHOST);
+        assert_eq!(lookup(), [Some(Ipv4Addr::LOCALHOST), None]);
+    }
+
+    #[test]
     fn resolves_only_known_names() {
         let names = NameTable::default();
-        let unknown = names.response(&question(1)).expect("valid query");
+        let mut cache = Cache::new(Duration::ZERO);
+        let unknown = cache.response(&names, &question(1)).expect("valid query");
         assert_eq!((unknown[3] & 15, unknown[7]), (NXDOMAIN, 0));
         names.set("pod-0.a", Ipv4Addr::new(10, 0, 0, 9));
-        let known = names.response(&question(1)).expect("valid query");
+        let known = cache.response(&names, &question(1)).expect("valid query");
         assert_eq!((known[3] & 15, known[7]), (0, 1));
         assert!(known.ends_with(&[0, 4, 10, 0, 0, 9]));
-        let aaaa = names.response(&question(28)).expect("valid query");
+        let aaaa = cache.response(&names, &question(28)).expect("valid query");
         assert_eq!((aaaa[3] & 15, aaaa[7]), (0, 0));
         for end in 0..question(1).len() {
-            assert_eq!(names.response(&question(1)[..end]), None, "{end}");
+            assert_eq!(cache.response(&names, &question(1)[..end]), None, "{end}");
         }
     }
 }

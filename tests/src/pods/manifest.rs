@@ -1,17 +1,17 @@
-//! Parses the Kubernetes manifests and `deploy/Containerfile`.
+//! Renders the Helm chart, and parses its output and `deploy/Containerfile`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::process::Tool;
+use crate::process::{Output, Tool};
 
 /// A Python script that converts YAML on stdin to a JSON array with one element per document.
 const TO_JSON: &str =
     "import json, sys, yaml; json.dump(list(yaml.safe_load_all(sys.stdin)), sys.stdout)";
 
-/// The Kubernetes objects in a manifest file.
+/// The Kubernetes objects of a release.
 #[derive(Debug)]
 pub struct Manifest(Vec<Value>);
 
@@ -29,22 +29,57 @@ pub fn deploy_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy")
 }
 
-impl Manifest {
-    /// Reads `deploy/kubernetes/NAME.yaml`. Returns `None` without Python's `yaml` module (see [`Tool::if_installed`]).
+/// The chart in `deploy/helm`.
+#[derive(Debug)]
+pub struct Chart {
+    helm: Tool,
+    python: Tool,
+}
+
+impl Chart {
+    /// Returns `None` without Helm or Python's `yaml` module (see [`Tool::if_installed`]).
+    pub fn if_installed() -> Option<Chart> {
+        Some(Chart {
+            helm: Tool::if_installed("helm")?,
+            python: Tool::python_with("yaml")?,
+        })
+    }
+
+    /// Runs Helm with `args` and the chart's path. It has no access to Kubernetes unless `args` has a `--kubeconfig`.
+    pub fn helm(&self, args: &[&str]) -> Output {
+        let helm = self
+            .helm
+            .clone()
+            .args(["--kubeconfig=/dev/null"])
+            .args(args);
+        helm.args([deploy_dir().join("helm/almandine")]).run(b"")
+    }
+
+    /// Renders the release `almandine`, including its hooks. `values` has the syntax of `--set`.
     ///
     /// # Panics
-    /// If the file is missing or invalid.
-    pub fn read(name: &str) -> Option<Manifest> {
-        let python = Tool::python_with("yaml")?;
-        let path = deploy_dir()
-            .join("kubernetes")
-            .join(name)
-            .with_extension("yaml");
-        let text = std::fs::read(&path);
-        let text = text.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        let json = python.args(["-c", TO_JSON]).run(&text).success();
+    /// If the chart rejects the values.
+    pub fn render(&self, values: &str) -> Manifest {
+        let yaml = self
+            .helm(&["template", "almandine", "--set", values])
+            .success();
+        let json = self
+            .python
+            .clone()
+            .args(["-c", TO_JSON])
+            .run(yaml.as_bytes())
+            .success();
         let objects = serde_json::from_str(&json).expect("Python writes JSON");
-        Some(Manifest(objects))
+        Manifest(objects)
+    }
+}
+
+impl Manifest {
+    /// Returns the object with this kind and name.
+    pub fn named(&self, kind: &str, name: &str) -> Option<&Value> {
+        self.0
+            .iter()
+            .find(|object| object["kind"] == kind && object["metadata"]["name"] == name)
     }
 
     /// All objects of a kind.
@@ -115,6 +150,17 @@ pub(super) fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
 pub(super) fn list<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
     let found = object.pointer(pointer).and_then(Value::as_array);
     found.map(Vec::as_slice).unwrap_or_default()
+}
+
+/// Returns the strings of the array at a JSON pointer.
+///
+/// # Panics
+/// If it has another element.
+pub(super) fn texts<'a>(object: &'a Value, pointer: &str) -> Vec<&'a str> {
+    list(object, pointer)
+        .iter()
+        .map(|element| text(element, ""))
+        .collect()
 }
 
 /// Converts a quantity such as `1536Mi` to bytes, as `resourceFieldRef` does.

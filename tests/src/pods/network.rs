@@ -13,6 +13,8 @@ use crate::sys;
 /// Namespaces are named `<PREFIX><pid>-<network>[-<host>]`.
 const PREFIX: &str = "almandine-";
 const NETNS_DIR: &str = "/run/netns";
+/// A bridge otherwise takes the lowest address of its ports, and is unreachable for a while when that changes.
+const BRIDGE_MAC: &str = "02:00:00:00:00:01";
 /// The DNS search path of pods in the `default` namespace.
 const SEARCH: &str = "default.svc.cluster.local svc.cluster.local cluster.local";
 
@@ -51,7 +53,7 @@ impl Network {
         let made = Namespace::new(name, &ip).and_then(|hub| {
             let hub_address = Network::HUB_ADDRESS;
             let lines = format!(
-                "link set lo up\nlink add br0 type bridge\nlink set br0 up\naddr add {hub_address}/16 dev br0\n"
+                "link set lo up\nlink add br0 address {BRIDGE_MAC} type bridge\nlink set br0 up\naddr add {hub_address}/16 dev br0\n"
             );
             hub.configure(&lines)?;
             Ok(Network {
@@ -70,6 +72,17 @@ impl Network {
     /// Fails if the namespace cannot be entered.
     pub(super) fn enter(&self) -> io::Result<()> {
         sys::enter_network(&Path::new(NETNS_DIR).join(&self.hub.name))
+    }
+
+    /// Gives the hub an additional address, for the Service with this number.
+    ///
+    /// # Errors
+    /// Fails if the number is in use.
+    pub(super) fn add_service_address(&self, number: u8) -> Result<Ipv4Addr, String> {
+        let address = Ipv4Addr::new(10, 28, 255, number);
+        self.hub
+            .configure(&format!("addr add {address}/16 dev br0\n"))?;
+        Ok(address)
     }
 
     /// Adds a host.

@@ -1,29 +1,51 @@
-//! Restarts pods at new addresses under write load: one by one as in a rolling update, then all at once.
+//! Takes a release through installation, restarts and scaling under write load.
 
 use std::fmt;
+use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::dns::NameTable;
 use super::haproxy::HaProxy;
-use super::manifest::Manifest;
+use super::kubelet::{Kubelet, secret};
+use super::manifest::{Chart, Manifest, list, text};
 use super::network::Network;
+use super::services::Services;
 use super::stateful_set::StatefulSet;
 use super::writer::{Progress, Writer};
 use crate::process::wait_until;
 
-/// How long pods may need to be ready on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// How long one step may take on a busy machine, in addition to the waits for DNS.
+const TIMEOUT: Duration = Duration::from_secs(90);
+/// How long a preStop hook is watched while it must not return.
+const HOLD_TIME: Duration = Duration::from_secs(1);
 /// Each writer uses a key in a different slot range.
 const WRITERS: usize = 3;
 
 /// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// The Kubernetes manifest: `cluster`, or `group` for one primary and its replicas outside cluster mode.
-    pub manifest: String,
-    /// Each round is a rolling update followed by a full outage.
-    pub rounds: usize,
+    /// The values to install, in the syntax of `helm --set`. With TLS there are no writers.
+    pub values: String,
+    /// How long the DNS server caches a result. CoreDNS is usually configured with 30 s.
+    pub dns_ttl: Duration,
+    /// What happens after the installation.
+    pub steps: Vec<Step>,
+}
+
+/// An event in the life of a release.
+#[derive(Debug, Clone, Copy)]
+pub enum Step {
+    /// Replaces the pods one by one.
+    RollingUpdate,
+    /// Kills the first pod, and checks that the preStop hook of the last one waits for its return.
+    StopWhileDegraded,
+    /// Kills all pods, and starts them at new addresses.
+    Outage,
+    /// Runs `helm upgrade` with the installed values and these, which may change only the size.
+    Scale(&'static str),
+    /// Runs `helm rollback` to the installed values.
+    Rollback,
 }
 
 /// Statistics of a successful run.
@@ -63,56 +85,72 @@ impl fmt::Display for Report {
 /// # Panics
 /// If a prerequisite is missing and `CI` is set.
 pub fn run_plan(plan: &Plan, log: &(dyn Fn(&str) + Sync)) -> Result<Option<Report>, String> {
-    let (Some(manifest), Some(network)) = (Manifest::read(&plan.manifest), Network::if_permitted())
-    else {
+    let (Some(chart), Some(network)) = (Chart::if_installed(), Network::if_permitted()) else {
         return Ok(None);
     };
     // Enter the namespace on a separate thread, so that only it and its children are affected.
-    std::thread::scope(|scope| {
-        let scenario = scope.spawn(|| {
-            network.enter().map_err(|error| error.to_string())?;
-            let names =
-                NameTable::serve(Network::HUB_ADDRESS).map_err(|error| error.to_string())?;
-            let mut set = StatefulSet::new(&manifest, &network, names.clone());
-            let proxy = match plan.manifest.as_str() {
-                "group" => HaProxy::start(&network)?,
-                _ => None,
-            };
-            // Most writers connect to the pods directly, and one through HAProxy.
-            let mut name_tables = vec![&names; WRITERS];
-            name_tables.extend(proxy.as_ref().map(|proxy| &proxy.names));
-            let result = run_with_writers(&mut set, &name_tables, plan, log);
-            result.map_err(|reason| format!("{reason}\n{}", set.logs()))
-        });
-        let result = scenario.join();
-        result
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-            .map(Some)
-    })
+    let result = std::thread::scope(|scope| {
+        scope
+            .spawn(|| run_in_hub(&chart, &network, plan, log))
+            .join()
+    });
+    result
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        .map(Some)
 }
 
-fn run_with_writers(
-    set: &mut StatefulSet<'_>,
-    name_tables: &[&NameTable],
+fn run_in_hub(
+    chart: &Chart,
+    network: &Network,
     plan: &Plan,
-    log: &(dyn Fn(&str) + Sync),
+    log: &dyn Fn(&str),
 ) -> Result<Report, String> {
-    let password = set.password();
-    let numbered = name_tables.iter().enumerate();
+    network.enter().map_err(|error| error.to_string())?;
+    let names =
+        NameTable::serve(Network::HUB_ADDRESS, plan.dns_ttl).map_err(|error| error.to_string())?;
+    let manifest = chart.render(&plan.values);
+    let services = Services::start(network, &names, &manifest)?;
+    let proxy = HaProxy::start(network, &manifest)?;
+    let mut entries = Vec::new();
+    if !plan.values.contains("tls.existingSecret") {
+        entries.extend([services.address("almandine"); WRITERS]);
+        entries.extend(proxy.as_ref().map(|proxy| proxy.host.address));
+    }
+    let kubelet = Kubelet::new(network, TIMEOUT + 2 * plan.dns_ttl);
+    let set = StatefulSet::new(&kubelet, &names, &services);
+    let mut release = Release {
+        chart,
+        plan,
+        kubelet: &kubelet,
+        manifest,
+        set,
+    };
+    let result = with_writers(&entries, |progress| release.run(progress, log));
+    let report = result.map_err(|reason| format!("{reason}\n{}", release.set.logs()))?;
+    release.set.assert_no_warnings();
+    Ok(report)
+}
+
+/// Runs `scenario` with one writer for each address, and then verifies their writes.
+fn with_writers(
+    entries: &[Ipv4Addr],
+    scenario: impl FnOnce(&[Progress]) -> Result<Report, String>,
+) -> Result<Report, String> {
+    let password = secret("password");
+    let numbered = entries.iter().enumerate();
     let mut writers: Vec<Writer<'_>> = numbered
-        .map(|(part, names)| Writer::new(names, &password, part, name_tables.len()))
+        .map(|(part, entry)| Writer::new(*entry, &password, part, entries.len()))
         .collect();
-    let progress: Vec<Progress> = name_tables.iter().map(|_| Progress::default()).collect();
+    let progress: Vec<Progress> = entries.iter().map(|_| Progress::default()).collect();
     let stop = AtomicBool::new(false);
-    let report = std::thread::scope(|scope| {
+    let mut report = std::thread::scope(|scope| {
         for (writer, progress) in writers.iter_mut().zip(&progress) {
             let stop = &stop;
             scope.spawn(move || writer.write(stop, progress));
         }
         let _writers = StopOnDrop(&stop);
-        replace_all(set, &progress, plan, log)
-    });
-    let mut report = report?;
+        scenario(&progress)
+    })?;
     for writer in &mut writers {
         report.acknowledged += writer.check()?;
     }
@@ -128,61 +166,106 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
-fn replace_all(
-    set: &mut StatefulSet<'_>,
-    progress: &[Progress],
-    plan: &Plan,
-    log: &(dyn Fn(&str) + Sync),
-) -> Result<Report, String> {
-    let mut report = Report::default();
-    let all = 0..set.count();
-    let started = Instant::now();
-    all.clone().try_for_each(|number| set.start(number))?;
-    wait_until_ready(set, all.clone())?;
-    longest_gap(progress)?;
-    report.startup = started.elapsed();
-    log(&format!(
-        "{} pods are ready after {:.1?}",
-        set.count(),
-        report.startup
-    ));
-    for _ in 0..plan.rounds {
-        // Kubernetes updates pods in reverse order.
-        for number in all.clone().rev() {
-            set.stop(number)?;
-            set.start(number)?;
-            wait_until_ready(set, number..number + 1)?;
-            let gap = longest_gap(progress)?;
-            log(&format!(
-                "pod {number} is replaced; longest time without a write {gap:.2?}"
-            ));
-            report.longest_gap = report.longest_gap.max(gap);
-        }
-        wait_until_ready(set, all.clone())?;
-        set.kill_all()?;
-        all.clone().try_for_each(|number| set.start(number))?;
-        wait_until_ready(set, all.clone())?;
-        let gap = longest_gap(progress)?;
-        log(&format!(
-            "all pods are replaced; longest time without a write {gap:.2?}"
-        ));
-        report.longest_outage = report.longest_outage.max(gap);
-    }
-    Ok(report)
+/// Does the work of Helm and of the StatefulSet controller.
+struct Release<'a> {
+    chart: &'a Chart,
+    plan: &'a Plan,
+    kubelet: &'a Kubelet<'a>,
+    manifest: Manifest,
+    set: StatefulSet<'a>,
 }
 
-fn wait_until_ready(set: &StatefulSet<'_>, numbers: std::ops::Range<usize>) -> Result<(), String> {
-    for number in numbers {
-        if !wait_until(TIMEOUT, || set.passes_probe(number, "readinessProbe")) {
-            return Err(format!("pod {number} does not become ready"));
-        }
-        if !set.passes_probe(number, "livenessProbe") {
-            return Err(format!(
-                "pod {number} is ready but fails its liveness probe"
+impl Release<'_> {
+    fn run(&mut self, progress: &[Progress], log: &dyn Fn(&str)) -> Result<Report, String> {
+        let started = Instant::now();
+        self.deploy("install")?;
+        longest_gap(progress)?;
+        let mut report = Report {
+            startup: started.elapsed(),
+            ..Report::default()
+        };
+        for &step in &self.plan.steps {
+            let started = Instant::now();
+            self.take(step)
+                .map_err(|reason| format!("{step:?}: {reason}"))?;
+            self.set.wait_until_ready(self.set.ordinals())?;
+            let (gap, time) = (longest_gap(progress)?, started.elapsed());
+            log(&format!(
+                "{step:?} took {time:.1?}; longest write gap {gap:.2?}"
             ));
+            match step {
+                Step::RollingUpdate => report.longest_gap = report.longest_gap.max(gap),
+                Step::Outage => report.longest_outage = report.longest_outage.max(gap),
+                Step::StopWhileDegraded | Step::Scale(_) | Step::Rollback => {}
+            }
+        }
+        Ok(report)
+    }
+
+    fn take(&mut self, step: Step) -> Result<(), String> {
+        let all = self.set.ordinals();
+        match step {
+            Step::RollingUpdate => all.rev().try_for_each(|ordinal| {
+                self.set.delete(ordinal..ordinal + 1)?;
+                self.set.start(&self.manifest, ordinal)?;
+                self.set.wait_until_ready(ordinal..ordinal + 1)
+            }),
+            Step::StopWhileDegraded => {
+                self.set.stop(0..1, libc::SIGKILL)?;
+                let mut hook = self
+                    .set
+                    .pre_stop(all.end - 1)?
+                    .ok_or("there is no preStop hook")?;
+                if hook.wait(HOLD_TIME).is_some() {
+                    return Err("preStop returned while a pod was down".to_owned());
+                }
+                self.set.start(&self.manifest, 0)?;
+                hook.succeed(self.kubelet.timeout).map(drop)
+            }
+            Step::Outage => {
+                self.set.stop(all, libc::SIGKILL)?;
+                self.set.apply(&self.manifest)
+            }
+            Step::Scale(values) => {
+                self.resize("upgrade", &format!("{},{values}", self.plan.values))
+            }
+            Step::Rollback => self.resize("rollback", &self.plan.values),
         }
     }
-    Ok(())
+
+    fn run_hooks(&self, event: &str) -> Result<(), String> {
+        let back_off = || self.set.wait_until_ready(self.set.ordinals());
+        self.kubelet.run_hooks(&self.manifest, event, back_off)
+    }
+
+    fn deploy(&mut self, operation: &str) -> Result<(), String> {
+        self.run_hooks(&format!("pre-{operation}"))?;
+        self.set.apply(&self.manifest)?;
+        self.run_hooks(&format!("post-{operation}"))?;
+        self.set.wait_until_ready(self.set.ordinals())
+    }
+
+    /// Deploys `values`, and checks that the members and their roles match them.
+    fn resize(&mut self, operation: &str, values: &str) -> Result<(), String> {
+        self.manifest = self.chart.render(values);
+        self.deploy(operation)?;
+        let pods = self.set.ordinals().len();
+        let (shards, replicas) = match self.manifest.named("ConfigMap", "almandine-layout") {
+            Some(layout) => {
+                let number = |pointer| text(layout, pointer).parse::<usize>().expect("a number");
+                (number("/data/shards"), number("/data/replicas"))
+            }
+            None => (1, pods - 1),
+        };
+        let status = self.set.status()?;
+        let nodes = list(&status, "/nodes");
+        let count = |role: &str| nodes.iter().filter(|node| node["role"] == role).count();
+        match (nodes.len(), count("primary"), count("replica")) == (pods, shards, shards * replicas)
+        {
+            true => Ok(()),
+            false => Err(format!("the members do not match the values: {status}")),
+        }
+    }
 }
 
 /// Waits until every writer makes progress, then returns the longest write gap since the previous call.

@@ -1,28 +1,24 @@
-//! A StatefulSet: its pods are started as kubelet would start them.
+//! The pods of a StatefulSet, with their volumes, DNS names and Service endpoints.
 
-use std::collections::BTreeMap;
-use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::process::{Child, ExitStatus};
-use std::time::Duration;
+use std::ops::Range;
 
 use serde_json::Value;
 
-use super::dns::NameTable;
-use super::manifest::{Image, Manifest, bytes, list, text};
-use super::network::{Host, Network};
-use crate::process::probe_passes;
-use crate::process::{Directory, assert_no_warnings, build, spawn, unexpected_warnings, wait_for};
-use crate::sys;
+use super::dns::{DOMAIN, NameTable};
+use super::kubelet::{Kubelet, Pod, Process, probe_until, read_log};
+use super::manifest::{Manifest, text, texts};
+use super::services::Services;
+use crate::process::{Directory, assert_no_warnings, unexpected_warnings};
 
-/// The DNS suffix of the `default` namespace.
-const NAMESPACE: &str = "default.svc.cluster.local";
 /// Warnings that are normal while peers stop and restart. A former primary "quarantines" data that its successor lacks
 /// by saving it to a file.
-const EXPECTED_WARNINGS: [&str; 10] = [
+const EXPECTED_WARNINGS: [&str; 12] = [
     "Connection with master lost",
     "Connection with replica lost",
     "Slow disk",
+    // Also logged for a connection that closes before its first byte.
+    "it does not use TLS",
+    "Cannot reach a seed",
     "Cannot resolve a cluster seed",
     "The AOF ends with an incomplete command",
     "Quarantined writes",
@@ -31,262 +27,183 @@ const EXPECTED_WARNINGS: [&str; 10] = [
     "No quorum of the voters is reachable",
     "the shard is left without a primary",
 ];
-/// The Kubernetes default for `timeoutSeconds`.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct StatefulSet<'a> {
-    network: &'a Network,
-    names: NameTable,
-    image: Image,
-    spec: Value,
-    domain: String,
-    pods: Vec<Pod>,
+    kubelet: &'a Kubelet<'a>,
+    names: &'a NameTable,
+    services: &'a Services,
+    /// By ordinal. A member that was scaled away keeps its volume.
+    members: Vec<Member>,
 }
 
-struct Pod {
+struct Member {
+    /// `None` while the pod is stopped.
+    server: Option<Process>,
+    /// Outlives the server, so that its final packets are still delivered.
+    pod: Pod,
     name: String,
-    /// The pod's persistent volume.
-    dir: Directory,
-    instance: Option<Instance>,
-    /// Kept so that a stopped process's final packets are still delivered.
-    previous_host: Option<Host>,
-}
-
-struct Instance {
-    process: Child,
-    host: Host,
+    dns_name: String,
+    volume: Directory,
 }
 
 impl<'a> StatefulSet<'a> {
-    /// Creates the set from a manifest without starting any pod.
     pub(super) fn new(
-        manifest: &Manifest,
-        network: &'a Network,
-        names: NameTable,
-    ) -> StatefulSet<'a> {
-        let set = manifest.one("StatefulSet");
-        let count = set.pointer("/spec/replicas").and_then(Value::as_u64);
-        let image = Image::read();
-        let volume = text(
-            set,
-            "/spec/template/spec/containers/0/volumeMounts/0/mountPath",
-        );
-        assert_eq!(
-            volume, image.workdir,
-            "the volume must be mounted at the working directory"
-        );
-        let pod = |number| Pod {
-            name: format!("{}-{number}", text(set, "/metadata/name")),
-            dir: Directory::new(),
-            instance: None,
-            previous_host: None,
-        };
+        kubelet: &'a Kubelet<'a>,
+        names: &'a NameTable,
+        services: &'a Services,
+    ) -> Self {
         StatefulSet {
-            network,
+            kubelet,
             names,
-            image,
-            domain: format!("{}.{NAMESPACE}", text(set, "/spec/serviceName")),
-            pods: (0..count.expect("spec.replicas is set")).map(pod).collect(),
-            spec: set["spec"]["template"]["spec"].clone(),
+            services,
+            members: Vec::new(),
         }
     }
 
-    pub(super) fn count(&self) -> usize {
-        self.pods.len()
-    }
-
-    fn container(&self) -> &Value {
-        &self.spec["containers"][0]
-    }
-
-    /// Returns the test value for a key of the manifest's Secret.
-    fn secret(key: &str) -> String {
-        format!("{key}-of-a-test")
-    }
-
-    /// Returns the client password.
-    pub(super) fn password(&self) -> String {
-        let env = self.env("", Ipv4Addr::UNSPECIFIED);
-        env.get("ALMANDINE_REQUIREPASS")
-            .expect("manifest sets ALMANDINE_REQUIREPASS")
-            .clone()
-    }
-
-    fn env(&self, pod: &str, address: Ipv4Addr) -> BTreeMap<String, String> {
-        let mut env = self.image.env.clone();
-        for variable in list(self.container(), "/env") {
-            let value = match (variable.get("value"), &variable["valueFrom"]) {
-                (Some(value), _) => value.as_str().expect("env value is a string").to_owned(),
-                (None, from) if from.get("secretKeyRef").is_some() => {
-                    StatefulSet::secret(text(from, "/secretKeyRef/key"))
-                }
-                (None, from) if from.get("resourceFieldRef").is_some() => {
-                    let resource = text(from, "/resourceFieldRef/resource").replace('.', "/");
-                    bytes(text(
-                        &self.container()["resources"],
-                        &format!("/{resource}"),
-                    ))
-                    .to_string()
-                }
-                (None, from) => match text(from, "/fieldRef/fieldPath") {
-                    "metadata.name" => pod.to_owned(),
-                    "status.podIP" => address.to_string(),
-                    other => panic!("unsupported fieldPath {other}"),
-                },
-            };
-            env.insert(text(variable, "/name").to_owned(), value);
-        }
-        env
-    }
-
-    /// Starts a pod at a new address.
-    ///
-    /// # Errors
-    /// Fails if it does not start.
-    pub(super) fn start(&mut self, number: usize) -> Result<(), String> {
-        let host = self.network.add()?;
-        let pod = &self.pods[number];
-        let container = self.container();
-        assert!(
-            container.get("command").is_none(),
-            "the manifest must not override the image's entrypoint"
-        );
-        let args = list(container, "/args")
+    /// Returns the ordinals up to that of the last running pod.
+    pub(super) fn ordinals(&self) -> Range<usize> {
+        let last = self
+            .members
             .iter()
-            .map(|arg| arg.as_str().expect("container argument is a string"));
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(pod.dir.path("log"));
-        let log = log.map_err(|error| error.to_string())?;
-        let stderr = log.try_clone().map_err(|error| error.to_string())?;
-        let mut command = host.command(build::almandine());
-        command
-            .args(&self.image.entrypoint[1..])
-            .args(args)
-            .envs(self.env(&pod.name, host.address))
-            .current_dir(pod.dir.path(""))
-            .stdout(log)
-            .stderr(stderr);
-        self.names
-            .set(&format!("{}.{}", pod.name, self.domain), host.address);
-        let process = spawn(command, None).map_err(|error| format!("{}: {error}", pod.name))?;
-        let pod = &mut self.pods[number];
-        pod.instance = Some(Instance { process, host });
-        pod.previous_host = None;
+            .rposition(|member| member.server.is_some());
+        0..last.map_or(0, |last| last + 1)
+    }
+
+    /// Starts or deletes pods, all at once, until the set has the size in `manifest`.
+    pub(super) fn apply(&mut self, manifest: &Manifest) -> Result<(), String> {
+        let wanted = manifest.one("StatefulSet")["spec"]["replicas"].as_u64();
+        let (wanted, running) = (
+            wanted.expect("spec.replicas is set") as usize,
+            self.ordinals().end,
+        );
+        self.delete(wanted..running.max(wanted))?;
+        (running..wanted).try_for_each(|ordinal| self.start(manifest, ordinal))
+    }
+
+    /// Starts a pod at a new address, and waits for its startup probe. That must pass without any peer.
+    pub(super) fn start(&mut self, manifest: &Manifest, ordinal: usize) -> Result<(), String> {
+        let set = manifest.one("StatefulSet");
+        let pod = self.kubelet.create_pod(manifest, set, ordinal)?;
+        assert_eq!(
+            text(pod.container(), "/volumeMounts/0/mountPath"),
+            self.kubelet.image.workdir
+        );
+        if let Some(member) = self.members.get_mut(ordinal) {
+            member.pod = pod;
+        } else {
+            let name = format!("{}-{ordinal}", text(set, "/metadata/name"));
+            let dns_name = format!("{name}.{}.{DOMAIN}", text(set, "/spec/serviceName"));
+            self.members.push(Member {
+                server: None,
+                pod,
+                name,
+                dns_name,
+                volume: Directory::new(),
+            });
+        }
+        let member = &mut self.members[ordinal];
+        self.names.set(&member.dns_name, member.pod.address());
+        member.server = Some(self.kubelet.start(
+            &member.pod,
+            member.pod.container(),
+            &member.volume,
+        )?);
+        let mut labels = set["spec"]["template"]["metadata"]["labels"].clone();
+        labels["statefulset.kubernetes.io/pod-name"] = member.name.as_str().into();
+        self.services.add_endpoint(&member.pod, labels);
+        self.wait_for_probe(ordinal, "startupProbe")
+    }
+
+    /// Starts the preStop hook of a pod, if it has one.
+    pub(super) fn pre_stop(&self, ordinal: usize) -> Result<Option<Process>, String> {
+        let pod = &self.members[ordinal].pod;
+        let command = texts(pod.container(), "/lifecycle/preStop/exec/command");
+        (!command.is_empty())
+            .then(|| self.kubelet.exec(pod, &command))
+            .transpose()
+    }
+
+    /// Returns the output of `almandine status --json` in the first pod, once the deployment is healthy.
+    pub(super) fn status(&self) -> Result<Value, String> {
+        let command = [
+            &self.kubelet.image.entrypoint[0],
+            "status",
+            "--json",
+            "--wait=60",
+        ];
+        let output = self
+            .kubelet
+            .exec(&self.members[0].pod, &command)?
+            .succeed(self.kubelet.timeout)?;
+        serde_json::from_str(&output).map_err(|error| format!("{error}: {output}"))
+    }
+
+    /// Deletes pods together: runs their preStop hooks, and then sends SIGTERM. Both must end in success.
+    pub(super) fn delete(&mut self, ordinals: Range<usize>) -> Result<(), String> {
+        for ordinal in ordinals.clone() {
+            if let Some(hook) = self.pre_stop(ordinal)? {
+                hook.succeed(self.kubelet.timeout)?;
+            }
+        }
+        self.stop(ordinals, libc::SIGTERM)
+    }
+
+    /// Sends `signal` to the servers of these pods, and waits until they have exited.
+    pub(super) fn stop(&mut self, ordinals: Range<usize>, signal: i32) -> Result<(), String> {
+        let mut stopping = Vec::new();
+        for member in self
+            .members
+            .iter_mut()
+            .take(ordinals.end)
+            .skip(ordinals.start)
+        {
+            let server = member
+                .server
+                .take()
+                .ok_or(format!("{} is not running", member.name))?;
+            server.signal(signal)?;
+            stopping.push((member, server));
+        }
+        for (member, server) in stopping {
+            if signal != libc::SIGKILL {
+                server.succeed(self.kubelet.timeout)?;
+            }
+            self.names.remove(&member.dns_name);
+            self.services.remove_endpoint(&member.pod);
+        }
         Ok(())
     }
 
-    /// Stops a pod as Kubernetes does, with SIGTERM and the manifest's grace period.
-    ///
-    /// # Errors
-    /// Fails unless it exits successfully in time.
-    pub(super) fn stop(&mut self, number: usize) -> Result<(), String> {
-        let grace = self.spec["terminationGracePeriodSeconds"].as_u64();
-        let grace = Duration::from_secs(grace.expect("terminationGracePeriodSeconds is set"));
-        let status = self.terminate(number, libc::SIGTERM, grace)?;
-        match status.success() {
+    pub(super) fn wait_until_ready(&self, ordinals: Range<usize>) -> Result<(), String> {
+        for ordinal in ordinals {
+            self.wait_for_probe(ordinal, "readinessProbe")?;
+            self.wait_for_probe(ordinal, "livenessProbe")?;
+        }
+        Ok(())
+    }
+
+    fn wait_for_probe(&self, ordinal: usize, name: &str) -> Result<(), String> {
+        let probe = self.members[ordinal].pod.probe(name);
+        match probe_until(self.kubelet.timeout, || probe.passes()) {
             true => Ok(()),
-            false => Err(format!("{}: {status}", self.pods[number].name)),
+            false => Err(format!("pod {ordinal} fails its {name}")),
         }
-    }
-
-    /// Kills all pods at once with SIGKILL.
-    ///
-    /// # Errors
-    /// Fails if a pod is not running.
-    pub(super) fn kill_all(&mut self) -> Result<(), String> {
-        for pod in &self.pods {
-            let instance = pod
-                .instance
-                .as_ref()
-                .ok_or(format!("{} is not running", pod.name))?;
-            sys::signal(instance.process.id(), libc::SIGKILL).map_err(|error| error.to_string())?;
-        }
-        let mut all = 0..self.count();
-        all.try_for_each(|number| {
-            self.terminate(number, libc::SIGKILL, PROBE_TIMEOUT * 10)
-                .map(drop)
-        })
-    }
-
-    fn terminate(
-        &mut self,
-        number: usize,
-        signal: i32,
-        grace: Duration,
-    ) -> Result<ExitStatus, String> {
-        let pod = &mut self.pods[number];
-        let mut instance = pod
-            .instance
-            .take()
-            .ok_or(format!("{} is not running", pod.name))?;
-        // If it has already exited, the status shows that.
-        let _ = sys::signal(instance.process.id(), signal);
-        let status = wait_for(grace, || instance.process.try_wait().ok().flatten());
-        self.names.remove(&format!("{}.{}", pod.name, self.domain));
-        if status.is_none() {
-            let _ = instance.process.kill();
-            let _ = instance.process.wait();
-        }
-        pod.previous_host = Some(instance.host);
-        status.ok_or(format!("{} did not exit within {grace:?}", pod.name))
-    }
-
-    /// Returns whether a pod passes one of the manifest's probes, such as `readinessProbe`.
-    pub(super) fn passes_probe(&self, number: usize, probe: &str) -> bool {
-        let (container, probe) = (self.container(), &self.container()[probe]);
-        let port = text(probe, "/httpGet/port");
-        let mut ports = list(container, "/ports").iter();
-        let port = ports
-            .find(|known| known["name"] == port)
-            .and_then(|port| port["containerPort"].as_u64());
-        let port = port
-            .and_then(|port| u16::try_from(port).ok())
-            .expect("probe refers to a named container port");
-        let timeout = probe["timeoutSeconds"]
-            .as_u64()
-            .map_or(PROBE_TIMEOUT, Duration::from_secs);
-        let instance = self.pods[number].instance.as_ref();
-        let address = instance.map(|instance| SocketAddr::from((instance.host.address, port)));
-        address.is_some_and(|address| probe_passes(address, text(probe, "/httpGet/path"), timeout))
     }
 
     /// Returns the logs of all pods, for failure messages.
     pub(super) fn logs(&self) -> String {
-        let log = |pod: &Pod| format!("--- {}:\n{}", pod.name, pod.log());
-        self.pods.iter().map(log).collect()
-    }
-}
-
-impl Pod {
-    fn log(&self) -> String {
-        let contents = std::fs::read(self.dir.path("log")).unwrap_or_default();
-        String::from_utf8_lossy(&contents).into_owned()
+        let log = |member: &Member| format!("--- {}:\n{}", member.name, read_log(&member.volume));
+        self.members.iter().map(log).collect()
     }
 
-    fn unexpected_warnings(&self) -> Vec<String> {
-        let found = unexpected_warnings(&self.log(), &EXPECTED_WARNINGS).into_iter();
-        found.map(|line| format!("{}: {line}", self.name)).collect()
-    }
-}
-
-impl Drop for StatefulSet<'_> {
-    fn drop(&mut self) {
-        for pod in &mut self.pods {
-            if let Some(instance) = &mut pod.instance {
-                let _ = instance.process.kill();
-                let _ = instance.process.wait();
-            }
+    /// # Panics
+    /// If a pod has logged an unexpected warning.
+    pub(super) fn assert_no_warnings(&self) {
+        let logs = self.logs();
+        let warnings = unexpected_warnings(&logs, &EXPECTED_WARNINGS);
+        if !warnings.is_empty() {
+            eprintln!("{logs}");
         }
-        let unexpected_warnings: Vec<String> = self
-            .pods
-            .iter()
-            .flat_map(Pod::unexpected_warnings)
-            .collect();
-        if !unexpected_warnings.is_empty() {
-            eprintln!("{}", self.logs());
-        }
-        assert_no_warnings(&unexpected_warnings, "the pod logs");
+        assert_no_warnings(&warnings, "the pod logs");
     }
 }

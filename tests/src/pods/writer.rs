@@ -2,19 +2,18 @@
 //!
 //! UNCERTAIN is the error for a write that was executed but may be lost.
 
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use almandine_cluster::slot::Slot;
 
-use super::dns::NameTable;
 use crate::process::wait_until;
 use crate::resp::{Client, Value};
 
 const PORT: u16 = 6379;
-/// Delay between writes, because nine nodes share the host's CPUs.
-const PAUSE: Duration = Duration::from_millis(5);
+/// Delay between writes, because many nodes share the host's CPUs.
+const PAUSE: Duration = Duration::from_millis(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer than a failover can delay a write.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,10 +27,11 @@ pub(super) struct Progress {
 }
 
 pub(super) struct Writer<'a> {
-    names: &'a NameTable,
+    /// A Service or a proxy.
+    entry: SocketAddr,
     password: &'a str,
     key: String,
-    target: Option<SocketAddr>,
+    target: SocketAddr,
     client: Option<Client>,
     /// For each number, the node that acknowledged it and when; `None` if the outcome is unknown.
     acks: Vec<Option<(SocketAddr, SystemTime)>>,
@@ -39,21 +39,17 @@ pub(super) struct Writer<'a> {
 
 impl<'a> Writer<'a> {
     /// Creates a writer whose key hashes to range `part` of `parts` equal slot ranges.
-    pub(super) fn new(
-        names: &'a NameTable,
-        password: &'a str,
-        part: usize,
-        parts: usize,
-    ) -> Writer<'a> {
+    pub(super) fn new(entry: Ipv4Addr, password: &'a str, part: usize, parts: usize) -> Writer<'a> {
         let slots = Slot::all().count();
         let keys = (0..).map(|number| format!("list:{number}"));
         let mut fitting =
             keys.filter(|key| Slot::of(key.as_bytes()).index() * parts / slots == part);
+        let entry = SocketAddr::from((entry, PORT));
         Writer {
-            names,
+            entry,
             password,
             key: fitting.next().expect("every slot range has a key"),
-            target: None,
+            target: entry,
             client: None,
             acks: Vec::new(),
         }
@@ -69,8 +65,7 @@ impl<'a> Writer<'a> {
                 // Not executed, so the number can be reused.
                 Some(Value::Error(reason)) if !reason.starts_with(b"UNCERTAIN ") => {}
                 Some(Value::Integer(_)) => {
-                    self.acks
-                        .push(self.target.map(|target| (target, SystemTime::now())));
+                    self.acks.push(Some((self.target, SystemTime::now())));
                     let gap = u64::try_from(last.elapsed().as_millis()).unwrap_or(u64::MAX);
                     last = Instant::now();
                     progress.gap_ms.fetch_max(gap, Ordering::SeqCst);
@@ -158,27 +153,21 @@ impl<'a> Writer<'a> {
         if let Some(client) = self.client.take() {
             return Some(client);
         }
-        let target = self.target?;
+        let target = self.target;
         // A removed host drops packets silently, and a long timeout would delay finding the primary.
-        TcpStream::connect_timeout(&target, CONNECT_TIMEOUT).ok()?;
+        if target != self.entry {
+            TcpStream::connect_timeout(&target, CONNECT_TIMEOUT).ok()?;
+        }
         let mut client = Client::connect(target).ok()?;
         client.timeout(REPLY_TIMEOUT);
         let reply = client.call(&["AUTH", self.password]).ok()?;
         (!reply.is_error()).then_some(client)
     }
 
-    /// Sends later requests to `redirect`, or else to the next pod in DNS.
+    /// Sends later requests to `redirect`, or else to the entry address.
     fn switch_target(&mut self, redirect: Option<SocketAddr>) {
         self.client = None;
-        let known = self.names.addresses().into_iter();
-        let addresses: Vec<SocketAddr> = known
-            .map(|ip| SocketAddr::new(IpAddr::V4(ip), PORT))
-            .collect();
-        let current = addresses
-            .iter()
-            .position(|address| Some(*address) == self.target);
-        let next = current.map_or(0, |current| current + 1);
-        self.target = redirect.or_else(|| addresses.get(next).or(addresses.first()).copied());
+        self.target = redirect.unwrap_or(self.entry);
     }
 }
 

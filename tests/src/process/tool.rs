@@ -1,8 +1,9 @@
 //! Runs third-party programs.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -163,6 +164,29 @@ impl Tool {
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         spawn(command, None).unwrap_or_else(|error| panic!("{self:?} does not start: {error}"))
+    }
+
+    /// Starts the program and appends its output to `log`. Dropping the result kills it.
+    ///
+    /// # Panics
+    /// If it does not start.
+    pub fn start_with_log(&self, log: &Path) -> BackgroundProcess {
+        let log = || {
+            File::options()
+                .create(true)
+                .append(true)
+                .open(log)
+                .expect("open the log")
+        };
+        let mut command = Command::new(&self.program);
+        command
+            .args(&self.args)
+            .stdin(Stdio::null())
+            .stdout(log())
+            .stderr(log());
+        BackgroundProcess(
+            spawn(command, None).unwrap_or_else(|error| panic!("{self:?} does not start: {error}")),
+        )
     }
 
     /// Starts the program and passes each line of its stdout to `on_line`. Dropping the result kills it.

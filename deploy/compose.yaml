@@ -1,0 +1,78 @@
+# A replication group of three nodes on one host. HAProxy publishes the primary at 127.0.0.1:6379.
+# See docs/containers.md.
+name: almandine
+
+x-node: &node
+  build: {context: .., dockerfile: deploy/Containerfile}
+  environment:
+    ALMANDINE_REPLICATION_GROUP: mymaster
+    ALMANDINE_CLUSTER_SEEDS: node-1:6379 node-2:6379 node-3:6379
+    ALMANDINE_APPENDONLY: "yes"
+    ALMANDINE_SAVE: ""
+    ALMANDINE_ACK_MODE: durable
+    ALMANDINE_MIN_INSYNC: "2"
+    ALMANDINE_SENTINEL_PORT: "26379"
+    ALMANDINE_HTTP_PORT: "9121"
+    ALMANDINE_HTTP_BIND: "*"
+    ALMANDINE_CLUSTER_SECRET: ${CLUSTER_SECRET:?set it in deploy/.env}
+    ALMANDINE_REQUIREPASS: ${PASSWORD:?set it in deploy/.env}
+    ALMANDINE_MASTERAUTH: ${PASSWORD}
+    REDISCLI_AUTH: ${PASSWORD}
+  # Passes while the whole group is healthy, so `up --wait` returns when it accepts writes.
+  healthcheck:
+    test: [CMD, /usr/local/bin/almandine, status]
+    interval: 5s
+    start_period: 5m
+  read_only: true
+  cap_drop: [ALL]
+  restart: unless-stopped
+  stop_grace_period: 1m
+
+services:
+  node-1:
+    <<: *node
+    volumes: ["node-1:/data"]
+    ports: ["127.0.0.1:9121:9121"]
+  node-2:
+    <<: *node
+    volumes: ["node-2:/data"]
+  node-3:
+    <<: *node
+    volumes: ["node-3:/data"]
+  primary:
+    image: docker.io/library/haproxy:lts
+    configs:
+      - {source: haproxy, target: /usr/local/etc/haproxy/haproxy.cfg}
+    ports: ["127.0.0.1:6379:6379"]
+    depends_on: [node-1, node-2, node-3]
+    cap_drop: [ALL]
+    restart: unless-stopped
+
+volumes:
+  node-1:
+  node-2:
+  node-3:
+
+configs:
+  haproxy:
+    content: |
+      global
+        maxconn 4000
+      defaults
+        mode tcp
+        timeout connect 1s
+        timeout check 1s
+        timeout client 1h
+        timeout server 1h
+      # The container engine's DNS server does not cache the addresses of containers.
+      resolvers containers
+        parse-resolv-conf
+        timeout resolve 500ms
+      listen primary
+        bind :6379
+        option httpchk GET /primary
+        default-server check port 9121 inter 250ms fall 1 rise 1 on-marked-down shutdown-sessions
+        default-server resolvers containers resolve-prefer ipv4 init-addr none
+        server node-1 node-1:6379
+        server node-2 node-2:6379
+        server node-3 node-3:6379

@@ -1,0 +1,90 @@
+{{- define "almandine.name" -}}
+{{- $release := .Release.Name -}}
+{{- .Values.fullnameOverride | default (contains "almandine" $release | ternary $release (print $release "-almandine")) -}}
+{{- end -}}
+
+{{/* The name and label of an object. Takes the root context and the suffix of the name. */}}
+{{- define "almandine.metadata" -}}
+{{- $name := include "almandine.name" (first .) -}}
+name: {{ $name }}{{ last . }}
+labels: {app.kubernetes.io/name: {{ $name }}}
+{{- end -}}
+
+{{- define "almandine.secretName" -}}
+{{- .Values.auth.existingSecret | default (include "almandine.name" .) | quote -}}
+{{- end -}}
+
+{{- define "almandine.podCount" -}}
+{{- if eq .Values.mode "cluster" -}}
+{{- with .Values.cluster }}{{ add (mul .shards (add1 .replicas)) .spares }}{{ end -}}
+{{- else if eq .Values.mode "group" -}}
+{{- add1 .Values.group.replicas -}}
+{{- else -}}
+1
+{{- end -}}
+{{- end -}}
+
+{{/* The addresses of the first pods, as list items. Takes the root context and their number. */}}
+{{- define "almandine.addresses" -}}
+{{- $name := include "almandine.name" (first .) -}}
+{{- $addresses := list -}}
+{{- range until (int (last .)) -}}
+{{- $addresses = append $addresses (printf "%s-%d.%s-nodes:6379" $name . $name) -}}
+{{- end -}}
+{{- toYaml $addresses -}}
+{{- end -}}
+
+{{- define "almandine.password" -}}
+valueFrom: {secretKeyRef: {name: {{ include "almandine.secretName" . }}, key: {{ quote .Values.auth.passwordKey }}}}
+{{- end -}}
+
+{{/* The TLS flags of a subcommand, as list items. */}}
+{{- define "almandine.clientTls" -}}
+- --cacert=/tls/ca.crt
+- --cert=/tls/tls.crt
+- --key=/tls/tls.key
+{{- end -}}
+
+{{- define "almandine.image" -}}
+image: {{ print .Values.image.repository ":" .Values.image.tag | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- end -}}
+
+{{- define "almandine.containerSecurity" -}}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end -}}
+
+{{/* The fields that all pods share. */}}
+{{- define "almandine.podDefaults" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- range $field, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+{{- if $value }}
+{{ toYaml (dict $field $value) }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* Converts a map of parameters to flags, as list items. */}}
+{{- define "almandine.flags" -}}
+{{- $flags := list -}}
+{{- range $name, $value := . -}}
+  {{- $flags = append $flags (print "--" $name) -}}
+  {{- range kindIs "slice" $value | ternary $value (list $value) -}}
+    {{- if kindIs "bool" . -}}
+      {{- $flags = append $flags (ternary "yes" "no" .) -}}
+    {{- else if kindIs "string" . -}}
+      {{- /* Kubernetes expands $(NAME) and $$ in arguments. */ -}}
+      {{- $flags = append $flags (replace "$" "$$" .) -}}
+    {{- else -}}
+      {{- /* toString would print a million as 1e+06. */ -}}
+      {{- $flags = append $flags (toJson .) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- toYaml $flags -}}
+{{- end -}}

@@ -1,0 +1,158 @@
+{{/* The server's parameters, before `config` is applied. */}}
+{{- define "almandine.parameters" -}}
+appendonly: true
+# The AOF holds all data, so RDB snapshots are disabled, including the one at shutdown.
+save: ""
+http-port: 9121
+http-bind: "*"
+{{- if ne .Values.mode "standalone" }}
+ack-mode: durable
+# The first three pods exist at every size.
+cluster-seeds: {{- include "almandine.addresses" (list . 3) | nindent 2 }}
+{{- end }}
+{{- if eq .Values.mode "group" }}
+replication-group: {{ quote .Values.group.name }}
+min-insync: 2
+sentinel-port: 26379
+{{- else if eq .Values.mode "cluster" }}
+cluster-enabled: true
+{{- end }}
+{{- if .Values.tls.existingSecret }}
+port: 0
+tls-port: 6379
+tls-cert-file: /tls/tls.crt
+tls-key-file: /tls/tls.key
+tls-ca-cert-file: /tls/ca.crt
+tls-auth-clients: {{ .Values.tls.requireClientCertificates | ternary "yes" "optional" | quote }}
+tls-auto-reload-interval: 60
+tls-replication: true
+tls-cluster: true
+{{- if eq .Values.mode "group" }}
+sentinel-tls-only: true
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* The template of the server pods. It does not depend on their number, so scaling restarts none of them. */}}
+{{- define "almandine.pod" -}}
+{{- $name := include "almandine.name" . -}}
+{{- $hasPeers := ne .Values.mode "standalone" -}}
+{{- $parameters := include "almandine.parameters" . | fromYaml -}}
+{{- range $key, $value := .Values.config }}{{ $_ := set $parameters $key $value }}{{ end -}}
+metadata:
+  labels: {{- merge (dict "app.kubernetes.io/name" $name) .Values.podLabels | toYaml | nindent 4 }}
+  {{- with .Values.podAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  {{- include "almandine.podDefaults" . | nindent 2 }}
+  # Leaves a minute after SIGTERM for the switchover and the final fsync.
+  terminationGracePeriodSeconds: {{ add 60 (ternary .Values.stopWaitSeconds 0 $hasPeers) }}
+  affinity:
+    {{- with .Values.affinity }}
+    {{- toYaml . | nindent 4 }}
+    {{- else }}
+    podAntiAffinity:
+      preferredDuringSchedulingIgnoredDuringExecution:
+        - weight: 100
+          podAffinityTerm:
+            topologyKey: kubernetes.io/hostname
+            labelSelector:
+              matchLabels: {app.kubernetes.io/name: {{ $name }}}
+    {{- end }}
+  {{- if ne .Values.failureDomain "none" }}
+  topologySpreadConstraints:
+    - topologyKey: {{ eq .Values.failureDomain "zone" | ternary "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
+      maxSkew: 1
+      whenUnsatisfiable: DoNotSchedule
+      nodeTaintsPolicy: Honor
+      labelSelector:
+        matchLabels: {app.kubernetes.io/name: {{ $name }}}
+  {{- end }}
+  containers:
+    - name: almandine
+      {{- include "almandine.image" . | nindent 6 }}
+      args: {{- include "almandine.flags" $parameters | nindent 8 }}
+      env:
+        - name: ALMANDINE_REQUIREPASS
+          {{ include "almandine.password" . }}
+        # For the preStop hook, and for subcommands run with kubectl exec.
+        - name: REDISCLI_AUTH
+          {{ include "almandine.password" . }}
+        - name: ALMANDINE_MAXMEMORY
+          valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory}}
+        {{- if $hasPeers }}
+        - name: ALMANDINE_MASTERAUTH
+          {{ include "almandine.password" . }}
+        - name: ALMANDINE_CLUSTER_SECRET
+          valueFrom: {secretKeyRef: {name: {{ include "almandine.secretName" . }}, key: {{ quote .Values.auth.clusterSecretKey }}}}
+        # Behind a sidecar, peers see the proxy's address instead of the pod's.
+        - name: ALMANDINE_CLUSTER_ANNOUNCE_IP
+          valueFrom: {fieldRef: {fieldPath: status.podIP}}
+        - name: ALMANDINE_REPLICA_ANNOUNCE_IP
+          valueFrom: {fieldRef: {fieldPath: status.podIP}}
+        {{- end }}
+        {{- if eq .Values.mode "cluster" }}
+        - name: ALMANDINE_CLUSTER_PRIMARIES
+          valueFrom: {configMapKeyRef: {name: {{ $name }}-layout, key: shards}}
+        - name: ALMANDINE_CLUSTER_REPLICAS
+          valueFrom: {configMapKeyRef: {name: {{ $name }}-layout, key: replicas}}
+        {{- end }}
+        {{- if eq .Values.failureDomain "zone" }}
+        - name: ALMANDINE_AVAILABILITY_ZONE
+          valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+        {{- else if eq .Values.failureDomain "host" }}
+        - name: ALMANDINE_AVAILABILITY_ZONE
+          valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+        {{- end }}
+      ports:
+        - {name: redis, containerPort: 6379}
+        {{- if $hasPeers }}
+        - {name: nodes, containerPort: 16379}
+        {{- end }}
+        {{- if eq .Values.mode "group" }}
+        - {name: sentinel, containerPort: 26379}
+        {{- end }}
+        - {name: http, containerPort: 9121}
+      # Unlike /readyz, /healthz passes while the node loads or syncs, however long that takes.
+      startupProbe:
+        httpGet: {path: /healthz, port: http}
+        periodSeconds: 2
+        timeoutSeconds: 2
+        failureThreshold: 150
+      livenessProbe:
+        httpGet: {path: /healthz, port: http}
+        periodSeconds: 10
+        timeoutSeconds: 5
+        failureThreshold: 6
+        # A stuck node must not wait for the deployment to become healthy.
+        terminationGracePeriodSeconds: 10
+      readinessProbe:
+        httpGet: {path: /readyz, port: http}
+        periodSeconds: 2
+        timeoutSeconds: 2
+        {{- if $hasPeers }}
+        # Takes the role of minReadySeconds, which Kubernetes before 1.34 ignores for Parallel pods.
+        successThreshold: 3
+      lifecycle:
+        # A rolling update of Parallel pods may delete this one while another is down. Keep serving until it is back.
+        preStop:
+          exec:
+            command:
+              - /usr/local/bin/almandine
+              - status
+              - --wait={{ .Values.stopWaitSeconds }}
+              {{- if .Values.tls.existingSecret }}
+              {{- include "almandine.clientTls" . | nindent 14 }}
+              {{- end }}
+        {{- end }}
+      resources: {{- toYaml .Values.resources | nindent 8 }}
+      {{- include "almandine.containerSecurity" . | nindent 6 }}
+      volumeMounts:
+        - {name: data, mountPath: /data}
+  {{- with .Values.tls.existingSecret }}
+        - {name: tls, mountPath: /tls, readOnly: true}
+  volumes:
+    - {name: tls, secret: {secretName: {{ quote . }}}}
+  {{- end }}
+{{- end -}}

@@ -1,0 +1,81 @@
+{{- /*
+The Jobs name the pods to keep, not those to remove. They are therefore correct from any previous size, which a
+rollback needs: it runs the hooks that were rendered for the earlier revision.
+*/ -}}
+
+{{- /* A Job that runs the subcommands in `steps` in order. */ -}}
+{{- define "almandine.hook" -}}
+{{- $root := .root -}}
+{{- $values := $root.Values -}}
+{{- $name := include "almandine.name" $root -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "almandine.metadata" (list $root .suffix) | nindent 2 }}
+  annotations:
+    helm.sh/hook: {{ .events }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 3
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: {{ $name }}-hook}
+      {{- with $values.hooks.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      {{- include "almandine.podDefaults" $root | nindent 6 }}
+      restartPolicy: Never
+      {{- range $field, $steps := dict "initContainers" (initial .steps) "containers" (list (last .steps)) }}
+      {{- if $steps }}
+      {{ $field }}:
+      {{- end }}
+        {{- range $steps }}
+        - name: {{ first . }}
+          {{- include "almandine.image" $root | nindent 10 }}
+          args:
+            {{- toYaml . | nindent 12 }}
+            - --node={{ $name }}:6379
+          {{- if $values.tls.existingSecret }}
+            {{- include "almandine.clientTls" $root | nindent 12 }}
+          volumeMounts:
+            - {name: tls, mountPath: /tls, readOnly: true}
+          {{- end }}
+          env:
+            - name: REDISCLI_AUTH
+              {{ include "almandine.password" $root }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources: {{- toYaml $values.hooks.resources | nindent 12 }}
+          {{- include "almandine.containerSecurity" $root | nindent 10 }}
+        {{- end }}
+      {{- end }}
+      {{- with $values.tls.existingSecret }}
+      volumes:
+        - {name: tls, secret: {secretName: {{ quote . }}}}
+      {{- end }}
+{{- end -}}
+
+{{- if ne .Values.mode "standalone" -}}
+{{- $timeout := .Values.hooks.timeoutSeconds -}}
+{{- $pods := include "almandine.addresses" (list . (include "almandine.podCount" .)) | fromYamlArray -}}
+{{- $size := list (print "--replicas=" (get .Values .Values.mode).replicas) -}}
+{{- if eq .Values.mode "cluster" }}{{ $size = append $size (print "--shards=" .Values.cluster.shards) }}{{ end -}}
+{{- $keep := concat (list (print "--timeout=" $timeout) "--keep") $pods -}}
+{{- $scale := concat (list "scale") $size $keep -}}
+{{- $remove := prepend $keep "remove" -}}
+
+{{- /*
+Members are removed only after their pods, or the kubelet would restart them and they would join again. Beforehand, a
+cluster drains them, and a group checks that it can do without them.
+*/ -}}
+{{- $before := append (eq .Values.mode "cluster" | ternary $scale (append $remove "--dry-run")) "--ignore-missing" -}}
+{{- $converge := append $scale "--wait-for-missing" -}}
+{{- $after := list (append $remove "--wait-for-missing") $converge -}}
+{{- $installed := list (list "status" (print "--wait=" $timeout)) $converge -}}
+
+{{ include "almandine.hook" (dict "root" . "suffix" "-post-install" "events" "post-install" "steps" $installed) }}
+---
+{{ include "almandine.hook" (dict "root" . "suffix" "-pre-upgrade" "events" "pre-upgrade,pre-rollback" "steps" (list $before)) }}
+---
+{{ include "almandine.hook" (dict "root" . "suffix" "-post-upgrade" "events" "post-upgrade,post-rollback" "steps" $after) }}
+{{- end }}

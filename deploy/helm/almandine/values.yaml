@@ -1,0 +1,104 @@
+# See docs/kubernetes.md.
+
+# standalone: one node. group: a primary and its replicas. cluster: several shards. Fixed after installation.
+mode: group
+
+group:
+  # Replicas in addition to the primary: 2 to 4.
+  replicas: 2
+  # The name that Sentinel clients query. Fixed after installation.
+  name: mymaster
+
+cluster:
+  shards: 3
+  # Replicas per shard.
+  replicas: 1
+  # Empty nodes, which replace dead replicas and those in the wrong zone.
+  spares: 0
+
+image:
+  # Build the image from deploy/Containerfile and push it to your registry.
+  repository: almandine
+  tag: latest
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Server parameters, such as `maxmemory-policy: allkeys-lru`. A list gives a parameter several arguments. They override
+# the chart's defaults: appendonly yes, save "", ack-mode durable and, in a group, min-insync 2.
+config: {}
+
+auth:
+  # If empty, the chart generates a Secret and keeps it across upgrades. Required with `helm template` and Argo CD.
+  existingSecret: ""
+  passwordKey: password
+  clusterSecretKey: cluster-secret
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt. If set, clients, replication and the bus use only TLS.
+  existingSecret: ""
+  requireClientCertificates: false
+
+# Each node's availability-zone. none; host: the name of its Kubernetes node; zone: the pod's
+# topology.kubernetes.io/zone label. With host or zone, the scheduler must also spread the pods evenly over them.
+failureDomain: none
+
+# The memory request sets maxmemory. The headroom up to the limit is for buffers and full resyncs.
+resources:
+  requests: {cpu: 500m, memory: 1Gi}
+  limits: {memory: 1536Mi}
+
+# Fixed after installation.
+persistence:
+  size: 10Gi
+  # If empty, the default class.
+  storageClass: ""
+
+# How long a deleted pod keeps serving while the deployment is not healthy.
+stopWaitSeconds: 120
+
+# HAProxy in front of a group's primary, for clients that take a single address.
+proxy:
+  enabled: true
+  replicas: 2
+  image: docker.io/library/haproxy:lts
+  serviceType: ClusterIP
+  serviceAnnotations: {}
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+    limits: {memory: 256Mi}
+
+# The Jobs that scale a group or a cluster.
+hooks:
+  # The limit for each step. Helm's --timeout applies too.
+  timeoutSeconds: 3600
+  podAnnotations: {}
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+    limits: {memory: 256Mi}
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 15s
+  labels: {}
+
+# The name of the StatefulSet, and the prefix of all other names. By default it is derived from the release's name.
+fullnameOverride: ""
+
+# For the server pods.
+podLabels: {}
+podAnnotations: {}
+# Replaces the default, which prefers one pod per host.
+affinity: {}
+
+# For all pods.
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}

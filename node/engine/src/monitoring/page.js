@@ -7,7 +7,7 @@ const HEALTH = { healthy: ['good', 'Healthy'], degraded: ['warn', 'Degraded'], u
 
 const sum = (items, value) => items.reduce((total, it) => total + (value(it) ?? 0), 0);
 const percent = (share) => `${(share * 100).toFixed(3)}%`;
-const isReachable = (node) => node.state === 'up' || node.state === 'copying';
+const isReachable = (node) => node.is_self || node.state === 'up' || node.state === 'copying';
 const isServing = (node) => isReachable(node) && !node.summary?.problem;
 const roleOf = (node) => (node.shard === null ? 'witness' : node.is_primary ? 'primary' : 'replica');
 const shardColor = (index) => `shard${index % SHARD_COLORS}`;
@@ -127,7 +127,7 @@ const renderTransfers = ({ shards, deployment: { nodes, migrations } }) => {
 
 /** Returns a node's severity and status label. */
 const statusOf = (node) => {
-  if (!isReachable(node)) return ['bad', node.state === 'down' ? 'down' : node.is_self ? 'link down' : 'unreachable'];
+  if (!isReachable(node)) return ['bad', node.state === 'down' ? 'down' : 'unreachable'];
   if (node.state === 'copying') return ['warn', 'resyncing'];
   if (node.summary?.problem) return node.is_primary ? ['bad', 'not serving'] : ['warn', 'not ready'];
   if (node.summary?.age_ms > BUSY_MS) return ['warn', 'busy'];

@@ -36,8 +36,7 @@ const RESTORE_QUORUM: &str =
     "Restart or reconnect the voters. If they are lost for good, run almandine recover.";
 const ASSIGN_SLOTS: &str =
     "Start the remaining nodes, or assign the slots with CLUSTER ADDSLOTSRANGE.";
-const RESTORE_PRIMARY: &str =
-    "Unless a replica is promoted shortly, restart or reconnect the primary.";
+const RESTORE_PRIMARY: &str = "Restart or reconnect the primary, unless a replica takes over.";
 const ALLOW_PARTIAL: &str = "With cluster-require-full-coverage no, the other shards would serve.";
 const RESTORE_NODE: &str =
     "Restart or reconnect the node. If it is lost for good, run almandine remove.";

@@ -390,7 +390,7 @@ fn sealed_files_form_a_cluster_with_their_slots() {
     let mut new = plan()
         .args(&["--cluster-primaries", "2", "--appendonly", "yes"])
         .start(4);
-    // A replica can connect before its primary has learned of its own admission.
+    // A replica can connect before its primary has finished joining.
     new.allow_warning("-WRONGNODE");
     let seeds = new.seeds();
     for node in 0..4 {

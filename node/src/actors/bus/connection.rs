@@ -287,7 +287,9 @@ impl Shared {
         let handshakes = self.settings.handshakes.as_ref();
         if let Some(handshakes) = handshakes.filter(|handshakes| handshakes.has_certificate()) {
             let mut first = [0];
-            stream.peek(&mut first).await?;
+            if stream.peek(&mut first).await? == 0 {
+                return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
+            }
             if first == [TLS_HANDSHAKE] {
                 return Ok(handshakes.accept_member(stream).await?);
             }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use almandine_tests::process::{Directory, Output, Tool, build, report_if_missing};
 
 /// They keep the mounts and processes of the test away from the host.
-const NAMESPACES: [&str; 4] = [ "--pid", "--fork", "--kill-child", "--mount-proc"];
+const NAMESPACES: [&str; 4] = ["--pid", "--fork", "--kill-child", "--mount-proc"];
 
 fn script(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)

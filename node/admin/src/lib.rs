@@ -5,15 +5,13 @@
 //!   deployment/   finds all nodes from the address of one
 //!   loader/       writes keys into a deployment
 //!   output.rs     tables, progress bars and confirmation
-//!   operation.rs  dry runs, timeouts and waiting for a change
 //!
 //!   backup/       copies snapshots into a directory
 //!   restore/      loads a backup or RDB files
 //!   status/       health, nodes and warnings
 //!   top/          the same, live in the terminal
 //!   import/       copies another server with read commands
-//!   layout/       scale, rebalance and drain
-//!   failover.rs, remove.rs, recover.rs
+//!   members/      failover, scale, rebalance, drain, remove and recover
 //! ```
 //!
 //! Architecture invariant: this crate is a RESP client. It holds no state that the deployment depends on, so a
@@ -22,20 +20,18 @@
 mod client;
 mod deployment;
 mod loader;
-mod operation;
 mod output;
 
 mod backup;
-mod failover;
 mod import;
-mod layout;
-mod recover;
-mod remove;
+mod members;
 mod restore;
 mod status;
 mod top;
 
 use std::process::ExitCode;
+
+use self::members::{failover, layout, recover, remove};
 
 /// An operator task.
 #[derive(Debug, clap::Subcommand)]

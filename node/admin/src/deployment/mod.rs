@@ -6,6 +6,7 @@ mod retry;
 mod state;
 
 use std::fmt;
+use std::time::Duration;
 
 use almandine_cluster::slot::{SLOTS, SlotSet};
 use anyhow::{Result, bail, ensure};
@@ -15,6 +16,9 @@ pub(crate) use self::discovery::slot_range;
 pub(crate) use self::retry::Retry;
 pub(crate) use self::state::State;
 use crate::client::{Address, Fields};
+
+/// The interval at which a task that waits for a change reads the state again.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::deployment::{Deployment, Mode, Node, Role, State};
-use crate::operation::{CommonFlags, Operation};
+use crate::members::operation::{CommonFlags, Operation};
 use crate::output;
 
 /// How long a standalone primary pauses writes before it gives up.

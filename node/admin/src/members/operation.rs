@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::client::{Connector, ErrorReply, Target};
-use crate::deployment::{Deployment, Node, Vote};
+use crate::deployment::{Deployment, Node, POLL_INTERVAL, Vote};
 use crate::output;
 
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a change is retried, which covers the election of a Raft leader and the agreement on a cluster version.
 const RETRY_PERIOD: Duration = Duration::from_secs(10);
 

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::client::field;
 use crate::deployment::{Deployment, Mode, Node, Role, State};
-use crate::operation::{CommonFlags, Operation};
+use crate::members::operation::{CommonFlags, Operation};
 use crate::output::{self, count, list};
 
 /// How long failure detection and automatic failover get before anything is forced.

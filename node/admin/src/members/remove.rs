@@ -4,8 +4,8 @@ use anyhow::{Result, bail, ensure};
 
 use crate::client::ErrorReply;
 use crate::deployment::{Deployment, Mode, Node, Role, State};
-use crate::layout::{Evacuation, Keep, Size};
-use crate::operation::{CommonFlags, Operation};
+use crate::members::layout::{Evacuation, Keep, Size};
+use crate::members::operation::{CommonFlags, Operation};
 use crate::output::{self, list};
 
 #[derive(Debug, clap::Args)]

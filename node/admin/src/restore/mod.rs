@@ -15,13 +15,12 @@ use anyhow::{Context, Result, bail, ensure};
 use self::inventory::Inventory;
 use self::source::Source;
 use crate::client::{Connector, Fields, Target};
-use crate::deployment::Deployment;
+use crate::deployment::{Deployment, POLL_INTERVAL};
 use crate::loader::Loader;
 use crate::output;
 
 /// The primaries are not counted at the same instant, so one count can miss slots that are changing owner.
 const COUNT_ATTEMPTS: usize = 10;
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {

@@ -13,8 +13,7 @@ use anyhow::Result;
 pub(crate) use self::report::{Health, NodeRow, Report};
 pub(crate) use self::warnings::Severity;
 use crate::client::Target;
-use crate::deployment::Deployment;
-use crate::operation::POLL_INTERVAL;
+use crate::deployment::{Deployment, POLL_INTERVAL};
 use crate::output;
 
 /// The exit code when the state cannot be read, as in Nagios plugins.

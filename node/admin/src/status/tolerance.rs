@@ -125,11 +125,11 @@ impl fmt::Display for Tolerance {
         }
         let domains = match (self.host, self.zone) {
             (true, Some(true)) => ", any host or any zone",
-            (true, Some(false)) => " or any host, but not of every zone",
+            (true, Some(false)) => " or any host, but not always of a whole zone",
             (true, None) => " or any host",
-            (false, Some(true)) => " or any zone, but not of every host",
-            (false, Some(false)) => ", but not of every host or zone",
-            (false, None) => ", but not of every host",
+            (false, Some(true)) => " or any zone, but not always of a whole host",
+            (false, Some(false)) => ", but not always of a whole host or zone",
+            (false, None) => ", but not always of a whole host",
         };
         write!(
             f,

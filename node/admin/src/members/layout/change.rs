@@ -7,7 +7,7 @@ use almandine_cluster::slot::SLOTS;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::deployment::{Deployment, Node, Role};
-use crate::operation::Operation;
+use crate::members::operation::Operation;
 use crate::output::{self, Unit, count, list};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args)]

@@ -9,8 +9,8 @@ pub(crate) use self::change::{LayoutChange, Size};
 pub(crate) use self::selection::Keep;
 use self::selection::Selection;
 use crate::deployment::{Deployment, Mode, Node};
-use crate::failover::Switchover;
-use crate::operation::{CommonFlags, Operation};
+use crate::members::failover::Switchover;
+use crate::members::operation::{CommonFlags, Operation};
 use crate::output::{self, count, list};
 
 #[derive(Debug, clap::Args)]

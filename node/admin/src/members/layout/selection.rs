@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use crate::deployment::{Deployment, Node, Role, State};
-use crate::operation::Operation;
+use crate::members::operation::Operation;
 use crate::output::{self, list};
 
 #[derive(Debug, clap::Args)]

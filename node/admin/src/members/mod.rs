@@ -1,0 +1,7 @@
+//! The tasks that change a deployment's members and their roles.
+
+pub(crate) mod failover;
+pub(crate) mod layout;
+mod operation;
+pub(crate) mod recover;
+pub(crate) mod remove;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use almandine_cluster::frame::Frame;
+use almandine_engine::monitoring::console::summary;
 use almandine_probe::free_port;
 use almandine_tests::process::{
     Directory, Server, ServerBuilder, ServerProcess, StartError, wait_until,
@@ -296,4 +297,15 @@ fn bus_messages_of_every_release_decode_and_encode_unchanged() {
             );
         }
     }
+}
+
+/// Unknown fields are ignored, so a renamed field would otherwise go unnoticed.
+#[test]
+fn console_messages_keep_their_fields() {
+    let request = include_bytes!("../data/golden/console-3/request.json").trim_ascii_end();
+    let reply = include_bytes!("../data/golden/console-3/reply.json").trim_ascii_end();
+    let encoded = summary::Request::decode(request).and_then(|it| it.encode());
+    assert_eq!(encoded.expect("a valid request"), request);
+    let encoded = summary::Reply::decode(reply).and_then(|it| it.encode());
+    assert_eq!(encoded.expect("a valid reply"), reply);
 }

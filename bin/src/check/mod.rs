@@ -27,7 +27,7 @@ Exits with 0 if a node would accept every PATH, and otherwise with 1.";
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Options {
-    /// A configuration file, ACL file, data directory, RDB file, AOF or AOF manifest
+    /// A configuration file, ACL file, data directory, backup, RDB file, AOF or AOF manifest
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
     /// For a configuration file, also load the dataset that the node would load
@@ -97,6 +97,10 @@ fn check(path: &Path, options: &Options, report: &mut Report) -> io::Result<()> 
     match options.kind.map_or_else(|| Kind::detect(path), Ok)? {
         Kind::Config => report.record(path, configuration::check_file(path, options.data)),
         Kind::Acl => report.record(path, configuration::check_acl_file(path)),
+        Kind::Directory if almandine_admin::is_backup(path) => {
+            let result = almandine_admin::check_backup(path);
+            report.record(path, result.map_err(|error| format!("{error:#}")));
+        }
         Kind::Directory => data::check_all(data::find(path)?, report)?,
         kind => data::check_all(vec![(kind, path.to_owned())], report)?,
     }

@@ -31,7 +31,9 @@ mod top;
 
 use std::process::ExitCode;
 
+pub use self::backup::is_backup;
 use self::members::{failover, layout, recover, remove};
+pub use self::restore::check_backup;
 
 /// An operator task.
 #[derive(Debug, clap::Subcommand)]

@@ -8,7 +8,7 @@ use almandine_storage::rdb::Verify;
 use almandine_tests::authority::CertificateAuthority;
 use almandine_tests::cluster::{Cluster, Plan};
 use almandine_tests::contents::{LIBRARY, fill, read_file, samples};
-use almandine_tests::process::{Directory, TestNode, wait_until};
+use almandine_tests::process::{Directory, TestNode, Tool, wait_until};
 use almandine_tests::resp::{Value, info_field};
 use almandine_tests::scaling::{Router, Stage};
 
@@ -104,6 +104,8 @@ fn damaged_or_incomplete_backup_changes_nothing() {
     let clear_crc: Damage = |bytes| Some([&bytes[..bytes.len() - 8], &[0; 8]].concat());
     let truncate: Damage = |bytes| Some(bytes[..bytes.len() / 2].to_vec());
     let remove: Damage = |_| None;
+    let check = |dir: &str| Tool::almandine().args(["check", dir]).run(b"");
+    assert!(check(GOLDEN).success().contains("backup with"));
     let node = start_node(&[]);
     call(&node, &["SET", "mine", "1"]);
     let before = digest(&node);
@@ -122,6 +124,8 @@ fn damaged_or_incomplete_backup_changes_nothing() {
             None => fs::remove_file(dir.path(file)),
         }
         .expect("damage the file");
+        let checked = check(&path(&dir, ""));
+        assert!(checked.err.contains(reason), "{checked:?}");
         assert_refused(
             port(&node),
             &format!("restore {} --flush --yes", path(&dir, "")),

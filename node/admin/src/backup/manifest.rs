@@ -8,7 +8,7 @@ use almandine_cluster::slot::{SLOTS, SlotSet};
 use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-const NAME: &str = "manifest.json";
+pub(super) const NAME: &str = "manifest.json";
 const VERSION: u32 = 1;
 /// Enough for one file per slot.
 const SIZE_MAX: u64 = 16 << 20;

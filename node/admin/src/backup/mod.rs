@@ -75,7 +75,23 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     Ok(())
 }
 
+/// Whether `dir` has the files of a backup, complete or not.
+pub fn is_backup(dir: &Path) -> bool {
+    let is_snapshot = |name: &str| name.starts_with("shard-") && name.ends_with(".rdb");
+    let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.any(|entry| {
+        entry
+            .file_name()
+            .to_str()
+            .is_some_and(|name| name == manifest::NAME || is_snapshot(name))
+    })
+}
+
 fn check_unused(dir: &Path) -> Result<()> {
+    ensure!(
+        !is_backup(dir) || dir.join(manifest::NAME).exists(),
+        "it holds an unfinished backup; if that is not running, delete the directory"
+    );
     if dir.try_exists()? {
         for entry in fs::read_dir(dir)? {
             ensure!(

@@ -4,7 +4,7 @@ mod inventory;
 mod requests;
 mod source;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
@@ -78,6 +78,19 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         .context("the restore is incomplete (repeat it with --replace or --flush)")?;
     output::line(format!("Restored {summary}."));
     Ok(())
+}
+
+/// Compares the files of a backup with its manifest, and describes it.
+///
+/// # Errors
+/// Names the file that is damaged or missing.
+pub fn check_backup(dir: &Path) -> Result<String> {
+    let mut keys = 0_u64;
+    Source::open(&[dir.to_owned()])?.read("Checking", |_, item| {
+        keys += u64::from(matches!(item, Item::Entry(_)));
+        Ok(())
+    })?;
+    Ok(format!("backup with {}", output::count(keys, "key")))
 }
 
 fn prepare(flags: &Flags, connector: &Connector) -> Result<(Source, Inventory, Loader)> {

@@ -105,7 +105,7 @@ fn spare_takes_the_place_of_a_removed_dead_replica() {
     wait_for_status(port, |status| {
         status["summary"].to_string().contains("is down")
     });
-    run(port, &format!("remove {id:.8}")).success();
+    run(port, &format!("remove 1 {id:.8}")).success();
     wait_until_healthy(port, 3);
     assert!(with_role(&cluster, "slave").contains(&spare));
 }

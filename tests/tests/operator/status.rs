@@ -121,3 +121,26 @@ fn reaches_all_nodes_with_tls_and_a_password() {
         "certificate",
     );
 }
+
+#[test]
+fn pair_of_nodes_cannot_spare_either() {
+    let mut group = start_group(2, &["--ack-mode", "durable"]);
+    let primary = with_role(&group, "master")[0];
+    let port = group.port(primary);
+    assert_refused(port, &format!("drain {port}"), "would lose the quorum");
+    assert_eq!(with_role(&group, "master"), [primary]);
+    group.kill(1 - primary);
+    wait_for_status(port, |status| status["health"] == "unavailable");
+}
+
+#[test]
+fn reports_a_replica_that_lacks_keys() {
+    let group = start_group(2, &["--enable-debug-command", "yes"]);
+    // This command is not replicated.
+    group.call_ok(with_role(&group, "master")[0], "DEBUG POPULATE 10");
+    wait_for_status(group.port(0), |status| {
+        status["warnings"]
+            .to_string()
+            .contains("number of keys differs")
+    });
+}

@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::client::{Connector, ErrorReply, Target};
-use crate::deployment::{Deployment, Node, POLL_INTERVAL, Vote};
+use crate::deployment::{Deployment, Node, POLL_INTERVAL, State, Vote};
 use crate::output;
 
 /// How long a change is retried, which covers the election of a Raft leader and the agreement on a cluster version.
 const RETRY_PERIOD: Duration = Duration::from_secs(10);
+/// How long a task first waits for the members to notice that a node has just stopped.
+const DETECTION_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CommonFlags {
@@ -44,8 +46,19 @@ pub(crate) struct Operation {
 impl Operation {
     pub(crate) fn start(flags: &CommonFlags) -> Result<Operation> {
         let connector = flags.target.connector()?;
+        let began = Instant::now();
+        let mut deployment = Deployment::survey(&connector, &flags.target.node)?;
+        while began.elapsed() < DETECTION_TIME
+            && deployment
+                .nodes
+                .iter()
+                .any(|node| deployment.state(node) == State::Unreachable)
+        {
+            thread::sleep(POLL_INTERVAL);
+            deployment = deployment.refresh(&connector)?;
+        }
         Ok(Operation {
-            deployment: Deployment::survey(&connector, &flags.target.node)?,
+            deployment,
             connector,
             deadline: Instant::now() + Duration::from_secs(flags.timeout.into()),
         })

@@ -34,7 +34,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     operation.refresh()?;
     let selection = flags.keep.select(&mut operation)?;
     let deployment = &operation.deployment;
-    let leaving = [deployment.find_all(&flags.nodes)?, selection.leaving].concat();
+    let leaving = [named_members(deployment, &flags.nodes)?, selection.leaving].concat();
     if leaving.is_empty() {
         output::line("Nothing to do: no node leaves.");
         return Ok(());
@@ -84,6 +84,21 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     remove_all(&mut operation, &running)?;
     output::line("A removed node joins again if it is started with the same configuration.");
     Ok(())
+}
+
+/// Skips the nodes that an interrupted run has removed. If no name is a member, a mistake is more likely.
+fn named_members(deployment: &Deployment, names: &[String]) -> Result<Vec<Node>> {
+    let (unknown, known): (Vec<_>, Vec<_>) = names
+        .iter()
+        .cloned()
+        .partition(|name| matches!(deployment.try_find(name), Ok(None)));
+    if known.is_empty() {
+        return deployment.find_all(names);
+    }
+    for name in unknown {
+        output::line(format_args!("Skipping {name}, which is not a member."));
+    }
+    deployment.find_all(&known)
 }
 
 /// Pairs empty spares with the primaries of dead replicas. Under a declared layout the planner does this.

@@ -121,7 +121,7 @@ fn survives_any(deployment: &Deployment, domain_of: fn(&Node) -> Option<&String>
 impl fmt::Display for Tolerance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.nodes == 0 {
-            return write!(f, "One more failure can stop writes: {}.", self.limit);
+            return write!(f, "No failure is tolerated: {}.", self.limit);
         }
         let domains = match (self.host, self.zone) {
             (true, Some(true)) => ", any host or any zone",

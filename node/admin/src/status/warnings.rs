@@ -123,6 +123,15 @@ fn has_expiring_certificate(node: &Node) -> bool {
     })
 }
 
+/// This can also be true for a moment when slots change owner.
+fn has_diverged(deployment: &Deployment, replica: &Node) -> bool {
+    deployment.primary_of(replica).is_some_and(|primary| {
+        deployment.is_up(replica)
+            && replica.offset() == primary.offset()
+            && replica.keys() != primary.keys()
+    })
+}
+
 /// Returns all problems, the most severe first.
 pub(super) fn collect(deployment: &Deployment) -> Vec<Warning> {
     let mut checks = Checks {
@@ -167,13 +176,8 @@ impl Checks<'_> {
     fn availability(&mut self) {
         let deployment = self.deployment;
         if deployment.lacks_quorum() {
-            // With two voters, a primary keeps serving on its own.
-            let severity = match deployment.voters().count() < VOTERS_MIN {
-                true => Severity::Warning,
-                false => Severity::Critical,
-            };
             self.add(
-                severity,
+                Severity::Critical,
                 "the Raft quorum is lost".to_owned(),
                 "Start the missing voters. If they are gone for good, run `almandine recover`.",
             );
@@ -286,6 +290,21 @@ impl Checks<'_> {
 
     fn consistency(&mut self) {
         let deployment = self.deployment;
+        let diverged = list(
+            deployment
+                .nodes
+                .iter()
+                .filter(|node| has_diverged(deployment, node)),
+        );
+        if !diverged.is_empty() {
+            self.add(
+                Severity::Note,
+                format!(
+                    "the number of keys differs from the primary's, without lag, on {diverged}"
+                ),
+                "If that lasts, look for unreplicated writes before you fail over.",
+            );
+        }
         let versions: BTreeSet<_> = deployment
             .nodes
             .iter()

@@ -140,6 +140,14 @@ pub(crate) fn drain(flags: &DrainFlags) -> Result<()> {
     operation.refresh()?;
     let deployment = &operation.deployment;
     let nodes = deployment.find_all(&flags.nodes)?;
+    // A cluster moves the votes, provided that enough nodes remain to take them.
+    let remaining = deployment
+        .nodes
+        .iter()
+        .filter(|node| !node.is_suspected && !nodes.contains(node));
+    if !flags.undo && (deployment.mode != Mode::Cluster || remaining.count() < 2) {
+        check_quorum(deployment, &nodes)?;
+    }
     let evacuation = match flags.undo {
         false => Evacuation::plan(deployment, flags.size, &nodes)?,
         true if nodes.iter().any(|node| deployment.is_draining(node)) => Evacuation::Layout(
@@ -157,14 +165,20 @@ pub(crate) fn drain(flags: &DrainFlags) -> Result<()> {
         output::line(format_args!("Not draining: {names}."));
         return Ok(());
     }
+    check_quorum(deployment, &nodes)?;
+    output::line(format_args!("Safe to stop: {names}."));
+    Ok(())
+}
+
+fn check_quorum(deployment: &Deployment, stopping: &[Node]) -> Result<()> {
     let keeps_quorum = deployment
-        .spare_voters(|node| nodes.contains(node))
+        .spare_voters(|node| stopping.contains(node))
         .is_some();
     ensure!(
         keeps_quorum || deployment.mode == Mode::Standalone,
-        "stopping {names} would lose the quorum; add a witness, or use `almandine remove`"
+        "stopping {} would lose the quorum; add a witness, or use `almandine remove`",
+        list(stopping)
     );
-    output::line(format_args!("Safe to stop: {names}."));
     Ok(())
 }
 

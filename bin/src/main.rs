@@ -161,9 +161,10 @@ fn serve(
 ) -> Result<ExitCode, String> {
     let (pid_writer, signal_node) = (pid_file.clone(), node.clone());
     almandine_node::run(node, membership, move || {
+        // Install the handlers first: a script may send SIGTERM as soon as it can read the PID.
+        let handler = signals::install_handlers(log, signal_node);
         pid_writer.write();
         daemon.into_iter().for_each(Daemon::release_parent);
-        let handler = signals::install_handlers(log, signal_node);
         async move {
             match handler {
                 Ok(handler) => handler.await,

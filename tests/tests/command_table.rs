@@ -48,7 +48,12 @@ const UNSUPPORTED: &[(&str, &str)] = &[("cluster|syncslots", "slots move over th
 fn ours() -> Vec<CommandInfo> {
     let node = TestNode::start();
     let mut commands = facts::query(&mut node.client_with(Protocol::Resp3), "almandine");
-    // Redis gives module commands no ACL category, so a user without @write can write with them. Almandine derives
+    // The reference servers load no libraries.
+    let libraries =
+        table::all().filter(|it| it.module().is_some_and(|it| it.is_library_in_redis()));
+    let unrecorded: BTreeSet<&str> = libraries.map(|command| command.name).collect();
+    commands.retain(|entry| !unrecorded.contains(entry.command()));
+    // Redis gives vector commands no ACL category, so a user without @write can write with them. Almandine derives
     // their categories from their flags, as for any other command.
     let module_commands = commands.iter_mut().filter(|entry| entry.group == "module");
     module_commands.for_each(|entry| entry.acl.clear());

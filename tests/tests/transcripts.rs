@@ -121,8 +121,8 @@ fn has_transcript(command: &Command, name: &str) -> bool {
 
 fn path(command: &Command, name: &str) -> String {
     let folder = match command.group {
-        // Redis implements vector sets as a module.
-        Group::Module => "vector",
+        // Module commands other than those of vector sets have a prefix, as in `json.get`.
+        Group::Module => name.split_once('.').map_or("vector", |(prefix, _)| prefix),
         group => group.name(),
     };
     format!("{folder}/{name}.conv")

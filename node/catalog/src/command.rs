@@ -4,9 +4,9 @@
 
 use std::borrow::Cow;
 
-use crate::CommandError;
 use crate::databases::DatabaseSpec;
 use crate::keys::KeyParser;
+use crate::{CommandError, Module};
 
 /// One command or subcommand. COMMAND, ACL, routing, arity errors, docs and statistics all read this entry.
 #[derive(Debug)]
@@ -130,10 +130,10 @@ impl<H: Copy> Command<H> {
         }
     }
 
-    /// Returns the name used in replies. Redis reports module commands in uppercase.
+    /// Returns the name used in replies. Redis reports vector set commands in uppercase.
     pub fn display_name(&self) -> Cow<'static, str> {
-        match self.group {
-            Group::Module => self.name.to_ascii_uppercase().into(),
+        match self.module() {
+            Some(Module::VectorSet) => self.name.to_ascii_uppercase().into(),
             _ => self.name.into(),
         }
     }
@@ -382,6 +382,12 @@ bitflags::bitflags! {
         const CONNECTION = 1 << 18;
         const TRANSACTION = 1 << 19;
         const SCRIPTING = 1 << 20;
+        const JSON = 1 << 23;
+        const BLOOM = 1 << 24;
+        const CUCKOO = 1 << 25;
+        const CMS = 1 << 26;
+        const TOPK = 1 << 27;
+        const TDIGEST = 1 << 28;
     }
 }
 
@@ -521,7 +527,7 @@ pub enum Group {
     Array,
     /// `pathhash`
     PathHash,
-    /// `module`: vector sets, which Redis implements as a module.
+    /// `module`: the commands of a [`Module`].
     Module,
     /// `bitmap`
     Bitmap,

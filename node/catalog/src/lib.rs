@@ -7,6 +7,7 @@
 //!   channels.rs  subscription kinds               conditions.rs  Valkey's `EXEC IFEQ key value` and the like
 //!   docs.rs      synopses, COMMAND DOCS           renames.rs     `rename-command`
 //!   error.rs     error replies                    events.rs      keyspace event classes
+//!   module.rs    built-in equivalents of Redis modules
 //!   params/      parameters: types, config files, precedence
 //! ```
 //!
@@ -22,6 +23,7 @@ mod error;
 pub mod events;
 pub mod index;
 pub mod keys;
+mod module;
 pub mod params;
 mod renames;
 
@@ -32,6 +34,7 @@ pub use command::{
 };
 pub use error::CommandError;
 pub use index::{CommandId, CommandIndex};
+pub use module::Module;
 pub use renames::{CommandNames, Renames};
 
 /// The version of Almandine.

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::io::Write;
 
 use crate::db::{EncodeCursor, KeyEncoder};
+use crate::rdb::{self, Compression};
 use crate::{StoredKey, StrRef, ValueRef};
 
 /// Encodes keys as RESP requests. A large collection is split into several requests; an element is never split.
@@ -63,6 +64,15 @@ impl RequestBuilder<'_> {
         // Writing to memory cannot fail.
         let _ = write!(self.encoder.bytes, "{arg}");
         self.encoder.ends.push(self.encoder.bytes.len());
+    }
+
+    /// Adds a RESTORE of the complete value.
+    pub(crate) fn restore(&mut self, value: ValueRef<'_>) {
+        let mut payload = Vec::new();
+        rdb::dump(value, Compression::Lzf, &mut payload);
+        self.begin(&[b"RESTORE"]);
+        self.add_display(0);
+        self.add(StrRef::Bytes(&payload));
     }
 
     /// Returns the number of pending requests.

@@ -20,13 +20,13 @@ use crate::rdb::decoder::{Decoder, ReadFn};
 use crate::rdb::error::DecodeError;
 use crate::rdb::incremental::PartWriter;
 use crate::rdb::input::Input;
+use crate::rdb::module;
 use crate::rdb::module::module_opcode;
 use crate::rdb::version::Version;
-use crate::rdb::{self, Compression, module};
 use crate::vector::{
     DIMENSIONS_MAX, LINKS, LoadedElement, Loader, MATRIX_MAX, Projection, Quantization, Shape,
 };
-use crate::{StrRef, Value, ValueRef, VectorSet};
+use crate::{Value, ValueRef, VectorSet};
 
 /// Header flags.
 const PROJECTION: u64 = 1;
@@ -98,11 +98,7 @@ impl Collection for VectorSet {
 
     /// Emits a single RESTORE, the only way to reproduce the vectors bit for bit, including those projected by REDUCE.
     fn aof_request(&self, builder: &mut RequestBuilder<'_>, _: &mut EncodeCursor) -> bool {
-        let mut payload = Vec::new();
-        rdb::dump(ValueRef::VectorSet(self), Compression::Lzf, &mut payload);
-        builder.begin(&[b"RESTORE"]);
-        builder.add_display(0);
-        builder.add(StrRef::Bytes(&payload));
+        builder.restore(ValueRef::VectorSet(self));
         true
     }
 }
@@ -125,15 +121,12 @@ impl VectorSet {
         } else {
             0
         };
-        write_number(part_writer, shape.dimensions as u64);
-        write_number(part_writer, self.len() as u64);
-        write_number(
-            part_writer,
-            quantization | (shape.links as u64) << LINKS_SHIFT,
-        );
-        write_number(part_writer, projection | attributes);
+        part_writer.module_uint(shape.dimensions as u64);
+        part_writer.module_uint(self.len() as u64);
+        part_writer.module_uint(quantization | (shape.links as u64) << LINKS_SHIFT);
+        part_writer.module_uint(projection | attributes);
         if let Some(projection) = self.projection() {
-            write_number(part_writer, projection.input() as u64);
+            part_writer.module_uint(projection.input() as u64);
             part_writer.length(module_opcode::TEXT);
             part_writer.length((projection.entries() * size_of::<f32>()) as u64);
         }
@@ -163,24 +156,12 @@ impl VectorSet {
     /// Writes an element's name, attributes and vector. Returns `false` if unfinished.
     fn write_strings(&self, part_writer: &mut PartWriter<'_>, id: u32) -> bool {
         let (name, attributes) = self.name_and_attributes(id);
-        // Each takes two steps: the opcode, then the string.
-        while part_writer.at.step < 6 {
-            let is_omitted = part_writer.at.step / 2 == 1 && self.count_with_attributes() == 0;
-            if is_omitted {
-                part_writer.at.step += 2;
-                continue;
-            }
-            if part_writer.at.step.is_multiple_of(2) {
-                if part_writer.is_out_of_budget() {
-                    return false;
-                }
-                part_writer.length(module_opcode::TEXT);
-                part_writer.at.step += 1;
-            }
-            let is_written = match part_writer.at.step / 2 {
-                0 => part_writer.text(StrRef::Bytes(name)),
-                1 => part_writer.text(StrRef::Bytes(attributes.unwrap_or_default())),
-                _ => part_writer.text(StrRef::Bytes(&self.raw_of(id).0)),
+        while part_writer.at.step < 3 {
+            let is_written = match part_writer.at.step {
+                0 => part_writer.module_string(name),
+                1 if self.count_with_attributes() == 0 => true,
+                1 => part_writer.module_string(attributes.unwrap_or_default()),
+                _ => part_writer.module_string(&self.raw_of(id).0),
             };
             if !is_written {
                 return false;
@@ -202,16 +183,11 @@ impl VectorSet {
         let (_, norm, range) = self.raw_of(number);
         let [norm, range] = [norm, range.unwrap_or(0.0)].map(|it| u64::from(it.to_bits()));
         params.push(range << 32 | norm);
-        write_number(part_writer, params.len() as u64);
+        part_writer.module_uint(params.len() as u64);
         params
             .iter()
-            .for_each(|number| write_number(part_writer, *number));
+            .for_each(|number| part_writer.module_uint(*number));
     }
-}
-
-fn write_number(part_writer: &mut PartWriter<'_>, number: u64) {
-    part_writer.length(module_opcode::UNSIGNED);
-    part_writer.length(number);
 }
 
 impl<I: Input> Decoder<I> {

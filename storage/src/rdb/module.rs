@@ -1,27 +1,21 @@
-//! Module data in RDB files: identifies module types and skips optional key metadata.
+//! Module data in RDB files: type IDs, the items that values consist of, and data that can be skipped.
 
 use super::decoder::Decoder;
 use super::error::DecodeError;
+use super::incremental::PartWriter;
 use super::input::Input;
 use super::length;
-use crate::Value;
+use crate::{StrRef, Value};
 
-/// The module types bundled with Redis 8, with descriptions for error messages.
-const KNOWN: [(&str, &str); 8] = [
-    ("vectorset", "a vector set"),
-    ("ReJSON-RL", "a JSON document"),
-    ("TSDB-TYPE", "a time series"),
-    ("MBbloom--", "a Bloom filter"),
-    ("MBbloomCF", "a cuckoo filter"),
-    ("CMSk-TYPE", "a count-min sketch"),
-    ("TopK-TYPE", "a top-k list"),
-    ("TDIS-TYPE", "a t-digest"),
-];
+/// The characters of type names.
+const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// Width of the encoding version at the end of a type ID.
+const VERSION_BITS: u32 = 10;
 
 /// The RDB type byte for module values.
 pub(crate) const VALUE: u8 = 7;
 /// The module type ID of `vectorset`, encoding version 0.
-pub(crate) const VECTOR_SET: u64 = 0xbde7_2da2_bb1e_b400;
+pub(crate) const VECTOR_SET: u64 = type_id(b"vectorset", 0);
 
 /// Opcodes of the items in module data.
 pub(crate) mod module_opcode {
@@ -34,27 +28,49 @@ pub(crate) mod module_opcode {
 }
 
 impl<I: Input> Decoder<I> {
-    /// Reads a module value. Only vector sets are supported.
+    /// Reads a module value. Each type's reader starts after the type ID and consumes the END opcode.
     pub(super) fn module_value(&mut self) -> Result<Value, DecodeError> {
-        let id = length::read_plain(&mut self.input)?;
-        if id == VECTOR_SET {
-            return self.vector_set();
+        let (name, version) = self.module_type()?;
+        match (name.as_str(), version) {
+            ("vectorset", 0) => self.vector_set(),
+            ("TSDB-TYPE", _) => Err(DecodeError::unsupported("a time series")),
+            ("bloomfltr", _) => Err(DecodeError::unsupported("a Valkey Bloom filter")),
+            _ => Err(DecodeError::unsupported(format!(
+                "a value of the module type \"{name}\" in encoding {version}"
+            ))),
         }
-        let name = module_name(id);
-        let known = KNOWN.into_iter().find(|(module, _)| *module == name);
-        Err(match known {
-            Some((_, description)) => DecodeError::unsupported(description),
-            None => DecodeError::unsupported(format!("a value of the module type \"{name}\"")),
-        })
     }
 
-    /// Returns the error for unsupported module AUX data.
-    pub(super) fn module_data(&mut self) -> DecodeError {
-        match length::read_plain(&mut self.input) {
-            Ok(id) => {
-                DecodeError::unsupported(format!("data of the module type \"{}\"", module_name(id)))
+    /// Reads a type ID, and returns the type's name and encoding version.
+    fn module_type(&mut self) -> Result<(String, u64), DecodeError> {
+        let id = length::read_plain(&mut self.input)?;
+        let name =
+            (0..9).map(|index| char::from(LETTERS[(id >> (58 - 6 * index) & 0x3f) as usize]));
+        Ok((name.collect(), id % (1 << VERSION_BITS)))
+    }
+
+    /// Skips one of the empty search blocks that Redis Stack writes into every file. Refuses all other module AUX data.
+    pub(super) fn skip_empty_module_aux(&mut self) -> Result<(), DecodeError> {
+        let (name, _) = self.module_type()?;
+        let description = match name.as_str() {
+            "ft_index0" | "Vk-Search" => "a search index",
+            "scdtype00" => "a search dictionary",
+            _ => {
+                return Err(DecodeError::unsupported(format!(
+                    "data of the module type \"{name}\""
+                )));
             }
-            Err(error) => error,
+        };
+        // Whether the block precedes or follows the keys.
+        self.module_uint()?;
+        // An empty block has no items, or only a count of zero.
+        let mut opcode = length::read_plain(&mut self.input)?;
+        if opcode == module_opcode::UNSIGNED && length::read_plain(&mut self.input)? == 0 {
+            opcode = length::read_plain(&mut self.input)?;
+        }
+        match opcode {
+            module_opcode::END => Ok(()),
+            _ => Err(DecodeError::unsupported(description)),
         }
     }
 
@@ -83,6 +99,12 @@ impl<I: Input> Decoder<I> {
         length::read_plain(&mut self.input)
     }
 
+    /// Reads a module double.
+    pub(crate) fn module_double(&mut self) -> Result<f64, DecodeError> {
+        self.expect_opcode(module_opcode::DOUBLE)?;
+        self.input.array().map(f64::from_le_bytes)
+    }
+
     /// Reads a module string, replacing `text`.
     pub(crate) fn module_string(&mut self, text: &mut Vec<u8>) -> Result<(), DecodeError> {
         self.expect_opcode(module_opcode::TEXT)?;
@@ -107,10 +129,36 @@ impl<I: Input> Decoder<I> {
     }
 }
 
-/// Decodes the name from a module type ID: nine 6-bit characters followed by a 10-bit version.
-fn module_name(id: u64) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    (0..9)
-        .map(|index| char::from(LETTERS[(id >> (58 - 6 * index) & 0x3f) as usize]))
-        .collect()
+impl PartWriter<'_> {
+    /// Writes a module unsigned integer.
+    pub(crate) fn module_uint(&mut self, number: u64) {
+        self.length(module_opcode::UNSIGNED);
+        self.length(number);
+    }
+
+    /// Writes a module string. Returns `false` if it is incomplete; call again with the same string to resume.
+    pub(crate) fn module_string(&mut self, text: &[u8]) -> bool {
+        if self.is_out_of_budget() {
+            return false;
+        }
+        // Budget remains, so `text` makes progress, and a resumed call has a nonzero offset.
+        if self.at.offset == 0 {
+            self.length(module_opcode::TEXT);
+        }
+        self.text(StrRef::Bytes(text))
+    }
+}
+
+/// Encodes a module type ID: nine 6-bit characters followed by the encoding version.
+pub(crate) const fn type_id(name: &[u8; 9], version: u64) -> u64 {
+    let (mut id, mut index) = (0, 0);
+    while index < name.len() {
+        let mut letter = 0;
+        while LETTERS[letter] != name[index] {
+            letter += 1;
+        }
+        id = id << 6 | letter as u64;
+        index += 1;
+    }
+    id << VERSION_BITS | version
 }

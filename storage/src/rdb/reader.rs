@@ -221,7 +221,7 @@ impl<R: Read> Reader<R> {
                     return Ok(Record::Function);
                 }
                 (_, opcode::OLD_FUNCTION) => return Err(DecodeError::unsupported(OLD_FUNCTION)),
-                (_, opcode::MODULE) => return Err(self.decoder.module_data()),
+                (_, opcode::MODULE) => self.decoder.skip_empty_module_aux()?,
                 (_, opcode::END) => return self.end(),
                 (Family::Redis, opcode::TEMPLATE) => self.decoder.read_template()?,
                 (Family::Valkey, opcode::COMMAND) => return Err(DecodeError::unsupported(COMMAND)),

@@ -422,7 +422,12 @@ mod tests {
         ];
         for id in table::index().ids() {
             let command = table::entry(id);
-            if !groups.contains(&command.group) || !command.subcommands().is_empty() {
+            // The reference servers load no libraries.
+            let needs_library = command.module().is_some_and(|it| it.is_library_in_redis());
+            if needs_library
+                || !groups.contains(&command.group)
+                || !command.subcommands().is_empty()
+            {
                 continue;
             }
             let is_excluded = EXCLUDED.iter().any(|(name, _)| *name == command.name);

@@ -285,14 +285,6 @@ fn rejects_inconsistent_compact_hashes() {
     }
 }
 
-/// Encodes nine 6-bit characters and a 10-bit version.
-fn module_id(name: &[u8; 9], version: u64) -> [u8; 8] {
-    let letters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let index = |letter: u8| letters.find(char::from(letter)).expect("a letter") as u64;
-    let letters = name.iter().fold(0, |id, letter| id << 6 | index(*letter));
-    (letters << 10 | version).to_be_bytes()
-}
-
 /// A later version may contain only known types.
 #[test]
 fn relaxed_check_accepts_later_versions() {
@@ -328,7 +320,7 @@ fn errors_include_cause_and_offset() {
     let mut bad_checksum = raw("REDIS0010", &[b"\xfa\x01a\x01b"]);
     let last = bad_checksum.len() - 1;
     bad_checksum[last] ^= 0x80;
-    let id = module_id(b"ReJSON-RL", 3);
+    let id = crate::rdb::module::type_id(b"TSDB-TYPE", 8).to_be_bytes();
     let module = [b"\x07\x03mod\x81", &id[..]].concat();
     let nan = [b"\x05\x01z\x01\x01m".as_slice(), &f64::NAN.to_le_bytes()].concat();
     for (bytes, expected) in [
@@ -361,11 +353,11 @@ fn errors_include_cause_and_offset() {
         ),
         (
             raw("REDIS0010", &[&module]),
-            "key \"mod\" is a JSON document, which Almandine does not support, at byte 23",
+            "key \"mod\" is a time series, which Almandine does not support, at byte 23",
         ),
         (
             raw("REDIS0010", &[b"\xf7\x81", &id]),
-            "the input contains data of the module type \"ReJSON-RL\", which Almandine does not support, at byte 19",
+            "the input contains data of the module type \"TSDB-TYPE\", which Almandine does not support, at byte 19",
         ),
         (
             raw("REDIS0010", &[b"\x06\x01k"]),

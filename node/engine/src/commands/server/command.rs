@@ -1,8 +1,8 @@
 //! COMMAND: introspection of the command table.
 
 use almandine_catalog::{
-    Acl, Args, BeginSearch, CommandError, FindKeys, Flags, Group, KeyFlags, KeySpec, Traits, docs,
-    index, keys,
+    Acl, Args, BeginSearch, CommandError, FindKeys, Flags, Group, KeyFlags, KeySpec, Module,
+    Traits, docs, index, keys,
 };
 use almandine_protocol::Reply;
 use almandine_storage::glob::Glob;
@@ -101,7 +101,7 @@ fn command_list(call: &mut Call<'_>) -> CommandResult {
 pub(crate) enum Filter {
     All,
     Nothing,
-    Group(Group),
+    Module(Module),
     Category(Acl),
     /// A glob, lowercased to match command names.
     Pattern(Glob<'static>),
@@ -117,10 +117,9 @@ impl Filter {
         }
         let by = args.at(4).to_ascii_lowercase();
         match () {
-            () if args.is(3, "module") => Ok(match by.as_slice() {
-                b"vectorset" => Filter::Group(Group::Module),
-                _ => Filter::Nothing,
-            }),
+            () if args.is(3, "module") => {
+                Ok(Module::by_name(&by).map_or(Filter::Nothing, Filter::Module))
+            }
             () if args.is(3, "aclcat") => {
                 Ok(Acl::by_name(&by).map_or(Filter::Nothing, Filter::Category))
             }
@@ -133,7 +132,7 @@ impl Filter {
         match self {
             Filter::All => true,
             Filter::Nothing => false,
-            Filter::Group(group) => command.group == *group,
+            Filter::Module(module) => command.module() == Some(*module),
             Filter::Category(category) => command.categories().contains(*category),
             Filter::Pattern(pattern) => pattern.matches(command.name.as_bytes()),
         }

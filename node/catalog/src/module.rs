@@ -1,0 +1,60 @@
+//! The Redis modules whose commands and types are built in.
+
+use crate::{Acl, Command, Group};
+
+/// A built-in equivalent of a Redis module. Clients detect features by its name and version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Module {
+    /// RedisJSON.
+    Json,
+    /// RedisBloom: Bloom and cuckoo filters, count-min sketches, top-k lists and t-digests.
+    Probabilistic,
+    /// Vector sets.
+    VectorSet,
+}
+
+impl Module {
+    /// All modules, in the order of MODULE LIST.
+    pub const ALL: [Module; 3] = [Module::Json, Module::Probabilistic, Module::VectorSet];
+
+    /// Returns the name that the module has in Redis.
+    pub fn name(self) -> &'static str {
+        match self {
+            Module::Json => "ReJSON",
+            Module::Probabilistic => "bf",
+            Module::VectorSet => "vectorset",
+        }
+    }
+
+    /// Returns the version whose commands are implemented, as `10000 * major + 100 * minor + patch`.
+    pub fn version(self) -> u32 {
+        match self {
+            Module::Json | Module::Probabilistic => 80800,
+            Module::VectorSet => 1,
+        }
+    }
+
+    /// Looks up a module by name, ignoring case.
+    pub fn by_name(name: &[u8]) -> Option<Module> {
+        let mut all = Module::ALL.into_iter();
+        all.find(|module| module.name().as_bytes().eq_ignore_ascii_case(name))
+    }
+
+    /// Whether the Redis server lacks the module unless it is loaded from a library.
+    pub fn is_library_in_redis(self) -> bool {
+        self != Module::VectorSet
+    }
+}
+
+impl<H> Command<H> {
+    /// Returns the module that provides the command in Redis.
+    pub fn module(&self) -> Option<Module> {
+        let probabilistic = Acl::BLOOM | Acl::CUCKOO | Acl::CMS | Acl::TOPK | Acl::TDIGEST;
+        match self.group {
+            Group::Module if self.acl.contains(Acl::JSON) => Some(Module::Json),
+            Group::Module if self.acl.intersects(probabilistic) => Some(Module::Probabilistic),
+            Group::Module => Some(Module::VectorSet),
+            _ => None,
+        }
+    }
+}

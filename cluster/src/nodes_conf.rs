@@ -237,25 +237,16 @@ fn read_address(text: &str) -> Result<(Address, Option<ShardId>), &'static str> 
 
 /// Parses `5`, `5-9`, `[5->-id]` or `[5-<-id]`.
 fn read_slots(text: &str, entry: &mut NodeEntry) -> Option<()> {
-    let slot = |text: &str| Slot::try_from(text.parse::<u16>().ok()?).ok();
     if let Some(open) = text.strip_prefix('[') {
         let open = open.strip_suffix(']')?;
         let (marks, (number, other)) = match open.split_once("->-") {
             Some(parts) => (&mut entry.migrating, parts),
             None => (&mut entry.importing, open.split_once("-<-")?),
         };
-        marks.insert(slot(number)?, other.parse().ok()?);
+        marks.insert(number.parse().ok()?, other.parse().ok()?);
         return Some(());
     }
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (slot(first)?, slot(last)?);
-    let range = u16::from(first)..=u16::from(last);
-    if range.is_empty() {
-        return None;
-    }
-    entry
-        .slots
-        .extend(range.filter_map(|number| Slot::try_from(number).ok()));
+    entry.slots.extend(Slot::parse_range(text)?);
     Some(())
 }
 

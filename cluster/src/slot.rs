@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::ops::RangeInclusive;
+use std::str::FromStr;
 use std::sync::Arc;
 
 use crc::{CRC_16_XMODEM, Crc, Table};
@@ -47,6 +48,14 @@ impl TryFrom<u16> for Slot {
     }
 }
 
+impl FromStr for Slot {
+    type Err = NotASlot;
+
+    fn from_str(text: &str) -> Result<Slot, NotASlot> {
+        text.parse::<u16>().map_err(|_| NotASlot)?.try_into()
+    }
+}
+
 impl From<Slot> for u16 {
     fn from(slot: Slot) -> u16 {
         slot.0
@@ -78,6 +87,13 @@ impl Slot {
     /// Returns the slots of `range` in ascending order.
     pub fn in_range(range: RangeInclusive<Slot>) -> impl Iterator<Item = Slot> {
         (range.start().0..=range.end().0).map(Slot)
+    }
+
+    /// Parses `5` or `5-9`, as in CLUSTER NODES. A descending range is invalid.
+    pub fn parse_range(text: &str) -> Option<impl Iterator<Item = Slot> + use<>> {
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        let range = first.parse::<Slot>().ok()?..=last.parse().ok()?;
+        (!range.is_empty()).then(|| Slot::in_range(range))
     }
 
     /// Returns the slot as an index into an array of length [`SLOTS`].

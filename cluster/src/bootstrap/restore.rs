@@ -38,15 +38,14 @@ impl BackupSlots {
 
     /// Returns `None` if the manifest lists no slots, or invalid ones.
     pub fn parse(manifest: &str) -> Option<BackupSlots> {
-        let slot = |text: &str| Slot::try_from(text.parse::<u16>().ok()?).ok();
         let listed = |prefix| {
             let mut slots = SlotSet::default();
             for range in manifest
                 .lines()
                 .filter_map(|line| line.strip_prefix(prefix))
             {
-                let (first, last) = range.split_once('-')?;
-                slots.extend(Slot::in_range(slot(first)?..=slot(last)?));
+                // Both bounds are always written, so a single number is a truncated line.
+                slots.extend(Slot::parse_range(range).filter(|_| range.contains('-'))?);
             }
             Some(slots)
         };

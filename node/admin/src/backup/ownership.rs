@@ -4,7 +4,7 @@ use almandine_cluster::slot::{Slot, SlotSet};
 use anyhow::{Context, Result, ensure};
 
 use crate::client::{Address, Connector};
-use crate::deployment::{Mode, slot_range};
+use crate::deployment::Mode;
 
 #[derive(Debug)]
 pub(super) struct Ownership {
@@ -61,11 +61,11 @@ fn parse_myself(nodes: &str) -> Option<(SlotSet, String)> {
     let ranges = words.get(8..)?;
     let mut slots: SlotSet = ranges
         .iter()
-        .filter_map(|range| slot_range(range))
+        .filter_map(|range| Slot::parse_range(range))
         .flatten()
         .collect();
     for migration in ranges.iter().filter_map(|range| range.strip_prefix('[')) {
-        slots.remove(Slot::try_from(migration.split('-').next()?.parse::<u16>().ok()?).ok()?);
+        slots.remove(migration.split('-').next()?.parse().ok()?);
     }
     Some((slots, words[6].to_owned()))
 }

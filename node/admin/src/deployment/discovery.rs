@@ -222,7 +222,7 @@ fn cluster(connection: &mut Connection) -> Result<Vec<Node>> {
         // Entries in brackets describe key-by-key migrations and are not ranges.
         node.slots = ranges
             .iter()
-            .filter_map(|range| slot_range(range))
+            .filter_map(|range| Slot::parse_range(range))
             .flatten()
             .collect();
         let has_replica = lines
@@ -235,13 +235,6 @@ fn cluster(connection: &mut Connection) -> Result<Vec<Node>> {
         };
     }
     Ok(nodes)
-}
-
-/// Parses `5` or `5-9`, as in CLUSTER NODES.
-pub(crate) fn slot_range(text: &str) -> Option<impl Iterator<Item = Slot>> {
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let slot = |text: &str| Slot::try_from(text.parse::<u16>().ok()?).ok();
-    Some(Slot::in_range(slot(first)?..=slot(last)?))
 }
 
 /// Follows the replication links up to the primary, and from there down to all replicas.

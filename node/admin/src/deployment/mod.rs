@@ -12,7 +12,6 @@ use almandine_cluster::slot::{SLOTS, SlotSet};
 use anyhow::{Result, bail, ensure};
 use serde::Serialize;
 
-pub(crate) use self::discovery::slot_range;
 pub(crate) use self::retry::Retry;
 pub(crate) use self::state::State;
 use crate::client::{Address, Fields};

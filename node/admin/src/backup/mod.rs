@@ -45,10 +45,9 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     let deployment = Deployment::discover(&connector, &flags.target.node)?;
     if flags.dry_run {
         deployment.check_all_slots_served()?;
-        let keys: u64 = deployment.primaries().filter_map(|node| node.keys()).sum();
         output::line(format!(
             "Would back up {} of {} to {}.",
-            output::count(keys, "key"),
+            output::count(deployment.keys(), "key"),
             output::count(deployment.primaries().count(), "shard"),
             dir.display()
         ));

@@ -1,14 +1,13 @@
 //! Finds all nodes from the address of one.
 
 use std::collections::BTreeMap;
-use std::thread;
 
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_protocol::Value;
 use anyhow::{Context, Result, ensure};
 
 use super::{Deployment, Mode, Node, Role, State, Vote};
-use crate::client::{Address, Connection, Connector, ErrorReply, Fields, field};
+use crate::client::{Address, Connection, Connector, ErrorReply, Fields, field, in_parallel};
 
 /// Bounds the threads and file descriptors of a survey.
 const PARALLEL_MAX: usize = 128;
@@ -54,11 +53,7 @@ impl Deployment {
             });
         };
         for chunk in nodes.chunks_mut(PARALLEL_MAX) {
-            thread::scope(|scope| {
-                for node in chunk {
-                    scope.spawn(|| query(connector, node, mode));
-                }
-            });
+            in_parallel(chunk, |node| query(connector, node, mode));
         }
         sort(&mut nodes);
         Ok(Deployment {

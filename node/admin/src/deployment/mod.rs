@@ -146,6 +146,11 @@ pub(crate) struct Deployment {
 }
 
 impl Deployment {
+    /// Returns the number of keys on the reachable primaries.
+    pub(crate) fn keys(&self) -> u64 {
+        self.primaries().filter_map(Node::keys).sum()
+    }
+
     /// Returns the primaries that own keys.
     pub(crate) fn primaries(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| !node.slots.is_empty())

@@ -28,7 +28,6 @@ use self::checkpoint::Checkpoint;
 use self::functions::Libraries;
 use self::source::{Cursor, Shard, SourceFlags, key_count};
 use crate::client::Target;
-use crate::deployment::Node;
 use crate::loader::{Job, Loader};
 use crate::output::{self, Unit, count, line};
 
@@ -93,7 +92,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
     line(format!(
         "Target: {}, {} in {}",
         flags.target.node,
-        count(target_keys(&loader), "key"),
+        count(loader.deployment().keys(), "key"),
         count(loader.deployment().primaries().count(), "shard")
     ));
     line("Writes to the source during the copy may be missed. Stop them for an exact copy.");
@@ -120,10 +119,6 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         count(failed, "failure")
     );
     Ok(())
-}
-
-fn target_keys(loader: &Loader) -> u64 {
-    loader.deployment().primaries().filter_map(Node::keys).sum()
 }
 
 /// Copies and verifies. Returns the number of keys and libraries that failed.
@@ -172,7 +167,11 @@ fn transfer(
             count(verified.json, "JSON document")
         ));
     }
-    if let extra @ 1.. = target_keys(loader).saturating_sub(key_count(&latest)) {
+    if let extra @ 1.. = loader
+        .deployment()
+        .keys()
+        .saturating_sub(key_count(&latest))
+    {
         line(format!(
             "warning: the target has {} than the source; deletions are not copied",
             count(extra, "more key")

@@ -24,10 +24,7 @@ pub struct Flags {
 }
 
 pub(crate) fn run(flags: &Flags) -> Result<()> {
-    let mut operation = Operation::start(&flags.common)?;
-    operation.require_quorum()?;
-    // This reads a standalone deployment from its primary, which names the replicas as FAILOVER expects.
-    operation.refresh()?;
+    let mut operation = Operation::start_with_quorum(&flags.common)?;
     let deployment = &operation.deployment;
     let find = |name: &Option<String>| name.as_ref().map(|name| deployment.find(name)).transpose();
     let (from, to) = (find(&flags.from)?, find(&flags.to)?);

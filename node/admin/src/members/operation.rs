@@ -64,12 +64,16 @@ impl Operation {
         })
     }
 
-    pub(crate) fn require_quorum(&self) -> Result<()> {
+    /// Starts a task that cannot work without the Raft quorum.
+    pub(crate) fn start_with_quorum(flags: &CommonFlags) -> Result<Operation> {
+        let mut operation = Operation::start(flags)?;
         ensure!(
-            !self.deployment.lacks_quorum(),
+            !operation.deployment.lacks_quorum(),
             "the Raft quorum is lost; start the missing voters, or run `almandine recover`"
         );
-        Ok(())
+        // This reads a standalone deployment from its primary, which names the replicas as FAILOVER expects.
+        operation.refresh()?;
+        Ok(operation)
     }
 
     pub(crate) fn refresh(&mut self) -> Result<()> {

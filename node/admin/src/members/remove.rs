@@ -29,9 +29,7 @@ pub struct Flags {
 }
 
 pub(crate) fn run(flags: &Flags) -> Result<()> {
-    let mut operation = Operation::start(&flags.common)?;
-    operation.require_quorum()?;
-    operation.refresh()?;
+    let mut operation = Operation::start_with_quorum(&flags.common)?;
     let selection = flags.keep.select(&mut operation)?;
     let deployment = &operation.deployment;
     let leaving = [named_members(deployment, &flags.nodes)?, selection.leaving].concat();

@@ -59,7 +59,7 @@ pub(crate) fn run(flags: &Flags) -> Result<()> {
         },
         output::count(before.primaries().count(), "shard")
     );
-    let deleted = (flags.flush && keys(&before) > 0).then(|| output::count(keys(&before), "key"));
+    let deleted = (flags.flush && before.keys() > 0).then(|| output::count(before.keys(), "key"));
     if flags.dry_run {
         let deletion = deleted
             .map(|keys| format!("delete {keys}, then "))
@@ -98,7 +98,7 @@ fn prepare(flags: &Flags, connector: &Connector) -> Result<(Source, Inventory, L
     let must_be_empty = !flags.flush && !flags.replace;
     let connect = || {
         let loader = Loader::connect(connector, &flags.target.node)?;
-        let keys = keys(loader.deployment());
+        let keys = loader.deployment().keys();
         ensure!(
             keys == 0 || !must_be_empty,
             not_empty(&output::count(keys, "key"))
@@ -138,10 +138,6 @@ fn prepare(flags: &Flags, connector: &Connector) -> Result<(Source, Inventory, L
 
 fn not_empty(contents: &str) -> String {
     format!("the target has {contents}; pass --flush to empty it first, or --replace to merge")
-}
-
-fn keys(deployment: &Deployment) -> u64 {
-    deployment.primaries().filter_map(|node| node.keys()).sum()
 }
 
 fn describe(source: &Source, inventory: &Inventory) -> Result<()> {
@@ -221,7 +217,7 @@ fn check_result(connector: &Connector, before: &Deployment, inventory: &Inventor
                 node.address
             );
         }
-        found = keys(&after);
+        found = after.keys();
         if found >= inventory.permanent {
             return Ok(());
         }

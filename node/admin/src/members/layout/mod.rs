@@ -48,8 +48,7 @@ pub struct DrainFlags {
 }
 
 pub(crate) fn scale(flags: &ScaleFlags) -> Result<()> {
-    let mut operation = Operation::start(&flags.common)?;
-    operation.require_quorum()?;
+    let mut operation = Operation::start_with_quorum(&flags.common)?;
     let Selection { kept, leaving } = flags.keep.select(&mut operation)?;
     let deployment = &operation.deployment;
     if deployment.mode != Mode::Cluster {
@@ -114,8 +113,7 @@ fn scale_one_shard(operation: &mut Operation, flags: &ScaleFlags, leaving: &[Nod
 }
 
 pub(crate) fn rebalance(flags: &RebalanceFlags) -> Result<()> {
-    let mut operation = Operation::start(&flags.common)?;
-    operation.require_quorum()?;
+    let mut operation = Operation::start_with_quorum(&flags.common)?;
     if operation.deployment.mode != Mode::Cluster {
         output::line("Nothing to do: only a cluster has slots.");
         return Ok(());
@@ -135,9 +133,7 @@ pub(crate) fn rebalance(flags: &RebalanceFlags) -> Result<()> {
 }
 
 pub(crate) fn drain(flags: &DrainFlags) -> Result<()> {
-    let mut operation = Operation::start(&flags.common)?;
-    operation.require_quorum()?;
-    operation.refresh()?;
+    let mut operation = Operation::start_with_quorum(&flags.common)?;
     let deployment = &operation.deployment;
     let nodes = deployment.find_all(&flags.nodes)?;
     // A cluster moves the votes, provided that enough nodes remain to take them.

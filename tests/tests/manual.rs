@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use almandine_tests::process::{Directory, Output, Tool, build, report_if_missing};
+use almandine_tests::process::{Directory, Tool, build, report_if_missing};
 
 /// Languages of blocks that hold no shell commands.
 const OTHER_LANGUAGES: &[&str] = &[
@@ -77,10 +77,6 @@ fn pages() -> Vec<PathBuf> {
         .collect()
 }
 
-fn succeeded(run: &Output) -> bool {
-    run.status.is_some_and(|status| status.success())
-}
-
 fn run_page(unshare: &Tool, page: &Path) {
     let dir = Directory::new();
     fs::create_dir(dir.path(".bin")).expect("a new directory");
@@ -95,13 +91,13 @@ fn run_page(unshare: &Tool, page: &Path) {
         .args(["bash", "-e"])
         .args([dir.path(".page"), dir.path("")])
         .run_for(PAGE_TIMEOUT);
-    assert!(succeeded(&run), "{page:?}\n{}\n{}", run.out, run.err);
+    assert!(run.succeeded(), "{page:?}\n{}\n{}", run.out, run.err);
 }
 
 #[test]
 fn command_blocks_work_when_pasted() {
     let unshare = Tool::find("unshare").map(|tool| tool.args(NAMESPACES));
-    let unshare = unshare.filter(|tool| succeeded(&tool.clone().args(["true"]).run(b"")));
+    let unshare = unshare.filter(|tool| tool.clone().args(["true"]).run(b"").succeeded());
     let has_tools = ["redis-cli", "redis-server", "curl", "openssl", "ip"]
         .iter()
         .all(|name| Tool::if_installed(name).is_some());
@@ -135,6 +131,6 @@ fn exempt_blocks_are_valid_shell() {
             .clone()
             .args(["-n"])
             .run(commands(&page).not_run.as_bytes());
-        assert!(succeeded(&run), "{page:?}: {}", run.err);
+        assert!(run.succeeded(), "{page:?}: {}", run.err);
     }
 }

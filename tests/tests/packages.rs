@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use almandine_tests::process::{Directory, Output, Tool, build, report_if_missing};
+use almandine_tests::process::{Directory, Tool, build, report_if_missing};
 
 /// They keep the mounts and processes of the test away from the host.
 const NAMESPACES: [&str; 4] = ["--pid", "--fork", "--kill-child", "--mount-proc"];
@@ -11,17 +11,13 @@ fn script(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-fn succeeded(run: &Output) -> bool {
-    run.status.is_some_and(|status| status.success())
-}
-
 #[test]
 fn package_installs_upgrades_and_purges() {
     let has_tools = ["dpkg", "adduser", "jq", "ip", "redis-cli"]
         .iter()
         .all(|name| Tool::if_installed(name).is_some());
     let unshare = Tool::find("unshare").map(|tool| tool.args(NAMESPACES));
-    let unshare = unshare.filter(|tool| succeeded(&tool.clone().args(["true"]).run(b"")));
+    let unshare = unshare.filter(|tool| tool.clone().args(["true"]).run(b"").succeeded());
     let unshare = report_if_missing(unshare, "permission to create namespaces");
     let Some(unshare) = unshare.filter(|_| has_tools) else {
         return;
@@ -33,7 +29,7 @@ fn package_installs_upgrades_and_purges() {
         build::almandine().to_owned(),
     ];
     let run = unshare.args(args).run(b"");
-    assert!(succeeded(&run), "{}\n{}", run.out, run.err);
+    assert!(run.succeeded(), "{}\n{}", run.out, run.err);
 }
 
 #[test]
@@ -49,7 +45,7 @@ fn smoke_test_passes_only_for_a_working_binary() {
         .success();
     let run = smoke_test.args(["false"]).run(b"");
     assert!(
-        !succeeded(&run) && run.err.contains("did not start"),
+        !run.succeeded() && run.err.contains("did not start"),
         "{run:?}"
     );
 }

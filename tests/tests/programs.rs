@@ -15,7 +15,7 @@ fn run_program(tool: Option<Tool>, file: &str) {
     let run = tool
         .args([program.join(file).into_os_string(), OsString::from(port)])
         .run(b"");
-    let succeeded = run.status.is_some_and(|status| status.success());
+    let succeeded = run.succeeded();
     assert!(succeeded && run.out.ends_with("all went well\n"), "{run:?}");
 }
 

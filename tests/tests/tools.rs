@@ -345,7 +345,7 @@ fn run_benchmark(node: &TestNode, args: &[&str]) -> Option<Vec<(String, f64)>> {
             .iter()
             .any(|word| text.contains(word))
     };
-    assert!(run.status.is_some_and(|status| status.success()), "{run:?}");
+    assert!(run.succeeded(), "{run:?}");
     assert!(!has_error(&run.out) && !has_error(&run.err), "{run:?}");
     // Progress lines are overwritten with `\r` until a test is done.
     let lines = run.out.split(['\r', '\n']);
@@ -418,12 +418,7 @@ fn redis_py_works() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/redis_py.py");
     let port = node.address().port().to_string();
     let run = python.args([script.as_os_str()]).args([&port]).run(b"");
-    assert!(
-        run.status.is_some_and(|status| status.success()),
-        "{}\n{}",
-        run.out,
-        run.err
-    );
+    assert!(run.succeeded(), "{}\n{}", run.out, run.err);
     assert!(run.out.ends_with("all went well\n"), "{run:?}");
     eprint!("{}", run.out);
 }

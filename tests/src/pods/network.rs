@@ -173,7 +173,7 @@ fn remove_stale(ip: &Tool) {
 
 fn run(ip: &Tool, args: &[&str], input: &str) -> Result<(), String> {
     let run = ip.clone().args(args.iter().copied()).run(input.as_bytes());
-    match run.status.is_some_and(|status| status.success()) {
+    match run.succeeded() {
         true => Ok(()),
         false => Err(format!("ip {}: {}", args.join(" "), run.err.trim())),
     }

@@ -143,7 +143,7 @@ impl Tool {
     /// Returns whether the program exits successfully with `args`.
     fn succeeds(&self, args: &[&str]) -> bool {
         let trial = self.clone().args(args.iter().copied()).run(b"");
-        trial.status.is_some_and(|status| status.success())
+        trial.succeeded()
     }
 
     /// Adds arguments.
@@ -266,13 +266,18 @@ impl Tool {
 }
 
 impl Output {
+    /// Returns whether the program exited with code 0.
+    pub fn succeeded(&self) -> bool {
+        self.status.is_some_and(|status| status.success())
+    }
+
     /// Returns stdout.
     ///
     /// # Panics
     /// If the program failed or wrote to stderr.
     #[track_caller]
     pub fn success(self) -> String {
-        let succeeded = self.status.is_some_and(|status| status.success());
+        let succeeded = self.succeeded();
         assert!(succeeded && self.err.is_empty(), "{self:?}");
         self.out
     }

@@ -38,7 +38,7 @@ pub(crate) fn three_shards(replicas: bool) -> Cluster {
 #[track_caller]
 fn run(cluster: &Cluster, tool: Tool, input: &[u8]) -> String {
     let run = tool.run(input);
-    let succeeded = run.status.is_some_and(|status| status.success());
+    let succeeded = run.succeeded();
     assert!(succeeded, "{}\n{}\n{}", run.out, run.err, cluster.logs());
     run.out
 }

@@ -18,7 +18,7 @@ const IMPORTED: usize = 100;
 #[track_caller]
 fn cli(cluster: &Cluster, cli: &Tool, args: &[&str]) -> String {
     let run = cli.clone().args(["--cluster"]).args(args).run(b"yes\n");
-    let succeeded = run.status.is_some_and(|status| status.success());
+    let succeeded = run.succeeded();
     assert!(
         succeeded && run.err.is_empty(),
         "{args:?}\n{}\n{}\n{}",

@@ -29,12 +29,7 @@ fn cluster_of(server: Server) -> Option<Cluster> {
         .chain(addresses);
     let more = ["--cluster-replicas", "1", "--cluster-yes"].map(str::to_owned);
     let run = tool.args(args.chain(more)).run(b"");
-    assert!(
-        run.status.is_some_and(|status| status.success()),
-        "{}\n{}",
-        run.out,
-        run.err
-    );
+    assert!(run.succeeded(), "{}\n{}", run.out, run.err);
     cluster.wait_for_topology("three replicas", |topology| {
         topology.replicas().count() == 3
     });

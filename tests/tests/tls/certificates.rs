@@ -101,7 +101,7 @@ fn keys_may_be_encrypted_but_not_in_the_old_format() {
     let encrypt = |args: &[&str]| {
         let tool = openssl.clone().args(args.iter().copied());
         let run = tool.args(["-in", &key, "-passout", "pass:open"]).run(b"");
-        assert!(run.status.is_some_and(|status| status.success()), "{run:?}");
+        assert!(run.succeeded(), "{run:?}");
     };
     encrypt(&["pkcs8", "-topk8", "-out", &new]);
     encrypt(&["ec", "-aes128", "-out", &old]);

@@ -47,7 +47,7 @@ impl Checker {
         }
         let run = tool.run(to_json(histories).as_bytes());
         let failed = || format!("the checker failed: {run:?}");
-        if !run.status.is_some_and(|status| status.success()) {
+        if !run.succeeded() {
             return Err(failed());
         }
         let verdicts: BTreeMap<String, String> =

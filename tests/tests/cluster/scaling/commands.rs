@@ -186,6 +186,19 @@ fn assert_garnet_errors(cluster: &Cluster) {
         &migrate(TARGET_REPLICA),
         &[("SLOTS 1", "is not a primary")],
     );
+
+    cluster.call_ok(SOURCE, "ACL SETUSER mover on nopass ~* +migrate");
+    let mut mover = cluster.client(SOURCE);
+    mover.line("AUTH mover any").expect("a reply");
+    let port = cluster.address(TARGET).port().to_string();
+    let denied = mover.call(&["MIGRATE", "127.0.0.1", &port, "", "0", "1000", "SLOTS", "1"]);
+    assert!(denied.expect("a reply").is_error());
+    let log = cluster
+        .call_ok(SOURCE, "ACL LOG")
+        .elements()
+        .expect("entries");
+    let entry = log[0].clone().elements().expect("fields");
+    assert_eq!(entry[7].text().as_deref(), Some("cluster|migrateslots"));
 }
 
 /// Redis #14637: adjacent ranges made a successful migration look failed.

@@ -9,7 +9,7 @@
 
 mod apply;
 mod drafts;
-mod rights;
+pub(super) mod rights;
 mod show;
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! ACL checks for CLUSTER SETTINGS, which applies a nested command such as CONFIG SET to all nodes. The client must
+//! ACL checks for a command that does the work of another, as CLUSTER SETTINGS does for CONFIG SET. The client must
 //! also be allowed to run that command directly.
 
 use almandine_catalog::{Args, CommandError, CommandId, OwnedRequest, index};
@@ -17,7 +17,7 @@ pub(super) fn admit(call: &Call<'_>, args: Args<'_>) -> Result<&'static Command,
 }
 
 /// Checks that the client may run all of these keyless subcommands.
-pub(super) fn require(call: &Call<'_>, names: &[&str]) -> CommandResult {
+pub(in crate::commands) fn require(call: &Call<'_>, names: &[&str]) -> CommandResult {
     names.iter().try_for_each(|name| {
         let id = table::index()
             .find_canonical(name.as_bytes())

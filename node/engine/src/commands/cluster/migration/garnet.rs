@@ -1,17 +1,17 @@
 //! MIGRATE with SLOTS or SLOTSRANGE, and the commands that show its progress, as in Garnet, Microsoft's
 //! Redis-compatible server. They are sent to the source node.
 
-use almandine_catalog::{CommandError, OwnedRequest};
+use almandine_catalog::CommandError;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::{Slot, SlotSet};
 use almandine_cluster::topology::{Address, MigrationChange};
 
 use super::{new_request, submit};
-use crate::acl::{Access, Request};
 use crate::cluster::errors::refusal_error;
 use crate::commands::cluster::entries::{ADMIN, entry};
 use crate::commands::cluster::{require_cluster_mode, slot, topology};
-use crate::commands::{Call, Command, CommandResult, table};
+use crate::commands::settings::rights;
+use crate::commands::{Call, Command, CommandResult};
 
 pub(in crate::commands::cluster) const MTASKS: Command = Command {
     since: "8.4.0",
@@ -33,7 +33,8 @@ pub(in crate::commands) fn migrate_slots(call: &mut Call<'_>, keyword: usize) ->
         return Err(CommandError::SYNTAX);
     }
     call.database(4)?;
-    check_migrateslots_permission(call)?;
+    // The permission for MIGRATE does not cover topology changes.
+    rights::require(call, &["cluster|migrateslots"])?;
     let (slots, target) = (parse_slots(call, keyword)?, find_target(call)?);
     let topology = topology(call)?;
     if let Some(slot) = slots.iter().find(|&slot| {
@@ -48,25 +49,6 @@ pub(in crate::commands) fn migrate_slots(call: &mut Call<'_>, keyword: usize) ->
     let request = new_request(call, slots, target);
     call.reply.ok();
     submit(call, MigrationChange::Create(vec![request])).map_err(refusal_error)
-}
-
-/// Requires the ACL permission for CLUSTER MIGRATESLOTS, because that for MIGRATE does not cover topology changes.
-fn check_migrateslots_permission(call: &Call<'_>) -> CommandResult {
-    let equivalent = OwnedRequest::new([b"cluster".as_slice(), b"migrateslots"].into_iter());
-    let (args, login) = (equivalent.args(), &call.session.login);
-    let id = table::index().resolve_with_original_names(args)?;
-    match login.access() {
-        Access::Full => Ok(()),
-        Access::Limited | Access::None => {
-            let checked = login.user().check(&Request {
-                id,
-                args,
-                db: call.db,
-                db_count: call.dbs.count(),
-            });
-            checked.map_err(|denial| login.user().denial_error(denial, table::entry(id)))
-        }
-    }
 }
 
 fn parse_slots(call: &Call<'_>, keyword: usize) -> Result<SlotSet, CommandError> {

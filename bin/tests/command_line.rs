@@ -168,6 +168,16 @@ fn invalid_env_var_exits_with_1() {
 }
 
 #[test]
+fn unrelated_env_var_is_only_a_warning() {
+    let node = Node::start("unrelated", "", &[("ALMANDINE_VERSION", "it's 1")], &[], "");
+    assert!(
+        node.log().contains("Ignoring ALMANDINE_VERSION"),
+        "{}",
+        node.log()
+    );
+}
+
+#[test]
 fn flags_override_env_and_env_overrides_file() {
     let file = "hz 20\ntimeout 21\nmaxmemory 22mb\nsave 60 1\nactivedefrag yes\n";
     let environment = [("ALMANDINE_HZ", "30"), ("ALMANDINE_TIMEOUT", "31")];

@@ -39,7 +39,7 @@ pub struct Account {
     layer: usize,
 }
 
-/// An environment variable with an unknown parameter name or an invalid value.
+/// An environment variable with an invalid value.
 #[derive(Debug, PartialEq, Eq)]
 pub struct EnvError {
     variable: String,
@@ -115,7 +115,8 @@ impl Layers {
         Ok(())
     }
 
-    /// Applies the variables that start with [`ENV_PREFIX`]. Values are split like config file lines.
+    /// Applies the variables that start with [`ENV_PREFIX`]. Values are split like config file lines. An unknown name
+    /// is only a warning, because images and scripts use the prefix too.
     ///
     /// # Errors
     /// Reports the first invalid variable.
@@ -132,6 +133,14 @@ impl Layers {
             if is_service_link(&name, &value) {
                 self.warnings.push(format!(
                     "Ignoring {variable}, which looks like a Kubernetes service link"
+                ));
+                continue;
+            }
+            if Params::find(name.as_bytes()).is_none() && directives::find(&name).is_none() {
+                let hint = closest(&name).map(|known| format!("; did you mean '{known}'?"));
+                self.warnings.push(format!(
+                    "Ignoring {variable}, which is not a parameter{}",
+                    hint.unwrap_or_default()
                 ));
                 continue;
             }
@@ -531,8 +540,8 @@ mod tests {
                 .map(|()| layers)
                 .map_err(|error| error.to_string())
         };
-        let error = env("ALMANDINE_MAXMEMRY", "1").unwrap_err();
-        assert!(error.contains("ALMANDINE_MAXMEMRY") && error.contains("'maxmemory'"));
+        let warning = &env("ALMANDINE_MAXMEMRY", "1").unwrap().warnings[0];
+        assert!(warning.contains("ALMANDINE_MAXMEMRY") && warning.contains("'maxmemory'"));
         let error = env("ALMANDINE_PORT", "x").unwrap_err();
         assert!(error.ends_with("argument couldn't be parsed into an integer"));
         for (name, value) in [

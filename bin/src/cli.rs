@@ -85,7 +85,6 @@ pub(crate) fn parse(args: impl Iterator<Item = OsString>) -> Result<StartupConfi
         .environment(environment)
         .map_err(|error| config_error(&error))?;
     apply_flags(&mut layers, &matches)?;
-    garnet::check(&matches).map_err(|(flag, reason)| usage_error(&format!("--{flag}"), &reason))?;
     let (renames, accounts) = (layers.renames().clone(), layers.accounts().to_vec());
     let (params, warnings) = layers.finish().map_err(|error| config_error(&error))?;
     Ok(StartupConfig {
@@ -286,8 +285,16 @@ fn directives(
 
 fn apply_flags(layers: &mut Layers, matches: &ArgMatches) -> Result<(), EarlyExit> {
     layers.begin_flags();
-    let param_occurrences =
-        |param: &'static Param| occurrences(matches, param.name).map(|words| (param.name, words));
+    garnet::apply(layers, matches)
+        .map_err(|(flag, reason)| usage_error(&format!("--{flag}"), &reason))?;
+    let param_occurrences = |param: &'static Param| {
+        occurrences(matches, param.name).map(|mut words| {
+            if let (Some("yes"), [word]) = (param.implicit_value, &mut words[..]) {
+                *word = garnet::yes_or_no(word);
+            }
+            (param.name, words)
+        })
+    };
     let given = TABLE.iter().flat_map(param_occurrences);
     for (name, words) in given.chain(directives(matches, |directive| {
         directive != DirectiveKind::Include

@@ -2,8 +2,11 @@
 //! handles flags that need translation and rejects unsupported ones with a reason.
 
 use std::ffi::OsStr;
-use std::path::PathBuf;
+use std::num::NonZeroU32;
+use std::path::{Path, PathBuf};
 
+use almandine_catalog::params::Params;
+use almandine_catalog::params::layers::Layers;
 use clap::{Arg, ArgMatches};
 
 use crate::cli::{multi_value_flag, occurrences};
@@ -12,6 +15,24 @@ const AUTH: &str = "auth";
 const PASSWORD: &str = "requirepass";
 const IMPORT_PATH: &str = "config-import-path";
 const IMPORT_FORMAT: &str = "config-import-format";
+const CLUSTER_TIMEOUT: &str = "cluster-timeout";
+const COMMIT_WAIT: &str = "aof-commit-wait";
+
+/// Switches for features that need no flag here.
+const ALREADY_ON: [&str; 6] = [
+    "recover",
+    "fail-on-recovery-error",
+    "lua",
+    "latency-monitor",
+    "commandstats-monitor",
+    "enable-vector-set-preview",
+];
+
+/// The paths of Garnet's checkpoints and AOF within its directory.
+const DATA_PATHS: [&str; 2] = ["Store/checkpoints", "AOF/aof.log.0"];
+
+/// A rejected flag and the reason.
+type FlagError = (&'static str, String);
 
 /// Returns the long form of a Garnet short flag.
 pub(crate) fn long_flag(short: u8) -> Option<&'static str> {
@@ -31,17 +52,86 @@ pub(crate) fn long_flag(short: u8) -> Option<&'static str> {
 /// Returns the hidden Garnet flags that are not parameter aliases.
 pub(crate) fn args() -> impl Iterator<Item = Arg> {
     let refused = REFUSED.iter().flat_map(|(_, names)| names.iter().copied());
-    [AUTH, IMPORT_PATH, IMPORT_FORMAT]
-        .into_iter()
-        .chain(refused)
-        .map(|name| multi_value_flag(name).num_args(0..).hide(true))
+    [
+        AUTH,
+        IMPORT_PATH,
+        IMPORT_FORMAT,
+        CLUSTER_TIMEOUT,
+        COMMIT_WAIT,
+    ]
+    .into_iter()
+    .chain(ALREADY_ON)
+    .chain(refused)
+    .map(|name| multi_value_flag(name).num_args(0..).hide(true))
+}
+
+/// Applies the flags whose values need translation, and rejects unsupported ones.
+pub(crate) fn apply(layers: &mut Layers, matches: &ArgMatches) -> Result<(), FlagError> {
+    check(matches)?;
+    if let Some(words) = occurrences(matches, CLUSTER_TIMEOUT).last() {
+        let seconds = words
+            .join(OsStr::new(" "))
+            .to_string_lossy()
+            .parse::<NonZeroU32>();
+        let seconds = seconds.map_err(|_| {
+            (
+                CLUSTER_TIMEOUT,
+                "argument must be a positive number of seconds".to_owned(),
+            )
+        })?;
+        let ms = (u64::from(seconds.get()) * 1000).to_string();
+        let result = layers.flag("cluster-node-timeout", &[ms.as_bytes()]);
+        result.map_err(|reason| (CLUSTER_TIMEOUT, reason))?;
+    }
+    if switch(matches, COMMIT_WAIT)? == Some(true) {
+        let result = layers.flag("appendfsync", &[b"always"]);
+        result.map_err(|reason| (COMMIT_WAIT, reason))?;
+    }
+    Ok(())
+}
+
+/// Translates Garnet's `true` and `false` to `yes` and `no`.
+pub(crate) fn yes_or_no(word: &OsStr) -> &OsStr {
+    match word {
+        _ if word.eq_ignore_ascii_case("true") => OsStr::new("yes"),
+        _ if word.eq_ignore_ascii_case("false") => OsStr::new("no"),
+        _ => word,
+    }
+}
+
+/// Returns the value of a boolean flag, if it is given.
+fn switch(matches: &ArgMatches, name: &'static str) -> Result<Option<bool>, FlagError> {
+    match occurrences(matches, name).last().as_deref() {
+        None => Ok(None),
+        Some([]) => Ok(Some(true)),
+        Some([word]) if yes_or_no(word) == "yes" => Ok(Some(true)),
+        Some([word]) if yes_or_no(word) == "no" => Ok(Some(false)),
+        Some(_) => Err((name, "argument must be 'true' or 'false'".to_owned())),
+    }
+}
+
+/// Fails if the only data in `dir` is Garnet's, because the node would start empty.
+pub(crate) fn check_dir(params: &Params) -> Result<(), String> {
+    let exists = |name: &str| !name.is_empty() && Path::new(&params.dir).join(name).exists();
+    let has_aof =
+        params.appendonly && (exists(&params.appenddirname) || exists(&params.appendfilename));
+    match DATA_PATHS.into_iter().find(|path| exists(path)) {
+        Some(path) if !has_aof && !exists(&params.dbfilename) => Err(format!(
+            "{} holds Garnet's data ({path}), which Almandine cannot load. Start in another \
+             directory, and copy the keys from the running Garnet server with `almandine import`",
+            params.dir
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Rejects unsupported flags and authentication modes.
-///
-/// # Errors
-/// Returns the offending flag and the reason.
-pub(crate) fn check(matches: &ArgMatches) -> Result<(), (&'static str, String)> {
+fn check(matches: &ArgMatches) -> Result<(), FlagError> {
+    for name in ALREADY_ON {
+        if switch(matches, name)? == Some(false) {
+            return Err((name, "not supported: it cannot be turned off".to_owned()));
+        }
+    }
     for (reason, names) in REFUSED {
         for name in *names {
             if occurrences(matches, name).next().is_some() {
@@ -147,14 +237,11 @@ const REFUSED: &[(&str, &[&str])] = &[
     (
         "persistence uses Redis AOF and RDB files; see --appendonly and --save",
         &[
-            "recover",
-            "fail-on-recovery-error",
             "checkpoint-throttle-delay",
             "aof-memory",
             "aof-page-size",
             "aof-segment-size",
             "aof-commit-freq",
-            "aof-commit-wait",
             "aof-size-limit",
             "aof-size-limit-enforce-frequency",
             "aof-null-device",
@@ -172,7 +259,6 @@ const REFUSED: &[(&str, &[&str])] = &[
     (
         "the cluster uses Raft instead of gossip; see --cluster-node-timeout and --cluster-secret",
         &[
-            "cluster-timeout",
             "gossip-delay",
             "gossip-sp",
             "cluster-config-flush-frequency",
@@ -225,7 +311,6 @@ const REFUSED: &[(&str, &[&str])] = &[
     (
         "Lua scripting is always enabled; see --busy-reply-threshold",
         &[
-            "lua",
             "lua-transaction-mode",
             "lua-memory-management-mode",
             "lua-script-memory-limit",
@@ -240,7 +325,6 @@ const REFUSED: &[(&str, &[&str])] = &[
             "extension-bin-paths",
             "extension-allow-unsigned",
             "loadmodulecs",
-            "enable-vector-set-preview",
             "vector-set-replay-task-count",
             "vector-set-quantization-task-count",
             "enable-range-index-preview",
@@ -268,11 +352,7 @@ const REFUSED: &[(&str, &[&str])] = &[
     ("use the COUNT option of SCAN", &["object-scan-count-limit"]),
     (
         "statistics are always collected; see --latency-tracking",
-        &[
-            "latency-monitor",
-            "commandstats-monitor",
-            "metrics-sampling-freq",
-        ],
+        &["metrics-sampling-freq"],
     ),
     (
         "the log goes to standard output or to --logfile",

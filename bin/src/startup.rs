@@ -11,6 +11,8 @@ use almandine_engine::commands::{settings, table};
 use almandine_engine::node::Node;
 use almandine_node::actors::config::membership::Membership;
 
+use crate::garnet;
+
 /// Renames commands, enters `dir` and loads the users. Also returns a warning, if any. A process can call this once.
 pub(crate) fn prepare(
     params: &Params,
@@ -20,6 +22,7 @@ pub(crate) fn prepare(
     let renamed = table::rename(renames);
     assert!(renamed, "renames must precede the first lookup");
     enter_dir(params)?;
+    garnet::check_dir(params)?;
     acl::file::load_at_startup(params, table::index(), accounts)
 }
 

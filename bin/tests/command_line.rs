@@ -76,10 +76,8 @@ fn invalid_flag_exits_with_2() {
             &["--tls-dh-params-file", "dh.pem"],
             "--tls-dh-params-file: finite-field Diffie-Hellman is not supported",
         ),
-        (
-            &["--lua"],
-            "--lua: not supported: Lua scripting is always enabled",
-        ),
+        (&["--lua", "false"], "--lua: not supported"),
+        (&["--cluster-timeout", "0"], "positive number of seconds"),
         (
             &["-p", "32m"],
             "--page: not supported: all data is in memory",
@@ -213,6 +211,12 @@ fn garnet_flags_map_to_parameters() {
         "--max-databases",
         "3",
         "--aof",
+        "true",
+        "--recover",
+        "--lua",
+        "--cluster-timeout",
+        "5",
+        "--aof-commit-wait",
         "-q",
     ];
     let mut node = Node::start("garnet", "", &[], &args, "");
@@ -220,6 +224,39 @@ fn garnet_flags_map_to_parameters() {
     assert_eq!(node.get("maxmemory"), "67108864");
     assert_eq!(node.get("databases"), "3");
     assert_eq!(node.get("appendonly"), "yes");
+    assert_eq!(node.get("appendfsync"), "always");
+    assert_eq!(node.get("cluster-node-timeout"), "5000");
+}
+
+#[test]
+fn refuses_to_start_empty_on_garnet_data() {
+    for (parent, file) in [("Store/checkpoints", "info.dat.0"), ("AOF", "aof.log.0")] {
+        let dir = TempDir::new("garnet-data");
+        fs::create_dir_all(dir.path(parent)).unwrap();
+        dir.write(&format!("{parent}/{file}"), "data");
+        let args = [
+            "--port",
+            "0",
+            "--unixsocket",
+            "socket",
+            "--aof",
+            "--recover",
+            "--checkpointdir",
+            ".",
+        ];
+        let run = process::almandine_in(&dir, &args);
+        assert_eq!(run.code, 1);
+        assert!(run.err.contains("`almandine import`"), "{}", run.err);
+        assert!(!dir.path("appendonlydir").exists());
+    }
+}
+
+#[test]
+fn loads_its_snapshot_next_to_garnet_data() {
+    let mut node = Node::start("garnet-imported", "", &[], &[], "");
+    assert_eq!(node.call("SET k v"), "+OK\r\n");
+    fs::create_dir_all(node.dir.path("Store/checkpoints")).unwrap();
+    assert_eq!(Node::restart(node).call("DBSIZE"), ":1\r\n");
 }
 
 #[test]

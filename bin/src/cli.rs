@@ -2,13 +2,13 @@
 //! Microsoft's Redis-compatible server.
 
 use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::OsStrExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 
 use almandine_catalog::Renames;
 use almandine_catalog::params::directives::{DIRECTIVES, DirectiveKind};
 use almandine_catalog::params::layers::{Account, Layers};
-use almandine_catalog::params::{Param, Params, Support, TABLE};
+use almandine_catalog::params::{Param, Params, Support, TABLE, conf};
 use almandine_engine::commands::table;
 use clap::builder::OsStringValueParser;
 use clap::error::ErrorKind;
@@ -119,7 +119,7 @@ fn join_flag_values(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut joined = vec![OsString::from("almandine")];
     let mut has_values = false;
     let mut in_flag = false;
-    for arg in args {
+    for arg in args.map(split_inline_values) {
         match arg.as_bytes() {
             b"-" => {
                 joined.push("--stdin".into());
@@ -150,6 +150,24 @@ fn join_flag_values(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
         }
     }
     joined
+}
+
+/// Rewrites the single argument `--save 60 1` to `--save=60\01`. As in Redis, it is split like a config file line.
+fn split_inline_values(arg: OsString) -> OsString {
+    let words = conf::split(arg.as_bytes()).unwrap_or_default();
+    // An escaped NUL would be mistaken for the separator.
+    let has_nul = words.iter().any(|word| word.contains(&0));
+    match &words[..] {
+        [name, values @ ..]
+            if arg.as_bytes().starts_with(b"--")
+                && !name.contains(&b'=')
+                && !values.is_empty()
+                && !has_nul =>
+        {
+            OsString::from_vec([name, b"=".as_slice(), &values.join(&0)].concat())
+        }
+        _ => arg,
+    }
 }
 
 const USAGE: &str = "almandine [FILE] [--PARAMETER VALUE...]... [-]\n       almandine COMMAND ...";

@@ -139,6 +139,8 @@ pub struct SavePoints;
 
 impl Kind for SavePoints {
     type Value = Vec<SavePoint>;
+    /// A bare `--save` disables snapshots, as in Redis.
+    const IMPLICIT_VALUE: Option<&'static str> = Some("");
     const MULTI_WORD: bool = true;
 
     fn read(&self, words: &[&[u8]], parsed: &mut Vec<SavePoint>) -> Result<(), ParamError> {

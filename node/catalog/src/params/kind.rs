@@ -447,6 +447,11 @@ impl Text {
     pub const ANY: Text = Text(|_| Ok(()));
     /// A directory that exists.
     pub const DIRECTORY: Text = Text(check_directory);
+    /// The absolute or relative path of a file.
+    pub const FILE_PATH: Text = Text(|path| match path.rsplit('/').next() {
+        Some("" | "." | "..") => Err(ParamError::new("argument must name a file")),
+        _ => Ok(()),
+    });
     /// A DNS host name.
     pub const HOSTNAME: Text = Text(check_hostname);
     /// A name without characters that would break CLUSTER NODES output.

@@ -15,6 +15,7 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::{Effect, Event, Machine, NodeOptions};
 use almandine_cluster::topology::{Address, Kind, Layout, Settings};
 use almandine_engine::cluster::ClusterView;
+use almandine_storage::disk;
 use almandine_storage::meta_store::{self, MetaStore};
 use tracing::info;
 
@@ -62,19 +63,23 @@ impl Membership {
     /// # Errors
     /// Fails if the state is unreadable or corrupt.
     pub fn open_copy(params: &Params, scratch: &str, seed: u64) -> Result<Membership, String> {
+        let original = config_file(params);
+        let name = original.file_name().unwrap_or_default();
         let copy = Params {
             dir: scratch.to_owned(),
+            // A path could lead out of `scratch`, back to the original.
+            cluster_config_file: name.to_string_lossy().into_owned(),
             ..params.clone()
         };
         meta_store::copy(&meta_store_dir(params), &meta_store_dir(&copy))
             .map_err(|error| describe(&error))?;
-        if let Err(error) = fs::copy(config_file(params), config_file(&copy))
+        if let Err(error) = fs::copy(&original, config_file(&copy))
             && error.kind() != io::ErrorKind::NotFound
         {
-            return Err(format!("{}: {error}", config_file(params).display()));
+            return Err(format!("{}: {error}", original.display()));
         }
         Membership::recover(&copy, seed, Vec::new())
-            .map_err(|reason| reason.replace(scratch, &params.dir))
+            .map_err(|reason| reason.replace(scratch, &disk::parent(&original).to_string_lossy()))
     }
 
     fn recover(params: &Params, seed: u64, sockets: Vec<TcpListener>) -> Result<Self, String> {

@@ -95,7 +95,8 @@ fn invalid_changes_are_not_stored() {
     group.call_ok(0, "ACL SETROLE local +get");
     for (line, reason) in [
         ("CONFIG SET hz 20 maxmemory much", "memory value"),
-        ("CONFIG SET port 1", "immutable"),
+        ("CONFIG SET databases 1", "immutable"),
+        ("CONFIG SET port 1", "specific to a node"),
         ("CONFIG SET dbfilename other.rdb", "protected"),
         ("CONFIG SET masterauth x", "secret"),
         ("CONFIG SET requirepass-sha256 x", "secret"),

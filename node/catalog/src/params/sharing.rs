@@ -8,12 +8,13 @@ const NODE_SPECIFIC: &[&str] = &[
     // change would not have written the file that it must load.
     "appendonly",
     "availability-zone",
-    "bind-source-addr",
+    "bind",
     "cluster-announce-",
     "cluster-replica-no-failover",
     "cluster-replica-priority",
     "cluster-seeds",
     "http-hosts",
+    "port",
     // `protected-mode` can make nodes reject each other on the cluster bus, so Raft could not commit a revert.
     "protected-mode",
     "replica-announce",

@@ -41,8 +41,8 @@ const NO_FORK: Support = Inert("snapshots never fork");
 
 parameters! {
     "Network" {
-        port: u16 = "6379", Int::new(0, 65535), Startup, Works, "TCP port for plaintext client connections. 0 disables it.";
-        bind: Vec<String> = "* -::*", Addresses, Startup, Works, "Addresses to listen on. `*` and `::*` mean all IPv4 and all IPv6 addresses. An address prefixed with `-` is skipped if it is unavailable.";
+        port: u16 = "6379", Int::new(0, 65535), Live, Works, "TCP port for plaintext client connections. 0 disables it.";
+        bind: Vec<String> = "* -::*", Addresses, Live, Works, "Addresses to listen on. `*` and `::*` mean all IPv4 and all IPv6 addresses. An address prefixed with `-` is skipped if it is unavailable.";
         unixsocket: String = "", Text::ANY, Startup, Works, "Path of a Unix socket to listen on. Empty disables it.";
         unixsocketperm: u32 = "0", Int::octal(0, 0o777), Startup, Works, "Permissions of the Unix socket file, in octal. 0 restricts it to the owner.";
         tcp_backlog: u32 = "511", Int::new(0, I32), Startup, Works, "Maximum number of connections waiting to be accepted (the listen backlog).";
@@ -328,7 +328,7 @@ parameters! {
         sentinel_password: Bytes = "", AnyBytes, Live, Works, "Password for `sentinel-port`. If empty, queries need no authentication, and commands that change state need the node's password.";
     }
     "TLS" {
-        tls_port: u16 = "0", Int::new(0, 65535), Startup, Works, "TCP port for TLS client connections, in addition to or instead of `port`. 0 disables it.";
+        tls_port: u16 = "0", Int::new(0, 65535), Live, Works, "TCP port for TLS client connections, in addition to or instead of `port`. 0 disables it.";
         tls_cluster: bool = "no", YesNo, Live, Works, "Use mutual TLS on the cluster bus.";
         tls_replication: bool = "no", YesNo, Live, Works, "Use TLS for a replica's connection to its primary.";
         tls_cert_file: String = "", Text::ANY, Live, Works, "Path of the node's PEM certificate, followed by any intermediate certificates. Required for TLS.";

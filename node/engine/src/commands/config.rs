@@ -1,5 +1,7 @@
 //! CONFIG: gets and sets parameters and rewrites the configuration file.
 
+use std::sync::mpsc;
+
 use almandine_catalog::params::{Change, Param, Params, TABLE, rewrite as conf};
 use almandine_catalog::{Args, CommandError};
 use almandine_storage::glob::Glob;
@@ -9,6 +11,7 @@ use super::help::help;
 use super::{Call, CommandResult, settings};
 use crate::acl::file;
 use crate::commands::table;
+use crate::node::effects::{Effect, Rebind};
 use crate::process::open_files;
 
 /// Handles CONFIG GET. As in Redis, a name without wildcards is echoed as the client spelled it.
@@ -130,8 +133,12 @@ pub(super) fn assign(call: &Call<'_>, chosen: &[Assignment<'_>]) -> CommandResul
         };
         let tls_param = changed.iter().find(|name| name.starts_with("tls-"));
         let credentials = tls_param.map(load).transpose()?;
+        rebind(call, &before, &after, &changed)?;
         // No later step may fail: this releases the locks on the old RDB and AOF paths, which is not rolled back.
-        switch_file_locks(call, &after, &changed)?;
+        if let Err(error) = switch_file_locks(call, &after, &changed) {
+            rebind(call, &after, &before, &changed)?;
+            return Err(error);
+        }
         if let Some(credentials) = credentials {
             call.services.replace_credentials(credentials);
         }
@@ -141,6 +148,34 @@ pub(super) fn assign(call: &Call<'_>, chosen: &[Assignment<'_>]) -> CommandResul
         call.services.publish_params(after, changed);
     }
     Ok(())
+}
+
+/// Moves the client ports, if any of the `changed` parameters affects them.
+fn rebind(call: &Call<'_>, before: &Params, after: &Params, changed: &[String]) -> CommandResult {
+    let is_address = |name: &&String| matches!(name.as_str(), "port" | "tls-port" | "bind");
+    let Some(name) = changed.iter().find(is_address) else {
+        return Ok(());
+    };
+    if call.services.cluster().is_some() {
+        return Err(failed(
+            name,
+            "needs a restart in a cluster or replication group",
+        ));
+    }
+    let (result, is_bound) = mpsc::channel();
+    call.services.effects().emit(Effect::Rebind(Rebind {
+        before: Box::new(before.clone()),
+        after: Box::new(after.clone()),
+        result,
+    }));
+    match is_bound.recv() {
+        Ok(true) => Ok(()),
+        _ if name == "bind" => Err(failed(name, "Failed to bind to specified addresses.")),
+        _ => Err(failed(
+            name,
+            "Unable to listen on this port. Check server logs.",
+        )),
+    }
 }
 
 /// Locks the RDB and AOF paths of the new configuration `after` against other processes. `changed` lists the modified

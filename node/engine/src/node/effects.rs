@@ -9,9 +9,9 @@
 
 use std::any::Any;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, mpsc};
 
-use almandine_catalog::params::ShutdownOptions;
+use almandine_catalog::params::{Params, ShutdownOptions};
 use almandine_cluster::frame::Publish;
 pub use almandine_cluster::switchover::SwitchoverRequest;
 
@@ -35,6 +35,8 @@ pub enum Effect {
     StartLazyfree(LazyfreeWorker),
     /// CONFIG SET has published new values of these parameters.
     ParametersChanged(Vec<String>),
+    /// Move the client ports to other addresses.
+    Rebind(Rebind),
     /// Reload the TLS certificates and keys if their files have changed.
     ReloadCertificates,
     /// Propose a cluster change. The result goes to [`Shard::finish_cluster_request`](crate::shard::Shard::finish_cluster_request).
@@ -93,6 +95,15 @@ pub struct EmptySnapshot {
     pub changes: u64,
     /// Holds back the reply to FLUSHALL until it is dropped.
     pub reply_guard: Box<dyn Any + Send>,
+}
+
+/// A change of `port`, `tls-port` or `bind`. The command thread waits for the result, because CONFIG SET is atomic.
+#[derive(Debug)]
+pub struct Rebind {
+    pub before: Box<Params>,
+    pub after: Box<Params>,
+    /// Receives whether the node now listens as in `after`.
+    pub result: mpsc::Sender<bool>,
 }
 
 /// A graceful shutdown request, from a signal or SHUTDOWN.

@@ -1,10 +1,11 @@
 //! Accepts client connections and assigns them to workers.
 //!
 //! `NodeActor` starts `ListenerActor` on the control thread. It owns the listening sockets, enforces `maxclients` and
-//! protected mode, closes timed-out clients and rebalances the workers. It accepts no messages. If it stops,
-//! `NodeActor` restarts it.
+//! protected mode, closes timed-out clients and rebalances the workers. It accepts `StopAccepting` and `Accept`. If it
+//! stops, `NodeActor` restarts it.
 
 mod balance;
+pub mod messages;
 mod timeouts;
 mod tls;
 
@@ -15,7 +16,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, ActorContext, AsyncContext, Context, Recipient, WrapFuture};
+use actix::{
+    Actor, ActorContext, AsyncContext, Context, Handler, Recipient, SpawnHandle, WrapFuture,
+};
 use almandine_catalog::params::Params;
 use almandine_engine::acl::Login;
 use almandine_engine::clients::session::Session;
@@ -28,6 +31,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tracing::{info, warn};
 
 use self::balance::Balancer;
+use self::messages::{Accept, StopAccepting};
 pub(super) use self::timeouts::close_overdue;
 use super::connection;
 use super::connection::workers::{ConnectionPermit, Worker};
@@ -56,6 +60,8 @@ pub struct ListenerActor {
     connections: Arc<connection::Shared>,
     handshakes: Handshakes,
     sockets: Option<Sockets>,
+    /// The tasks that own the sockets.
+    accept_tasks: Vec<SpawnHandle>,
     workers: Vec<Worker>,
     parent: Recipient<ChildExited>,
     _exit_guard: ExitGuard,
@@ -84,6 +90,25 @@ impl Sockets {
             return Err("Configured to not listen anywhere, exiting.".into());
         }
         Ok(sockets)
+    }
+
+    /// Replaces the TCP and TLS sockets whose addresses differ between two configurations.
+    ///
+    /// # Errors
+    /// Fails if an address cannot be bound. A call with the arguments swapped then restores the sockets.
+    pub fn rebind(&mut self, before: &Params, after: &Params) -> Result<(), String> {
+        let mut changed = vec![
+            (&mut self.tcp, before.port, after.port),
+            (&mut self.tls, before.tls_port, after.tls_port),
+        ];
+        changed.retain(|(_, old, new)| old != new || before.bind != after.bind);
+        changed.iter_mut().for_each(|(sockets, ..)| sockets.clear());
+        for (sockets, _, port) in changed {
+            if port != 0 {
+                *sockets = bind_all(after, port)?;
+            }
+        }
+        Ok(())
     }
 
     /// Duplicates the sockets, so that the listener can be restarted.
@@ -138,6 +163,7 @@ impl ListenerActor {
             connections,
             handshakes,
             sockets: Some(sockets),
+            accept_tasks: Vec::new(),
             workers,
             parent,
             _exit_guard,
@@ -154,24 +180,29 @@ impl ListenerActor {
         }
     }
 
-    fn accept_on(&self, sockets: Sockets, ctx: &mut Context<Self>) -> io::Result<()> {
+    fn accept_on(&mut self, sockets: Sockets, ctx: &mut Context<Self>) -> io::Result<()> {
+        info!(
+            addresses = sockets.addresses().join(" "),
+            "Listening for clients"
+        );
         for socket in sockets.tcp {
             let acceptor = self.acceptor(socket.local_addr()?.to_string());
             let listener = TcpListener::from_std(socket)?;
-            ctx.spawn(async move { acceptor.accept_tcp(listener).await }.into_actor(self));
+            let task = acceptor.accept_tcp(listener).into_actor(self);
+            self.accept_tasks.push(ctx.spawn(task));
         }
         for socket in sockets.tls {
             let acceptor = self.acceptor(socket.local_addr()?.to_string());
             let listener = TcpListener::from_std(socket)?;
             let handshakes = self.handshakes.clone();
-            ctx.spawn(
-                async move { acceptor.accept_tls(listener, handshakes).await }.into_actor(self),
-            );
+            let task = acceptor.accept_tls(listener, handshakes).into_actor(self);
+            self.accept_tasks.push(ctx.spawn(task));
         }
         for socket in sockets.unix {
             let acceptor = self.acceptor(self.node.params().unixsocket.clone());
             let listener = UnixListener::from_std(socket)?;
-            ctx.spawn(async move { acceptor.accept_unix(listener).await }.into_actor(self));
+            let task = acceptor.accept_unix(listener).into_actor(self);
+            self.accept_tasks.push(ctx.spawn(task));
         }
         Ok(())
     }
@@ -197,18 +228,33 @@ impl Actor for ListenerActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         let sockets = self.sockets.take().unwrap_or_default();
-        info!(
-            addresses = sockets.addresses().join(" "),
-            "Listening for clients"
-        );
-        if let Err(error) = self.accept_on(sockets, ctx) {
-            warn!(%error, "Cannot listen on a client socket");
-            ctx.stop();
-        }
+        self.handle(Accept(Ok(sockets)), ctx);
         ctx.run_interval(SWEEP_INTERVAL, |me, _| {
             timeouts::close_overdue(&me.node, now_ms())
         });
         self.rebalance(Balancer::new(self.workers.clone()), ctx);
+    }
+}
+
+impl Handler<Accept> for ListenerActor {
+    type Result = ();
+
+    fn handle(&mut self, Accept(sockets): Accept, ctx: &mut Context<Self>) {
+        if let Err(error) = sockets.and_then(|sockets| self.accept_on(sockets, ctx)) {
+            warn!(%error, "Cannot listen on a client socket");
+            ctx.stop();
+        }
+    }
+}
+
+impl Handler<StopAccepting> for ListenerActor {
+    type Result = ();
+
+    fn handle(&mut self, _: StopAccepting, ctx: &mut Context<Self>) {
+        // Actix drops the tasks before this actor yields, and the sender runs on the same thread.
+        for task in self.accept_tasks.drain(..) {
+            ctx.cancel_future(task);
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use almandine_engine::node::effects::Effect;
 use tracing::warn;
 
 use super::NodeActor;
-use super::messages::ShutdownRequest;
+use super::messages::{RebindRequest, ShutdownRequest};
 use crate::actors::config::ConfigActor;
 use crate::actors::config::messages::{ChangeCluster, ParametersChanged, SwitchPrimary};
 use crate::actors::handshake::Handshakes;
@@ -69,6 +69,7 @@ impl Addresses {
                     to.do_send(self.changed.clone());
                 }
             }),
+            Effect::Rebind(request) => send_to(&self.root, |to| to.do_send(RebindRequest(request))),
             Effect::ReloadCertificates => self.handshakes.get().is_some_and(Handshakes::reload),
             Effect::ChangeCluster(request) => {
                 send_to(&self.config, |to| to.do_send(ChangeCluster(request)))

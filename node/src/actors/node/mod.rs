@@ -1,15 +1,16 @@
 //! The root of the supervision tree.
 //!
 //! [`run`](crate::run) starts `NodeActor` on the control thread. It owns the other threads and top-level actors, starts
-//! them in order and coordinates the shutdown. It accepts `ShutdownRequest`, `Recovered`, `ShutdownReady`,
-//! `FinalSaveDone` and `ChildExited`. It restarts the listener and the HTTP server; if any other top-level actor exits,
-//! it stops the actor system and the process exits.
+//! them in order and coordinates the shutdown. It accepts `ShutdownRequest`, `RebindRequest`, `Recovered`,
+//! `ShutdownReady`, `FinalSaveDone` and `ChildExited`. It restarts the listener and the HTTP server; if any other
+//! top-level actor exits, it stops the actor system and the process exits.
 //!
 //! A `ShardActor` owns the keyspace of one command thread. The journal is the stream of writes that feeds the AOF and
 //! the replicas. The reply gates (`gates`) hold replies until writes are durable.
 
 mod effects;
 pub mod messages;
+mod rebind;
 mod scavenger;
 mod shutdown;
 mod stages;

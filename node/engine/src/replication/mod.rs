@@ -28,7 +28,7 @@ use almandine_protocol::Limits;
 pub use failover::{Failover, Plan, Step};
 pub use grace::{AckGracePeriod, Tick};
 pub use rdb_framing::RdbFraming;
-pub use replica::{ReplconfOptions, Replica, ReplicaState, SyncKind, SyncRequest};
+pub use replica::{RdbContents, ReplconfOptions, Replica, ReplicaState, SyncKind, SyncRequest};
 pub use upstream::{Incompatibility, LinkState, Upstream};
 
 /// Parser limits for the replication stream. A replica must accept whatever its primary sends.

@@ -55,10 +55,22 @@ pub struct ReplconfOptions {
     pub node: Option<NodeId>,
     /// `rdb-only`: wants the snapshot without the stream.
     pub rdb_only: bool,
+    /// `rdb-filter-only`
+    pub contents: RdbContents,
     /// `version`: can load RDB files of Valkey 9 or later.
     pub reads_valkey_rdb: bool,
     /// `capa rdb-redis`: can also load Redis RDB files. Sent only by Almandine.
     pub reads_redis_rdb: bool,
+}
+
+/// The parts of the dataset that a snapshot includes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum RdbContents {
+    #[default]
+    All,
+    /// Function libraries but no keys, for `redis-cli --functions-rdb`.
+    Functions,
+    Nothing,
 }
 
 impl ReplconfOptions {

@@ -22,6 +22,7 @@ use self::output::Output;
 use super::Shard;
 use super::eviction::snapshot_buffer_limit;
 use crate::process::memory;
+use crate::replication::RdbContents;
 
 /// Bytes visited between clock reads.
 const STEP_BYTES: usize = 4 << 10;
@@ -39,7 +40,16 @@ pub enum Purpose {
     Base(BaseFormat),
     /// A full resync of a replica that reads this RDB dialect (Redis or Valkey). The journal retains the subsequent
     /// stream for the given reader ID.
-    Replica(Family, u64),
+    Replica(Family, u64, RdbContents),
+}
+
+impl Purpose {
+    fn contents(self) -> RdbContents {
+        match self {
+            Purpose::Replica(.., contents) => contents,
+            Purpose::File | Purpose::Base(_) => RdbContents::All,
+        }
+    }
 }
 
 /// A snapshot that is being taken.
@@ -81,11 +91,11 @@ impl Shard {
         let offset = match purpose {
             Purpose::Base(_) => self.node.journal.rotate_aof(self.stream_db()),
             Purpose::File => self.node.journal.reselect(),
-            Purpose::Replica(_, reader) => self.node.journal.attach_at_end(reader).1,
+            Purpose::Replica(_, reader, _) => self.node.journal.attach_at_end(reader).1,
         };
         let params = self.node.params();
         let target_family = match purpose {
-            Purpose::Replica(family, _) => family,
+            Purpose::Replica(family, ..) => family,
             Purpose::File | Purpose::Base(_) => params.rdb_target_family(),
         };
         let version = target_family.version_for(self.dbs.rdb_version());
@@ -110,7 +120,7 @@ impl Shard {
             }
         };
         for (db_index, db) in self.dbs.iter_mut().enumerate() {
-            if !db.is_empty() {
+            if purpose.contents() == RdbContents::All && !db.is_empty() {
                 let encoder: Box<dyn KeyEncoder> = match file {
                     Output::Rdb(_) => Box::new(rdb_encoder(version, &params)),
                     Output::Requests { .. } => Box::new(RequestEncoder::default()),
@@ -137,7 +147,9 @@ impl Shard {
         file.aux("redis-bits", &usize::BITS.to_string());
         file.aux("ctime", &(now_ms / 1000).to_string());
         file.aux("used-mem", &memory::used().to_string());
-        if self.node.journal.is_enabled() {
+        let has_keys = purpose.contents() == RdbContents::All;
+        // A file without the keys must not qualify for a partial resync.
+        if has_keys && self.node.journal.is_enabled() {
             file.aux("repl-stream-db", &self.stream_db().to_string());
             let history = self.node.journal.history();
             file.aux("repl-id", &history.id().to_string());
@@ -148,10 +160,12 @@ impl Shard {
         }
         let is_base = matches!(purpose, Purpose::Base(_));
         file.aux("aof-base", if is_base { "1" } else { "0" });
-        let functions = &self.scripting.functions;
-        functions.codes().for_each(|code| file.function(code));
+        if purpose.contents() != RdbContents::Nothing {
+            let functions = &self.scripting.functions;
+            functions.codes().for_each(|code| file.function(code));
+        }
         for (db_index, db) in self.dbs.iter().enumerate() {
-            if !db.is_empty() {
+            if has_keys && !db.is_empty() {
                 file.sizes(db_index, db.len(), db.expires());
             }
         }

@@ -207,7 +207,9 @@ impl ShardActor {
         if let Some(running) = &mut self.snapshots.running {
             // Starting the snapshot registered the replica as a reader of the replication backlog. If its link had
             // closed by then, nothing else would unregister it.
-            if let Some(Purpose::Replica(_, reader)) = running.request.take().map(|it| it.purpose) {
+            if let Some(Purpose::Replica(_, reader, _)) =
+                running.request.take().map(|it| it.purpose)
+            {
                 self.node.journal.detach(reader);
             }
             running.in_flight = 0;

@@ -9,7 +9,7 @@ use almandine_protocol::number;
 use crate::commands::{Call, CommandResult};
 use crate::journal::{History, Id};
 use crate::node::role::RoleMessage;
-use crate::replication::{ReplconfOptions, SyncKind, SyncRequest};
+use crate::replication::{RdbContents, ReplconfOptions, SyncKind, SyncRequest};
 
 /// Length limit in bytes for the address that a replica announces.
 const ADDRESS_MAX: usize = 256;
@@ -105,6 +105,8 @@ fn record_option(call: &mut Call<'_>, i: usize) -> CommandResult {
             ));
         }
         options.rdb_only = flag == 1;
+    } else if args.is(i, "rdb-filter-only") {
+        options.contents = parse_filter(value)?;
     } else if args.is(i, "version") {
         let major = value.split(|byte| *byte == b'.').next();
         options.reads_valkey_rdb = major.and_then(number::parse_i64) >= Some(9);
@@ -115,6 +117,25 @@ fn record_option(call: &mut Call<'_>, i: usize) -> CommandResult {
         )));
     }
     Ok(())
+}
+
+/// Parses the space-separated list of `rdb-filter-only`.
+fn parse_filter(list: &[u8]) -> Result<RdbContents, CommandError> {
+    let mut contents = RdbContents::Nothing;
+    for word in list
+        .split(u8::is_ascii_whitespace)
+        .filter(|word| !word.is_empty())
+    {
+        if !word.eq_ignore_ascii_case(b"functions") {
+            return Err(CommandError::quoting(
+                "ERR Unsupported rdb-filter-only option: ",
+                word,
+                "",
+            ));
+        }
+        contents = RdbContents::Functions;
+    }
+    Ok(contents)
 }
 
 pub(super) fn sync(call: &mut Call<'_>) -> CommandResult {

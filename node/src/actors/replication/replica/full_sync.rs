@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use actix::{Addr, Context, Handler};
 use almandine_engine::journal::Id;
-use almandine_engine::replication::{ReplicaState, SyncKind};
+use almandine_engine::replication::{RdbContents, ReplicaState, SyncKind};
 use almandine_engine::shard::snapshot::Purpose;
 use almandine_protocol::Parser;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -64,8 +64,10 @@ pub(super) async fn send(link: &mut Link) -> Result<(u64, StreamSource), LinkErr
         let line = format!("+FULLRESYNC {id} {}\r\n", sync.offset);
         sync.push(link, line.as_bytes()).await?;
     }
-    let supports_eof = link.sync_request.replconf.capa_eof;
-    let rdb_only = link.sync_request.replconf.rdb_only;
+    let options = &link.sync_request.replconf;
+    let supports_eof = options.capa_eof;
+    // The stream cannot be applied to a filtered snapshot.
+    let rdb_only = options.rdb_only || options.contents != RdbContents::All;
     match supports_eof {
         true => sync.send_with_eof_marker(link).await?,
         false => sync.send_sized(link).await?,
@@ -127,11 +129,11 @@ struct FullSync {
 
 impl FullSync {
     fn start(link: &Link) -> Self {
-        let node = &link.node;
+        let (node, options) = (&link.node, &link.sync_request.replconf);
         let snapshot = node.next_snapshot_id();
         link.shard.do_send(TakeSnapshot {
             id: snapshot,
-            purpose: Purpose::Replica(link.sync_request.replconf.rdb_family(), link.replica.id),
+            purpose: Purpose::Replica(options.rdb_family(), link.replica.id, options.contents),
             to: link.snapshots.clone(),
         });
         let mut clock = interval(KEEPALIVE_INTERVAL);

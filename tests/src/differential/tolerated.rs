@@ -165,15 +165,17 @@ pub const TOLERATED: &[Tolerated] = &[
     },
     Tolerated {
         family: "redis",
-        versions: ((8, 8), (u32::MAX, 0)),
-        reason: "XINFO STREAM always includes the producer fields; Almandine omits them without producers, since older clients \
-         do not expect them",
+        versions: REDIS_TO_8_2,
+        reason: NO_PRODUCER_FIELDS,
         ends_round: false,
-        matches: |step, ours, theirs| {
-            step.name() == "XINFO"
-                && !ours.is_error()
-                && non_producer_fields(ours) == non_producer_fields(theirs)
-        },
+        matches: lacks_producer_fields,
+    },
+    Tolerated {
+        family: "valkey",
+        versions: ANY_VALKEY,
+        reason: NO_PRODUCER_FIELDS,
+        ends_round: false,
+        matches: lacks_producer_fields,
     },
     Tolerated {
         family: "redis",
@@ -612,6 +614,16 @@ fn is_malformed_xread(step: &Step, ours: &Value, theirs: &Value) -> bool {
         && step.request.iter().any(is_read)
         && is_error_text(ours, "ERR Invalid arguments specified for command")
         && !theirs.is_error()
+}
+
+const NO_PRODUCER_FIELDS: &str = "XINFO STREAM has the idempotency fields only since Redis 8.6";
+
+fn lacks_producer_fields(step: &Step, ours: &Value, theirs: &Value) -> bool {
+    let is_stream = |word: &Vec<u8>| word.eq_ignore_ascii_case(b"STREAM");
+    step.name() == "XINFO"
+        && step.request.get(1).is_some_and(is_stream)
+        && !ours.is_error()
+        && non_producer_fields(ours) == non_producer_fields(theirs)
 }
 
 /// Returns a map's field names, except those about idempotent stream producers (XADD IDMP).

@@ -1,6 +1,7 @@
 //! XINFO: reports on streams, consumer groups and consumers.
 
 use almandine_catalog::index::wrong_subcommand_syntax;
+use almandine_catalog::params::RedisVersion;
 use almandine_catalog::{Acl, Args, CommandError, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::{Reply, Reserved};
 use almandine_storage::Stream;
@@ -12,6 +13,10 @@ use super::{entries, no_such_group};
 
 /// Default COUNT for FULL.
 const DEFAULT_COUNT: usize = 10;
+/// The Redis version that added the idempotency fields. Some older clients reject unknown fields.
+const IDMP_SINCE: [u8; 3] = [8, 6, 0];
+/// The Redis version that added `nacked-count`.
+const NACK_SINCE: [u8; 3] = [8, 8, 0];
 
 /// Writes a map whose size is not known in advance.
 struct InfoFields<'a, 'b> {
@@ -88,18 +93,21 @@ fn xinfo_stream(call: &mut Call<'_>) -> CommandResult {
     fields.id("max-deleted-entry-id", stream.max_deleted_id());
     fields.number("entries-added", stream.added());
     fields.id("recorded-first-entry-id", stream.first_id());
-    if let Some(idmp) = stream.producers() {
-        let (producers, iids) = idmp.tracked(now_ms);
-        fields.number("idmp-duration", idmp.duration_s);
-        fields.number("idmp-maxsize", idmp.max_size as u64);
+    let (idmp, params) = (stream.producers(), call.params);
+    if idmp.is_some() || params.redis_version.0 >= IDMP_SINCE {
+        let (producers, iids) = idmp.map_or((0, 0), |it| it.tracked(now_ms));
+        let defaults = (params.stream_idmp_duration, params.stream_idmp_maxsize);
+        let (duration_s, max_size) = idmp.map_or(defaults, |it| (it.duration_s, it.max_size));
+        fields.number("idmp-duration", duration_s);
+        fields.number("idmp-maxsize", max_size as u64);
         fields.number("pids-tracked", producers as u64);
         fields.number("iids-tracked", iids as u64);
-        fields.number("iids-added", idmp.added);
-        fields.number("iids-duplicates", idmp.duplicates);
+        fields.number("iids-added", idmp.map_or(0, |it| it.added));
+        fields.number("iids-duplicates", idmp.map_or(0, |it| it.duplicates));
     }
     match detail {
         Detail::Summary => summarize(stream, &mut fields),
-        Detail::Full(limit) => write_full(stream, limit, &mut fields),
+        Detail::Full(limit) => write_full(stream, limit, params.redis_version, &mut fields),
     }
     fields.finish();
     Ok(())
@@ -117,7 +125,12 @@ fn summarize(stream: &Stream, fields: &mut InfoFields<'_, '_>) {
     }
 }
 
-fn write_full(stream: &Stream, limit: usize, fields: &mut InfoFields<'_, '_>) {
+fn write_full(
+    stream: &Stream,
+    limit: usize,
+    version: RedisVersion,
+    fields: &mut InfoFields<'_, '_>,
+) {
     let reply = fields.field("entries");
     let (header, mut length) = (reply.reserve(), 0);
     for entry in stream.range(Id::MIN..=Id::MAX).take(limit) {
@@ -128,7 +141,7 @@ fn write_full(stream: &Stream, limit: usize, fields: &mut InfoFields<'_, '_>) {
     let reply = fields.field("groups");
     reply.array(stream.groups().len());
     for (name, group) in stream.groups() {
-        write_group(stream, name, group, limit, reply);
+        write_group(stream, name, group, limit, version, reply);
     }
 }
 
@@ -137,6 +150,7 @@ fn write_group(
     name: &[u8],
     group: &stream::Group,
     limit: usize,
+    version: RedisVersion,
     reply: &mut Reply<'_>,
 ) {
     let mut fields = InfoFields::new(reply);
@@ -145,7 +159,7 @@ fn write_group(
     progress(stream, group, &mut fields);
     fields.number("pel-count", group.pending_count() as u64);
     let released = group.released_count();
-    if released > 0 {
+    if released > 0 || version.0 >= NACK_SINCE {
         fields.number("nacked-count", released as u64);
     }
     let reply = fields.field("pending");

@@ -138,8 +138,10 @@ impl SlotDistribution {
 
     /// Returns a tracker for the active HOTKEYS plan, if any.
     pub fn hot_keys(&self) -> Option<HotKeys> {
-        let hot_keys = *self.hot_keys.lock().unwrap_or_else(PoisonError::into_inner);
-        hot_keys.map(|(plan, started_ms)| HotKeys::for_secondary_thread(plan, started_ms))
+        let hot_keys = self.hot_keys.lock().unwrap_or_else(PoisonError::into_inner);
+        hot_keys
+            .clone()
+            .map(|(plan, started_ms)| HotKeys::for_secondary_thread(plan, started_ms))
     }
 
     /// Queues a command thread's statistics for the first command thread to merge.

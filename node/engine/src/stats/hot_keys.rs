@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 
 use almandine_catalog::{Args, Description, keys};
+use almandine_cluster::slot::SlotSet;
 
 use super::ExecutedCommand;
 use super::process::CpuTime;
@@ -14,7 +15,7 @@ use super::process::CpuTime;
 const CAPACITY_FACTOR: usize = 8;
 
 /// The options of a HOTKEYS session.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Plan {
     /// Whether to rank by CPU time.
     pub cpu: bool,
@@ -26,6 +27,22 @@ pub struct Plan {
     pub until_ms: Option<i64>,
     /// One in `ratio` commands is sampled.
     pub ratio: u64,
+    /// The slots whose keys are ranked, or `None` for all.
+    pub slots: Option<SlotSet>,
+}
+
+/// The execution time and the traffic of some commands.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Usage {
+    pub micros: u64,
+    pub bytes: u64,
+}
+
+impl Usage {
+    fn add(&mut self, other: Usage) {
+        self.micros = self.micros.saturating_add(other.micros);
+        self.bytes = self.bytes.saturating_add(other.bytes);
+    }
 }
 
 /// A HOTKEYS session. With several command threads, each counts separately and the first merges the results.
@@ -38,10 +55,12 @@ pub struct HotKeys {
     pub ended_ms: Option<i64>,
     /// Process CPU time: the reading at the start while running, and the amount used once stopped.
     pub process_cpu_time: CpuTime,
-    /// Microseconds of all commands.
-    pub micros: u64,
-    /// Bytes of all commands.
-    pub bytes: u64,
+    /// The usage of all commands.
+    pub all: Usage,
+    /// The usage of the commands in the selected slots.
+    pub selected: Usage,
+    /// The part of `selected` that was sampled.
+    pub sampled: Usage,
     by_cpu: Ranking,
     by_net: Ranking,
     seen: u64,
@@ -74,15 +93,16 @@ impl HotKeys {
     pub fn take(&mut self) -> Self {
         let fresh = HotKeys {
             ended_ms: self.ended_ms,
-            ..HotKeys::for_secondary_thread(self.plan, self.started_ms)
+            ..HotKeys::for_secondary_thread(self.plan.clone(), self.started_ms)
         };
         std::mem::replace(self, fresh)
     }
 
     /// Adds the counts of another command thread.
     pub fn merge(&mut self, other: HotKeys) {
-        self.micros = self.micros.saturating_add(other.micros);
-        self.bytes = self.bytes.saturating_add(other.bytes);
+        self.all.add(other.all);
+        self.selected.add(other.selected);
+        self.sampled.add(other.sampled);
         let capacity = self.plan.count * CAPACITY_FACTOR;
         self.by_cpu.merge(other.by_cpu, capacity);
         self.by_net.merge(other.by_net, capacity);
@@ -110,10 +130,19 @@ impl HotKeys {
     pub fn count(&mut self, command: &Description, executed: &ExecutedCommand<'_>) {
         let micros = u64::try_from(executed.took.as_micros()).unwrap_or(u64::MAX);
         let bytes = (executed.request_bytes + executed.reply_bytes) as u64;
-        self.micros = self.micros.saturating_add(micros);
-        self.bytes = self.bytes.saturating_add(bytes);
+        let usage = Usage { micros, bytes };
+        self.all.add(usage);
+        if let Some(slots) = &self.plan.slots
+            && !executed
+                .slot(command)
+                .is_some_and(|slot| slots.contains(slot))
+        {
+            return;
+        }
+        self.selected.add(usage);
         self.seen += 1;
         if self.seen.is_multiple_of(self.plan.ratio.max(1)) {
+            self.sampled.add(usage);
             self.charge_keys(command, executed.args, micros, bytes);
         }
     }

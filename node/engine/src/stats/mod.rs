@@ -27,7 +27,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use almandine_catalog::params::Params;
-use almandine_catalog::{Args, CommandError, CommandId, CommandIndex, Flags};
+use almandine_catalog::{Args, CommandError, CommandId, CommandIndex, Description, Flags, keys};
+use almandine_cluster::slot::Slot;
 use almandine_storage::Databases;
 
 use self::commandlog::CommandLog;
@@ -126,6 +127,17 @@ pub struct ExecutedCommand<'a> {
     pub reply_bytes: usize,
     /// Unix time in milliseconds.
     pub now_ms: i64,
+}
+
+impl ExecutedCommand<'_> {
+    /// Returns the slot of the first key or shard channel.
+    fn slot(&self, command: &Description) -> Option<Slot> {
+        let is_shard_pubsub = command.flags.contains(Flags::PUBSUB) && !command.keys.is_empty();
+        let mut first = is_shard_pubsub.then_some(1);
+        // If the keys cannot be extracted, the command has been rejected.
+        let _ = keys::for_each(command, self.args, |key| first = first.or(Some(key.at)));
+        self.args.get(first?).map(Slot::of)
+    }
 }
 
 impl Stats {

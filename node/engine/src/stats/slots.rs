@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use almandine_catalog::{Description, Flags, keys};
+use almandine_catalog::Description;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::view::SlotUsage;
 
@@ -23,17 +23,13 @@ struct Cost {
 impl SlotStats {
     /// Charges a command to the slot of its keys or shard channels, if it has any.
     pub(super) fn count(&mut self, command: &Description, executed: &ExecutedCommand<'_>) {
-        let is_shard_pubsub = command.flags.contains(Flags::PUBSUB) && !command.keys.is_empty();
-        let mut first = is_shard_pubsub.then_some(1);
-        // If the keys cannot be extracted, the command has been rejected.
-        let _ = keys::for_each(command, executed.args, |key| first = first.or(Some(key.at)));
-        if let Some(name) = first.and_then(|at| executed.args.get(at)) {
+        if let Some(slot) = executed.slot(command) {
             let cost = Cost {
                 took: executed.took,
                 bytes_in: executed.request_bytes as u64,
                 bytes_out: executed.reply_bytes as u64,
             };
-            self.add(Slot::of(name), cost);
+            self.add(slot, cost);
         }
     }
 

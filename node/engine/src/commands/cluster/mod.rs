@@ -84,7 +84,7 @@ fn unknown_node(args: Args<'_>, i: usize) -> CommandError {
 }
 
 /// Parses argument `i` as a slot number.
-fn slot(args: Args<'_>, i: usize) -> Result<Slot, CommandError> {
+pub(super) fn slot(args: Args<'_>, i: usize) -> Result<Slot, CommandError> {
     let number = number::parse_i64(args.at(i));
     let number = number.and_then(|number| u16::try_from(number).ok());
     number

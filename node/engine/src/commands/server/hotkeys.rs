@@ -1,8 +1,10 @@
 //! HOTKEYS: finds the keys that use the most CPU time or network traffic, as in Redis 8.6.
 
 use almandine_catalog::{Args, CommandError, Flags, Group};
+use almandine_cluster::slot::{SLOTS, SlotSet};
 use almandine_protocol::Reply;
 
+use crate::commands::cluster::slot;
 use crate::commands::help::help;
 use crate::commands::{Call, Command, CommandResult, Run};
 use crate::stats::hot_keys::{HotKeys, Plan};
@@ -24,7 +26,7 @@ fn start(call: &mut Call<'_>) -> CommandResult {
         ));
     }
     // `plan` holds the options. It is also stored node-wide, for command threads that are assigned slots later.
-    call.stats.hot_keys = Some(Box::new(HotKeys::new(plan, call.now_ms)));
+    call.stats.hot_keys = Some(Box::new(HotKeys::new(plan.clone(), call.now_ms)));
     call.services
         .slot_distribution()
         .set_hot_keys_plan(Some((plan, call.now_ms)));
@@ -91,16 +93,59 @@ fn parse(call: &Call<'_>) -> Result<Plan, CommandError> {
             let ratio = ratio.filter(|ratio| *ratio > 0);
             plan.ratio = ratio.ok_or(CommandError::new("ERR SAMPLE ratio must be positive"))?;
         } else if args.is(i, "slots") {
-            return Err(CommandError::new(match call.services.mode().is_cluster() {
-                false => "ERR SLOTS parameter cannot be used in non-cluster mode",
-                true => "ERR SLOTS is not supported: all slots are measured",
-            }));
+            let slots = parse_slots(call, i + 1, &plan)?;
+            i += slots.len();
+            plan.slots = Some(slots);
         } else {
             return Err(CommandError::SYNTAX);
         }
         i += 2;
     }
     Ok(plan)
+}
+
+/// Parses `count slot...`, which starts at argument `at`.
+fn parse_slots(call: &Call<'_>, at: usize, plan: &Plan) -> Result<SlotSet, CommandError> {
+    if !call.services.mode().is_cluster() {
+        return Err(CommandError::new(
+            "ERR SLOTS parameter cannot be used in non-cluster mode",
+        ));
+    }
+    if plan.slots.is_some() {
+        return Err(CommandError::new("ERR SLOTS parameter already specified"));
+    }
+    let count = call.args.integer(at).ok();
+    let count = count.filter(|count| (1..=SLOTS as i64).contains(count));
+    let count = count.ok_or(CommandError::new(
+        "ERR SLOTS count must be between 1 and 16384",
+    ))?;
+    let last = at + count as usize;
+    if last >= call.args.len() {
+        return Err(CommandError::new("ERR not enough slot numbers provided"));
+    }
+    let (served, mut slots) = (served_slots(call), SlotSet::default());
+    for i in at + 1..=last {
+        let slot = slot(call.args, i)?;
+        if !served.contains(slot) {
+            return Err(CommandError::text(format!(
+                "ERR slot {slot} not handled by this node"
+            )));
+        }
+        if !slots.insert(slot) {
+            return Err(CommandError::new("ERR duplicate slot number"));
+        }
+    }
+    Ok(slots)
+}
+
+/// Returns the slots of this node's shard, or all slots outside cluster mode.
+fn served_slots(call: &Call<'_>) -> SlotSet {
+    let Some(view) = call.cluster.cluster_mode_view() else {
+        return SlotSet::full();
+    };
+    let member = view.topology.member(view.myself);
+    let shard = member.and_then(|member| view.topology.shards().get(&member.shard));
+    shard.map(|shard| shard.slots.clone()).unwrap_or_default()
 }
 
 fn stop(call: &mut Call<'_>) -> CommandResult {
@@ -134,6 +179,7 @@ fn get(call: &mut Call<'_>) -> CommandResult {
     if call.stats.expire_hot_keys(call.now_ms, call.params) {
         call.services.slot_distribution().set_hot_keys_plan(None);
     }
+    let served = served_slots(call);
     let (reply, now_ms) = (&mut call.reply, call.now_ms);
     let Some(tracker) = &call.stats.hot_keys else {
         reply.null();
@@ -150,17 +196,16 @@ fn get(call: &mut Call<'_>) -> CommandResult {
     let Plan {
         cpu, net, ratio, ..
     } = tracker.plan;
+    let totals = totals(tracker);
     reply.array(1);
-    reply.map(7 + if cpu { 3 } else { 0 } + if net { 2 } else { 0 });
+    reply.map(5 + totals.len() + if cpu { 3 } else { 0 } + if net { 2 } else { 0 });
     number(reply, "tracking-active", u64::from(is_active));
     number(reply, "sample-ratio", ratio);
     reply.bulk(b"selected-slots");
-    reply.array(1);
-    reply.array(2);
-    reply.integer(0);
-    reply.integer(almandine_storage::SLOTS as i64 - 1);
-    number(reply, "all-commands-all-slots-us", tracker.micros);
-    number(reply, "net-bytes-all-commands-all-slots", tracker.bytes);
+    write_ranges(reply, tracker.plan.slots.as_ref().unwrap_or(&served));
+    for (name, total) in totals {
+        number(reply, name, total);
+    }
     number(
         reply,
         "collection-start-time-unix-ms",
@@ -181,7 +226,7 @@ fn get(call: &mut Call<'_>) -> CommandResult {
         );
     }
     if net {
-        number(reply, "total-net-bytes", tracker.bytes);
+        number(reply, "total-net-bytes", tracker.sampled.bytes);
     }
     if cpu {
         write_ranking(reply, "by-cpu-time-us", tracker.by_cpu());
@@ -190,6 +235,33 @@ fn get(call: &mut Call<'_>) -> CommandResult {
         write_ranking(reply, "by-net-bytes", tracker.by_net());
     }
     Ok(())
+}
+
+/// Returns the totals that apply to the session's options, in the order of Redis.
+fn totals(tracker: &HotKeys) -> Vec<(&'static str, u64)> {
+    let (all, selected, sampled) = (tracker.all, tracker.selected, tracker.sampled);
+    let has_slots = tracker.plan.slots.is_some();
+    let is_sampled = has_slots && tracker.plan.ratio > 1;
+    let totals = [
+        is_sampled.then_some(("sampled-commands-selected-slots-us", sampled.micros)),
+        has_slots.then_some(("all-commands-selected-slots-us", selected.micros)),
+        Some(("all-commands-all-slots-us", all.micros)),
+        is_sampled.then_some(("net-bytes-sampled-commands-selected-slots", sampled.bytes)),
+        has_slots.then_some(("net-bytes-all-commands-selected-slots", selected.bytes)),
+        Some(("net-bytes-all-commands-all-slots", all.bytes)),
+    ];
+    totals.into_iter().flatten().collect()
+}
+
+/// Writes each range as its first and last slot, or as its only one.
+fn write_ranges(reply: &mut Reply<'_>, slots: &SlotSet) {
+    let ranges = slots.ranges();
+    reply.array(ranges.len());
+    for range in ranges {
+        let bounds = &[*range.start(), *range.end()][..range.len().min(2)];
+        reply.array(bounds.len());
+        bounds.iter().for_each(|&slot| reply.integer(slot.into()));
+    }
 }
 
 fn number(reply: &mut Reply<'_>, name: &str, number: u64) {

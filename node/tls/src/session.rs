@@ -22,12 +22,14 @@ use rustls::client::{ClientConnectionData, UnbufferedClientConnection};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{ServerConnectionData, UnbufferedServerConnection};
 use rustls::unbuffered::{ConnectionState, EncodeError, EncodeTlsData, UnbufferedStatus};
-use rustls::{ClientConfig, CommonState, Error, ServerConfig};
+use rustls::{ClientConfig, CommonState, Error, ServerConfig, SupportedCipherSuite};
 
 use crate::SubjectNames;
 
-/// Maximum plaintext bytes per write: four full records.
-const MAX_WRITE: usize = 64 * 1024;
+/// Maximum plaintext bytes per record.
+const MAX_RECORD: usize = 16 * 1024;
+/// Maximum plaintext bytes per write.
+const MAX_WRITE: usize = 4 * MAX_RECORD;
 /// Extra space for record framing and a preceding key update.
 const RECORD_OVERHEAD: usize = 1024;
 
@@ -51,6 +53,8 @@ pub struct Session {
     sent: usize,
     /// Plaintext bytes that are already encrypted but not yet reported as written.
     pending_write: usize,
+    /// The number of application data records encrypted so far.
+    records_sealed: u64,
     /// The peer sent `close_notify`.
     peer_closed: bool,
     /// A fatal TLS error occurred, and an alert was queued.
@@ -210,6 +214,7 @@ impl Session {
             unsent: Vec::new(),
             sent: 0,
             pending_write: 0,
+            records_sealed: 0,
             peer_closed: false,
             has_failed: false,
         }
@@ -225,6 +230,16 @@ impl Session {
     /// Returns the peer's certificate, if it presented one.
     pub(crate) fn certificate(&self) -> Option<&CertificateDer<'static>> {
         self.state().peer_certificates()?.first()
+    }
+
+    /// Returns about how many more records can be sent before the key is exhausted and writes fail. Returns `None` for
+    /// TLS 1.3, which renews its keys.
+    pub fn records_left(&self) -> Option<u64> {
+        let SupportedCipherSuite::Tls12(suite) = self.state().negotiated_cipher_suite()? else {
+            return None;
+        };
+        let limit = suite.common.confidentiality_limit;
+        Some(limit.saturating_sub(self.records_sealed))
     }
 
     /// Returns the names in the peer's certificate.
@@ -430,6 +445,7 @@ impl Session {
         send: &mut dyn FnMut(&[u8]) -> io::Result<usize>,
     ) -> io::Result<usize> {
         let produced = self.seal(|buffer| Output::Bytes(bytes, buffer), buffer)?;
+        self.records_sealed += bytes.len().div_ceil(MAX_RECORD) as u64;
         let mut sent = 0;
         // Queued protocol records must be sent first.
         if self.unsent.is_empty() {

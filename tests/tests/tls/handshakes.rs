@@ -244,3 +244,39 @@ fn negotiates_strongest_allowed_group() {
         assert_eq!(client.had_to_retry(), retries, "{args:?}");
     }
 }
+
+#[test]
+fn tls12_closes_between_requests_before_its_key_is_exhausted() {
+    let authority = CertificateAuthority::new();
+    let (_node, address) = authority.node(&["--tls-ciphers", "ECDHE-ECDSA-AES128-GCM-SHA256"]);
+    let mut tls13 = authority.client(address, Some("client"));
+    tls13.assert_reply(b"CONFIG SET tls-protocols TLSv1.2\r\n", b"+OK\r\n");
+    // Five records remain until connections start to close.
+    let skip = format!("DEBUG TLS-SKIP-RECORDS {}\r\n", (1 << 24) - (1 << 19) - 5);
+    tls13.assert_reply(skip.as_bytes(), b"+OK\r\n");
+
+    let mut tls12 = authority.client(address, Some("client"));
+    tls12.assert_reply(b"MULTI\r\n", b"+OK\r\n");
+    for _ in 0..10 {
+        tls12.assert_reply(b"SET k v\r\n", b"+QUEUED\r\n");
+        tls13.ping();
+    }
+    let replies = format!("*10\r\n{}", "+OK\r\n".repeat(10));
+    tls12.assert_reply(b"EXEC\r\n", replies.as_bytes());
+    tls12.expect_rejection();
+    tls13.ping();
+}
+
+#[test]
+fn tls_port_closes_and_opens_at_runtime() {
+    let authority = CertificateAuthority::new();
+    let (_node, address) = authority.node(&[]);
+    let mut client = authority.client(address, Some("client"));
+    for port in [0, address.port()] {
+        client.assert_reply(
+            format!("CONFIG SET tls-port {port}\r\n").as_bytes(),
+            b"+OK\r\n",
+        );
+    }
+    authority.client(address, Some("client")).ping();
+}

@@ -190,6 +190,8 @@ pub struct DebugFlags {
     pub cron_is_off: AtomicBool,
     /// IO-URING-DELAY: delays io_uring completions by this many milliseconds, as some kernels do.
     pub io_uring_delay_ms: AtomicU64,
+    /// TLS-SKIP-RECORDS: client connections count this many additional records as sent.
+    pub tls_skipped_records: AtomicU64,
 }
 
 impl Node {

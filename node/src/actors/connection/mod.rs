@@ -226,6 +226,7 @@ impl ConnectionActor {
                 }
                 State::Closing | State::InFlight | State::Detaching => return Poll::Pending,
                 _ if self.held.is_full() || self.is_throttled() => return Poll::Pending,
+                State::Reading if self.is_tls_key_expiring() => self.state = State::Closing,
                 State::Reading if self.needs_parse => self.execute_buffered(ctx),
                 State::Reading | State::Blocked | State::Paused => match self.read(ctx, task) {
                     Read::Bytes => {}

@@ -161,6 +161,15 @@ impl Socket {
         }
     }
 
+    /// See [`Session::records_left`]. Returns `None` without TLS.
+    #[inline]
+    pub(super) fn tls_records_left(&self) -> Option<u64> {
+        match &self.backend {
+            Backend::Tls(socket) => socket.records_left(),
+            Backend::Epoll(_) | Backend::Ring(_) => None,
+        }
+    }
+
     /// Detaches the socket so that it can move to another thread.
     pub(super) fn poll_detach(
         &mut self,

@@ -1,15 +1,21 @@
 //! TLS on top of a client socket. The handshake is complete before a connection gets one.
 
 use std::io::{self, ErrorKind, IoSlice};
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use almandine_tls::Session;
 
+use super::ConnectionActor;
 use super::socket::{DetachedSocket, Socket};
 
 /// The read size, except within a large request. It exceeds one TLS record but stays below the size at which reads
 /// bypass io_uring.
 const READ_SIZE: usize = 24 * 1024;
+/// With fewer records left, a connection closes once it has no partial request or open transaction.
+const RECORDS_LOW: u64 = 1 << 19;
+/// With fewer records left, it runs no more requests. The remainder carries up to 4 GiB of pending replies.
+const RECORDS_RESERVED: u64 = 1 << 18;
 
 /// A socket with an established TLS session.
 pub(super) struct TlsSocket {
@@ -24,6 +30,11 @@ impl TlsSocket {
             inner,
             session: Some(session),
         }
+    }
+
+    /// See [`Session::records_left`].
+    pub(super) fn records_left(&self) -> Option<u64> {
+        self.session.as_ref()?.records_left()
     }
 
     /// Reads plaintext into `buf`. Returns 0 at EOF.
@@ -134,6 +145,27 @@ impl Drop for TlsSocket {
     fn drop(&mut self) {
         if let Some(session) = &mut self.session {
             session.close(|records| self.inner.try_write(records));
+        }
+    }
+}
+
+impl ConnectionActor {
+    /// Returns whether to close before the next request, because the TLS 1.2 key could soon be exhausted within a reply.
+    #[inline]
+    pub(super) fn is_tls_key_expiring(&self) -> bool {
+        let Some(left) = self.socket.tls_records_left() else {
+            return false;
+        };
+        let skipped = &self.node.debug_flags.tls_skipped_records;
+        match left.saturating_sub(skipped.load(Ordering::Relaxed)) {
+            RECORDS_LOW.. => false,
+            RECORDS_RESERVED.. => {
+                let session = self.session.as_ref();
+                self.query_buf.is_empty()
+                    && self.large_arg.is_none()
+                    && session.is_some_and(|session| session.transaction.is_none())
+            }
+            _ => true,
         }
     }
 }

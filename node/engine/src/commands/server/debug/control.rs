@@ -62,6 +62,14 @@ pub(super) fn delay_io_uring(call: &mut Call<'_>) -> CommandResult {
     Ok(())
 }
 
+pub(super) fn skip_tls_records(call: &mut Call<'_>) -> CommandResult {
+    let count = u64::try_from(call.args.integer(2)?).map_err(|_| CommandError::NOT_INTEGER)?;
+    let flag = &call.services.debug_flags().tls_skipped_records;
+    flag.store(count, Ordering::Relaxed);
+    call.reply.ok();
+    Ok(())
+}
+
 pub(super) fn dict_resizing(call: &mut Call<'_>) -> CommandResult {
     no_op(call, "tables grow a bucket at a time")
 }

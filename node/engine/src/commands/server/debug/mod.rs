@@ -94,6 +94,7 @@ const SUBCOMMANDS: &[Subcommand] = &[
     subcommand("set-active-expire", 3..=3, control::set_active_expire, "SET-ACTIVE-EXPIRE <0|1>", &["Enable (1) or disable (0) background expiry of keys."]),
     subcommand("sleep", 3..=3, control::sleep, "SLEEP <seconds>", &["Block command processing for <seconds>, which may be fractional."]),
     subcommand("structsize", 2..=2, inspect::structsize, "STRUCTSIZE", &["Show the sizes of the internal data structures."]),
+    subcommand("tls-skip-records", 3..=3, control::skip_tls_records, "TLS-SKIP-RECORDS <count>", &["Count additional records toward the limit of each TLS 1.2 client."]),
 ];
 
 /// Redis and Valkey subcommands that are not supported, grouped by reason.

@@ -178,6 +178,7 @@ impl Detector {
             false => Peer {
                 is_connected: true,
                 offset: peer.view.offset.max(1),
+                declines_promotion: false,
                 ..peer.view
             },
         };
@@ -415,6 +416,8 @@ impl Detector {
         if let Some(data) = report.data {
             peer.view.offset = data.position.offset;
             peer.view.is_linked = data.is_linked;
+            // A node that is still joining a shard reports priority 0 too.
+            peer.view.declines_promotion = data.is_linked && data.priority == 0;
             peer.view.priority = if data.is_promotable() {
                 data.priority
             } else {

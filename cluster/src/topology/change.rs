@@ -3,6 +3,7 @@
 //! The *in-sync set* holds the replicas that must confirm each write under `ack-mode durable`. A *witness* is a member
 //! that votes but holds no data. A *replication group* is a single shard that clients use like a standalone server.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -326,6 +327,19 @@ impl Topology {
             shard.external_primary = external_primary.cloned();
         }
         Ok(())
+    }
+
+    /// Returns the topology as it will be once `node` has this address. An unknown IP address keeps the stored one.
+    pub fn with_address(&self, node: NodeId, mut address: Address) -> Cow<'_, Topology> {
+        let mut topology = Cow::Borrowed(self);
+        if let Some(member) = self.member(node) {
+            address.ip = address.ip.or(member.address.ip);
+            if address != member.address {
+                // An address that is refused here will not be committed either.
+                let _ = topology.to_mut().set_address(node, &address);
+            }
+        }
+        topology
     }
 
     fn set_address(&mut self, node: NodeId, address: &Address) -> Result<(), Refusal> {

@@ -50,6 +50,8 @@ pub struct Peer {
     pub is_linked: bool,
     /// `replica-priority`; 0 prevents promotion.
     pub priority: u32,
+    /// Whether the node has reported that its configuration forbids automatic promotion: `nofailover`.
+    pub declines_promotion: bool,
 }
 
 impl Peer {

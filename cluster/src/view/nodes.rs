@@ -108,11 +108,15 @@ impl Line<'_> {
             Verdict::Suspected => Some("fail?"),
             Verdict::Failed => Some("fail"),
         };
+        // In a shard without data, every node reports priority 0.
+        let declines_promotion = self.view.peer(self.node).declines_promotion
+            && (self.is_myself() || self.view.topology.holds_data(self.member.shard));
         let flags = [
             self.is_myself().then_some("myself"),
             role,
             verdict,
             is_unknown.then_some("noaddr"),
+            declines_promotion.then_some("nofailover"),
         ];
         flags.into_iter().flatten().collect::<Vec<_>>().join(",")
     }

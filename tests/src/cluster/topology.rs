@@ -17,7 +17,7 @@ pub struct Topology {
 pub struct NodeEntry {
     /// `ip:port@bus-port`
     pub address: String,
-    /// All flags except `myself`.
+    /// All flags except `myself` and `nofailover`, on which nodes need not agree.
     pub flags: Vec<String>,
     /// The ID of its primary, if it is a replica.
     pub primary: Option<String>,
@@ -136,7 +136,10 @@ fn read_line(line: &str, report: &mut Report) -> Option<()> {
     if !is_hex(id) || !(*primary == "-" || is_hex(primary)) {
         return None;
     }
-    let (flags, own): (Vec<&str>, Vec<&str>) = flags.split(',').partition(|flag| *flag != "myself");
+    let (flags, own): (Vec<&str>, Vec<&str>) = flags
+        .split(',')
+        .filter(|flag| *flag != "nofailover")
+        .partition(|flag| *flag != "myself");
     let (open, slots): (Vec<&str>, Vec<&str>) =
         slots.iter().partition(|slot| slot.starts_with('['));
     if !own.is_empty() {

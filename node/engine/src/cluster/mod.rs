@@ -12,6 +12,7 @@
 //! A *lease* is a quorum's time-limited permission for a primary to serve. A *replication group* is a single shard that
 //! clients use like a standalone server.
 
+pub mod announced;
 pub mod bus_counters;
 pub mod change;
 pub mod errors;

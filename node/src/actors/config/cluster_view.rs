@@ -5,8 +5,8 @@ use std::sync::Arc;
 use almandine_catalog::params::Params;
 use almandine_cluster::machine::Machine;
 use almandine_cluster::topology::{AckMode, Shard, Topology};
-use almandine_cluster::view::{Coverage, EndpointType, QuorumSide, View, WhenDown};
-use almandine_engine::cluster::{ClusterView, Observations};
+use almandine_cluster::view::{Coverage, QuorumSide, View, WhenDown};
+use almandine_engine::cluster::{ClusterView, Observations, announced};
 
 /// With fewer voters than this, the node never reports itself as being in a minority.
 const QUORUM_MIN_VOTERS: usize = 3;
@@ -19,7 +19,7 @@ pub(super) fn build(
     observations: &Observations,
 ) -> ClusterView {
     let myself = machine.identity().node;
-    let preferred = preferred_endpoint_type(params);
+    let preferred = announced::endpoint_type(params);
     let voters = machine.voters();
     // A cluster imported from Redis is down until its other nodes have joined.
     let awaits_import = machine.nodes_missing_from_import().is_some();
@@ -62,16 +62,5 @@ pub(super) fn build(
         voters,
         is_current: machine.is_current(),
         incarnation: machine.identity().incarnation,
-    }
-}
-
-fn preferred_endpoint_type(params: &Params) -> EndpointType {
-    match params.cluster_preferred_endpoint_type {
-        "hostname" => EndpointType::Hostname,
-        "unknown-endpoint" => EndpointType::Unknown,
-        _ if params.announced_name().is_some() && params.cluster_announce_hostname.is_empty() => {
-            EndpointType::Announced
-        }
-        _ => EndpointType::Ip,
     }
 }

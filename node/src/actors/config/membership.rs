@@ -13,8 +13,9 @@ use std::{fs, io};
 use almandine_catalog::params::Params;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::{Effect, Event, Machine, NodeOptions};
-use almandine_cluster::topology::{Address, Kind, Layout, Settings};
+use almandine_cluster::topology::{Kind, Layout, Settings};
 use almandine_engine::cluster::ClusterView;
+use almandine_engine::cluster::announced;
 use almandine_storage::disk;
 use almandine_storage::meta_store::{self, MetaStore};
 use tracing::info;
@@ -92,7 +93,7 @@ impl Membership {
         let (machine, effects) = match records.is_empty() {
             true => initialize(params, seed)?,
             false => {
-                let recovered = Machine::recover(&records, address(params), seed);
+                let recovered = Machine::recover(&records, announced::address(params), seed);
                 let (mut machine, effects) = recovered.map_err(|error| error.to_string())?;
                 let effects = persist_initial_writes(&mut machine, effects, &mut meta_store)
                     .map_err(|error| describe(&error))?;
@@ -201,7 +202,7 @@ fn initialize(params: &Params, seed: u64) -> Result<(Machine, Vec<Effect>), Stri
             true => Kind::Witness,
             false => Kind::Data,
         },
-        address: address(params),
+        address: announced::address(params),
         group: group(params).map(str::to_owned),
         layout: layout(params),
         seed,
@@ -279,26 +280,4 @@ fn new_node_id() -> Result<NodeId, io::Error> {
     let mut bytes = [0; 20];
     getrandom::fill(&mut bytes).map_err(io::Error::other)?;
     Ok(NodeId::new(bytes))
-}
-
-/// Returns the address to announce. Unless the IP is configured, it is unknown until a peer reports it.
-pub(super) fn address(params: &Params) -> Address {
-    let announced_or = |announced: u16, own: u16| match announced {
-        0 => own,
-        announced => announced,
-    };
-    Address {
-        ip: params.cluster_announce_ip.parse().ok(),
-        port: announced_or(params.cluster_announce_port, params.port),
-        tls_port: announced_or(params.cluster_announce_tls_port, params.tls_port),
-        bus_port: announced_or(params.cluster_announce_bus_port, params.bus_port()),
-        hostname: match params.announced_name() {
-            Some(name)
-                if params.cluster_announce_hostname.is_empty() && Address::is_hostname(name) =>
-            {
-                name.to_owned()
-            }
-            _ => params.cluster_announce_hostname.clone(),
-        },
-    }
 }

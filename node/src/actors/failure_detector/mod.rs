@@ -34,6 +34,7 @@ use almandine_cluster::failover::{
 };
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Shard, Topology};
+use almandine_engine::cluster::announced;
 
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
@@ -380,10 +381,7 @@ impl FailureDetectorActor {
             },
             history: &node.journal.history(),
             offset: node.journal.offset(),
-            priority: match params.cluster_replica_no_failover {
-                true => 0,
-                false => params.replica_priority,
-            },
+            priority: announced::priority(&params),
         };
         let (data_state, lineage) =
             self.provenance_tracker

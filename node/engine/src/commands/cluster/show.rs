@@ -10,8 +10,7 @@ use almandine_cluster::view::{ReplyValue, State, Verdict, View};
 use almandine_protocol::Reply;
 
 use super::{DISABLED, parse_node_id, refusal_error, require_cluster_mode, unknown_node};
-use crate::cluster::ClusterView;
-use crate::cluster::Observations;
+use crate::cluster::{ClusterView, Observations, announced};
 use crate::commands::help::help;
 use crate::commands::{Call, CommandResult};
 use crate::replication::LinkState;
@@ -34,9 +33,14 @@ pub(super) fn with_view<T>(
         .upstream()
         .as_ref()
         .is_some_and(|it| it.state == LinkState::Connected);
+    // CONFIG SET shows at once on this node, although a new address is committed only later.
+    let params = call.services.latest_params();
+    own.declines_promotion = announced::priority(&params) == 0;
     let topology = call.cluster.topology().unwrap_or(&cluster_view.topology);
+    let topology = topology.with_address(cluster_view.myself, announced::address(&params));
     let view = View {
-        topology,
+        topology: &topology,
+        endpoint_type: announced::endpoint_type(&params),
         peers: &peers,
         over_tls: call.session.client.tls.is_some(),
         ..cluster_view.view(&observations)

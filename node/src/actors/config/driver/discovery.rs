@@ -15,10 +15,10 @@ use almandine_cluster::id::{ClusterId, NodeId};
 use almandine_cluster::machine::Event;
 use almandine_cluster::topology::Address;
 use almandine_cluster::version::ClusterVersion;
+use almandine_engine::cluster::announced;
 
 use super::{ClusterDriver, encode_frame};
 use crate::actors::bus::messages::Payload;
-use crate::actors::config::membership;
 
 /// Ticks between gossip messages about members whose committed address is stale (1 s).
 const GOSSIP_TICKS: u32 = 40;
@@ -136,7 +136,7 @@ impl ClusterDriver {
     /// Applies the announced address. Until a host name has resolved, the address observed by peers is used.
     pub(super) fn apply_announced_address(&mut self) {
         let params = self.node.params();
-        let mut address = membership::address(&params);
+        let mut address = announced::address(&params);
         if let Some((name, ip)) = &self.discovery.announced
             && params.announced_name() == Some(name)
         {

@@ -1,0 +1,47 @@
+//! Derives from the parameters how a node presents itself to its peers and clients.
+
+use almandine_catalog::params::Params;
+use almandine_cluster::topology::Address;
+use almandine_cluster::view::EndpointType;
+
+/// Returns the address to announce. Unless the IP is configured, it is unknown until a peer reports it.
+pub fn address(params: &Params) -> Address {
+    let announced_or = |announced: u16, own: u16| match announced {
+        0 => own,
+        announced => announced,
+    };
+    Address {
+        ip: params.cluster_announce_ip.parse().ok(),
+        port: announced_or(params.cluster_announce_port, params.port),
+        tls_port: announced_or(params.cluster_announce_tls_port, params.tls_port),
+        bus_port: announced_or(params.cluster_announce_bus_port, params.bus_port()),
+        hostname: match params.announced_name() {
+            Some(name)
+                if params.cluster_announce_hostname.is_empty() && Address::is_hostname(name) =>
+            {
+                name.to_owned()
+            }
+            _ => params.cluster_announce_hostname.clone(),
+        },
+    }
+}
+
+/// Returns the kind of address that redirects and CLUSTER SLOTS use.
+pub fn endpoint_type(params: &Params) -> EndpointType {
+    match params.cluster_preferred_endpoint_type {
+        "hostname" => EndpointType::Hostname,
+        "unknown-endpoint" => EndpointType::Unknown,
+        _ if params.announced_name().is_some() && params.cluster_announce_hostname.is_empty() => {
+            EndpointType::Announced
+        }
+        _ => EndpointType::Ip,
+    }
+}
+
+/// Returns the promotion priority, which is 0 if the node must not be promoted automatically.
+pub fn priority(params: &Params) -> u32 {
+    match params.cluster_replica_no_failover {
+        true => 0,
+        false => params.replica_priority,
+    }
+}

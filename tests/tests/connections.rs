@@ -1,8 +1,10 @@
 //! Connection lifetime and guarantees: idle timeout, buffer and connection limits, keepalive and reply order.
 
+use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
-use almandine_tests::process::{self, ServerProcess, TestNode};
+use almandine_probe::free_port;
+use almandine_tests::process::{self, Server, ServerBuilder, ServerProcess, TestNode};
 use almandine_tests::resp::{Client, ClientError, Value};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -411,4 +413,31 @@ fn watch_sees_writes_in_same_pipeline() {
     let pipeline = ["WATCH k", "SET k v", "MULTI", "GET k", "EXEC"].map(words);
     let replies = node.client().pipeline(&pipeline).expect("five replies");
     assert_eq!(replies[4], Value::NilArray);
+}
+
+#[test]
+fn config_set_moves_the_client_port() {
+    for server in Server::ours_and_newest_redis() {
+        let node = ServerBuilder::new(server).run().expect("a server");
+        let mut control = node.client();
+        call_ok(&mut control, "SET marker moved");
+        let serves = |host: u8, port: u16| {
+            let client = Client::connect(SocketAddr::from(([127, 0, 0, host], port)));
+            client.is_ok_and(|mut it| call(&mut it, "EXISTS marker") == Value::Integer(1))
+        };
+        let port = free_port().expect("a free port");
+        call_ok(&mut control, &format!("CONFIG SET port {port} bind *"));
+        assert!(serves(1, port) && serves(2, port));
+        TcpListener::bind(node.address()).expect("the old port is free");
+        // The new address overlaps with the old one.
+        call_ok(&mut control, "CONFIG SET bind 127.0.0.1");
+        assert!(serves(1, port) && !serves(2, port));
+
+        let taken = TcpListener::bind("127.0.0.1:0").expect("a socket");
+        let taken_port = taken.local_addr().expect("an address").port();
+        let before = call(&mut control, "CONFIG GET hz");
+        assert!(call(&mut control, &format!("CONFIG SET hz 33 port {taken_port}")).is_error());
+        assert_eq!(call(&mut control, "CONFIG GET hz"), before);
+        assert!(serves(1, port));
+    }
 }

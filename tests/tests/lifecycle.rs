@@ -282,3 +282,19 @@ fn active_expiry_can_be_paused() {
         }
     }
 }
+
+#[test]
+fn flags_accept_the_short_forms_of_redis() {
+    for server in Server::ours_and_newest_redis() {
+        let args = ["--save 60 1", "--save", "--hz 33", "--masterauth 'a b=c'"];
+        let node = ServerBuilder::new(server)
+            .args(args)
+            .run()
+            .expect("a server");
+        for (name, value) in [("save", ""), ("hz", "33"), ("masterauth", "a b=c")] {
+            let reply = node.client().call(&["CONFIG", "GET", name]);
+            let pair = reply.expect("a reply").elements().expect("a pair");
+            assert_eq!(pair[1].text().as_deref(), Some(value), "{name}");
+        }
+    }
+}

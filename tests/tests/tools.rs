@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use almandine_engine::commands::table;
-use almandine_tests::process::{Output, TestNode, Tool};
+use almandine_tests::process::{Directory, Output, Server, ServerBuilder, TestNode, Tool};
 use almandine_tests::resp::Value;
 
 /// Returns redis-cli configured for `node`. It runs without a terminal.
@@ -421,4 +421,33 @@ fn redis_py_works() {
     assert!(run.succeeded(), "{}\n{}", run.out, run.err);
     assert!(run.out.ends_with("all went well\n"), "{run:?}");
     eprint!("{}", run.out);
+}
+
+#[test]
+fn redis_cli_saves_functions_without_keys() {
+    const LIBRARY: &str = "#!lua name=lib\nredis.register_function('f', function() return 7 end)";
+    let Some(cli) = Tool::if_installed("redis-cli") else {
+        return;
+    };
+    for server in Server::ours_and_newest_redis() {
+        let builder = ServerBuilder::new(server).args(["--repl-diskless-sync-delay", "0"]);
+        let (source, dir) = (builder.clone().run().expect("a server"), Directory::new());
+        let cli = cli
+            .clone()
+            .args(["-p", &source.address().port().to_string()]);
+        assert_eq!(output(&cli, &["SET", "k", "v"]), "OK\n");
+        output(&cli, &["FUNCTION", "LOAD", LIBRARY]);
+        let saved = run(
+            &cli,
+            &["--functions-rdb", &dir.path("dump.rdb").to_string_lossy()],
+        );
+        assert!(saved.succeeded(), "{saved:?}");
+        let restored = builder.dir(&dir).run().expect("a server");
+        for (line, expected) in [("FCALL f 0", 7), ("DBSIZE", 0)] {
+            assert_eq!(
+                restored.client().line(line).expect("a reply"),
+                Value::Integer(expected)
+            );
+        }
+    }
 }

@@ -51,6 +51,11 @@ impl Server {
         report_if_missing(newest, "Redis 8.8 (ALMANDINE_PEER_REDIS88)")
     }
 
+    /// Almandine and the newest Redis, for a test that must pass on both.
+    pub fn ours_and_newest_redis() -> impl Iterator<Item = Server> {
+        std::iter::once(Server::Almandine).chain(Server::newest_redis_if_installed())
+    }
+
     /// Valkey, for a test.
     ///
     /// # Panics

@@ -10,6 +10,7 @@
 //!   kills.rs               nodes killed during topology changes
 //!   manual_setup.rs        building a cluster with CLUSTER commands
 //!   operators.rs           SHUTDOWN, all forms of CLUSTER FAILOVER, and how they are reported
+//!   parameters.rs          parameters and options of cluster mode, compared with Redis
 //!   quarantine.rs          unreplicated writes of a demoted primary
 //!   redis_cli.rs           redis-cli --cluster ...
 //!   redis_migration.rs     in-place migration from a Redis cluster
@@ -32,6 +33,7 @@ mod fixture;
 mod kills;
 mod manual_setup;
 mod operators;
+mod parameters;
 mod quarantine;
 mod redis_cli;
 mod redis_migration;

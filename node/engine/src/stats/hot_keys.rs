@@ -234,16 +234,19 @@ mod tests {
             count: 2,
             ..Plan::default()
         };
-        let mut first = HotKeys::new(plan, 5);
+        let mut first = HotKeys::new(plan.clone(), 5);
         let mut other = HotKeys::for_secondary_thread(plan, 5);
         for (keys, name) in [(&mut first, "a"), (&mut other, "b")] {
             keys.by_cpu.add(name.as_bytes(), 7, 16);
-            keys.micros += 9;
+            keys.all.micros += 9;
         }
         first.merge(other.take());
         first.merge(other.take());
         assert_eq!(first.by_cpu(), [(&b"a"[..], 7), (b"b", 7)]);
-        assert_eq!((first.micros, other.micros, other.started_ms), (18, 0, 5));
+        assert_eq!(
+            (first.all.micros, other.all.micros, other.started_ms),
+            (18, 0, 5)
+        );
     }
 
     #[test]
